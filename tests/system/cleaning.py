@@ -244,6 +244,10 @@ def start_offset(bus):
     return bus.partitions("t")[0]["start_offset"]
 
 
+def bases(bus):
+    return sorted(int(path.stem) for path in bus.partition_folder("t").glob("0*.log"))
+
+
 def by_size():
     feed = Feed()
     with harness.Bus(settings=SETTINGS) as bus:
@@ -253,11 +257,13 @@ def by_size():
         assert start_offset(bus) == 0
         old = bus.worker("consume", "t", 1, 10)  # holds the first segment
         assert old.wait() == 0
-        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1200000")
-        harness.until(lambda: start_offset(bus) > 0, "the start moves")
+        # Of 3.2 segments, two can go so that more than one is left. The start moves before they do.
+        harness.until(lambda: len(bases(bus)) == 4, "all segments have their names", detail=lambda: bases(bus))
+        left = bases(bus)[2:]
+        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1100000")
+        harness.until(lambda: bases(bus) == left, "the oldest segments go", detail=lambda: bases(bus))
         start = start_offset(bus)
-        names = sorted(path.name for path in bus.partition_folder("t").glob("0*.log"))
-        assert names[0] == f"{start:020d}.log", names
+        assert start == left[0], (start, left)
         rows = records(bus)
         assert rows[0][0] == start and rows[-1][0] == 14999
         # Below the start the policy of the consumer counts.
@@ -339,11 +345,7 @@ def old_partitions(wanted, *settings):
         send(bus, feed, 10)
         assert bus.stop() == 0
         bus.start(*(word for setting in settings for word in ("--set", setting)))
-
-        def bases():
-            return sorted(int(path.stem) for path in bus.partition_folder("t").glob("0*.log"))
-
-        harness.until(lambda: bases() == wanted, "another segment", detail=lambda: f"{bases()} {bus.busd.tail()}")
+        harness.until(lambda: bases(bus) == wanted, "another segment", detail=lambda: (bases(bus), bus.busd.tail()))
 
 
 tap.run("compaction beside readers and writers", beside_readers)
