@@ -65,6 +65,46 @@ def beside_readers():
         assert bus.stop() == 0, bus.busd.tail()
 
 
+def under_a_reader():
+    """A reader stands in the first segment, since nobody takes what it prints, while all segments are
+    exchanged. It goes on with records as they were written, and misses none that is left."""
+    feed = Feed()
+    written = feed.lines(15000).splitlines()
+    with harness.Bus(settings=SETTINGS) as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        bus.busctl("produce", "-k", ":", "t", stdin="\n".join(written))
+        command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "-e", "t"]
+        with subprocess.Popen([*command, "-f", r"%o %k:%s\n"], stdout=subprocess.PIPE, text=True) as reader:
+            lines = [reader.stdout.readline()]
+            bus.busctl("topic", "compact", "t")
+            left = {offset for offset, _, _ in check(bus, feed)}
+            lines += reader.stdout
+        offsets = [int(line.split()[0]) for line in lines]
+        assert reader.returncode == 0 and offsets == sorted(set(offsets)), (reader.returncode, offsets)
+        assert lines == [f"{offset} {written[offset]}\n" for offset in offsets], "a record has changed"
+        assert left < set(offsets) < set(range(len(written))), "not of the old segments and the new ones"
+
+
+def passes_with(buffer_bytes):
+    """How many passes it takes to compact 10,000 keys that were written twice."""
+    keys = [f"k{i}" for i in range(10000)]
+    with harness.Bus(settings={**SETTINGS, "log.cleaner.dedupe.buffer.size": buffer_bytes}) as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        for value in ("old", "new"):
+            bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{key}:{value}\n" for key in keys))
+        bus.busctl("topic", "compact", "t")
+        left = bus.busctl("consume", "-e", "-f", r"%o %k %s\n", "t").stdout.splitlines()
+        assert left == [f"{len(keys) + i} {key} new" for i, key in enumerate(keys)], (len(left), left[:3])
+        bus.busd.line("compacted up to offset 20000")
+        return len(set(re.findall(r"compacted up to offset \d+", bus.busd.err())))
+
+
+def small_buffer():
+    """A key takes 24 bytes of it."""
+    assert passes_with(1 << 20) == 1
+    assert passes_with(1 << 16) >= 20000 * 24 / (1 << 16)
+
+
 def leaves_nothing(bus):
     """What a pass writes is gone in the end; a further pass may be at work just now."""
     harness.until(
@@ -349,6 +389,8 @@ def old_partitions(wanted, *settings):
 
 
 tap.run("compaction beside readers and writers", beside_readers)
+tap.run("segments are exchanged under a reader", under_a_reader)
+tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
 tap.run("a check of the files beside a compaction", checked_meanwhile)
 tap.run("a compaction is seen while it works", under_way)
 tap.run("a record without key is refused", without_key)
