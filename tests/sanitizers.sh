@@ -49,7 +49,7 @@ inner() {
     status=$?
     if [ "$status" -ne 0 ]; then
         sed 's/^/#   /' inner.log
-        grep -a '^FAILED: \|^    not ok\|SUMMARY: .*Sanitizer' inner.log | sed 's/^/# /'
+        grep -a '^FAILED: \|^failed in \|SUMMARY: .*Sanitizer' inner.log | sed 's/^/# /'
     else
         tail -n 3 inner.log | sed 's/^/# /'
     fi
@@ -68,7 +68,7 @@ if command -v clang >/dev/null; then
 fi
 if build asan "${asan_flags[@]}"; then
     tests=$ASAN_TESTS
-    step "asan tests: $tests" inner env
+    step "asan tests" inner env
 fi
 
 work=$top_builddir/tsan
@@ -78,6 +78,6 @@ if build tsan --enable-tsan; then
     fixed_addresses=(setarch "$(uname -m)" --addr-no-randomize)
     "${fixed_addresses[@]}" true 2>/dev/null || fixed_addresses=(env)
     tests=$TSAN_TESTS
-    step "tsan tests: $tests" inner "${fixed_addresses[@]}"
+    step "tsan tests" inner "${fixed_addresses[@]}"
 fi
 exit "$rc"

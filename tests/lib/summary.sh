@@ -6,7 +6,7 @@
 # summary.sh TEST.log…   from the build folder; exit status 1 when anything failed
 set -u
 
-passed=0 failed=0 skipped=0
+passed=0 failed=0 skipped=0 bad=()
 for log in "$@"; do
     trs=${log%.log}.trs
     if [ ! -f "$trs" ]; then
@@ -19,11 +19,16 @@ for log in "$@"; do
     here=$(grep -c '^:test-result: \(FAIL\|ERROR\|XPASS\)' "$trs")
     failed=$((failed + here))
     if [ "$here" -gt 0 ]; then
+        bad+=("$log")
         echo "FAILED: ${log%.log} ($here); the end of $PWD/$log:"
         grep -a '^not ok' "$log" | head -n 40 | sed 's/^/    /'
         tail -n 80 "$log" | sed 's/^/  | /'
     fi
     sed -n 's/^:test-result: SKIP \(.*\)/skipped: \1/p' "$trs"
+done
+# Once more and in short, for whoever sees only the end of a long output.
+for log in "${bad[@]}"; do
+    grep -a '^not ok\|^# failed in ' "$log" | head -n 5 | sed "s|^|failed in ${log%.log}: |" | cut -c 1-240
 done
 [ "$skipped" -eq 0 ] || echo "skipped cases: $skipped"
 echo "$passed passed, $failed failed"
