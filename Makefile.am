@@ -921,6 +921,7 @@ SYSTEM_TESTS = \
 	tests/interop/mixed_groups.py \
 	tests/interop/meta_read.py \
 	tests/interop/path_equality.py \
+	tests/interop/pinned.py \
 	tests/interop/segment_read.py \
 	tests/interop/wire_bad_data.py \
 	tests/interop/wire_cluster.py \
@@ -985,6 +986,7 @@ EXTRA_DIST += \
 	tests/interop/meta_read.py \
 	tests/interop/meta_reader.py \
 	tests/interop/path_equality.py \
+	tests/interop/pinned.py \
 	tests/interop/reader.py \
 	tests/interop/segment_read.py \
 	tests/interop/wire_bad_data.py \

@@ -1,0 +1,43 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The clients of others that the tests meet are the versions that tests/interop/clients names."""
+
+import fnmatch
+import json
+import pathlib
+import platform
+import subprocess
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
+import harness  # noqa: E402 (the folder has to be known first)
+import tap  # noqa: E402
+
+CLIENTS = "tests/interop/clients"
+
+
+def compare(name, pinned, installed):
+    if installed:
+        tap.case(f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"it is {installed}")
+    else:
+        tap.lacks(f"{name} is {pinned}", name)
+
+
+def of_debian(name):
+    asked = ["dpkg-query", "-W", "-f=${Version}", name]
+    return subprocess.run(asked, capture_output=True, text=True, check=False).stdout
+
+
+def of_npm(name):
+    path = harness.BUILD / CLIENTS / "node_modules" / name / "package.json"
+    return path.exists() and json.loads(path.read_text())["version"]
+
+
+if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
+    for line in (harness.SOURCE / CLIENTS / "debian-packages").read_text().split():
+        package, version = line.split("=")
+        compare(package, version, of_debian(package))
+else:
+    tap.skip("Debian's packages", "they are pinned for Debian 12")
+for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())["dependencies"].items():
+    compare(package, version, of_npm(package))
+tap.done()
