@@ -763,6 +763,7 @@ TESTS += tests/unit/unit
 tests_unit_unit_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -I$(srcdir)/tools
 tests_unit_unit_CFLAGS = $(AM_CFLAGS) $(CUNIT_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
 tests_unit_unit_LDADD = libbusctl.la libbusd.la $(LIBBUS_FLOORS) $(CUNIT_LIBS)
+tests_unit_unit_LDFLAGS = $(AM_LDFLAGS) -Wl,--wrap=crc32c,--wrap=crc32c_extend
 tests_unit_unit_SOURCES = \
 	tests/lib/fake_busd.c \
 	tests/lib/fake_busd.h \
@@ -784,6 +785,8 @@ tests_unit_unit_SOURCES = \
 	tests/unit/store_fixture.c \
 	tests/unit/store_fixture.h \
 	tests/unit/suites.def \
+	tests/unit/summed.c \
+	tests/unit/summed.h \
 	tests/unit/test_access.c \
 	tests/unit/test_acl.c \
 	tests/unit/test_api_attach.c \

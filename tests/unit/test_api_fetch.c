@@ -7,6 +7,7 @@
 #include "record/codec.h"
 #include "shm/append.h"
 #include "unit/api_world.h"
+#include "unit/summed.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -105,6 +106,27 @@ fetch(const struct asking *a)
 {
     CU_ASSERT_EQUAL_FATAL(ask(a), API_ANSWERED);
     return part(a->who);
+}
+
+/* From the socket into the log, past the keeper and out again. */
+static void
+test_summed_once(void)
+{
+    enum { RECORDS = 300 };
+    set_up();
+    produce(1); /* the first use of a log reads metadata, which has checksums too */
+    for (int codec = 0; codec < CODEC_COUNT; codec++) {
+        if (!codec_available(codec))
+            continue;
+        struct asking a = from(0);
+        struct bytes batch = world_batch(&builder, RECORDS, 1, codec);
+        (void)summed_bytes();
+        CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, &a.offset), 0);
+        (void)store_service(w.store, true);
+        CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
+        CU_ASSERT_EQUAL(summed_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
+    }
+    tear_down();
 }
 
 /* Who waits for more than he takes would have the log read again and again. */
@@ -644,6 +666,7 @@ test_deletion_tells_waiters(void)
 
 static const struct unit_case cases[] = {
     {"gives records in every version", test_versions},
+    {"gives what was produced without a second look at its CRC", test_summed_once},
     {"keeps to limits, but gives one batch in any case", test_limits},
     {"waits for no more than would be taken", test_wants_more_than_it_takes},
     {"nor at the end of a segment", test_end_of_a_segment},

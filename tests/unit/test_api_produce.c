@@ -6,6 +6,7 @@
 #include "record/batch.h"
 #include "record/codec.h"
 #include "unit/api_world.h"
+#include "unit/summed.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -522,11 +523,14 @@ test_large_inside(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     struct sending s = plain(large_inside());
     for (int64_t i = 0; i < 2; i++) {
+        (void)summed_bytes();
         CU_ASSERT_EQUAL(post(&s), API_PARKED);
         world_await(&w, 0);
         CU_ASSERT_EQUAL(result(0)->error_code, 0);
         CU_ASSERT_EQUAL(result(0)->base_offset, i);
     }
+    /* The loop had begun with it, and the CRC is not looked at again. */
+    CU_ASSERT_EQUAL(summed_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     tear_down();
 }
