@@ -20,6 +20,7 @@ import struct
 import subprocess
 import time
 
+import certificates
 import harness
 import kafka_wire as wire
 import tap
@@ -502,16 +503,17 @@ def limits_its_trace():
         serves(bus)
 
 
-def keeps_silent_clients_small():
+def keeps_silent_clients_small(connect=wire.Client, **settings):
     """So many are served without a setting."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if most < IDLE_CLIENTS * 2:
         raise tap.Skip(f"ulimit -Hn is {most}")
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with started() as bus:
-        serves(bus)
+    with started(**settings) as bus:
+        with connect(bus.kafka()[0]) as first:
+            assert first.api_versions()
         before = rss(bus)
-        clients = [client(bus) for _ in range(IDLE_CLIENTS)]
+        clients = [connect(bus.kafka()[0]) for _ in range(IDLE_CLIENTS)]
         for c in clients:
             c.api_versions(name="n" * 32000)  # leaves large buffers behind
         used = lambda: (rss(bus) - before) / IDLE_CLIENTS  # noqa: E731
@@ -519,6 +521,12 @@ def keeps_silent_clients_small():
         assert connections(bus) >= IDLE_CLIENTS
         for c in clients:
             c.close()
+
+
+def keeps_silent_tls_clients_small():
+    with certificates.folder() as folder:
+        certified = certificates.Certified(folder)
+        keeps_silent_clients_small(certified.client, **certified.settings(listeners="SSL://127.0.0.1:0"))
 
 
 def highest(records):
@@ -671,6 +679,7 @@ if os.environ.get("SANITIZED") == "yes":
     tap.skip("a silent client takes little memory", "a sanitizer takes more")
 else:
     tap.run("a silent client takes little memory", keeps_silent_clients_small)
+    tap.run("a silent client takes little memory with TLS", keeps_silent_tls_clients_small, needs=["openssl"])
 tap.run("a Fetch gives nothing beyond the high watermark", stays_below_the_watermark)
 tap.run("a topic may be deleted while it is sent", sends_what_was_deleted)
 tap.run("a segment that was cut under an answer ends the connection", survives_a_cut_file)
