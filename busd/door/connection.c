@@ -216,11 +216,15 @@ give_memory_back(struct connection *c, size_t kept)
 
 /** What is wrong with a frame that cannot be one, in the words that help most. */
 static const char *
-frame_fault(const struct connection *c)
+frame_fault(const struct connection *c, int rc)
 {
     const uint8_t *first = c->reader.data + c->reader.start;
     bool is_tls = first[0] == 22 && first[1] == 3; /* a handshake, version 3.x; RFC 8446, 5.1 */
-    return is_tls ? "it speaks TLS, which is for listeners with SSL:// or SASL_SSL://" : err_text();
+    if (is_tls)
+        return "it speaks TLS, which is for listeners with SSL:// or SASL_SSL://";
+    (void)err_remedy(rc, c->peer.authenticated ? "the limit is set by socket.request.max.bytes"
+                                               : "it is not authenticated");
+    return err_text();
 }
 
 /** Gives the next whole frame. */
@@ -229,7 +233,7 @@ next_frame(struct connection *c, const uint8_t **frame, size_t *n)
 {
     int rc = frame_reader_next(&c->reader, frame, n);
     if (rc < 0)
-        refuse(c, frame_fault(c));
+        refuse(c, frame_fault(c, rc));
     if (rc == FRAME_WANTED && c->frame_since_ms < 0 && frame_reader_waiting(&c->reader) > 0)
         c->frame_since_ms = clock_mono_ms();
     return rc == FRAME_READY;

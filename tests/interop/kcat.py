@@ -79,7 +79,7 @@ def large_messages(door):
 
 
 def large_request(door):
-    """One record that all limits of busd's own allow: it counts 100 MiB for a request."""
+    """One record that all limits of busd's own allow: here it takes requests of 100 MiB, as Kafka does."""
     door.bus.busctl("topic", "create", "huge", "-c", "max.message.bytes=100000000")
     size, path = 90_000_000, door.bus.folder / "huge"
     with open(path, "wb") as file:
@@ -176,7 +176,7 @@ def outlives_busd(door):
 
 
 kafka_bus.needs("kcat")
-with kafka_bus.Door(**{"group.min.session.timeout.ms": 1000}) as shared:
+with kafka_bus.Door(**{"group.min.session.timeout.ms": 1000, "socket.request.max.bytes": 100 << 20}) as shared:
     tap.run("lists node and topics", lists, shared)
     for one in kafka_bus.CODECS:
         tap.run(f"writes and reads with codec {one}", codec, shared, one)

@@ -203,14 +203,14 @@ def garbage():
         name = b"kept"
         body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, 1) + b"\0"
         assert other.request(1000, body), "another connection was cut too"
-    bus.busd.line(r"connection cut: a frame of \d+ bytes; at most 104857600 are accepted")
+    bus.busd.line(r"connection cut: a frame of \d+ bytes; at most 67108864 are accepted")
 
 
 def half_a_frame():
     """Who promises a lot and sends little takes no memory, and nobody else's time."""
     promised = [Raw() for _ in range(50)]
     for raw in promised:
-        raw.send(struct.pack(">i", 104857600) + b"x")
+        raw.send(struct.pack(">i", 67108864) + b"x")
     create("meanwhile")
     for raw in promised:
         raw.socket.close()

@@ -469,7 +469,7 @@ static size_t
 make_frame(uint8_t *bytes, size_t room, const struct buf *good)
 {
     static const uint32_t sizes[] = {
-        0, 1, 3, 8, 0x7fffffff, 0x80000000, 0xffffffff, 104857600, 104857601, 65536};
+        0, 1, 3, 8, 0x7fffffff, 0x80000000, 0xffffffff, 67108864, 67108865, 65536};
     size_t n = 4 + below(room - 4);
     for (size_t i = 0; i < n; i++)
         bytes[i] = (uint8_t)draw();

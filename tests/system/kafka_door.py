@@ -26,7 +26,7 @@ import kafka_wire as wire
 import tap
 
 LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL}
-FRAME_MAX = 104857600
+FRAME_MAX = 64 << 20
 CONFIGURATION = 78
 HEARTBEAT = 12
 CLONE_NEWNET, SIOCSIFFLAGS, SIOCDIFADDR, IFF_UP = 0x40000000, 0x8914, 0x8936, 1
@@ -280,11 +280,11 @@ def ends_what_it_does_not_serve():
 def refuses_large_frames():
     with started() as bus:
         bystander = client(bus)
-        for size in (FRAME_MAX + 1, 0x7FFFFFFF, -1, -(1 << 31)):
+        for size in (FRAME_MAX + 1, 100_000_000, 100 << 20, 0x7FFFFFFF, -1, -(1 << 31)):
             with client(bus) as c:
                 c.socket.sendall(struct.pack(">i", size))
                 assert c.closed(), size
-                told(bus, c.name(), "at most 104857600")
+                told(bus, c.name(), f"at most {FRAME_MAX}", "socket.request.max.bytes")
         before = rss(bus)
         clients = [client(bus) for _ in range(8)]
         for c in clients:
