@@ -35,6 +35,7 @@ tell_end(struct connection *c, const char *why)
     char line[ERR_TEXT_BYTES_MAX + 32];
     snprintf(line, sizeof line, "connection cut: %s", why);
     hall_tell(c->hall, c->name, line);
+    c->told_end = true;
 }
 
 void
@@ -362,10 +363,19 @@ is_over(struct connection *c)
                                                  (c->held_since_ms < 0 || is_gone(c)));
 }
 
+/** A request whose length promised more than came. */
+static void
+tell_truncated(struct connection *c)
+{
+    if (!c->told_end && frame_reader_waiting(&c->reader) > 0 && !frame_reader_ready(&c->reader))
+        hall_tell(c->hall, c->name, "it has left in the middle of a request");
+}
+
 void
 connection_settle(struct connection *c)
 {
     if (is_over(c)) {
+        tell_truncated(c);
         connection_free(c);
         return;
     }

@@ -105,6 +105,7 @@ struct connection {
     bool half_closed;         /* all that it sent has been read; ends when all is answered */
     bool hung_up;             /* it sends nothing more, or is gone */
     bool broken;              /* ends as soon as control is back here */
+    bool told_end;            /* the trace says why it ends */
     bool resuming;            /* in hall.resume */
     bool late;                /* counted in party.late */
     char name[80];

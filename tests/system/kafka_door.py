@@ -295,6 +295,19 @@ def refuses_large_frames():
             c.close()
 
 
+def tells_of_truncated_frames():
+    with started() as bus:
+        serves(bus)
+        for leave in (wire.Client.close, wire.Client.reset):
+            c = client(bus)
+            name = c.name()
+            c.socket.sendall(c.frame(wire.API_VERSIONS, 0, b"", 1) + struct.pack(">i", 5000) + bytes(100))
+            assert c.receive().correlation == 1
+            leave(c)
+            told(bus, name, "in the middle of a request")
+        assert bus.busd.err().count("in the middle") == 2, bus.busd.err()
+
+
 def tells_what_is_unknown():
     """Kafka's error, which many clients keep to themselves while they try again: so one line for each
     name says who misses what, and what helps."""
@@ -661,6 +674,7 @@ tap.run("clients are told the address that they came in by", advertises)
 tap.run("answers come in the order of the requests", answers_in_order)
 tap.run("unknown requests end the connection, behind the answers to those before", ends_what_it_does_not_serve)
 tap.run("frames that are too large are refused before memory is taken", refuses_large_frames)
+tap.run("who leaves in the middle of a frame is in the trace", tells_of_truncated_frames)
 tap.run("unknown topics and groups are errors, and each is told once", tells_what_is_unknown)
 tap.run("so are unknown ids of topics", tells_of_unknown_ids)
 tap.run("a request may go on behind its last field", passes_over_the_rest)
