@@ -55,10 +55,10 @@ def codec(door, name):
 def reads_what_was_local(door):
     door.bus.busctl("topic", "create", "local")
     pairs = kafka_bus.records(COUNT)
-    for name in ("none", "zstd"):
+    for name in kafka_bus.CODECS:
         door.bus.busctl("produce", "-k", SEPARATOR, "--compression", name, "local", stdin=lines(pairs))
     assert consume(door, "local") == door.local("local")
-    assert len(door.local("local")) == 2 * COUNT
+    assert len(door.local("local")) == len(kafka_bus.CODECS) * COUNT
 
 
 def headers_and_tombstones(door):
@@ -67,6 +67,10 @@ def headers_and_tombstones(door):
     there = [json.loads(line) for line in kcat(door, "-C", "-t", "h", "-e", "-J").splitlines()]
     assert there[0]["headers"] == ["a", "1", "b", ""] and there[0]["payload"] == "v", there
     assert there[1]["payload"] is None and there[1]["key"] == "k", there
+    door.bus.busctl("produce", "-H", "c=3", "-H", "c=4", "h", stdin="local\n")
+    shown = ("-e", "-f", "%h\\n")
+    local = door.bus.busctl("consume", *shown, "h").stdout
+    assert kcat(door, "-C", "-t", "h", *shown) == local == "a=1,b=\n\nc=3,c=4\n", local
 
 
 def large_messages(door):
