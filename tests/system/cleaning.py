@@ -334,6 +334,20 @@ def both_policies():
         harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
 
 
+def by_timestamp(bus):
+    """The files are all new: the newest record of a segment says how old it is, wherever it stands. Where
+    only compaction is asked for, age does not count."""
+    topics = {"kept": (7300, 7200), "mixed": (7300, 0, 7200), "aged": (7300, 7200)}
+    for name, ages_s in topics.items():
+        bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
+        send_aged(bus, name, *ages_s)
+        bus.busctl("topic", "alter", name, "-c", "retention.ms=1h", "-c", "segment.ms=1")
+    for end in (2, 3):  # so that the keeper has been all the way round
+        harness.until(lambda end=end: bus.partitions("aged")[0]["start_offset"] == end, "old records go")
+        send_aged(bus, "aged", 7200)
+    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "mixed")] == [0, 0]
+
+
 def held_space():
     """The disk space of what retention removes is free again, though its writer goes on."""
     with harness.Bus(settings=SETTINGS) as bus:
@@ -401,6 +415,7 @@ with harness.Bus(settings=SETTINGS) as shared:
     tap.run("delete.retention.ms", deletions, shared)
     tap.run("min.compaction.lag.ms", young_records, shared)
     tap.run("max.compaction.lag.ms", overdue_records, shared)
+    tap.run("retention.ms goes by the largest timestamp, and by cleanup.policy", by_timestamp, shared)
 tap.run("producer.id.expiration.ms", silent_producers)
 tap.run("retention by size, and consumers below the start", by_size)
 tap.run("cleanup.policy=compact,delete does both", both_policies)

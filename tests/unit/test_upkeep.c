@@ -12,21 +12,28 @@
 
 enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
 
-/** What is to be done with a segment whose newest record, and whose file, are of this time. */
+/** What is to be done with a segment whose newest record, and whose file, are of these times. */
 static struct store_dirt
-assess(struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms)
+assess_file(
+    struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms, int64_t closed_ms)
 {
     const struct store_rules rules = upkeep_rules(upkeep);
     const struct store_facts segment = {.next_offset = 10,
         .bytes = 1000,
         .max_timestamp = newest_ms,
         .first_timestamp = newest_ms,
-        .closed_ms = newest_ms};
+        .closed_ms = closed_ms};
     const struct store_facts_log log = {
         .segments = &segment, .count = 1, .total_bytes = 1000, .limit_offset = INT64_MAX};
     struct store_dirt dirt;
     rules.assess(rules.context, limits, &log, &dirt);
     return dirt;
+}
+
+static struct store_dirt
+assess(struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms)
+{
+    return assess_file(upkeep, limits, newest_ms, newest_ms);
 }
 
 /* A record of ten minutes ago, which after a jump by a day looks as if it were older than that. */
@@ -54,6 +61,9 @@ test_compaction(void)
     CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms - 2 * HOUR).due);
     CU_ASSERT_TRUE(assess(&upkeep, &urgent, now_ms - 2 * HOUR).due);
     CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms).passed_ms > now_ms - HOUR);
+    /* A record from the future is as old as its file, or it would hold up all behind it. */
+    CU_ASSERT_TRUE(assess_file(&upkeep, &lazy, now_ms + DAY, now_ms - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess_file(&upkeep, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
     /* At the last look it was a day earlier by the wall clock, and as late as now by the other. */
     upkeep.time.wall_ms -= DAY;
     CU_ASSERT_FALSE(assess(&upkeep, &lazy, now_ms - DAY - 10 * MINUTE).due);
