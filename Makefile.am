@@ -868,6 +868,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_producers.c \
 	tests/unit/test_protocol.c \
 	tests/unit/test_quota.c \
+	tests/unit/test_read.c \
 	tests/unit/test_recovery.c \
 	tests/unit/test_ruin.c \
 	tests/unit/test_sasl.c \

@@ -46,9 +46,9 @@ struct fetch {
 
 /** Old consumers do not know zstd and would take it for damage. */
 static int
-check_codecs(const struct api_request *r, const struct log_slice *slice)
+check_codecs(const struct log_slice *slice)
 {
-    if (r->header.api_version >= ZSTD_FROM_VERSION || !(slice->codecs & 1u << CODEC_ZSTD))
+    if (!slice->unwanted)
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
         "the records are compressed with zstd, which Fetch knows from version %d on",
@@ -87,11 +87,12 @@ read_records(struct api_request *r, struct log *log,
         .isolation = (enum log_isolation)f->isolation,
         .at_least_one = f->bytes == 0,
         .skip_empty = true,
+        .unwanted_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
         .check_bytes = &f->check_bytes,
     };
     int rc = read_slice(log, &options, slice);
     if (rc >= 0)
-        rc = check_codecs(r, slice);
+        rc = check_codecs(slice);
     if (rc < 0) {
         log_slice_release(slice);
         return rc;

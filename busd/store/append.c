@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "shm/append.h"
 
+#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "record/batch_header.h"
 #include "shm/lock.h"
 #include "store/private.h"
 
@@ -120,7 +122,10 @@ note_verified(struct log *log, const struct shm_tail *before, const struct appen
     if (log_tail(log, &tail) < 0 || tail.seq != before->seq ||
         tail.position - before->position != (int64_t)batch->size_bytes)
         return;
-    spans_add(&segments_active(log)->verified, before->position, tail.position);
+    struct segment *active = segments_active(log);
+    int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
+    spans_add(&active->verified, before->position, tail.position);
+    active->codecs |= 1u << (attributes & BATCH_ATTR_CODEC);
 }
 
 static int

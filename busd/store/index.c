@@ -297,6 +297,7 @@ struct search {
     uint32_t count;
     int64_t base_offset;
     int64_t key;
+    int64_t position; /* of the offset index, a second key */
     bool (*below)(const struct search *search, const uint8_t *p);
 };
 
@@ -321,9 +322,10 @@ search_run(const struct search *search, uint32_t *border)
 }
 
 static bool
-offset_not_above(const struct search *search, const uint8_t *p)
+entry_not_above(const struct search *search, const uint8_t *p)
 {
-    return decode(p, search->base_offset).offset <= search->key;
+    struct index_entry entry = decode(p, search->base_offset);
+    return entry.offset <= search->key && entry.position <= search->position;
 }
 
 static bool
@@ -356,19 +358,27 @@ find(const struct index_files *files, const char *suffix, struct search *search,
 }
 
 int
-index_find_offset(const struct index *index, const struct index_files *files, int64_t offset,
-    struct index_entry *entry)
+index_find_within(const struct index *index, const struct index_files *files,
+    struct index_entry most, struct index_entry *entry)
 {
     uint8_t p[INDEX_TIME_ENTRY_BYTES];
     bool found;
     struct search search = {.entry_bytes = INDEX_ENTRY_BYTES,
         .count = index->entries,
         .base_offset = files->base_offset,
-        .key = offset,
-        .below = offset_not_above};
+        .key = most.offset,
+        .position = most.position,
+        .below = entry_not_above};
     int rc = find(files, ".index", &search, p, &found);
     *entry = rc == 0 && found ? decode(p, files->base_offset) : (struct index_entry){.offset = -1};
     return rc;
+}
+
+int
+index_find_offset(const struct index *index, const struct index_files *files, int64_t offset,
+    struct index_entry *entry)
+{
+    return index_find_within(index, files, (struct index_entry){offset, INT64_MAX}, entry);
 }
 
 int

@@ -97,6 +97,10 @@ int index_sync(const struct index_files *files);
 int index_find_offset(const struct index *index, const struct index_files *files, int64_t offset,
     struct index_entry *entry);
 
+/** The same for the last entry whose offset and position are both ≤ those of `most`. */
+int index_find_within(const struct index *index, const struct index_files *files,
+    struct index_entry most, struct index_entry *entry);
+
 /** The last time entry with a timestamp < `timestamp`, or {-1, -1}. 0 or a failure. */
 int index_find_time(const struct index *index, const struct index_files *files, int64_t timestamp,
     struct index_time_entry *entry);

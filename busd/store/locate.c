@@ -95,6 +95,7 @@ log_verified(struct segment *segment, struct walk *walk)
     if (rc != 1)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
     spans_add(&segment->verified, from, to);
+    segment->codecs |= 1u << batch_codec(&walk->batch);
     return 1;
 }
 

@@ -118,6 +118,7 @@ struct log_read_options {
     enum log_isolation isolation;
     bool at_least_one; /* the first batch is given even if it is larger than max_bytes */
     bool skip_empty; /* no batches that compaction has emptied, if the segment has others behind */
+    unsigned unwanted_codecs; /* bits 1 << enum codec: the slice tells whether it has one */
     /* How many bytes may yet be read to check them, if nobody has before; counted down, and 0 when
      * the slice ends for that reason. Borrowed; NULL: all. at_least_one goes before it. */
     size_t *check_bytes;
@@ -131,7 +132,7 @@ struct log_slice {
     size_t bytes;          /* 0: nothing to give */
     int64_t first_offset;  /* base offset of the first batch: may lie below the offset asked for */
     int64_t next_offset;   /* behind the last batch; without bytes the offset asked for */
-    unsigned codecs;       /* bit 1 << enum codec for each that a batch has */
+    bool unwanted;         /* a batch has one of the unwanted_codecs */
     bool more;             /* behind it was more that the reader may see */
     bool has_records;      /* false: compaction has emptied all of its batches */
 };

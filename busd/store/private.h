@@ -83,6 +83,7 @@ struct segment {
     int64_t first_timestamp; /* of its first batch, once it is closed; -1 none */
     int64_t closed_ms;       /* when the file of a closed one was written last; 0 not known yet */
     struct spans verified;   /* bytes whose CRCs were seen to be right */
+    unsigned codecs;         /* bit 1 << enum codec for each that was seen among those */
     struct log_file *file;   /* a reference, or NULL */
     struct index index;
 };

@@ -8,6 +8,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
+enum { LEAP_BYTES_MIN = 32 * 1024 }; /* fewer are read sooner than the index is searched */
+
 /* A read on its way. */
 struct reading {
     struct log *log;
@@ -16,6 +18,7 @@ struct reading {
     struct segment *segment;
     struct walk walk;
     struct log_slice *slice;
+    bool leapt; /* or has tried to */
 };
 
 int
@@ -87,10 +90,11 @@ add_batch(struct reading *reading)
     if (first) {
         slice->position = walk->batch_position;
         slice->first_offset = walk->batch.base_offset;
-        slice->codecs = 0;
+        slice->unwanted = false;
     }
     slice->bytes = before + bytes;
-    slice->codecs |= 1u << batch_codec(&walk->batch);
+    if (reading->options->unwanted_codecs & 1u << batch_codec(&walk->batch))
+        slice->unwanted = true;
     slice->has_records = slice->has_records || walk->batch.count > 0;
     slice->next_offset = batch_next_offset(&walk->batch);
     return 1;
@@ -104,15 +108,81 @@ is_long_enough(const struct reading *reading)
            (slice->has_records || !reading->options->skip_empty);
 }
 
+/* Adds all up to a place between two batches to the slice, and goes on from there. */
+static void
+land(struct reading *reading, int64_t position, int64_t offset)
+{
+    reading->slice->bytes = (size_t)(position - reading->slice->position);
+    reading->slice->next_offset = offset;
+    walk_seek(&reading->walk, position, offset);
+}
+
+/* To the last batch that the index knows within `reach`, if it is what the index says. */
+static void
+leap_by_index(struct reading *reading, int64_t reach)
+{
+    struct walk *walk = &reading->walk;
+    struct index_files files = segment_index_files(reading->log, reading->segment);
+    struct index_entry entry, most = {.offset = reading->bound - 1, .position = reach};
+    int64_t from = walk->position;
+    if (segment_index(reading->log, reading->segment) < 0 ||
+        index_find_within(&reading->segment->index, &files, most, &entry) < 0 ||
+        entry.position <= from)
+        return;
+    walk_seek(walk, entry.position, -1);
+    if (walk_next(walk) == WALK_BATCH && batch_next_offset(&walk->batch) == entry.offset + 1 &&
+        walk->batch.base_offset > reading->slice->next_offset)
+        land(reading, entry.position, walk->batch.base_offset);
+    else
+        land(reading, from, reading->slice->next_offset);
+}
+
+/* Whether the file still goes up to the end of the walk. */
+static bool
+is_whole(const struct walk *walk)
+{
+    uint8_t last;
+    return walk_read(walk->fd, &last, 1, walk->end - 1) == 0;
+}
+
+/* To read the headers of small batches is to read all of them. Those that were verified have
+ * nothing more to tell, so the slice takes them unseen. */
+static void
+leap(struct reading *reading)
+{
+    const struct walk *walk = &reading->walk;
+    int64_t end_offset = segment_end_offset(reading->log, reading->segment);
+    int64_t reach = spans_reach(&reading->segment->verified, walk->position);
+    if ((size_t)(reach - reading->slice->position) > reading->options->max_bytes)
+        reach = reading->slice->position + (int64_t)reading->options->max_bytes;
+    if (reach >= walk->end && end_offset <= reading->bound && is_whole(walk))
+        land(reading, walk->end, end_offset);
+    else if (reach - walk->position >= LEAP_BYTES_MIN)
+        leap_by_index(reading, reach);
+    reading->leapt = true;
+}
+
+static bool
+may_leap(const struct reading *reading)
+{
+    const struct walk *walk = &reading->walk;
+    return !reading->leapt && reading->slice->has_records && walk->position < walk->end &&
+           walk->batch.length < WALK_LARGE_BATCH_BYTES &&
+           !(reading->segment->codecs & reading->options->unwanted_codecs);
+}
+
 static int
 collect(struct reading *reading)
 {
     struct log_slice *slice = reading->slice;
     bool visible = batch_next_offset(&reading->walk.batch) <= reading->bound;
     int rc;
-    while ((rc = add_batch(reading)) == 1)
-        if (is_long_enough(reading) || walk_next(&reading->walk) != WALK_BATCH)
+    while ((rc = add_batch(reading)) == 1 && !is_long_enough(reading)) {
+        if (may_leap(reading))
+            leap(reading);
+        if (walk_next(&reading->walk) != WALK_BATCH)
             break;
+    }
     if (slice->bytes == 0)
         return rc < 0 ? rc : visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
     slice->file = log_file_ref(reading->segment->file);

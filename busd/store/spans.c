@@ -1,13 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "store/spans.h"
 
+int64_t
+spans_reach(const struct spans *spans, int64_t from)
+{
+    for (const struct span *span = spans->list; span < spans->list + SPANS; span++)
+        if (from >= span->from && from < span->to)
+            return span->to;
+    return from;
+}
+
 bool
 spans_have(const struct spans *spans, int64_t from, int64_t to)
 {
-    for (const struct span *span = spans->list; span < spans->list + SPANS; span++)
-        if (from >= span->from && to <= span->to)
-            return true;
-    return false;
+    return spans_reach(spans, from) >= to;
 }
 
 void

@@ -20,6 +20,9 @@ struct spans {
 /** Whether all from `from` up to `to` is there. */
 bool spans_have(const struct spans *spans, int64_t from, int64_t to);
 
+/** Up to where all is there from `from` on; `from` itself when nothing is. */
+int64_t spans_reach(const struct spans *spans, int64_t from);
+
 /** Adds a stretch, and joins what it touches. Without a place for it the shortest one is forgotten.
  */
 void spans_add(struct spans *spans, int64_t from, int64_t to);

@@ -12,8 +12,8 @@
 #include <unistd.h>
 
 enum {
-    LARGE_BATCH_BYTES = 8192, /* behind a batch of this size only a header is read ahead */
     SMALL_WINDOW_BYTES = 512,
+    WINDOW_GROWTH = 8, /* so that the second one holds what lies between two index entries */
     TRIED_BYTES_MAX = 256 * 1024 * 1024, /* in vain, until walk_resync() gives up */
 };
 
@@ -100,9 +100,11 @@ need_header(struct walk *walk)
         want = (size_t)(walk->end - walk->position);
     if (window_have(walk, walk->position) >= want)
         return 0;
-    /* Of the first batch nothing is known: a window too many costs more than a call too many. */
-    bool large = walk->batch.length == 0 || walk->batch.length >= LARGE_BATCH_BYTES;
-    return window_fill(walk, walk->position, large ? SMALL_WINDOW_BYTES : WALK_WINDOW_BYTES);
+    /* Of the first batch nothing is known, and most walks are short: a window too many costs more
+     * than a call too many, so it grows step by step. */
+    bool large = walk->batch.length == 0 || walk->batch.length >= WALK_LARGE_BATCH_BYTES;
+    size_t ahead = large ? 0 : WINDOW_GROWTH * walk->window_bytes;
+    return window_fill(walk, walk->position, SMALL_WINDOW_BYTES + ahead);
 }
 
 /* The offsets are not covered by the CRC, so they must fit each other. */

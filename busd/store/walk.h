@@ -11,7 +11,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { WALK_WINDOW_BYTES = 64 * 1024 };
+enum {
+    WALK_WINDOW_BYTES = 64 * 1024,
+    WALK_LARGE_BATCH_BYTES = 8192, /* behind a batch of this size only a header is read ahead */
+};
 
 struct walk {
     int fd;                    /* borrowed */

@@ -600,10 +600,10 @@ def survives_a_cut_file():
         serves(bus)
 
 
-def copies_no_batch():
+def copies_no_batch(*shape):
     """The batches of a Fetch go from the file to the socket; busd reads headers only."""
     with started(**LARGE) as bus:
-        sent = fill(bus)
+        sent = fill(bus, *shape)
         with client(bus) as c:
             answer, moved = bus.moved(lambda: c.fetch("t", 0))
         by_kernel = [n for name, n in moved if name == "sendfile"]
@@ -650,14 +650,14 @@ def can_connect(bus):
         return not c.closed()
 
 
-def fill(bus):
-    """Makes topic t with BATCHES batches of BATCH_RECORDS records; how many bytes."""
+def fill(bus, batches=BATCHES, records=BATCH_RECORDS):
+    """Makes topic t with so many batches of so many records; how many bytes."""
     bus.busctl("topic", "create", "t")
-    batch = wire.batch([VALUE] * BATCH_RECORDS)
+    batch = wire.batch([VALUE] * records)
     with client(bus) as c:
-        for _ in range(BATCHES):
+        for _ in range(batches):
             c.produce("t", batch)
-    return BATCHES * len(batch)
+    return batches * len(batch)
 
 
 tap.run("it listens on IPv4 and IPv6 and tells its ports", listens)
@@ -699,5 +699,6 @@ tap.run("a topic may be deleted while it is sent", sends_what_was_deleted)
 tap.run("a segment that was cut under an answer ends the connection", survives_a_cut_file)
 tap.run("a Fetch checks what is new piece by piece", checks_piece_by_piece)
 tap.run("a Fetch copies no batches", copies_no_batch, needs=["strace"])
+tap.run("nor small ones", copies_no_batch, 1000, 4, needs=["strace"])
 tap.run("small answers leave at once", holds_nothing_back, needs=["strace"])
 tap.done()

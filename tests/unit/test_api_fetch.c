@@ -396,9 +396,15 @@ static void
 test_zstd_for_old_clients(void)
 {
     set_up();
+    produce(1);
     CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 300, 1, CODEC_ZSTD), NULL), 0);
-    struct asking a = from(0);
+    produce(1);
+    struct asking a = from(301);
     a.version = 9;
+    CU_ASSERT_EQUAL(fetch(&a)->error_code, 0);
+    a.offset = 1;
+    CU_ASSERT_EQUAL(fetch(&a)->error_code, BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE);
+    a.offset = 0;
     const struct fetch_response_topic_partition *p = fetch(&a);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE);
     CU_ASSERT_EQUAL(p->records.len, 0);
