@@ -83,7 +83,7 @@ for name in kcat openssl python3 strace; do
     path=$(PATH=/usr/bin:/bin command -v "$name") && program "$path"
 done
 program /usr/lib/python3.*/lib-dynload/*.so \
-    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/worker}
+    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/worker,tests/lib/.libs/faultshim.so}
 take "$top_srcdir"/tests/{lib,system}
 copied=$root/lib/modules/${modules##*/}
 mkdir "$copied"

@@ -164,7 +164,7 @@ def nobody_reads():
 def topics_come_and_go():
     with harness.Bus() as bus:
         started(bus, "t")
-        one = member(bus, "t", "later")
+        one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")  # a poll is to meet the deletion
         one.line(r"no topic later.*waiting for it")
         one.line(r"assigned t-0@0$")
         started_later = bus.busctl("topic", "create", "later")

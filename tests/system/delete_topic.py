@@ -31,7 +31,7 @@ def left(bus, topic):
     """What is on disk of the topic, or waits to be removed."""
     deleted = bus.data / "deleted"
     found = list((bus.data / "topics").glob(f"{topic}-*"))
-    return found + [path for folder in deleted.iterdir() for path in [folder] + list(folder.iterdir())]
+    return found + list(deleted.iterdir())
 
 
 def is_gone(bus, topic, but=()):

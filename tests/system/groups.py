@@ -53,6 +53,11 @@ class Group:
             member.signal(signal.SIGSTOP)
             member.stopped()
 
+    def is_stable(self):
+        """Whether busd knows all that live: one that has yet to join looks like one that is idle."""
+        rows = [row for row in self.bus.json("group", "list") if row["group"] == self.name]
+        return [(row["state"], row["members"]) for row in rows] == [("Stable", len(self.live))]
+
     def balanced(self):
         """Until the partitions are shared out evenly among those that live, and all of them read."""
 
@@ -260,6 +265,7 @@ def killed_and_stopped(strategy):
         group = Group(bus, producer, strategy)
         for _ in range(6):
             group.join()
+        harness.until(group.is_stable, "all have joined")
         group.balanced()
         stopped = next(member for member in group.live if owned(member))
         group.part(stopped, "stop")

@@ -198,7 +198,8 @@ def unreadable_at_start():
 def metadata(call):
     """LMDB cannot write: changes are refused, records go on, a restart brings everything back."""
     with harness.Bus(settings=SETTINGS) as bus:
-        rig = Rig(bus, f"before:{call}@data.mdb:1+:EIO")
+        patient = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is started anew
+        rig = Rig(bus, f"before:{call}@data.mdb:1+:EIO", *patient)
         bus.busctl("topic", "create", "before")
         rig.on()
         for _ in range(3):

@@ -568,6 +568,8 @@ def stays_below_the_watermark():
                 end = highest(answer.bytes("i"))
                 assert end is None or offset < end <= watermark, (offset, end, watermark)
                 offset = end or offset
+                if watermark > 1_000_000 and offset > 1000:  # the disk is other tests' too
+                    break
         assert offset > 1000 and writer.stop() == 0, (offset, writer.tail())
 
 

@@ -16,6 +16,7 @@
  *                              "offset OFFSET"
  *   seek TOPIC PARTITION OFFSET
  *   member                     "member GENERATION ID"
+ *   link                       "connected" or "disconnected"
  *   close
  *
  * Callbacks tell "assigned|revoked|lost TOPIC PARTITION OFFSET" and "stored COUNT ERROR TEXT".
@@ -165,6 +166,10 @@ perform(const char *const *words, int count)
         return bus_unsubscribe(consumer);
     if (strcmp(verb, "member") == 0)
         return do_member();
+    if (strcmp(verb, "link") == 0) {
+        puts(bus_connected(bus) ? "connected" : "disconnected");
+        return 0;
+    }
     if (strcmp(verb, "faithful") == 0) {
         faithful = true;
         return 0;

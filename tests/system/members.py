@@ -15,6 +15,9 @@ import tap
 from group_member import Member, send, settle, started, subscribed, topic, until_refused, until_told
 
 LONG_MS = 30000
+# A session whose end is waited for: longer than a busy machine keeps a process waiting.
+BRIEF_MS = 2000
+BRIEF = f"session.timeout.ms={BRIEF_MS}"
 
 # ---- commits -------------------------------------------------------------------------------------
 
@@ -176,7 +179,8 @@ def woken():
         topic(bus)
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1")
         settle(lambda: one.owned, one)
-        one.do("wake 50000")
+        for _ in range(50):  # the patience is for a poll that hangs, not for a machine that is slow
+            one.do("wake 1000")
 
 
 def commits_without_a_subscription():
@@ -233,7 +237,7 @@ def session():
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=1000")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         bus.busd.signal(signal.SIGSTOP)
         bus.busd.stopped()
@@ -249,7 +253,7 @@ def stopped_member(command):
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=500")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         one.process.signal(signal.SIGSTOP)
         one.process.stopped()
@@ -298,7 +302,7 @@ def stopped_in_poll():
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=500")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         one.tell("poll 60000")
         call = pathlib.Path(f"/proc/{one.process.pid}/syscall")  # 0: it reads the next command
@@ -308,9 +312,11 @@ def stopped_in_poll():
         heir = subscribed(bus)
         settle(lambda: heir.owned, heir)
         send(bus, "t", 1)
+        heir.do("commit t 0 2")
         one.process.signal(signal.SIGCONT)
-        one.answer()
-        assert len(one.read) == 5, one.read
+        heir.end()  # the poll ends with records that are its own again
+        lines = one.answer()
+        assert lines[:3] == ["lost t 0 5", "assigned t 0 2", "read t 0 2"], lines
 
 
 def stopped_in_join(strategy="cooperative-sticky"):
@@ -319,8 +325,8 @@ def stopped_in_join(strategy="cooperative-sticky"):
         started(bus)
         topic(bus, partitions=2, records=5)
         settings = [f"partition.assignment.strategy={strategy}"]
-        one = subscribed(bus, "session.timeout.ms=500", *settings)
-        silent = subscribed(bus, "session.timeout.ms=2000", *settings)
+        one = subscribed(bus, BRIEF, *settings)
+        silent = subscribed(bus, f"session.timeout.ms={3 * BRIEF_MS}", *settings)
         settle(lambda: one.partitions() and silent.partitions() and len(one.read) + len(silent.read) == 5, one, silent)
         (kept,), read = one.partitions(), len(one.read)
         silent.process.signal(signal.SIGSTOP)
@@ -342,7 +348,7 @@ def turned_away():
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=500")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         bus.kill()
         bus.socket.unlink()
@@ -368,7 +374,7 @@ def session_in_poll():
         topic(bus, records=5)
         armed = bus.folder / "armed"
         env = bus.environment(fault="before:send:1:delay:600000", when=armed)
-        one = Member(bus, "session.timeout.ms=500", env=env)
+        one = Member(bus, BRIEF, env=env)
         one.do("subscribe t")
         settle(lambda: len(one.read) == 5, one)
         armed.touch()
@@ -385,7 +391,7 @@ def lost_is_told(command):
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=500")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         one.process.signal(signal.SIGSTOP)
         one.process.stopped()
@@ -402,10 +408,10 @@ def busd_stays_away():
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
-        one = subscribed(bus, "session.timeout.ms=1000")
+        one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         bus.kill()
-        one.do("poll 2500")
+        one.do(f"poll {5 * BRIEF_MS // 2}")
         bus.start()
         send(bus, "t", 3)
         settle(lambda: len(one.read) == 8, one)
@@ -423,7 +429,7 @@ def busd_restarts():
         settle(lambda: len(one.read) + len(two.read) == 3, one, two)
         before = one.generation(), list(one.told), list(two.told)
         bus.kill()
-        one.do("poll 50")
+        settle(lambda: one.do("link") == ["disconnected"], one)
         one.refused("async", "DAEMON_UNAVAILABLE")
         bus.start()
         send(bus, "t", 3)

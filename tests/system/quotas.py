@@ -69,6 +69,7 @@ def keeps_what_was_sent():
     """A client that sends without wanting answers and leaves: nothing behind a pause is lost."""
     with started(**{"quota.producer.default": RATE}) as bus:
         with wire.Client(bus.kafka()[0]) as client:
+            assert client.api_versions()  # busd has to learn who it is before it is gone
             for _ in range(6):
                 client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(RATE // 2), acks=0))
         ends = lambda: [row["end_offset"] for row in bus.json("topic", "offsets", "t")]  # noqa: E731

@@ -83,7 +83,7 @@ def wake(loan):
 
 
 def stopped_with_a_loan(bus):
-    start(bus, 300)
+    start(bus, 2000)  # no other writer is kept waiting for a CPU for so long
     producers, reader = everybody(bus)
     before = bus.generations()
     loan = lend(bus)

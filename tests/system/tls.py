@@ -27,13 +27,14 @@ VERSIONS = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3
 
 
 @contextlib.contextmanager
-def started():
-    """busd with a listener without TLS and one with, and a topic t that sockets cannot hold."""
-    settings = {"listeners": "127.0.0.1:0,SSL://127.0.0.1:0", "log.segment.bytes": 64 << 20}
+def started(segment_bytes=64 << 20, fault=None):
+    """busd with a listener without TLS and one with, and a topic t that sockets cannot hold. The fault
+    waits for the file "armed"."""
+    settings = {"listeners": "127.0.0.1:0,SSL://127.0.0.1:0", "log.segment.bytes": segment_bytes}
     with certificates.folder() as folder:
         certified = certificates.Certified(folder)
         with harness.Bus(settings=certified.settings(**settings)) as bus:
-            bus.start()
+            bus.start(env=bus.environment(fault=fault, when=bus.folder / "armed"))
             bus.busctl("topic", "create", "t")
             with wire.Client(bus.kafka()[0]) as client:
                 for _ in range(BATCHES):
@@ -66,13 +67,13 @@ def tells_who_encrypts():
 
 
 def tells_cut_file(version):
-    with started() as (bus, certified):
+    """A closed segment; the one that is written to is mended, and as long as before in a moment."""
+    with started(segment_bytes=9 << 20) as (bus, certified):
         with certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=MOST))
             slow.take(1 << 16)
-            for path in sorted(bus.partition_folder("t").glob("*.log")):
-                os.truncate(path, 4096)
-            assert slow.rest() < BATCHES * BATCH_RECORDS * VALUE_BYTES
+            os.truncate(min(bus.partition_folder("t").glob("*.log")), 4096)
+            assert slow.rest() < 8 << 20
             bus.busd.line(f"{slow.name()}.*shorter")
 
 
@@ -102,7 +103,8 @@ def hello():
 
 def greets_between():
     """Many who want to agree on keys do not hold up who has come before them."""
-    with started() as (bus, _), wire.Client(bus.kafka()[0]) as guest, contextlib.ExitStack() as stack:
+    with started(fault="before:sendmsg:1:stop") as (bus, _), contextlib.ExitStack() as stack:
+        guest = stack.enter_context(wire.Client(bus.kafka()[0]))
         assert guest.brokers()
         address, greeting = bus.kafka()[1], hello()
         crowd = [stack.enter_context(wire.Client(address)) for _ in range(CROWD)]
@@ -112,12 +114,13 @@ def greets_between():
         for client in crowd:
             client.socket.sendall(greeting)
         guest.send(wire.API_VERSIONS, 0, b"")
+        (bus.folder / "armed").touch()  # OpenSSL uses write(): the next sendmsg() is for the guest
         bus.busd.signal(signal.SIGCONT)
-        guest.receive()
-        bus.busd.signal(signal.SIGSTOP)
+        harness.until((bus.folder / "faults").exists, "the guest's turn")
         bus.busd.stopped()
         greeted = len(select.select([client.socket for client in crowd], [], [], 0)[0])
         bus.busd.signal(signal.SIGCONT)
+        guest.receive()
         assert greeted < CROWD // 2, greeted
         assert all(client.take(1) for client in crowd)  # each in its turn
 

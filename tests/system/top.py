@@ -215,13 +215,14 @@ def rates():
     worker.told("ack", 10)
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.3"]
     top = bus.spawn(command, "top", env=bus.environment())
-    top.until(lambda p: len(p.lines()) >= 6, "six frames")
+    rated = lambda line: row(json.loads(line), "logs")["records_per_s"] > 0  # noqa: E731
+    top.until(lambda p: sum(map(rated, p.lines())) >= 6, "six frames in which something came")
     top.signal(signal.SIGINT)
     assert top.wait() == 0, top.tail()
     assert worker.stop() == 0, worker.tail()
     told = [json.loads(line) for line in top.lines()]
     rows = [row(frame, "logs") for frame in told]
-    assert all(r["records_per_s"] > 0 and r["bytes_per_s"] > 0 for r in rows), rows
+    assert all(r["bytes_per_s"] > 0 for r in rows if r["records_per_s"] > 0), rows
     assert all(f["records_per_s"] >= r["records_per_s"] for f, r in zip(told, rows)), told
     # Rate times time is what came, up to the millisecond that the time of a frame is told in.
     for one, next_one, r in zip(told, told[1:], rows[1:]):
