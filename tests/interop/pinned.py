@@ -29,7 +29,7 @@ def of_debian(name):
 
 def of_npm(name):
     path = harness.BUILD / CLIENTS / "node_modules" / name / "package.json"
-    return path.exists() and json.loads(path.read_text())["version"]
+    return path.exists() and json.loads(path.read_text())["version"].removeprefix("v")
 
 
 if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
