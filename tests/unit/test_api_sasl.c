@@ -79,7 +79,7 @@ static void
 prove(const char *bare, const char *challenge, const uint8_t *with, struct buf *last)
 {
     uint8_t key[CRYPTO_BYTES_MAX], stored[CRYPTO_BYTES_MAX], signature[CRYPTO_BYTES_MAX];
-    char text[600], plain[300];
+    char text[1024], plain[300];
     int nonce = (int)strcspn(challenge, ",");
     snprintf(plain, sizeof plain, "c=biws,%.*s", nonce, challenge);
     snprintf(text, sizeof text, "%s,%s,%s", bare, challenge, plain);
