@@ -209,6 +209,10 @@ answer_produce(struct fake_busd *fake, const struct fake_request *request)
             view_of(fake, from->index), &batch, clock_mono_ns() + INT64_C(10000000000), &result);
         partition.base_offset = rc == 0 ? result.base_offset : -1;
     }
+    if (rc == APPEND_NO_ROOM) {
+        rc = -BUS_ERR_DISK_FULL;
+        partition.error_message = "no room";
+    }
     partition.error_code = err_to_wire(rc);
     if (wanted->acks != 0)
         fake_answer(request, &answer, NULL, 0);

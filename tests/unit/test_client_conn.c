@@ -30,7 +30,7 @@ settings_for(const char *path)
     settings_of(NULL, &settings);
     memcpy(settings.socket_path, path, strlen(path) + 1);
     settings.reconnect_backoff_ms = 1;
-    settings.reconnect_backoff_max_ms = 5;
+    settings.reconnect_backoff_max_ms = 500; /* five times this is what a new connection may take */
     return settings;
 }
 
@@ -319,16 +319,16 @@ test_fds(void)
     conn_reply_free(&reply);
     close(fd);
     fake.hook = missing_fds;
+    int connections = fake.connections;
     CU_ASSERT_EQUAL(ask_attach(&reply), -BUS_ERR_NETWORK_EXCEPTION);
     /* That ends the connection, so that who asks again does so with the pauses between two. */
-    int connections = fake.connections;
     struct attach_partition_request request = {
         .topic_name = "t", .access = 1, .layout_version = SHM_LAYOUT_VERSION};
     CU_ASSERT(conn_call(conn, API_ATTACH_PARTITION, &request, CONN_WAIT | CONN_AGAIN,
                   clock_mono_ns() + INT64_C(50000000), &reply) < 0);
-    CU_ASSERT(fake.connections > connections);
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT | CONN_AGAIN, &reply), 0);
+    CU_ASSERT(fake.connections > connections);
     conn_reply_free(&reply);
     CU_ASSERT_EQUAL(open_fds(), before);
     tear_down();

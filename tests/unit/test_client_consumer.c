@@ -28,7 +28,7 @@ configure(const char *const *pairs)
     struct bus_config *config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "reconnect.backoff.ms", "1"), 0);
-    CU_ASSERT_EQUAL(bus_config_set(config, "reconnect.backoff.max.ms", "5"), 0);
+    CU_ASSERT_EQUAL(bus_config_set(config, "reconnect.backoff.max.ms", "500"), 0);
     for (; pairs && *pairs; pairs += 2)
         CU_ASSERT_EQUAL(bus_config_set(config, pairs[0], pairs[1]), 0);
     return config;

@@ -29,6 +29,8 @@ static int64_t end_offset, producer_id;
 static int batches, appended, refused, repeated, last_epoch;
 static int delivered, failed;
 static int64_t last_delivered;
+/* Held while records are queued: the troubles need batches behind the one that they strike. */
+static pthread_mutex_t queueing = PTHREAD_MUTEX_INITIALIZER;
 
 static void
 answer(const struct fake_request *request, int code, int64_t offset)
@@ -79,6 +81,8 @@ on_produce(struct fake_busd *busd, const struct fake_request *request)
     struct batch_header header;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
     CU_ASSERT_TRUE(batch_crc_ok(records->data, (size_t)records->len));
+    pthread_mutex_lock(&queueing);
+    pthread_mutex_unlock(&queueing);
     producer_id = header.producer_id;
     struct producer_batch batch = {.producer_id = header.producer_id,
         .epoch = header.producer_epoch,
@@ -162,10 +166,12 @@ static void
 run(enum trouble wanted)
 {
     set_up(wanted);
+    pthread_mutex_lock(&queueing);
     for (int i = 0; i < RECORDS; i++) {
         struct bus_message message = small();
         CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     }
+    pthread_mutex_unlock(&queueing);
     tear_down();
     CU_ASSERT_EQUAL(delivered, RECORDS);
 }
