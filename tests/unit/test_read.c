@@ -14,6 +14,7 @@
 enum {
     BATCHES = 2000, /* of one record */
     VALUE_BYTES = 400,
+    SEGMENT_BYTES = 2 << 20,
     LITTLE_BYTES = 16 * 1024, /* what lies between two index entries at either end, and some more */
 };
 
@@ -35,7 +36,7 @@ set_up(void)
     free(fixture_batch(1, VALUE_BYTES, 1, &bytes));
     size = (int64_t)bytes;
     fixture_init(&fixture);
-    fixture.options.segment_bytes = 8 << 20;
+    fixture.options.segment_bytes = SEGMENT_BYTES;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     append(BATCHES);
 }
@@ -73,6 +74,17 @@ test_to_the_end(void)
 }
 
 static void
+test_closed_segment(void)
+{
+    set_up();
+    int64_t held = SEGMENT_BYTES / size;
+    append((int)held);
+    CU_ASSERT(gives(at_most(0, INT64_MAX), held) < LITTLE_BYTES);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, held), BATCHES + held);
+    fixture_fini(&fixture);
+}
+
+static void
 test_max_bytes(void)
 {
     set_up();
@@ -85,15 +97,23 @@ test_max_bytes(void)
     fixture_fini(&fixture);
 }
 
+static const struct log_read_options durable = {
+    .max_bytes = SIZE_MAX, .isolation = LOG_READ_DURABLE};
+
 static void
-test_bound(void)
+set_up_partly_durable(void)
 {
-    struct log_read_options durable = {.max_bytes = SIZE_MAX, .isolation = LOG_READ_DURABLE};
     set_up();
     int64_t deadline_ns = clock_mono_ns() + 60 * INT64_C(1000000000);
     CU_ASSERT_EQUAL(log_flush(fixture.log, BATCHES, deadline_ns), LOG_FLUSHED);
     append(500);
     fixture_serve(&fixture);
+}
+
+static void
+test_bound(void)
+{
+    set_up_partly_durable();
     CU_ASSERT(gives(durable, BATCHES) < LITTLE_BYTES);
     fixture_fini(&fixture);
 }
@@ -130,10 +150,12 @@ shift_index(int64_t bytes)
 static void
 test_wrong_index(void)
 {
-    set_up();
-    fixture_serve(&fixture);
+    set_up_partly_durable();
     shift_index(1);
     gives(at_most(0, 1000 * size), 1000);
+    /* Now it names real batches, but later ones: some that this reader may not see. */
+    shift_index(100 * size - 1);
+    gives(durable, BATCHES);
     fixture_fini(&fixture);
 }
 
@@ -153,6 +175,7 @@ test_cut_file(void)
 
 static const struct unit_case cases[] = {
     {"up to the end of the log it needs no index", test_to_the_end},
+    {"ends with a closed segment", test_closed_segment},
     {"keeps to max_bytes", test_max_bytes},
     {"keeps to what the reader may see", test_bound},
     {"passes over nothing that was not verified", test_unverified},
