@@ -5,7 +5,7 @@
  * took. All the while feeders write 1 KiB records at a fixed rate into two other topics. Alone,
  * these topics keep all; then one is compacted and the other one is cut short, again and again.
  *
- * bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned]]]]
+ * bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned|apart]]]]
  *
  * A round measures alone, beside, beside, alone, for SECONDS (2) each; there are 15, 10 at least.
  * On a machine with two CPUs the p99 of one phase is what else ran just then, so a pair says
@@ -16,6 +16,7 @@
  *
  * Producer and consumer run where the kernel puts them, as programs do. "pinned" gives each a CPU
  * that it cannot leave: then it waits for whoever has that one, though the other may be idle.
+ * "apart" keeps CPU 0 for the two, and the feeders on CPU 1; start busd with taskset -c 1 for that.
  */
 #include "bench/witness.h"
 
@@ -51,7 +52,11 @@ enum {
 };
 
 static const char stream[] = "beside-stream";
-static bool pinned;
+static const struct placement {
+    const char *name;
+    int producer, consumer, feeders; /* CPUs; -1: any */
+} placements[] = {{"", -1, -1, -1}, {"pinned", 0, 1, -1}, {"apart", 0, 0, 1}};
+static const struct placement *placement;
 static const char *const fed[] = {"beside-compact", "beside-delete"};
 
 struct shared {
@@ -105,13 +110,13 @@ wait_until(int64_t when_ns)
 }
 
 static void
-pin(size_t cpu)
+pin(int cpu)
 {
     cpu_set_t set;
-    if (!pinned)
+    if (cpu < 0)
         return;
     CPU_ZERO(&set);
-    CPU_SET(cpu, &set);
+    CPU_SET((size_t)cpu, &set);
     sched_setaffinity(0, sizeof set, &set);
 }
 
@@ -148,7 +153,7 @@ consume(struct shared *shared, const char *socket)
     struct bus_consumer *consumer;
     struct bus_assignment assignment = {.topic = stream, .offset = BUS_OFFSET_END};
     struct bus_record record;
-    pin(1);
+    pin(placement->consumer);
     if (bus_consumer_open(bus, NULL, &consumer) < 0 || bus_assign(consumer, &assignment, 1) < 0 ||
         bus_poll(consumer, &record, 1, 0) < 0)
         fail("consume");
@@ -181,7 +186,7 @@ send_stream(struct shared *shared, const char *socket)
     char value[VALUE_BYTES] = {0};
     struct bus_message message = {
         .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = sizeof value};
-    pin(0);
+    pin(placement->producer);
     prctl(PR_SET_TIMERSLACK, 1UL);
     for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += PERIOD_NS) {
         wait_until(next_ns);
@@ -207,6 +212,7 @@ feed(struct shared *shared, const char *socket, const char *name, int64_t bytes_
     char keys[FEED_RECORDS][16];
     int64_t period_ns = (int64_t)FEED_RECORDS * FEED_BYTES * 1000000000 / bytes_per_second;
     uint64_t random = 88172645463325252;
+    pin(placement->feeders);
     for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += period_ns) {
         wait_until(next_ns);
         for (int i = 0; i < FEED_RECORDS; i++) {
@@ -384,9 +390,12 @@ drop(struct bus *bus)
 int
 main(int argc, char **argv)
 {
-    pinned = argc == 6 && strcmp(argv[5], "pinned") == 0;
-    if (argc < 2 || argc > 6 || (argc == 6 && !pinned)) {
-        fprintf(stderr, "usage: bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned]]]]\n");
+    for (size_t i = 0; i < sizeof placements / sizeof placements[0]; i++)
+        if (strcmp(placements[i].name, argc > 5 ? argv[5] : "") == 0)
+            placement = &placements[i];
+    if (argc < 2 || argc > 6 || !placement) {
+        fprintf(stderr,
+            "usage: bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned|apart]]]]\n");
         return 2;
     }
     int rounds = argc > 2 ? (int)strtol(argv[2], NULL, 10) : 15;
