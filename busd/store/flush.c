@@ -159,6 +159,22 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
     }
 }
 
+/* The newest segment that the keeper has followed up to `offset` or further; NULL none. Not always
+ * the active one: a fast log may have rolled whenever the flusher comes. One that ends at the
+ * offset does not count, for it may have been compacted since. */
+static const struct segment *
+last_followed(const struct log *log, int64_t offset)
+{
+    for (size_t i = log->count; i > 0; i--) {
+        const struct segment *segment = log->segments[i - 1];
+        if (i < log->count && segment->next_offset <= offset)
+            break;
+        if (segment->index.loaded && segment->index.offset >= offset)
+            return segment;
+    }
+    return NULL;
+}
+
 /* How far the keeper has followed the log: a batch boundary whose offset is known. */
 static void
 note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
@@ -166,10 +182,11 @@ note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
     const struct segment *active = segments_active(log);
     checkpoint->generation = log->number;
     checkpoint->log_start_offset = log->start_offset;
-    if (active->index.loaded && active->index.offset >= checkpoint->durable_offset) {
-        checkpoint->segment_base = active->base_offset;
-        checkpoint->position = active->index.position;
-        checkpoint->durable_offset = active->index.offset;
+    const struct segment *followed = last_followed(log, checkpoint->durable_offset);
+    if (followed) {
+        checkpoint->segment_base = followed->base_offset;
+        checkpoint->position = followed->index.position;
+        checkpoint->durable_offset = followed->index.offset;
     }
     /* A segment without records, right behind a roll: all before it is followed. */
     bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;

@@ -554,6 +554,29 @@ test_unreadable_segment(void)
     fixture_fini(&fixture);
 }
 
+/* The log rolls between each pass of the keeper and the next one of the flusher. Compaction waits
+ * for the checkpoint, and a recovery reads all behind it. */
+static void
+test_checkpoint_behind_a_roll(void)
+{
+    struct store_fixture fixture;
+    int64_t end = 0;
+    fixture_init(&fixture);
+    fixture.options.max_message_bytes = fixture.options.segment_bytes;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    size_t most_of_a_segment = fixture.options.segment_bytes * 2 / 3;
+    for (; end < 5; end++) {
+        fixture_serve(&fixture);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, most_of_a_segment, 1), end);
+        CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+        CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, end);
+    }
+    fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), end);
+    fixture_fini(&fixture);
+}
+
 /* Checkpoints follow the indexes, so these must keep up with a writer: the keeper comes back as
  * long as there is work, not with its next tick. */
 static void
@@ -702,6 +725,7 @@ static const struct unit_case cases[] = {
     {"an eviction that busd did not end is ended", test_half_an_eviction},
     {"a full disk is an error that passes", test_full_disk},
     {"checkpoints that cannot be saved", test_full_table_of_checkpoints},
+    {"a log that has just rolled gets a checkpoint", test_checkpoint_behind_a_roll},
     {"a log without checkpoint", test_log_without_checkpoint},
     {"a segment that cannot be read stops no checkpoint", test_unreadable_segment},
     {"the keeper comes back while there is work", test_keeper_comes_back},
