@@ -186,7 +186,9 @@ note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
     if (followed) {
         checkpoint->segment_base = followed->base_offset;
         checkpoint->position = followed->index.position;
-        checkpoint->durable_offset = followed->index.offset;
+        /* The two differ where the keeper has stepped over a damaged end. */
+        checkpoint->durable_offset =
+            followed->index.complete ? followed->next_offset : followed->index.offset;
     }
     /* A segment without records, right behind a roll: all before it is followed. */
     bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;

@@ -141,6 +141,7 @@ is_stale(const struct store_checkpoint *checkpoint, const struct store_checkpoin
 {
     return saved->generation > checkpoint->generation ||
            saved->log_start_offset > checkpoint->log_start_offset ||
+           saved->segment_base > checkpoint->segment_base ||
            saved->durable_offset > checkpoint->durable_offset;
 }
 

@@ -577,6 +577,34 @@ test_checkpoint_behind_a_roll(void)
     fixture_fini(&fixture);
 }
 
+/* The keeper has stepped over the damaged end of a closed segment, and not yet looked at the next
+ * one. What that holds continues the log all the same. */
+static void
+test_checkpoint_behind_damage(void)
+{
+    struct store_fixture fixture;
+    bool more;
+    fixture_init(&fixture);
+    fixture.options.max_message_bytes = fixture.options.segment_bytes;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    size_t two_fit = fixture.options.segment_bytes * 2 / 5;
+    fixture_append(&fixture, 1, two_fit, 1);
+    fixture_serve(&fixture);
+    fixture_append(&fixture, 1, two_fit, 1);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, two_fit, 1), 2);
+    fixture_damage(&fixture, first_log, (int64_t)batch_size(two_fit), BATCH_HEADER_BYTES);
+    pthread_mutex_lock(&fixture.log->service);
+    CU_ASSERT_EQUAL(log_follow(fixture.log, &more), 0);
+    pthread_mutex_unlock(&fixture.log->service);
+    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    CU_ASSERT_EQUAL(fixture.checkpoints[0].segment_base, 0);
+    CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 2);
+    fixture_reboot(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 2), 3);
+    fixture_fini(&fixture);
+}
+
 /* Checkpoints follow the indexes, so these must keep up with a writer: the keeper comes back as
  * long as there is work, not with its next tick. */
 static void
@@ -726,6 +754,7 @@ static const struct unit_case cases[] = {
     {"a full disk is an error that passes", test_full_disk},
     {"checkpoints that cannot be saved", test_full_table_of_checkpoints},
     {"a log that has just rolled gets a checkpoint", test_checkpoint_behind_a_roll},
+    {"a checkpoint behind the damaged end of a segment", test_checkpoint_behind_damage},
     {"a log without checkpoint", test_log_without_checkpoint},
     {"a segment that cannot be read stops no checkpoint", test_unreadable_segment},
     {"the keeper comes back while there is work", test_keeper_comes_back},
