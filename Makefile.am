@@ -370,6 +370,8 @@ libbusd_la_SOURCES += \
 	busd/store/store.h \
 	busd/store/surplus.c \
 	busd/store/tail.c \
+	busd/store/trash.c \
+	busd/store/trash.h \
 	busd/store/walk.c \
 	busd/store/walk.h
 
@@ -889,6 +891,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_top_frame.c \
 	tests/unit/test_top_rates.c \
 	tests/unit/test_trace.c \
+	tests/unit/test_trash.c \
 	tests/unit/test_varint.c \
 	tests/unit/test_upkeep.c \
 	tests/unit/test_walltime.c \
@@ -1087,6 +1090,7 @@ EXTRA_PROGRAMS = \
 	tests/bench/bench_offsets \
 	tests/bench/bench_peers \
 	tests/bench/bench_record \
+	tests/bench/bench_removal \
 	tests/bench/bench_shm \
 	tests/bench/bench_terms \
 	tests/bench/bench_wake
@@ -1128,6 +1132,8 @@ tests_bench_bench_peers_SOURCES = \
 	tests/bench/text_link.c
 tests_bench_bench_record_LDADD = librecord.la libbase.la
 tests_bench_bench_record_SOURCES = tests/bench/bench_record.c
+tests_bench_bench_removal_LDADD = libbus.la libbase.la
+tests_bench_bench_removal_SOURCES = tests/bench/bench_removal.c
 tests_bench_bench_wake_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_bench_bench_wake_LDADD = libbus.la
 tests_bench_bench_wake_SOURCES = \

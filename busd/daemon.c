@@ -59,7 +59,7 @@ struct daemon {
     struct loop_timer *api_timer;
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
-    struct worker *remover; /* of the files of deleted topics */
+    struct worker *remover; /* of the files of deleted topics, and of removed segments */
     struct worker *clerk;   /* compares passwords */
     /* Any thread of the store kicks it; null until it runs. Release and acquire: whoever sees the
      * pointer sees the worker behind it. */
@@ -71,6 +71,7 @@ struct daemon {
     bool cleaner_modest; /* cleaner: its priority is low */
     int64_t serviced_ms; /* keeper: the last look at every log */
     bool flush_failed;   /* flusher: told already */
+    bool trash_failed;   /* remover: told already */
     bool backup_failed;  /* keeper: told already */
 };
 
@@ -189,6 +190,14 @@ wake_flusher(void *context)
     worker_wake(d->flusher);
 }
 
+/** Segments wait to be freed. Keeper and loop, whose logs are closed before the remover ends. */
+static void
+wake_remover(void *context)
+{
+    struct daemon *d = context;
+    worker_wake(d->remover);
+}
+
 /** There is something to compact, or to let go. Any thread. */
 static void
 wake_cleaner(void *context)
@@ -208,6 +217,7 @@ start_store(struct daemon *d)
         .kick = wake_keeper,
         .wake_cleaner = wake_cleaner,
         .wake_flusher = wake_flusher,
+        .wake_remover = wake_remover,
         .context = d,
         .rules = upkeep_rules(&d->upkeep),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
@@ -377,11 +387,25 @@ stop_flusher(struct daemon *d)
     worker_stop(&d->flusher);
 }
 
+static void
+empty_trash(void *context)
+{
+    struct daemon *d = context;
+    int64_t again_ms;
+    tell_once(&d->trash_failed, store_empty_trash(d->store, &again_ms));
+    if (again_ms >= 0)
+        worker_wake_in(d->remover, again_ms);
+}
+
 static int
 start_remover(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-remover", .jobs_max = WORKER_JOBS_MAX};
-    return worker_start(&options, &d->remover);
+    struct worker_options options = {
+        .name = "busd-remover", .tick = empty_trash, .context = d, .jobs_max = WORKER_JOBS_MAX};
+    int rc = worker_start(&options, &d->remover);
+    if (rc == 0)
+        wake_remover(d); /* for what the last busd has left */
+    return rc;
 }
 
 static void

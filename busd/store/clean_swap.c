@@ -16,6 +16,7 @@
 #include "store/clean_read.h"
 #include "store/clean_write.h"
 #include "store/private.h"
+#include "store/trash.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -205,7 +206,10 @@ remove_covered(struct log *log, const char *name)
     int64_t number;
     bool covered = files_parse(name, &number) == FILES_LOG && number > swap->base_offset &&
                    number < swap->end_offset;
-    return covered ? files_remove_segment(log->folder, number) : 0;
+    if (!covered)
+        return 0;
+    trash_add(log, number);
+    return files_remove_segment(log->folder, number);
 }
 
 static int
@@ -223,6 +227,7 @@ clean_finish(struct log *log)
     if (swap->base_offset < 0 || log->cleaning.stuck)
         return 0;
     int rc = each_file(log, remove_covered);
+    trash_tell(log);
     if (rc == 0 && sync)
         rc = files_sync_folder(log->folder);
     if (rc < 0)
@@ -346,16 +351,21 @@ commit(struct log *log, const struct clean_job *job, const struct clean_swap *sw
     return rc;
 }
 
-/* What the new file takes the place of goes with the rename, under the lock. */
-static void
-evict_old(const struct log *log, int64_t base_offset)
+/* The first of the old files loses its name under log->mutex, for which requests wait. It is kept
+ * open meanwhile, or one that is not in the trash would be freed there. */
+static int
+replace(struct log *log, const struct clean_job *job, struct segment *fresh)
 {
     char name[CLEAN_FILE_BYTES];
-    clean_file_name(name, base_offset, ".log");
-    char *path = files_path(log->folder, name);
-    if (path)
-        files_evict(path);
-    free(path);
+    clean_file_name(name, fresh->base_offset, ".log");
+    int old = openat(job->folder, name, O_RDONLY | O_CLOEXEC);
+    trash_add(log, fresh->base_offset);
+    pthread_mutex_lock(&log->mutex);
+    int rc = exchange(log, job, fresh);
+    pthread_mutex_unlock(&log->mutex);
+    if (old >= 0)
+        close(old);
+    return rc;
 }
 
 int
@@ -372,10 +382,7 @@ clean_install(struct log *log, struct clean_job *job)
         clean_writer_discard(job, swap.base_offset);
         return rc;
     }
-    evict_old(log, fresh->base_offset);
-    pthread_mutex_lock(&log->mutex);
-    rc = exchange(log, job, fresh);
-    pthread_mutex_unlock(&log->mutex);
+    rc = replace(log, job, fresh);
     if (rc == 0)
         return clean_finish(log);
     segment_free(&fresh);

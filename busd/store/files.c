@@ -375,13 +375,6 @@ int
 files_remove_segment(const char *folder, int64_t base_offset)
 {
     static const char *const suffixes[] = {".log", ".index", ".timeindex"};
-    char log[FILES_NAME_BYTES_MAX];
-    files_name(log, base_offset, suffixes[0]);
-    char *path = files_path(folder, log);
-    if (!path)
-        return err_no_memory();
-    files_evict(path);
-    free(path);
     for (size_t i = 0; i < sizeof suffixes / sizeof suffixes[0]; i++) {
         char name[FILES_NAME_BYTES_MAX];
         files_name(name, base_offset, suffixes[i]);

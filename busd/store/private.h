@@ -31,6 +31,7 @@ struct store {
     char *memory;         /* where memory topics live, on a tmpfs */
     char *memory_deleted; /* beside them */
     char *deleted;        /* <data>/deleted: folders on their way out */
+    char *trash;          /* <data>/trash: segments on their way out */
     int lock_fd;          /* <data>/lock, locked */
     uint8_t instance[STORE_ID_BYTES];
     uint8_t boot_id[STORE_ID_BYTES];
@@ -45,7 +46,7 @@ struct store {
     int64_t choose_ms;        /* when to look for another; of the keeper */
     _Atomic int64_t room_ms;  /* its last look at who is short of room */
     atomic_bool hurries;      /* a writer asked for room since then */
-    atomic_bool stopping;     /* the cleaner is to let go */
+    atomic_bool stopping;     /* cleaner and remover are to let go */
     atomic_bool asked;        /* somebody wants a log compacted: look at once */
     bool save_failed;         /* told already */
 };

@@ -7,6 +7,7 @@
 #include "base/trace.h"
 #include "record/batch_header.h"
 #include "store/private.h"
+#include "store/trash.h"
 #include "store/walk.h"
 
 #include <errno.h>
@@ -180,9 +181,11 @@ remove_segments(struct log *log, struct segment **gone, size_t count)
 {
     int rc = 0;
     for (size_t i = 0; i < count; i++) {
+        trash_add(log, gone[i]->base_offset);
         int removed = files_remove_segment(log->folder, gone[i]->base_offset);
         rc = rc < 0 ? rc : removed;
         segment_free(&gone[i]);
+        trash_tell(log);
     }
     return rc;
 }

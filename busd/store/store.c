@@ -204,9 +204,11 @@ name_folders(struct store *store)
         store->memory = NULL;
     store->topics = files_path(store->data, "topics");
     store->deleted = files_path(store->data, "deleted");
+    store->trash = files_path(store->data, "trash");
     store->stray = files_path(store->data, "stray");
     store->memory_deleted = store->memory ? files_path(store->memory, "deleted") : NULL;
-    bool all = store->topics && store->deleted && store->stray && store->memory_deleted;
+    bool all =
+        store->topics && store->deleted && store->trash && store->stray && store->memory_deleted;
     return all ? 0 : err_no_memory();
 }
 
@@ -304,6 +306,7 @@ store_close(struct store **store)
     free(old->data);
     free(old->topics);
     free(old->deleted);
+    free(old->trash);
     free(old->stray);
     free(old->memory);
     free(old->memory_deleted);

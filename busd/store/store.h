@@ -57,6 +57,9 @@ struct store_options {
     /** Somebody waits for the next flush: have store_flush() called soon. Called within
      * store_service(), with locks held. May be NULL. */
     void (*wake_flusher)(void *context);
+    /** Segments were removed: have store_empty_trash() called soon. Any thread, with locks held.
+     * May be NULL. */
+    void (*wake_remover)(void *context);
     void *context;
     struct store_rules rules;       /* copied */
     int64_t append_lock_timeout_ms; /* a lock held longer without progress is taken away */
@@ -112,7 +115,15 @@ void store_configure(struct store *store, const struct store_upkeep *upkeep);
  */
 bool store_clean(struct store *store);
 
-/** Has store_clean() return soon, now and from now on: busd ends. Thread: any. */
+/**
+ * Remover: frees removed segments that nobody has open any more (store/trash.h), also those that an
+ * earlier busd has left. *again_ms: in how many ms to call it again, -1 not before wake_remover().
+ * 0, or why a file stays. Thread: one at a time; no lock is held. Blocks: for the disk.
+ */
+int store_empty_trash(struct store *store, int64_t *again_ms);
+
+/** Has store_clean() and store_empty_trash() return soon, now and from now on: busd ends. Thread:
+ * any. */
 void store_clean_stop(struct store *store);
 
 /** Calls `visit` for every open log, which stays open meanwhile. Thread: any. */
