@@ -316,6 +316,8 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/run/loop.c \
 	busd/run/loop.h \
+	busd/run/priority.c \
+	busd/run/priority.h \
 	busd/run/worker.c \
 	busd/run/worker.h
 
@@ -939,6 +941,7 @@ SYSTEM_TESTS = \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
 	tests/system/admin.py \
+	tests/system/background.py \
 	tests/system/bad_input.py \
 	tests/system/busctl.py \
 	tests/system/checker_test.py \
@@ -1006,6 +1009,7 @@ EXTRA_DIST += \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
 	tests/system/admin.py \
+	tests/system/background.py \
 	tests/system/bad_input.py \
 	tests/system/busctl.py \
 	tests/system/certificates.py \
@@ -1338,6 +1342,7 @@ ASAN_TESTS = \
 	tests/interop/wire_security.py \
 	tests/interop/wire_topics.py \
 	tests/system/admin.py \
+	tests/system/background.py \
 	tests/system/bad_input.py \
 	tests/system/cleaning.py \
 	tests/system/cleaning_faults.py \

@@ -23,12 +23,10 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
-#include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <string.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 enum {
@@ -68,7 +66,6 @@ struct daemon {
     struct upkeep upkeep;
     struct loop_timer *sweep_timer;
     struct api_sweep sweep;
-    bool cleaner_modest; /* cleaner: its priority is low */
     int64_t serviced_ms; /* keeper: the last look at every log */
     bool flush_failed;   /* flusher: told already */
     bool trash_failed;   /* remover: told already */
@@ -400,8 +397,11 @@ empty_trash(void *context)
 static int
 start_remover(struct daemon *d)
 {
-    struct worker_options options = {
-        .name = "busd-remover", .tick = empty_trash, .context = d, .jobs_max = WORKER_JOBS_MAX};
+    struct worker_options options = {.name = "busd-remover",
+        .priority = PRIORITY_PATIENT,
+        .tick = empty_trash,
+        .context = d,
+        .jobs_max = WORKER_JOBS_MAX};
     int rc = worker_start(&options, &d->remover);
     if (rc == 0)
         wake_remover(d); /* for what the last busd has left */
@@ -431,6 +431,7 @@ static int
 start_keeper(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-keeper",
+        .priority = PRIORITY_PATIENT,
         .tick_ms = KEEPER_TICK_MS,
         .tick = keep,
         .context = d,
@@ -451,24 +452,10 @@ stop_keeper(struct daemon *d)
     atomic_store_explicit(&d->keeper, NULL, memory_order_release);
 }
 
-/** The cleaner only takes what nobody else wants, of processor and disk. */
-static void
-be_modest(void)
-{
-    enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 };
-    struct sched_param none = {0};
-    if (sched_setscheduler(0, SCHED_IDLE, &none) < 0 ||
-        syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0)
-        trace(TRACE_WARNING, "lowering the priority of the cleaner: %s", strerror(errno));
-}
-
 static void
 clean(void *context)
 {
     struct daemon *d = context;
-    if (!d->cleaner_modest)
-        be_modest();
-    d->cleaner_modest = true;
     while (store_clean(d->store))
         continue;
 }
@@ -476,8 +463,11 @@ clean(void *context)
 static int
 start_cleaner(struct daemon *d)
 {
-    struct worker_options options = {
-        .name = "busd-cleaner", .tick = clean, .context = d, .jobs_max = 1};
+    struct worker_options options = {.name = "busd-cleaner",
+        .priority = PRIORITY_IDLE,
+        .tick = clean,
+        .context = d,
+        .jobs_max = 1};
     struct worker *cleaner;
     int rc = worker_start(&options, &cleaner);
     if (rc < 0)

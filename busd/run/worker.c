@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/trace.h"
 
 #include <pthread.h>
 #include <signal.h>
@@ -77,11 +78,24 @@ run_tick(struct worker *worker)
     pthread_mutex_lock(&worker->mutex);
 }
 
+/** Not before there is work: on a busy machine even the end of an idle thread takes long. */
+static void
+lower_priority(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->mutex);
+    wait_for_work(worker);
+    bool ending = worker->ending;
+    pthread_mutex_unlock(&worker->mutex);
+    if (!ending && priority_lower(worker->options.priority) < 0)
+        trace(TRACE_WARNING, "%s: %s", worker->options.name, err_text());
+}
+
 static void *
 run_worker(void *arg)
 {
     struct worker *worker = arg;
     pthread_setname_np(pthread_self(), worker->options.name);
+    lower_priority(worker);
     pthread_mutex_lock(&worker->mutex);
     for (;;) {
         wait_for_work(worker);

@@ -5,6 +5,7 @@
 #define RUN_WORKER_H
 
 #include "base/err.h"
+#include "run/priority.h"
 
 #include <stddef.h>
 #include <stdint.h>
@@ -17,6 +18,7 @@ struct worker_options {
     void (*tick)(void *context); /* on the worker's thread; may be NULL */
     void *context;
     size_t jobs_max; /* how many jobs may wait */
+    enum priority priority;
 };
 
 /** Starts the thread. Gives `*worker`. 0 or a failure. */

@@ -2,7 +2,6 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "store/clean_write.h"
 #include "store/private.h"
 
 #include <errno.h>
@@ -477,7 +476,7 @@ passes_over_removed(struct log *log, struct clean_job *job)
         at++;
     if (at == group->first)
         return false;
-    clean_writer_discard(job, job->sources[group->first].base_offset);
+    clean_drop(log);
     job->group.end = at;
     return true;
 }

@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "store/walk.h"
 
@@ -37,6 +38,9 @@ clean_stopped(const struct clean_job *job)
 void
 clean_throttle(struct clean_job *job, size_t bytes)
 {
+    /* The lowest priority is a small share, not the last place: now and then the kernel prefers the
+     * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
+    cpu_step_aside(&job->kept_steps);
     int64_t moved = atomic_fetch_add_explicit(&job->moved, (int64_t)bytes, memory_order_relaxed) +
                     (int64_t)bytes;
     while (!clean_stopped(job)) {

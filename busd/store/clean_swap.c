@@ -14,7 +14,6 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "store/clean_read.h"
-#include "store/clean_write.h"
 #include "store/private.h"
 #include "store/trash.h"
 
@@ -216,7 +215,18 @@ static int
 remove_unfinished(struct log *log, const char *name)
 {
     size_t n = strlen(name);
-    return n > 6 && strcmp(name + n - 6, ".clean") == 0 ? files_remove(log->folder, name) : 0;
+    if (n <= 6 || strcmp(name + n - 6, ".clean") != 0)
+        return 0;
+    trash_add_file(log, name);
+    int rc = files_remove(log->folder, name);
+    trash_tell(log);
+    return rc;
+}
+
+void
+clean_drop(struct log *log)
+{
+    (void)each_file(log, remove_unfinished);
 }
 
 int
@@ -247,8 +257,10 @@ redo(struct log *log)
 {
     struct clean_swap *swap = &log->cleaning.swap;
     int rc = 0;
-    if (size_of(log, swap->base_offset, ".log.clean") == swap->bytes)
+    if (size_of(log, swap->base_offset, ".log.clean") == swap->bytes) {
+        trash_add(log, swap->base_offset);
         rc = take_names(log, swap->base_offset);
+    }
     if (rc < 0)
         return rc;
     if (size_of(log, swap->base_offset, ".log") != swap->bytes) {
@@ -365,6 +377,7 @@ replace(struct log *log, const struct clean_job *job, struct segment *fresh)
     pthread_mutex_unlock(&log->mutex);
     if (old >= 0)
         close(old);
+    trash_tell(log);
     return rc;
 }
 
@@ -379,7 +392,7 @@ clean_install(struct log *log, struct clean_job *job)
     int rc = fresh ? commit(log, job, &swap) : err_no_memory();
     if (rc < 0) {
         segment_free(&fresh);
-        clean_writer_discard(job, swap.base_offset);
+        clean_drop(log);
         return rc;
     }
     rc = replace(log, job, fresh);

@@ -115,6 +115,7 @@ struct clean_job {
     int result;    /* 0, or the failure that ended it */
     char text[CLEAN_TEXT_BYTES];
     int64_t began_ns;
+    int kept_steps; /* of cpu_step_aside() */
     int64_t bytes_before, bytes_after;
     _Atomic int64_t moved; /* bytes read and written, for the rate and for whoever looks */
     _Atomic int64_t bytes_total, bytes_done; /* to be read */
@@ -156,6 +157,9 @@ int clean_save(struct log *log);
 
 /** Puts the group of a job in the place of its sources. Under log->service. */
 int clean_install(struct log *log, struct clean_job *job);
+
+/** Removes a new segment that will not be installed. Under log->service. */
+void clean_drop(struct log *log);
 
 /** Ends a swap whose new segment has its name: removes what it replaces. 0 also when none is under
  * way; after a failure the next call tries again. Under log->service. */

@@ -19,7 +19,6 @@
 enum {
     BASE_DIGITS = 20,
     EVICTION_BYTES = 256 << 10, /* some 30 us */
-    EVICTION_MS = 20,           /* so long it gives way to others */
 };
 
 int
@@ -356,7 +355,7 @@ void
 files_evict(const char *path)
 {
     struct stat status;
-    int64_t until_ns = clock_mono_ns() + EVICTION_MS * INT64_C(1000000);
+    int kept_steps = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return;
@@ -364,7 +363,7 @@ files_evict(const char *path)
     /* Over holes at once: whoever may write to a segment can make it a terabyte long. */
     for (off_t at = 0; at < end && (at = lseek(fd, at, SEEK_DATA)) >= 0; at += EVICTION_BYTES) {
         (void)posix_fadvise(fd, at, EVICTION_BYTES, POSIX_FADV_DONTNEED);
-        cpu_give_way(until_ns);
+        cpu_step_aside(&kept_steps);
     }
     /* The steps pass over large pages that reach beyond them. Those are few, and go quickly. */
     (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);

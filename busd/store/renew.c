@@ -4,6 +4,7 @@
 #include "base/trace.h"
 #include "shm/append.h"
 #include "store/private.h"
+#include "store/trash.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -47,6 +48,7 @@ log_drop_old(struct log *log)
     int rc = 0;
     size_t dropped = 0;
     while (rc == 0 && dropped < old) {
+        trash_add(log, log->segments[dropped]->base_offset);
         rc = files_remove_segment(log->folder, log->segments[dropped]->base_offset);
         if (rc == 0)
             segment_free(&log->segments[dropped++]);
@@ -55,6 +57,7 @@ log_drop_old(struct log *log)
         log->segments[i - dropped] = log->segments[i];
     log->count -= dropped;
     log_hints_clear(log);
+    trash_tell(log);
     return rc;
 }
 

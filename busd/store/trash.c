@@ -2,6 +2,7 @@
 #include "store/trash.h"
 
 #include "base/clock.h"
+#include "base/cpu.h"
 #include "base/err.h"
 #include "store/private.h"
 
@@ -15,21 +16,20 @@
 #include <unistd.h>
 
 enum {
-    FREE_BYTES_MIN = 1 << 30,      /* and room for one more such file, or its space cannot wait */
-    PIECE_BYTES = 2 * 1024 * 1024, /* freed at a time: the largest folio, so none is split */
+    FREE_GIB_MIN = 3,    /* more than the cleaner asks for before the largest segment */
     PASS_MS = 100,       /* then no further file is begun: topics may wait to be deleted */
     AGAIN_MS = 250,      /* between two looks at a file that somebody has */
-    PATIENCE_MS = 60000, /* then it is left to him */
+    RETRY_MS = 5000,     /* at one that could not be removed */
+    PATIENCE_MS = 60000, /* then a file is left to whoever has it */
 };
 
 /* ---- in ------------------------------------------------------------------------------------- */
 
 static bool
-has_room(int folder, off_t file_bytes)
+has_room(int folder)
 {
     struct statvfs disk;
-    return fstatvfs(folder, &disk) == 0 &&
-           (int64_t)(disk.f_bavail * disk.f_frsize) - FREE_BYTES_MIN >= file_bytes;
+    return fstatvfs(folder, &disk) == 0 && (disk.f_bavail * disk.f_frsize) >> 30 >= FREE_GIB_MIN;
 }
 
 /* The number of its inode is a name that no other file has. */
@@ -38,7 +38,7 @@ link_in(int trash, const char *path)
 {
     struct stat status;
     char name[FILES_NAME_BYTES_MAX];
-    if (lstat(path, &status) < 0 || !has_room(trash, status.st_size))
+    if (lstat(path, &status) < 0)
         return false;
     snprintf(name, sizeof name, "%ju", (uintmax_t)status.st_ino);
     return linkat(AT_FDCWD, path, trash, name, 0) == 0 || errno == EEXIST;
@@ -51,9 +51,18 @@ try_add(const struct store *store, const char *path)
     int trash = open(store->trash, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (trash < 0)
         return false;
-    bool added = link_in(trash, path);
+    bool added = has_room(trash) && link_in(trash, path);
     close(trash);
     return added;
+}
+
+void
+trash_add_file(const struct log *log, const char *name)
+{
+    char *path = log->memory ? NULL : files_path(log->folder, name);
+    if (path && !try_add(log->store, path))
+        files_evict(path);
+    free(path);
 }
 
 void
@@ -61,10 +70,7 @@ trash_add(const struct log *log, int64_t base_offset)
 {
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
-    char *path = log->memory ? NULL : files_path(log->folder, name);
-    if (path && !try_add(log->store, path))
-        files_evict(path);
-    free(path);
+    trash_add_file(log, name);
 }
 
 void
@@ -107,18 +113,39 @@ is_stopping(const struct store *store)
     return atomic_load_explicit(&store->stopping, memory_order_relaxed);
 }
 
+/* The largest folio: what a page of page table entries maps, 2 MiB with pages of 4 KiB. A cut
+ * within a folio would zero its rest, which sendfile() may have lent to a socket. */
+static off_t
+piece_bytes(void)
+{
+    off_t page = sysconf(_SC_PAGESIZE);
+    return page * (page / 8);
+}
+
 /* Between two pieces others get at processor and disk. False: busd ends, and the next one goes on.
  * By its blocks, not by its size: whoever may write to a segment can make it a terabyte long. */
 static bool
 shrink(const struct store *store, int fd, const struct stat *status)
 {
-    for (off_t pieces = (status->st_blocks * 512 - 1) / PIECE_BYTES; pieces > 0; pieces--) {
+    off_t piece = piece_bytes();
+    int kept_steps = 0;
+    for (off_t pieces = (status->st_blocks * 512 - 1) / piece; pieces > 0; pieces--) {
         if (is_stopping(store))
             return false;
-        if (ftruncate(fd, pieces * PIECE_BYTES) < 0)
+        if (ftruncate(fd, pieces * piece) < 0)
             break;
+        cpu_step_aside(&kept_steps);
     }
     return true;
+}
+
+static void
+evict(const struct store *store, const char *name)
+{
+    char *path = is_stopping(store) ? NULL : files_path(store->trash, name);
+    if (path)
+        files_evict(path);
+    free(path);
 }
 
 /* Frees what may be freed of a file. Whether its name is to go now. */
@@ -130,11 +157,11 @@ wear_down(const struct store *store, int trash, const char *name)
     if (fd < 0)
         return true;
     enum use use = fstat(fd, &status) == 0 ? use_of(fd, &status) : USE_UNKNOWN;
-    bool goes = true;
+    bool goes = use != USE_SOME || !is_recent(store, &status);
+    if (goes)
+        evict(store, name);
     if (use == USE_NONE)
         goes = shrink(store, fd, &status);
-    else if (use == USE_SOME)
-        goes = !is_recent(store, &status);
     close(fd);
     return goes;
 }
@@ -152,13 +179,14 @@ static int
 visit(void *context, int trash, const char *name)
 {
     struct pass *pass = context;
-    if (!wear_down(pass->store, trash, name))
+    if (!wear_down(pass->store, trash, name)) {
         pass->left = true;
-    else if (unlinkat(trash, name, 0) < 0 && errno != ENOENT)
-        pass->failure = err_sys(errno, "remove %s/%s", pass->store->trash, name);
-    else if (clock_mono_ms() >= pass->until_ms)
-        return PASS_OVER;
-    return 0;
+        return 0;
+    }
+    int rc = files_remove(pass->store->trash, name);
+    if (rc < 0)
+        pass->failure = rc;
+    return rc == 0 && clock_mono_ms() >= pass->until_ms ? PASS_OVER : 0;
 }
 
 int
@@ -168,7 +196,9 @@ store_empty_trash(struct store *store, int64_t *again_ms)
     int rc = access(store->trash, F_OK) == 0 ? files_each_name(store->trash, visit, &pass) : 0;
     if (rc == PASS_OVER)
         *again_ms = 0;
+    else if (pass.left)
+        *again_ms = AGAIN_MS;
     else
-        *again_ms = rc < 0 || pass.failure < 0 || pass.left ? AGAIN_MS : -1;
+        *again_ms = rc < 0 || pass.failure < 0 ? RETRY_MS : -1;
     return rc < 0 ? rc : pass.failure;
 }

@@ -20,6 +20,9 @@ struct log;
  */
 void trash_add(const struct log *log, int64_t base_offset);
 
+/** The same for any file in the folder of the log. */
+void trash_add_file(const struct log *log, const char *name);
+
 /** After segments have lost their names and were closed: wakes the remover. */
 void trash_tell(const struct log *log);
 

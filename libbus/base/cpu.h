@@ -45,4 +45,24 @@ cpu_give_way(int64_t until_ns)
         sched_yield();
 }
 
+enum { CPU_CROWDED_NS = 2000000, CPU_CROWDED_STEPS = 256 };
+
+/**
+ * The same between the steps of work that may go on for minutes. When the processor did not come
+ * back soon, somebody wants all of it, and it is kept for the next steps: *kept_steps, 0 at first,
+ * counts them down.
+ */
+static inline void
+cpu_step_aside(int *kept_steps)
+{
+    if (*kept_steps > 0) {
+        --*kept_steps;
+        return;
+    }
+    int64_t before_ns = clock_mono_ns();
+    sched_yield();
+    if (clock_mono_ns() - before_ns > CPU_CROWDED_NS)
+        *kept_steps = CPU_CROWDED_STEPS;
+}
+
 #endif

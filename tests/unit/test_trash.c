@@ -62,7 +62,8 @@ is_whole(const struct scene *scene, nlink_t names)
 static bool
 went_in_pieces(const struct scene *scene)
 {
-    return watched(scene).st_nlink == 0 && watched(scene).st_size == LAST_PIECE_BYTES;
+    off_t last = sysconf(_SC_PAGESIZE) == 4096 ? LAST_PIECE_BYTES : LARGE_BYTES;
+    return watched(scene).st_nlink == 0 && watched(scene).st_size == last;
 }
 
 static void
@@ -181,6 +182,21 @@ test_restart(void)
 }
 
 static void
+test_opening(void)
+{
+    struct scene scene;
+    int64_t start;
+    begin(&scene);
+    CU_ASSERT_EQUAL(log_set_start(scene.world.fixture.log, -1, &start), 0);
+    clean_world_restart(&scene.world);
+    CU_ASSERT_EQUAL(fixture_size(&scene.world.fixture, first), -1);
+    CU_ASSERT(is_whole(&scene, 1));
+    CU_ASSERT(empty(&scene));
+    CU_ASSERT(went_in_pieces(&scene));
+    end(&scene);
+}
+
+static void
 test_full_disk(void)
 {
     struct scene scene;
@@ -216,6 +232,7 @@ register_trash(void)
     static const struct unit_case cases[] = {
         {"what retention removes is freed by the remover, in pieces", test_retention},
         {"and what compaction replaces", test_compaction},
+        {"and what an opening finds below the start", test_opening},
         {"not under a reader, nor by him", test_reader},
         {"a reader who stays for long keeps all of it", test_slow_reader},
         {"a backup by hard links stays whole", test_other_name},

@@ -40,7 +40,7 @@ begin(struct scene *scene, int64_t tick_ms, size_t jobs_max)
     *scene = (struct scene){0};
     sem_init(&scene->ticked, 0, 0);
     sem_init(&scene->gate, 0, 0);
-    struct worker_options options = {"test", tick_ms, tick, scene, jobs_max};
+    struct worker_options options = {"test", tick_ms, tick, scene, jobs_max, PRIORITY_NORMAL};
     CU_ASSERT_EQUAL_FATAL(worker_start(&options, &scene->worker), 0);
 }
 
