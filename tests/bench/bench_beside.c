@@ -5,14 +5,21 @@
  * took. All the while feeders write 1 KiB records at a fixed rate into two other topics. Alone,
  * these topics keep all; then one is compacted and the other one is cut short, again and again.
  *
- * bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned|apart]]]]
+ * bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p PERIOD_US] [-c pinned|apart]
+ *              [-f DATA] SOCKET
  *
  * A round measures alone, beside, beside, alone, for SECONDS (2) each; there are 15, 10 at least.
  * On a machine with two CPUs the p99 of one phase is what else ran just then, so a pair says
  * little: the result is the geometric mean over all rounds, with its 95 % interval, and the same of
- * alone against alone, which would be 1 on a machine that never changes. Records that were on their
- * way while the host stopped a CPU do not count; how many is told. Let busd look often:
+ * alone against alone, which would be 1 on a machine that never changes. Let busd look often:
  * --set log.retention.check.interval.ms=100 --set log.cleaner.backoff.ms=0.
+ *
+ * Records that were on their way while the host stopped a CPU (witness.h) say nothing of this
+ * machine, but a host may stop it because of what it does. So the result is told three times: of
+ * all records, without those in long stops, and without those in any.
+ *
+ * -f measures the floor: busd does no upkeep, and the bench itself unlinks old segments in busd's
+ * folder DATA. No retention or compaction can do less.
  *
  * Producer and consumer run where the kernel puts them, as programs do. "pinned" gives each a CPU
  * that it cannot leave: then it waits for whoever has that one, though the other may be idle.
@@ -21,7 +28,9 @@
 #include "bench/witness.h"
 
 #include <bus/bus.h>
+#include <glob.h>
 #include <inttypes.h>
+#include <limits.h>
 #include <math.h>
 #include <sched.h>
 #include <signal.h>
@@ -37,7 +46,6 @@
 #include <unistd.h>
 
 enum {
-    PERIOD_NS = 100000,
     VALUE_BYTES = 100,
     FEED_BYTES = 1024,
     FEED_RECORDS = 32,
@@ -49,6 +57,11 @@ enum {
     SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
     POLL_NS = 20000000,
     PATIENCE_NS = 2000000000, /* with busd's cleaner */
+    BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
+    WARM_BYTES = 1 << 20,
+    WARM_PIECES = 3000,
+    FLOOR_NS = 100000000, /* between two looks */
+    FLOOR_SEGMENTS = 9,   /* stay: more than busd and the feeders may have open */
 };
 
 static const char stream[] = "beside-stream";
@@ -58,6 +71,18 @@ static const struct placement {
 } placements[] = {{"", -1, -1, -1}, {"pinned", 0, 1, -1}, {"apart", 0, 0, 1}};
 static const struct placement *placement;
 static const char *const fed[] = {"beside-compact", "beside-delete"};
+
+static struct {
+    int rounds, seconds, megabytes, period_us;
+    const char *floor; /* busd's data folder, or NULL */
+} options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100};
+
+/* Which records count. */
+static const struct view {
+    const char *name;
+    int64_t stop_ns_max;
+} views[] = {{"all records", INT64_MAX}, {"no stops above 20 ms", 20000000}, {"no stops", 0}};
+enum { VIEWS = sizeof views / sizeof views[0] };
 
 struct shared {
     _Atomic bool ends;
@@ -69,8 +94,8 @@ struct shared {
 };
 
 struct figures {
-    double p50_us, p99_us, p999_us;
-    int left_out;
+    double p99_us[VIEWS];
+    int left_out[VIEWS];
     int64_t stolen_ms;
 };
 
@@ -188,13 +213,14 @@ send_stream(struct shared *shared, const char *socket)
         .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = sizeof value};
     pin(placement->producer);
     prctl(PR_SET_TIMERSLACK, 1UL);
-    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += PERIOD_NS) {
+    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends);
+         next_ns += options.period_us * INT64_C(1000)) {
         wait_until(next_ns);
         int64_t sent_ns = now_ns();
         memcpy(value, &sent_ns, sizeof sent_ns);
         if (bus_send(topic, &message, NULL) < 0)
             fail("send");
-        if (sent_ns - next_ns > 100 * PERIOD_NS)
+        if (sent_ns - next_ns > BEHIND_NS_MAX)
             next_ns = sent_ns;
     }
     bus_producer_close(&producer, 1000);
@@ -202,7 +228,7 @@ send_stream(struct shared *shared, const char *socket)
 }
 
 static void
-feed(struct shared *shared, const char *socket, const char *name, int64_t bytes_per_second)
+feed(struct shared *shared, const char *socket, const char *name)
 {
     struct bus *bus = dial(socket);
     struct bus_topic *topic;
@@ -210,7 +236,7 @@ feed(struct shared *shared, const char *socket, const char *name, int64_t bytes_
     static char value[FEED_BYTES];
     struct bus_message messages[FEED_RECORDS];
     char keys[FEED_RECORDS][16];
-    int64_t period_ns = (int64_t)FEED_RECORDS * FEED_BYTES * 1000000000 / bytes_per_second;
+    int64_t period_ns = (int64_t)FEED_RECORDS * FEED_BYTES * 1000 / options.megabytes;
     uint64_t random = 88172645463325252;
     pin(placement->feeders);
     for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += period_ns) {
@@ -240,39 +266,87 @@ by_value(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/** Takes out what a stop of a CPU has delayed; returns how many stay. */
-static int
-leave_out(struct shared *shared, const struct witness *witness, int count)
+static void
+evaluate(const struct shared *shared, const struct witness *witness, struct figures *figures)
 {
-    int kept = 0;
-    for (int i = 0; i < count; i++) {
+    static int64_t kept_ns[VIEWS][SAMPLES_MAX];
+    int all = atomic_load(&shared->count), kept[VIEWS] = {0};
+    for (int i = 0; i < all; i++) {
         int64_t sent_ns = shared->sent_ns[i], took_ns = shared->took_ns[i];
-        if (!witness_saw_stop(witness, sent_ns, sent_ns + took_ns))
-            shared->took_ns[kept++] = took_ns;
+        int64_t stop_ns = witness_stop_ns(witness, sent_ns, sent_ns + took_ns);
+        for (int v = 0; v < VIEWS; v++)
+            if (stop_ns <= views[v].stop_ns_max)
+                kept_ns[v][kept[v]++] = took_ns;
     }
-    return kept;
+    for (int v = 0; v < VIEWS; v++) {
+        if (kept[v] < 1000) {
+            fprintf(stderr, "bench_beside: only %d records count\n", kept[v]);
+            exit(1);
+        }
+        qsort(kept_ns[v], (size_t)kept[v], sizeof kept_ns[v][0], by_value);
+        figures->p99_us[v] = (double)kept_ns[v][(int64_t)kept[v] * 99 / 100] / 1e3;
+        figures->left_out[v] = all - kept[v];
+    }
+}
+
+static void
+unlink_old(void)
+{
+    for (size_t t = 0; t < sizeof fed / sizeof fed[0]; t++) {
+        char pattern[PATH_MAX];
+        glob_t found;
+        snprintf(pattern, sizeof pattern, "%s/topics/%s-0/0*.log", options.floor, fed[t]);
+        if (glob(pattern, 0, NULL, &found) != 0) {
+            fprintf(stderr, "bench_beside: there is no %s\n", pattern);
+            exit(1);
+        }
+        for (size_t i = 0; i + FLOOR_SEGMENTS < found.gl_pathc; i++)
+            unlink(found.gl_pathv[i]);
+        globfree(&found);
+    }
+}
+
+static void
+pass(int64_t ns, bool beside)
+{
+    int64_t until_ns = now_ns() + ns;
+    while (beside && options.floor && now_ns() + FLOOR_NS < until_ns) {
+        unlink_old();
+        wait_until(now_ns() + FLOOR_NS);
+    }
+    wait_until(until_ns);
+}
+
+/* Beside upkeep the feeders get the pages that it has freed. Alone they would get pages that the
+ * host has to find first, and upkeep would seem to make the stream faster. So memory is touched and
+ * freed but for a page here and there: such pieces are too small to be given back to the host, and
+ * the kernel hands them out first. */
+static void
+warm_memory(void)
+{
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), bytes = (size_t)WARM_PIECES * WARM_BYTES;
+    char *all = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (all == MAP_FAILED)
+        abort();
+    madvise(all, bytes, MADV_NOHUGEPAGE);
+    memset(all, 1, bytes);
+    for (size_t at = 0; at < bytes; at += WARM_BYTES)
+        madvise(all + at, WARM_BYTES - page, MADV_DONTNEED);
 }
 
 static struct figures
-measure(struct shared *shared, const struct witness *witness, int seconds)
+measure(struct shared *shared, const struct witness *witness, bool beside)
 {
+    pass(SETTLE_NS, beside);
     int64_t stolen_ms = witness_stolen_ms();
     atomic_store(&shared->count, 0);
     atomic_store(&shared->measures, true);
-    wait_until(now_ns() + seconds * INT64_C(1000000000));
+    pass(options.seconds * INT64_C(1000000000), beside);
     atomic_store(&shared->measures, false);
-    stolen_ms = witness_stolen_ms() - stolen_ms;
+    struct figures figures = {.stolen_ms = witness_stolen_ms() - stolen_ms};
     wait_until(now_ns() + 10000000);
-    int all = atomic_load(&shared->count);
-    int count = leave_out(shared, witness, all);
-    if (count < 1000) {
-        fprintf(stderr, "bench_beside: only %d records came\n", count);
-        exit(1);
-    }
-    qsort(shared->took_ns, (size_t)count, sizeof shared->took_ns[0], by_value);
-    return (struct figures){(double)shared->took_ns[count / 2] / 1e3,
-        (double)shared->took_ns[(int64_t)count * 99 / 100] / 1e3,
-        (double)shared->took_ns[(int64_t)count * 999 / 1000] / 1e3, all - count, stolen_ms};
+    evaluate(shared, witness, &figures);
+    return figures;
 }
 
 /** Upkeep at full tilt, or none. */
@@ -300,7 +374,7 @@ compactions(struct bus *bus)
     return one.runs;
 }
 
-/** Turns upkeep on or off, and leaves it time to work off what was written alone, or to end. */
+/** Turns upkeep on or off, and leaves it time to work off what was written alone. */
 static void
 settle(struct bus *bus, bool on)
 {
@@ -314,16 +388,15 @@ settle(struct bus *bus, bool on)
         }
         wait_until(now_ns() + POLL_NS);
     }
-    wait_until(now_ns() + SETTLE_NS);
 }
 
 static void
 report(const char *name, const struct figures *figures)
 {
-    printf("%s  p50 %5.1f us  p99 %7.1f us  p99.9 %8.1f us; %d records left out, %" PRId64
-           " ms of CPU time taken by the host\n",
-        name, figures->p50_us, figures->p99_us, figures->p999_us, figures->left_out,
-        figures->stolen_ms);
+    printf("%s  p99", name);
+    for (int v = 0; v < VIEWS; v++)
+        printf(" %8.1f us (%4d left out)", figures->p99_us[v], figures->left_out[v]);
+    printf("; the host took %" PRId64 " ms\n", figures->stolen_ms);
     fflush(stdout);
 }
 
@@ -339,34 +412,49 @@ report_ratio(const char *name, const double *logs, int count)
         squares += (logs[i] - mean) * (logs[i] - mean);
     /* Student's t for ten rounds; for many it is 1.96. */
     double error = 2.26 * sqrt(squares / (count - 1) / count);
-    printf("%s %.2f (%.2f to %.2f)\n", name, exp(mean), exp(mean - error), exp(mean + error));
+    printf("; %s %.2f (%.2f to %.2f)", name, exp(mean), exp(mean - error), exp(mean + error));
 }
 
 static void
-compare(struct shared *shared, struct bus *bus, int rounds, int seconds)
+report_view(struct figures rounds[][4], int view)
 {
-    static const bool order[] = {false, true, true, false};
     static double beside[ROUNDS_MAX], control[ROUNDS_MAX];
-    struct witness *witness = witness_start(2);
     double alone_sum = 0, beside_sum = 0;
-    for (int i = 0; i < rounds; i++) {
+    for (int i = 0; i < options.rounds; i++) {
         double logs[4];
-        for (int k = 0; k < 4; k++) {
-            settle(bus, order[k]);
-            struct figures figures = measure(shared, witness, seconds);
-            report(order[k] ? "beside" : "alone ", &figures);
-            logs[k] = log(figures.p99_us);
-        }
+        for (int k = 0; k < 4; k++)
+            logs[k] = log(rounds[i][k].p99_us[view]);
         beside[i] = (logs[1] + logs[2] - logs[0] - logs[3]) / 2;
         control[i] = logs[3] - logs[0];
         alone_sum += (logs[0] + logs[3]) / 2;
         beside_sum += (logs[1] + logs[2]) / 2;
     }
+    printf("%-20s p99 %.1f -> %.1f us", views[view].name, exp(alone_sum / options.rounds),
+        exp(beside_sum / options.rounds));
+    report_ratio("beside / alone", beside, options.rounds);
+    report_ratio("alone / alone", control, options.rounds);
+    printf("\n");
+}
+
+static void
+compare(struct shared *shared, struct bus *bus)
+{
+    static const bool order[] = {false, true, true, false};
+    static struct figures rounds[ROUNDS_MAX][4];
+    struct witness *witness = witness_start(2);
+    /* What this process does in a phase is to be in nobody's way. */
+    sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
+    for (int i = 0; i < options.rounds; i++)
+        for (int k = 0; k < 4; k++) {
+            settle(bus, order[k] && !options.floor);
+            rounds[i][k] = measure(shared, witness, order[k]);
+            report(order[k] ? "beside" : "alone ", &rounds[i][k]);
+        }
+    int aligned, stops = witness_stops(witness, &aligned);
     witness_end(&witness);
-    printf("p99 alone %.1f us, beside retention and compaction %.1f us\n", exp(alone_sum / rounds),
-        exp(beside_sum / rounds));
-    report_ratio("ratio beside / alone", beside, rounds);
-    report_ratio("ratio alone / alone ", control, rounds);
+    printf("%d stops of a CPU, %d of them in step with a quota\n", stops, aligned);
+    for (int v = 0; v < VIEWS; v++)
+        report_view(rounds, v);
 }
 
 static void
@@ -387,43 +475,70 @@ drop(struct bus *bus)
         (void)bus_topic_delete(bus, names[i]);
 }
 
+static const struct placement *
+placement_named(const char *name)
+{
+    for (size_t i = 0; i < sizeof placements / sizeof placements[0]; i++)
+        if (strcmp(placements[i].name, name) == 0)
+            return &placements[i];
+    return NULL;
+}
+
+static bool
+parse(int argc, char **argv)
+{
+    placement = placement_named("");
+    for (int option; (option = getopt(argc, argv, "r:s:m:p:c:f:")) != -1;) {
+        if (option == 'r')
+            options.rounds = (int)strtol(optarg, NULL, 10);
+        else if (option == 's')
+            options.seconds = (int)strtol(optarg, NULL, 10);
+        else if (option == 'm')
+            options.megabytes = (int)strtol(optarg, NULL, 10);
+        else if (option == 'p')
+            options.period_us = (int)strtol(optarg, NULL, 10);
+        else if (option == 'c')
+            placement = placement_named(optarg);
+        else if (option == 'f')
+            options.floor = optarg;
+        else
+            return false;
+    }
+    return optind == argc - 1 && placement && options.rounds >= ROUNDS_MIN &&
+           options.rounds <= ROUNDS_MAX && options.seconds > 0 && options.megabytes > 0 &&
+           options.period_us > 0;
+}
+
 int
 main(int argc, char **argv)
 {
-    for (size_t i = 0; i < sizeof placements / sizeof placements[0]; i++)
-        if (strcmp(placements[i].name, argc > 5 ? argv[5] : "") == 0)
-            placement = &placements[i];
-    if (argc < 2 || argc > 6 || !placement) {
-        fprintf(stderr,
-            "usage: bench_beside SOCKET [ROUNDS [SECONDS [MB_PER_SECOND [pinned|apart]]]]\n");
+    if (!parse(argc, argv)) {
+        fprintf(stderr, "usage: bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] "
+                        "[-p PERIOD_US] [-c pinned|apart] [-f DATA] SOCKET\n");
         return 2;
     }
-    int rounds = argc > 2 ? (int)strtol(argv[2], NULL, 10) : 15;
-    int seconds = argc > 3 ? (int)strtol(argv[3], NULL, 10) : 2;
-    int64_t rate = (argc > 4 ? strtol(argv[4], NULL, 10) : 20) * INT64_C(1000000);
+    const char *socket = argv[optind];
     struct shared *shared =
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (shared == MAP_FAILED || rounds < ROUNDS_MIN || rounds > ROUNDS_MAX || seconds < 1 ||
-        rate < 1) {
-        fprintf(stderr, "bench_beside: a number is out of range, or there is no memory\n");
-        return 2;
-    }
-    struct bus *bus = dial(argv[1]);
+    if (shared == MAP_FAILED)
+        abort();
+    struct bus *bus = dial(socket);
+    warm_memory();
     create(bus);
     for (int i = 0; i < 4; i++)
         if (fork() == 0) {
             prctl(PR_SET_PDEATHSIG, SIGKILL);
             if (i == 0)
-                consume(shared, argv[1]);
+                consume(shared, socket);
             else if (i == 1)
-                send_stream(shared, argv[1]);
+                send_stream(shared, socket);
             else
-                feed(shared, argv[1], fed[i - 2], rate);
+                feed(shared, socket, fed[i - 2]);
             _exit(0);
         }
     while (!atomic_load(&shared->ready))
         sched_yield();
-    compare(shared, bus, rounds, seconds);
+    compare(shared, bus);
     atomic_store(&shared->ends, true);
     while (wait(NULL) > 0)
         ;

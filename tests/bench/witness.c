@@ -3,10 +3,12 @@
 
 #include "base/clock.h"
 
+#include <fcntl.h>
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -18,7 +20,8 @@ enum {
     CPUS_MAX = 8,
     STOPS_MAX = 1 << 16,
     SLEEP_MS = 1,
-    STOP_NS_MIN = 20000000,
+    STOP_NS_MIN = 2000000, /* with the sleep */
+    QUOTA_PERIOD_MS = 100, /* the default of cgroups */
     CATCH_UP_NS = 5000000, /* what came in the meantime is worked off */
 };
 
@@ -32,6 +35,19 @@ struct witness {
     } stops[STOPS_MAX];
 };
 
+/* How long this process has been ready without a CPU, from its file "schedstat". */
+static int64_t
+queued_ns(int schedstat)
+{
+    char text[128] = {0};
+    long long ns;
+    if (pread(schedstat, text, sizeof text - 1, 0) < 0 || sscanf(text, "%*d %lld", &ns) != 1) {
+        perror("/proc/self/schedstat");
+        _exit(1);
+    }
+    return ns;
+}
+
 static void
 watch(struct witness *witness, int cpu)
 {
@@ -44,17 +60,20 @@ watch(struct witness *witness, int cpu)
         perror("a witness on each CPU");
         _exit(1);
     }
+    int schedstat = open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC);
+    int64_t queued_before_ns = queued_ns(schedstat);
     atomic_fetch_add(&witness->ready, 1);
     for (int64_t before_ns = clock_mono_ns();;) {
         poll(NULL, 0, SLEEP_MS);
-        int64_t now_ns = clock_mono_ns();
-        if (now_ns - before_ns > STOP_NS_MIN) {
+        int64_t now_ns = clock_mono_ns(), queued_now_ns = queued_ns(schedstat);
+        if (now_ns - before_ns - (queued_now_ns - queued_before_ns) > STOP_NS_MIN) {
             /* Two may write at once: each has a place of its own. */
             int at = atomic_fetch_add(&witness->count, 1);
             if (at < STOPS_MAX)
-                witness->stops[at] = (struct stop){before_ns, now_ns + CATCH_UP_NS};
+                witness->stops[at] = (struct stop){before_ns, now_ns};
         }
         before_ns = now_ns;
+        queued_before_ns = queued_now_ns;
     }
 }
 
@@ -83,14 +102,38 @@ witness_start(int cpus)
     return witness;
 }
 
-bool
-witness_saw_stop(const struct witness *witness, int64_t from_ns, int64_t until_ns)
+static int
+count_of(const struct witness *witness)
 {
     int count = atomic_load(&witness->count);
-    for (int i = 0; i < count && i < STOPS_MAX; i++)
-        if (witness->stops[i].from_ns < until_ns && witness->stops[i].until_ns > from_ns)
-            return true;
-    return false;
+    return count < STOPS_MAX ? count : STOPS_MAX;
+}
+
+int64_t
+witness_stop_ns(const struct witness *witness, int64_t from_ns, int64_t until_ns)
+{
+    int64_t longest_ns = 0;
+    for (int i = count_of(witness); i > 0; i--) {
+        const struct stop *stop = &witness->stops[i - 1];
+        bool within = stop->from_ns < until_ns && stop->until_ns + CATCH_UP_NS > from_ns;
+        if (within && stop->until_ns - stop->from_ns > longest_ns)
+            longest_ns = stop->until_ns - stop->from_ns;
+    }
+    return longest_ns;
+}
+
+int
+witness_stops(const struct witness *witness, int *aligned)
+{
+    int count = count_of(witness), ends[QUOTA_PERIOD_MS] = {0};
+    for (int i = 0; i < count; i++)
+        ends[witness->stops[i].until_ns / 1000000 % QUOTA_PERIOD_MS]++;
+    *aligned = 0;
+    for (int ms = 0; ms < QUOTA_PERIOD_MS; ms++) {
+        int two = ends[ms] + ends[(ms + 1) % QUOTA_PERIOD_MS];
+        *aligned = two > *aligned ? two : *aligned;
+    }
+    return count;
 }
 
 int64_t
