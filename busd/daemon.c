@@ -227,9 +227,20 @@ start_store(struct daemon *d)
     return rc;
 }
 
+/** Not when its thread ends: others, which end later, may be about to wake it. */
+static void
+free_worker(struct worker *_Atomic *place)
+{
+    /* Relaxed: no other thread is left. */
+    struct worker *worker = atomic_exchange_explicit(place, NULL, memory_order_relaxed);
+    worker_stop(&worker);
+}
+
 static void
 stop_store(struct daemon *d)
 {
+    free_worker(&d->keeper);
+    free_worker(&d->cleaner);
     store_close(&d->store);
     upkeep_fini(&d->upkeep);
 }
@@ -448,8 +459,7 @@ static void
 stop_keeper(struct daemon *d)
 {
     struct worker *keeper = atomic_load_explicit(&d->keeper, memory_order_acquire);
-    worker_stop(&keeper);
-    atomic_store_explicit(&d->keeper, NULL, memory_order_release);
+    worker_end(keeper);
 }
 
 static void
@@ -484,8 +494,7 @@ stop_cleaner(struct daemon *d)
 {
     struct worker *cleaner = atomic_load_explicit(&d->cleaner, memory_order_acquire);
     store_clean_stop(d->store);
-    worker_stop(&cleaner);
-    atomic_store_explicit(&d->cleaner, NULL, memory_order_release);
+    worker_end(cleaner);
 }
 
 /* ---- partitions that nobody uses ------------------------------------------------------------ */

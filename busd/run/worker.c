@@ -242,15 +242,23 @@ worker_drain(struct worker *worker)
 }
 
 void
+worker_end(struct worker *worker)
+{
+    pthread_mutex_lock(&worker->mutex);
+    bool ended = worker->ending;
+    worker->ending = true;
+    pthread_cond_signal(&worker->work);
+    pthread_mutex_unlock(&worker->mutex);
+    if (!ended)
+        pthread_join(worker->thread, NULL);
+}
+
+void
 worker_stop(struct worker **worker)
 {
     if (!*worker)
         return;
-    pthread_mutex_lock(&(*worker)->mutex);
-    (*worker)->ending = true;
-    pthread_cond_signal(&(*worker)->work);
-    pthread_mutex_unlock(&(*worker)->mutex);
-    pthread_join((*worker)->thread, NULL);
+    worker_end(*worker);
     fini_locks(*worker);
     free(*worker);
     *worker = NULL;

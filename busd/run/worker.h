@@ -42,7 +42,11 @@ int worker_post(struct worker *worker, void (*run)(void *context), void *context
 /** Waits until all jobs posted before have run. Thread: any but the worker's. Blocks. */
 void worker_drain(struct worker *worker);
 
-/** Runs the jobs that are queued, ends the thread, frees. Blocks. */
+/** Runs the jobs that are queued and ends the thread. Others may go on waking it, to no effect.
+ * Thread: the one that will call worker_stop(). Blocks. */
+void worker_end(struct worker *worker);
+
+/** worker_end(), unless that was done; frees, and nulls the pointer, which may be NULL. Blocks. */
 void worker_stop(struct worker **worker);
 
 #endif

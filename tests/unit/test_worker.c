@@ -117,10 +117,24 @@ test_ticks(void)
     CU_ASSERT(ticks(&scene) >= 4);
 }
 
+static void
+test_late_wake(void)
+{
+    struct scene scene;
+    begin(&scene, 0, 10);
+    CU_ASSERT_EQUAL(worker_post(scene.worker, job, &scene), 0);
+    worker_end(scene.worker);
+    CU_ASSERT_EQUAL(jobs(&scene), 1);
+    worker_wake(scene.worker);
+    end(&scene);
+    CU_ASSERT_EQUAL(ticks(&scene), 0);
+}
+
 static const struct unit_case cases[] = {
     {"every job runs", test_jobs},
     {"a full queue refuses", test_full_queue},
     {"ticks come by time and by wake", test_ticks},
+    {"one that has ended may be woken", test_late_wake},
     {NULL, NULL},
 };
 
