@@ -6,7 +6,7 @@
  * these topics keep all; then one is compacted and the other one is cut short, again and again.
  *
  * bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p PERIOD_US] [-c pinned|apart]
- *              [-f DATA] SOCKET
+ *              [-k KEYS] [-f DATA] SOCKET
  *
  * A round measures alone, beside, beside, alone, for SECONDS (2) each; there are 15, 10 at least.
  * On a machine with two CPUs the p99 of one phase is what else ran just then, so a pair says
@@ -17,6 +17,9 @@
  * Records that were on their way while the host stopped a CPU (witness.h) say nothing of this
  * machine, but a host may stop it because of what it does. So the result is told three times: of
  * all records, without those in long stops, and without those in any.
+ *
+ * Each compaction rewrites the last record of all KEYS (5000): with 100000 the cleaner hardly
+ * rests.
  *
  * -f measures the floor: busd does no upkeep, and the bench itself unlinks old segments in busd's
  * folder DATA. No retention or compaction can do less.
@@ -49,14 +52,13 @@ enum {
     VALUE_BYTES = 100,
     FEED_BYTES = 1024,
     FEED_RECORDS = 32,
-    KEYS = 5000,
     SAMPLES_MAX = 1 << 20,
     ROUNDS_MIN = 10,
     ROUNDS_MAX = 999,
     SETTLE_NS = 500000000,
     SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
     POLL_NS = 20000000,
-    PATIENCE_NS = 2000000000, /* with busd's cleaner */
+    PATIENCE_S = 30,          /* with busd's cleaner */
     BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
     WARM_BYTES = 1 << 20,
     WARM_PIECES = 3000,
@@ -73,9 +75,9 @@ static const struct placement *placement;
 static const char *const fed[] = {"beside-compact", "beside-delete"};
 
 static struct {
-    int rounds, seconds, megabytes, period_us;
+    int rounds, seconds, megabytes, period_us, keys;
     const char *floor; /* busd's data folder, or NULL */
-} options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100};
+} options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100, .keys = 5000};
 
 /* Which records count. */
 static const struct view {
@@ -243,7 +245,7 @@ feed(struct shared *shared, const char *socket, const char *name)
         wait_until(next_ns);
         for (int i = 0; i < FEED_RECORDS; i++) {
             random = random * 6364136223846793005 + 1442695040888963407;
-            int n = snprintf(keys[i], sizeof keys[i], "k%d", (int)((random >> 33) % KEYS));
+            int n = snprintf(keys[i], sizeof keys[i], "k%d", (int)(random >> 33) % options.keys);
             messages[i] = (struct bus_message){.timestamp_ms = BUS_TIME_NOW,
                 .key = keys[i],
                 .key_size = (size_t)n,
@@ -380,7 +382,7 @@ settle(struct bus *bus, bool on)
 {
     set_upkeep(bus, on);
     int64_t until = on ? compactions(bus) + SETTLED_RUNS : 0;
-    int64_t give_up_ns = now_ns() + SETTLED_RUNS * (int64_t)PATIENCE_NS;
+    int64_t give_up_ns = now_ns() + PATIENCE_S * INT64_C(1000000000);
     while (on && compactions(bus) < until) {
         if (now_ns() > give_up_ns) {
             fprintf(stderr, "bench_beside: busd does not compact: see its trace and settings\n");
@@ -488,7 +490,7 @@ static bool
 parse(int argc, char **argv)
 {
     placement = placement_named("");
-    for (int option; (option = getopt(argc, argv, "r:s:m:p:c:f:")) != -1;) {
+    for (int option; (option = getopt(argc, argv, "r:s:m:p:k:c:f:")) != -1;) {
         if (option == 'r')
             options.rounds = (int)strtol(optarg, NULL, 10);
         else if (option == 's')
@@ -497,6 +499,8 @@ parse(int argc, char **argv)
             options.megabytes = (int)strtol(optarg, NULL, 10);
         else if (option == 'p')
             options.period_us = (int)strtol(optarg, NULL, 10);
+        else if (option == 'k')
+            options.keys = (int)strtol(optarg, NULL, 10);
         else if (option == 'c')
             placement = placement_named(optarg);
         else if (option == 'f')
@@ -506,7 +510,7 @@ parse(int argc, char **argv)
     }
     return optind == argc - 1 && placement && options.rounds >= ROUNDS_MIN &&
            options.rounds <= ROUNDS_MAX && options.seconds > 0 && options.megabytes > 0 &&
-           options.period_us > 0;
+           options.period_us > 0 && options.keys > 0;
 }
 
 int
@@ -514,7 +518,7 @@ main(int argc, char **argv)
 {
     if (!parse(argc, argv)) {
         fprintf(stderr, "usage: bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] "
-                        "[-p PERIOD_US] [-c pinned|apart] [-f DATA] SOCKET\n");
+                        "[-p PERIOD_US] [-c pinned|apart] [-k KEYS] [-f DATA] SOCKET\n");
         return 2;
     }
     const char *socket = argv[optind];
