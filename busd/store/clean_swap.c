@@ -16,6 +16,7 @@
 #include "store/clean_read.h"
 #include "store/private.h"
 #include "store/trash.h"
+#include "store/walk.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -250,6 +251,42 @@ clean_finish(struct log *log)
     return rc;
 }
 
+/* 1 when the batches of the file reach to the end of the swap, 0, or a failure to read it. */
+static int
+spans_swap(int fd, const struct clean_swap *swap)
+{
+    struct walk walk;
+    int rc = walk_init(&walk, fd, 0, swap->bytes);
+    walk.holes = true;
+    if (rc == 0)
+        while ((rc = walk_next(&walk)) == WALK_BATCH)
+            continue;
+    walk_fini(&walk);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE)
+        return 0;
+    return rc < 0 ? rc : walk.expected == swap->end_offset;
+}
+
+/* 1 when "<base>.log" is the new segment, 0, or a failure. Its size does not prove it: where keys
+ * stay the same and values are of one size, so are the segments of all runs. */
+static int
+is_in_place(const struct log *log, const struct clean_swap *swap)
+{
+    char name[FILES_NAME_BYTES_MAX];
+    struct log_file *file;
+    if (size_of(log, swap->base_offset, ".log") != swap->bytes)
+        return 0;
+    files_name(name, swap->base_offset, ".log");
+    char *path = files_path(log->folder, name);
+    int rc = path ? log_file_open(path, &file) : err_no_memory();
+    if (rc == 0) {
+        rc = err_prefix(spans_swap(file->fd, swap), "%s", path);
+        log_file_unref(&file);
+    }
+    free(path);
+    return rc;
+}
+
 /* A committed swap is finished. Where neither file is the one that was committed, nothing of it can
  * be done, and nothing is removed. */
 static int
@@ -261,9 +298,10 @@ redo(struct log *log)
         trash_add(log, swap->base_offset);
         rc = take_names(log, swap->base_offset);
     }
-    if (rc < 0)
-        return rc;
-    if (size_of(log, swap->base_offset, ".log") != swap->bytes) {
+    int in_place = rc < 0 ? rc : is_in_place(log, swap);
+    if (in_place < 0)
+        return in_place;
+    if (!in_place) {
         trace(TRACE_ERROR,
             "%s/%020" PRId64 ".log: the compacted segment is gone: the old ones stay", log->folder,
             swap->base_offset);
@@ -338,6 +376,18 @@ exchange(struct log *log, const struct clean_job *job, struct segment *fresh)
     return 0;
 }
 
+/* After a commit has failed with `rc`, perhaps when its file was in place already. If this fails
+ * too, the line that stays speaks of a segment that is gone, and redo() sees that. */
+static int
+take_back(struct log *log, int rc)
+{
+    char text[ERR_TEXT_BYTES_MAX];
+    snprintf(text, sizeof text, "%s", err_text());
+    log->cleaning.swap.base_offset = -1;
+    (void)clean_save(log);
+    return err_set((enum bus_err) - rc, "%s", text);
+}
+
 /* Remembers that the swap will happen. What fails here has not happened. */
 static int
 commit(struct log *log, const struct clean_job *job, const struct clean_swap *swap)
@@ -358,9 +408,7 @@ commit(struct log *log, const struct clean_job *job, const struct clean_swap *sw
             compact ? "segments were removed meanwhile" : "it is to be compacted no more");
     cleaning->swap = *swap;
     int rc = clean_save(log);
-    if (rc < 0)
-        cleaning->swap.base_offset = -1;
-    return rc;
+    return rc < 0 ? take_back(log, rc) : 0;
 }
 
 /* The first of the old files loses its name under log->mutex, for which requests wait. It is kept

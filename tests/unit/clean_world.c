@@ -10,11 +10,13 @@
 #include "store/private.h"
 #include "unit/unit.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -49,8 +51,14 @@ unlink(const char *path)
 int
 fsync(int fd)
 {
+    struct stat status;
     maybe_crash();
-    return fcntl(fd, F_GETFD) < 0 ? -1 : 0;
+    if (fstat(fd, &status) < 0)
+        return -1;
+    if (!fixture_disk.folder_flush_fails || !S_ISDIR(status.st_mode))
+        return 0;
+    errno = EIO;
+    return -1;
 }
 
 ssize_t

@@ -30,6 +30,7 @@ struct fixture_disk {
     bool full;                      /* fallocate() gives no space */
     bool flush_fails;               /* fdatasync() fails */
     void (*_Atomic on_flush)(void); /* called by the next fdatasync(), once; NULL: nothing is */
+    bool folder_flush_fails;        /* fsync() of a folder fails */
     bool quick;                     /* fdatasync() does not wait for the disk */
     bool reserve_fails;             /* fallocate() fails otherwise */
     bool slow_writes;               /* pwrite() takes 2 ms */

@@ -698,6 +698,44 @@ test_swap_ends_later(void)
     clean_world_fini(&world);
 }
 
+/* The file that commits the swap has its name when the flush of the folder fails. */
+static void
+test_commit_fails_half_way(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 17);
+    prepare_swap(&world);
+    fixture_disk.folder_flush_fails = true;
+    fixture_serve(&world.fixture);
+    fixture_disk.folder_flush_fails = false;
+    CU_ASSERT_STRING_NOT_EQUAL(clean_world_status(&world).failure, "");
+    CU_ASSERT_EQUAL(clean_load(world.fixture.log), 0);
+    CU_ASSERT_EQUAL(world.fixture.log->cleaning.swap.base_offset, -1);
+    clean_world_restart(&world);
+    CU_ASSERT_EQUAL(clean_world_check(&world, false), world.count);
+    clean_world_fini(&world);
+}
+
+/* With the same keys and values of one size, a compacted log is as large as the one before. */
+static void
+test_old_segment_of_the_new_size(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 18);
+    prepare_swap(&world);
+    struct log *log = world.fixture.log;
+    const struct clean_job *job = world.fixture.store->job;
+    CU_ASSERT_FATAL(job->group.end > 1);
+    log->cleaning.swap =
+        (struct clean_swap){.end_offset = job->sources[job->group.end - 1].next_offset,
+            .bytes = fixture_size(&world.fixture, first_log)};
+    CU_ASSERT_EQUAL(clean_save(log), 0);
+    clean_drop(log);
+    clean_world_restart(&world);
+    CU_ASSERT_EQUAL(clean_world_check(&world, false), world.count);
+    clean_world_fini(&world);
+}
+
 /* What is told of a record with an impossible time is when its segment was closed. */
 static void
 test_age_outlives_a_restart(void)
@@ -789,6 +827,8 @@ register_cleaner(void)
         {"closed while it runs", test_closed_while_it_runs},
         {"ruined while it runs", test_ruined_while_it_runs},
         {"old segments that cannot be removed yet", test_swap_ends_later},
+        {"a commit that fails half-way is taken back", test_commit_fails_half_way},
+        {"an old segment does not pass for the new one", test_old_segment_of_the_new_size},
         {"the age of a segment outlives a restart", test_age_outlives_a_restart},
         {"a segment does not get younger when it is opened", test_age_of_what_is_opened},
         {NULL, NULL},
