@@ -217,7 +217,8 @@ judge(const struct clean_rules *limits, const struct store_facts_log *log, struc
         segments[i] = (struct clean_segment){.base_offset = log->segments[i].base_offset,
             .next_offset = log->segments[i].next_offset,
             .bytes = log->segments[i].bytes,
-            .first_timestamp = log->segments[i].first_timestamp,
+            .first_timestamp =
+                retain_newest_ms(log->segments[i].first_timestamp, log->segments[i].closed_ms),
             .newest_ms =
                 retain_newest_ms(log->segments[i].max_timestamp, log->segments[i].closed_ms)};
     clean_assess(limits, segments, log->count, &verdict);
