@@ -13,6 +13,7 @@ struct search {
     struct log *log;
     int64_t timestamp;
     int64_t bound; /* only records below this offset count */
+    bool newest;   /* not the first record of a batch that fits, but the first of its newest */
     struct log_found *found;
 };
 
@@ -23,6 +24,13 @@ copy_batch(const struct walk *walk, struct buf *bytes)
     buf_clear(bytes);
     uint8_t *to = buf_extend(bytes, n);
     return to ? walk_read(walk->fd, to, n, walk->batch_position) : err_no_memory();
+}
+
+static bool
+fits(const struct search *search, const struct record *record)
+{
+    return record->timestamp >= search->timestamp && record->offset >= search->log->start_offset &&
+           record->offset < search->bound;
 }
 
 /* Looks at the records of a batch that was copied; 1 when one fits. */
@@ -38,15 +46,16 @@ search_records(struct search *search, const struct buf *bytes, struct buf *scrat
             &iter, bytes->data, bytes->length, &header, scratch, UNPACKED_BYTES_MAX);
     if (rc != 0)
         return rc < 0 ? rc : 0;
-    while ((rc = batch_iter_next(&iter, &record)) == 1)
-        if (record.timestamp >= search->timestamp && record.offset >= search->log->start_offset &&
-            record.offset < search->bound) {
-            *search->found = (struct log_found){.offset = record.offset,
-                .timestamp = record.timestamp,
-                .leader_epoch = header.leader_epoch};
-            return 1;
-        }
-    return rc;
+    bool any = false;
+    while ((!any || search->newest) && (rc = batch_iter_next(&iter, &record)) == 1) {
+        if (!fits(search, &record) || (any && record.timestamp <= search->found->timestamp))
+            continue;
+        *search->found = (struct log_found){.offset = record.offset,
+            .timestamp = record.timestamp,
+            .leader_epoch = header.leader_epoch};
+        any = true;
+    }
+    return rc < 0 ? rc : any;
 }
 
 /* A damaged batch has no records that anybody can read, so the search passes over it. */
@@ -183,6 +192,22 @@ log_find_time(struct log *log, int64_t timestamp_ms, struct log_found *found)
     return rc;
 }
 
+/* Raises *max to the largest timestamp of the batch given last. Where the log starts within it, its
+ * header may tell of a record that is gone. */
+static int
+max_time_of_batch(struct log *log, struct walk *walk, int64_t *max)
+{
+    struct log_found found = {.timestamp = walk->batch.max_timestamp};
+    struct search search = {
+        .log = log, .timestamp = *max, .bound = INT64_MAX, .newest = true, .found = &found};
+    int rc = walk->batch.count > 0 && found.timestamp > *max;
+    if (rc == 1 && walk->batch.base_offset < log->start_offset)
+        rc = search_batch(&search, walk);
+    if (rc == 1)
+        *max = found.timestamp;
+    return rc < 0 ? rc : 0;
+}
+
 /* The largest timestamp in a visible batch of a segment. */
 static int
 max_time(struct log *log, struct segment *segment, int64_t bound, int64_t *max)
@@ -202,9 +227,9 @@ max_time(struct log *log, struct segment *segment, int64_t bound, int64_t *max)
         from = segment->base_offset;
     rc = log_locate(log, segment, from > log->start_offset ? from : log->start_offset, &walk);
     while (rc == WALK_BATCH && walk.batch.base_offset < bound) {
-        if (walk.batch.count > 0 && walk.batch.max_timestamp > *max)
-            *max = walk.batch.max_timestamp;
-        rc = walk_next(&walk);
+        rc = max_time_of_batch(log, &walk, max);
+        if (rc == 0)
+            rc = walk_next(&walk);
     }
     walk_fini(&walk);
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;

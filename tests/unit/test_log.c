@@ -2,6 +2,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
+#include "record/builder.h"
 #include "shm/lock.h"
 #include "shm/partition.h"
 #include "store/private.h"
@@ -242,6 +243,42 @@ test_find_time_after_late_records(void)
     CU_ASSERT_EQUAL(found.offset, 22);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 5000, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
+    fixture_fini(&fixture);
+}
+
+static void
+append_times(struct store_fixture *fixture, const int64_t *times, uint32_t count)
+{
+    struct batch_builder builder;
+    struct append_batch batch = {.offsets = count};
+    struct append_result result;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
+    for (uint32_t i = 0; i < count; i++) {
+        struct builder_record record = {.ts = times[i], .key_bytes = -1, .value_bytes = -1};
+        CU_ASSERT_EQUAL(builder_append(&builder, &record), BUILDER_OK);
+    }
+    CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
+    CU_ASSERT_EQUAL(log_append(fixture->log, &batch, 1000, &result), LOG_APPENDED);
+    builder_fini(&builder);
+}
+
+/* The header of a batch tells of records that were deleted, too. */
+static void
+test_newest_in_a_batch_that_is_cut(void)
+{
+    static const int64_t times[] = {300, 100, 200, 200, 120}, later[] = {150};
+    static const int64_t newest[] = {0, 2, 2, 3, 5, 5, -1}; /* by the start of the log */
+    struct store_fixture fixture;
+    fixture_init(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    append_times(&fixture, times, 5);
+    append_times(&fixture, later, 1);
+    for (int64_t offset = 0, start; offset <= 6; offset++) {
+        struct log_found found;
+        CU_ASSERT_EQUAL(log_set_start(fixture.log, offset, &start), 0);
+        CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
+        CU_ASSERT_EQUAL(found.offset, newest[offset]);
+    }
     fixture_fini(&fixture);
 }
 
@@ -770,6 +807,7 @@ static const struct unit_case cases[] = {
     {"an old segment is rolled", test_roll_by_age},
     {"records are found by time", test_find_by_time},
     {"late records do not hide others", test_find_time_after_late_records},
+    {"the newest record is none that was deleted", test_newest_in_a_batch_that_is_cut},
     {"leader epochs are known", test_epochs},
     {"records are deleted from the start", test_delete_records},
     {"reading the durable part only", test_durable_and_isolation},
