@@ -34,6 +34,30 @@ crash_in_child(struct clean_world *world, int after)
     return WEXITSTATUS(status) == 77;
 }
 
+/* The model judges what the cleaner says that it has compacted: so that must be all. */
+static void
+compact_all(struct clean_world *world)
+{
+    clean_world_run(world);
+    CU_ASSERT_EQUAL(
+        clean_world_status(world).clean_offset, segments_active(world->fixture.log)->base_offset);
+    clean_world_check(world, true);
+}
+
+/* Deletions get their horizon in one run, and go in the first one behind it. */
+static void
+check_deletions_go(struct clean_world *world)
+{
+    int64_t count = world->count;
+    for (int run = 0; run < 2; run++) {
+        clean_world_roll(world);
+        compact_all(world);
+        world->now_ms += world->rules.delete_retention_ms;
+    }
+    for (int64_t i = 0; i < count; i++)
+        CU_ASSERT(world->records[i].value_size >= 0 || !world->records[i].last_seen);
+}
+
 /* A crash at each point of a compaction, one after the other. */
 static void
 test_crash_at_every_point(void)
@@ -43,7 +67,8 @@ test_crash_at_every_point(void)
         clean_world_init(&world, 13);
         clean_world_open(&world);
         bool crashed = true;
-        for (int after = 1; crashed && after < 200; after++) {
+        int after = 1;
+        for (; crashed && after < 200; after++) {
             for (int i = 0; i < 60; i++)
                 clean_world_append_key(&world, (after + i) % 20, 900);
             clean_world_roll(&world);
@@ -55,21 +80,21 @@ test_crash_at_every_point(void)
             clean_world_check(&world, false);
             CU_ASSERT_EQUAL(fixture_count(&world.fixture, ".clean"), 0);
             clean_world_serve(&world);
-            if (after % 3 == 0) {
-                clean_world_run(&world);
-                clean_world_check(&world, true);
-            }
+            if (after % 3 == 0)
+                compact_all(&world);
         }
         CU_ASSERT_FALSE(crashed);
+        CU_ASSERT(after > 10);
         clean_world_fini(&world);
     }
 }
 
-/* One random history with random crashes, restarts and passes of time. */
-static void
+/* One random history with random crashes, restarts and passes of time; how many crashes. */
+static int
 run_history(uint64_t seed)
 {
     struct clean_world world;
+    int crashes = 0;
     clean_world_init(&world, seed);
     if (clean_world_random(&world, 3) == 0)
         world.upkeep.dedupe_bytes = 24 * (64 + clean_world_random(&world, 100));
@@ -86,30 +111,33 @@ run_history(uint64_t seed)
         world.now_ms += clean_world_random(&world, 800);
         uint32_t what = clean_world_random(&world, 4);
         if (what > 0)
-            crash_in_child(&world, 1 + (int)clean_world_random(&world, 60));
+            crashes += crash_in_child(&world, 1 + (int)clean_world_random(&world, 60));
         if (what == 1)
             clean_world_restart(&world);
         else if (what >= 2)
             clean_world_reboot(&world);
         if (what > 0)
             clean_world_check(&world, false);
-        clean_world_run(&world);
-        clean_world_check(&world, true);
+        compact_all(&world);
     }
+    check_deletions_go(&world);
     clean_world_fini(&world);
+    return crashes;
 }
 
 static void
 test_random_histories(void)
 {
     unsigned failures = CU_get_number_of_failures();
+    int crashes = 0;
     for (uint64_t seed = 1; seed <= 15; seed++) {
-        run_history(seed);
+        crashes += run_history(seed);
         if (CU_get_number_of_failures() > failures) {
             printf("# seed %" PRIu64 "\n", seed);
             return;
         }
     }
+    CU_ASSERT(crashes >= 15);
 }
 
 /* Whoever reads the log now has no value of a key that was deleted. */
