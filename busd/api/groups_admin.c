@@ -169,8 +169,6 @@ describe_members(
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
 {
-    if (id[0] == '\0')
-        return BUS_ERR_INVALID_GROUP_ID;
     enum bus_err error = coordinator_ready(r->api->coordinator, id);
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
@@ -257,8 +255,6 @@ struct deletions {
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
-    if (id[0] == '\0')
-        return BUS_ERR_INVALID_GROUP_ID;
     enum bus_err error = coordinator_ready(r->api->coordinator, id);
     if (!error)
         error = coordinator_check_rules(r, id, ACL_DELETE);

@@ -19,9 +19,9 @@ extern "C" {
 struct bus_groups;
 
 /**
- * Fetches all groups, sorted by name, or only `group`: then it fails with GROUP_ID_NOT_FOUND,
- * INVALID_GROUP_ID, or GROUP_AUTHORIZATION_FAILED (its members read what the caller may not read).
- * The caller frees the result.
+ * Fetches all groups, sorted by name, or only `group`: then it fails with GROUP_ID_NOT_FOUND or
+ * GROUP_AUTHORIZATION_FAILED (its members read what the caller may not read). The caller frees the
+ * result.
  */
 int bus_groups_fetch(struct bus *bus, const char *group, struct bus_groups **groups);
 

@@ -330,6 +330,16 @@ def topic_gone():
     fails(bus.busctl("group", "reset", "stayer", "going", "--to", "end", check=False), 1, "no topic going")
 
 
+def nameless():
+    """Older Java clients commit for the group "" unless they are told another."""
+    old = groups_wire.Member(bus, "old", group="", topic=create("unnamed", partitions=1))
+    assert old.commit(4) == 0 and committed("") == {("unnamed", 0): 4}
+    reset("", "--to", "end")
+    assert groups()[""]["state"] == "Empty" and committed("") == {("unnamed", 0): 10}
+    bus.busctl("group", "delete", "")
+    assert "" not in groups()
+
+
 def survives():
     """What was reset is there after a crash."""
     create("durable")
@@ -416,6 +426,7 @@ with bus:
         ("group remove-member", removed),
         ("names that command terminals", hostile_names),
         ("group delete and delete-offsets", deleted),
+        ("a group without a name", nameless),
         ("offsets go with their topic", topic_gone),
         ("a reset survives a crash of busd", survives),
         ("mistakes are told", mistakes),

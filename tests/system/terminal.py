@@ -19,16 +19,16 @@ bus = harness.Bus(settings={**harness.SMALL, "log.cleaner.io.max.bytes.per.secon
 
 
 class Terminal:
-    """busctl with a terminal as standard error, and as standard input unless that is given."""
+    """busctl with a terminal as standard input and error, unless those are given."""
 
-    def __init__(self, *arguments, stdin=None, fault=None):
+    def __init__(self, *arguments, stdin=None, stderr=None, fault=None):
         self.end, other = pty.openpty()
         self.shown = b""
         self.popen = subprocess.Popen(
             [str(BUSCTL), "--socket", str(bus.socket), *map(str, arguments)],
             stdin=other if stdin is None else stdin,
             stdout=subprocess.DEVNULL,
-            stderr=other,
+            stderr=other if stderr is None else stderr,
             env=bus.environment(fault=fault),
         )
         os.close(other)
@@ -144,6 +144,10 @@ def reset_is_shown_first():
     assert committed() == 3
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning").wait()
     assert code == 0 and b"nothing was changed: give --execute" in shown and committed() == 3, shown
+    # As with "2>&1 | less", and under xargs.
+    for elsewhere in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
+        code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **elsewhere).wait()
+        assert code == 0 and committed() == 3, elsewhere
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--dry-run").wait()
     assert (code, shown) == (0, b"") and committed() == 3, shown
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--execute").wait()

@@ -520,7 +520,7 @@ test_describe(void)
     group = describe(1, 5, "nope");
     CU_ASSERT_EQUAL(group->error_code, 0);
     CU_ASSERT_STRING_EQUAL(group->group_state, "Dead");
-    CU_ASSERT_EQUAL(describe(1, 5, "")->error_code, BUS_ERR_INVALID_GROUP_ID);
+    CU_ASSERT_STRING_EQUAL(describe(1, 5, "")->group_state, "Dead");
     world_fini(&w);
 }
 
@@ -590,7 +590,7 @@ test_delete(void)
 {
     begin();
     CU_ASSERT_EQUAL(drop(0, "g"), BUS_ERR_GROUP_ID_NOT_FOUND);
-    CU_ASSERT_EQUAL(drop(0, ""), BUS_ERR_INVALID_GROUP_ID);
+    CU_ASSERT_EQUAL(drop(0, ""), BUS_ERR_GROUP_ID_NOT_FOUND);
     make_stable(1);
     CU_ASSERT_EQUAL(drop(0, "g"), BUS_ERR_NON_EMPTY_GROUP);
     struct leave_group_request leave = {.group_id = "g", .member_id = clients[0].id};

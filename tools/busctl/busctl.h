@@ -52,7 +52,7 @@ int ctl_out(struct ctl *ctl);
 /** Connects to busd. Returns 0, or the exit code after telling why not. */
 int ctl_connect(const struct ctl *ctl, struct bus **bus);
 
-/** Whether somebody sits at a terminal and can be asked, or asked to look first. */
+/** Whether somebody sits at a terminal and can be asked. */
 bool ctl_is_watched(void);
 
 /** As ctl_connect(), with the settings of `config`, which gets --socket. */

@@ -7,6 +7,7 @@
 
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 enum { OPT_TO = OPT_LONG, OPT_DRY_RUN, OPT_EXECUTE };
 
@@ -59,6 +60,9 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->target.kind == TARGET_SHIFT)
         return ctl_fail(
             ctl, "there is no group %s, so nothing that could be shifted", reset->group);
+    /* Old clients make such a group; here it is a variable of the shell that was not set. */
+    if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && !*reset->group)
+        return ctl_fail(ctl, "'' cannot be the name of a group that is to be made");
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && topics_named) {
         ctl_note(ctl, "there is no group %s yet: a reset makes it", reset->group);
         return CTL_OK;
@@ -216,6 +220,13 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
     out_end(ctl->out);
 }
 
+/* Any will do: who sends the table through a pager, or errors away, still wants to look first. */
+static bool
+has_terminal(void)
+{
+    return isatty(STDIN_FILENO) || isatty(STDOUT_FILENO) || isatty(STDERR_FILENO);
+}
+
 static int
 reset_open(struct ctl *ctl, struct reset *reset, char **topics)
 {
@@ -236,7 +247,7 @@ reset_open(struct ctl *ctl, struct reset *reset, char **topics)
         move->found = target_resolve(&reset->target, &move->place, &move->offset);
     }
     warn(ctl, reset);
-    bool execute = reset->execute || (!reset->dry_run && !ctl_is_watched());
+    bool execute = reset->execute || (!reset->dry_run && !has_terminal());
     if (execute)
         code = commit(ctl, reset);
     put_moves(ctl, reset, execute);
