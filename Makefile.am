@@ -164,6 +164,8 @@ libclient_la_SOURCES = \
 	libbus/client/assign_wire.c \
 	libbus/client/attach.c \
 	libbus/client/attach.h \
+	libbus/client/autocommit.c \
+	libbus/client/autocommit.h \
 	libbus/client/bus.c \
 	libbus/client/bus.h \
 	libbus/client/client.def \
@@ -1022,6 +1024,7 @@ EXTRA_DIST += \
 	tests/system/daemon.py \
 	tests/system/damage.py \
 	tests/system/delete_topic.py \
+	tests/system/disk.py \
 	tests/system/disk_full.py \
 	tests/system/exhausted.py \
 	tests/system/feed.py \

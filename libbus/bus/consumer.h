@@ -78,7 +78,10 @@ void bus_consumer_close(struct bus_consumer **consumer);
  * TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file descriptors), LAYOUT_VERSION (busd and library
  * are of different versions) or DAEMON_UNAVAILABLE, and then changes nothing. An offset
  * outside the log is a failure, OFFSET_OUT_OF_RANGE, with auto.offset.reset=none; else the first
- * poll follows that setting. Thread: owner. Blocks: up to `request.timeout.ms`.
+ * poll follows that setting. With a `group.id` and `enable.auto.commit` positions are committed as
+ * those of a member are, as long as the group has none: by bus_poll(), and before the next
+ * assignment or the end. Thread: owner. Blocks: up to `request.timeout.ms`, and as long again for
+ * that commit.
  */
 int bus_assign(
     struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count);
@@ -172,13 +175,13 @@ void bus_on_rebalance(struct bus_consumer *consumer, bus_rebalanced *rebalanced,
  * Reads these topics as a member of the group `group.id`, which shares the partitions out among its
  * members; or changes the subscription. The member has a connection and a thread of its own, which
  * tells busd that it lives; but it leaves the group when bus_poll() is not called for
- * `max.poll.interval.ms`. Partitions come and go inside of bus_poll(), and start where the group
- * has committed, else by `auto.offset.reset`. When the group refuses the member
- * (INCONSISTENT_GROUP_PROTOCOL, INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED,
+ * `max.poll.interval.ms`, or a callback takes so long. Partitions come and go inside of bus_poll(),
+ * and start where the group has committed, else by `auto.offset.reset`. When the group refuses the
+ * member (INCONSISTENT_GROUP_PROTOCOL, INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED,
  * FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED), or one of its partitions cannot be opened,
- * bus_poll() fails with that. With `enable.auto.commit` positions are committed
- * each `auto.commit.interval.ms`, and before a partition is given up: records that bus_poll() gave
- * count as done when it is called again. Fails with INVALID_GROUP_ID without a group.id,
+ * bus_poll() fails with that. With `enable.auto.commit` positions are committed each
+ * `auto.commit.interval.ms`, and before a partition is given up: records that bus_poll() gave count
+ * as done when it is called again. Fails with INVALID_GROUP_ID without a group.id,
  * INVALID_ARGUMENT, INVALID_CONFIG (`heartbeat.interval.ms` against `session.timeout.ms`, an
  * unknown `partition.assignment.strategy`), WRONG_STATE after bus_assign(), or as bus_open().
  * Thread: owner. Blocks: for the connection, at most `socket.connection.setup.timeout.ms`.

@@ -404,6 +404,16 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     return rc;
 }
 
+static void
+call_done(const struct commit *commit, int rc)
+{
+    struct bus_consumer *consumer = commit->consumer;
+    bool polls = membership_interrupt(consumer->membership);
+    commit->done(commit->context, consumer, rc, commit->offsets, commit->count);
+    if (polls)
+        membership_enter(consumer->membership);
+}
+
 /* Ends the first commit of the list. */
 static void
 tell_first(struct bus_consumer *consumer)
@@ -426,16 +436,18 @@ tell_first(struct bus_consumer *consumer)
     if (rc == 0 && commit->left_out < 0)
         rc = err_set((enum bus_err) - commit->left_out, "%s", commit->text);
     if (commit->done)
-        commit->done(commit->context, consumer, rc, commit->offsets, commit->count);
+        call_done(commit, rc);
     conn_reply_free(&commit->reply);
     free(commit);
 }
 
-void
+bool
 commits_tell(struct bus_consumer *consumer)
 {
-    while (consumer->commits.first && is_answered(consumer->commits.first))
+    bool any = false;
+    for (; consumer->commits.first && is_answered(consumer->commits.first); any = true)
         tell_first(consumer);
+    return any;
 }
 
 void

@@ -30,8 +30,8 @@ int commit_parts(struct bus_consumer *consumer, struct part *const *parts, size_
 int commit_begin(
     struct bus_consumer *consumer, enum commit_what what, bus_commit_done *done, void *context);
 
-/** Tells the callbacks what has been answered. Thread: owner. Blocks: no. */
-void commits_tell(struct bus_consumer *consumer);
+/** Tells the callbacks what has been answered; whether anything was. Thread: owner. Blocks: no. */
+bool commits_tell(struct bus_consumer *consumer);
 
 /** Waits until all are answered, or given up at the deadline, and tells. Thread: owner. Blocks. */
 void commits_finish(struct bus_consumer *consumer, int64_t deadline_ns);

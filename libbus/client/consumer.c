@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/autocommit.h"
 #include "client/bus.h"
 #include "client/commit.h"
 #include "client/membership.h"
@@ -32,6 +33,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         fresh->settings.spin_us = 0;
     fresh->spin_ns = fresh->settings.spin_us * 1000;
+    fresh->commits_by_itself = fresh->settings.enable_auto_commit && *fresh->settings.group_id;
     fresh->event_fd = -1;
     pthread_mutex_init(&fresh->lock, NULL);
     pthread_cond_init(&fresh->armed_now, NULL);
@@ -62,7 +64,9 @@ bus_consumer_close(struct bus_consumer **consumer)
     if (!old)
         return;
     /* Callbacks may use what the caller has in *consumer. */
-    if (bus_unsubscribe(old) < 0)
+    if (!old->membership)
+        autocommit_last(old, old->parts, old->count, consumer_deadline_ns(old));
+    else if (bus_unsubscribe(old) < 0)
         membership_stop(&old->membership);
     commits_finish(old, consumer_deadline_ns(old));
     *consumer = NULL;
@@ -128,6 +132,8 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
         free_parts(parts, count);
         return rc;
     }
+    autocommit_last(consumer, consumer->parts, consumer->count, consumer_deadline_ns(consumer));
+    autocommit_start(consumer);
     watch_enter(consumer);
     struct part **old = consumer->parts;
     size_t old_count = consumer->count;
@@ -324,6 +330,15 @@ consumer_heard_call(struct bus_consumer *consumer)
     watch_leave(consumer);
 }
 
+/* The same as membership_poll() for partitions that were assigned. */
+static void
+poll_alone(struct bus_consumer *consumer, int64_t *until_ns)
+{
+    if (consumer_is_called(consumer))
+        consumer_heard_call(consumer);
+    autocommit_poll(consumer, clock_mono_ms(), until_ns);
+}
+
 /* What a group asks of a poll, before it reads. `until_ns` is lowered to when that is again. */
 static int
 poll_group(struct bus_consumer *consumer, int64_t *until_ns)
@@ -332,9 +347,11 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
     commits_tell(consumer); /* which may tell that the partitions are lost */
     if (consumer->membership)
         rc = membership_poll(consumer->membership, until_ns);
-    else if (consumer_is_called(consumer))
-        consumer_heard_call(consumer);
-    commits_tell(consumer);
+    else
+        poll_alone(consumer, until_ns);
+    /* A callback may take so long that the member is out. */
+    if (commits_tell(consumer) && rc == 0 && consumer->membership)
+        return membership_is_expired(consumer->membership, clock_mono_ms());
     return rc;
 }
 
@@ -409,7 +426,8 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
     /* Also when the last commit was answered, so that its call is acknowledged. */
-    if (!membership && !consumer->commits.first && !consumer_is_called(consumer))
+    if (!membership && !consumer->commits_by_itself && !consumer->commits.first &&
+        !consumer_is_called(consumer))
         return heed_wakeup(consumer, wait, poll_parts(consumer, records, max, wait, deadline_ns));
     if (membership)
         membership_enter(membership);

@@ -57,6 +57,8 @@ struct bus_consumer {
 
     struct membership *membership; /* owned; NULL: not subscribed */
     struct commits commits;
+    bool commits_by_itself;      /* enable.auto.commit, with a group.id */
+    int64_t commit_ms;           /* of the next such commit */
     _Atomic uint32_t group_word; /* bumped when the group, or a commit, wants the application */
     uint32_t group_seen;
     bus_rebalanced *rebalanced;

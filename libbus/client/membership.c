@@ -558,7 +558,6 @@ init(struct membership *fresh, struct bus_consumer *consumer)
     fresh->settings.reconnect_backoff_max_ms =
         bus->reconnect_backoff_max_ms < often_ms ? bus->reconnect_backoff_max_ms : often_ms;
     fresh->share_generation = -1;
-    fresh->commit_ms = clock_mono_ms() + fresh->settings.auto_commit_interval_ms;
     atomic_init(&fresh->retry_ms, INT64_MAX);
     fresh->taken_generation = -1;
     atomic_init(&fresh->polled_ms, clock_mono_ms());

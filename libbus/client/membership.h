@@ -52,7 +52,6 @@ struct membership {
 
     /* The application's own. */
     pthread_t thread;
-    int64_t commit_ms;        /* of the next automatic commit */
     int failure;              /* the member is out for good: why; 0: it is not */
     int32_t taken_generation; /* that the partitions are of; -1 none */
 };
@@ -110,6 +109,16 @@ void membership_enter(struct membership *membership);
 
 /** It ends. Thread: owner. */
 void membership_leave(struct membership *membership);
+
+/**
+ * Before a callback, whose time is the application's: a poll that is going on ends as far as
+ * max.poll.interval.ms is concerned. Returns whether one did, for which membership_enter() follows
+ * the callback. `membership` may be NULL. Thread: owner.
+ */
+bool membership_interrupt(struct membership *membership);
+
+/** Whether its partitions may be somebody else's by now. Thread: owner. */
+bool membership_is_expired(const struct membership *membership, int64_t now_ms);
 
 /**
  * The application's part of a rebalance, and automatic commits. Returns 0, 1 when nothing may be

@@ -4,8 +4,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
+#include "client/autocommit.h"
 #include "client/bus.h"
-#include "client/commit.h"
 #include "client/membership.h"
 
 #include <stdio.h>
@@ -22,6 +22,22 @@ void
 membership_leave(struct membership *membership)
 {
     atomic_store_explicit(&membership->polled_ms, clock_mono_ms(), memory_order_relaxed);
+}
+
+bool
+membership_interrupt(struct membership *membership)
+{
+    if (!membership ||
+        atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
+        return false;
+    membership_leave(membership);
+    return true;
+}
+
+bool
+membership_is_expired(const struct membership *membership, int64_t now_ms)
+{
+    return now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
 }
 
 /* As many as there is room for. */
@@ -101,17 +117,6 @@ retry_missing(struct membership *membership, int64_t now_ms)
         take(membership, false);
 }
 
-static void
-commit_now_and_then(struct membership *membership, int64_t now_ms)
-{
-    struct bus_consumer *consumer = membership->consumer;
-    if (!membership->settings.enable_auto_commit || now_ms < membership->commit_ms)
-        return;
-    membership->commit_ms = now_ms + membership->settings.auto_commit_interval_ms;
-    /* One that fails is made good by the next. */
-    commit_begin(consumer, COMMIT_MOVED, NULL, NULL);
-}
-
 /* What the member wants of the application now. */
 static enum member_duty
 look(struct membership *membership, int64_t now_ms)
@@ -171,9 +176,8 @@ membership_poll(struct membership *membership, int64_t *until_ns)
 {
     struct bus_consumer *consumer = membership->consumer;
     int64_t now_ms = clock_mono_ms();
-    bool expired = now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     int rc = 0;
-    if (expired || consumer_is_called(consumer)) {
+    if (membership_is_expired(membership, now_ms) || consumer_is_called(consumer)) {
         consumer_heard_call(consumer);
         rc = do_duty(membership, now_ms);
         now_ms = clock_mono_ms(); /* callbacks take their time */
@@ -183,13 +187,10 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     if (rc < 0)
         return rc;
     retry_missing(membership, now_ms);
-    commit_now_and_then(membership, now_ms);
+    autocommit_poll(consumer, now_ms, until_ns);
     int64_t lease_ms = atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     lower_ms(until_ns, lease_ms);
     lower_ms(until_ns, membership_retry_ms(membership));
-    /* 0: with each poll, and no poll ends for it. */
-    if (membership->settings.enable_auto_commit && membership->settings.auto_commit_interval_ms > 0)
-        lower_ms(until_ns, membership->commit_ms);
     return now_ms >= lease_ms;
 }
 

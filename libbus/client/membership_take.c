@@ -3,17 +3,14 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "client/autocommit.h"
 #include "client/commit.h"
 #include "client/membership.h"
 
 #include <stdlib.h>
 #include <string.h>
-#include <time.h>
 
-enum {
-    OPEN_WAIT_MS = 500,   /* for busd, for one partition */
-    COMMIT_AGAIN_MS = 20, /* between two tries while the group is not ready for one */
-};
+enum { OPEN_WAIT_MS = 500 }; /* for busd, for one partition */
 
 /* Partitions, and room for what the callback is told of them. */
 struct parts {
@@ -60,7 +57,10 @@ tell(struct bus_consumer *consumer, enum bus_rebalance what, const struct parts 
         parts->told[i] = (struct bus_assignment){.topic = parts->items[i]->topic,
             .partition = parts->items[i]->partition,
             .offset = parts->items[i]->lacks_position ? -1 : parts->items[i]->position};
+    bool polls = membership_interrupt(consumer->membership);
     consumer->rebalanced(consumer->rebalanced_context, consumer, what, parts->told, parts->count);
+    if (polls)
+        membership_enter(consumer->membership);
 }
 
 /* Replaces the parts, whose array is taken; those given up are closed. */
@@ -80,21 +80,6 @@ install(struct bus_consumer *consumer, struct parts *parts, const struct parts *
 }
 
 /*
- * Commits before the partitions are somebody else's. A failure is no reason to keep them; but
- * between joining and the new shares busd takes no commits, which passes.
- */
-static void
-commit_before(struct membership *membership, const struct parts *parts, int64_t deadline_ns)
-{
-    const struct timespec pause = {.tv_nsec = COMMIT_AGAIN_MS * 1000000};
-    while (membership->settings.enable_auto_commit &&
-           commit_parts(membership->consumer, parts->items, parts->count, COMMIT_MOVED,
-               CONN_RESTART, deadline_ns) == -BUS_ERR_REBALANCE_IN_PROGRESS &&
-           clock_mono_ns() < deadline_ns)
-        nanosleep(&pause, NULL);
-}
-
-/*
  * Gives up partitions: says so, and waits for the commits that nobody has waited for yet. They
  * would come too late when this member has joined anew.
  */
@@ -104,7 +89,7 @@ revoke(struct membership *membership, const struct parts *parts)
     if (parts->count == 0)
         return;
     int64_t deadline_ns = consumer_deadline_ns(membership->consumer);
-    commit_before(membership, parts, deadline_ns);
+    autocommit_last(membership->consumer, parts->items, parts->count, deadline_ns);
     tell(membership->consumer, BUS_REVOKED, parts);
     commits_finish(membership->consumer, deadline_ns);
 }

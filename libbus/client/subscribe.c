@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
+#include "client/autocommit.h"
 #include "client/commit.h"
 #include "client/membership.h"
 
@@ -27,6 +28,7 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
     if (consumer->count > 0)
         return err_set(BUS_ERR_WRONG_STATE,
             "partitions were assigned with bus_assign(): assign none before bus_subscribe()");
+    autocommit_start(consumer);
     return membership_start(consumer, topics, count);
 }
 

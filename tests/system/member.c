@@ -12,6 +12,7 @@
  *   wake COUNT                 so many polls without an end, each ended by bus_wakeup()
  *   commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
  *   faithful                   from now on what is revoked is committed: "committed ERROR TEXT"
+ *   hang                       the next callback says "hangs" and waits for a line
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
  *                              "offset OFFSET"
  *   seek TOPIC PARTITION OFFSET
@@ -35,7 +36,19 @@ enum { RECORDS_MAX = 100, WORDS_MAX = 20 };
 
 static struct bus *bus;
 static struct bus_consumer *consumer;
-static bool faithful;
+static bool faithful, hangs;
+
+static void
+maybe_hang(void)
+{
+    char line[8];
+    if (!hangs)
+        return;
+    hangs = false;
+    puts("hangs");
+    if (!fgets(line, sizeof line, stdin))
+        exit(1);
+}
 
 static void
 on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
@@ -47,6 +60,7 @@ on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
     for (size_t i = 0; i < count; i++)
         printf("%s %s %d %" PRId64 "\n", words[what], assignments[i].topic,
             (int)assignments[i].partition, assignments[i].offset);
+    maybe_hang();
     if (faithful && what == BUS_REVOKED) {
         int rc = bus_commit_offsets(from, assignments, count);
         printf("committed %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
@@ -62,6 +76,7 @@ on_stored(void *context, struct bus_consumer *from, int rc, const struct bus_ass
     (void)offsets;
     printf(
         "stored %zu %s %s\n", count, rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
+    maybe_hang();
 }
 
 static int
@@ -172,6 +187,10 @@ perform(const char *const *words, int count)
     }
     if (strcmp(verb, "faithful") == 0) {
         faithful = true;
+        return 0;
+    }
+    if (strcmp(verb, "hang") == 0) {
+        hangs = true;
         return 0;
     }
     if (strcmp(verb, "close") == 0) {

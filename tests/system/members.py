@@ -210,6 +210,28 @@ def commits_without_a_subscription():
             nobody.refused(command, "INVALID_GROUP_ID", "group.id")
 
 
+def automatic_commits_without_a_subscription():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, partitions=2, records=5)
+        send(bus, "t", 3, partition=1)
+        waits = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        watcher = Member(bus)
+        waits.do("assign t 0 2")
+        settle(lambda: len(waits.read) == 3, waits)
+        waits.tell("poll 100000")
+        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit while it waits")
+        waits.process.kill()
+        rarely = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
+        rarely.do("assign t 1 0")
+        settle(lambda: len(rarely.read) == 3, rarely)
+        assert watcher.offset("committed t 1") == -1
+        rarely.do("assign t 0 1")
+        assert watcher.offset("committed t 1") == 3
+        rarely.end()
+        assert watcher.offset("committed t 0") == 1
+
+
 # ---- time-outs -----------------------------------------------------------------------------------
 
 
@@ -230,6 +252,26 @@ def no_poll():
         lazy.do("poll 2500")
         assert lazy.generation() == generation
         assert busy.generation() == generation
+
+
+def callback_hangs(word):
+    """Time in a callback is the application's, although it passes inside of a poll."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus)
+        one = subscribed(bus, "max.poll.interval.ms=1000")
+        if word == "stored":
+            settle(lambda: one.owned, one)
+            one.do("async t 0 0")
+        one.do("hang")
+        one.tell("poll 100000")
+        one.process.until(lambda p: p.count("hangs"), "the callback")
+        send(bus, "t", 1)
+        harness.until(lambda: bus.json("group", "describe", "g")[0]["state"] == "Empty", "its leave")
+        one.process.popen.stdin.write(b"\n")
+        one.process.popen.stdin.flush()
+        words = [line.split()[0] for line in one.answer()]
+        assert words == [word, "hangs", "lost", "assigned", "read", "="], words
 
 
 def session():
@@ -770,7 +812,10 @@ tap.run("commits under way are told at the end", commits_are_told_at_the_end)
 tap.run("automatic commits: while polls go on, inside of one, and at the end", automatic_commits)
 tap.run("a poll of a member is woken whatever it does", woken)
 tap.run("commits of assigned partitions", commits_without_a_subscription)
+tap.run("automatic ones, too", automatic_commits_without_a_subscription)
 tap.run("a member that does not poll is out until it does", no_poll)
+tap.run("and one that hangs in the callback of a rebalance", callback_hangs, "assigned")
+tap.run("or of a commit", callback_hangs, "stored")
 tap.run("busd is not heard of: all is lost after the session's time", session)
 tap.run("a member that was stopped cannot commit any more", stopped_member, "commit t 0 5")
 tap.run("a member that was stopped does not read on", stopped_member, "poll 0")

@@ -202,14 +202,19 @@ test_reads_on(void)
     tear_down();
 }
 
-/* Between joining and the new shares busd takes no commits. Who goes just then asks again. */
+/* busd takes no commits between joining and the new shares, before it has read the offsets, and
+ * while the disk is slow. Who goes just then asks again. */
 static void
-test_refused_while_group_rebalances(void)
+test_refused_for_now(void)
 {
-    leave_refused(BUS_ERR_REBALANCE_IN_PROGRESS, 3);
-    CU_ASSERT_EQUAL(commits, 4);
-    CU_ASSERT_EQUAL(committed, RECORDS);
-    CU_ASSERT(left);
+    static const int16_t errors[] = {BUS_ERR_REBALANCE_IN_PROGRESS,
+        BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_COORDINATOR_NOT_AVAILABLE};
+    for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
+        leave_refused(errors[i], 3);
+        CU_ASSERT_EQUAL(commits, 4);
+        CU_ASSERT_EQUAL(committed, RECORDS);
+        CU_ASSERT(left);
+    }
 }
 
 /* What does not pass is no reason to stay. */
@@ -223,7 +228,7 @@ test_refused_for_good(void)
 
 static const struct unit_case cases[] = {
     {"what stays is read while the group rebalances", test_reads_on},
-    {"the last commit is repeated until the group takes it", test_refused_while_group_rebalances},
+    {"the last commit is repeated until the group takes it", test_refused_for_now},
     {"a last commit that is refused for good is not repeated", test_refused_for_good},
     {NULL, NULL},
 };

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "client/autocommit.h"
+
+#include "base/clock.h"
+#include "client/commit.h"
+#include "client/conn.h"
+
+#include <time.h>
+
+enum { AGAIN_MS = 20 }; /* between two tries while the group is not ready for a commit */
+
+void
+autocommit_start(struct bus_consumer *consumer)
+{
+    consumer->commit_ms = clock_mono_ms() + consumer->settings.auto_commit_interval_ms;
+}
+
+void
+autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns)
+{
+    int64_t interval_ms = consumer->settings.auto_commit_interval_ms;
+    if (!consumer->commits_by_itself)
+        return;
+    if (now_ms >= consumer->commit_ms) {
+        consumer->commit_ms = now_ms + interval_ms;
+        /* One that fails is made good by the next. */
+        commit_begin(consumer, COMMIT_MOVED, NULL, NULL);
+    }
+    /* 0: with each poll, and no poll ends for it. */
+    if (interval_ms > 0 && consumer->commit_ms < *until_ns / 1000000)
+        *until_ns = consumer->commit_ms * 1000000;
+}
+
+/* busd takes no commits between joining and the new shares, before it has read the offsets, and
+ * when the disk is too slow for offsets.commit.timeout.ms. */
+static bool
+passes(int rc)
+{
+    return rc == -BUS_ERR_REBALANCE_IN_PROGRESS || rc == -BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
+           rc == -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+}
+
+void
+autocommit_last(
+    struct bus_consumer *consumer, struct part *const *parts, size_t count, int64_t deadline_ns)
+{
+    const struct timespec pause = {.tv_nsec = AGAIN_MS * 1000000};
+    while (consumer->commits_by_itself &&
+           passes(commit_parts(consumer, parts, count, COMMIT_MOVED, CONN_RESTART, deadline_ns)) &&
+           clock_mono_ns() < deadline_ns)
+        nanosleep(&pause, NULL);
+}
