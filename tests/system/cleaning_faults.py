@@ -8,16 +8,11 @@ file; and the last compaction of each series goes through on what all those befo
 """
 
 import re
-import shutil
-import signal
-import sys
 
 import harness
 import tap
+from disk import Disk
 from feed import Feed, check, send
-
-sys.path.insert(0, str(harness.SOURCE / "tests/lib"))
-import powerloss  # noqa: E402 (the folder has to be known first)
 
 # Whose paths count. After a crash busd flushes the indices of all segments, a compaction or not.
 CALLS = {"fsync": "t-0", "fdatasync": ".clean", "rename": "t-0", "unlink": "t-0"}
@@ -99,33 +94,6 @@ def killed():
     strikes = {call: killed_at(call, i % 2 == 0) for i, call in enumerate(list(CALLS)[1:])}
     print(f"# deaths: {strikes}", flush=True)
     assert all(strikes[call] >= 1 for call in strikes), strikes
-
-
-class Disk:
-    """The folder that loses power."""
-
-    def __init__(self, bus):
-        self.bus = bus
-        self.live, self.shadow = bus.folder / "disk", bus.folder / "shadow"
-        self.live.mkdir()
-        bus.data = self.live / "data"
-
-    def start(self, fault=None, when=None):
-        shutil.rmtree(self.shadow, ignore_errors=True)
-        powerloss.begin(str(self.live), str(self.shadow))
-        self.bus.start(env=self.bus.environment(shadow=self.shadow, fault=fault, when=when))
-
-    def lose_power(self, seed):
-        """All stands still, the disk is looked at, and nobody comes back."""
-        bus, after = self.bus, self.bus.folder / "after"
-        bus.busd.signal(signal.SIGSTOP)
-        bus.busd.stopped()
-        lost = powerloss.cut(str(self.live), str(self.shadow), str(after), seed)
-        bus.kill()
-        bus.forget_shared_memory()
-        shutil.rmtree(self.live)
-        after.rename(self.live)
-        return lost
 
 
 def power_lost_at(call):

@@ -13,11 +13,19 @@ import struct
 
 import harness
 import tap
+from disk import Disk
 
 GROUPS = 6
 KILLS = 14
 COMMIT, FETCH = 8, 9
-CALLS = ("fdatasync", "any", "msync", "pwrite")
+CALLS = ("fdatasync", "any", "pwrite")
+# A transaction of LMDB: pages, their flush, and the meta page that makes them count.
+SAVE_STEPS = (
+    "before:pwrite@data.mdb",
+    "after:pwrite@data.mdb",
+    "after:fdatasync@data.mdb",
+    "after:pwrite@data.mdb+dsync",
+)
 
 
 def text(value):
@@ -131,6 +139,30 @@ def killed_at_calls(seed):
         assert Client(bus).fetch("deleted") == -1
 
 
+def ends_in_save(loses_power):
+    """Commits go on until LMDB is told of them, and meanwhile."""
+    state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
+    # No checkpoints of logs, so that all that is written to LMDB are offsets.
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
+        disk, when = Disk(bus), bus.folder / "now"
+        disk.start()
+        bus.busctl("topic", "create", "t")
+        for seed, step in enumerate(SAVE_STEPS):
+            assert bus.stop() == 0
+            disk.start(f"{step}:1:kill", when)
+            commit_some(bus, state, GROUPS)
+            when.touch()
+            harness.until(lambda: commit_some(bus, state, 60) or not bus.busd.alive(), step)
+            when.unlink()
+            assert len((bus.folder / "faults").read_text().splitlines()) == seed + 1
+            if loses_power:
+                disk.lose_power(seed)
+            disk.start()
+            expect_right(bus, state, seen)
+
+
+tap.run("killed at each step of a save", ends_in_save, False)
+tap.run("the power goes at each step of a save", ends_in_save, True)
 tap.run("killed at calls, seed 1", killed_at_calls, 1)
 tap.run("killed at calls, seed 2", killed_at_calls, 2)
 tap.done()
