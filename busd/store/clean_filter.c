@@ -41,15 +41,16 @@ clean_filter_shrink(struct clean_filter *filter)
 struct sieve {
     struct clean_filter *filter;
     const struct clean_batch *batch;
-    bool passed;         /* the horizon of its deletions has passed */
-    bool may_mark;       /* all of it was seen, so a horizon may be set */
-    int32_t kept;        /* records */
-    bool dropped;        /* any */
-    bool deletions;      /* any that stay */
-    bool marked;         /* their horizon is noted now */
-    int64_t newest;      /* time of what stays */
-    int64_t base_before; /* the records' deltas count from here */
-    int64_t base_after;  /* and will count from here */
+    struct batch_iter first; /* before its first record: it is unpacked once */
+    bool passed;             /* the horizon of its deletions has passed */
+    bool may_mark;           /* all of it was seen, so a horizon may be set */
+    int32_t kept;            /* records */
+    bool dropped;            /* any */
+    bool deletions;          /* any that stay */
+    bool marked;             /* their horizon is noted now */
+    int64_t newest;          /* time of what stays */
+    int64_t base_before;     /* the records' deltas count from here */
+    int64_t base_after;      /* and will count from here */
 };
 
 static bool
@@ -114,16 +115,11 @@ move_record(struct sieve *sieve, const uint8_t *from, const uint8_t *to)
 static int
 each_record(struct sieve *sieve, bool build)
 {
-    const struct clean_batch *batch = sieve->batch;
-    struct batch_iter iter;
+    struct batch_iter iter = sieve->first;
     struct record record;
-    int rc = batch_iter_init(&iter, batch->bytes, batch->size, &batch->header,
-        &sieve->filter->scratch, CLEAN_BATCH_BYTES_MAX);
-    if (rc < 0)
-        return rc;
     for (;;) {
         const uint8_t *from = iter.at;
-        rc = batch_iter_next(&iter, &record);
+        int rc = batch_iter_next(&iter, &record);
         if (rc <= 0)
             return rc;
         bool keep = stays(sieve, &record);
@@ -247,6 +243,9 @@ clean_filter_batch(struct clean_filter *filter, const struct clean_batch *batch)
         filter->kept += header->count;
         return CLEAN_SAME;
     }
-    int rc = each_record(&sieve, false);
+    int rc = batch_iter_init(
+        &sieve.first, batch->bytes, batch->size, header, &filter->scratch, CLEAN_BATCH_BYTES_MAX);
+    if (rc >= 0)
+        rc = each_record(&sieve, false);
     return rc < 0 ? rc : decide(&sieve);
 }

@@ -4,7 +4,8 @@
  *   bench_clean [FOLDER [MIB [VALUE_BYTES [CODEC]]]]
  *
  * Fills one partition with records of VALUE_BYTES (1024), half of which are superseded, compacts
- * it, and prints beside it what reading and writing the same bytes costs on the same disk.
+ * it, and prints beside it what reading and writing the same bytes costs on the same disk. Keys are
+ * drawn at random, so nearly every batch loses some records and has to be built anew.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -35,6 +36,8 @@ static struct store *store;
 static struct log *opened;
 static struct store_checkpoint saved;
 static bool known;
+static bool *used; /* of each key */
+static int64_t superseded;
 
 static void
 die(const char *what)
@@ -123,13 +126,22 @@ fill(char *value, size_t bytes, uint64_t number)
     }
 }
 
+static uint64_t
+draw_key(uint64_t keys)
+{
+    uint64_t key = (uint64_t)random() % keys;
+    superseded += used[key];
+    used[key] = true;
+    return key;
+}
+
 static void
 append_batch(struct batch_builder *builder, uint64_t first, uint64_t keys, size_t value_bytes)
 {
     static char value[1 << 20];
     for (uint64_t i = first; i < first + BATCH_RECORDS; i++) {
         char key[24];
-        int n = snprintf(key, sizeof key, "key-%" PRIu64, i % keys);
+        int n = snprintf(key, sizeof key, "key-%" PRIu64, draw_key(keys));
         fill(value, value_bytes, i);
         struct builder_record record = {.ts = clock_wall_ms(),
             .key = key,
@@ -146,7 +158,7 @@ append_batch(struct batch_builder *builder, uint64_t first, uint64_t keys, size_
         die("append");
 }
 
-/* Returns the bytes. */
+/* Returns the bytes in the log. */
 static int64_t
 fill_log(int64_t bytes, size_t value_bytes, int codec)
 {
@@ -157,13 +169,18 @@ fill_log(int64_t bytes, size_t value_bytes, int codec)
     if (builder_init(&builder, 4 << 20, 4 << 20) < 0)
         die("builder");
     uint64_t records = (uint64_t)bytes / value_bytes;
+    uint64_t keys = records * 63 / 100; /* then half of the draws meet a key again */
+    used = calloc(keys, sizeof *used);
+    if (!used)
+        abort();
     for (uint64_t i = 0; i < records; i += BATCH_RECORDS) {
         builder_reset(&builder, &options);
-        append_batch(&builder, i, records / 2, value_bytes);
+        append_batch(&builder, i, keys, value_bytes);
         if (i % (BATCH_RECORDS * 64) == 0)
             store_service(store, true);
     }
     builder_fini(&builder);
+    free(used);
     while (store_service(store, true) > 0)
         continue;
     if (store_flush(store) < 0 || store_flush(store) < 0)
@@ -196,7 +213,7 @@ own_kib(void)
 }
 
 static void
-compact(int64_t bytes)
+compact(int64_t bytes, int64_t value_bytes)
 {
     struct store_upkeep upkeep = {
         .dedupe_bytes = MAP_BYTES, .bytes_per_second_max = INT64_MAX, .clean = true};
@@ -217,10 +234,16 @@ compact(int64_t bytes)
         long now_kib = own_kib();
         most_kib = now_kib > most_kib ? now_kib : most_kib;
     } while (status.runs == 0);
+    if (status.records_dropped != superseded) {
+        fprintf(stderr, "bench_clean: %" PRId64 " records were removed, of %" PRId64 "\n",
+            status.records_dropped, superseded);
+        exit(1);
+    }
     printf("compacted         %8.0f MB/s   %" PRId64 " -> %" PRId64 " MB, %" PRId64
            " records removed\n",
         (double)bytes * 1e3 / (double)wall, bytes / 1000000, status.bytes_after / 1000000,
         status.records_dropped);
+    printf("of values         %8.0f MB/s   unpacked\n", (double)value_bytes * 1e3 / (double)wall);
     printf("of processor time %8.0f MB/s\n", (double)bytes * 1e3 / (double)cpu);
     printf("memory            %8ld KiB more than before\n", most_kib - before_kib);
 }
@@ -269,7 +292,7 @@ main(int argc, char **argv)
     }
     start(folder);
     int64_t bytes = fill_log(mib << 20, value_bytes, codec);
-    compact(bytes);
+    compact(bytes, mib << 20);
     measure_floor(bytes);
     if (log_delete(&opened) < 0)
         die("delete");
