@@ -235,20 +235,20 @@ lane_appended(struct lane *lane, int64_t end, int64_t now_ns)
     lane->no_room_ns = 0;
     if (lane_must_flush(lane))
         lane->flush_end = end;
-    struct bus_topic *topic = lane->topic;
-    if (__builtin_expect(
-            now_ns >= atomic_load_explicit(&topic->refresh_ns, memory_order_relaxed), 0))
-        topic_refresh(topic, now_ns);
+    topic_refresh_when_due(lane->topic, now_ns);
     look_ahead(lane);
 }
 
 int
-lane_append(struct lane *lane, const struct append_batch *batch, struct append_result *result)
+lane_append(
+    struct lane *lane, const struct append_batch *batch, bool keyless, struct append_result *result)
 {
     int64_t now_ns = producer_coarse_ns();
     lane_refresh(lane, now_ns);
     if (lane->mode != LANE_DIRECT)
         return APPEND_FENCED;
+    if (keyless && lane_is_compacted(lane))
+        return lane_refuse_keyless(lane);
     int rc = shm_append(&lane->attachment.view, batch, now_ns + LOCK_WAIT_MS * 1000000, result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         lane_appended(lane, result->base_offset + batch->offsets, now_ns);
@@ -306,8 +306,7 @@ static int
 refuse(const struct lane *lane, const struct bus_message *message)
 {
     if (!message->key && lane->needs_key)
-        return err_set(BUS_ERR_INVALID_RECORD,
-            "topic %s is compacted: every record of it needs a key", lane->topic->name);
+        return lane_refuse_keyless(lane);
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a record of more than 2 GiB");
 }
 
@@ -348,6 +347,7 @@ put(struct lane *lane, const struct bus_message *message, int64_t timestamp_ms)
              : append_with_headers(lane, message, &record);
     if (__builtin_expect(rc != BUILDER_OK, 0))
         return err_prefix(rc, "%s-%d", lane->topic->name, lane->partition);
+    lane->keyless |= !message->key;
     if (noted)
         lane->notes[builder_count(&lane->builder) - 1] =
             (struct note){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
@@ -462,6 +462,7 @@ queue(struct lane *lane, const void *bytes, size_t size, int tried, struct send_
     memcpy(copy, bytes, size);
     identity_advance(lane, (uint32_t)builder_count(&lane->builder));
     parcel_load(parcel, copy, size);
+    parcel->keyless = lane->keyless;
     parcel->waiter = waiter;
     if (tried == APPEND_UNSURE)
         identity_doubt(parcel);
@@ -486,6 +487,7 @@ static bool
 is_hopeless(int rc)
 {
     switch (-rc) {
+    case BUS_ERR_INVALID_RECORD:
     case BUS_ERR_MESSAGE_TOO_LARGE:
     case BUS_ERR_RECORD_LIST_TOO_LARGE:
     case BUS_ERR_PARTITION_OFFLINE:
@@ -501,7 +503,7 @@ is_hopeless(int rc)
 static int
 append_patiently(struct lane *lane, const struct append_batch *batch, struct append_result *result)
 {
-    int rc = lane_append(lane, batch, result);
+    int rc = lane_append(lane, batch, lane->keyless, result);
     if (__builtin_expect(rc != APPEND_NO_ROOM, 1) || lane->no_room_ns)
         return rc;
     int64_t wait_ms = settings(lane)->max_block_ms;
@@ -510,7 +512,7 @@ append_patiently(struct lane *lane, const struct append_batch *batch, struct app
     while (rc == APPEND_NO_ROOM && clock_mono_ns() < until_ns) {
         struct timespec pause = {.tv_nsec = ROOM_PAUSE_US * 1000};
         nanosleep(&pause, NULL);
-        rc = lane_append(lane, batch, result);
+        rc = lane_append(lane, batch, lane->keyless, result);
     }
     return rc;
 }
@@ -545,6 +547,7 @@ lane_send_waiting(struct lane *lane, struct send_waiter *waiter, struct bus_deli
     int rc = dispatch(lane, waiter, delivery);
     move_sticky(lane);
     lane->linger_ns = 0;
+    lane->keyless = false;
     builder_reset(&lane->builder, &lane->topic->producer->builder_options);
     return rc;
 }

@@ -80,13 +80,26 @@ lane_ask_request(struct lane *lane)
     return rc;
 }
 
+bool
+lane_is_compacted(const struct lane *lane)
+{
+    const struct shm_control *control = lane->attachment.view.control;
+    return atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_COMPACTED;
+}
+
+int
+lane_refuse_keyless(const struct lane *lane)
+{
+    return err_set(BUS_ERR_INVALID_RECORD, "topic %s is compacted: every record of it needs a key",
+        lane->topic->name);
+}
+
 static int
 read_rules(struct lane *lane)
 {
     const struct shm_control *control = lane->attachment.view.control;
-    uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     uint32_t max = atomic_load_explicit(&control->max_message_bytes, memory_order_relaxed);
-    lane->needs_key = (flags & SHM_FLAG_COMPACTED) != 0;
+    lane->needs_key = lane_is_compacted(lane);
     return lane->built && max == lane->max_batch ? 0 : build(lane, max);
 }
 

@@ -23,6 +23,7 @@ enum { ROOM_LATER = 1 };
 struct loan {
     struct lane *lane;
     bool direct;
+    bool keyless;
     struct append_loan room; /* direct */
     uint8_t *bytes;          /* the batch: in the log, or owned */
     size_t size;
@@ -63,6 +64,8 @@ static int
 try_room(struct loan *loan)
 {
     struct lane *lane = loan->lane;
+    if (loan->keyless && lane_is_compacted(lane))
+        return lane_refuse_keyless(lane);
     int64_t now_ns = clock_mono_ns();
     int rc = shm_loan_begin(
         &lane->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * 1000000, &loan->room);
@@ -144,13 +147,13 @@ static int
 lend(struct loan *loan, const void *key, size_t key_size, size_t value_size)
 {
     struct lane *lane = loan->lane;
-    lane_send(lane); /* what was sent before goes before */
+    lane_send(lane);             /* what was sent before goes before */
+    if (!key && lane->needs_key) /* by rules that may have changed since */
+        lane_renew_rules(lane);
     int failed = lane_look_at_rules(lane);
     if (failed < 0)
         return failed;
-    if (!key && lane->needs_key)
-        return err_set(BUS_ERR_INVALID_RECORD,
-            "topic %s is compacted: every record of it needs a key", lane->topic->name);
+    loan->keyless = !key;
     loan->size = batch_single_bytes(key ? (int32_t)key_size : -1, (int32_t)value_size);
     int rc = lane->mode == LANE_DIRECT ? lend_direct(loan) : 0;
     if (rc < 0)
@@ -237,6 +240,7 @@ commit_mediated(struct loan *loan, struct bus_delivery *delivery)
         batch_single_finish(loan->bytes, loan->size);
         parcel_load(parcel, loan->bytes, loan->size);
         parcel->records = 1;
+        parcel->keyless = loan->keyless;
         parcel->timestamp_ms = loan->timestamp_ms;
         parcel->waiter = &waiter;
         loan->bytes = NULL;

@@ -134,6 +134,7 @@ mediate_answered(struct parcel *parcel, int64_t now_ns)
     conn_reply_free(&parcel->reply);
     if (rc == 0) {
         parcel->lane->no_room_ns = 0;
+        topic_refresh_when_due(parcel->lane->topic, now_ns);
         identity_accepted(parcel->lane);
         parcel_appended(parcel, &result);
         parcel_finish(parcel, 0);

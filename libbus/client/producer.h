@@ -62,6 +62,7 @@ struct parcel {
     int64_t deadline_ns;      /* delivery.timeout.ms */
     int64_t retry_ns;         /* not before */
     uint64_t call;            /* of the connection, while in flight */
+    bool keyless;             /* one of its records has no key */
     bool unknown;             /* a try may have put it into the log: only busd can tell */
     bool answered;            /* under producer->lock: it is in `arrived` */
     struct conn_reply *reply; /* owned: busd's answer on its way to the sender */
@@ -97,6 +98,7 @@ struct lane {
     int32_t partition;
     enum lane_mode mode;
     bool needs_key;        /* the topic is compacted */
+    bool keyless;          /* a record in `builder` has no key */
     bool built;            /* `builder` is initialised */
     uint32_t max_batch;    /* max.message.bytes when the builder was made */
     uint32_t max_request;  /* busd's socket.request.max.bytes; 0: not known */
@@ -233,6 +235,16 @@ int topic_look(struct bus_topic *topic, int32_t partition);
 /** Asks for the number of partitions without waiting. Thread: any, a lane's lock may be held. */
 void topic_refresh(struct bus_topic *topic, int64_t now_ns);
 
+/** The same when metadata.max.age.ms has passed since the last time. */
+static inline void
+topic_refresh_when_due(struct bus_topic *topic, int64_t now_ns)
+{
+    /* Relaxed: a time tells of nothing else. */
+    if (__builtin_expect(
+            now_ns >= atomic_load_explicit(&topic->refresh_ns, memory_order_relaxed), 0))
+        topic_refresh(topic, now_ns);
+}
+
 /* ---- lane.c ---- */
 
 /** CLOCK_MONOTONIC as of the last tick: a few ns a call, a few ms behind. */
@@ -266,8 +278,10 @@ enum { LANE_QUEUED = 1 };
  */
 int lane_send_waiting(struct lane *lane, struct send_waiter *waiter, struct bus_delivery *delivery);
 
-/** One try to append to the mapped log: an append_outcome or a failure. Lock held, lane direct. */
-int lane_append(struct lane *lane, const struct append_batch *batch, struct append_result *result);
+/** One try to append to the mapped log: an append_outcome or a failure. `keyless`: one of its
+ * records has no key. Lock held, lane direct. */
+int lane_append(struct lane *lane, const struct append_batch *batch, bool keyless,
+    struct append_result *result);
 
 /** Attaches again after the generation ended or busd was restarted. Lock held. */
 int lane_renew(struct lane *lane, int64_t deadline_ns);
@@ -312,6 +326,13 @@ int lane_look_at_rules(struct lane *lane);
 
 /** The rules have refused a record: makes the next look see those that hold now. Lock held. */
 void lane_renew_rules(struct lane *lane);
+
+/** Whether the log that is mapped now needs keys; it may be another than when the batch was begun.
+ * Lock held, lane direct. */
+bool lane_is_compacted(const struct lane *lane);
+
+/** INVALID_RECORD, in words. */
+int lane_refuse_keyless(const struct lane *lane);
 
 /* ---- lane_flush.c ---- */
 

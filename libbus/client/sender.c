@@ -156,7 +156,7 @@ append_head(struct parcel *parcel, int64_t now_ns)
     struct append_result result;
     if (parcel->unknown)
         return ask_busd(parcel, now_ns);
-    int rc = lane_append(lane, &batch, &result);
+    int rc = lane_append(lane, &batch, parcel->keyless, &result);
     switch (rc) {
     case APPEND_DONE:
         parcel_appended(parcel, &result);

@@ -86,10 +86,11 @@ send_to(int32_t partition, int64_t *offset)
 /* The topic is deleted and made anew: the old page says so, and names, ids and pages are new. Its
  * first generation has the number that the old one had. */
 static void
-make_anew(void)
+make_anew_with(uint32_t flags)
 {
     struct shm_fixture_options options = flushed;
-    options.topic_id[0] = 7;
+    options.flags |= flags;
+    options.topic_id[0] = (uint8_t)(fake.topic_id[0] + 7);
     fake_busd_stop(&fake);
     shm_fence(&fake.view, SHM_STATE_DELETED);
     shm_partition_fini(&fake.view);
@@ -98,6 +99,12 @@ make_anew(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &fake.view), 0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
+}
+
+static void
+make_anew(void)
+{
+    make_anew_with(0);
 }
 
 static void
@@ -140,10 +147,57 @@ test_made_anew_for_loans(void)
     tear_down();
 }
 
-static void
-test_grows(void)
+static int
+send_without_key(void)
 {
-    set_up((const char *const[]){"acks", "1", "metadata.max.age.ms", "1", NULL});
+    return send_to(0, NULL);
+}
+
+static int
+lend_without_key(void)
+{
+    struct bus_loan loan;
+    int rc = bus_loan(topic, 0, NULL, 0, 0, &loan);
+    return rc < 0 ? rc : bus_commit(&loan, NULL);
+}
+
+static void
+await_busd(void)
+{
+    struct bus_status status;
+    int64_t until_ns = soon();
+    while (bus_status(bus, &status) < 0)
+        CU_ASSERT_FATAL(clock_mono_ns() < until_ns);
+}
+
+/* The page that the producer has when the record comes tells of the topic before. */
+static void
+follow_policy(int (*without_key)(void))
+{
+    set_up((const char *const[]){"acks", "1", NULL});
+    CU_ASSERT_EQUAL(without_key(), 0);
+    make_anew_with(SHM_FLAG_COMPACTED);
+    await_busd();
+    CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(fake.view.control->slots[0].published, 0);
+    make_anew();
+    await_busd();
+    CU_ASSERT_EQUAL(without_key(), 0);
+    tear_down();
+}
+
+static void
+test_made_anew_compacted(void)
+{
+    follow_policy(send_without_key);
+    follow_policy(lend_without_key);
+}
+
+static void
+notice_growth(const char *direct)
+{
+    set_up((const char *const[]){"acks", "1", "metadata.max.age.ms", "1", "direct", direct, NULL});
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
     CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
     struct bus_status status;
@@ -155,6 +209,13 @@ test_grows(void)
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 2);
     CU_ASSERT_EQUAL(send_to(1, NULL), 0);
     tear_down();
+}
+
+static void
+test_grows(void)
+{
+    notice_growth("auto");
+    notice_growth("never");
 }
 
 /* ---- busd is away --------------------------------------------------------------------------- */
@@ -751,6 +812,7 @@ test_flushes_after_a_detour(void)
 static const struct unit_case cases[] = {
     {"finds a topic that was made anew", test_made_anew},
     {"lends room in a topic that was made anew", test_made_anew_for_loans},
+    {"needs keys as the topic does that was made anew", test_made_anew_compacted},
     {"notices new partitions", test_grows},
     {"has all partitions before busd goes", test_attached_early},
     {"does not wait for busd without max.block.ms", test_does_not_block},
