@@ -18,17 +18,15 @@ autocommit_start(struct bus_consumer *consumer)
 void
 autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns)
 {
-    int64_t interval_ms = consumer->settings.auto_commit_interval_ms;
     if (!consumer->commits_by_itself)
         return;
     if (now_ms >= consumer->commit_ms) {
-        consumer->commit_ms = now_ms + interval_ms;
+        consumer->commit_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         /* One that fails is made good by the next. */
         commit_begin(consumer, COMMIT_MOVED, NULL, NULL);
     }
-    /* 0: with each poll, and no poll ends for it. */
-    if (interval_ms > 0 && consumer->commit_ms < *until_ns / 1000000)
-        *until_ns = consumer->commit_ms * 1000000;
+    if (consumer_commit_ns(consumer) < *until_ns)
+        *until_ns = consumer_commit_ns(consumer);
 }
 
 /* busd takes no commits between joining and the new shares, before it has read the offsets, and

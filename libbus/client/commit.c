@@ -404,6 +404,16 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     return rc;
 }
 
+/* The answer to a commit wakes the poll: after a failure the next automatic one would follow at
+ * once where auto.commit.interval.ms is 0, and so on without end. */
+static void
+hold_back(struct bus_consumer *consumer)
+{
+    int64_t until_ms = clock_mono_ms() + consumer->bus->settings.retry_backoff_ms + 1;
+    if (consumer->commit_ms < until_ms)
+        consumer->commit_ms = until_ms;
+}
+
 static void
 call_done(const struct commit *commit, int rc)
 {
@@ -431,6 +441,8 @@ tell_first(struct bus_consumer *consumer)
         err_set((enum bus_err) - rc, "%s", commit->text);
     else if (commit->reply)
         rc = judge(consumer, commit->generation, commit->reply->message);
+    if (rc < 0)
+        hold_back(consumer);
     if (rc == 0 && !commit->overtaken)
         note_stored(consumer, commit->offsets, commit->count, true);
     if (rc == 0 && commit->left_out < 0)

@@ -12,7 +12,7 @@
 enum { COMMITS_UNDER_WAY_MAX = 1000 };
 
 /** Which positions: whoever asks for a commit gets all of them, which also keeps those of quiet
- * partitions from expiring; a member's automatic ones leave out what is stored already. */
+ * partitions from expiring; automatic ones leave out what is stored already. */
 enum commit_what { COMMIT_ALL, COMMIT_MOVED };
 
 /**

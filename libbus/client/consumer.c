@@ -64,11 +64,12 @@ bus_consumer_close(struct bus_consumer **consumer)
     if (!old)
         return;
     /* Callbacks may use what the caller has in *consumer. */
+    int64_t deadline_ns = consumer_deadline_ns(old);
     if (!old->membership)
-        autocommit_last(old, old->parts, old->count, consumer_deadline_ns(old));
+        autocommit_last(old, old->parts, old->count, deadline_ns);
     else if (bus_unsubscribe(old) < 0)
         membership_stop(&old->membership);
-    commits_finish(old, consumer_deadline_ns(old));
+    commits_finish(old, deadline_ns);
     *consumer = NULL;
     watch_stop(old);
     free_parts(old->parts, old->count);
@@ -345,13 +346,12 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 {
     int rc = 0;
     commits_tell(consumer); /* which may tell that the partitions are lost */
-    if (consumer->membership)
-        rc = membership_poll(consumer->membership, until_ns);
-    else
-        poll_alone(consumer, until_ns);
-    /* A callback may take so long that the member is out. */
-    if (commits_tell(consumer) && rc == 0 && consumer->membership)
-        return membership_is_expired(consumer->membership, clock_mono_ms());
+    do {
+        if (consumer->membership)
+            rc = membership_poll(consumer->membership, until_ns);
+        else
+            poll_alone(consumer, until_ns);
+    } while (commits_tell(consumer) && rc == 0); /* a callback may take so long that they are */
     return rc;
 }
 
@@ -383,7 +383,7 @@ arm(struct bus_consumer *consumer)
 }
 
 static int
-poll_as_member(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
+poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
 {
     for (;;) {
@@ -431,7 +431,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int
         return heed_wakeup(consumer, wait, poll_parts(consumer, records, max, wait, deadline_ns));
     if (membership)
         membership_enter(membership);
-    int rc = poll_as_member(consumer, records, max, wait, deadline_ns);
+    int rc = poll_with_group(consumer, records, max, wait, deadline_ns);
     if (membership)
         membership_leave(membership);
     return heed_wakeup(consumer, wait, rc);

@@ -71,6 +71,7 @@ struct bus_consumer {
     pthread_t watcher;
     int event_fd;
     bool armed;
+    int64_t alarm_ns; /* the fd is readable then, though there is nothing to read */
     bool stopping;
     _Atomic uint32_t watch_word; /* wakes the watcher */
 };
@@ -90,6 +91,15 @@ consumer_is_woken(const struct bus_consumer *consumer)
 {
     /* Acquire: pairs with wait_word_wake(). */
     return atomic_load_explicit(&consumer->wake, memory_order_acquire) != consumer->wake_seen;
+}
+
+/** When a poll is wanted for an automatic commit; INT64_MAX: never. Thread: owner. */
+static inline int64_t
+consumer_commit_ns(const struct bus_consumer *consumer)
+{
+    /* With an interval of 0 each poll commits, and none is made for it. */
+    bool timed = consumer->commits_by_itself && consumer->settings.auto_commit_interval_ms > 0;
+    return timed ? consumer->commit_ms * 1000000 : INT64_MAX;
 }
 
 /** The application looks now what it was called for. Thread: owner. */

@@ -25,9 +25,17 @@ watch_leave_changed(struct bus_consumer *consumer)
     wait_word_wake(&consumer->watch_word);
 }
 
+/* For automatic commits; a member has its thread for that. */
+static void
+set_alarm(struct bus_consumer *consumer)
+{
+    consumer->alarm_ns = consumer->membership ? INT64_MAX : consumer_commit_ns(consumer);
+}
+
 void
 watch_arm(struct bus_consumer *consumer)
 {
+    set_alarm(consumer);
     if (consumer->armed)
         return;
     eventfd_t count;
@@ -60,11 +68,13 @@ watch(void *arg)
         wait_add_word(&set, &consumer->watch_word);
         bool whole = consumer_wait_set(consumer, &set);
         wait_begin(&set);
-        if (consumer_ready(consumer, now_ns, &until_ns)) {
+        if (now_ns >= consumer->alarm_ns || consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(consumer);
             continue;
         }
         consumer_prepare(consumer);
+        if (consumer->alarm_ns < until_ns)
+            until_ns = consumer->alarm_ns;
         if (!whole)
             until_ns = now_ns + INT64_C(2000000);
         pthread_mutex_unlock(&consumer->lock);
@@ -83,6 +93,7 @@ watch_start(struct bus_consumer *consumer)
     if (consumer->event_fd < 0)
         return err_sys(errno, "make an eventfd");
     consumer->armed = true;
+    set_alarm(consumer);
     sigfillset(&all);
     sigdelset(&all, SIGBUS); /* shm/guard.h */
     pthread_sigmask(SIG_SETMASK, &all, &old);

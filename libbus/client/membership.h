@@ -117,9 +117,6 @@ void membership_leave(struct membership *membership);
  */
 bool membership_interrupt(struct membership *membership);
 
-/** Whether its partitions may be somebody else's by now. Thread: owner. */
-bool membership_is_expired(const struct membership *membership, int64_t now_ms);
-
 /**
  * The application's part of a rebalance, and automatic commits. Returns 0, 1 when nothing may be
  * read now, or why this member is not in the group; `until_ns` is lowered to when it wants to be

@@ -34,12 +34,6 @@ membership_interrupt(struct membership *membership)
     return true;
 }
 
-bool
-membership_is_expired(const struct membership *membership, int64_t now_ms)
-{
-    return now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
-}
-
 /* As many as there is room for. */
 static const char *
 list_topics(const struct membership *membership, char *text, size_t size)
@@ -176,8 +170,9 @@ membership_poll(struct membership *membership, int64_t *until_ns)
 {
     struct bus_consumer *consumer = membership->consumer;
     int64_t now_ms = clock_mono_ms();
+    bool expired = now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     int rc = 0;
-    if (membership_is_expired(membership, now_ms) || consumer_is_called(consumer)) {
+    if (expired || consumer_is_called(consumer)) {
         consumer_heard_call(consumer);
         rc = do_duty(membership, now_ms);
         now_ms = clock_mono_ms(); /* callbacks take their time */

@@ -138,6 +138,7 @@ def commits_nothing():
         send(bus, "t", ["a", "b"])
         for _ in range(2):
             assert consumed(bus, "-X", "enable.auto.commit=false", "t") == ["a", "b"]
+        assert bus.busctl("consume", "-e", "-X", "group.id=g", "t").stdout.split() == ["a", "b"]
         assert consumed(bus, "-X", "enable.auto.commit=true", "t") == ["a", "b"]
         assert consumed(bus, "t") == []
 

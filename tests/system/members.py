@@ -232,6 +232,19 @@ def automatic_commits_without_a_subscription():
         assert watcher.offset("committed t 0") == 1
 
 
+def automatic_commits_of_an_event_loop():
+    """Without a subscription there is no member's thread that would call the application."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000")
+        one.do("assign t 0 0")
+        while one.offset("committed t 0") != 3:
+            assert one.do(f"wait {LONG_MS}") == ["readable"]
+            while one.do("poll 0"):
+                pass
+
+
 # ---- time-outs -----------------------------------------------------------------------------------
 
 
@@ -259,7 +272,7 @@ def callback_hangs(word):
     with harness.Bus() as bus:
         started(bus)
         topic(bus)
-        one = subscribed(bus, "max.poll.interval.ms=1000")
+        one = subscribed(bus, f"max.poll.interval.ms={BRIEF_MS}")
         if word == "stored":
             settle(lambda: one.owned, one)
             one.do("async t 0 0")
@@ -813,6 +826,7 @@ tap.run("automatic commits: while polls go on, inside of one, and at the end", a
 tap.run("a poll of a member is woken whatever it does", woken)
 tap.run("commits of assigned partitions", commits_without_a_subscription)
 tap.run("automatic ones, too", automatic_commits_without_a_subscription)
+tap.run("and with an event loop", automatic_commits_of_an_event_loop)
 tap.run("a member that does not poll is out until it does", no_poll)
 tap.run("and one that hangs in the callback of a rebalance", callback_hangs, "assigned")
 tap.run("or of a commit", callback_hangs, "stored")

@@ -226,10 +226,35 @@ test_refused_for_good(void)
     CU_ASSERT_EQUAL(committed, -1);
 }
 
+/* The answer to a commit wakes the poll, which must not take that for another poll. */
+static void
+test_refused_with_each_poll(void)
+{
+    struct bus_assignment all = {"t", 0, RECORDS};
+    struct bus_record record;
+    set_up();
+    bus_consumer_close(&consumer);
+    left = false;
+    refusal = BUS_ERR_UNKNOWN_MEMBER_ID;
+    refusals = INT32_MAX;
+    commits = 0;
+    struct bus_config *config = bus_config_new();
+    bus_config_set(config, "group.id", "g");
+    bus_config_set(config, "auto.commit.interval.ms", "0");
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
+    bus_config_free(&config);
+    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &all, 1), 0);
+    CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
+    bus_consumer_close(&consumer);
+    CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* by retry.backoff.ms, and the last */
+    tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"what stays is read while the group rebalances", test_reads_on},
     {"the last commit is repeated until the group takes it", test_refused_for_now},
     {"a last commit that is refused for good is not repeated", test_refused_for_good},
+    {"automatic commits that are refused do not chase each other", test_refused_with_each_poll},
     {NULL, NULL},
 };
 

@@ -209,9 +209,12 @@ loop(struct ctl *ctl, struct consume *consume)
 }
 
 static int
-run_open(struct ctl *ctl, struct consume *consume, struct bus *bus)
+run_open(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
-    int code = readings_init(ctl, bus, &consume->readings, consume->partitions, &consume->range);
+    /* Without -G nothing is changed, whatever group.id the settings have. */
+    int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
+    if (code == CTL_OK)
+        code = readings_init(ctl, bus, &consume->readings, consume->partitions, &consume->range);
     if (code != CTL_OK)
         return code;
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
@@ -259,7 +262,8 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl, &bus);
     if (code == CTL_OK) {
         consume.readings.topic = opts_arguments(opts)[0];
-        code = consume.group ? run_group(ctl, opts, &consume, bus) : run_open(ctl, &consume, bus);
+        code = consume.group ? run_group(ctl, opts, &consume, bus)
+                             : run_open(ctl, opts, &consume, bus);
         bus_close(&bus);
     }
     readings_fini(&consume.readings);
