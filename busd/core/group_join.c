@@ -137,7 +137,7 @@ add_member(const struct joining *j, const char *id, struct group_pending **pendi
     member->knows_id = pending != NULL;
     if (pending)
         group_pending_drop(j->groups, pending);
-    j->group->has_newcomer = j->group->state == GROUP_PREPARING && j->group->generation == 0;
+    j->group->has_newcomer = j->group->state == GROUP_PREPARING && j->group->is_initial;
     member_add(j->groups, j->group, member);
     park(j, member);
     group_prepare(j->groups, j->group, j->time_ms);

@@ -118,6 +118,26 @@ test_initial_wait_grows(void)
     gw_fini(&w);
 }
 
+/* A service is stopped, and its members come back one by one. */
+static void
+test_initial_wait_grows_again(void)
+{
+    gw_init(&w);
+    gw_stable(&w, 1);
+    struct group_claim claim = gw_claim(&w, 0);
+    CU_ASSERT_EQUAL(group_leave(&w.groups, w.now_ms, &claim), BUS_ERR_NONE);
+    CU_ASSERT_EQUAL_FATAL(gw_group(&w)->state, GROUP_EMPTY);
+    int32_t generation = gw_group(&w)->generation;
+    for (int i = 1; i < 4; i++) {
+        gw_enter(&w, i, "range");
+        gw_pass(&w, 2000);
+    }
+    gw_pass(&w, 3000);
+    for (int i = 1; i < 4; i++)
+        CU_ASSERT_EQUAL(w.clients[i].generation, generation + 1);
+    gw_fini(&w);
+}
+
 static void
 test_no_initial_wait(void)
 {
@@ -443,6 +463,7 @@ static const struct unit_case cases[] = {
     {"a new member is told its id first", test_handshake},
     {"an old client is a member at once", test_old_version},
     {"newcomers make the initial wait longer, within their patience", test_initial_wait_grows},
+    {"also in a group that has had members", test_initial_wait_grows_again},
     {"without delay the first member goes on alone", test_no_initial_wait},
     {"the members vote for a protocol that all know", test_vote},
     {"who has no protocol in common stays outside", test_protocols_disagree},
