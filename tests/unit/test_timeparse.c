@@ -121,6 +121,21 @@ test_clocks_go_back(void)
 }
 
 static void
+test_over_midnight(void)
+{
+    int64_t midnight_ms = NOON_MS + 10 * hour_ms;
+    struct range range;
+    zone_east();
+    for (int64_t half = -1; half < 4; half++) {
+        CU_ASSERT_EQUAL(range_parse("@23:00:@01:00", midnight_ms + half * hour_ms / 2, &range), 0);
+        CU_ASSERT_EQUAL(range.from.value, midnight_ms - hour_ms);
+        CU_ASSERT_EQUAL(range.to.value, midnight_ms + hour_ms);
+    }
+    CU_ASSERT_EQUAL(range_parse("@15:00:@14:00", midnight_ms, &range), -BUS_ERR_INVALID_FORMAT);
+    zone_back();
+}
+
+static void
 test_refuses(void)
 {
     static const char *const bad[] = {"", "-", "-1", "-1x", "-1h30", "-h", "--1h", "1h",
@@ -226,6 +241,7 @@ static const struct unit_case cases[] = {
     {"dates in local time", test_local_dates},
     {"a time of day is the latest that was", test_clock_times_are_in_the_past},
     {"on the day when the clocks go back, too", test_clocks_go_back},
+    {"a range over midnight that is under way", test_over_midnight},
     {"refuses what is no time", test_refuses},
     {"starting points", test_starts},
     {"refuses what is no starting point", test_refuses_starts},

@@ -301,7 +301,9 @@ range_settle(struct range *range, const char *from, const char *to)
     int64_t from_ms, to_ms;
     if (!range->has_end || !is_reversed(&range->from, &range->to))
         return 0;
-    if (time_of_day(from, &from_ms) && time_of_day(to, &to_ms) && from_ms < to_ms) {
+    /* From 23:00 to 01:00 is over midnight; from 15:00 to 14:00 is rather a mistake. */
+    if (time_of_day(from, &from_ms) && time_of_day(to, &to_ms) &&
+        (from_ms < to_ms || from_ms - to_ms > DAY_MS / 2)) {
         range->to.value = next_day(range->to.value);
         return 0;
     }

@@ -53,7 +53,8 @@ int range_parse(const char *text, int64_t now_ms, struct range *range);
 
 /**
  * Looks at the two together, as range_parse() does; `from` and `to` are their words. From 14:00 to
- * 14:30 is half an hour also while that half hour is under way and the latest 14:30 was yesterday.
+ * 14:30 is half an hour also while that half hour is under way and the latest 14:30 was yesterday;
+ * so is a range over midnight of less than twelve hours.
  * Returns 0, or -BUS_ERR_INVALID_FORMAT when TO is before FROM.
  */
 int range_settle(struct range *range, const char *from, const char *to);
