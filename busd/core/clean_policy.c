@@ -13,7 +13,7 @@ may_clean(const struct clean_rules *rules, const struct clean_segment *segment)
 static bool
 is_overdue(const struct clean_rules *rules, const struct clean_segment *first)
 {
-    return first && first->first_timestamp >= 0 && first->first_timestamp < rules->overdue_ms;
+    return first && first->first_timestamp < rules->overdue_ms;
 }
 
 static void

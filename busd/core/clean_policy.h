@@ -30,7 +30,7 @@ struct clean_segment {
     int64_t base_offset;
     int64_t next_offset;     /* of the segment behind */
     int64_t bytes;           /* of batches */
-    int64_t first_timestamp; /* of its first batch, as retain_newest_ms(); -1 not known */
+    int64_t first_timestamp; /* of its first batch, as retain_newest_ms() */
     int64_t newest_ms;       /* of its records, as retain_newest_ms() */
 };
 

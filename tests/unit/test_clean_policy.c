@@ -124,8 +124,6 @@ test_overdue(void)
     struct clean_verdict verdict = assess(&rules, segments);
     CU_ASSERT_TRUE(verdict.due);
     CU_ASSERT_TRUE(verdict.urgency > 1);
-    segments[3].first_timestamp = -1;
-    CU_ASSERT_FALSE(assess(&rules, segments).due);
 }
 
 static void

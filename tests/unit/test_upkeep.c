@@ -66,6 +66,9 @@ test_compaction(void)
     CU_ASSERT_FALSE(assess_file(&upkeep, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
     CU_ASSERT_TRUE(assess_file(&upkeep, &urgent, now_ms + DAY, now_ms - 2 * HOUR).due);
     CU_ASSERT_FALSE(assess_file(&upkeep, &urgent, now_ms + DAY, now_ms - 10 * MINUTE).due);
+    /* So is one without a time. */
+    CU_ASSERT_TRUE(assess_file(&upkeep, &urgent, -1, now_ms - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess_file(&upkeep, &urgent, -1, now_ms - 10 * MINUTE).due);
     /* At the last look it was a day earlier by the wall clock, and as late as now by the other. */
     upkeep.time.wall_ms -= DAY;
     CU_ASSERT_FALSE(assess(&upkeep, &lazy, now_ms - DAY - 10 * MINUTE).due);
