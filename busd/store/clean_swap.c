@@ -95,21 +95,18 @@ write_file(const char *path, const char *text, bool sync)
 static int
 replace_file(struct log *log, const char *text)
 {
-    bool sync = !log->memory;
     char *path = files_path(log->folder, file_name);
     char *fresh = files_path(log->folder, "cleaner-checkpoint.new");
-    int rc = path && fresh ? write_file(fresh, text, sync) : err_no_memory();
+    int rc = path && fresh ? write_file(fresh, text, !log->memory) : err_no_memory();
     if (rc == 0 && rename(fresh, path) < 0)
         rc = err_sys(errno, "rename %s", fresh);
-    if (rc == 0 && sync)
-        rc = files_sync_folder(log->folder);
     free(path);
     free(fresh);
     return rc;
 }
 
-int
-clean_save(struct log *log)
+static int
+put_file(struct log *log)
 {
     const struct log_cleaning *cleaning = &log->cleaning;
     const struct clean_swap *swap = &cleaning->swap;
@@ -123,6 +120,19 @@ clean_save(struct log *log)
         snprintf(text + n, sizeof text - (size_t)n, "swap %" PRId64 " %" PRId64 " %" PRId64 "\n",
             swap->base_offset, swap->end_offset, swap->bytes);
     return replace_file(log, text);
+}
+
+static int
+sync_folder(const struct log *log)
+{
+    return log->memory ? 0 : files_sync_folder(log->folder);
+}
+
+int
+clean_save(struct log *log)
+{
+    int rc = put_file(log);
+    return rc < 0 ? rc : sync_folder(log);
 }
 
 /* ---- files ---------------------------------------------------------------------------------- */
@@ -234,13 +244,12 @@ int
 clean_finish(struct log *log)
 {
     struct clean_swap *swap = &log->cleaning.swap;
-    bool sync = !log->memory;
     if (swap->base_offset < 0 || log->cleaning.stuck)
         return 0;
     int rc = each_file(log, remove_covered);
     trash_tell(log);
-    if (rc == 0 && sync)
-        rc = files_sync_folder(log->folder);
+    if (rc == 0)
+        rc = sync_folder(log);
     if (rc < 0)
         return rc;
     struct clean_swap done = *swap;
@@ -376,19 +385,8 @@ exchange(struct log *log, const struct clean_job *job, struct segment *fresh)
     return 0;
 }
 
-/* After a commit has failed with `rc`, perhaps when its file was in place already. If this fails
- * too, the line that stays speaks of a segment that is gone, and redo() sees that. */
-static int
-take_back(struct log *log, int rc)
-{
-    char text[ERR_TEXT_BYTES_MAX];
-    snprintf(text, sizeof text, "%s", err_text());
-    log->cleaning.swap.base_offset = -1;
-    (void)clean_save(log);
-    return err_set((enum bus_err) - rc, "%s", text);
-}
-
-/* Remembers that the swap will happen. What fails here has not happened. */
+/* Notes that the swap will happen, but for the flush of the folder. What fails here has not
+ * happened. */
 static int
 commit(struct log *log, const struct clean_job *job, const struct clean_swap *swap)
 {
@@ -407,8 +405,10 @@ commit(struct log *log, const struct clean_job *job, const struct clean_swap *sw
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
             compact ? "segments were removed meanwhile" : "it is to be compacted no more");
     cleaning->swap = *swap;
-    int rc = clean_save(log);
-    return rc < 0 ? take_back(log, rc) : 0;
+    int rc = put_file(log);
+    if (rc < 0)
+        cleaning->swap.base_offset = -1;
+    return rc;
 }
 
 /* The first of the old files loses its name under log->mutex, for which requests wait. It is kept
@@ -443,7 +443,9 @@ clean_install(struct log *log, struct clean_job *job)
         clean_drop(log);
         return rc;
     }
-    rc = replace(log, job, fresh);
+    rc = sync_folder(log);
+    if (rc == 0)
+        rc = replace(log, job, fresh);
     if (rc == 0)
         return clean_finish(log);
     segment_free(&fresh);

@@ -15,7 +15,7 @@
 
 enum {
     BUFFER_BYTES = 32 * 1024, /* new pages may take 10 us each; see WINDOW_BYTES of clean_read.c */
-    START_BYTES = 512 * 1024, /* so much is given to the disk at a time: some 50 us */
+    START_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
 };
 
 static struct index_files
@@ -97,19 +97,21 @@ empty_buffer(struct clean_writer *writer)
     return rc;
 }
 
+/* Always a whole buffer at a time, however large batches are: no call takes long, and aligned
+ * pieces get one folio each, which the kernel writes and frees faster than many small ones. */
 static int
 put_bytes(struct clean_writer *writer, const uint8_t *bytes, size_t size)
 {
     int rc = 0;
-    if (writer->buffered + size > BUFFER_BYTES)
-        rc = empty_buffer(writer);
-    if (rc < 0)
-        return rc;
-    if (size > BUFFER_BYTES)
-        return write_out(writer, bytes, size);
-    memcpy(writer->buffer + writer->buffered, bytes, size);
-    writer->buffered += size;
-    return 0;
+    for (size_t at = 0, n; rc == 0 && at < size; at += n) {
+        size_t room = BUFFER_BYTES - writer->buffered;
+        n = size - at < room ? size - at : room;
+        memcpy(writer->buffer + writer->buffered, bytes + at, n);
+        writer->buffered += n;
+        if (n == room)
+            rc = empty_buffer(writer);
+    }
+    return rc;
 }
 
 /* ---- its indexes ---------------------------------------------------------------------------- */

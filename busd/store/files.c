@@ -18,7 +18,7 @@
 
 enum {
     BASE_DIGITS = 20,
-    EVICTION_BYTES = 256 << 10, /* some 30 us */
+    EVICTION_BYTES = 128 << 10, /* some 25 us */
 };
 
 int

@@ -65,6 +65,8 @@ ssize_t
 pwrite(int fd, const void *bytes, size_t n, off_t position)
 {
     maybe_crash();
+    if (n > fixture_disk.written_max)
+        fixture_disk.written_max = n;
     int64_t until_ns = clock_mono_ns() + (fixture_disk.slow_writes ? 2000000 : 0);
     while (clock_mono_ns() < until_ns)
         continue;

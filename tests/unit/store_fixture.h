@@ -41,6 +41,7 @@ struct fixture_disk {
     uint64_t bad_inode;   /* pread() of this file fails; 0: of none */
     uint64_t full_folder; /* its inode: fstatvfs() finds no room there */
     _Atomic int64_t bytes_read; /* with pread() */
+    _Atomic size_t written_max; /* by one pwrite() */
     int64_t begun;              /* bytes of calls of sync_file_range() */
     int64_t begun_max;          /* of the largest one */
 };

@@ -486,6 +486,28 @@ test_rate(void)
     clean_world_fini(&world);
 }
 
+/* A kernel without preemption keeps a reader that wakes up waiting for the call that is under way.
+ */
+static void
+test_large_batches_in_short_steps(void)
+{
+    struct clean_world world;
+    struct world_batch batch = {.records = WORLD_KEYS - 1, .value_size = 4000, .producer_id = -1};
+    clean_world_init(&world, 19);
+    world.fixture.options.segment_bytes = world.fixture.options.preallocate_bytes = 1 << 20;
+    world.fixture.options.max_message_bytes = 200000;
+    clean_world_open(&world);
+    clean_world_append(&world, &batch);
+    clean_world_append(&world, &batch);
+    clean_world_roll(&world);
+    fixture_disk.written_max = 0;
+    clean_world_run(&world);
+    CU_ASSERT(clean_world_status(&world).bytes_after > 150000);
+    CU_ASSERT(fixture_disk.written_max > 0 && fixture_disk.written_max <= 32 * 1024);
+    clean_world_check(&world, true);
+    clean_world_fini(&world);
+}
+
 static void
 test_damage_is_left_alone(void)
 {
@@ -709,10 +731,10 @@ test_commit_fails_half_way(void)
     fixture_serve(&world.fixture);
     fixture_disk.folder_flush_fails = false;
     CU_ASSERT_STRING_NOT_EQUAL(clean_world_status(&world).failure, "");
-    CU_ASSERT_EQUAL(clean_load(world.fixture.log), 0);
-    CU_ASSERT_EQUAL(world.fixture.log->cleaning.swap.base_offset, -1);
-    clean_world_restart(&world);
+    clean_world_run(&world);
     CU_ASSERT_EQUAL(clean_world_check(&world, false), world.count);
+    clean_world_restart(&world);
+    CU_ASSERT(clean_world_check(&world, false) < world.count);
     clean_world_fini(&world);
 }
 
@@ -819,6 +841,7 @@ register_cleaner(void)
         {"nor in the middle of a run", test_compact_taken_back},
         {"segments are removed while it runs", test_removed_meanwhile},
         {"it reads and writes no faster than it may", test_rate},
+        {"and large batches in short steps", test_large_batches_in_short_steps},
         {"a damaged segment is left alone", test_damage_is_left_alone},
         {"and one that cannot be read", test_unreadable_is_left_alone},
         {"until it can be read again", test_readable_again},
@@ -827,7 +850,7 @@ register_cleaner(void)
         {"closed while it runs", test_closed_while_it_runs},
         {"ruined while it runs", test_ruined_while_it_runs},
         {"old segments that cannot be removed yet", test_swap_ends_later},
-        {"a commit that fails half-way is taken back", test_commit_fails_half_way},
+        {"a commit that fails half-way is left to the next start", test_commit_fails_half_way},
         {"an old segment does not pass for the new one", test_old_segment_of_the_new_size},
         {"the age of a segment outlives a restart", test_age_outlives_a_restart},
         {"a segment does not get younger when it is opened", test_age_of_what_is_opened},
