@@ -331,6 +331,8 @@ libbusd_la_SOURCES += \
 	busd/store/clean_filter.h \
 	busd/store/clean_map.c \
 	busd/store/clean_map.h \
+	busd/store/clean_pace.c \
+	busd/store/clean_pace.h \
 	busd/store/clean_plan.c \
 	busd/store/clean_read.c \
 	busd/store/clean_read.h \
@@ -824,6 +826,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_bytes.c \
 	tests/unit/test_clean_crashes.c \
 	tests/unit/test_clean_map.c \
+	tests/unit/test_clean_pace.c \
 	tests/unit/test_clean_policy.c \
 	tests/unit/test_clean_threads.c \
 	tests/unit/test_cleaner.c \

@@ -272,5 +272,7 @@ upkeep_settings(const struct settings *settings)
         .producer_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS),
         .dedupe_bytes = (size_t)settings_int(settings, BROKER_LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         .bytes_per_second_max = settings_int(settings, BROKER_LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
+        .busy_bytes_per_second =
+            settings_int(settings, BROKER_LOG_CLEANER_BUSY_WRITE_BYTES_PER_SECOND),
         .clean = settings_int(settings, BROKER_LOG_CLEANER_THREADS) > 0};
 }

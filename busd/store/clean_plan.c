@@ -60,7 +60,10 @@ fill_settings(struct clean_job *job, const struct log *log, const struct store_u
     job->map_bytes = upkeep->dedupe_bytes;
     job->filter.producer_before_ms = rules_past(&log->store->options.rules, upkeep->producer_ms);
     job->rate = upkeep->bytes_per_second_max > 0 ? upkeep->bytes_per_second_max : INT64_MAX;
+    job->pace.rate = job->asked ? 0 : upkeep->busy_bytes_per_second;
     job->stop = &log->store->stopping;
+    job->awaited = &log->store->asked;
+    job->news = &log->store->news;
 }
 
 static int
@@ -304,6 +307,15 @@ clean_choose(struct store *store)
     store->choose_ms = now_ms + choice.upkeep.backoff_ms;
     store_each(store, visit, &choice);
     hand_over(store);
+}
+
+void
+clean_note_growth(struct log *log, int64_t bytes)
+{
+    struct clean_news *news = &log->store->news;
+    atomic_store_explicit(&news->appended_ms, clock_mono_ms(), memory_order_relaxed);
+    if (log->options.rules.compact)
+        atomic_fetch_add_explicit(&news->compacted_bytes, bytes, memory_order_relaxed);
 }
 
 /* ---- the end of a job ----------------------------------------------------------------------- */

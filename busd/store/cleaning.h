@@ -13,6 +13,7 @@
 
 #include "store/clean_filter.h"
 #include "store/clean_map.h"
+#include "store/clean_pace.h"
 #include "store/index.h"
 #include "store/rules.h"
 
@@ -57,6 +58,11 @@ struct log_cleaning {
     char failure[CLEAN_TEXT_BYTES];             /* of the last one, or what it left; "" none */
 };
 
+/** What the cleaner hears of the rest of the store. Relaxed, all of it: each stands for itself. */
+struct clean_news {
+    _Atomic int64_t appended_ms, compacted_bytes; /* struct clean_traffic, by the keeper */
+};
+
 /** Whose hands a job is in. */
 enum clean_state {
     CLEAN_CHOSEN,    /* the keeper's: it may yet prefer another */
@@ -84,10 +90,12 @@ struct clean_group {
 };
 
 struct clean_job {
-    struct log *log;         /* NULL: closed meanwhile; store->cleaning */
-    enum clean_state state;  /* store->cleaning */
-    _Atomic bool cancelled;  /* the log was closed, or is to be compacted no more */
-    const atomic_bool *stop; /* busd ends; borrowed */
+    struct log *log;               /* NULL: closed meanwhile; store->cleaning */
+    enum clean_state state;        /* store->cleaning */
+    _Atomic bool cancelled;        /* the log was closed, or is to be compacted no more */
+    const atomic_bool *stop;       /* busd ends; borrowed */
+    const atomic_bool *awaited;    /* somebody has asked for another compaction; borrowed */
+    const struct clean_news *news; /* borrowed */
     char name[CLEAN_NAME_BYTES];
     int folder;       /* of the partition; owned */
     char path[64];    /* the same folder, whatever its name is now */
@@ -106,6 +114,7 @@ struct clean_job {
     int64_t left_offset;  /* the run before left this segment alone; -1 none */
     struct store_dirt dirt;
 
+    struct clean_pace pace;
     struct clean_map map;
     struct clean_filter filter;
     struct clean_group group;
@@ -127,10 +136,13 @@ void clean_job_free(struct clean_job **job);
 /** Runs a job until the keeper is needed; the new state. Thread: the cleaner. Blocks: disk. */
 enum clean_state clean_run(struct clean_job *job);
 
-/* ---- clean_plan.c: the keeper; under log->service but for the first two --------------------- */
+/* ---- clean_plan.c: the keeper; under log->service unless said otherwise ---------------------- */
 
-/** Starts a job on the log that needs it most, if none runs. */
+/** Starts a job on the log that needs it most, if none runs. Under no lock. */
 void clean_choose(struct store *store);
+
+/** A log has grown by so many bytes. Under log->mutex. */
+void clean_note_growth(struct log *log, int64_t bytes);
 
 /** Ends the job of a log that is being closed. Thread: any. */
 void clean_forget(struct log *log);

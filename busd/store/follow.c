@@ -222,6 +222,8 @@ publish(struct follow *follow)
                 segment->index.entries == index->entries;
     if (!same)
         return;
+    if (!segment->old && index->position > segment->index.position)
+        clean_note_growth(follow->log, index->position - segment->index.position);
     index->entries += (uint32_t)follow->batch->count;
     index->time_entries += (uint32_t)follow->batch->time_count;
     segment->index = *index;

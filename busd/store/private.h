@@ -43,12 +43,13 @@ struct store {
     struct store_producers producers;
     pthread_mutex_t cleaning; /* `job`, and its log and state; inner to all the others */
     struct clean_job *job;    /* the compaction that is under way, or NULL */
-    int64_t choose_ms;        /* when to look for another; of the keeper */
-    _Atomic int64_t room_ms;  /* its last look at who is short of room */
-    atomic_bool hurries;      /* a writer asked for room since then */
-    atomic_bool stopping;     /* cleaner and remover are to let go */
-    atomic_bool asked;        /* somebody wants a log compacted: look at once */
-    bool save_failed;         /* told already */
+    struct clean_news news;
+    int64_t choose_ms;       /* when to look for another; of the keeper */
+    _Atomic int64_t room_ms; /* its last look at who is short of room */
+    atomic_bool hurries;     /* a writer asked for room since then */
+    atomic_bool stopping;    /* cleaner and remover are to let go */
+    atomic_bool asked;       /* somebody wants a log compacted: look at once */
+    bool save_failed;        /* told already */
 };
 
 /** Pages of one generation; shared by the log, a flush and watches. */

@@ -71,12 +71,13 @@ int64_t rules_past(const struct store_rules *rules, int64_t span_ms);
 
 /** The settings of busd that go with them. */
 struct store_upkeep {
-    int64_t retention_check_ms;   /* how often retention looks at a partition */
-    int64_t backoff_ms;           /* between two looks for something to compact */
-    int64_t producer_ms;          /* compaction forgets who wrote nothing for so long */
-    size_t dedupe_bytes;          /* of the offset map */
-    int64_t bytes_per_second_max; /* read and written by the cleaner */
-    bool clean;                   /* a cleaner runs */
+    int64_t retention_check_ms;    /* how often retention looks at a partition */
+    int64_t backoff_ms;            /* between two looks for something to compact */
+    int64_t producer_ms;           /* compaction forgets who wrote nothing for so long */
+    size_t dedupe_bytes;           /* of the offset map */
+    int64_t bytes_per_second_max;  /* read and written by the cleaner */
+    int64_t busy_bytes_per_second; /* written by it beside streams, see clean_pace.h; 0: any */
+    bool clean;                    /* a cleaner runs */
 };
 
 #endif

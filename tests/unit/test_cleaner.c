@@ -486,26 +486,77 @@ test_rate(void)
     clean_world_fini(&world);
 }
 
+enum { LARGE_BYTES = 150000 };
+
+/* One of two batches, each of LARGE_BYTES and more, will be left. */
+static void
+begin_large(struct clean_world *world, uint64_t seed)
+{
+    struct world_batch batch = {.records = WORLD_KEYS - 1, .value_size = 4000, .producer_id = -1};
+    clean_world_init(world, seed);
+    world->fixture.options.segment_bytes = world->fixture.options.preallocate_bytes = 1 << 20;
+    world->fixture.options.max_message_bytes = 200000;
+    clean_world_open(world);
+    clean_world_append(world, &batch);
+    clean_world_append(world, &batch);
+    clean_world_roll(world);
+}
+
 /* A kernel without preemption keeps a reader that wakes up waiting for the call that is under way.
  */
 static void
 test_large_batches_in_short_steps(void)
 {
     struct clean_world world;
-    struct world_batch batch = {.records = WORLD_KEYS - 1, .value_size = 4000, .producer_id = -1};
-    clean_world_init(&world, 19);
-    world.fixture.options.segment_bytes = world.fixture.options.preallocate_bytes = 1 << 20;
-    world.fixture.options.max_message_bytes = 200000;
-    clean_world_open(&world);
-    clean_world_append(&world, &batch);
-    clean_world_append(&world, &batch);
-    clean_world_roll(&world);
+    begin_large(&world, 19);
     fixture_disk.written_max = 0;
     clean_world_run(&world);
-    CU_ASSERT(clean_world_status(&world).bytes_after > 150000);
+    CU_ASSERT(clean_world_status(&world).bytes_after > LARGE_BYTES);
     CU_ASSERT(fixture_disk.written_max > 0 && fixture_disk.written_max <= 32 * 1024);
     clean_world_check(&world, true);
     clean_world_fini(&world);
+}
+
+/* The keeper has seen the appends; from now on it is as if they never ended. */
+static void
+begin_beside_stream(struct clean_world *world, int64_t rate)
+{
+    begin_large(world, 20);
+    struct clean_news *news = &world->fixture.store->news;
+    CU_ASSERT(news->appended_ms > 0);
+    CU_ASSERT(news->compacted_bytes > 1000000 && news->compacted_bytes < 1100000);
+    news->appended_ms = INT64_MAX;
+    world->upkeep.busy_bytes_per_second = rate;
+}
+
+/* The last write is waited for by nobody. A slow machine takes longer still. */
+static void
+test_beside_a_stream(void)
+{
+    struct clean_world world;
+    begin_beside_stream(&world, 500000);
+    int64_t began_ms = clock_mono_ms();
+    clean_world_run(&world);
+    CU_ASSERT(clock_mono_ms() - began_ms >= (LARGE_BYTES - 40000) * 1000 / 500000);
+    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
+    clean_world_fini(&world);
+}
+
+/* At a byte a second it would take two days. */
+static void
+test_asked_beside_a_stream(void)
+{
+    for (int under_way = 0; under_way < 2; under_way++) {
+        struct clean_world world;
+        begin_beside_stream(&world, 1);
+        clean_world_allow(&world, true);
+        while (under_way && !world.fixture.store->job)
+            clean_world_serve(&world);
+        CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
+        clean_world_run(&world);
+        CU_ASSERT_EQUAL(clean_world_status(&world).clean_offset, world.count);
+        clean_world_fini(&world);
+    }
 }
 
 static void
@@ -842,6 +893,8 @@ register_cleaner(void)
         {"segments are removed while it runs", test_removed_meanwhile},
         {"it reads and writes no faster than it may", test_rate},
         {"and large batches in short steps", test_large_batches_in_short_steps},
+        {"beside a stream it stands back", test_beside_a_stream},
+        {"unless somebody asks for it", test_asked_beside_a_stream},
         {"a damaged segment is left alone", test_damage_is_left_alone},
         {"and one that cannot be read", test_unreadable_is_left_alone},
         {"until it can be read again", test_readable_again},

@@ -195,6 +195,7 @@ test_upkeep(void)
                               "producer.id.expiration.ms = 1003\n"
                               "log.cleaner.dedupe.buffer.size = 100004\n"
                               "log.cleaner.io.max.bytes.per.second = 100005\n"
+                              "log.cleaner.busy.write.bytes.per.second = 100006\n"
                               "log.cleaner.threads = 0\n",
                         &settings),
         0);
@@ -204,6 +205,7 @@ test_upkeep(void)
     CU_ASSERT_EQUAL(upkeep.producer_ms, 1003);
     CU_ASSERT_EQUAL(upkeep.dedupe_bytes, 100004);
     CU_ASSERT_EQUAL(upkeep.bytes_per_second_max, 100005);
+    CU_ASSERT_EQUAL(upkeep.busy_bytes_per_second, 100006);
     CU_ASSERT_FALSE(upkeep.clean);
     settings_fini(&settings);
 }
