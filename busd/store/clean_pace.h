@@ -28,9 +28,7 @@ struct clean_pace {
     int64_t written;         /* bytes since then; the cleaner adds to it */
 };
 
-/** For how many ms the cleaner is ahead of what it may; ask again after a rest. `now_ms` is above
- * 0.
- */
+/** By how many ms the cleaner is ahead; ask again after a rest. `now_ms`: monotonic, above 0. */
 int64_t clean_pace_ahead_ms(
     struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms);
 

@@ -60,9 +60,8 @@ fill_settings(struct clean_job *job, const struct log *log, const struct store_u
     job->map_bytes = upkeep->dedupe_bytes;
     job->filter.producer_before_ms = rules_past(&log->store->options.rules, upkeep->producer_ms);
     job->rate = upkeep->bytes_per_second_max > 0 ? upkeep->bytes_per_second_max : INT64_MAX;
-    job->pace.rate = job->asked ? 0 : upkeep->busy_bytes_per_second;
+    job->pace.rate = upkeep->busy_bytes_per_second;
     job->stop = &log->store->stopping;
-    job->awaited = &log->store->asked;
     job->news = &log->store->news;
 }
 
@@ -256,12 +255,21 @@ answer_asked(struct log *log)
 }
 
 static void
+set_awaited(struct store *store, bool awaited)
+{
+    /* Relaxed: it changes the cleaner's pace, and nothing else. */
+    atomic_store_explicit(&store->news.awaited, awaited, memory_order_relaxed);
+}
+
+static void
 visit(void *context, struct log *log)
 {
     struct choice *choice = context;
     pthread_mutex_lock(&log->service);
     pthread_mutex_lock(&log->mutex);
     answer_asked(log);
+    if (log->cleaning.asked)
+        set_awaited(log->store, true);
     bool candidate = log->options.rules.compact && log->cleaning.swap.base_offset < 0 &&
                      log->generation && !log->damaged;
     pthread_mutex_unlock(&log->mutex);
@@ -305,6 +313,7 @@ clean_choose(struct store *store)
     if (!asked && now_ms < store->choose_ms)
         return;
     store->choose_ms = now_ms + choice.upkeep.backoff_ms;
+    set_awaited(store, false);
     store_each(store, visit, &choice);
     hand_over(store);
 }
@@ -578,6 +587,7 @@ log_compact(struct log *log)
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "%s-%" PRId32 " is not compacted: its cleanup.policy lacks compact", log->topic,
             log->options.partition);
+    set_awaited(log->store, true);
     /* Release: pairs with clean_choose(). */
     atomic_store_explicit(&log->store->asked, true, memory_order_release);
     log_kick(log);

@@ -76,8 +76,7 @@ ahead_ms(struct clean_job *job)
     const struct clean_traffic traffic = {
         .appended_ms = atomic_load_explicit(&news->appended_ms, memory_order_relaxed),
         .compacted_bytes = atomic_load_explicit(&news->compacted_bytes, memory_order_relaxed)};
-    /* Relaxed: the keeper looks for itself who waits. */
-    if (clean_stopped(job) || atomic_load_explicit(job->awaited, memory_order_relaxed))
+    if (clean_stopped(job) || atomic_load_explicit(&news->awaited, memory_order_relaxed))
         return 0;
     return clean_pace_ahead_ms(&job->pace, &traffic, clock_mono_ms());
 }

@@ -61,6 +61,7 @@ struct log_cleaning {
 /** What the cleaner hears of the rest of the store. Relaxed, all of it: each stands for itself. */
 struct clean_news {
     _Atomic int64_t appended_ms, compacted_bytes; /* struct clean_traffic, by the keeper */
+    atomic_bool awaited; /* somebody has asked for a compaction, this one or one behind it */
 };
 
 /** Whose hands a job is in. */
@@ -94,7 +95,6 @@ struct clean_job {
     enum clean_state state;        /* store->cleaning */
     _Atomic bool cancelled;        /* the log was closed, or is to be compacted no more */
     const atomic_bool *stop;       /* busd ends; borrowed */
-    const atomic_bool *awaited;    /* somebody has asked for another compaction; borrowed */
     const struct clean_news *news; /* borrowed */
     char name[CLEAN_NAME_BYTES];
     int folder;       /* of the partition; owned */

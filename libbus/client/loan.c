@@ -147,8 +147,9 @@ static int
 lend(struct loan *loan, const void *key, size_t key_size, size_t value_size)
 {
     struct lane *lane = loan->lane;
-    lane_send(lane);             /* what was sent before goes before */
-    if (!key && lane->needs_key) /* by rules that may have changed since */
+    lane_send(lane); /* what was sent before goes before */
+    /* The rule that would refuse it may have gone since. */
+    if (!key && lane->needs_key)
         lane_renew_rules(lane);
     int failed = lane_look_at_rules(lane);
     if (failed < 0)

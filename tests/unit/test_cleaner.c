@@ -555,6 +555,7 @@ test_asked_beside_a_stream(void)
         CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
         clean_world_run(&world);
         CU_ASSERT_EQUAL(clean_world_status(&world).clean_offset, world.count);
+        CU_ASSERT_FALSE(world.fixture.store->news.awaited);
         clean_world_fini(&world);
     }
 }
@@ -789,6 +790,31 @@ test_commit_fails_half_way(void)
     clean_world_fini(&world);
 }
 
+/* The next start brings back a segment whose records have been deleted since, and those behind it.
+ */
+static void
+test_deleted_before_it_is_finished(void)
+{
+    struct clean_world world;
+    int64_t start;
+    clean_world_init(&world, 21);
+    prepare_swap(&world);
+    fixture_disk.folder_flush_fails = true;
+    fixture_serve(&world.fixture);
+    fixture_disk.folder_flush_fails = false;
+    clean_world_roll(&world);
+    clean_world_roll(&world);
+    CU_ASSERT_EQUAL(log_set_start(world.fixture.log, world.count - 1, &start), 0);
+    clean_world_serve(&world);
+    for (int turn = 0; turn < 2; turn++) {
+        (turn == 0 ? clean_world_restart : clean_world_reboot)(&world);
+        CU_ASSERT_EQUAL(clean_world_check(&world, false), 1);
+        clean_world_serve(&world);
+    }
+    CU_ASSERT_EQUAL(fixture_size(&world.fixture, first_log), -1);
+    clean_world_fini(&world);
+}
+
 /* With the same keys and values of one size, a compacted log is as large as the one before. */
 static void
 test_old_segment_of_the_new_size(void)
@@ -904,6 +930,7 @@ register_cleaner(void)
         {"ruined while it runs", test_ruined_while_it_runs},
         {"old segments that cannot be removed yet", test_swap_ends_later},
         {"a commit that fails half-way is left to the next start", test_commit_fails_half_way},
+        {"also when its records are deleted before that", test_deleted_before_it_is_finished},
         {"an old segment does not pass for the new one", test_old_segment_of_the_new_size},
         {"the age of a segment outlives a restart", test_age_outlives_a_restart},
         {"a segment does not get younger when it is opened", test_age_of_what_is_opened},
