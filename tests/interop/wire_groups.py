@@ -390,7 +390,7 @@ def deletes(bus, own):
         commit(own, 9, "simple", 7)
         names = ["simple", "busy", "nobody", ""]
         answer = client.call("DeleteGroups", version, GroupsNames=names)
-        rows = [{"GroupId": name, "ErrorCode": code} for name, code in zip(names, (0, 68, 69, 24))]
+        rows = [{"GroupId": name, "ErrorCode": code} for name, code in zip(names, (0, 68, 69, 69))]
         exactly(answer, {"ThrottleTimeMs": 0, "Results": rows})
 
 
