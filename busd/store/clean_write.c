@@ -18,7 +18,7 @@
 enum {
     BUFFER_BYTES = 32 * 1024, /* new pages may take 10 us each; see WINDOW_BYTES of clean_read.c */
     START_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
-    REST_MS = 10,
+    REST_MS = 10,             /* the pace is kept in steps of this */
 };
 
 static struct index_files

@@ -68,9 +68,9 @@ int bus_consumer_open(
     struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer);
 
 /**
- * Closes it; a member of a group leaves first, see bus_unsubscribe(), and with `enable.auto.commit`
- * who has a `group.id` commits. Thread: owner. Blocks: only for what a group needs, up to
- * `request.timeout.ms`.
+ * Closes it. With a `group.id` and `enable.auto.commit` its positions are committed first, and a
+ * member leaves its group, see bus_unsubscribe(). Thread: owner. Blocks: only for what a group
+ * needs, up to `request.timeout.ms`.
  */
 void bus_consumer_close(struct bus_consumer **consumer);
 

@@ -63,8 +63,8 @@ bus_consumer_close(struct bus_consumer **consumer)
     struct bus_consumer *old = *consumer;
     if (!old)
         return;
-    /* Callbacks may use what the caller has in *consumer. */
     int64_t deadline_ns = consumer_deadline_ns(old);
+    /* Callbacks may use what the caller has in *consumer. */
     if (!old->membership)
         autocommit_last(old, old->parts, old->count, deadline_ns);
     else if (bus_unsubscribe(old) < 0)
@@ -346,12 +346,13 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 {
     int rc = 0;
     commits_tell(consumer); /* which may tell that the partitions are lost */
+    /* Once more after a callback, which may have taken so long that the member is out. */
     do {
         if (consumer->membership)
             rc = membership_poll(consumer->membership, until_ns);
         else
             poll_alone(consumer, until_ns);
-    } while (commits_tell(consumer) && rc == 0); /* a callback may take so long that they are */
+    } while (commits_tell(consumer) && rc == 0);
     return rc;
 }
 
