@@ -273,6 +273,6 @@ upkeep_settings(const struct settings *settings)
         .dedupe_bytes = (size_t)settings_int(settings, BROKER_LOG_CLEANER_DEDUPE_BUFFER_SIZE),
         .bytes_per_second_max = settings_int(settings, BROKER_LOG_CLEANER_IO_MAX_BYTES_PER_SECOND),
         .busy_bytes_per_second =
-            settings_int(settings, BROKER_LOG_CLEANER_BUSY_WRITE_BYTES_PER_SECOND),
+            settings_int(settings, BROKER_LOG_CLEANER_IO_BUSY_BYTES_PER_SECOND),
         .clean = settings_int(settings, BROKER_LOG_CLEANER_THREADS) > 0};
 }

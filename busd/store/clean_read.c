@@ -18,6 +18,7 @@
 enum {
     WINDOW_BYTES = 128 * 1024, /* a kernel without preemption lets nobody else run meanwhile */
     PAUSE_MS = 50,             /* the rate is kept in steps of this */
+    REST_MS = 10,              /* and the pace: each waking up costs the readers something */
 };
 
 void
@@ -35,12 +36,30 @@ clean_stopped(const struct clean_job *job)
            (job->stop && atomic_load_explicit(job->stop, memory_order_relaxed));
 }
 
-void
-clean_throttle(struct clean_job *job, size_t bytes)
+static int64_t
+ahead_ms(struct clean_job *job)
 {
-    /* The lowest priority is a small share, not the last place: now and then the kernel prefers the
-     * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
-    cpu_step_aside(&job->kept_steps);
+    const struct clean_news *news = job->news;
+    const struct clean_traffic traffic = {
+        .appended_ms = atomic_load_explicit(&news->appended_ms, memory_order_relaxed),
+        .compacted_bytes = atomic_load_explicit(&news->compacted_bytes, memory_order_relaxed)};
+    if (clean_stopped(job) || atomic_load_explicit(&news->awaited, memory_order_relaxed))
+        return 0;
+    return clean_pace_ahead_ms(&job->pace, &traffic, clock_mono_ms());
+}
+
+static void
+keep_pace(struct clean_job *job, size_t bytes)
+{
+    const struct timespec rest = {.tv_nsec = REST_MS * 1000000};
+    while (ahead_ms(job) >= REST_MS)
+        nanosleep(&rest, NULL);
+    job->pace.ahead_bytes += (double)bytes;
+}
+
+static void
+keep_rate(struct clean_job *job, size_t bytes)
+{
     int64_t moved = atomic_fetch_add_explicit(&job->moved, (int64_t)bytes, memory_order_relaxed) +
                     (int64_t)bytes;
     while (!clean_stopped(job)) {
@@ -53,6 +72,16 @@ clean_throttle(struct clean_job *job, size_t bytes)
             .tv_nsec = left_ns < PAUSE_MS * 1e6 ? (long)left_ns : PAUSE_MS * 1000000L};
         nanosleep(&pause, NULL);
     }
+}
+
+void
+clean_throttle(struct clean_job *job, size_t bytes)
+{
+    /* The lowest priority is a small share, not the last place: now and then the kernel prefers the
+     * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
+    cpu_step_aside(&job->kept_steps);
+    keep_pace(job, bytes);
+    keep_rate(job, bytes);
 }
 
 int

@@ -38,8 +38,8 @@ void clean_reader_close(struct clean_reader *reader);
  */
 int clean_reader_next(struct clean_reader *reader, struct clean_batch *batch);
 
-/** Lets others have the processor, and counts bytes against the rate; sleeps when there were too
- * many. */
+/** Lets others have the processor, and counts bytes against rate and pace; sleeps when there were
+ * too many. */
 void clean_throttle(struct clean_job *job, size_t bytes);
 
 /** Whether the job should end at once. */

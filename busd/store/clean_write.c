@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "store/clean_write.h"
 
-#include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
 #include "store/clean_read.h"
@@ -12,13 +11,11 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <time.h>
 #include <unistd.h>
 
 enum {
     BUFFER_BYTES = 32 * 1024, /* new pages may take 10 us each; see WINDOW_BYTES of clean_read.c */
     START_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
-    REST_MS = 10,             /* the pace is kept in steps of this */
 };
 
 static struct index_files
@@ -69,31 +66,9 @@ clean_writer_close(struct clean_writer *writer)
 
 /* ---- the segment ---------------------------------------------------------------------------- */
 
-static int64_t
-ahead_ms(struct clean_job *job)
-{
-    const struct clean_news *news = job->news;
-    const struct clean_traffic traffic = {
-        .appended_ms = atomic_load_explicit(&news->appended_ms, memory_order_relaxed),
-        .compacted_bytes = atomic_load_explicit(&news->compacted_bytes, memory_order_relaxed)};
-    if (clean_stopped(job) || atomic_load_explicit(&news->awaited, memory_order_relaxed))
-        return 0;
-    return clean_pace_ahead_ms(&job->pace, &traffic, clock_mono_ms());
-}
-
-static void
-keep_pace(struct clean_job *job, size_t bytes)
-{
-    const struct timespec rest = {.tv_nsec = REST_MS * 1000000};
-    while (ahead_ms(job) >= REST_MS)
-        nanosleep(&rest, NULL);
-    job->pace.written += (int64_t)bytes;
-}
-
 static int
 write_out(struct clean_writer *writer, const uint8_t *bytes, size_t n)
 {
-    keep_pace(writer->job, n);
     clean_throttle(writer->job, n);
     while (n > 0) {
         ssize_t put = pwrite(writer->fd, bytes, n, writer->written);

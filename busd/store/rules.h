@@ -76,7 +76,7 @@ struct store_upkeep {
     int64_t producer_ms;           /* compaction forgets who wrote nothing for so long */
     size_t dedupe_bytes;           /* of the offset map */
     int64_t bytes_per_second_max;  /* read and written by the cleaner */
-    int64_t busy_bytes_per_second; /* written by it beside streams, see clean_pace.h; 0: any */
+    int64_t busy_bytes_per_second; /* the same beside streams, see clean_pace.h; 0: any */
     bool clean;                    /* a cleaner runs */
 };
 

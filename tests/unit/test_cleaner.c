@@ -529,16 +529,17 @@ begin_beside_stream(struct clean_world *world, int64_t rate)
     world->upkeep.busy_bytes_per_second = rate;
 }
 
-/* The last write is waited for by nobody. A slow machine takes longer still. */
+/* All is read twice, and that counts. A slow machine takes longer still. */
 static void
 test_beside_a_stream(void)
 {
     struct clean_world world;
-    begin_beside_stream(&world, 500000);
+    begin_beside_stream(&world, 4000000);
     int64_t began_ms = clock_mono_ms();
     clean_world_run(&world);
-    CU_ASSERT(clock_mono_ms() - began_ms >= (LARGE_BYTES - 40000) * 1000 / 500000);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
+    struct log_cleaning_status status = clean_world_status(&world);
+    CU_ASSERT(clock_mono_ms() - began_ms >= status.bytes_before * 1000 / 4000000);
+    CU_ASSERT_EQUAL(status.runs, 1);
     clean_world_fini(&world);
 }
 

@@ -195,7 +195,7 @@ test_upkeep(void)
                               "producer.id.expiration.ms = 1003\n"
                               "log.cleaner.dedupe.buffer.size = 100004\n"
                               "log.cleaner.io.max.bytes.per.second = 100005\n"
-                              "log.cleaner.busy.write.bytes.per.second = 100006\n"
+                              "log.cleaner.io.busy.bytes.per.second = 100006\n"
                               "log.cleaner.threads = 0\n",
                         &settings),
         0);
