@@ -828,6 +828,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_clean_map.c \
 	tests/unit/test_clean_pace.c \
 	tests/unit/test_clean_policy.c \
+	tests/unit/test_clean_swap.c \
 	tests/unit/test_clean_threads.c \
 	tests/unit/test_cleaner.c \
 	tests/unit/test_cleanfile.c \
