@@ -435,6 +435,18 @@ def range_meanwhile():
     assert consumer.wait() == 0 and consumer.out() == "c\nd\n", consumer.tail()
 
 
+def range_before_damage():
+    """What lies behind the range in one partition does not keep the others from being printed."""
+    create("flawed", "-p", "2")
+    for partition, lines in ("0", "a\n"), ("0", "flaw\n"), ("1", "b\n" * 5000):
+        bus.busctl("produce", "-p", partition, "flawed", stdin=lines)
+    with open(bus.partition_folder("flawed") / f"{0:020d}.log", "r+b") as file:
+        file.seek(file.read(1 << 20).index(b"flaw"))
+        file.write(b"F")
+    assert bus.busctl("consume", "-e", "flawed", check=False).returncode == 1
+    assert sorted(bus.busctl("consume", "-o", "0:-1", "flawed").stdout.split()) == ["a"] + ["b"] * 4999
+
+
 def outside():
     create("outside")
     bus.busctl("produce", "outside", stdin="a\nb\n")
@@ -695,6 +707,8 @@ def completion():
     ):
         assert candidates("busctl", *words) == expected, (words, candidates("busctl", *words))
     bus.busctl("group", "reset", "complete-us", "complete-me", "--to", "end")
+    for group in "complete;touch x", "complete$(id)", "complete\n:files":  # any client can name one
+        bus.busctl("group", "reset", group, "complete-me", "--to", "end")
     where = ("busctl", "--socket", str(bus.socket), "group")
     assert candidates(*where, "describe", "compl") == ["complete-us"]
     assert candidates(*where, "reset", "--to", "offset", "5", "compl") == ["complete-us"]
@@ -743,6 +757,7 @@ with bus:
         ("consume -o", starts),
         ("consume -o with a range", ranges),
         ("consume -o with a range, and records arrive", range_meanwhile),
+        ("consume -o with a range that ends before damage", range_before_damage),
         ("consume -o outside of the log", outside),
         ("consume -c without -e", count_without_exit),
         ("consume follows until it is interrupted", follow_until_interrupted),

@@ -231,6 +231,22 @@ def rates():
         assert abs(r["records_per_s"] * seconds - came) <= 0.002 * r["records_per_s"] + 1, (r, one)
 
 
+def after_a_stop():
+    """The frames that were missed are not made up for: their rates would be those of a moment."""
+    command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.1"]
+    top = bus.spawn(command, "top", env=bus.environment())
+    top.until(lambda p: p.lines(), "a frame")
+    top.signal(signal.SIGSTOP)
+    frames("-n", "5", "-d", "0.1")
+    before = len(top.lines())
+    top.signal(signal.SIGCONT)
+    top.until(lambda p: len(p.lines()) >= before + 4, "four more frames")
+    top.signal(signal.SIGINT)
+    assert top.wait() == 0, top.tail()
+    times = [json.loads(line)["time"] for line in top.lines()]
+    assert all(later - time_ms >= 49 for time_ms, later in zip(times, times[1:])), times
+
+
 def refusals():
     def fails(code, words, *arguments, **options):
         done = bus.busctl("top", *arguments, check=False, **options)
@@ -347,6 +363,7 @@ with bus:
     tap.run("there is something to show", filled)
     tap.run("frames in a row", batch)
     tap.run("rates are what came in the time that it took", rates)
+    tap.run("no frames in a burst after it was stopped", after_a_stop)
     tap.run("what cannot be is refused", refusals)
     tap.run("a reader that has seen enough", reader_goes_away)
     tap.run("the screen and its keys", screen)

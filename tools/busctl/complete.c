@@ -62,6 +62,14 @@ offer_topics(const struct place *place)
     bus_close(&bus);
 }
 
+/** Any client can name a group, and the shell puts what is offered on the command line as it is. */
+static bool
+is_plain(const char *name)
+{
+    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
+    return name[0] != '-' && name[strspn(name, plain)] == '\0';
+}
+
 static void
 offer_groups(const struct place *place)
 {
@@ -70,7 +78,8 @@ offer_groups(const struct place *place)
     struct bus *bus = connect_at_once(place);
     if (bus && bus_groups_fetch(bus, NULL, &groups) == 0) {
         for (size_t i = 0; bus_groups_get(groups, i, &state) == 0; i++)
-            offer(place, state.group, "");
+            if (is_plain(state.group))
+                offer(place, state.group, "");
         bus_groups_free(&groups);
     }
     bus_close(&bus);

@@ -195,6 +195,9 @@ loop(struct ctl *ctl, struct consume *consume)
         if (got == 0) {
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
+            /* A partition may end in batches that compaction has emptied. */
+            if (is_over(consume, NULL))
+                return CTL_OK;
             got = bus_poll(consume->consumer, records, RECORDS_AT_ONCE, WAIT_MS);
         }
         if (got < 0)

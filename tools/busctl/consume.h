@@ -42,7 +42,8 @@ int readings_assign(struct ctl *ctl, struct bus_consumer *consumer, struct readi
 /** The row of a partition that bus_poll() gave; NULL: none of ours. */
 struct reading *readings_find(struct readings *readings, int32_t partition);
 
-/** Looks how far the consumer has come in a row, or in all (NULL). True: everything is done. */
+/** Looks how far the consumer has come in a row, or in all (NULL), and pauses those that are done.
+ * True: all are. */
 bool readings_done(
     struct readings *readings, struct reading *reading, struct bus_consumer *consumer);
 

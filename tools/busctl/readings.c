@@ -196,6 +196,8 @@ look(struct readings *readings, struct reading *reading, struct bus_consumer *co
         return;
     reading->done = position >= reading->end;
     readings->done += reading->done;
+    if (reading->done)
+        (void)bus_pause(consumer, readings->topic, reading->partition);
 }
 
 bool

@@ -124,6 +124,14 @@ print(struct ctl *ctl, const struct top *top, bool first)
     return ferror(stdout) ? CTL_FAILED : CTL_OK;
 }
 
+/** Frames that were missed are not made up for: their rates would be those of a moment. */
+static int64_t
+next_after(int64_t last_ns, int64_t delay_ns)
+{
+    int64_t now_ns = clock_mono_ns();
+    return (now_ns - last_ns > delay_ns / 2 ? now_ns : last_ns) + delay_ns;
+}
+
 int
 top_batch(struct ctl *ctl, struct top *top)
 {
@@ -133,7 +141,7 @@ top_batch(struct ctl *ctl, struct top *top)
     /* The first look is there to measure rates from. */
     top_update(top);
     for (int64_t next_ns = clock_mono_ns() + delay_ns; code == CTL_OK && top->count != 0;
-         next_ns += delay_ns) {
+         next_ns = next_after(next_ns, delay_ns)) {
         if (!wait_until(next_ns))
             break;
         top_update(top);
