@@ -219,6 +219,18 @@ assess(struct ages *a, struct log_sim *log, bool asked)
     return verdict;
 }
 
+/** Whether more of the log up to `end_offset` is dirty than its ratio allows. */
+static bool
+is_too_dirty(const struct log_sim *log, int64_t end_offset)
+{
+    int64_t all = 0, dirty = 0;
+    for (size_t i = 0; i < log->count && log->segments[i].next_offset <= end_offset; i++) {
+        all += log->segments[i].bytes;
+        dirty += log->segments[i].next_offset > log->clean_offset ? log->segments[i].bytes : 0;
+    }
+    return (double)dirty > log->dirty_ratio * (double)all;
+}
+
 static void
 check_verdict(const struct ages *a, const struct log_sim *log, const struct clean_verdict *verdict)
 {
@@ -273,10 +285,16 @@ clean(struct ages *a)
     struct log_sim *worst = NULL;
     struct clean_verdict best = {0};
     for (int i = 0; i < LOGS; i++) {
-        struct clean_verdict verdict = assess(a, &a->logs[i], a->faulty && sim_chance(a->sim, 2));
-        check_verdict(a, &a->logs[i], &verdict);
+        struct log_sim *log = &a->logs[i];
+        bool asked = a->faulty && sim_chance(a->sim, 2);
+        struct clean_verdict verdict = assess(a, log, asked);
+        check_verdict(a, log, &verdict);
+        sim_must(a->sim,
+            !verdict.due || asked || log->max_lag_ms < INT64_MAX ||
+                is_too_dirty(log, verdict.end_offset),
+            "log %d is compacted below its ratio", i);
         if (verdict.due && (!worst || verdict.urgency > best.urgency)) {
-            worst = &a->logs[i];
+            worst = log;
             best = verdict;
         }
     }
@@ -323,6 +341,13 @@ step(struct ages *a)
     }
 }
 
+static bool
+may_stay_dirty(const struct log_sim *log)
+{
+    return log->clean_offset == log->end_offset || log->count == 0 ||
+           (log->max_lag_ms == INT64_MAX && !is_too_dirty(log, log->end_offset));
+}
+
 /** The clock is left alone: what is old enough goes, and the cleaner comes to an end. */
 static void
 settle(struct ages *a)
@@ -340,9 +365,7 @@ settle(struct ages *a)
         sim_must(a->sim, ++rounds <= LOGS * SEGMENTS, "the cleaner never comes to an end");
     for (int i = 0; i < LOGS; i++) {
         struct log_sim *log = &a->logs[i];
-        sim_must(a->sim,
-            !log->compact || log->clean_offset == log->end_offset || log->dirty_ratio > 0 ||
-                log->count == 0,
+        sim_must(a->sim, !log->compact || may_stay_dirty(log),
             "log %d is dirty from %" PRId64 " to %" PRId64 " for ever", i, log->clean_offset,
             log->end_offset);
         retain(a, log);
