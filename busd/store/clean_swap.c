@@ -240,24 +240,32 @@ clean_drop(struct log *log)
     (void)each_file(log, remove_unfinished);
 }
 
-int
-clean_finish(struct log *log)
+static int
+remove_replaced(struct log *log)
 {
-    struct clean_swap *swap = &log->cleaning.swap;
-    if (swap->base_offset < 0 || log->cleaning.stuck)
-        return 0;
     int rc = each_file(log, remove_covered);
     trash_tell(log);
-    if (rc == 0)
-        rc = sync_folder(log);
-    if (rc < 0)
-        return rc;
-    struct clean_swap done = *swap;
+    return rc < 0 ? rc : sync_folder(log);
+}
+
+static int
+forget_swap(struct log *log)
+{
+    struct clean_swap *swap = &log->cleaning.swap, done = *swap;
     swap->base_offset = -1;
-    rc = clean_save(log);
+    int rc = clean_save(log);
     if (rc < 0)
         *swap = done;
     return rc;
+}
+
+int
+clean_finish(struct log *log)
+{
+    if (log->cleaning.swap.base_offset < 0 || log->cleaning.stuck)
+        return 0;
+    int rc = remove_replaced(log);
+    return rc < 0 ? rc : forget_swap(log);
 }
 
 /* 1 when the batches of the file reach to the end of the swap, 0, or a failure to read it. */
@@ -318,7 +326,13 @@ redo(struct log *log)
         return clean_save(log);
     }
     rc = take_indexes(log, swap->base_offset);
-    return rc < 0 ? rc : clean_finish(log);
+    if (rc == 0)
+        rc = remove_replaced(log);
+    if (rc < 0)
+        return rc;
+    /* The log has to open for its retention to make space; the keeper tries again. */
+    rc = forget_swap(log);
+    return rc == -BUS_ERR_DISK_FULL ? 0 : rc;
 }
 
 int

@@ -93,6 +93,28 @@ test_commit_fails_half_way(void)
     clean_world_fini(&world);
 }
 
+/* All that is left of the swap is to note that it is over. */
+static void
+test_disk_full_at_the_start(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 23);
+    prepare_swap(&world);
+    fixture_disk.folder_flush_fails = true;
+    fixture_serve(&world.fixture);
+    fixture_disk.folder_flush_fails = false;
+    const char *note = "cleaner-checkpoint.new";
+    CU_ASSERT_EQUAL_FATAL(symlink("/dev/full", fixture_path(&world.fixture, note)), 0);
+    clean_world_restart(&world);
+    CU_ASSERT(clean_world_check(&world, false) < world.count);
+    clean_world_reboot(&world);
+    CU_ASSERT_EQUAL(unlink(fixture_path(&world.fixture, note)), 0);
+    clean_world_run(&world);
+    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
+    clean_world_check(&world, true);
+    clean_world_fini(&world);
+}
+
 /* The next start brings back a segment whose records have been deleted since, and those behind it.
  */
 static void
@@ -145,6 +167,7 @@ register_clean_swap(void)
         {"ruined while it runs", test_ruined_while_it_runs},
         {"old segments that cannot be removed yet", test_swap_ends_later},
         {"a commit that fails half-way is left to the next start", test_commit_fails_half_way},
+        {"which may find the disk full", test_disk_full_at_the_start},
         {"also when its records are deleted before that", test_deleted_before_it_is_finished},
         {"an old segment does not pass for the new one", test_old_segment_of_the_new_size},
         {NULL, NULL},
