@@ -222,11 +222,21 @@ look_at(struct choice *choice, struct log *log)
     free(facts.segments);
 }
 
+static int
+not_compacted(const struct log *log)
+{
+    return err_set(BUS_ERR_POLICY_VIOLATION,
+        "%s-%" PRId32 " is not compacted: its cleanup.policy lacks compact", log->topic,
+        log->options.partition);
+}
+
 /* Why what somebody asked for cannot be begun; 0: it will be. Under log->mutex. */
 static int
 obstacle(struct log *log)
 {
     struct shm_tail tail;
+    if (!log->options.rules.compact)
+        return not_compacted(log);
     if (log->cleaning.stuck)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "a compaction was cut off half-way: the next start of busd finishes it");
@@ -439,6 +449,16 @@ note_left(struct log_cleaning *cleaning, const struct clean_job *job)
     cleaning->again = true;
 }
 
+/* A pass that goes on where the last one had to end adds to its figures. */
+static void
+note_figures(struct log_cleaning *cleaning, const struct clean_job *job)
+{
+    int64_t freed = cleaning->again ? cleaning->bytes_before - cleaning->bytes_after : 0;
+    cleaning->bytes_before = freed + job->bytes_before;
+    cleaning->bytes_after = job->bytes_after;
+    cleaning->dropped = (cleaning->again ? cleaning->dropped : 0) + job->filter.dropped;
+}
+
 static void
 note_end(struct log *log, struct clean_job *job)
 {
@@ -453,11 +473,9 @@ note_end(struct log *log, struct clean_job *job)
     if (job->result == 0) {
         cleaning->clean_offset = job->up_to;
         cleaning->runs++;
+        note_figures(cleaning, job);
         cleaning->again = job->map_full;
         note_left(cleaning, job);
-        cleaning->bytes_before = job->bytes_before;
-        cleaning->bytes_after = job->bytes_after;
-        cleaning->dropped = job->filter.dropped;
     }
     cleaning->failed_ms = job->result < 0 ? clock_mono_ms() : 0;
     cleaning->ended_ms = clock_wall_ms();
@@ -584,9 +602,7 @@ log_compact(struct log *log)
     log->cleaning.asked_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
-        return err_set(BUS_ERR_POLICY_VIOLATION,
-            "%s-%" PRId32 " is not compacted: its cleanup.policy lacks compact", log->topic,
-            log->options.partition);
+        return not_compacted(log);
     set_awaited(log->store, true);
     /* Release: pairs with clean_choose(). */
     atomic_store_explicit(&log->store->asked, true, memory_order_release);

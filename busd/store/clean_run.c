@@ -68,10 +68,10 @@ open_source(struct clean_reader *reader, struct clean_job *job, const struct cle
 }
 
 static void
-note_done(struct clean_job *job, const struct clean_batch *batch)
+note_done(struct clean_job *job, int64_t bytes)
 {
     /* Relaxed: for whoever looks. */
-    atomic_fetch_add_explicit(&job->bytes_done, (int64_t)batch->size, memory_order_relaxed);
+    atomic_fetch_add_explicit(&job->bytes_done, bytes, memory_order_relaxed);
 }
 
 /* ---- the map -------------------------------------------------------------------------------- */
@@ -120,7 +120,7 @@ map_source(struct clean_job *job, const struct clean_source *source)
     int rc = open_source(&reader, job, source);
     while (rc == 0 && (rc = clean_reader_next(&reader, &batch)) == CLEAN_READER_BATCH) {
         rc = clean_stopped(job) ? interrupted() : map_batch(job, &batch);
-        note_done(job, &batch);
+        note_done(job, (int64_t)batch.size);
     }
     clean_reader_close(&reader);
     return rc;
@@ -173,7 +173,6 @@ write_batch(struct clean_job *job, struct clean_writer *writer, const struct cle
     job->group.unreadable = fate < 0;
     if (fate < 0)
         return fate;
-    job->group.changed |= fate != CLEAN_SAME;
     if (fate == CLEAN_GONE)
         return 0;
     if (fate == CLEAN_SAME)
@@ -185,15 +184,22 @@ write_batch(struct clean_job *job, struct clean_writer *writer, const struct cle
 }
 
 static int
-write_source(struct clean_job *job, struct clean_writer *writer, const struct clean_source *source)
+open_to_filter(
+    struct clean_reader *reader, struct clean_job *job, const struct clean_source *source)
 {
-    struct clean_reader reader;
-    struct clean_batch batch;
     /* That one still has what was deleted while it could not be read. */
     if (job->left_offset >= 0 && source->next_offset > job->left_offset)
         job->filter.keep_deletions = true;
     job->filter.closed_ms = source->closed_ms;
-    int rc = open_source(&reader, job, source);
+    return open_source(reader, job, source);
+}
+
+static int
+write_source(struct clean_job *job, struct clean_writer *writer, const struct clean_source *source)
+{
+    struct clean_reader reader;
+    struct clean_batch batch;
+    int rc = open_to_filter(&reader, job, source);
     job->group.unreadable = rc < 0;
     while (rc == 0) {
         rc = clean_reader_next(&reader, &batch);
@@ -201,7 +207,7 @@ write_source(struct clean_job *job, struct clean_writer *writer, const struct cl
         if (rc != CLEAN_READER_BATCH)
             break;
         rc = clean_stopped(job) ? interrupted() : write_batch(job, writer, &batch);
-        note_done(job, &batch);
+        note_done(job, (int64_t)batch.size);
     }
     clean_reader_close(&reader);
     clean_filter_shrink(&job->filter);
@@ -223,15 +229,16 @@ check_space(const struct clean_job *job, const struct clean_source *source)
         source->bytes);
 }
 
+/* Whether a source belongs to the group, when those before it have left so many bytes. */
 static bool
-joins(const struct clean_job *job, const struct clean_writer *writer, size_t at)
+joins(const struct clean_job *job, int64_t bytes, size_t at)
 {
     const struct clean_source *source = &job->sources[at];
     if (at == job->group.first)
         return true;
     return !source->left_alone && source->base_offset < job->up_to &&
-           writer->position + source->bytes <= job->segment_bytes &&
-           source->next_offset - writer->base_offset <= INT32_MAX;
+           bytes + source->bytes <= job->segment_bytes &&
+           source->next_offset - job->sources[job->group.first].base_offset <= INT32_MAX;
 }
 
 /* Writes sources from group->first up to `limit` into one segment, as many as fit. When one is
@@ -243,9 +250,8 @@ build_group(struct clean_job *job, size_t limit)
     struct clean_writer writer;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
     int rc = clean_writer_open(&writer, job, job->sources[group->first].base_offset);
-    group->changed = false;
     group->end = group->first;
-    while (rc == 0 && group->end < limit && joins(job, &writer, group->end)) {
+    while (rc == 0 && group->end < limit && joins(job, writer.position, group->end)) {
         const struct clean_source *source = &job->sources[group->end];
         rc = check_space(job, source);
         if (rc == 0)
@@ -268,11 +274,35 @@ build_group(struct clean_job *job, size_t limit)
 
 enum { GROUP_NONE = 0, GROUP_READY = 1 };
 
-/* A segment in which nothing changed stays where it is. */
+/* Reads up to the first batch that changes. What fails here is met again by build_group(). */
 static bool
-is_same(const struct clean_job *job)
+is_same(struct clean_job *job, const struct clean_source *source)
 {
-    return !job->group.changed && job->group.end == job->group.first + 1;
+    struct clean_reader reader;
+    struct clean_batch batch;
+    int64_t dropped = job->filter.dropped, kept = job->filter.kept;
+    int rc = open_to_filter(&reader, job, source);
+    bool same = rc == 0;
+    while (same && (rc = clean_reader_next(&reader, &batch)) != CLEAN_READER_END)
+        same =
+            rc > 0 && !clean_stopped(job) && clean_filter_batch(&job->filter, &batch) == CLEAN_SAME;
+    clean_reader_close(&reader);
+    clean_filter_shrink(&job->filter);
+    if (!same) {
+        job->filter.dropped = dropped;
+        job->filter.kept = kept;
+    }
+    return same;
+}
+
+/* A segment in which nothing changes, and that no other one joins, is not written again. */
+static bool
+stays(struct clean_job *job)
+{
+    const struct clean_source *source = &job->sources[job->at];
+    if (job->at + 1 < job->source_count && joins(job, source->bytes, job->at + 1))
+        return false;
+    return is_same(job, source);
 }
 
 /* Tries to build the group that begins at job->at. GROUP_NONE: not with this segment. */
@@ -281,6 +311,10 @@ try_group(struct clean_job *job)
 {
     struct clean_group *group = &job->group;
     group->first = job->at;
+    if (stays(job)) {
+        note_done(job, job->sources[job->at++].bytes);
+        return GROUP_NONE;
+    }
     int rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
         /* Retention removes from the first on, so those before it are gone as well. */
@@ -293,13 +327,7 @@ try_group(struct clean_job *job)
         if (job->sources[group->first].left_alone)
             return rc;
     }
-    if (rc < 0)
-        return rc;
-    if (!is_same(job))
-        return GROUP_READY;
-    clean_writer_discard(job, job->sources[group->first].base_offset);
-    job->at = group->end;
-    return GROUP_NONE;
+    return rc < 0 ? rc : GROUP_READY;
 }
 
 static int

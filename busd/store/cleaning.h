@@ -53,7 +53,7 @@ struct log_cleaning {
     int64_t failed_ms;        /* the last run failed then, monotonic; 0: it did not */
     int64_t runs;             /* that came to their end */
     int64_t ended_ms;         /* the last one, wall clock */
-    int64_t bytes_before, bytes_after, dropped; /* of the last one */
+    int64_t bytes_before, bytes_after, dropped; /* of the last one, and the passes before it */
     double dirty_ratio;                         /* at the last look */
     char failure[CLEAN_TEXT_BYTES];             /* of the last one, or what it left; "" none */
 };
@@ -85,7 +85,6 @@ struct clean_source {
 struct clean_group {
     size_t first, end;
     int64_t position; /* bytes written */
-    bool changed;     /* it differs from its source */
     bool unreadable;  /* what failed was the source, not the writing */
     struct index index;
 };

@@ -180,7 +180,35 @@ test_several_passes(void)
     struct log_cleaning_status status = clean_world_status(&world);
     CU_ASSERT(status.runs > 1);
     CU_ASSERT(status.clean_offset > 1100);
-    clean_world_check(&world, true);
+    /* The figures are those of all passes. */
+    CU_ASSERT_EQUAL(status.records_dropped, world.count - clean_world_check(&world, true));
+    CU_ASSERT(status.bytes_before > 1200 * 60);
+    clean_world_fini(&world);
+}
+
+/* No key comes twice, and no two segments fit into one: there is nothing to write, so it takes no
+ * space either. */
+static void
+test_nothing_changes(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 22);
+    clean_world_open(&world);
+    for (int i = 0; i < 4 * 9 + 1; i++)
+        clean_world_append_key(&world, i, 4000);
+    clean_world_serve(&world);
+    fixture_disk.full_folder = fixture_inode(world.fixture.log, ".");
+    clean_world_run(&world);
+    fixture_disk.full_folder = 0;
+    struct log_cleaning_status status = clean_world_status(&world);
+    CU_ASSERT_STRING_EQUAL(status.failure, "");
+    CU_ASSERT_EQUAL(status.clean_offset, 4 * 9);
+    /* The last record of the first segment is written anew. */
+    clean_world_append_key(&world, 3, 4000);
+    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
+    clean_world_run(&world);
+    CU_ASSERT_EQUAL(clean_world_status(&world).records_dropped, 1);
+    CU_ASSERT_EQUAL(clean_world_check(&world, true), world.count - 1);
     clean_world_fini(&world);
 }
 
@@ -285,6 +313,24 @@ test_asked_in_vain(void)
     CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "offline"));
     fixture_disk.flush_fails = false;
+    clean_world_fini(&world);
+}
+
+static void
+test_asked_and_taken_back(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 8);
+    clean_world_open(&world);
+    clean_world_append_key(&world, 3, 100);
+    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
+    world.fixture.options.rules.compact = false;
+    log_configure(world.fixture.log, &world.fixture.options);
+    clean_world_run(&world);
+    struct log_cleaning_status status = clean_world_status(&world);
+    CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "cleanup.policy"));
+    CU_ASSERT_FALSE(world.fixture.store->news.awaited);
     clean_world_fini(&world);
 }
 
@@ -782,12 +828,14 @@ register_cleaner(void)
         {"producers leave their last batch", test_producers_leave_their_last_batch},
         {"batches keep their codec", test_codecs},
         {"more keys than the map holds", test_several_passes},
+        {"segments in which nothing changes are not written", test_nothing_changes},
         {"min.compaction.lag.ms", test_lag},
         {"somebody asks for it", test_asked},
         {"and waits for no time", test_asked_waits_for_no_time},
         {"of several partitions", test_asked_of_several},
         {"and while it runs", test_asked_meanwhile},
         {"and in vain", test_asked_in_vain},
+        {"and the topic is no longer compacted before its turn", test_asked_and_taken_back},
         {"a topic that is no longer compacted", test_policy_changes},
         {"nor in the middle of a run", test_compact_taken_back},
         {"segments are removed while it runs", test_removed_meanwhile},
