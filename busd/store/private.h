@@ -402,6 +402,7 @@ struct log_facts {
     bool asked; /* somebody wants it compacted up to this offset */
     int64_t asked_offset;
     int64_t left_offset; /* see struct log_cleaning */
+    bool partial;        /* there are segments that the keeper has not come to yet */
 };
 
 /** Collects them from the oldest closed segment to the first that is not followed to its end. */

@@ -104,6 +104,7 @@ collect(struct log *log, struct log_facts *facts)
         collect_one(log, log->segments[known], &facts->segments[known]);
     for (size_t i = 0; i < closed; i++)
         total += bytes_of(log->segments[i]);
+    facts->partial = known < closed || !segments_active(log)->index.loaded;
     facts->log = (struct store_facts_log){.segments = facts->segments,
         .count = known,
         .total_bytes = total,
@@ -233,18 +234,26 @@ is_time(struct log *log)
     return true;
 }
 
-/* Whether all records of the segment that is written are too old, as far as it was followed. */
+/* Whether all records of the segment that is written are too old, as far as it was followed. Those
+ * without a time, or from the future, are as old as their file. */
 static bool
 is_expired(struct log *log, const struct log_rules *rules)
 {
     if (!rules->remove || rules->retention_ms < 0)
         return false;
     int64_t before_ms = rules_past(&log->store->options.rules, rules->retention_ms);
+    int64_t now_ms = clock_wall_ms();
     pthread_mutex_lock(&log->mutex);
-    const struct index *index = &segments_active(log)->index;
-    bool expired = log->end_position > 0 && index->loaded && index->position == log->end_position &&
-                   index->max_timestamp >= 0 && index->max_timestamp < before_ms;
+    const struct segment *active = segments_active(log);
+    const struct index *index = &active->index;
+    bool followed = log->end_position > 0 && index->loaded && index->position == log->end_position;
+    int64_t newest_ms = index->max_timestamp;
+    bool dated = newest_ms >= 0 && newest_ms <= now_ms;
+    char *path = followed && !dated ? segment_path(log, active) : NULL;
     pthread_mutex_unlock(&log->mutex);
+    bool expired =
+        path ? files_changed_ms(path) < before_ms : followed && dated && newest_ms < before_ms;
+    free(path);
     return expired;
 }
 
@@ -260,6 +269,8 @@ apply_rules(struct log *log)
     if (log->options.flags & SHM_FLAG_REPLICATED)
         facts.log.limit_offset = log->high_watermark;
     size_t count = rules->retain(rules->context, &facts.rules, &facts.log);
+    if (facts.partial && count == facts.log.count)
+        log->retained_ms = -1; /* the next pass knows more */
     if (count > 0) {
         int64_t offset = facts.segments[count - 1].next_offset;
         bool told = telling_last(log, offset);

@@ -233,6 +233,20 @@ def deletions(bus):
             assert [row["key"] for row in bus.json("consume", "-e", name)] == keys, (name, keys)
 
 
+def ends_in_nothing(bus):
+    """consume -e ends at a last batch without records, though another partition goes on."""
+    bus.busctl("topic", "create", "hollow", "-p", "2", *COMPACT, "-c", "delete.retention.ms=0")
+    for line in "a:1\n", "b:\n":
+        bus.busctl("produce", "-k", ":", "-Z", "-p", "0", "hollow", stdin=line)
+    for _ in range(2):
+        bus.busctl("topic", "compact", "hollow")
+    bus.busctl("topic", "alter", "hollow", "-c", "cleanup.policy=delete")
+    worker = bus.worker("produce", "hollow", 1, 0, "worker.pause_us=1000", "worker.partition=1")
+    worker.told("ack", 10)
+    assert bus.busctl("consume", "-e", "-f", r"%p\n", "hollow").stdout.split().count("0") == 1
+    assert worker.stop() == 0, worker.tail()
+
+
 def young_records(bus):
     bus.busctl("topic", "create", "young", *COMPACT, "-c", "min.compaction.lag.ms=1h")
     send_aged(bus, "young", 7300, 7200)
@@ -390,6 +404,26 @@ def closed_partitions():
         harness.until(lambda: len(list(folder.glob("0*.log"))) == 1, "the last segment is closed and removed, too")
 
 
+def first_look():
+    """Retention begins with the start, not an interval later."""
+    feed = Feed()
+    with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        send(bus, feed, 15000)
+        assert bus.stop() == 0
+        bus.start("--set", "log.retention.ms=1")
+        harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
+
+
+def from_the_future(bus):
+    """One such record does not keep the segment that is written, and all else in it, until segment.ms."""
+    bus.busctl("topic", "create", "future")
+    send_aged(bus, "future", 0, -365 * 86400)
+    bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
+    harness.until(lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records go")
+
+
 def old_partitions(wanted, *settings):
     """The segment that a partition was written to last is closed by its age, also when nobody comes."""
     feed = Feed()
@@ -413,13 +447,16 @@ tap.run("a damaged segment is left alone and reported", damage)
 with harness.Bus(settings=SETTINGS) as shared:
     shared.start()
     tap.run("delete.retention.ms", deletions, shared)
+    tap.run("a partition that ends in a deletion that is gone", ends_in_nothing, shared)
     tap.run("min.compaction.lag.ms", young_records, shared)
     tap.run("max.compaction.lag.ms", overdue_records, shared)
     tap.run("retention.ms goes by the largest timestamp, and by cleanup.policy", by_timestamp, shared)
+    tap.run("records from the future are as old as their file", from_the_future, shared)
 tap.run("producer.id.expiration.ms", silent_producers)
 tap.run("retention by size, and consumers below the start", by_size)
 tap.run("cleanup.policy=compact,delete does both", both_policies)
 tap.run("a writer holds nothing that retention has removed", held_space)
+tap.run("the first look after a start", first_look)
 tap.run("partitions that nobody uses", closed_partitions)
 tap.run("and their last segment: retention.ms", old_partitions, [10], "log.retention.ms=1")
 tap.run("and their last segment: segment.ms", old_partitions, [0, 10], "log.roll.ms=1")
