@@ -448,7 +448,8 @@ compare(struct shared *shared, struct bus *bus)
     sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     for (int i = 0; i < options.rounds; i++)
         for (int k = 0; k < 4; k++) {
-            settle(bus, order[k] && !options.floor);
+            if (k == 0 || order[k] != order[k - 1])
+                settle(bus, order[k] && !options.floor);
             rounds[i][k] = measure(shared, witness, order[k]);
             report(order[k] ? "beside" : "alone ", &rounds[i][k]);
         }
