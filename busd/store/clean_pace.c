@@ -10,28 +10,45 @@ is_quiet(const struct clean_traffic *traffic, int64_t now_ms)
 }
 
 static double
-bytes_per_ms(const struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
+larger(double a, double b)
 {
-    int64_t span_ms = now_ms - pace->since_ms;
-    double appended = (double)(traffic->compacted_bytes - pace->compacted_bytes) /
-                      (double)(span_ms > CLEAN_PACE_LOOK_MS ? span_ms : CLEAN_PACE_LOOK_MS);
-    double needed = CLEAN_PACE_FACTOR * appended, modest = (double)pace->rate / 1000;
-    return needed > modest ? needed : modest;
+    return a > b ? a : b;
+}
+
+static void
+watch(struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
+{
+    int64_t span_ms = now_ms - pace->window_ms;
+    if (pace->window_ms > 0 && span_ms < CLEAN_PACE_WINDOW_MS)
+        return;
+    if (pace->window_ms > 0)
+        pace->appended_per_ms =
+            (double)(traffic->compacted_bytes - pace->window_bytes) / (double)span_ms;
+    pace->window_ms = now_ms;
+    pace->window_bytes = traffic->compacted_bytes;
+}
+
+void
+clean_pace_add(struct clean_pace *pace, int64_t bytes)
+{
+    pace->committed += (double)bytes;
+    pace->peak += (double)bytes;
 }
 
 int64_t
-clean_pace_ahead_ms(struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
+clean_pace_ahead_ms(
+    struct clean_pace *pace, int64_t rate, const struct clean_traffic *traffic, int64_t now_ms)
 {
-    if (pace->rate == 0 || pace->since_ms == 0 || is_quiet(traffic, now_ms)) {
-        *pace = (struct clean_pace){.rate = pace->rate,
-            .since_ms = now_ms,
-            .compacted_bytes = traffic->compacted_bytes,
-            .asked_ms = now_ms};
+    double passed_ms = (double)(now_ms - pace->asked_ms);
+    pace->asked_ms = now_ms;
+    watch(pace, traffic, now_ms);
+    if (rate == 0 || is_quiet(traffic, now_ms)) {
+        pace->committed = pace->peak = 0;
         return 0;
     }
-    double rate = bytes_per_ms(pace, traffic, now_ms);
-    double ahead = pace->ahead_bytes - rate * (double)(now_ms - pace->asked_ms);
-    pace->ahead_bytes = ahead > 0 ? ahead : 0;
-    pace->asked_ms = now_ms;
-    return (int64_t)(pace->ahead_bytes / rate);
+    double per_ms = larger((double)rate / 1000, CLEAN_PACE_FACTOR * pace->appended_per_ms);
+    double peak_per_ms = CLEAN_PACE_PEAK * per_ms;
+    pace->committed = larger(pace->committed - per_ms * passed_ms, -per_ms * CLEAN_PACE_CREDIT_MS);
+    pace->peak = larger(pace->peak - peak_per_ms * passed_ms, 0);
+    return (int64_t)larger(pace->committed / per_ms, pace->peak / peak_per_ms);
 }

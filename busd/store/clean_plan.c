@@ -60,7 +60,8 @@ fill_settings(struct clean_job *job, const struct log *log, const struct store_u
     job->map_bytes = upkeep->dedupe_bytes;
     job->filter.producer_before_ms = rules_past(&log->store->options.rules, upkeep->producer_ms);
     job->rate = upkeep->bytes_per_second_max > 0 ? upkeep->bytes_per_second_max : INT64_MAX;
-    job->pace.rate = upkeep->busy_bytes_per_second;
+    job->busy_rate = upkeep->busy_bytes_per_second;
+    job->pace = &log->store->pace;
     job->stop = &log->store->stopping;
     job->news = &log->store->news;
 }

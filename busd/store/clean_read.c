@@ -43,9 +43,11 @@ ahead_ms(struct clean_job *job)
     const struct clean_traffic traffic = {
         .appended_ms = atomic_load_explicit(&news->appended_ms, memory_order_relaxed),
         .compacted_bytes = atomic_load_explicit(&news->compacted_bytes, memory_order_relaxed)};
-    if (clean_stopped(job) || atomic_load_explicit(&news->awaited, memory_order_relaxed))
-        return 0;
-    return clean_pace_ahead_ms(&job->pace, &traffic, clock_mono_ms());
+    /* A pass that cannot take all keys rewrites the whole log for a part of its dirt: at the pace
+     * it might never catch up. */
+    bool hurries = job->map_full || clean_stopped(job) ||
+                   atomic_load_explicit(&news->awaited, memory_order_relaxed);
+    return clean_pace_ahead_ms(job->pace, hurries ? 0 : job->busy_rate, &traffic, clock_mono_ms());
 }
 
 static void
@@ -54,7 +56,7 @@ keep_pace(struct clean_job *job, size_t bytes)
     const struct timespec rest = {.tv_nsec = REST_MS * 1000000};
     while (ahead_ms(job) >= REST_MS)
         nanosleep(&rest, NULL);
-    job->pace.ahead_bytes += (double)bytes;
+    clean_pace_add(job->pace, (int64_t)bytes);
 }
 
 static void

@@ -304,6 +304,13 @@ is_in_place(const struct log *log, const struct clean_swap *swap)
     return rc;
 }
 
+/* That a swap is over can be noted later: the log has to open for its retention to make space. */
+static int
+unless_full(int rc)
+{
+    return rc == -BUS_ERR_DISK_FULL ? 0 : rc;
+}
+
 /* A committed swap is finished. Where neither file is the one that was committed, nothing of it can
  * be done, and nothing is removed. */
 static int
@@ -323,16 +330,12 @@ redo(struct log *log)
             "%s/%020" PRId64 ".log: the compacted segment is gone: the old ones stay", log->folder,
             swap->base_offset);
         swap->base_offset = -1;
-        return clean_save(log);
+        return unless_full(clean_save(log));
     }
     rc = take_indexes(log, swap->base_offset);
     if (rc == 0)
         rc = remove_replaced(log);
-    if (rc < 0)
-        return rc;
-    /* The log has to open for its retention to make space; the keeper tries again. */
-    rc = forget_swap(log);
-    return rc == -BUS_ERR_DISK_FULL ? 0 : rc;
+    return rc < 0 ? rc : unless_full(forget_swap(log));
 }
 
 int

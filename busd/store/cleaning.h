@@ -95,6 +95,7 @@ struct clean_job {
     _Atomic bool cancelled;        /* the log was closed, or is to be compacted no more */
     const atomic_bool *stop;       /* busd ends; borrowed */
     const struct clean_news *news; /* borrowed */
+    struct clean_pace *pace;       /* borrowed */
     char name[CLEAN_NAME_BYTES];
     int folder;       /* of the partition; owned */
     char path[64];    /* the same folder, whatever its name is now */
@@ -103,7 +104,7 @@ struct clean_job {
     int64_t segment_bytes;
     int64_t reserve_bytes; /* disk space that is left to the producers */
     size_t map_bytes;
-    int64_t rate;                 /* bytes per second */
+    int64_t rate, busy_rate;      /* bytes per second: at most, and beside a stream */
     struct clean_source *sources; /* owned */
     size_t source_count;
     bool asked;           /* somebody asked for it, */
@@ -113,7 +114,6 @@ struct clean_job {
     int64_t left_offset;  /* the run before left this segment alone; -1 none */
     struct store_dirt dirt;
 
-    struct clean_pace pace;
     struct clean_map map;
     struct clean_filter filter;
     struct clean_group group;

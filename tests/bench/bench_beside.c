@@ -58,7 +58,7 @@ enum {
     SETTLE_NS = 500000000,
     SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
     POLL_NS = 20000000,
-    PATIENCE_S = 30,          /* with busd's cleaner */
+    PATIENCE_S = 120,         /* with busd's cleaner */
     BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
     WARM_BYTES = 1 << 20,
     WARM_PIECES = 3000,

@@ -155,6 +155,9 @@ test_old_segment_of_the_new_size(void)
             .bytes = fixture_size(&world.fixture, first_log)};
     CU_ASSERT_EQUAL(clean_save(log), 0);
     clean_drop(log);
+    /* Nor does it take space to find that out. */
+    CU_ASSERT_EQUAL(
+        symlink("/dev/full", fixture_path(&world.fixture, "cleaner-checkpoint.new")), 0);
     clean_world_restart(&world);
     CU_ASSERT_EQUAL(clean_world_check(&world, false), world.count);
     clean_world_fini(&world);

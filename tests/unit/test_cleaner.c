@@ -584,7 +584,7 @@ test_beside_a_stream(void)
     int64_t began_ms = clock_mono_ms();
     clean_world_run(&world);
     struct log_cleaning_status status = clean_world_status(&world);
-    CU_ASSERT(clock_mono_ms() - began_ms >= status.bytes_before * 1000 / 4000000);
+    CU_ASSERT(clock_mono_ms() - began_ms >= status.bytes_before * 1000 / 4000000 / CLEAN_PACE_PEAK);
     CU_ASSERT_EQUAL(status.runs, 1);
     clean_world_fini(&world);
 }
@@ -605,6 +605,32 @@ test_asked_beside_a_stream(void)
         CU_ASSERT_FALSE(world.fixture.store->news.awaited);
         clean_world_fini(&world);
     }
+}
+
+/* The map is full within the first read, and nothing else is waited for: at a byte a second the
+ * next one would be due in hours. */
+static void
+test_behind_beside_a_stream(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 24);
+    world.upkeep.dedupe_bytes = 1;
+    world.upkeep.busy_bytes_per_second = 1;
+    clean_world_open(&world);
+    for (int i = 0; i < 100; i++) {
+        struct world_batch batch = {
+            .records = 1, .first_key = i % 5, .value_size = 10, .producer_id = i + 1};
+        clean_world_append(&world, &batch);
+    }
+    clean_world_roll(&world);
+    world.fixture.store->news.appended_ms = INT64_MAX;
+    clean_world_allow(&world, true);
+    while (!world.fixture.store->job)
+        clean_world_serve(&world);
+    CU_ASSERT_TRUE(store_clean(world.fixture.store));
+    CU_ASSERT_TRUE(world.fixture.store->job->map_full);
+    CU_ASSERT_EQUAL(world.fixture.store->job->state, CLEAN_INSTALL);
+    clean_world_fini(&world);
 }
 
 static void
@@ -843,6 +869,7 @@ register_cleaner(void)
         {"and large batches in short steps", test_large_batches_in_short_steps},
         {"beside a stream it stands back", test_beside_a_stream},
         {"unless somebody asks for it", test_asked_beside_a_stream},
+        {"or there are more keys than it can take at once", test_behind_beside_a_stream},
         {"a damaged segment is left alone", test_damage_is_left_alone},
         {"and one that cannot be read", test_unreadable_is_left_alone},
         {"until it can be read again", test_readable_again},
