@@ -236,6 +236,7 @@ make_topic(struct offsets *o)
         count, sizeof count, "%" PRId64, offsets_setting(o, BROKER_OFFSETS_TOPIC_NUM_PARTITIONS));
     struct command_setting settings[] = {
         {"cleanup.policy", "compact", SETTING_OP_SET},
+        {"storage.type", "disk", SETTING_OP_SET},
         {"segment.bytes", segment, SETTING_OP_SET},
         {"segment.preallocate.bytes", reserve, SETTING_OP_SET},
     };

@@ -104,6 +104,7 @@ struct offsets_part {
     struct log *log; /* NULL: not open */
     void *hold;
     int64_t applied;          /* all below is in memory; -1 unknown: read from the start */
+    int64_t round_applied;    /* the same when the round of saves began */
     int64_t retry_ms;         /* when to try again what could not be done; -1 */
     int64_t look_ms;          /* when to look at the flush again while there are flights */
     struct offsets_jobs jobs; /* to be appended */
@@ -122,6 +123,7 @@ struct offsets_saving {
     struct offsets_rows rows;    /* what the worker writes */
     struct offsets_rows removed; /* rows of things that are gone; they go first */
     int64_t due_ms;              /* when to save next; -1 nothing to save */
+    size_t round_left;           /* so many of the dirtiest things are still to be collected */
     bool running;                /* the worker has `rows` */
     bool failed;                 /* told already */
     bool broken;                 /* LMDB stays as it is until the next start */

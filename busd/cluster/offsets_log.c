@@ -191,7 +191,7 @@ read_back(struct offsets_part *part)
                           ", up to where it is known: it is read again",
             part->index, bounds.end_offset, part->applied);
         offsets_rows_forget(part->offsets, part->index);
-        part->applied = -1;
+        part->applied = part->round_applied = -1;
     }
     if (part->applied < bounds.start_offset)
         part->applied = bounds.start_offset;
@@ -251,7 +251,8 @@ offsets_parts_open(struct offsets *o, const struct cluster_topic *topic)
     o->topic_id = topic->id;
     for (int32_t i = 0; i < o->part_count; i++) {
         struct offsets_part *part = &o->parts[i];
-        *part = (struct offsets_part){.offsets = o, .index = i, .applied = -1, .retry_ms = -1};
+        *part = (struct offsets_part){
+            .offsets = o, .index = i, .applied = -1, .round_applied = -1, .retry_ms = -1};
         jobs_init(&part->jobs);
         jobs_init(&part->told);
         part->flights_end = &part->flights;

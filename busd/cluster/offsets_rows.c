@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What of the offsets lies in LMDB: a row for each group, topic and offset, and one for each
- * partition of __consumer_offsets that tells up to where the rows are right. A save writes what has
- * changed; the rows of partitions go with the last of it, in one transaction. So LMDB may lag, and
- * then the topic is read from there.
+ * partition of __consumer_offsets that tells up to where the rows are right. A round of saves
+ * writes what had changed when it began, in as many transactions as that takes; with the last one
+ * goes where the partitions were then. So LMDB may lag, and then the topic is read from there.
  *
  * Keys begin with a digit, and these with the lower digits come first when rows are loaded.
  */
@@ -142,7 +142,7 @@ put_ends(const struct offsets *o, struct offsets_rows *rows)
         if (!at)
             return;
         memcpy(at, o->topic_id.b, ID_BYTES);
-        bytes_put_i64(at + ID_BYTES, o->parts[i].applied);
+        bytes_put_i64(at + ID_BYTES, o->parts[i].round_applied);
     }
     struct key key = key_of(KEY_LIFE, 0);
     uint8_t *at = put_row(rows, &key, 8);
@@ -245,28 +245,53 @@ save(void *context)
         o->given.ops->soon(o->given.context);
 }
 
-/** Collects what has changed. Without memory nothing is collected. */
+static void
+begin_round(struct offsets *o)
+{
+    o->saving.round_left = o->dirty_count;
+    for (int32_t i = 0; i < o->part_count; i++)
+        o->parts[i].round_applied = o->parts[i].applied;
+}
+
+/** Collects the next part of a round. Without memory nothing is collected. */
 static int
 collect(struct offsets *o)
 {
     struct offsets_rows *rows = &o->saving.rows;
     struct offsets_thing *thing = o->dirtiest;
+    if (o->saving.round_left == 0)
+        begin_round(o);
+    size_t left = o->saving.round_left;
     buf_put(&rows->bytes, o->saving.removed.bytes.data, o->saving.removed.bytes.length);
     rows->count += o->saving.removed.count;
-    for (int n = 0; thing && n < THINGS_AT_ONCE; n++, thing = thing->less_dirty)
+    for (int n = 0; thing && n < THINGS_AT_ONCE; n++, thing = thing->less_dirty) {
         put_thing(rows, thing);
-    if (!thing)
+        left -= left > 0;
+    }
+    left = thing ? left : 0;
+    if (left == 0)
         put_ends(o, rows);
     if (buf_failed(&rows->bytes)) {
         rows_clear(rows);
         return err_no_memory();
     }
+    o->saving.round_left = left;
     rows_clear(&o->saving.removed);
     while (o->dirtiest != thing) {
         o->dirtiest->stored = true;
         unlink_dirty(o, o->dirtiest);
     }
     return 0;
+}
+
+/** A round may have taken along what changed after it began, but has not told so. */
+static bool
+is_behind(const struct offsets *o)
+{
+    for (int32_t i = 0; i < o->part_count; i++)
+        if (o->parts[i].round_applied != o->parts[i].applied)
+            return true;
+    return false;
 }
 
 /** Takes the rows back from the worker; those of a save that failed stay for another try. */
@@ -288,7 +313,9 @@ end_save(struct offsets *o)
     if (rc == 0)
         rows_clear(&saving->rows);
     saving->due_ms = -1;
-    if (rc < 0 || o->dirtiest || saving->removed.count > 0)
+    if (rc == 0 && saving->round_left > 0)
+        saving->due_ms = o->given.ops->mono_ms(o->given.context);
+    else if (rc < 0 || o->dirtiest || saving->removed.count > 0 || is_behind(o))
         save_soon(o);
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What committed offsets cost: a commit while few and while many are there, and a start with many,
- * whose groups have MEMBERS (1) members each that come back in their generation.
+ * whose groups have MEMBERS (1) members each that come back in their generation: after a clean
+ * end, and after a sudden one while all groups commit each 5 s, as consumers do.
  * usage: bench_offsets FOLDER [GROUPS [PARTITIONS [MEMBERS]]], the folder on the disk in question
  */
 #include "api/coordinator.h"
@@ -13,6 +14,8 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 enum {
     GROUPS = 10000,
@@ -20,6 +23,8 @@ enum {
     TURN = 100,
     PROBES = 2000,
     MEMBERS_MAX = 100,
+    INTERVAL_MS = 5000,
+    LOAD_MS = 30900, /* ends just before a save */
     MAP_BYTES = 256 << 20
 };
 
@@ -247,6 +252,25 @@ probe(struct bench *b, int64_t offset)
     return (double)(clock_mono_ns() - from) / PROBES;
 }
 
+/** In a process of its own, which closes nothing. */
+static void
+die_under_load(struct bench *b, long groups, int32_t partitions)
+{
+    fflush(stdout);
+    if (fork() != 0) {
+        wait(NULL);
+        return;
+    }
+    start(b);
+    int64_t began_ms = clock_mono_ms();
+    for (int64_t i = 0, ms = 0; ms < LOAD_MS; ms = clock_mono_ms() - began_ms) {
+        for (; i < ms * groups / INTERVAL_MS; i++)
+            commit(b, i % groups, partitions, i);
+        offsets_run(b->offsets);
+    }
+    _exit(0);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -288,6 +312,10 @@ main(int argc, char **argv)
     stop(b);
     start(b);
     printf("offsets of the last group: %zu\n", offsets_count(b->offsets, "group-99"));
+    stop(b);
+    die_under_load(b, groups, partitions);
+    printf("after a sudden end under load, ");
+    start(b);
     stop(b);
     settings_fini(&b->settings);
     return 0;

@@ -4,8 +4,10 @@
  */
 #include "base/bytes.h"
 #include "cluster/offsets_inner.h"
+#include "store/private.h"
 #include "unit/offsets_world.h"
 
+#include <stdio.h>
 #include <string.h>
 
 static void
@@ -91,6 +93,72 @@ test_topic_is_not_read_again(void)
     ow_tear_down();
 }
 
+enum { WIDE = 1000, MANY_GROUPS = 20 };
+
+/* Far more than one transaction takes. */
+static void
+commit_many(int64_t offset)
+{
+    static struct offsets_item items[WIDE];
+    for (int g = 0; g < MANY_GROUPS; g++) {
+        char name[16];
+        snprintf(name, sizeof name, "g%d", g);
+        for (int32_t i = 0; i < WIDE; i++)
+            items[i] = (struct offsets_item){"wide", i, 5, offset, NULL};
+        struct offsets_commit commit = {name, items, WIDE, -1};
+        ow_told = 99;
+        CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &commit, &ow_waiter, NULL), 0);
+        while (ow_told == 99)
+            offsets_run(ow_offsets());
+    }
+}
+
+static int
+add_applied(void *context, const struct meta_row *row)
+{
+    if (*(const char *)row->key == '1')
+        *(int64_t *)context += bytes_get_i64((const uint8_t *)row->value + 16);
+    return 0;
+}
+
+/* There is always something that is not saved yet; still a start reads only the last of it. */
+static void
+test_commits_never_end(void)
+{
+    const int64_t turns = 10, each = MANY_GROUPS * WIDE;
+    int64_t applied = 0;
+    ow_set_up();
+    world_topic(&ow, "wide", WIDE, NULL);
+    for (int64_t turn = 1; turn <= turns; turn++) {
+        commit_many(turn);
+        ow_pass(1000);
+    }
+    ow_offsets()->saving.broken = true;
+    CU_ASSERT_EQUAL(meta_table_each(ow.meta, META_OFFSETS, add_applied, &applied), 0);
+    CU_ASSERT(applied >= (turns - 1) * each);
+    world_restart(&ow);
+    for (int g = 0; g < MANY_GROUPS; g++) {
+        char name[16];
+        snprintf(name, sizeof name, "g%d", g);
+        for (int32_t i = 0; i < WIDE; i++)
+            CU_ASSERT_EQUAL(ow_committed(name, "wide", i), turns);
+    }
+    ow_tear_down();
+}
+
+/* Whatever other topics do. */
+static void
+test_on_disk(void)
+{
+    ow_set_up();
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "log.storage.type", "memory"), 0);
+    world_restart(&ow);
+    ow_commit("g", "t", 0, 1);
+    int32_t index;
+    CU_ASSERT_FALSE(ow_log_of("g", &index)->memory);
+    ow_tear_down();
+}
+
 static void
 test_lmdb_lost(void)
 {
@@ -150,6 +218,8 @@ test_log_behind(void)
 static const struct unit_case cases[] = {
     {"all is there after a restart", test_restart},
     {"for which the topic is not read again", test_topic_is_not_read_again},
+    {"also when commits never end", test_commits_never_end},
+    {"the topic is on disk", test_on_disk},
     {"LMDB lags behind", test_lmdb_behind},
     {"LMDB is lost", test_lmdb_lost},
     {"LMDB is damaged", test_lmdb_damaged},
