@@ -30,6 +30,7 @@ struct part {
     bool in_batch; /* `iter` has records to give */
     bool paused;
     bool broken;         /* `iter` met damage behind the records that it gave */
+    bool deleted;        /* busd has said so, and nothing was read since */
     bool gone;           /* of a member: the topic was deleted, which was told */
     bool lacks_position; /* of a member with auto.offset.reset=none: nothing was committed */
     char *topic;         /* owned */

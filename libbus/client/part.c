@@ -68,8 +68,8 @@ part_is_deleted(const struct part *part)
 {
     const struct shm_control *control = control_of(part);
     /* Acquire: pairs with shm_fence(). */
-    return part->gone || (control && atomic_load_explicit(&control->state, memory_order_acquire) ==
-                                         SHM_STATE_DELETED);
+    return part->deleted || (control && atomic_load_explicit(&control->state,
+                                            memory_order_acquire) == SHM_STATE_DELETED);
 }
 
 bool
@@ -398,7 +398,9 @@ part_read(
                 part, part->batch_next, err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
         if (!part->in_batch) {
             int rc = next_batch(part, consumer);
-            part->gone = consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+            if (rc != 0)
+                part->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+            part->gone = consumer->membership && part->deleted;
             if (rc <= 0)
                 return rc;
         }

@@ -232,6 +232,38 @@ def automatic_commits_without_a_subscription():
         assert watcher.offset("committed t 0") == 1
 
 
+def automatic_commits_of_what_stands_still():
+    """Without members each offset expires by itself, so what has not moved is stored again."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        one.do("assign t 0 0")
+        for _ in range(2):
+            harness.until(lambda: one.do("poll 60") is not None and one.offset("committed t 0") == 3, "a commit")
+            bus.busctl("group", "delete-offsets", "--yes", "g", "t")
+        one.do("close")
+        assert Member(bus).offset("committed t 0") == 3
+
+
+def assigned_topic_is_another():
+    """The page that it has mapped is not the one that tells of the deletion."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus)
+        one.do("assign t 0 0")
+        settle(lambda: len(one.read) == 3, one)
+        assert bus.stop() == 0
+        bus.forget_shared_memory()
+        started(bus)
+        bus.busctl("topic", "delete", "--yes", "t")
+        topic(bus, records=4)
+        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        one.do("commit")
+        assert one.offset("committed t 0") == -1
+
+
 def automatic_commits_of_an_event_loop():
     """Without a subscription there is no member's thread that would call the application."""
     with harness.Bus() as bus:
@@ -826,6 +858,8 @@ tap.run("automatic commits: while polls go on, inside of one, and at the end", a
 tap.run("a poll of a member is woken whatever it does", woken)
 tap.run("commits of assigned partitions", commits_without_a_subscription)
 tap.run("automatic ones, too", automatic_commits_without_a_subscription)
+tap.run("also of what has not moved", automatic_commits_of_what_stands_still)
+tap.run("but not of a topic that is another one now", assigned_topic_is_another)
 tap.run("and with an event loop", automatic_commits_of_an_event_loop)
 tap.run("a member that does not poll is out until it does", no_poll)
 tap.run("and one that hangs in the callback of a rebalance", callback_hangs, "assigned")

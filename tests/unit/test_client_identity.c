@@ -305,6 +305,15 @@ test_epochs_used_up(void)
     CU_ASSERT_EQUAL(refused, 0);
 }
 
+static void
+test_sequences_wrap(void)
+{
+    struct lane lane = {.sequence = INT32_MAX - 1};
+    identity_advance(&lane, 5);
+    CU_ASSERT_EQUAL(lane.sequence, producers_sequence(INT32_MAX - 1, 5));
+    CU_ASSERT_EQUAL(lane.sequence, 3);
+}
+
 /* The disk is full for the first batch that busd is asked to append, which is closed up then. */
 static bool
 full_at_first(struct fake_busd *busd, const struct fake_request *request)
@@ -391,6 +400,7 @@ static const struct unit_case cases[] = {
     {"and when there is no room to append in place", test_no_room},
     {"loans too", test_loans},
     {"epochs that are used up", test_epochs_used_up},
+    {"sequences wrap around as busd expects", test_sequences_wrap},
     {"settings that do not fit", test_settings},
     {NULL, NULL},
 };
