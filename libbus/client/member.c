@@ -17,6 +17,7 @@ static void
 forget_id(struct member *member)
 {
     member->id[0] = '\0';
+    member->record = MEMBER_RECORD_PENDING;
 }
 
 static void
@@ -229,6 +230,9 @@ member_polled(struct member *member, int64_t now_ms, int64_t polled_ms)
 static bool
 refused(struct member *member, int64_t now_ms, int16_t error)
 {
+    /* Whoever has this instance's place then is the process before this one. */
+    if (error == BUS_ERR_FENCED_INSTANCE_ID && member->record == MEMBER_RECORD_IN_DOUBT)
+        error = BUS_ERR_UNKNOWN_MEMBER_ID;
     switch (error) {
     case BUS_ERR_NONE:
         return false;
@@ -330,6 +334,10 @@ member_synced(struct member *member, int64_t now_ms, int16_t error)
     if (member->state != MEMBER_SYNC)
         return;
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS) {
+        /* The time that it was held back does not count, and may be a dead leader's whole session.
+         * One that is refused at once renews nothing. */
+        if (now_ms > member->sent_ms)
+            member->heard_ms += now_ms - member->sent_ms;
         go_join(member, now_ms);
         return;
     }
@@ -337,6 +345,7 @@ member_synced(struct member *member, int64_t now_ms, int16_t error)
         return;
     member->state = MEMBER_STABLE;
     member->duty = MEMBER_DUTY_TAKE;
+    member->record = MEMBER_RECORD_STORED;
     member->holds = true;
     member->heard_ms = now_ms;
     member->beat_ms = now_ms + member->rules.heartbeat_ms;
@@ -385,6 +394,8 @@ member_broken(struct member *member, int64_t now_ms, int64_t held_ms)
         member->beat_ms = now_ms;
     if (waits_inside(member) && held_ms > member->heard_ms)
         member->heard_ms = held_ms;
+    if (member->record == MEMBER_RECORD_PENDING && member->id[0] != '\0')
+        member->record = MEMBER_RECORD_IN_DOUBT;
     member->asked = MEMBER_ASK_NOTHING;
     member->next_ms = now_ms + member->rules.retry_ms;
     /* A join may have been carried out: with the same id it is simply done again. A sync of a

@@ -46,6 +46,13 @@ enum member_duty {
     MEMBER_DUTY_LOSE,   /* everything is lost already: then member_lost() */
 };
 
+/** Whether busd knows the member's id after a restart: it is stored with the assignment. */
+enum member_record {
+    MEMBER_RECORD_STORED,
+    MEMBER_RECORD_PENDING,
+    MEMBER_RECORD_IN_DOUBT, /* it was pending when the connection broke */
+};
+
 struct member_rules {
     int64_t session_ms, heartbeat_ms, poll_ms, retry_ms;
     int64_t look_ms;     /* between two looks of a leader at the topics */
@@ -58,6 +65,7 @@ struct member {
     enum member_state state;
     enum member_ask asked; /* under way */
     enum member_duty duty;
+    enum member_record record;
     char id[MEMBER_ID_BYTES_MAX]; /* "": none yet */
     int32_t generation;           /* -1: none */
     int failure;                  /* MEMBER_FAILED: a negated enum bus_err */

@@ -262,6 +262,61 @@ test_session_in_join(void)
     CU_ASSERT_EQUAL(member.duty, MEMBER_DUTY_LOSE);
 }
 
+/* The leader has stopped before its sync, and is sent away when its session is over. */
+static void
+test_session_in_sync(void)
+{
+    struct member_rules rules = eager;
+    struct member member;
+    rules.is_cooperative = true;
+    settle(&member, &rules);
+    beat(&member, 1000, BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_ASK_JOIN);
+    member_joined(&member, 1000, 0, "m-1", 2, false);
+    CU_ASSERT_EQUAL(next(&member, 1000), MEMBER_ASK_SYNC);
+    member_synced(&member, 11000, BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(next(&member, 11000), MEMBER_ASK_JOIN);
+    CU_ASSERT_EQUAL(member.duty, MEMBER_DUTY_NONE);
+    member_joined(&member, 11000, 0, "m-1", 3, false);
+    CU_ASSERT_EQUAL(next(&member, 15000), MEMBER_ASK_SYNC);
+    member_synced(&member, 15000, BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(member_lease_ms(&member), 21000);
+}
+
+/* A static member with a new id, whose sync is under way. */
+static void
+begin_static(struct member *member, const char *id, int64_t now_ms)
+{
+    CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_ASK_JOIN);
+    CU_ASSERT_STRING_EQUAL(member->id, "");
+    member_joined(member, now_ms, 0, id, 1, false);
+    CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_ASK_SYNC);
+}
+
+/* The busd that comes back knows the instance by the id of the process before this one. */
+static void
+test_static_id_is_forgotten(void)
+{
+    struct member_rules rules = eager;
+    rules.is_static = true;
+    for (int was_stored = 0; was_stored < 2; was_stored++) {
+        struct member member;
+        member_init(&member, &rules);
+        member_subscribe(&member, 0);
+        begin_static(&member, "second", 0);
+        member_broken(&member, 0, 0);
+        CU_ASSERT_EQUAL(next(&member, 100), MEMBER_ASK_SYNC);
+        member_synced(&member, 100, was_stored ? 0 : BUS_ERR_FENCED_INSTANCE_ID);
+        if (was_stored) {
+            beat(&member, 1100, BUS_ERR_FENCED_INSTANCE_ID);
+        } else {
+            begin_static(&member, "third", 200);
+            member_synced(&member, 200, BUS_ERR_FENCED_INSTANCE_ID);
+        }
+        CU_ASSERT_EQUAL(member.state, MEMBER_FAILED); /* now there is another one indeed */
+    }
+}
+
 static void
 test_long_poll(void)
 {
@@ -417,6 +472,8 @@ static const struct unit_case cases[] = {
     {"all is lost when busd is not heard for the session's time", test_session},
     {"the application notices that too", test_session_in_poll},
     {"a join that busd holds back keeps the session", test_session_in_join},
+    {"and so does a sync", test_session_in_sync},
+    {"a static member whose id busd has not stored gets another one", test_static_id_is_forgotten},
     {"a poll that lasts long is a poll", test_long_poll},
     {"the leader looks for changes of the topics", test_look},
     {"a share is taken again, and a rebalance waits for that", test_take_again},
