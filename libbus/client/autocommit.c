@@ -13,7 +13,7 @@ enum { AGAIN_MS = 20 }; /* between two tries while the group is not ready for a 
 static enum commit_what
 what_to_commit(const struct bus_consumer *consumer)
 {
-    return consumer->membership ? COMMIT_MOVED : COMMIT_ALL;
+    return consumer->membership ? COMMIT_MOVED : COMMIT_CURRENT;
 }
 
 void

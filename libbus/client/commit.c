@@ -216,14 +216,25 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     return rc;
 }
 
+static bool
+is_wanted(const struct part *part, enum commit_what what)
+{
+    if (part->lacks_position || part_is_deleted(part))
+        return false;
+    if (what == COMMIT_ALL || part->position != part->committed)
+        return true;
+    const struct attachment *attachment = &part->attachment;
+    return what == COMMIT_CURRENT && conn_up(attachment->bus->conn) && !attach_stale(attachment) &&
+           !part_is_over(part);
+}
+
 static size_t
 list_positions(
     struct part *const *parts, size_t count, enum commit_what what, struct bus_assignment *list)
 {
     size_t used = 0;
     for (size_t i = 0; i < count; i++)
-        if (!parts[i]->lacks_position && !part_is_deleted(parts[i]) &&
-            (what == COMMIT_ALL || parts[i]->position != parts[i]->committed))
+        if (is_wanted(parts[i], what))
             list[used++] = (struct bus_assignment){.topic = parts[i]->topic,
                 .partition = parts[i]->partition,
                 .offset = parts[i]->position};

@@ -11,9 +11,12 @@
 
 enum { COMMITS_UNDER_WAY_MAX = 1000 };
 
-/** Which positions: whoever asks for a commit gets all of them, which also keeps those of quiet
- * partitions from expiring; automatic ones leave out what is stored already. */
-enum commit_what { COMMIT_ALL, COMMIT_MOVED };
+/** Which positions. Storing one again keeps it from expiring. */
+enum commit_what {
+    COMMIT_ALL,
+    COMMIT_MOVED,   /* not what is stored already */
+    COMMIT_CURRENT, /* that too, where busd is there and the topic is sure to be the same */
+};
 
 /**
  * Commits positions of the parts. Returns 0 or as bus_commit_sync(). Thread: owner. Blocks: until

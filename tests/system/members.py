@@ -253,6 +253,9 @@ def assigned_topic_is_another():
         topic(bus, records=3)
         one = Member(bus)
         one.do("assign t 0 0")
+        idle = Member(bus, "enable.auto.commit=true")
+        idle.do("assign t 0 3")
+        idle.do("commit")
         settle(lambda: len(one.read) == 3, one)
         assert bus.stop() == 0
         bus.forget_shared_memory()
@@ -261,6 +264,7 @@ def assigned_topic_is_another():
         topic(bus, records=4)
         until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
         one.do("commit")
+        idle.end()
         assert one.offset("committed t 0") == -1
 
 
