@@ -325,7 +325,7 @@ start_save(struct offsets *o)
     struct offsets_saving *saving = &o->saving;
     saving->due_ms = -1;
     if (saving->rows.count == 0 && collect(o) < 0) {
-        save_soon(o);
+        atomic_store_explicit(&saving->rc, -BUS_ERR_NO_MEMORY, memory_order_relaxed);
         return;
     }
     atomic_store_explicit(&saving->rc, SAVING, memory_order_relaxed);
