@@ -58,7 +58,7 @@ enum {
     SETTLE_NS = 500000000,
     SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
     POLL_NS = 20000000,
-    PATIENCE_S = 120,         /* with busd's cleaner */
+    PATIENCE_S = 30,          /* with busd's cleaner */
     BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
     WARM_BYTES = 1 << 20,
     WARM_PIECES = 3000,
@@ -376,12 +376,15 @@ compactions(struct bus *bus)
     return one.runs;
 }
 
-/** Turns upkeep on or off, and leaves it time to work off what was written alone. */
+/** Turns upkeep on or off, and has it work off what was written alone: at its pace the cleaner
+ * would do nothing but read that for a whole phase. */
 static void
 settle(struct bus *bus, bool on)
 {
     set_upkeep(bus, on);
     int64_t until = on ? compactions(bus) + SETTLED_RUNS : 0;
+    if (on && bus_topic_compact(bus, fed[0], 0) < 0)
+        fail("compact");
     int64_t give_up_ns = now_ns() + PATIENCE_S * INT64_C(1000000000);
     while (on && compactions(bus) < until) {
         if (now_ns() > give_up_ns) {
