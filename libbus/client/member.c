@@ -280,6 +280,8 @@ member_joined(struct member *member, int64_t now_ms, int16_t error, const char *
     }
     if (refused(member, now_ms, error))
         return;
+    if (member->record == MEMBER_RECORD_IN_DOUBT)
+        member->record = MEMBER_RECORD_PENDING;
     member->generation = generation;
     member->heard_ms = now_ms;
     member->leads = leads;

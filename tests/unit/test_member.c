@@ -317,6 +317,26 @@ test_static_id_is_forgotten(void)
     }
 }
 
+/* busd knew its id after the break: who fences it now has come later. */
+static void
+test_static_id_is_known(void)
+{
+    struct member_rules rules = eager;
+    struct member member;
+    rules.is_static = true;
+    member_init(&member, &rules);
+    member_subscribe(&member, 0);
+    begin_static(&member, "second", 0);
+    member_broken(&member, 0, 0);
+    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_ASK_SYNC);
+    member_synced(&member, 100, BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_ASK_JOIN);
+    member_joined(&member, 100, 0, "second", 2, false);
+    CU_ASSERT_EQUAL(next(&member, 100), MEMBER_ASK_SYNC);
+    member_synced(&member, 100, BUS_ERR_FENCED_INSTANCE_ID);
+    CU_ASSERT_EQUAL(member.state, MEMBER_FAILED);
+}
+
 static void
 test_long_poll(void)
 {
@@ -474,6 +494,7 @@ static const struct unit_case cases[] = {
     {"a join that busd holds back keeps the session", test_session_in_join},
     {"and so does a sync", test_session_in_sync},
     {"a static member whose id busd has not stored gets another one", test_static_id_is_forgotten},
+    {"but not once busd has known it", test_static_id_is_known},
     {"a poll that lasts long is a poll", test_long_poll},
     {"the leader looks for changes of the topics", test_look},
     {"a share is taken again, and a rebalance waits for that", test_take_again},
