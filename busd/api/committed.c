@@ -303,18 +303,39 @@ delete_row(struct api_request *r, const char *topic, int32_t partition, bool is_
         add_item(r->state, &item, &out->error_code);
 }
 
+/** For each topic of the request, whether members of the group read it. NULL without memory. */
+static const bool *
+find_read(struct api_request *r)
+{
+    const struct offset_delete_request *request = r->message;
+    const struct group *group = coordinator_find(r, request->group_id);
+    size_t count = (size_t)request->topics_count;
+    bool *is_read = arena_array(&r->arena, count, sizeof *is_read);
+    struct subscription_question *questions = arena_array(&r->arena, count, sizeof *questions);
+    if (!is_read || !questions)
+        return NULL;
+    for (size_t i = 0; i < count; i++) {
+        const char *name = request->topics[i].name;
+        questions[i] = (struct subscription_question){name, strlen(name), &is_read[i]};
+    }
+    if (group)
+        subscription_answer(group, questions, count);
+    return is_read;
+}
+
 static int
 delete_rows(struct api_request *r)
 {
     const struct offset_delete_request *request = r->message;
     struct offset_delete_response *out = r->response;
-    const struct group *group = coordinator_find(r, request->group_id);
+    const bool *is_read = find_read(r);
+    if (!is_read)
+        return -BUS_ERR_NO_MEMORY;
     out->topics =
         wire_array(&offset_delete_response_topic_schema, &r->arena, (size_t)request->topics_count);
     for (; out->topics && out->topics_count < request->topics_count; out->topics_count++) {
         const struct offset_delete_request_topic *wanted = &request->topics[out->topics_count];
         struct offset_delete_response_topic *topic = &out->topics[out->topics_count];
-        bool is_read = group && subscription_has(group, wanted->name);
         topic->name = wanted->name;
         topic->partitions = wire_array(&offset_delete_response_topic_partition_schema, &r->arena,
             (size_t)wanted->partitions_count);
@@ -322,8 +343,8 @@ delete_rows(struct api_request *r)
             return -BUS_ERR_NO_MEMORY;
         topic->partitions_count = wanted->partitions_count;
         for (int32_t i = 0; i < wanted->partitions_count; i++)
-            delete_row(r, wanted->name, wanted->partitions[i].partition_index, is_read,
-                &topic->partitions[i]);
+            delete_row(r, wanted->name, wanted->partitions[i].partition_index,
+                is_read[out->topics_count], &topic->partitions[i]);
     }
     return out->topics ? 0 : -BUS_ERR_NO_MEMORY;
 }

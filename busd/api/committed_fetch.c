@@ -5,6 +5,7 @@
 #include "api/coordinator.h"
 #include "api/peer.h"
 #include "api/table.h"
+#include "api/twice.h"
 #include "base/err.h"
 
 #include <string.h>
@@ -155,11 +156,22 @@ fetch_several(struct api_request *r)
     struct offset_fetch_response *out = r->response;
     out->groups =
         wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)request->groups_count);
-    if (!out->groups)
+    struct twice whole; /* groups of which all is wanted: a few bytes for a long answer */
+    if (!out->groups || twice_init(&whole, &r->arena, (size_t)request->groups_count) < 0)
         return -BUS_ERR_NO_MEMORY;
+    for (int32_t i = 0; i < request->groups_count; i++)
+        twice_add(&whole, request->groups[i].topics_count < 0 ? request->groups[i].group_id : NULL);
+    twice_sort(&whole);
     int rc = 0;
-    for (int32_t i = 0; i < request->groups_count && rc == 0; i++)
-        rc = fill_group(r, &request->groups[i], &out->groups[out->groups_count++]);
+    for (int32_t i = 0; i < request->groups_count && rc == 0; i++) {
+        const struct offset_fetch_request_group *wanted = &request->groups[i];
+        struct offset_fetch_response_group *row = &out->groups[out->groups_count++];
+        row->group_id = wanted->group_id;
+        if (wanted->topics_count < 0 && twice_has(&whole, wanted->group_id))
+            row->error_code = BUS_ERR_INVALID_REQUEST;
+        else
+            rc = fill_group(r, wanted, row);
+    }
     return rc < 0 ? rc : HANDLED_DONE;
 }
 

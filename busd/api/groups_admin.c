@@ -268,13 +268,6 @@ check_delete(const struct api_request *r, const char *id)
     return coordinator_check_offsets(r, id, ACL_DELETE);
 }
 
-static int
-look(struct api_request *r)
-{
-    const struct deletions *all = r->state;
-    return all->left > 0 ? HANDLED_PARKED : HANDLED_DONE;
-}
-
 static void
 end_deletions(struct api_request *r)
 {
@@ -315,6 +308,25 @@ start_deletion(struct deletions *all, struct deletion *row, const char *id)
         all->left++;
 }
 
+static int
+delete_more(struct api_request *r)
+{
+    const struct delete_groups_request *request = r->message;
+    struct delete_groups_response *out = r->response;
+    struct deletions *all = r->state;
+    int64_t since_ms = request_now_ms(r);
+    while (all->count < request->groups_names_count) {
+        struct deletion *row = &all->rows[all->count];
+        row->all = all;
+        row->result = &out->results[out->results_count++];
+        start_deletion(all, row, request->groups_names[all->count++]);
+        if (request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    r->deadline_ms = -1;
+    return all->left > 0 ? HANDLED_PARKED : HANDLED_DONE;
+}
+
 int
 handle_delete_groups(struct api_request *r)
 {
@@ -330,13 +342,7 @@ handle_delete_groups(struct api_request *r)
     if (!all->rows)
         return -BUS_ERR_NO_MEMORY;
     r->state = all;
-    r->wake = look;
+    r->wake = delete_more;
     r->end = end_deletions;
-    for (size_t i = 0; i < count; i++) {
-        struct deletion *row = &all->rows[all->count++];
-        row->all = all;
-        row->result = &out->results[out->results_count++];
-        start_deletion(all, row, request->groups_names[i]);
-    }
-    return look(r);
+    return delete_more(r);
 }

@@ -2,6 +2,7 @@
 #include "api/subscription.h"
 #include "base/bytes.h"
 
+#include <stdlib.h>
 #include <string.h>
 
 enum { HEAD_BYTES = 6 }; /* a version, and how many topics follow */
@@ -54,4 +55,49 @@ bool
 subscription_has(const struct group *group, const char *topic)
 {
     return subscription_walk(group, is_topic, (void *)topic) != SUBSCRIPTION_ALL;
+}
+
+struct questions {
+    struct subscription_question *sorted;
+    size_t count;
+};
+
+static int
+by_topic(const void *a, const void *b)
+{
+    const struct subscription_question *x = a, *y = b;
+    return x->n != y->n ? (x->n > y->n) - (x->n < y->n) : memcmp(x->topic, y->topic, x->n);
+}
+
+static struct subscription_question *
+find(const struct questions *all, const char *topic, size_t n)
+{
+    const struct subscription_question wanted = {.topic = topic, .n = n};
+    return bsearch(&wanted, all->sorted, all->count, sizeof wanted, by_topic);
+}
+
+static bool
+note_read(void *context, const char *topic, size_t n)
+{
+    const struct subscription_question *found = find(context, topic, n);
+    if (found)
+        *found->is_read = true;
+    return false;
+}
+
+void
+subscription_answer(
+    const struct group *group, struct subscription_question *questions, size_t count)
+{
+    struct questions all = {questions, count};
+    if (count == 0)
+        return;
+    qsort(questions, count, sizeof *questions, by_topic);
+    for (size_t i = 0; i < count; i++)
+        *questions[i].is_read = false;
+    bool unreadable = subscription_walk(group, note_read, &all) != SUBSCRIPTION_ALL;
+    /* Of several questions for one topic a search always finds the same. */
+    for (size_t i = 0; i < count; i++)
+        *questions[i].is_read =
+            unreadable || *find(&all, questions[i].topic, questions[i].n)->is_read;
 }

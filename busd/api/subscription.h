@@ -31,4 +31,15 @@ enum subscription_end subscription_walk_metadata(
 /** Whether members of the group read the topic; also true where that cannot be told. */
 bool subscription_has(const struct group *group, const char *topic);
 
+/** A topic that is asked about. */
+struct subscription_question {
+    const char *topic; /* borrowed; `n` bytes */
+    size_t n;
+    bool *is_read; /* gets the answer */
+};
+
+/** subscription_has() for many topics in one walk. It changes the order of the questions. */
+void subscription_answer(
+    const struct group *group, struct subscription_question *questions, size_t count);
+
 #endif

@@ -288,6 +288,20 @@ text_bytes(const char *text)
     return text ? strlen(text) : 0;
 }
 
+/** Each record has the name of the group, so a request may stand for a thousand times its size:
+ * what cannot fit a batch is refused before any is made. */
+static int
+check_size(const struct offsets_part *part, const struct offsets_commit *commit)
+{
+    size_t bytes = commit->count * strlen(commit->group);
+    for (size_t i = 0; i < commit->count; i++)
+        bytes += strlen(commit->items[i].topic) + text_bytes(commit->items[i].metadata);
+    if (bytes <= offsets_part_bytes_max(part))
+        return 0;
+    return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
+        "a change of %zu bytes is more than max.message.bytes of " OFFSETS_TOPIC, bytes);
+}
+
 /** By how much a commit makes more of what is stored. */
 static size_t
 growth(const struct offsets *o, const struct offsets_commit *commit)
@@ -332,8 +346,10 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
     const struct offsets_waiter *waiter, struct offsets_job **job)
 {
     struct offsets_part *part;
-    size_t more = growth(o, commit);
     int rc = part_for(o, commit->group, &part);
+    if (rc == 0)
+        rc = check_size(part, commit);
+    size_t more = rc == 0 ? growth(o, commit) : 0;
     if (rc == 0)
         rc = check_room(o, more);
     struct offsets_job *made = rc == 0 ? offsets_job_new(part, waiter) : NULL;
@@ -353,6 +369,8 @@ offsets_delete(struct offsets *o, const struct offsets_commit *wanted,
 {
     struct offsets_part *part;
     int rc = part_for(o, wanted->group, &part);
+    if (rc == 0)
+        rc = check_size(part, wanted);
     struct offsets_job *made = rc == 0 ? offsets_job_new(part, waiter) : NULL;
     if (!made)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
@@ -370,12 +388,27 @@ struct farewell {
 };
 
 static void
+remove_one(struct farewell *farewell, const char *topic, int32_t partition)
+{
+    if (farewell->rc == 0)
+        farewell->rc = offsets_put_removal(farewell->job, farewell->group, topic, partition);
+    if (farewell->rc < 0 || !offsets_job_is_full(farewell->job))
+        return;
+    struct offsets_job *next = offsets_job_new(farewell->job->part, NULL);
+    if (!next) {
+        farewell->rc = -BUS_ERR_NO_MEMORY;
+        return;
+    }
+    offsets_job_queue(farewell->job);
+    farewell->job = next;
+}
+
+static void
 remove_pending(void *context, const struct offsets_record *record)
 {
     struct farewell *farewell = context;
-    if (farewell->rc == 0 && strcmp(record->group, farewell->group) == 0)
-        farewell->rc =
-            offsets_put_removal(farewell->job, record->group, record->topic, record->partition);
+    if (strcmp(record->group, farewell->group) == 0)
+        remove_one(farewell, record->topic, record->partition);
 }
 
 int
@@ -384,28 +417,17 @@ offsets_delete_group(struct offsets *o, const char *name, const struct offsets_w
 {
     struct offsets_part *part;
     int rc = part_for(o, name, &part);
-    struct offsets_job *made = rc == 0 ? offsets_job_new(part, NULL) : NULL;
-    if (!made)
+    struct farewell farewell = {.group = name, .job = rc == 0 ? offsets_job_new(part, NULL) : NULL};
+    if (!farewell.job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
-    struct farewell farewell = {.group = name, .job = made};
     offsets_each_pending(part, remove_pending, &farewell);
-    rc = farewell.rc;
     const struct offsets_group *group = offsets_group_find(o, name);
-    const struct offsets_entry *entry = group ? group->entries : NULL;
-    for (; entry && rc == 0; entry = entry->next) {
-        rc = offsets_put_removal(made, name, entry->topic->name, entry->partition);
-        if (rc == 0 && made->count >= OFFSETS_RECORDS_AT_ONCE) {
-            offsets_job_queue(made);
-            made = offsets_job_new(part, NULL);
-            if (!made)
-                return -BUS_ERR_NO_MEMORY;
-        }
-    }
-    if (rc == 0)
-        rc = offsets_put_group(made, name, NULL);
+    for (const struct offsets_entry *e = group ? group->entries : NULL; e; e = e->next)
+        remove_one(&farewell, e->topic->name, e->partition);
+    rc = farewell.rc < 0 ? farewell.rc : offsets_put_group(farewell.job, name, NULL);
     if (waiter)
-        made->waiter = *waiter;
-    return submit(made, rc, job);
+        farewell.job->waiter = *waiter;
+    return submit(farewell.job, rc, job);
 }
 
 int

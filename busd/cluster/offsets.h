@@ -179,7 +179,8 @@ struct offsets_commit {
  * Commits offsets, all or none. The first call ever makes the topic. 0, and `waiter` (copied) is
  * told later; *job, if not NULL, is for offsets_forget_waiter(). Failures: NO_MEMORY,
  * COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION,
- * INVALID_COMMIT_OFFSET_SIZE when there is no room for more groups or partitions.
+ * INVALID_COMMIT_OFFSET_SIZE when there is no room for more groups or partitions, or it is plainly
+ * more than a batch.
  */
 int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
     const struct offsets_waiter *waiter, struct offsets_job **job);

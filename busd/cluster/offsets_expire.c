@@ -30,7 +30,7 @@ queue_all_removals(struct offsets *o)
 static struct offsets_job *
 removals_of(struct offsets_part *part)
 {
-    if (part->removals && part->removals->count >= OFFSETS_RECORDS_AT_ONCE)
+    if (part->removals && offsets_job_is_full(part->removals))
         queue_removals(part);
     if (!part->removals)
         part->removals = offsets_job_new(part, NULL);
@@ -54,7 +54,7 @@ visit_job(
 {
     struct offsets_raw raw;
     struct offsets_record record;
-    for (size_t at = 0; offsets_next_record(job, &at, &raw);) {
+    for (size_t at = 0; job->commits && offsets_next_record(job, &at, &raw);) {
         arena_reset(&o->arena);
         if (offsets_record_read(&raw, &record, &o->arena) == 0 && !record.removed &&
             record.type == OFFSETS_RECORD_COMMIT)

@@ -79,6 +79,7 @@ struct offsets_job {
     struct buf records;           /* see offsets_put_record() */
     size_t charged;               /* of offsets.queued_bytes */
     int32_t count;                /* of records */
+    bool commits;                 /* any of them does */
     size_t bytes_max;             /* what they take in a batch at most */
     int rc;                       /* of one that was refused */
     int64_t deadline_ms;          /* when whoever waits is told that it takes too long */
@@ -292,6 +293,12 @@ void offsets_part_settle(struct offsets_part *part);
 
 /** When the partition wants to be looked at; -1 never. */
 int64_t offsets_part_deadline_ms(const struct offsets_part *part);
+
+/** The largest batch that a ready partition takes. */
+size_t offsets_part_bytes_max(const struct offsets_part *part);
+
+/** Whether a job that removes many is to take no more. */
+bool offsets_job_is_full(const struct offsets_job *job);
 
 /** Queues a job, which is the partition's then. */
 void offsets_job_queue(struct offsets_job *job);

@@ -88,6 +88,20 @@ fail_jobs(struct offsets_jobs *jobs, int rc)
     }
 }
 
+size_t
+offsets_part_bytes_max(const struct offsets_part *part)
+{
+    return part->log ? log_options(part->log)->max_message_bytes : BATCH_BYTES_ENOUGH;
+}
+
+/* The other half is for the record that has made it full. */
+bool
+offsets_job_is_full(const struct offsets_job *job)
+{
+    return job->count >= OFFSETS_RECORDS_AT_ONCE ||
+           job->bytes_max >= offsets_part_bytes_max(job->part) / 2;
+}
+
 void
 offsets_job_queue(struct offsets_job *job)
 {

@@ -107,6 +107,7 @@ offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
             value.expire_timestamp = INT64_MAX;
     }
     size_t before = job->records.length;
+    job->commits = true;
     int rc = put_part(job, &offset_commit_key_schema, KEY_COMMIT, &key);
     if (rc == 0)
         rc = put_part(job, &offset_commit_value_schema, version, &value);

@@ -4,6 +4,7 @@
 #include "api/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "cluster/offsets.h"
 #include "unit/api_world.h"
 
 #include <stdio.h>
@@ -456,6 +457,73 @@ test_delete_unreadable(void)
     }
 }
 
+/** To hold each name against each would keep the loop for minutes. */
+static void
+test_delete_of_many_names(void)
+{
+    enum { READ = 300000, WANTED = 100000 };
+    static uint8_t subscription[6 + 2 * READ + 1];
+    static struct offset_delete_request_topic wanted[WANTED];
+    struct offset_delete_request_topic_partition row = {0};
+    struct offset_delete_request request = {"g", wanted, WANTED};
+    bytes_put_i32(subscription + 2, READ);
+    memcpy(subscription + sizeof subscription - 3, "\0\1t", 3); /* the others are "" */
+    for (int i = 0; i < WANTED; i++)
+        wanted[i] = (struct offset_delete_request_topic){i % 2 ? "u" : "t", &row, i < 4};
+    begin();
+    become_member(subscription, sizeof subscription);
+    CU_ASSERT_EQUAL(world_send(&w, 0, API_OFFSET_DELETE, 0, &request), API_PARKED);
+    world_pass(&w, 0);
+    const struct offset_delete_response *answer = world_answer(&w, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
+    for (int i = 0; i < 4; i++)
+        CU_ASSERT_EQUAL(answer->topics[i].partitions[0].error_code,
+            i % 2 ? 0 : BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
+    world_fini(&w);
+}
+
+static void
+test_delete_groups_in_turns(void)
+{
+    const char *names[] = {"g", "h", "g"};
+    const struct committer other = {"h", "", -1};
+    struct delete_groups_request request = {.groups_names = names, .groups_names_count = 3};
+    begin();
+    CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
+    CU_ASSERT_EQUAL(commit(0, 8, &other, "t", 0, 1, NULL), 0);
+    w.mono_step_ms = REQUESTS_TURN_MS;
+    CU_ASSERT_EQUAL_FATAL(world_send(&w, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
+    w.mono_step_ms = 0;
+    offsets_run(w.api->offsets);
+    CU_ASSERT_TRUE(offsets_known(w.api->offsets, "h"));
+    world_pass(&w, 0);
+    world_pass(&w, 0);
+    const struct delete_groups_response *answer = world_answer(&w, 1);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
+    CU_ASSERT_EQUAL_FATAL(answer->results_count, 3);
+    for (int i = 0; i < 3; i++)
+        CU_ASSERT_EQUAL(answer->results[i].error_code, i < 2 ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND);
+    CU_ASSERT_FALSE(offsets_known(w.api->offsets, "h"));
+    world_fini(&w);
+}
+
+/** A few bytes would ask for all offsets of a large group, again and again. */
+static void
+test_fetch_all_twice(void)
+{
+    const struct offset_fetch_request_group all = {
+        .group_id = "g", .member_epoch = -1, .topics_count = -1};
+    struct offset_fetch_request_group rows[] = {all, all};
+    struct offset_fetch_request request = {.groups = rows, .groups_count = 2};
+    begin();
+    CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
+    const struct offset_fetch_response *answer = world_call(&w, 0, API_OFFSET_FETCH, 8, &request);
+    CU_ASSERT_EQUAL_FATAL(answer->groups_count, 2);
+    CU_ASSERT_EQUAL(answer->groups[1].error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(answer->groups[1].topics_count, 0);
+    world_fini(&w);
+}
+
 static const struct unit_case cases[] = {
     {"what one version commits every version fetches", test_versions},
     {"nothing committed is -1, not an error", test_nothing_committed},
@@ -473,6 +541,9 @@ static const struct unit_case cases[] = {
     {"offsets are deleted", test_delete},
     {"offsets that members use are not deleted", test_delete_of_members},
     {"offsets of members that cannot be understood are not deleted", test_delete_unreadable},
+    {"long lists of topics on both sides", test_delete_of_many_names},
+    {"groups are deleted in turns with other requests", test_delete_groups_in_turns},
+    {"all offsets of a group are not told twice", test_fetch_all_twice},
     {NULL, NULL},
 };
 

@@ -239,6 +239,9 @@ test_too_large(void)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
     ow_set_up();
     struct offsets_commit large = {"g", items, MANY, -1};
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL),
+        -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    large.count = 348; /* too large only with what a record has around its texts */
     ow_told = 99;
     CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
     offsets_run(ow_offsets());
@@ -281,6 +284,42 @@ test_delete(void)
     CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
     CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
     ow_tear_down();
+}
+
+enum { LONG_NAME_BYTES = 32000, LONG_NAME_OFFSETS = 40 };
+
+/* Each record has the name of its group, so 40 of these are more than a batch. */
+static const char *
+commit_under_a_long_name(struct offsets_item items[LONG_NAME_OFFSETS])
+{
+    static char name[LONG_NAME_BYTES + 1];
+    memset(name, 'g', LONG_NAME_BYTES);
+    world_topic(&ow, "wide", LONG_NAME_OFFSETS, NULL);
+    for (int32_t i = 0; i < LONG_NAME_OFFSETS; i++) {
+        items[i] = (struct offsets_item){"wide", i, 5, 1, NULL};
+        ow_commit(name, "wide", i, 1);
+    }
+    return name;
+}
+
+static void
+test_long_name(void)
+{
+    struct offsets_item items[LONG_NAME_OFFSETS];
+    for (int expires = 0; expires < 2; expires++) {
+        ow_set_up();
+        const char *name = commit_under_a_long_name(items);
+        struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1};
+        CU_ASSERT_EQUAL(
+            offsets_delete(ow_offsets(), &all, NULL, NULL), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+        if (expires)
+            ow_pass(INT64_C(8) * 86400000);
+        else
+            CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, NULL, NULL), 0);
+        ow_pass(0);
+        CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
+        ow_tear_down();
+    }
 }
 
 static void
@@ -532,6 +571,7 @@ static const struct unit_case cases[] = {
     {"invented groups leave room for others", test_no_room},
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
+    {"whatever their names take, and they expire", test_long_name},
     {"a deleted group takes its commits along", test_delete_group_with_commits},
     {"a deleted topic takes its offsets along", test_topic_deleted},
     {"offsets of a topic that went meanwhile", test_topic_deleted_unseen},
