@@ -52,6 +52,7 @@ enum {
     VALUE_BYTES = 100,
     FEED_BYTES = 1024,
     FEED_RECORDS = 32,
+    SAMPLES_MIN = 1000, /* a view that leaves fewer of a phase leaves out its round */
     SAMPLES_MAX = 1 << 20,
     ROUNDS_MIN = 10,
     ROUNDS_MAX = 999,
@@ -281,12 +282,13 @@ evaluate(const struct shared *shared, const struct witness *witness, struct figu
                 kept_ns[v][kept[v]++] = took_ns;
     }
     for (int v = 0; v < VIEWS; v++) {
-        if (kept[v] < 1000) {
-            fprintf(stderr, "bench_beside: only %d records count\n", kept[v]);
+        if (v == 0 && kept[v] < SAMPLES_MIN) {
+            fprintf(stderr, "bench_beside: only %d records came\n", kept[v]);
             exit(1);
         }
         qsort(kept_ns[v], (size_t)kept[v], sizeof kept_ns[v][0], by_value);
-        figures->p99_us[v] = (double)kept_ns[v][(int64_t)kept[v] * 99 / 100] / 1e3;
+        figures->p99_us[v] =
+            kept[v] < SAMPLES_MIN ? NAN : (double)kept_ns[v][(int64_t)kept[v] * 99 / 100] / 1e3;
         figures->left_out[v] = all - kept[v];
     }
 }
@@ -425,19 +427,22 @@ report_view(struct figures rounds[][4], int view)
 {
     static double beside[ROUNDS_MAX], control[ROUNDS_MAX];
     double alone_sum = 0, beside_sum = 0;
+    int count = 0;
     for (int i = 0; i < options.rounds; i++) {
         double logs[4];
         for (int k = 0; k < 4; k++)
             logs[k] = log(rounds[i][k].p99_us[view]);
-        beside[i] = (logs[1] + logs[2] - logs[0] - logs[3]) / 2;
-        control[i] = logs[3] - logs[0];
+        beside[count] = (logs[1] + logs[2] - logs[0] - logs[3]) / 2;
+        if (isnan(beside[count]))
+            continue;
+        control[count++] = logs[3] - logs[0];
         alone_sum += (logs[0] + logs[3]) / 2;
         beside_sum += (logs[1] + logs[2]) / 2;
     }
-    printf("%-20s p99 %.1f -> %.1f us", views[view].name, exp(alone_sum / options.rounds),
-        exp(beside_sum / options.rounds));
-    report_ratio("beside / alone", beside, options.rounds);
-    report_ratio("alone / alone", control, options.rounds);
+    printf("%-20s %d rounds, p99 %.1f -> %.1f us", views[view].name, count, exp(alone_sum / count),
+        exp(beside_sum / count));
+    report_ratio("beside / alone", beside, count);
+    report_ratio("alone / alone", control, count);
     printf("\n");
 }
 
