@@ -268,6 +268,7 @@ upkeep_settings(const struct settings *settings)
 {
     return (struct store_upkeep){
         .retention_check_ms = settings_int(settings, BROKER_LOG_RETENTION_CHECK_INTERVAL_MS),
+        .retention_delay_ms = settings_int(settings, BROKER_LOG_INITIAL_TASK_DELAY_MS),
         .backoff_ms = settings_int(settings, BROKER_LOG_CLEANER_BACKOFF_MS),
         .producer_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS),
         .dedupe_bytes = (size_t)settings_int(settings, BROKER_LOG_CLEANER_DEDUPE_BUFFER_SIZE),

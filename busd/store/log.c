@@ -143,6 +143,9 @@ log_open(struct store *store, const struct log_options *options, struct log **lo
         rc = log_recover(fresh);
     if (rc == 0)
         rc = finish_open(fresh);
+    /* What is written from now on, however old by its times, stays for an interval. */
+    if (rc == 0 && fresh->end_offset == fresh->start_offset)
+        fresh->retained_ms = clock_mono_ms();
     pthread_mutex_unlock(&fresh->mutex);
     pthread_mutex_unlock(&fresh->service);
     if (rc < 0) {

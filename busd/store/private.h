@@ -45,6 +45,7 @@ struct store {
     struct clean_job *job;    /* the compaction that is under way, or NULL */
     struct clean_news news;
     struct clean_pace pace;  /* of the cleaner */
+    int64_t opened_ms;       /* monotonic */
     int64_t choose_ms;       /* when to look for another; of the keeper */
     _Atomic int64_t room_ms; /* its last look at who is short of room */
     atomic_bool hurries;     /* a writer asked for room since then */

@@ -226,8 +226,10 @@ is_time(struct log *log)
     int64_t now_ms = clock_mono_ms();
     pthread_mutex_lock(&store->mutex);
     int64_t every_ms = store->upkeep.retention_check_ms;
+    int64_t delay_ms = store->upkeep.retention_delay_ms;
     pthread_mutex_unlock(&store->mutex);
-    if (every_ms <= 0 || !store->options.rules.retain ||
+    bool early = now_ms - store->opened_ms < (delay_ms < every_ms ? delay_ms : every_ms);
+    if (every_ms <= 0 || !store->options.rules.retain || early ||
         (log->retained_ms >= 0 && now_ms - log->retained_ms < every_ms))
         return false;
     log->retained_ms = now_ms;

@@ -72,6 +72,7 @@ int64_t rules_past(const struct store_rules *rules, int64_t span_ms);
 /** The settings of busd that go with them. */
 struct store_upkeep {
     int64_t retention_check_ms;    /* how often retention looks at a partition */
+    int64_t retention_delay_ms;    /* from the start to its first look, at most */
     int64_t backoff_ms;            /* between two looks for something to compact */
     int64_t producer_ms;           /* compaction forgets who wrote nothing for so long */
     size_t dedupe_bytes;           /* of the offset map */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "store/store.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "store/private.h"
@@ -275,6 +276,7 @@ store_open(const struct store_options *options, struct store **store)
         return err_no_memory();
     fresh->options = *options;
     fresh->lock_fd = -1;
+    fresh->opened_ms = clock_mono_ms();
     pthread_mutex_init(&fresh->mutex, NULL);
     pthread_mutex_init(&fresh->saving, NULL);
     pthread_mutex_init(&fresh->cleaning, NULL);

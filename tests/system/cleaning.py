@@ -405,14 +405,14 @@ def closed_partitions():
 
 
 def first_look():
-    """Retention begins with the start, not an interval later."""
+    """Retention begins log.initial.task.delay.ms after the start, not an interval later."""
     feed = Feed()
     with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         send(bus, feed, 15000)
         assert bus.stop() == 0
-        bus.start("--set", "log.retention.ms=1")
+        bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
         harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
 
 

@@ -844,6 +844,27 @@ test_age_of_what_is_opened(void)
     clean_world_fini(&world);
 }
 
+/* Not at a log that was empty when it was opened, and not before the delay. */
+static void
+test_first_look_of_retention(void)
+{
+    struct clean_world world;
+    clean_world_init(&world, 25);
+    world.rules = (struct log_rules){.remove = true, .retention_ms = -1, .retention_bytes = 1};
+    world.upkeep.retention_check_ms = 3600000;
+    clean_world_allow(&world, false);
+    clean_world_open(&world);
+    clean_world_roll(&world);
+    for (int turn = 0; turn < 3; turn++) {
+        for (int pass = 0; pass < 3; pass++)
+            clean_world_serve(&world);
+        CU_ASSERT_EQUAL(fixture_bounds(&world.fixture).start_offset > 0, turn == 2);
+        world.upkeep.retention_delay_ms = turn == 0 ? 3600000 : 0;
+        clean_world_restart(&world);
+    }
+    clean_world_fini(&world);
+}
+
 void
 register_cleaner(void)
 {
@@ -878,6 +899,7 @@ register_cleaner(void)
         {"closed while it runs", test_closed_while_it_runs},
         {"the age of a segment outlives a restart", test_age_outlives_a_restart},
         {"a segment does not get younger when it is opened", test_age_of_what_is_opened},
+        {"when retention looks for the first time", test_first_look_of_retention},
         {NULL, NULL},
     };
     unit_register("cleaner", cases);
