@@ -824,6 +824,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_buf.c \
 	tests/unit/test_builder.c \
 	tests/unit/test_bytes.c \
+	tests/unit/test_clean_beside.c \
 	tests/unit/test_clean_crashes.c \
 	tests/unit/test_clean_map.c \
 	tests/unit/test_clean_pace.c \
@@ -886,6 +887,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_room.c \
 	tests/unit/test_retention.c \
 	tests/unit/test_segment.c \
+	tests/unit/test_segment_age.c \
 	tests/unit/test_settings.c \
 	tests/unit/test_spans.c \
 	tests/unit/test_store.c \

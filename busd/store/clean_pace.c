@@ -16,7 +16,7 @@ larger(double a, double b)
 }
 
 static void
-watch(struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
+measure_appends(struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
 {
     int64_t span_ms = now_ms - pace->window_ms;
     if (pace->window_ms > 0 && span_ms < CLEAN_PACE_WINDOW_MS)
@@ -41,7 +41,7 @@ clean_pace_ahead_ms(
 {
     double passed_ms = (double)(now_ms - pace->asked_ms);
     pace->asked_ms = now_ms;
-    watch(pace, traffic, now_ms);
+    measure_appends(pace, traffic, now_ms);
     if (rate == 0 || is_quiet(traffic, now_ms)) {
         pace->committed = pace->peak = 0;
         return 0;

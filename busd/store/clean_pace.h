@@ -20,9 +20,9 @@
 enum {
     CLEAN_PACE_QUIET_MS = 2500,  /* so long without an append; the keeper looks each second */
     CLEAN_PACE_WINDOW_MS = 4000, /* how fast producers append is taken over so long at least */
-    CLEAN_PACE_CREDIT_MS = 1000,
-    CLEAN_PACE_FACTOR = 4, /* bytes that may be moved for one that is appended */
-    CLEAN_PACE_PEAK = 2,
+    CLEAN_PACE_CREDIT_MS = 1000, /* of lost time is made up for, */
+    CLEAN_PACE_PEAK = 2,         /* at so many times the rate */
+    CLEAN_PACE_FACTOR = 4,       /* bytes that may be moved for one that is appended */
 };
 
 /** What producers do. */

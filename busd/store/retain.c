@@ -253,10 +253,10 @@ is_expired(struct log *log, const struct log_rules *rules)
     bool dated = newest_ms >= 0 && newest_ms <= now_ms;
     char *path = followed && !dated ? segment_path(log, active) : NULL;
     pthread_mutex_unlock(&log->mutex);
-    bool expired =
-        path ? files_changed_ms(path) < before_ms : followed && dated && newest_ms < before_ms;
+    if (!dated)
+        newest_ms = path ? files_changed_ms(path) : INT64_MAX;
     free(path);
-    return expired;
+    return followed && newest_ms < before_ms;
 }
 
 static int

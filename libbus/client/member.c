@@ -17,7 +17,7 @@ static void
 forget_id(struct member *member)
 {
     member->id[0] = '\0';
-    member->record = MEMBER_RECORD_PENDING;
+    member->id_state = MEMBER_ID_PENDING;
 }
 
 static void
@@ -231,7 +231,7 @@ static bool
 refused(struct member *member, int64_t now_ms, int16_t error)
 {
     /* Whoever has this instance's place then is the process before this one. */
-    if (error == BUS_ERR_FENCED_INSTANCE_ID && member->record == MEMBER_RECORD_IN_DOUBT)
+    if (error == BUS_ERR_FENCED_INSTANCE_ID && member->id_state == MEMBER_ID_IN_DOUBT)
         error = BUS_ERR_UNKNOWN_MEMBER_ID;
     switch (error) {
     case BUS_ERR_NONE:
@@ -280,8 +280,8 @@ member_joined(struct member *member, int64_t now_ms, int16_t error, const char *
     }
     if (refused(member, now_ms, error))
         return;
-    if (member->record == MEMBER_RECORD_IN_DOUBT)
-        member->record = MEMBER_RECORD_PENDING;
+    if (member->id_state == MEMBER_ID_IN_DOUBT)
+        member->id_state = MEMBER_ID_PENDING;
     member->generation = generation;
     member->heard_ms = now_ms;
     member->leads = leads;
@@ -347,7 +347,7 @@ member_synced(struct member *member, int64_t now_ms, int16_t error)
         return;
     member->state = MEMBER_STABLE;
     member->duty = MEMBER_DUTY_TAKE;
-    member->record = MEMBER_RECORD_STORED;
+    member->id_state = MEMBER_ID_STORED;
     member->holds = true;
     member->heard_ms = now_ms;
     member->beat_ms = now_ms + member->rules.heartbeat_ms;
@@ -396,8 +396,8 @@ member_broken(struct member *member, int64_t now_ms, int64_t held_ms)
         member->beat_ms = now_ms;
     if (waits_inside(member) && held_ms > member->heard_ms)
         member->heard_ms = held_ms;
-    if (member->record == MEMBER_RECORD_PENDING && member->id[0] != '\0')
-        member->record = MEMBER_RECORD_IN_DOUBT;
+    if (member->id_state == MEMBER_ID_PENDING && member->id[0] != '\0')
+        member->id_state = MEMBER_ID_IN_DOUBT;
     member->asked = MEMBER_ASK_NOTHING;
     member->next_ms = now_ms + member->rules.retry_ms;
     /* A join may have been carried out: with the same id it is simply done again. A sync of a

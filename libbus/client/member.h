@@ -47,10 +47,10 @@ enum member_duty {
 };
 
 /** Whether busd knows the member's id after a restart: it is stored with the assignment. */
-enum member_record {
-    MEMBER_RECORD_STORED,
-    MEMBER_RECORD_PENDING,
-    MEMBER_RECORD_IN_DOUBT, /* it was pending when the connection broke */
+enum member_id_state {
+    MEMBER_ID_STORED,
+    MEMBER_ID_PENDING,
+    MEMBER_ID_IN_DOUBT, /* it was pending when the connection broke */
 };
 
 struct member_rules {
@@ -65,7 +65,7 @@ struct member {
     enum member_state state;
     enum member_ask asked; /* under way */
     enum member_duty duty;
-    enum member_record record;
+    enum member_id_state id_state;
     char id[MEMBER_ID_BYTES_MAX]; /* "": none yet */
     int32_t generation;           /* -1: none */
     int failure;                  /* MEMBER_FAILED: a negated enum bus_err */

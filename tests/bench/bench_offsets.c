@@ -256,10 +256,13 @@ probe(struct bench *b, int64_t offset)
 static void
 die_under_load(struct bench *b, long groups, int32_t partitions)
 {
+    int status;
     fflush(stdout);
     if (fork() != 0) {
-        wait(NULL);
-        return;
+        if (wait(&status) > 0 && status == 0)
+            return;
+        fprintf(stderr, "bench_offsets: the load did not run to its end\n");
+        exit(1);
     }
     start(b);
     int64_t began_ms = clock_mono_ms();

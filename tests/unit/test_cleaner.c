@@ -532,107 +532,6 @@ test_rate(void)
     clean_world_fini(&world);
 }
 
-enum { LARGE_BYTES = 150000 };
-
-/* One of two batches, each of LARGE_BYTES and more, will be left. */
-static void
-begin_large(struct clean_world *world, uint64_t seed)
-{
-    struct world_batch batch = {.records = WORLD_KEYS - 1, .value_size = 4000, .producer_id = -1};
-    clean_world_init(world, seed);
-    world->fixture.options.segment_bytes = world->fixture.options.preallocate_bytes = 1 << 20;
-    world->fixture.options.max_message_bytes = 200000;
-    clean_world_open(world);
-    clean_world_append(world, &batch);
-    clean_world_append(world, &batch);
-    clean_world_roll(world);
-}
-
-/* A kernel without preemption keeps a reader that wakes up waiting for the call that is under way.
- */
-static void
-test_large_batches_in_short_steps(void)
-{
-    struct clean_world world;
-    begin_large(&world, 19);
-    fixture_disk.written_max = 0;
-    clean_world_run(&world);
-    CU_ASSERT(clean_world_status(&world).bytes_after > LARGE_BYTES);
-    CU_ASSERT(fixture_disk.written_max > 0 && fixture_disk.written_max <= 32 * 1024);
-    clean_world_check(&world, true);
-    clean_world_fini(&world);
-}
-
-/* The keeper has seen the appends; from now on it is as if they never ended. */
-static void
-begin_beside_stream(struct clean_world *world, int64_t rate)
-{
-    begin_large(world, 20);
-    struct clean_news *news = &world->fixture.store->news;
-    CU_ASSERT(news->appended_ms > 0);
-    CU_ASSERT(news->compacted_bytes > 1000000 && news->compacted_bytes < 1100000);
-    news->appended_ms = INT64_MAX;
-    world->upkeep.busy_bytes_per_second = rate;
-}
-
-/* All is read twice, and that counts. A slow machine takes longer still. */
-static void
-test_beside_a_stream(void)
-{
-    struct clean_world world;
-    begin_beside_stream(&world, 4000000);
-    int64_t began_ms = clock_mono_ms();
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
-    CU_ASSERT(clock_mono_ms() - began_ms >= status.bytes_before * 1000 / 4000000 / CLEAN_PACE_PEAK);
-    CU_ASSERT_EQUAL(status.runs, 1);
-    clean_world_fini(&world);
-}
-
-/* At a byte a second it would take two days. */
-static void
-test_asked_beside_a_stream(void)
-{
-    for (int under_way = 0; under_way < 2; under_way++) {
-        struct clean_world world;
-        begin_beside_stream(&world, 1);
-        clean_world_allow(&world, true);
-        while (under_way && !world.fixture.store->job)
-            clean_world_serve(&world);
-        CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-        clean_world_run(&world);
-        CU_ASSERT_EQUAL(clean_world_status(&world).clean_offset, world.count);
-        CU_ASSERT_FALSE(world.fixture.store->news.awaited);
-        clean_world_fini(&world);
-    }
-}
-
-/* The map is full within the first read, and nothing else is waited for: at a byte a second the
- * next one would be due in hours. */
-static void
-test_behind_beside_a_stream(void)
-{
-    struct clean_world world;
-    clean_world_init(&world, 24);
-    world.upkeep.dedupe_bytes = 1;
-    world.upkeep.busy_bytes_per_second = 1;
-    clean_world_open(&world);
-    for (int i = 0; i < 100; i++) {
-        struct world_batch batch = {
-            .records = 1, .first_key = i % 5, .value_size = 10, .producer_id = i + 1};
-        clean_world_append(&world, &batch);
-    }
-    clean_world_roll(&world);
-    world.fixture.store->news.appended_ms = INT64_MAX;
-    clean_world_allow(&world, true);
-    while (!world.fixture.store->job)
-        clean_world_serve(&world);
-    CU_ASSERT_TRUE(store_clean(world.fixture.store));
-    CU_ASSERT_TRUE(world.fixture.store->job->map_full);
-    CU_ASSERT_EQUAL(world.fixture.store->job->state, CLEAN_INSTALL);
-    clean_world_fini(&world);
-}
-
 static void
 test_damage_is_left_alone(void)
 {
@@ -781,90 +680,6 @@ test_closed_while_it_runs(void)
     clean_world_fini(&world);
 }
 
-/* What is told of a record with an impossible time is when its segment was closed. */
-static void
-test_age_outlives_a_restart(void)
-{
-    struct clean_world world;
-    struct log_facts facts;
-    struct timespec long_ago[2] = {{.tv_sec = 1000000}, {.tv_sec = 1000000}};
-    clean_world_init(&world, 16);
-    clean_world_open(&world);
-    for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 10, 300);
-    clean_world_roll(&world);
-    for (size_t i = 0; i + 1 < world.fixture.log->count; i++) {
-        char name[FILES_NAME_BYTES_MAX];
-        files_name(name, world.fixture.log->segments[i]->base_offset, ".log");
-        CU_ASSERT_EQUAL(utimensat(AT_FDCWD, fixture_path(&world.fixture, name), long_ago, 0), 0);
-    }
-    clean_world_restart(&world);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    clean_world_restart(&world);
-    clean_world_serve(&world);
-    CU_ASSERT_EQUAL_FATAL(log_collect_facts(world.fixture.log, &facts), 0);
-    CU_ASSERT_FATAL(facts.log.count > 0);
-    CU_ASSERT_EQUAL(facts.segments[0].closed_ms, INT64_C(1000000000));
-    free(facts.segments);
-    clean_world_fini(&world);
-}
-
-/* Nor does it count as written when the log is opened: with records from the future, of which none
- * is as old as its time says, a partition would never get rid of it. */
-static void
-test_age_of_what_is_opened(void)
-{
-    struct clean_world world;
-    struct log_facts facts;
-    struct timespec long_ago[2] = {{.tv_sec = 1000000}, {.tv_sec = 1000000}};
-    char name[FILES_NAME_BYTES_MAX];
-    clean_world_init(&world, 17);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 1, 300);
-    /* A full one would have no space to give back, neither now nor later. */
-    world.fixture.options.segment_ms = 1;
-    log_configure(world.fixture.log, &world.fixture.options);
-    while (world.fixture.log->count < 2)
-        clean_world_serve(&world);
-    clean_world_serve(&world);
-    files_name(name, 0, ".log");
-    CU_ASSERT_EQUAL(utimensat(AT_FDCWD, fixture_path(&world.fixture, name), long_ago, 0), 0);
-    for (int i = 0; i < 2; i++) {
-        if (i == 0)
-            clean_world_restart(&world);
-        else
-            clean_world_reboot(&world);
-        clean_world_serve(&world);
-        CU_ASSERT_EQUAL_FATAL(log_collect_facts(world.fixture.log, &facts), 0);
-        CU_ASSERT_FATAL(facts.log.count > 0);
-        CU_ASSERT_EQUAL(facts.segments[0].closed_ms, INT64_C(1000000000));
-        free(facts.segments);
-    }
-    clean_world_fini(&world);
-}
-
-/* Not at a log that was empty when it was opened, and not before the delay. */
-static void
-test_first_look_of_retention(void)
-{
-    struct clean_world world;
-    clean_world_init(&world, 25);
-    world.rules = (struct log_rules){.remove = true, .retention_ms = -1, .retention_bytes = 1};
-    world.upkeep.retention_check_ms = 3600000;
-    clean_world_allow(&world, false);
-    clean_world_open(&world);
-    clean_world_roll(&world);
-    for (int turn = 0; turn < 3; turn++) {
-        for (int pass = 0; pass < 3; pass++)
-            clean_world_serve(&world);
-        CU_ASSERT_EQUAL(fixture_bounds(&world.fixture).start_offset > 0, turn == 2);
-        world.upkeep.retention_delay_ms = turn == 0 ? 3600000 : 0;
-        clean_world_restart(&world);
-    }
-    clean_world_fini(&world);
-}
-
 void
 register_cleaner(void)
 {
@@ -887,19 +702,12 @@ register_cleaner(void)
         {"nor in the middle of a run", test_compact_taken_back},
         {"segments are removed while it runs", test_removed_meanwhile},
         {"it reads and writes no faster than it may", test_rate},
-        {"and large batches in short steps", test_large_batches_in_short_steps},
-        {"beside a stream it stands back", test_beside_a_stream},
-        {"unless somebody asks for it", test_asked_beside_a_stream},
-        {"or there are more keys than it can take at once", test_behind_beside_a_stream},
         {"a damaged segment is left alone", test_damage_is_left_alone},
         {"and one that cannot be read", test_unreadable_is_left_alone},
         {"until it can be read again", test_readable_again},
         {"a log that cannot be compacted keeps no other one waiting", test_one_cannot_be_compacted},
         {"readers keep their files", test_readers_keep_their_files},
         {"closed while it runs", test_closed_while_it_runs},
-        {"the age of a segment outlives a restart", test_age_outlives_a_restart},
-        {"a segment does not get younger when it is opened", test_age_of_what_is_opened},
-        {"when retention looks for the first time", test_first_look_of_retention},
         {NULL, NULL},
     };
     unit_register("cleaner", cases);

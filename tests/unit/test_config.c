@@ -196,6 +196,7 @@ test_upkeep(void)
                               "log.cleaner.dedupe.buffer.size = 100004\n"
                               "log.cleaner.io.max.bytes.per.second = 100005\n"
                               "log.cleaner.io.busy.bytes.per.second = 100006\n"
+                              "log.initial.task.delay.ms = 1007\n"
                               "log.cleaner.threads = 0\n",
                         &settings),
         0);
@@ -206,6 +207,7 @@ test_upkeep(void)
     CU_ASSERT_EQUAL(upkeep.dedupe_bytes, 100004);
     CU_ASSERT_EQUAL(upkeep.bytes_per_second_max, 100005);
     CU_ASSERT_EQUAL(upkeep.busy_bytes_per_second, 100006);
+    CU_ASSERT_EQUAL(upkeep.retention_delay_ms, 1007);
     CU_ASSERT_FALSE(upkeep.clean);
     settings_fini(&settings);
 }
