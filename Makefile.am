@@ -977,6 +977,7 @@ SYSTEM_TESTS = \
 	tests/system/kill_steps.py \
 	tests/system/limits.py \
 	tests/system/log_files.py \
+	tests/system/member_commits.py \
 	tests/system/members.py \
 	tests/system/offsets_crash.py \
 	tests/system/pasted.py \
@@ -1052,6 +1053,7 @@ EXTRA_DIST += \
 	tests/system/kill_steps.py \
 	tests/system/limits.py \
 	tests/system/log_files.py \
+	tests/system/member_commits.py \
 	tests/system/members.py \
 	tests/system/offsets_crash.py \
 	tests/system/outside.c \
@@ -1375,6 +1377,7 @@ ASAN_NEEDS = tests/unit/unit tests/system/hostile tests/system/member tests/syst
 TSAN_TESTS = \
 	tests/unit/threads.sh \
 	tests/system/hostile.py \
+	tests/system/member_commits.py \
 	tests/system/members.py \
 	tests/system/kill_daemon.py \
 	tests/system/io_error.py \
