@@ -6,6 +6,7 @@
 #include "api/subscription.h"
 #include "api/table.h"
 #include "base/err.h"
+#include "protocol/wire.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -145,7 +146,7 @@ check_row(const struct api_request *r, const char *topic,
     int rc = check_partition(r, topic, row->partition_index);
     if (rc < 0)
         return rc;
-    if (row->committed_metadata && (int64_t)strlen(row->committed_metadata) > metadata_max)
+    if (row->committed_metadata && (int64_t)wire_text_bytes(row->committed_metadata) > metadata_max)
         return -BUS_ERR_OFFSET_METADATA_TOO_LARGE;
     /* Negative offsets are kept as they come: clients commit -1 and -2 to begin anew. */
     return 0;

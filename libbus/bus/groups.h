@@ -113,7 +113,7 @@ size_t bus_commits_count(const struct bus_commits *commits);
 struct bus_commit_state {
     const char *group;
     const char *topic;
-    const char *metadata;     /* what the member wrote beside it */
+    const char *metadata;     /* what the member wrote beside it; a NUL byte as C0 80 */
     int64_t offset;           /* committed: the next record to be read */
     int64_t log_start_offset; /* -1: see `error` */
     int64_t end_offset;       /* -1: see `error` */

@@ -30,7 +30,7 @@ TYPES = {  # notation: (FIELD_, C type, smallest, largest default)
 TOKEN = re.compile(
     r"\s*(?:(?P<name>[A-Z]\w*)(?:/(?P<alias>\w+))?(?P<type>:(?:\[\])?\w+|[\[{])"
     r"|(?P<close>[\]}])|<(?P<versions>[\d+-]+)>|(?P<null>\?)(?:\((?P<null_in>[\d+-]+)\))?"
-    r"|#t(?P<tag>\d+)|=(?P<value>-?\w+))"
+    r"|#t(?P<tag>\d+)|(?P<nul>#nul)|=(?P<value>-?\w+))"
 )
 
 
@@ -72,6 +72,7 @@ class Field:
         self.versions = (0, NEVER)
         self.null = (NEVER, NEVER)
         self.tag = -1
+        self.holds_nul = False
         self.value = 0
         self.fields = []
         self.struct = None  # C name of the struct, once known
@@ -84,6 +85,9 @@ class Field:
             self.null = parse_range(token["null_in"] or "0+")
         elif token["tag"]:
             self.tag = int(token["tag"])
+        elif token["nul"]:
+            need(self.type == "str", f"{self.name} is no string")
+            self.holds_nul = True
         else:
             words = {"true": 1, "false": 0}
             self.value = words[token["value"]] if token["value"] in words else int(token["value"], 0)
@@ -255,6 +259,8 @@ def versions_comment(field):
         notes.append(f"may be null in v{field.null[0]}{last}")
     if field.tag >= 0:
         notes.append(f"tag {field.tag}")
+    if field.holds_nul:
+        notes.append("NUL is WIRE_NUL")
     if field.value:
         notes.append(f"default {field.value}")
     return f" /* {', '.join(notes)} */" if notes else ""
@@ -316,7 +322,7 @@ def field_row(struct, field):
         f" .first = {field.versions[0]}, .last = {field.versions[1]},\n"
         f"        .null_first = {field.null[0]}, .null_last = {field.null[1]}, .tag = {field.tag},\n"
         f"        .offset = offsetof(struct {struct}, {field.name}), .count_offset = {count},\n"
-        f"        .schema = {inner}, .value = {value}}},"
+        f"        .schema = {inner}, .value = {value}, .holds_nul = {str(field.holds_nul).lower()}}},"
     )
 
 

@@ -45,6 +45,7 @@ struct field {
     const char *name;            /* as in C, for error texts */
     enum field_type type;        /* of the field, or of an element when `array` */
     bool array;                  /* a pointer at `offset`, the count at `count_offset` */
+    bool holds_nul;              /* a string that may: see WIRE_NUL */
     int16_t first, last;         /* versions in which it is on the wire */
     int16_t null_first;          /* versions in which it may be null; */
     int16_t null_last;           /* SCHEMA_NEVER first: in none */

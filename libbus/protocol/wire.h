@@ -26,11 +26,20 @@ void wire_init(const struct schema *schema, void *message);
 void *wire_array(const struct schema *schema, struct arena *arena, size_t count);
 
 /**
+ * What stands in C for a NUL byte of a string that may have one, as in Java's modified UTF-8. These
+ * two bytes are no UTF-8: who sends them gets NUL back, from Kafka U+FFFD.
+ */
+#define WIRE_NUL "\xc0\x80"
+
+/** How many bytes such a string has on the wire. Thread: any. Blocks: no. */
+size_t wire_text_bytes(const char *text);
+
+/**
  * Decodes the `n` bytes at `p` into the struct at `out`, which needs no initialisation. Strings,
  * arrays and structs are copied into the arena; struct bytes point into `p` and live as long as it.
  *
  * Returns 0, -BUS_ERR_UNSUPPORTED_VERSION when the codec has no such version, or
- * -BUS_ERR_INVALID_REQUEST when the bytes are not exactly one message (also: a string with a NUL
+ * -BUS_ERR_INVALID_REQUEST when the bytes are not exactly one message (also: a name with a NUL
  * byte), or what the arena failed with; then `out` is not to be used. Thread: any. Blocks: no.
  */
 int wire_decode(const struct schema *schema, int16_t version, const uint8_t *p, size_t n, void *out,

@@ -82,6 +82,19 @@ read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t 
     return 0;
 }
 
+static const char *
+copy_with_nul(struct arena *arena, const uint8_t *p, size_t n)
+{
+    char *copy = arena_alloc(arena, 2 * n + 1), *at = copy;
+    for (size_t i = 0; copy && i < n; i++) {
+        if (p[i] == 0)
+            at = stpcpy(at, WIRE_NUL);
+        else
+            *at++ = (char)p[i];
+    }
+    return copy;
+}
+
 static int
 decode_string(struct decoder *d, const struct field *field, const char **out)
 {
@@ -95,9 +108,12 @@ decode_string(struct decoder *d, const struct field *field, const char **out)
     if (length > WIRE_STRING_BYTES_MAX)
         return malformed(d, field->name, "is longer than 32767 bytes");
     const uint8_t *p = take(d, (size_t)length);
-    if (memchr(p, 0, (size_t)length))
+    if (!memchr(p, 0, (size_t)length))
+        *out = arena_string(d->arena, p, (size_t)length);
+    else if (field->holds_nul)
+        *out = copy_with_nul(d->arena, p, (size_t)length);
+    else
         return malformed(d, field->name, "has a NUL byte before");
-    *out = arena_string(d->arena, p, (size_t)length);
     return *out ? 0 : -BUS_ERR_NO_MEMORY;
 }
 

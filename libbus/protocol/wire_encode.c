@@ -46,17 +46,39 @@ put_length(struct encoder *e, const struct field *field, size_t bytes, int32_t l
     }
 }
 
+size_t
+wire_text_bytes(const char *text)
+{
+    size_t n = strlen(text);
+    for (; (text = strstr(text, WIRE_NUL)); text += strlen(WIRE_NUL))
+        n--;
+    return n;
+}
+
+static void
+put_with_nul(struct buf *out, const char *text)
+{
+    for (const char *nul; (nul = strstr(text, WIRE_NUL)); text = nul + strlen(WIRE_NUL)) {
+        buf_put(out, text, (size_t)(nul - text));
+        buf_put(out, "", 1);
+    }
+    buf_put(out, text, strlen(text));
+}
+
 static void
 encode_string(struct encoder *e, const struct field *field, const char *text)
 {
-    size_t n = text ? strlen(text) : 0;
+    size_t n = !text ? 0 : field->holds_nul ? wire_text_bytes(text) : strlen(text);
     if (n > WIRE_STRING_BYTES_MAX) {
         e->rc = err_set(BUS_ERR_INVALID_REQUEST, "%s has %zu bytes; a string has at most %d",
             field->name, n, WIRE_STRING_BYTES_MAX);
         return;
     }
     put_length(e, field, sizeof(int16_t), text ? (int32_t)n : -1);
-    buf_put(e->out, text, n);
+    if (text && field->holds_nul)
+        put_with_nul(e->out, text);
+    else
+        buf_put(e->out, text, n);
 }
 
 static void

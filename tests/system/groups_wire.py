@@ -14,7 +14,7 @@ import tap
 
 SESSION_MS = 1500
 COMMIT, FETCH, JOIN, HEARTBEAT, LEAVE, SYNC = 8, 9, 11, 12, 13, 14
-REBALANCE_IN_PROGRESS, MEMBER_ID_REQUIRED = 27, 79
+OFFSET_METADATA_TOO_LARGE, REBALANCE_IN_PROGRESS, MEMBER_ID_REQUIRED = 12, 27, 79
 SETTINGS = {"group.min.session.timeout.ms": 500, "group.initial.rebalance.delay.ms": 0}
 
 
@@ -25,6 +25,12 @@ def text(value):
 
 def blob(value):
     return struct.pack(">i", len(value)) + value
+
+
+def subscription(topics, version=0):
+    """The fields of version 0."""
+    names = b"".join(text(topic) for topic in topics)
+    return struct.pack(">hi", version, len(topics)) + names + struct.pack(">i", -1)
 
 
 class Reader:
@@ -51,7 +57,8 @@ class Member:
     def __init__(self, bus, name, group="g", topic="t", session_ms=SESSION_MS):
         self.bus, self.name = bus, name
         self.group, self.topic, self.session_ms = group, topic, session_ms
-        self.id, self.generation, self.share = "", -1, None
+        self.id, self.generation, self.share, self.note = "", -1, None, None
+        self.subscription = subscription([topic])
         self.connect()
 
     def connect(self):
@@ -83,7 +90,6 @@ class Member:
         return self.receive()
 
     def send_join(self):
-        subscription = struct.pack(">hi", 0, 1) + text(self.topic) + struct.pack(">i", -1)
         self.send(
             JOIN,
             5,
@@ -94,7 +100,7 @@ class Member:
             + text("consumer")
             + struct.pack(">i", 1)
             + text("range")
-            + blob(subscription),
+            + blob(self.subscription),
         )
 
     def read_join(self):
@@ -141,8 +147,8 @@ class Member:
         answer.number("i")
         return answer.number("h")
 
-    def commit(self, offset):
-        row = struct.pack(">iqi", 0, offset, -1) + text("note")
+    def commit(self, offset, note="note"):
+        row = struct.pack(">iqi", 0, offset, -1) + text(note)
         body = self.claim() + struct.pack(">h", -1) + struct.pack(">i", 1) + text(self.topic)
         answer = self.ask(COMMIT, 7, body + struct.pack(">i", 1) + row)
         answer.number("i"), answer.number("i"), answer.text(), answer.number("i")
@@ -154,7 +160,8 @@ class Member:
         answer = self.ask(FETCH, 5, body)
         answer.number("i"), answer.number("i"), answer.text(), answer.number("i")
         answer.number("i")
-        return answer.number("q")
+        offset, _, self.note = answer.number("q"), answer.number("i"), answer.text()
+        return offset
 
 
 def share_out(members):
@@ -263,7 +270,23 @@ def daemon_stopped(bus):
         assert member.beat() == 0
 
 
+@with_bus
+def note_with_nul(bus):
+    """Programs in C often count the end of a string in; Kafka gives it back."""
+    member = Member(bus, "m")
+    for note in ("\0", "a\0\0b\0", "\0" * 4096):
+        assert member.commit(7, note) == 0
+        assert member.committed() == 7 and member.note == note
+    assert member.commit(8, "\0" * 4097) == OFFSET_METADATA_TOO_LARGE
+    for end in (bus.kill, bus.stop):
+        end()
+        bus.start()
+        member.connect()
+        assert member.committed() == 7 and member.note == "\0" * 4096
+
+
 if __name__ == "__main__":
+    tap.run("what is committed beside an offset may have NUL bytes", note_with_nul)
     tap.run("the share of a dead member goes to the others", member_dies)
     tap.run("a client that dies while it joins does not stop the group", dies_while_joining)
     tap.run("after a kill of busd members go on in their generation", daemon_killed)
