@@ -19,8 +19,6 @@ struct slot {
     int32_t claimant;       /* who had it; NOBODY: none, or two of one generation */
     int32_t generation;     /* in which it was had */
     bool is_claimed;
-    bool is_kept;      /* the owner claims it */
-    bool is_elsewhere; /* somebody else claims it */
 };
 
 struct work {
@@ -365,24 +363,13 @@ sticky(struct work *work)
     }
 }
 
-/* What another member still reads is not given out in this generation. */
+/* What another member still reads, or may read, is not given out in this generation. */
 static void
 withhold(struct work *work)
 {
-    for (int32_t m = 0; m < work->member_count; m++) {
-        for (size_t i = 0; i < work->members[m]->owned.count; i++) {
-            int32_t at = claimed_slot(work, m, i);
-            if (at == NOBODY)
-                continue;
-            if (work->slots[at].owner == m)
-                work->slots[at].is_kept = true;
-            else
-                work->slots[at].is_elsewhere = true;
-        }
-    }
     for (int32_t at = 0; at < work->slot_count; at++) {
         const struct slot *slot = &work->slots[at];
-        if (slot->owner != NOBODY && slot->is_elsewhere && !slot->is_kept)
+        if (slot->owner != NOBODY && slot->is_claimed && slot->claimant != slot->owner)
             take(work, at);
     }
 }

@@ -181,6 +181,11 @@ assign_get_subscription(enum assign_strategy strategy, struct bytes data, struct
 {
     struct consumer_protocol_subscription message;
     int rc = get_versioned(&consumer_protocol_subscription_schema, data, arena, &message);
+    /* kafka-go says version 1 and writes version 0. */
+    if (rc == -BUS_ERR_INVALID_REQUEST && data.len >= VERSION_BYTES &&
+        bytes_get_i16(data.data) == 1)
+        rc = wire_decode(&consumer_protocol_subscription_schema, 0, data.data + VERSION_BYTES,
+            (size_t)(data.len - VERSION_BYTES), &message, arena);
     if (rc < 0)
         return rc;
     member->topics = message.topics;

@@ -312,6 +312,8 @@ member_informed(struct member *member, int64_t now_ms, bool ok)
     member->next_ms = ok ? now_ms : now_ms + member->rules.retry_ms;
     if (ok)
         member->state = MEMBER_SYNC;
+    else if (now_ms - member->heard_ms >= member->rules.session_ms)
+        go_join(member, member->next_ms);
 }
 
 void

@@ -109,7 +109,8 @@ int64_t member_lease_ms(const struct member *member);
 void member_joined(struct member *member, int64_t now_ms, int16_t error, const char *id,
     int32_t generation, bool leads);
 
-/** The leader knows the topics, or could not get them (`ok` false). */
+/** The leader knows the topics, or could not get them (`ok` false): it asks again, and when its
+ * session has passed over that, it joins again. */
 void member_informed(struct member *member, int64_t now_ms, bool ok);
 
 /** Whether a topic is missing, as the leader found out: then it looks more often. */

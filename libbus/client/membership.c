@@ -562,7 +562,7 @@ init(struct membership *fresh, struct bus_consumer *consumer)
     fresh->taken_generation = -1;
     atomic_init(&fresh->polled_ms, clock_mono_ms());
     atomic_init(&fresh->lease_ms, INT64_MAX);
-    arena_init(&fresh->plan_arena, SHARE_BYTES_MAX);
+    arena_init(&fresh->plan_arena, PLAN_BYTES_MAX);
     arena_init(&fresh->share_arena, SHARE_BYTES_MAX);
     pthread_mutex_init(&fresh->lock, NULL);
     pthread_condattr_init(&monotonic);

@@ -12,6 +12,8 @@
 #include "client/consumer.h"
 #include "client/member.h"
 
+enum { PLAN_BYTES_MAX = 256 << 20 }; /* of all that the leader works with */
+
 struct membership {
     struct bus_consumer *consumer;
     struct settings settings; /* of the bus, with those of the consumer */

@@ -11,7 +11,11 @@
 #define DIGEST_SEED UINT64_C(0xcbf29ce484222325) /* FNV-1a */
 #define DIGEST_PRIME UINT64_C(0x100000001b3)
 
-enum { LOOK_BYTES_MAX = 64 << 20 };
+enum {
+    LOOK_BYTES_MAX = 128 << 20,
+    SUBSCRIPTIONS_BYTES_MAX = PLAN_BYTES_MAX / 4, /* the rest is for what follows from them */
+    NAMES_AT_ONCE = 5000, /* busd refuses a request for far more topics than it has */
+};
 
 static int
 by_name(const void *a, const void *b)
@@ -51,22 +55,14 @@ digest(uint64_t *hash, const void *bytes, size_t n)
         *hash = (*hash ^ *at++) * DIGEST_PRIME;
 }
 
-/* Asks for the topics. A topic that is not there, or not to be seen, has no partitions. */
+/* Asks for `count` of the wanted topics, from number `first` on. */
 static int
-count_partitions(struct membership *membership, struct arena *arena, struct assign_topic **topics,
-    uint64_t *hash)
+ask_for(struct membership *membership, struct metadata_request_topic *wanted, size_t first,
+    size_t count, struct assign_topic *topics, uint64_t *hash)
 {
-    const char **names = membership->wanted;
-    size_t count = membership->wanted_count;
-    struct metadata_request_topic *wanted = arena_array(arena, count, sizeof *wanted);
-    *topics = arena_array(arena, count, sizeof **topics);
-    *hash = DIGEST_SEED;
-    if (!wanted || !*topics)
-        return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < count; i++) {
-        wanted[i].name = names[i];
-        (*topics)[i].name = names[i];
-    }
+    const char **names = membership->wanted + first;
+    for (size_t i = 0; i < count; i++)
+        wanted[i].name = topics[first + i].name = names[i];
     struct metadata_request request = {.topics = wanted,
         .topics_count = (int32_t)count,
         .allow_auto_topic_creation = membership->settings.allow_auto_create_topics};
@@ -83,12 +79,33 @@ count_partitions(struct membership *membership, struct arena *arena, struct assi
         if (!at || one->error_code != 0)
             continue;
         int32_t partitions = metadata_count(one);
-        (*topics)[at - names].partitions = partitions;
+        topics[at - membership->wanted].partitions = partitions;
         digest(hash, one->name, strlen(one->name) + 1);
         digest(hash, &one->topic_id, sizeof one->topic_id);
         digest(hash, &partitions, sizeof partitions);
     }
     conn_reply_free(&reply);
+    return 0;
+}
+
+/* A topic that is not there, or not to be seen, has no partitions. */
+static int
+count_partitions(struct membership *membership, struct arena *arena, struct assign_topic **topics,
+    uint64_t *hash)
+{
+    size_t count = membership->wanted_count;
+    struct metadata_request_topic *wanted =
+        arena_array(arena, count < NAMES_AT_ONCE ? count : NAMES_AT_ONCE, sizeof *wanted);
+    *topics = arena_array(arena, count, sizeof **topics);
+    *hash = DIGEST_SEED;
+    if (!wanted || !*topics)
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t at = 0; at < count; at += NAMES_AT_ONCE) {
+        size_t some = count - at < NAMES_AT_ONCE ? count - at : NAMES_AT_ONCE;
+        int rc = ask_for(membership, wanted, at, some, *topics, hash);
+        if (rc < 0)
+            return rc;
+    }
     bool misses = false;
     for (size_t i = 0; i < count; i++)
         misses |= (*topics)[i].partitions < 1;
@@ -135,6 +152,14 @@ put_plan(struct membership *membership, const struct assign_member *members, siz
 }
 
 static int
+by_size(const void *a, const void *b)
+{
+    const struct join_group_response_member *left = a, *right = b;
+    return (left->metadata.len > right->metadata.len) - (left->metadata.len < right->metadata.len);
+}
+
+/* The modest ones first, so that who wants more memory than there is takes none of theirs. */
+static int
 get_members(struct membership *membership, struct assign_member **members)
 {
     const struct join_group_response *joined = membership->joined->message;
@@ -143,18 +168,21 @@ get_members(struct membership *membership, struct assign_member **members)
     *members = arena_array(arena, count, sizeof **members);
     if (!*members)
         return -BUS_ERR_NO_MEMORY;
+    if (count > 0)
+        qsort(joined->members, count, sizeof *joined->members, by_size);
+    if (arena->limit - arena->used > SUBSCRIPTIONS_BYTES_MAX)
+        arena->limit = arena->used + SUBSCRIPTIONS_BYTES_MAX;
     for (size_t i = 0; i < count; i++) {
         struct assign_member *one = &(*members)[i];
         one->id = joined->members[i].member_id;
         one->instance_id = joined->members[i].group_instance_id;
         int rc =
             assign_get_subscription(membership->in_use, joined->members[i].metadata, arena, one);
-        if (rc == -BUS_ERR_NO_MEMORY)
-            return rc;
         /* Whoever cannot be understood gets nothing; the others go on. */
         if (rc < 0)
             *one = (struct assign_member){.id = one->id, .instance_id = one->instance_id};
     }
+    arena->limit = PLAN_BYTES_MAX;
     return 0;
 }
 

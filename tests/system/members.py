@@ -7,8 +7,10 @@ import os
 import pathlib
 import signal
 import socket
+import struct
 import time
 
+import groups_wire
 import harness
 import tap
 from group_member import Member, send, settle, started, subscribed, topic, until_refused, until_told
@@ -533,6 +535,21 @@ def refused_members():
             member.end()
 
 
+def beside_a_stranger(subscription, partitions):
+    """A leader of ours shares out whatever another member has joined with."""
+    with harness.Bus() as bus:
+        started(bus, message_max_bytes=4 << 20)
+        topic(bus, partitions=2)
+        leader = subscribed(bus, "partition.assignment.strategy=range")
+        settle(lambda: leader.partitions() == [0, 1], leader)
+        before = leader.generation()
+        stranger = groups_wire.Member(bus, "stranger", session_ms=1800000)
+        stranger.subscription = subscription
+        stranger.start_join()
+        settle(lambda: leader.generation() > before and leader.owned, leader)
+        assert len(leader.owned) == partitions, leader.owned
+
+
 def refused_calls():
     with harness.Bus() as bus:
         started(bus)
@@ -614,6 +631,12 @@ tap.run("static members come back to what they had, and are fenced", static_memb
 tap.run("static members get what is new, and what they ask for", static_members_read_what_is_new)
 tap.run("a static leader that came back looks for new partitions", static_leader_looks_on)
 tap.run("members that are refused are told why", refused_members)
+MANY_TOPICS = groups_wire.subscription([f"a{n}" for n in range(11000)] + ["t"])
+tap.run("a member wants more topics than one request may name", beside_a_stranger, MANY_TOPICS, 1)
+LIKE_KAFKA_GO = groups_wire.subscription(["t"], version=1)
+tap.run("a member says version 1 and writes version 0", beside_a_stranger, LIKE_KAFKA_GO, 1)
+HUGE = LIKE_KAFKA_GO + struct.pack(">i", 2900000) + bytes(2900000)
+tap.run("a member claims more than the leader has memory for", beside_a_stranger, HUGE, 2)
 tap.run("calls that are refused", refused_calls)
 tap.run("committed offsets outside of the log, or none", offsets_out_of_range)
 tap.done()

@@ -165,6 +165,28 @@ test_old_claims(void)
     arena_fini(&world.arena);
 }
 
+/* To say that one has a partition is no way past who has it, or may have it. */
+static void
+test_disputed_claims(void)
+{
+    static struct assign_partition both[] = {{"t0", 0}, {"t0", 1}};
+    for (int32_t generation = 3; generation <= 4; generation++) {
+        struct world world;
+        begin(&world, 1, 2, 2);
+        world.members[0].owned = world.members[1].owned = (struct assign_list){both, 2};
+        world.members[0].generation = generation;
+        world.members[1].generation = 4;
+        solve(&world, ASSIGN_COOPERATIVE);
+        expect(&world.members[0], "");
+        expect(&world.members[1], generation < 4 ? "t0-0" : "");
+        next_generation(&world, 5);
+        solve(&world, ASSIGN_COOPERATIVE);
+        CU_ASSERT_EQUAL(world.members[0].share.count, 1);
+        CU_ASSERT_EQUAL(world.members[1].share.count, 1);
+        arena_fini(&world.arena);
+    }
+}
+
 static void
 test_cooperative(void)
 {
@@ -423,6 +445,7 @@ static const struct unit_case cases[] = {
     {"sticky: what is left goes where it is wanted", test_sticky},
     {"sticky: everybody keeps what he had", test_sticky_keeps},
     {"sticky: the younger generation is right", test_old_claims},
+    {"cooperative: what two claim is given up before it moves", test_disputed_claims},
     {"cooperative: given up in one generation, given out in the next", test_cooperative},
     {"static members come first", test_static_first},
     {"each partition is one member's, whatever the group", test_random},

@@ -74,6 +74,22 @@ test_leader(void)
     CU_ASSERT_EQUAL(next(&member, 100), MEMBER_ASK_JOIN);
 }
 
+/* The coordinator has dropped it by then, and whoever made the question fail may be gone. */
+static void
+test_leader_gives_up(void)
+{
+    struct member member;
+    member_init(&member, &eager);
+    member_subscribe(&member, 0);
+    CU_ASSERT_EQUAL(next(&member, 0), MEMBER_ASK_JOIN);
+    member_joined(&member, 0, 0, "m", 1, true);
+    for (int64_t now_ms = 0; now_ms <= eager.session_ms; now_ms += eager.retry_ms) {
+        CU_ASSERT_EQUAL(next(&member, now_ms), MEMBER_ASK_METADATA);
+        member_informed(&member, now_ms, false);
+    }
+    CU_ASSERT_EQUAL(next(&member, eager.session_ms + eager.retry_ms), MEMBER_ASK_JOIN);
+}
+
 static void
 test_eager(void)
 {
@@ -481,6 +497,7 @@ static const struct unit_case cases[] = {
     {"a leader that misses a topic looks for it", test_missing_topic},
     {"keeps what it has while there is no coordinator", test_unserved},
     {"the leader asks for the topics first", test_leader},
+    {"and joins again when it gets none for a session", test_leader_gives_up},
     {"an eager member gives up before it joins again", test_eager},
     {"a cooperative member keeps, and joins again if it had to give up", test_cooperative},
     {"unknown member or generation: lost, and joins again", test_unknown},
