@@ -31,7 +31,7 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         consumer->commit_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
         /* One that fails is made good by the next. */
-        commit_begin(consumer, each_poll ? COMMIT_MOVED : what_to_commit(consumer), NULL, NULL);
+        commit_begin(consumer, each_poll ? COMMIT_UNSENT : what_to_commit(consumer), NULL, NULL);
     }
     if (consumer_commit_ns(consumer) < *until_ns)
         *until_ns = consumer_commit_ns(consumer);

@@ -20,7 +20,7 @@ struct commit {
     int32_t generation;
     bus_commit_done *done; /* may be NULL */
     void *context;
-    bool overtaken;        /* a later one was answered before this one is told */
+    uint64_t number;       /* of note_sent(); 0: nothing was */
     int left_out;          /* why an offset was, in words in `text`; or 0 */
     _Atomic bool answered; /* what follows is there */
     int rc;                /* without a reply: why, and in words */
@@ -165,28 +165,36 @@ judge(
     return err_prefix(conn_refused(error, NULL), "group %s, %s-%d", group, topic, partition);
 }
 
-/* Of parts that are still there, what is stored now; not `known` while a commit is under way, and
- * when nobody can say what became of it. */
-static void
-note_stored(
-    struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count, bool known)
+/* What is stored of these parts is not known while a commit is under way. Gives it its number. */
+static uint64_t
+note_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, size_t count)
 {
+    uint64_t number = ++consumer->commits.numbered;
     for (size_t i = 0; i < consumer->count; i++) {
         struct part *part = consumer->parts[i];
         struct bus_assignment key = {part->topic, part->partition, 0};
-        const struct bus_assignment *found =
-            bsearch(&key, offsets, count, sizeof key, by_partition);
-        if (found)
-            part->committed = known ? found->offset : -1;
+        const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
+        if (!found)
+            continue;
+        part->committed = -1;
+        part->sent = found->offset;
+        part->commit = number;
     }
+    return number;
 }
 
-/* What those under way store is no more the last, whenever their answers are read. */
+/* Only the last commit of a part says what is stored, in whatever order answers are read; after a
+ * failure nobody can say. */
 static void
-note_overtaken(struct bus_consumer *consumer)
+note_answer(struct bus_consumer *consumer, uint64_t number, int rc)
 {
-    for (struct commit *commit = consumer->commits.first; commit; commit = commit->next)
-        commit->overtaken = true;
+    for (size_t i = 0; i < consumer->count; i++) {
+        struct part *part = consumer->parts[i];
+        if (part->commit != number)
+            continue;
+        part->committed = rc == 0 ? part->sent : -1;
+        part->sent = -1;
+    }
 }
 
 /* ---- with waiting ---------------------------------------------------------------------------- */
@@ -200,17 +208,14 @@ commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t c
     if (count == 0)
         return 0;
     int rc = draft_init(&draft, consumer, list, count);
-    note_stored(consumer, list, count, false);
+    uint64_t number = note_sent(consumer, list, count);
     if (rc == 0)
         rc = err_prefix(conn_call(consumer->bus->conn, API_OFFSET_COMMIT, &draft.request,
                             flags | CONN_AGAIN, deadline_ns, &reply),
             "group %s", draft.request.group_id);
     if (rc == 0)
         rc = judge(consumer, draft.request.generation_id_or_member_epoch, reply->message);
-    if (rc == 0) {
-        note_stored(consumer, list, count, true);
-        note_overtaken(consumer);
-    }
+    note_answer(consumer, number, rc);
     conn_reply_free(&reply);
     draft_fini(&draft);
     return rc;
@@ -220,6 +225,8 @@ static bool
 is_wanted(const struct part *part, enum commit_what what)
 {
     if (part->lacks_position || part_is_deleted(part))
+        return false;
+    if (what == COMMIT_UNSENT && part->position == part->sent)
         return false;
     if (what == COMMIT_ALL || part->position != part->committed)
         return true;
@@ -337,12 +344,13 @@ send_commit(struct commit *commit)
     struct bus_consumer *consumer = commit->consumer;
     int rc = draft_init(&draft, consumer, commit->offsets, commit->count);
     commit->generation = draft.request.generation_id_or_member_epoch;
-    note_stored(consumer, commit->offsets, commit->count, false);
-    note_overtaken(consumer);
+    commit->number = note_sent(consumer, commit->offsets, commit->count);
     if (rc == 0)
         rc = err_prefix(conn_start(consumer->bus->conn, API_OFFSET_COMMIT, &draft.request,
                             on_answer, commit, &commit->call),
             "group %s", draft.request.group_id);
+    if (rc < 0)
+        note_answer(consumer, commit->number, rc);
     draft_fini(&draft);
     return rc;
 }
@@ -454,8 +462,8 @@ tell_first(struct bus_consumer *consumer)
         rc = judge(consumer, commit->generation, commit->reply->message);
     if (rc < 0)
         hold_back(consumer);
-    if (rc == 0 && !commit->overtaken)
-        note_stored(consumer, commit->offsets, commit->count, true);
+    if (commit->count > 0)
+        note_answer(consumer, commit->number, rc);
     if (rc == 0 && commit->left_out < 0)
         rc = err_set((enum bus_err) - commit->left_out, "%s", commit->text);
     if (commit->done)

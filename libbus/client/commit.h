@@ -14,6 +14,7 @@ enum { COMMITS_UNDER_WAY_MAX = 1000 };
 /** Which positions. Storing one again keeps it from expiring. */
 enum commit_what {
     COMMIT_ALL,
+    COMMIT_UNSENT,  /* neither what is stored already nor what is on its way */
     COMMIT_MOVED,   /* not what is stored already */
     COMMIT_CURRENT, /* that too, where busd is there and the topic is sure to be the same */
 };

@@ -291,7 +291,7 @@ consumer_round(struct bus_consumer *consumer, struct bus_record *records, int ma
         struct part *part = consumer->parts[consumer->turn];
         if (++consumer->turn >= count)
             consumer->turn = 0;
-        int rc = part->paused ? 0 : part_read(part, consumer, records, max);
+        int rc = part->paused ? part_follow(part) : part_read(part, consumer, records, max);
         if (rc != 0)
             return rc;
     }

@@ -37,6 +37,8 @@ struct part {
     int32_t partition;
     int64_t position;    /* the next offset to give */
     int64_t committed;   /* what the group has stored; -1: not known */
+    int64_t sent;        /* what the last commit has of it, while that is under way; else -1 */
+    uint64_t commit;     /* the number of that one */
     int64_t batch_next;  /* behind the batch of `iter` */
     int64_t fresh_from;  /* what lies here or behind was published while we watched */
     int64_t retry_ns;    /* nothing to be had before this time; 0: look at once */
@@ -137,6 +139,12 @@ int part_end(const struct part *part, const struct bus_consumer *consumer, int64
 /** Up to `max` records of one batch: their number, 0 none now, or a failure. */
 int part_read(
     struct part *part, const struct bus_consumer *consumer, struct bus_record *records, int max);
+
+/**
+ * In the place of part_read() while it is paused: attaches again when that is due, so that a commit
+ * knows whether the topic is the same. Returns 0; what fails is told once the part is read again.
+ */
+int part_follow(struct part *part);
 
 /** The leader epoch of the log, for a commit; -1 not known. */
 int32_t part_epoch(const struct part *part);

@@ -25,7 +25,7 @@ part_new(struct bus *bus, const char *topic, int32_t partition)
     }
     part->topic = name;
     part->partition = partition;
-    part->committed = -1;
+    part->committed = part->sent = -1;
     attach_init(&part->attachment, bus, name, partition, ATTACH_READ);
     buf_init(&part->packed);
     buf_init(&part->unpacked);
@@ -408,6 +408,16 @@ part_read(
         if (taken != 0)
             return taken;
     }
+}
+
+int
+part_follow(struct part *part)
+{
+    bool over = part_is_over(part);
+    if ((over || attach_stale(&part->attachment)) && !part->deleted &&
+        clock_mono_ns() >= part->retry_ns)
+        part->deleted = renew(part, over) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    return 0;
 }
 
 bool

@@ -15,7 +15,7 @@
  *   hang                       the next callback says "hangs" and waits for a line
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
  *                              "offset OFFSET"
- *   seek TOPIC PARTITION OFFSET
+ *   seek TOPIC PARTITION OFFSET          pause TOPIC PARTITION   resume TOPIC PARTITION
  *   member                     "member GENERATION ID"
  *   link                       "connected" or "disconnected"
  *   close
@@ -161,6 +161,10 @@ do_place(const char *verb, const char *topic, int32_t partition, int64_t offset,
         return bus_assign(consumer, &one, 1);
     if (strcmp(verb, "seek") == 0)
         return bus_seek(consumer, topic, partition, offset);
+    if (strcmp(verb, "pause") == 0)
+        return bus_pause(consumer, topic, partition);
+    if (strcmp(verb, "resume") == 0)
+        return bus_resume(consumer, topic, partition);
     if (strcmp(verb, "commit") == 0)
         return given ? bus_commit_offsets(consumer, &one, 1) : bus_commit_sync(consumer);
     if (strcmp(verb, "async") == 0)

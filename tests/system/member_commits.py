@@ -237,6 +237,45 @@ def automatic_commits_of_what_stands_still():
         assert Member(bus).offset("committed t 0") == 3
 
 
+def paused_over_a_restart(bus):
+    """A consumer that has read 3 records, and has not looked at its partition since."""
+    started(bus)
+    topic(bus, records=3)
+    one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+    one.do("assign t 0 0")
+    settle(lambda: one.offset("committed t 0") == 3, one)
+    one.do("pause t 0")
+    assert bus.stop() == 0
+    bus.forget_shared_memory()
+    started(bus)
+    return one
+
+
+def automatic_commits_of_what_is_paused():
+    with harness.Bus() as bus:
+        one = paused_over_a_restart(bus)
+        send(bus, "t", 2)
+        bus.busctl("group", "delete-offsets", "--yes", "g", "t")
+        settle(lambda: one.offset("committed t 0") == 3, one)
+        assert len(one.read) == 3
+        one.do("resume t 0")
+        settle(lambda: len(one.read) == 5, one)
+        assert [offset for _, _, offset in one.read] == [0, 1, 2, 3, 4]
+
+
+def paused_topic_is_another():
+    with harness.Bus() as bus:
+        one = paused_over_a_restart(bus)
+        bus.busctl("topic", "delete", "--yes", "t")
+        topic(bus, records=4)
+        # No such offset is ever stored; the refusal tells when the consumer has found out.
+        settle(lambda: "was deleted" in one.ask("commit t 0 -5")[-1], one)
+        one.do("commit")
+        assert one.offset("committed t 0") == -1
+        one.do("resume t 0")
+        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+
+
 def assigned_topic_is_another():
     """The page that it has mapped is not the one that tells of the deletion."""
     with harness.Bus() as bus:
@@ -285,5 +324,7 @@ tap.run("commits of assigned partitions", commits_without_a_subscription)
 tap.run("automatic ones, too", automatic_commits_without_a_subscription)
 tap.run("also of what has not moved", automatic_commits_of_what_stands_still)
 tap.run("but not of a topic that is another one now", assigned_topic_is_another)
+tap.run("also of what is paused while busd restarts", automatic_commits_of_what_is_paused)
+tap.run("but not if that is another topic then", paused_topic_is_another)
 tap.run("and with an event loop", automatic_commits_of_an_event_loop)
 tap.done()

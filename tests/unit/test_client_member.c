@@ -4,6 +4,7 @@
  */
 #include "base/buf.h"
 #include "client/assign.h"
+#include "client/commit.h"
 #include "lib/fake_busd.h"
 #include "unit/unit.h"
 
@@ -15,6 +16,7 @@ enum { RECORDS = 5 };
 static struct fake_busd fake;
 static struct bus *bus;
 static struct bus_consumer *consumer;
+static pthread_mutex_t slow_disk = PTHREAD_MUTEX_INITIALIZER; /* commits wait for it */
 
 /* Written by the thread of fake_busd. */
 static int16_t refusal;
@@ -79,6 +81,8 @@ answer_commit(const struct fake_request *request)
     struct offset_commit_response_topic topic = {
         .name = "t", .partitions = &row, .partitions_count = 1};
     struct offset_commit_response answer = {.topics = &topic, .topics_count = 1};
+    pthread_mutex_lock(&slow_disk);
+    pthread_mutex_unlock(&slow_disk);
     CU_ASSERT(!left);
     commits++;
     if (refusals > 0 && refusals--)
@@ -226,27 +230,54 @@ test_refused_for_good(void)
     CU_ASSERT_EQUAL(committed, -1);
 }
 
-/* The answer to a commit wakes the poll, which must not take that for another poll. */
+/* In the member's place a consumer that has read all, and commits with each poll. */
 static void
-test_refused_with_each_poll(void)
+set_up_each_poll(void)
 {
     struct bus_assignment all = {"t", 0, RECORDS};
-    struct bus_record record;
     set_up();
     bus_consumer_close(&consumer);
     left = false;
-    refusal = BUS_ERR_UNKNOWN_MEMBER_ID;
-    refusals = INT32_MAX;
     commits = 0;
+    committed = -1;
     struct bus_config *config = bus_config_new();
     bus_config_set(config, "group.id", "g");
     bus_config_set(config, "auto.commit.interval.ms", "0");
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
     bus_config_free(&config);
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &all, 1), 0);
+}
+
+/* The answer to a commit wakes the poll, which must not take that for another poll. */
+static void
+test_refused_with_each_poll(void)
+{
+    struct bus_record record;
+    set_up_each_poll();
+    refusal = BUS_ERR_UNKNOWN_MEMBER_ID;
+    refusals = INT32_MAX;
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
     bus_consumer_close(&consumer);
     CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* by retry.backoff.ms, and the last */
+    tear_down();
+}
+
+/* Polls come faster than answers. */
+static void
+test_under_way_with_each_poll(void)
+{
+    struct bus_record record;
+    set_up_each_poll();
+    pthread_mutex_lock(&slow_disk);
+    for (int i = 0; i < 10; i++)
+        CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
+    pthread_mutex_unlock(&slow_disk);
+    commits_finish(consumer, INT64_MAX);
+    CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
+    commits_finish(consumer, INT64_MAX);
+    CU_ASSERT_EQUAL(commits, 1);
+    CU_ASSERT_EQUAL(committed, RECORDS);
+    bus_consumer_close(&consumer);
     tear_down();
 }
 
@@ -255,6 +286,7 @@ static const struct unit_case cases[] = {
     {"the last commit is repeated until the group takes it", test_refused_for_now},
     {"a last commit that is refused for good is not repeated", test_refused_for_good},
     {"automatic commits that are refused do not chase each other", test_refused_with_each_poll},
+    {"a position that is on its way is not sent again", test_under_way_with_each_poll},
     {NULL, NULL},
 };
 
