@@ -398,7 +398,7 @@ leave(struct api_request *r, const char *member_id, const char *instance_id)
     const struct group_claim claim = {request->group_id, member_id, instance_id, -1};
     enum bus_err error = member_id[0] == '\0'
                              ? coordinator_check_access(r, request->group_id, ACL_READ)
-                             : coordinator_check_rules(r, request->group_id, ACL_READ);
+                             : BUS_ERR_NONE;
     return error ? error : group_leave(all_groups(r), request_now_ms(r), &claim);
 }
 
@@ -442,6 +442,8 @@ handle_leave_group(struct api_request *r)
     enum bus_err error = request->group_id[0] == '\0'
                              ? BUS_ERR_INVALID_GROUP_ID
                              : coordinator_ready(r->api->coordinator, request->group_id);
+    if (!error)
+        error = coordinator_check_rules(r, request->group_id, ACL_READ);
     if (!error && r->header.api_version > ONE_LEAVER_UNTIL_VERSION)
         return leave_all(r);
     if (!error)

@@ -517,6 +517,10 @@ test_every_group_request(void)
     struct leave_group_request leave = {.group_id = name, .member_id = "m"};
     const struct leave_group_response *left = world_call(&w, 1, API_LEAVE_GROUP, 2, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
+    leave.members = &(struct leave_group_request_member){.member_id = "m"};
+    leave.members_count = 1;
+    left = world_call(&w, 1, API_LEAVE_GROUP, 5, &leave);
+    CU_ASSERT_EQUAL(left->error_code, no);
     struct offset_commit_request_topic_partition position = {.committed_offset = 1};
     struct offset_commit_request_topic topic = {"t", &position, 1};
     struct offset_commit_request commit = {.group_id = name,
