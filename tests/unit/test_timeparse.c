@@ -232,6 +232,9 @@ test_refuses_ranges(void)
     struct range range;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(range_parse(bad[i], NOON_MS, &range), -BUS_ERR_INVALID_FORMAT);
+    CU_ASSERT_EQUAL(range_parse("@-1h:500", NOON_MS, &range), -BUS_ERR_INVALID_FORMAT);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "ends with :@TIME or :end"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "is no time"));
 }
 
 static const struct unit_case cases[] = {

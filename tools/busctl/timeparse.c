@@ -322,13 +322,21 @@ parse_both(char *from, const char *to, int64_t now_ms, struct range *range)
     return rc < 0 ? rc : range_settle(range, from, to);
 }
 
+/* @TIME:N cannot be allowed: @14:00:30 would be two things. Who has tried it is told the way. */
+static int
+parse_one(const char *text, int64_t now_ms, struct start *start)
+{
+    int rc = start_parse(text, now_ms, start);
+    return strchr(text, ':') ? err_remedy(rc, "a range from a time ends with :@TIME or :end") : rc;
+}
+
 int
 range_parse(const char *text, int64_t now_ms, struct range *range)
 {
     const char *to = end_of(text);
     *range = (struct range){0};
     if (!to)
-        return start_parse(text, now_ms, &range->from);
+        return parse_one(text, now_ms, &range->from);
     char *copy = strdup(text);
     if (!copy)
         return err_no_memory();
