@@ -271,20 +271,20 @@ stored_usage(const struct coordinator *c, const char *id)
 {
     bool has_members = false;
     offsets_group(c->api->offsets, id, note_members, &has_members);
-    return has_members ? OFFSETS_SUBSCRIBED : OFFSETS_UNUSED;
+    return has_members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 
 enum offsets_usage
-coordinator_usage(struct coordinator *c, const char *id, const char *topic)
+coordinator_usage(struct coordinator *c, const char *id, offsets_topic_read *each, void *context)
 {
     const struct group *group = groups_find(&c->groups, id);
     if (!group)
         return stored_usage(c, id);
     if (group->state == GROUP_EMPTY)
         return OFFSETS_UNUSED;
-    if (group->state != GROUP_STABLE || subscription_has(group, topic))
-        return OFFSETS_SUBSCRIBED;
-    return OFFSETS_UNSUBSCRIBED;
+    if (group->state != GROUP_STABLE || subscription_walk(group, each, context) != SUBSCRIPTION_ALL)
+        return OFFSETS_READS_ANY;
+    return OFFSETS_READS_TOLD;
 }
 
 void

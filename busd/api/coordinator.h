@@ -30,9 +30,9 @@ int64_t coordinator_deadline_ms(const struct coordinator *coordinator);
 /** Time has passed. */
 void coordinator_tick(struct coordinator *coordinator);
 
-/** For offsets_ops: how a group uses a topic. */
+/** For offsets_ops: how a group is used, and what it reads. */
 enum offsets_usage coordinator_usage(
-    struct coordinator *coordinator, const char *group, const char *topic);
+    struct coordinator *coordinator, const char *group, offsets_topic_read *each, void *context);
 
 /** For offsets_ops: nothing is left of a group. */
 void coordinator_forgotten(struct coordinator *coordinator, const char *group);

@@ -57,10 +57,11 @@ soon(void *context)
 
 /** While the offsets are being opened there are no groups yet. */
 static enum offsets_usage
-usage(void *context, const char *group, const char *topic)
+usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
 {
     const struct api *api = context;
-    return api->coordinator ? coordinator_usage(api->coordinator, group, topic) : OFFSETS_UNUSED;
+    return api->coordinator ? coordinator_usage(api->coordinator, group, each, each_context)
+                            : OFFSETS_UNUSED;
 }
 
 static void

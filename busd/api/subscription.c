@@ -44,19 +44,6 @@ subscription_walk(const struct group *group,
     return end;
 }
 
-static bool
-is_topic(void *context, const char *topic, size_t n)
-{
-    const char *wanted = context;
-    return strlen(wanted) == n && memcmp(wanted, topic, n) == 0;
-}
-
-bool
-subscription_has(const struct group *group, const char *topic)
-{
-    return subscription_walk(group, is_topic, (void *)topic) != SUBSCRIPTION_ALL;
-}
-
 struct questions {
     struct subscription_question *sorted;
     size_t count;

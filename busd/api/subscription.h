@@ -28,9 +28,6 @@ enum subscription_end subscription_walk(const struct group *group,
 enum subscription_end subscription_walk_metadata(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context);
 
-/** Whether members of the group read the topic; also true where that cannot be told. */
-bool subscription_has(const struct group *group, const char *topic);
-
 /** A topic that is asked about. */
 struct subscription_question {
     const char *topic; /* borrowed; `n` bytes */
@@ -38,7 +35,8 @@ struct subscription_question {
     bool *is_read; /* gets the answer */
 };
 
-/** subscription_has() for many topics in one walk. It changes the order of the questions. */
+/** Whether members of the group read these topics, in one walk; also true where that cannot be
+ * told. It changes the order of the questions. */
 void subscription_answer(
     const struct group *group, struct subscription_question *questions, size_t count);
 

@@ -259,8 +259,7 @@ static int
 part_for(struct offsets *o, const char *group, struct offsets_part **part)
 {
     if (o->part_count == 0 && make_topic(o) < 0)
-        return err_prefix(
-            err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "%s", err_text()), "making " OFFSETS_TOPIC);
+        return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "making " OFFSETS_TOPIC);
     if (o->part_count == 0)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " is not there");
     int rc = offsets_ready(o, group);
@@ -399,6 +398,7 @@ remove_one(struct farewell *farewell, const char *topic, int32_t partition)
         farewell->rc = -BUS_ERR_NO_MEMORY;
         return;
     }
+    next->continues = true;
     offsets_job_queue(farewell->job);
     farewell->job = next;
 }

@@ -30,12 +30,15 @@
 struct offsets;
 struct offsets_job;
 
-/** How a group uses a topic at the moment: what its offsets expire by. */
+/** How a group is used at the moment: what its offsets expire by. */
 enum offsets_usage {
-    OFFSETS_UNUSED = 0,       /* it has no members */
-    OFFSETS_SUBSCRIBED = 1,   /* members read the topic, or it cannot be told: they stay */
-    OFFSETS_UNSUBSCRIBED = 2, /* it has members, and none reads the topic */
+    OFFSETS_UNUSED = 0,     /* it has no members */
+    OFFSETS_READS_ANY = 1,  /* it cannot be told what its members read: all offsets stay */
+    OFFSETS_READS_TOLD = 2, /* those of the topics that were told stay */
 };
+
+/** Is told of a topic that members read: `n` bytes from a client, no NUL behind. Returns false. */
+typedef bool offsets_topic_read(void *context, const char *topic, size_t n);
 
 /** What the floor above does for the offsets. */
 struct offsets_ops {
@@ -53,8 +56,9 @@ struct offsets_ops {
     void (*flush)(void *context, void *hold, int64_t offset);
     /** Has offsets_run() called soon, not inside this call. Thread: any. */
     void (*soon)(void *context);
-    /** How the group uses the topic; NULL without a coordinator: OFFSETS_UNUSED. */
-    enum offsets_usage (*usage)(void *context, const char *group, const char *topic);
+    /** How the group is used, and to `each` what it reads; NULL without a coordinator. */
+    enum offsets_usage (*usage)(
+        void *context, const char *group, offsets_topic_read *each, void *each_context);
     /** Nothing is left of a group: its last offset expired or was deleted with its topic, and it
      * has no members. May be NULL. */
     void (*forgotten)(void *context, const char *group);
@@ -190,7 +194,8 @@ int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
 int offsets_delete(struct offsets *offsets, const struct offsets_commit *wanted,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 
-/** Removes all of a group, metadata too. Otherwise as offsets_commit(). */
+/** Removes all of a group, metadata too. A large one takes several batches: after a failure some of
+ * its offsets may be gone. Otherwise as offsets_commit(). */
 int offsets_delete_group(struct offsets *offsets, const char *group,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 

@@ -74,12 +74,29 @@ offsets_each_pending(struct offsets_part *part, offsets_record_visit *visit, voi
 
 /* ---- age ------------------------------------------------------------------------------------ */
 
-static enum offsets_usage
-usage_of(const struct offsets *o, const struct offsets_group *group, const char *topic)
+static bool
+note_read(void *context, const char *bytes, size_t n)
 {
+    struct offsets *o = context;
+    char name[CLUSTER_TOPIC_NAME_MAX + 1];
+    if (n >= sizeof name || memchr(bytes, '\0', n))
+        return false;
+    memcpy(name, bytes, n);
+    name[n] = '\0';
+    struct offsets_topic *topic = offsets_topic_find(o, name);
+    if (topic)
+        topic->read_in = o->looks;
+    return false;
+}
+
+/** Once for all offsets of a group: both they and its subscriptions may be many. */
+static enum offsets_usage
+look_at(struct offsets *o, const struct offsets_group *group)
+{
+    o->looks++;
     if (o->given.ops->usage)
-        return o->given.ops->usage(o->given.context, group->name, topic);
-    return group->members ? OFFSETS_SUBSCRIBED : OFFSETS_UNUSED;
+        return o->given.ops->usage(o->given.context, group->name, note_read, o);
+    return group->members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 
 /** How old offsets may become, and how old they are now. */
@@ -91,12 +108,13 @@ struct age {
 /** Kafka's rule: a group without members ages as a whole from when it lost them, unless it never
  * had any; with members, what they do not read ages from the commit. */
 static bool
-has_expired(const struct age *age, const struct offsets_entry *entry)
+has_expired(const struct age *age, const struct offsets_entry *entry, enum offsets_usage usage)
 {
     const struct offsets_group *group = entry->group;
-    enum offsets_usage usage = usage_of(age->offsets, group, entry->topic->name);
+    if (usage == OFFSETS_READS_ANY || entry->topic->read_in == age->offsets->looks)
+        return false;
     /* What says that the members are gone may still be on its way to the topic. */
-    if (usage == OFFSETS_SUBSCRIBED || (usage == OFFSETS_UNUSED && group->members))
+    if (usage == OFFSETS_UNUSED && group->members)
         return false;
     bool whole = usage == OFFSETS_UNUSED && !group->simple;
     int64_t from_ms =
@@ -112,13 +130,14 @@ expire_group(const struct age *age, struct offsets_group *group)
 {
     struct offsets *o = age->offsets;
     struct offsets_part *part = &o->parts[group->partition];
+    enum offsets_usage usage = look_at(o, group);
     size_t expired = 0;
     for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)
-        if (has_expired(age, entry)) {
+        if (has_expired(age, entry, usage)) {
             expired++;
             remove_offset(part, group->name, entry->topic->name, entry->partition);
         }
-    bool idle = group->metadata && !group->members && usage_of(o, group, "") == OFFSETS_UNUSED;
+    bool idle = group->metadata && !group->members && usage == OFFSETS_UNUSED;
     if (!idle || expired < group->entry_count)
         return;
     struct offsets_job *job = removals_of(part);

@@ -49,8 +49,9 @@ struct offsets_topic {
     char *name;                  /* owned */
     struct uuid id;
     uint32_t number;
-    size_t entries; /* how many are of this topic */
-    bool dead;      /* deleted; or never known: what the log tells of it is to be removed */
+    size_t entries;   /* how many are of this topic */
+    uint64_t read_in; /* the last of offsets.looks that found members who read it */
+    bool dead;        /* deleted; or never known: what the log tells of it is to be removed */
 };
 
 /** A committed offset. */
@@ -80,6 +81,7 @@ struct offsets_job {
     size_t charged;               /* of offsets.queued_bytes */
     int32_t count;                /* of records */
     bool commits;                 /* any of them does */
+    bool continues;               /* the change of the job before it, and fails with that one */
     size_t bytes_max;             /* what they take in a batch at most */
     int rc;                       /* of one that was refused */
     int64_t deadline_ms;          /* when whoever waits is told that it takes too long */
@@ -158,6 +160,7 @@ struct offsets {
     int64_t life_base_ms; /* what LMDB had at the start */
     int64_t opened_ms;    /* monotonic clock of the start */
     int64_t check_ms;     /* when to look for what has expired */
+    uint64_t looks;       /* at groups for that, so far */
     bool running;         /* inside offsets_run() */
     bool listening;
 };
@@ -189,6 +192,9 @@ int offsets_group_set(struct offsets *offsets, struct offsets_group *group, cons
 
 /** Frees a group of which nothing is left; others are left alone. True: it is gone. */
 bool offsets_group_drop(struct offsets *offsets, struct offsets_group *group);
+
+/** The topic that the name means now, or NULL. */
+struct offsets_topic *offsets_topic_find(const struct offsets *offsets, const char *name);
 
 /** The topic that the name means now, made if need be (dead, if the cluster does not know it);
  * NULL without memory. */

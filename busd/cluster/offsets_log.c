@@ -394,6 +394,8 @@ refuse(struct offsets_part *part, const struct offsets_job *behind, int rc)
 {
     trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": a change of groups was refused: %s",
         part->index, err_text());
+    while (behind && behind->continues)
+        behind = behind->next;
     while (part->jobs.first != behind) {
         part->jobs.first->rc = group_error(rc);
         jobs_put(&part->told, jobs_take(&part->jobs));
@@ -515,8 +517,9 @@ give_up(struct offsets_part *part)
     struct offsets_job *job;
     jobs_init(&left);
     int64_t now = now_ms(part);
-    while ((job = jobs_take(&part->jobs))) {
-        if (now < job->deadline_ms) {
+    for (bool late = false; (job = jobs_take(&part->jobs));) {
+        late = now >= job->deadline_ms || (late && job->continues);
+        if (!late) {
             jobs_put(&left, job);
             continue;
         }

@@ -237,8 +237,8 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
 }
 
 /** What the name means now: the living one, or the placeholder of a name that nobody knows. */
-static struct offsets_topic *
-find_topic(const struct offsets *o, const char *name)
+struct offsets_topic *
+offsets_topic_find(const struct offsets *o, const char *name)
 {
     static const struct uuid none;
     const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
@@ -253,7 +253,7 @@ struct offsets_topic *
 offsets_topic_get(struct offsets *o, const char *name)
 {
     static const struct uuid none;
-    struct offsets_topic *topic = find_topic(o, name);
+    struct offsets_topic *topic = offsets_topic_find(o, name);
     if (topic)
         return topic;
     const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
@@ -364,7 +364,7 @@ offsets_entry_named(
     const struct offsets *o, const char *group_name, const char *topic_name, int32_t partition)
 {
     struct offsets_group *group = offsets_group_find(o, group_name);
-    struct offsets_topic *topic = group ? find_topic(o, topic_name) : NULL;
+    struct offsets_topic *topic = group ? offsets_topic_find(o, topic_name) : NULL;
     return topic ? offsets_entry_find(o, group, topic, partition) : NULL;
 }
 

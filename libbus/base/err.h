@@ -14,7 +14,7 @@
 
 enum { ERR_TEXT_BYTES_MAX = 512 }; /* including the final NUL; longer texts are cut */
 
-/** Sets the text and returns -code. `code` is not BUS_ERR_NONE. */
+/** Sets the text and returns -code. `code` is not BUS_ERR_NONE; no argument is err_text(). */
 int err_set(enum bus_err code, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** As err_set() with the code that fits `errnum`, and with ": strerror" and, for a full disk or

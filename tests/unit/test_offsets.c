@@ -323,6 +323,38 @@ test_long_name(void)
 }
 
 static void
+limit_batches(const char *bytes)
+{
+    struct command_setting small = {"max.message.bytes", bytes, SETTING_OP_SET};
+    struct command alter = {.type = COMMAND_TOPIC_ALTER,
+        .id = world_id(&ow, OFFSETS_TOPIC),
+        .settings = &small,
+        .setting_count = 1};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&ow.controller, &alter), 0);
+}
+
+/* Its last batch would fit, those before it do not. */
+static void
+test_delete_group_fails_early(void)
+{
+    struct offsets_item items[LONG_NAME_OFFSETS];
+    ow_set_up();
+    const char *name = commit_under_a_long_name(items);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
+    limit_batches("400000");
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), name), LONG_NAME_OFFSETS);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
+    ow_tear_down();
+}
+
+static void
 test_delete_group(void)
 {
     ow_set_up();
@@ -423,6 +455,16 @@ test_own_topic_deleted(void)
 /* ---- trouble -------------------------------------------------------------------------------- */
 
 static void
+test_no_topic(void)
+{
+    ow_set_up();
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "partitions.max", "8"), 0);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 1, NULL), -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "partitions.max"));
+    ow_tear_down();
+}
+
+static void
 test_lock_held(void)
 {
     struct world_holder holder;
@@ -498,12 +540,7 @@ test_small_batches(void)
     memset(text, 'x', sizeof text - 1);
     ow_set_up();
     ow_commit("g", "t", 0, 1);
-    struct command_setting small = {"max.message.bytes", "1000", SETTING_OP_SET};
-    struct command alter = {.type = COMMAND_TOPIC_ALTER,
-        .id = world_id(&ow, OFFSETS_TOPIC),
-        .settings = &small,
-        .setting_count = 1};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&ow.controller, &alter), 0);
+    limit_batches("1000");
     CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 2, text), 0);
     struct offsets_item item = {"t", 2, 5, 3, text};
     struct offsets_commit other = {"g", &item, 1, -1};
@@ -572,10 +609,12 @@ static const struct unit_case cases[] = {
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
     {"whatever their names take, and they expire", test_long_name},
+    {"a deletion that fails in any batch is told as failed", test_delete_group_fails_early},
     {"a deleted group takes its commits along", test_delete_group_with_commits},
     {"a deleted topic takes its offsets along", test_topic_deleted},
     {"offsets of a topic that went meanwhile", test_topic_deleted_unseen},
     {"their own topic is deleted", test_own_topic_deleted},
+    {"why their topic cannot be made is told", test_no_topic},
     {"a held lock delays, and does not block", test_lock_held},
     {"the disk fails while a commit waits for room", test_offline},
     {"commits that fit one by one", test_small_batches},

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Committed offsets that expire.
  */
+#include "cluster/offsets_inner.h"
 #include "unit/offsets_world.h"
 
+#include <string.h>
 #include <sys/mman.h>
 
 enum { WEEK_MS = 7 * 24 * 3600 * 1000, CHECK_MS = 600000 };
@@ -117,12 +119,53 @@ test_asked_retention(void)
     ow_tear_down();
 }
 
+static int asked;
+
+/* Group g reads t, and what is no topic; h reads nothing. */
+static enum offsets_usage
+tell_usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
+{
+    static char endless[INT16_MAX];
+    (void)context;
+    asked++;
+    memset(endless, 'u', sizeof endless);
+    if (strcmp(group, "g") == 0) {
+        each(each_context, endless, sizeof endless);
+        each(each_context, "u\0x", 3);
+        each(each_context, "tu", 1);
+    }
+    return OFFSETS_READS_TOLD;
+}
+
+static void
+test_subscriptions_are_read_once(void)
+{
+    ow_set_up();
+    struct offsets_ops ops = *ow_offsets()->given.ops;
+    ops.usage = tell_usage;
+    ow_offsets()->given.ops = &ops;
+    for (int32_t i = 0; i < 4; i++) {
+        ow_commit("g", "t", i, 1);
+        ow_commit("g", "u", i, 1);
+        ow_commit("h", "t", i, 1);
+    }
+    asked = 0;
+    ow_pass(WEEK_MS);
+    ow_pass(0);
+    CU_ASSERT_EQUAL(asked, 2);
+    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), "g"), 4);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 3), 1);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "h"));
+    ow_tear_down();
+}
+
 static const struct unit_case cases[] = {
     {"offsets expire", test_expires},
     {"a commit at the last moment counts", test_commit_at_the_last_moment},
     {"ages are counted over restarts, by no wall clock", test_ages_over_restarts},
     {"groups without members expire", test_group_ages},
     {"a client asks for a retention", test_asked_retention},
+    {"what a group reads is asked once for all its offsets", test_subscriptions_are_read_once},
     {NULL, NULL},
 };
 
