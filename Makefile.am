@@ -329,6 +329,8 @@ libbusd_la_SOURCES += \
 	busd/store/attach.c \
 	busd/store/clean_filter.c \
 	busd/store/clean_filter.h \
+	busd/store/clean_keys.c \
+	busd/store/clean_keys.h \
 	busd/store/clean_map.c \
 	busd/store/clean_map.h \
 	busd/store/clean_pace.c \

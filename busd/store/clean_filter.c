@@ -3,6 +3,7 @@
 
 #include "base/err.h"
 #include "record/codec.h"
+#include "store/clean_keys.h"
 
 #include <string.h>
 
@@ -16,6 +17,7 @@ clean_filter_init(struct clean_filter *filter)
     buf_init(&filter->out);
     buf_init(&filter->records);
     buf_init(&filter->scratch);
+    buf_init(&filter->verdicts);
 }
 
 void
@@ -24,12 +26,13 @@ clean_filter_fini(struct clean_filter *filter)
     buf_fini(&filter->out);
     buf_fini(&filter->records);
     buf_fini(&filter->scratch);
+    buf_fini(&filter->verdicts);
 }
 
 void
 clean_filter_shrink(struct clean_filter *filter)
 {
-    struct buf *buffers[] = {&filter->out, &filter->records, &filter->scratch};
+    struct buf *buffers[] = {&filter->out, &filter->records, &filter->scratch, &filter->verdicts};
     for (size_t i = 0; i < sizeof buffers / sizeof buffers[0]; i++)
         if (buffers[i]->capacity > KEPT_BUFFER_BYTES)
             buf_fini(buffers[i]);
@@ -54,15 +57,15 @@ struct sieve {
 };
 
 static bool
-stays(const struct sieve *sieve, const struct record *record)
+stays(const struct sieve *sieve, const struct clean_keyed *one)
 {
+    const struct record *record = &one->record;
     const struct clean_filter *filter = sieve->filter;
     if (record->offset >= filter->end_offset)
         return true;
     if (record->key_bytes < 0)
         return false;
-    if (clean_map_get(filter->map, CLEAN_KEY_RECORD, record->key, (size_t)record->key_bytes) >
-        record->offset)
+    if (clean_map_get(filter->map, one->hash) > record->offset)
         return false;
     return record->value_bytes >= 0 || !sieve->passed || filter->keep_deletions;
 }
@@ -77,6 +80,23 @@ count(struct sieve *sieve, const struct record *record, bool keep)
         sieve->kept == 0 || record->timestamp > sieve->newest ? record->timestamp : sieve->newest;
     sieve->kept++;
     sieve->deletions |= record->value_bytes < 0;
+}
+
+static int
+judge_records(struct sieve *sieve)
+{
+    struct buf *verdicts = &sieve->filter->verdicts;
+    struct clean_keys keys;
+    const struct clean_keyed *one;
+    int rc;
+    buf_clear(verdicts);
+    clean_keys_init(&keys, &sieve->first, sieve->filter->map);
+    while ((rc = clean_keys_next(&keys, &one)) == 1) {
+        uint8_t keep = stays(sieve, one);
+        count(sieve, &one->record, keep);
+        buf_put(verdicts, &keep, sizeof keep);
+    }
+    return buf_failed(verdicts) ? err_no_memory() : rc;
 }
 
 /* ---- the records that stay, behind each other ----------------------------------------------- */
@@ -113,21 +133,20 @@ move_record(struct sieve *sieve, const uint8_t *from, const uint8_t *to)
 }
 
 static int
-each_record(struct sieve *sieve, bool build)
+gather_records(struct sieve *sieve)
 {
     struct batch_iter iter = sieve->first;
     struct record record;
-    for (;;) {
+    for (size_t i = 0;; i++) {
         const uint8_t *from = iter.at;
         int rc = batch_iter_next(&iter, &record);
         if (rc <= 0)
             return rc;
-        bool keep = stays(sieve, &record);
-        if (!build)
-            count(sieve, &record, keep);
-        else if (keep && sieve->base_before == sieve->base_after)
+        if (!sieve->filter->verdicts.data[i])
+            continue;
+        if (sieve->base_before == sieve->base_after)
             copy_record(sieve, from, iter.at);
-        else if (keep)
+        else
             move_record(sieve, from, iter.at);
     }
 }
@@ -180,7 +199,7 @@ build(struct sieve *sieve)
     struct clean_filter *filter = sieve->filter;
     int codec = batch_codec(&sieve->batch->header);
     buf_clear(&filter->records);
-    int rc = each_record(sieve, true);
+    int rc = gather_records(sieve);
     if (rc < 0)
         return rc;
     if (!buf_extend(&filter->out, BATCH_HEADER_BYTES) || buf_failed(&filter->records))
@@ -201,8 +220,8 @@ tells_of_producer(const struct sieve *sieve)
                   filter->closed_ms < filter->producer_before_ms;
     if (header->producer_id < 0 || silent)
         return false;
-    return clean_map_get(filter->map, CLEAN_KEY_PRODUCER, &header->producer_id,
-               sizeof header->producer_id) <= header->base_offset;
+    return clean_map_get(filter->map, clean_map_producer(filter->map, header->producer_id)) <=
+           header->base_offset;
 }
 
 static int
@@ -246,6 +265,6 @@ clean_filter_batch(struct clean_filter *filter, const struct clean_batch *batch)
     int rc = batch_iter_init(
         &sieve.first, batch->bytes, batch->size, header, &filter->scratch, CLEAN_BATCH_BYTES_MAX);
     if (rc >= 0)
-        rc = each_record(&sieve, false);
+        rc = judge_records(&sieve);
     return rc < 0 ? rc : decide(&sieve);
 }

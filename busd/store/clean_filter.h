@@ -37,11 +37,12 @@ struct clean_filter {
     int64_t closed_ms;   /* when the segment was written last, whatever times records have */
     bool keep_deletions; /* a segment before this one could not be cleaned */
 
-    struct buf out;     /* the batch, when it was changed */
-    struct buf records; /* before they are packed */
-    struct buf scratch; /* unpacked */
-    int64_t dropped;    /* records, in all */
-    int64_t kept;       /* records, in all */
+    struct buf out;      /* the batch, when it was changed */
+    struct buf records;  /* before they are packed */
+    struct buf scratch;  /* unpacked */
+    struct buf verdicts; /* a byte for each record: whether it stays */
+    int64_t dropped;     /* records, in all */
+    int64_t kept;        /* records, in all */
 };
 
 /** Prepares the buffers; the caller fills the rest. */

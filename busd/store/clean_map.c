@@ -8,7 +8,7 @@
 #include <string.h>
 #include <sys/random.h>
 
-enum { SLOTS_MIN = 64 };
+enum { SLOTS_MIN = 64, CACHE_LINE_BYTES = 64 };
 
 /* ---- the hash ------------------------------------------------------------------------------- */
 
@@ -106,40 +106,51 @@ clean_map_fini(struct clean_map *map)
     *map = (struct clean_map){0};
 }
 
+static size_t
+home_of(const struct clean_map *map, struct clean_hash key)
+{
+    return (size_t)(key.words[0] % map->capacity);
+}
+
+struct clean_hash
+clean_map_hash(const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes)
+{
+    struct clean_hash hash;
+    clean_hash(map->secret, kind, key, bytes, hash.words);
+    /* Most searches end within three slots, which lie in two cache lines. */
+    const struct clean_slot *home = &map->slots[home_of(map, hash)];
+    __builtin_prefetch(home);
+    __builtin_prefetch((const void *)((uintptr_t)home + CACHE_LINE_BYTES));
+    return hash;
+}
+
 /* The slot of a key, or the free one where it belongs; there is always a free one. */
 static struct clean_slot *
-find(const struct clean_map *map, const uint64_t hash[2])
+find(const struct clean_map *map, struct clean_hash key)
 {
-    size_t at = (size_t)(hash[0] % map->capacity);
-    for (;;) {
+    for (size_t at = home_of(map, key);; at = at + 1 < map->capacity ? at + 1 : 0) {
         struct clean_slot *slot = &map->slots[at];
-        if (slot->offset == 0 || (slot->hash[0] == hash[0] && slot->hash[1] == hash[1]))
+        if (slot->offset == 0 || memcmp(&slot->hash, &key, sizeof key) == 0)
             return slot;
-        at = at + 1 < map->capacity ? at + 1 : 0;
     }
 }
 
 bool
-clean_map_put(
-    struct clean_map *map, enum clean_key kind, const void *key, size_t bytes, int64_t offset)
+clean_map_put(struct clean_map *map, struct clean_hash key, int64_t offset)
 {
-    uint64_t hash[2];
-    clean_hash(map->secret, kind, key, bytes, hash);
-    struct clean_slot *slot = find(map, hash);
+    struct clean_slot *slot = find(map, key);
     if (slot->offset == 0) {
         if (map->used >= map->limit)
             return false;
         map->used++;
-        memcpy(slot->hash, hash, sizeof hash);
+        slot->hash = key;
     }
     slot->offset = offset + 1;
     return true;
 }
 
 int64_t
-clean_map_get(const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes)
+clean_map_get(const struct clean_map *map, struct clean_hash key)
 {
-    uint64_t hash[2];
-    clean_hash(map->secret, kind, key, bytes, hash);
-    return find(map, hash)->offset - 1;
+    return find(map, key)->offset - 1;
 }

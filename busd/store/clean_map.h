@@ -14,8 +14,13 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/** What a map knows a key by. */
+struct clean_hash {
+    uint64_t words[2];
+};
+
 struct clean_slot {
-    uint64_t hash[2];
+    struct clean_hash hash;
     int64_t offset; /* + 1; 0: the slot is free */
 };
 
@@ -39,13 +44,22 @@ int clean_map_init(struct clean_map *map, size_t bytes, int64_t keys);
 /** Releases the memory. Also for a zeroed map. */
 void clean_map_fini(struct clean_map *map);
 
+/** The hash of a key in this map. Starts to fetch its slot, without waiting for it. */
+struct clean_hash clean_map_hash(
+    const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes);
+
+/** The same of a producer. */
+static inline struct clean_hash
+clean_map_producer(const struct clean_map *map, int64_t producer_id)
+{
+    return clean_map_hash(map, CLEAN_KEY_PRODUCER, &producer_id, sizeof producer_id);
+}
+
 /** Notes that the key's last record is at `offset`. False: the map is full, nothing was noted. */
-bool clean_map_put(
-    struct clean_map *map, enum clean_key kind, const void *key, size_t bytes, int64_t offset);
+bool clean_map_put(struct clean_map *map, struct clean_hash key, int64_t offset);
 
 /** The offset of the key's last record, -1 when the map does not have it. */
-int64_t clean_map_get(
-    const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes);
+int64_t clean_map_get(const struct clean_map *map, struct clean_hash key);
 
 /** SipHash-2-4 with a result of 128 bits. */
 void clean_hash(

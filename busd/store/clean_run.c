@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "store/clean_keys.h"
 #include "store/clean_read.h"
 #include "store/clean_write.h"
 #include "store/cleaning.h"
@@ -82,16 +83,18 @@ static int
 map_records(struct clean_job *job, const struct clean_batch *batch)
 {
     struct batch_iter iter;
-    struct record record;
+    struct clean_keys keys;
+    const struct clean_keyed *one;
     int rc = batch_iter_init(&iter, batch->bytes, batch->size, &batch->header, &job->filter.scratch,
         CLEAN_BATCH_BYTES_MAX);
-    while (rc == 0 && (rc = batch_iter_next(&iter, &record)) == 1) {
-        rc = 0;
-        if (record.offset < job->clean_offset || record.key_bytes < 0)
+    if (rc < 0)
+        return rc;
+    clean_keys_init(&keys, &iter, &job->map);
+    while ((rc = clean_keys_next(&keys, &one)) == 1) {
+        if (one->record.offset < job->clean_offset || one->record.key_bytes < 0)
             continue;
-        if (!clean_map_put(
-                &job->map, CLEAN_KEY_RECORD, record.key, (size_t)record.key_bytes, record.offset)) {
-            job->up_to = record.offset;
+        if (!clean_map_put(&job->map, one->hash, one->record.offset)) {
+            job->up_to = one->record.offset;
             return MAP_FULL;
         }
     }
@@ -107,8 +110,8 @@ map_batch(struct clean_job *job, const struct clean_batch *batch)
     int rc = map_records(job, batch);
     /* Without room for it the producer's older batches stay, which harms nobody. */
     if (rc == MAP_DONE && header->producer_id >= 0)
-        (void)clean_map_put(&job->map, CLEAN_KEY_PRODUCER, &header->producer_id,
-            sizeof header->producer_id, header->base_offset);
+        (void)clean_map_put(
+            &job->map, clean_map_producer(&job->map, header->producer_id), header->base_offset);
     return rc;
 }
 

@@ -29,7 +29,7 @@ put(struct clean_map *map, int key, int64_t offset)
 {
     char text[16];
     int n = snprintf(text, sizeof text, "%d", key);
-    return clean_map_put(map, CLEAN_KEY_RECORD, text, (size_t)n, offset);
+    return clean_map_put(map, clean_map_hash(map, CLEAN_KEY_RECORD, text, (size_t)n), offset);
 }
 
 static int64_t
@@ -37,7 +37,7 @@ get(const struct clean_map *map, int key)
 {
     char text[16];
     int n = snprintf(text, sizeof text, "%d", key);
-    return clean_map_get(map, CLEAN_KEY_RECORD, text, (size_t)n);
+    return clean_map_get(map, clean_map_hash(map, CLEAN_KEY_RECORD, text, (size_t)n));
 }
 
 static void
@@ -51,10 +51,10 @@ test_last_offset(void)
     CU_ASSERT_TRUE(put(&map, 1, 77));
     CU_ASSERT_EQUAL(get(&map, 1), 77);
     CU_ASSERT_EQUAL(get(&map, 2), -1);
-    CU_ASSERT_EQUAL(clean_map_get(&map, CLEAN_KEY_PRODUCER, "1", 1), -1);
-    CU_ASSERT_EQUAL(clean_map_get(&map, CLEAN_KEY_RECORD, "", 0), -1);
-    CU_ASSERT_TRUE(clean_map_put(&map, CLEAN_KEY_RECORD, "", 0, 5));
-    CU_ASSERT_EQUAL(clean_map_get(&map, CLEAN_KEY_RECORD, "", 0), 5);
+    CU_ASSERT_EQUAL(clean_map_get(&map, clean_map_hash(&map, CLEAN_KEY_PRODUCER, "1", 1)), -1);
+    CU_ASSERT_EQUAL(clean_map_get(&map, clean_map_hash(&map, CLEAN_KEY_RECORD, "", 0)), -1);
+    CU_ASSERT_TRUE(clean_map_put(&map, clean_map_hash(&map, CLEAN_KEY_RECORD, "", 0), 5));
+    CU_ASSERT_EQUAL(clean_map_get(&map, clean_map_hash(&map, CLEAN_KEY_RECORD, "", 0)), 5);
     clean_map_fini(&map);
     clean_map_fini(&map);
 }
