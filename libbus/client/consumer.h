@@ -42,6 +42,7 @@ struct part {
     int64_t batch_next;  /* behind the batch of `iter` */
     int64_t fresh_from;  /* what lies here or behind was published while we watched */
     int64_t retry_ns;    /* nothing to be had before this time; 0: look at once */
+    int64_t follow_ns;   /* part_follow() does not ask busd before this time */
     struct buf packed;   /* a private copy of a compressed batch */
     struct buf unpacked; /* its records */
 };

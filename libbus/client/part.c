@@ -10,6 +10,7 @@
 enum {
     BUSD_WAIT_MS = 500, /* for busd's answer inside of a poll */
     RETRY_MS = 20,      /* before the next look at a partition that busd must help with */
+    FOLLOW_MS = 1000,   /* the same while it is paused */
 };
 
 struct part *
@@ -400,7 +401,7 @@ part_read(
             int rc = next_batch(part, consumer);
             if (rc != 0)
                 part->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-            part->gone = consumer->membership && part->deleted;
+            part->gone = consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
                 return rc;
         }
@@ -414,9 +415,12 @@ int
 part_follow(struct part *part)
 {
     bool over = part_is_over(part);
-    if ((over || attach_stale(&part->attachment)) && !part->deleted &&
-        clock_mono_ns() >= part->retry_ns)
-        part->deleted = renew(part, over) == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    if (!(over || attach_stale(&part->attachment)) || part->deleted || part->lacks_position ||
+        clock_mono_ns() < part->follow_ns)
+        return 0;
+    int rc = renew(part, over);
+    part->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    part->follow_ns = rc > 0 ? 0 : clock_mono_ns() + FOLLOW_MS * INT64_C(1000000);
     return 0;
 }
 

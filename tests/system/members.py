@@ -567,6 +567,25 @@ def refused_calls():
         assert two.offset(f"committed t {theirs}") == -1
 
 
+def paused_without_a_position():
+    """A new control page does not give it one."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, partitions=2, records=3)
+        one = subscribed(bus, "auto.offset.reset=none")
+        until_refused(one, "OFFSET_OUT_OF_RANGE", "auto.offset.reset=none")
+        one.do("pause t 0")
+        one.do("seek t 1 0")
+        assert bus.stop() == 0
+        bus.forget_shared_memory()
+        started(bus)
+        send(bus, "t", 1, partition=1)
+        settle(lambda: one.read, one)
+        one.do("poll 100")
+        one.do("commit")
+        assert one.offset("committed t 0") == -1
+
+
 def offsets_out_of_range():
     with harness.Bus() as bus:
         started(bus)
@@ -639,4 +658,5 @@ HUGE = LIKE_KAFKA_GO + struct.pack(">i", 2900000) + bytes(2900000)
 tap.run("a member claims more than the leader has memory for", beside_a_stranger, HUGE, 2)
 tap.run("calls that are refused", refused_calls)
 tap.run("committed offsets outside of the log, or none", offsets_out_of_range)
+tap.run("and none while the partition is paused", paused_without_a_position)
 tap.done()
