@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "cluster/offsets_inner.h"
+#include "protocol/wire.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -293,8 +294,10 @@ static int
 check_size(const struct offsets_part *part, const struct offsets_commit *commit)
 {
     size_t bytes = commit->count * strlen(commit->group);
-    for (size_t i = 0; i < commit->count; i++)
-        bytes += strlen(commit->items[i].topic) + text_bytes(commit->items[i].metadata);
+    for (size_t i = 0; i < commit->count; i++) {
+        const struct offsets_item *item = &commit->items[i];
+        bytes += strlen(item->topic) + (item->metadata ? wire_text_bytes(item->metadata) : 0);
+    }
     if (bytes <= offsets_part_bytes_max(part))
         return 0;
     return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,

@@ -183,7 +183,7 @@ get_members(struct membership *membership, struct assign_member **members)
             *one = (struct assign_member){.id = one->id, .instance_id = one->instance_id};
     }
     arena->limit = PLAN_BYTES_MAX;
-    return 0;
+    return arena->starved ? err_no_memory() : 0;
 }
 
 int

@@ -60,6 +60,7 @@ arena_reset(struct arena *arena)
             free(chunk);
     }
     arena->used = 0;
+    arena->starved = false;
     if (!kept)
         return;
     kept->next = NULL;
@@ -80,6 +81,7 @@ add_chunk(struct arena *arena, size_t n)
         capacity = n;
     struct arena_chunk *chunk = malloc(sizeof *chunk + capacity);
     if (!chunk) {
+        arena->starved = true;
         err_no_memory();
         return NULL;
     }

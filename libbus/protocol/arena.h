@@ -5,6 +5,7 @@
 #ifndef PROTOCOL_ARENA_H
 #define PROTOCOL_ARENA_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 struct arena_chunk;
@@ -14,6 +15,7 @@ struct arena {
     struct arena_chunk *chunks; /* owned; the newest first */
     size_t used;                /* bytes handed out since init or reset, with padding */
     size_t limit;               /* bytes; `used` never passes it */
+    bool starved; /* since init or reset the system has refused what the limit allowed */
 };
 
 /** An empty arena that hands out at most `limit` bytes; allocates nothing. */

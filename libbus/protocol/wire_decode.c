@@ -88,7 +88,7 @@ copy_with_nul(struct arena *arena, const uint8_t *p, size_t n)
     char *copy = arena_alloc(arena, 2 * n + 1), *at = copy;
     for (size_t i = 0; copy && i < n; i++) {
         if (p[i] == 0)
-            at = stpcpy(at, WIRE_NUL);
+            at = mempcpy(at, WIRE_NUL, sizeof WIRE_NUL - 1);
         else
             *at++ = (char)p[i];
     }

@@ -4,6 +4,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "cluster/offsets_inner.h"
+#include "protocol/wire.h"
 #include "record/batch_iter.h"
 #include "store/private.h"
 #include "unit/offsets_world.h"
@@ -262,6 +263,23 @@ test_too_large(void)
     ow_tear_down();
     free(items);
     free(text);
+}
+
+static void
+test_nul_is_one_byte(void)
+{
+    static struct offsets_item items[200];
+    static char text[4096 * (sizeof WIRE_NUL - 1) + 1];
+    for (char *at = text; at < text + sizeof text - 1;)
+        at = mempcpy(at, WIRE_NUL, sizeof WIRE_NUL - 1);
+    for (int i = 0; i < 200; i++)
+        items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
+    ow_set_up();
+    struct offsets_commit large = {"g", items, 200, -1};
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, NULL, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 3), 199);
+    ow_tear_down();
 }
 
 /* ---- removals ------------------------------------------------------------------------------- */
@@ -605,6 +623,7 @@ static const struct unit_case cases[] = {
     {"records are Kafka's", test_kafka_records},
     {"groups are spread as Kafka does", test_partition},
     {"a commit has to fit into a batch", test_too_large},
+    {"where a NUL takes one byte", test_nul_is_one_byte},
     {"invented groups leave room for others", test_no_room},
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
