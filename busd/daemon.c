@@ -474,7 +474,7 @@ static int
 start_cleaner(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-cleaner",
-        .priority = PRIORITY_IDLE,
+        .priority = PRIORITY_LOW,
         .tick = clean,
         .context = d,
         .jobs_max = 1};

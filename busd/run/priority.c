@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 }; /* ioprio_set(2) */
+enum { PATIENT_SLICES = 3, NICE_MAX = 19 };
 
 /* struct sched_attr of sched_setattr(2), which glibc has only since 2.41. */
 struct scheduling {
@@ -22,32 +23,40 @@ struct scheduling {
 
 /* A thread with a shorter time slice may interrupt one with a longer. Older kernels say that the
  * slice is 0. */
-static int
-be_patient(void)
+static void
+be_patient(struct scheduling *own)
 {
-    struct scheduling own = {.size = sizeof own};
-    if (syscall(SYS_sched_getattr, 0, &own, sizeof own, 0) < 0)
-        return err_sys(errno, "ask for the time slice");
-    if (own.policy != SCHED_OTHER || own.runtime_ns == 0)
-        return 0;
-    own.runtime_ns *= 3;
-    return syscall(SYS_sched_setattr, 0, &own, 0) < 0 ? err_sys(errno, "set the time slice") : 0;
+    if (own->policy == SCHED_OTHER)
+        own->runtime_ns *= PATIENT_SLICES;
 }
 
-static int
-be_idle(void)
+/* Not SCHED_IDLE: the kernel takes a processor with such a thread for idle and sends it whoever
+ * wakes up, also while it is in a system call, or taken away by the host of a virtual machine. */
+static void
+be_nice(struct scheduling *own)
 {
-    struct sched_param none = {0};
-    if (sched_setscheduler(0, SCHED_IDLE, &none) < 0 ||
-        syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0)
-        return err_sys(errno, "lower the priority");
-    return 0;
+    if (own->policy != SCHED_IDLE)
+        own->policy = SCHED_BATCH;
+    own->nice = NICE_MAX;
+    own->priority = 0;
 }
 
 int
 priority_lower(enum priority priority)
 {
+    struct scheduling own = {.size = sizeof own};
     if (priority == PRIORITY_NORMAL)
         return 0;
-    return priority == PRIORITY_PATIENT ? be_patient() : be_idle();
+    if (syscall(SYS_sched_getattr, 0, &own, sizeof own, 0) < 0)
+        return err_sys(errno, "ask for the priority");
+    if (priority == PRIORITY_PATIENT && (own.policy != SCHED_OTHER || own.runtime_ns == 0))
+        return 0;
+    be_patient(&own);
+    if (priority == PRIORITY_LOW)
+        be_nice(&own);
+    if (syscall(SYS_sched_setattr, 0, &own, 0) < 0 ||
+        (priority == PRIORITY_LOW &&
+            syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0))
+        return err_sys(errno, "lower the priority");
+    return 0;
 }

@@ -10,8 +10,9 @@ enum priority {
     /* Its full share of the processor, so others may depend on it; but a thread that wakes up goes
      * first. As PRIORITY_NORMAL before Linux 6.12. */
     PRIORITY_PATIENT,
-    /* Only what nobody else wants, of processor and disk. */
-    PRIORITY_IDLE,
+    /* As that, but of the processor a share of 1.5 % against another thread, and of the disk what
+     * nobody else wants. */
+    PRIORITY_LOW,
 };
 
 /** Lowers the priority from that which busd was started with. 0 or a failure. Blocks: no. */

@@ -79,7 +79,7 @@ keep_rate(struct clean_job *job, size_t bytes)
 void
 clean_throttle(struct clean_job *job, size_t bytes)
 {
-    /* The lowest priority is a small share, not the last place: now and then the kernel prefers the
+    /* A low priority is a small share, not the last place: now and then the kernel prefers the
      * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
     cpu_step_aside(&job->kept_steps);
     keep_pace(job, bytes);

@@ -3,7 +3,7 @@
  *
  *   the keeper  chooses a partition and writes down a job: which segments, how far (clean_plan.c);
  *   the cleaner reads, and writes new segments under other names; it holds no lock and touches no
- *               struct of the log, so it may run at the lowest priority (clean_run.c);
+ *               struct of the log, so it may run at a low priority (clean_run.c);
  *   the keeper  puts the new segments in the place of the old ones (clean_swap.c).
  *
  * A job belongs to the hand that its state names.

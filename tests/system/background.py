@@ -81,9 +81,11 @@ def priorities():
         compact(bus)
         tasks = pathlib.Path(f"/proc/{bus.busd.pid}/task")
         threads = {(task / "comm").read_text().strip(): task for task in tasks.iterdir()}
-        assert os.sched_getscheduler(int(threads["busd-cleaner"].name)) == os.SCHED_IDLE
+        cleaner = int(threads["busd-cleaner"].name)
+        assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
+        assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
         usual = slice_ns(tasks / str(bus.busd.pid))
-        for name in ("busd-keeper", "busd-remover"):
+        for name in ("busd-keeper", "busd-remover", "busd-cleaner"):
             harness.until(lambda name=name: slice_ns(threads[name]) > usual, f"{name} is patient")
 
 
