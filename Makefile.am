@@ -695,6 +695,7 @@ libbusctl_la_SOURCES = \
 	tools/busctl/topic_compact.c \
 	tools/busctl/topic_create.c \
 	tools/busctl/topic_delete.c \
+	tools/busctl/topic_delete_records.c \
 	tools/busctl/topic_describe.c \
 	tools/busctl/topic_list.c \
 	tools/busctl/topic_offsets.c \

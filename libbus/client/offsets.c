@@ -169,6 +169,10 @@ delete_refused(struct bus *bus, const char *topic, int32_t partition, int64_t of
     int64_t deadline_ns)
 {
     struct bus_partition_state state;
+    if (wire == BUS_ERR_POLICY_VIOLATION)
+        return err_set(BUS_ERR_POLICY_VIOLATION,
+            "%s-%d: records go by compaction alone there: the topic's cleanup.policy lacks delete",
+            topic, partition);
     bool outside = wire == BUS_ERR_OFFSET_OUT_OF_RANGE;
     if (!outside || state_by_asking(bus, topic, partition, deadline_ns, &state) < 0)
         return partition_refused(topic, partition, wire);

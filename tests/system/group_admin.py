@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl group, and topic offsets: what users see of groups, and what they may do with them."""
+"""busctl group, topic offsets and delete-records: what users see of groups and offsets, and what they may do with them."""
 
 import struct
 import time
@@ -156,7 +156,7 @@ def reset_places():
         expected = 10 if offset is None else offset
         assert set(committed("placer").values()) == {expected}, (target, done)
         if offset is None:
-            assert "2 of 2 partitions" in done.stderr and "behind the log end" in done.stderr, done
+            assert "2 of 2 partitions" in done.stderr and "past the log end" in done.stderr, done
     rows = reset("placer", "placed:1", "--to", "offset", "3")
     assert rows == [
         {
@@ -410,6 +410,48 @@ def offsets():
     assert "NEWEST TIME" in text and text.count("\n") == 5, text
 
 
+def starts(topic):
+    return [row["start_offset"] for row in bus.json("topic", "offsets", topic)]
+
+
+def records_deleted():
+    create("aging", 3)
+    (row,) = bus.json("topic", "delete-records", "aging:1", "--before", "offset", "4", "--dry-run")
+    assert (row["old_start"], row["new_start"], row["done"]) == (0, 4, False) and starts("aging") == [0, 0, 0]
+    (row,) = bus.json("topic", "delete-records", "aging:1", "--before", "offset", "4")
+    assert (row["new_start"], row["end_offset"], row["done"]) == (4, 10, True) and starts("aging") == [0, 4, 0]
+    assert bus.busctl("consume", "-e", "-p", "1", "-f", "%o", "aging").stdout == "456789"
+    bus.busctl("topic", "delete-records", "aging", "--before", "2")
+    assert starts("aging") == [2, 4, 2], "a start does not go back"
+    bus.busctl("topic", "delete-records", "aging:0,2", "--before", "end")
+    assert starts("aging") == [10, 4, 10]
+    # An old record after a young one stays with it.
+    now = int(time.time() * 1000)
+    timed("dated", [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now, now - 3 * HOUR_MS])
+    bus.busctl("topic", "delete-records", "dated", "--before", "time", "-1h")
+    assert starts("dated") == [2]
+
+
+def records_not_deleted():
+    def attempt(*arguments):
+        return bus.busctl("topic", "delete-records", *arguments, check=False)
+
+    create("uneven")
+    bus.busctl("produce", "-p", "0", "uneven", stdin="x\n")
+    fails(attempt("uneven", "--before", "11"), 1, "nothing was deleted", "uneven-1 ends at offset 10")
+    fails(attempt("uneven", "unknown", "--before", "end"), 1, "no topic unknown")
+    fails(attempt("uneven"), 2, "--before is missing")
+    fails(attempt("uneven", "--before", "time", "soon"), 2, "'soon' is no time")
+    for place in ("-1h", "beginning", "shift 3"):
+        fails(attempt("uneven", "--before", place), 2, "write end, offset N or time T")
+    assert starts("uneven") == [0, 0]
+    bus.busctl("topic", "create", "latest", "-c", "cleanup.policy=compact")
+    bus.busctl("produce", "-k", ":", "latest", stdin="a:1\n")
+    done = attempt("latest", "uneven", "--before", "end")
+    assert done.returncode == 1 and "latest-0" in done.stderr and "cleanup.policy lacks delete" in done.stderr, done
+    assert starts("latest") == [0] and starts("uneven") == [11, 10]
+
+
 with bus:
     bus.start()
     for name, function in (
@@ -431,6 +473,8 @@ with bus:
         ("a reset survives a crash of busd", survives),
         ("mistakes are told", mistakes),
         ("topic offsets", offsets),
+        ("topic delete-records", records_deleted),
+        ("what topic delete-records refuses", records_not_deleted),
     ):
         tap.run(name, function)
     tap.done()

@@ -36,6 +36,7 @@ COMMANDS = (
     "group remove-member",
     "group delete-offsets",
     "group delete",
+    "topic delete-records",
     "topic delete",
 )
 QUIET = (

@@ -131,6 +131,20 @@ def question():
     assert done.stderr == "" and "asked" not in names(), done
 
 
+def question_about_records():
+    bus.busctl("topic", "create", "shortened")
+    bus.busctl("produce", "shortened", stdin="a\nb\nc\n")
+    command = ("topic", "delete-records", "shortened", "--before")
+    for answer, code, start in ((b"n\n", 1, 0), (b"y\n", 0, 2)):
+        terminal = Terminal(*command, "2")
+        terminal.until(b"at 2 of 3 offsets? [y/N]")
+        terminal.type(answer)
+        assert terminal.wait()[0] == code
+        assert bus.json("topic", "offsets", "shortened")[0]["start_offset"] == start
+    for unasked in (("2",), ("end", "--dry-run"), ("end", "--yes")):
+        assert Terminal(*command, *unasked).wait() == (0, b""), unasked
+
+
 def reset_is_shown_first():
     """On a terminal nothing is moved before it was seen; elsewhere it is done at once."""
     bus.busctl("topic", "create", "moved")
@@ -188,6 +202,7 @@ with bus:
     tap.run("progress of log verify", progress_of_verify)
     tap.run("progress of topic compact", progress_of_compact)
     tap.run("the question before deleting", question)
+    tap.run("the question before deleting records", question_about_records)
     tap.run("the question before deleting groups and offsets", question_about_groups)
     tap.run("a reset of a group is shown first", reset_is_shown_first)
     tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())

@@ -115,9 +115,8 @@ const struct command command_acl_list = {
 static bool
 confirmed(void)
 {
-    char answer[16] = "";
-    fputs("Remove every access rule that matches? [y/N] ", stderr);
-    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+    fputs("Remove every access rule that matches", stderr);
+    return ctl_agrees();
 }
 
 static int

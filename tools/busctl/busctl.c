@@ -172,6 +172,14 @@ ctl_is_watched(void)
     return isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
 }
 
+bool
+ctl_agrees(void)
+{
+    char answer[16] = "";
+    fputs("? [y/N] ", stderr);
+    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+}
+
 int
 ctl_flush(const struct ctl *ctl)
 {

@@ -55,6 +55,9 @@ int ctl_connect(const struct ctl *ctl, struct bus **bus);
 /** Whether somebody sits at a terminal and can be asked. */
 bool ctl_is_watched(void);
 
+/** Ends the question that was begun on stderr, and waits for the answer: true for "y" and "yes". */
+bool ctl_agrees(void);
+
 /** As ctl_connect(), with the settings of `config`, which gets --socket. */
 int ctl_connect_as(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
 

@@ -19,12 +19,10 @@ static const char *const examples[] = {
 static bool
 confirmed(char **groups)
 {
-    char answer[16] = "";
     fputs("Delete with all that they have committed:", stderr);
     for (; *groups; groups++)
         fprintf(stderr, " %s", *groups);
-    fputs("? [y/N] ", stderr);
-    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+    return ctl_agrees();
 }
 
 static int

@@ -20,12 +20,10 @@ static const char *const examples[] = {
 static bool
 confirmed(const char *group, const struct bus_commit_change *changes, size_t count)
 {
-    char answer[16] = "";
     fprintf(stderr, "Forget what group %s has committed for", group);
     for (size_t i = 0; i < count; i++)
         fprintf(stderr, " %s-%d", changes[i].topic, changes[i].partition);
-    fputs("? [y/N] ", stderr);
-    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+    return ctl_agrees();
 }
 
 /** Those of the places that the group has committed for; how many. */

@@ -13,7 +13,6 @@ enum { OPT_TO = OPT_LONG, OPT_DRY_RUN, OPT_EXECUTE };
 
 /** A partition to be moved. */
 struct move {
-    struct target_place place;
     int64_t offset; /* where to; -1: it stays */
     enum target_found found;
     int32_t error; /* why busd did not do it; 0 it did, or was not asked */
@@ -27,7 +26,8 @@ struct reset {
     struct bus *bus;
     struct bus_commits *commits; /* owned */
     struct places places;
-    struct move *moves; /* owned; of each of the places */
+    struct target_place *known; /* owned; of each of the places */
+    struct move *moves;         /* owned; the same */
 };
 
 static const struct opt_row options[] = {
@@ -97,38 +97,6 @@ list_places(struct ctl *ctl, struct reset *reset, char **topics)
     return code;
 }
 
-/** Asks for the ends of all places, and for the offsets by time if wanted. */
-static int
-look_up(struct ctl *ctl, struct reset *reset)
-{
-    size_t count = reset->places.count;
-    size_t kinds = reset->target.kind == TARGET_TIME ? 3 : 2;
-    const int64_t times[] = {BUS_OFFSET_BEGINNING, BUS_OFFSET_END, reset->target.value};
-    struct bus_offset_query *queries = calloc(count, kinds * sizeof *queries);
-    reset->moves = calloc(count, sizeof *reset->moves);
-    if (!queries || !reset->moves) {
-        free(queries);
-        return ctl_no_memory(ctl);
-    }
-    for (size_t i = 0; i < kinds * count; i++)
-        queries[i] = (struct bus_offset_query){.topic = reset->places.rows[i % count].topic,
-            .partition = reset->places.rows[i % count].partition,
-            .timestamp_ms = times[i / count]};
-    int rc = bus_offsets_find(reset->bus, queries, kinds * count);
-    int code = rc < 0 ? ctl_fail_bus(ctl, rc, reset->group) : CTL_OK;
-    for (size_t i = 0; code == CTL_OK && i < kinds * count; i++)
-        if (queries[i].error)
-            code = ctl_fail(ctl, "%s-%d: %s", queries[i].topic, queries[i].partition,
-                bus_err_text(queries[i].error));
-    for (size_t i = 0; i < count; i++)
-        reset->moves[i].place = (struct target_place){.committed = -1,
-            .log_start = queries[i].offset,
-            .log_end = queries[count + i].offset,
-            .at_time = kinds == 3 ? queries[2 * count + i].offset : -1};
-    free(queries);
-    return code;
-}
-
 static void
 take_commits(struct reset *reset)
 {
@@ -138,7 +106,7 @@ take_commits(struct reset *reset)
         const struct bus_place *found = bsearch(
             &wanted, reset->places.rows, reset->places.count, sizeof wanted, places_compare);
         if (found)
-            reset->moves[found - reset->places.rows].place.committed = row.offset;
+            reset->known[found - reset->places.rows].committed = row.offset;
     }
 }
 
@@ -160,7 +128,7 @@ warn(struct ctl *ctl, const struct reset *reset)
         ctl_note(ctl, "%zu of %zu partitions: the offset is before the log start, which is taken",
             counts[TARGET_BELOW], reset->places.count);
     if (counts[TARGET_ABOVE] > 0)
-        ctl_note(ctl, "%zu of %zu partitions: the offset is behind the log end, which is taken",
+        ctl_note(ctl, "%zu of %zu partitions: the offset is past the log end, which is taken",
             counts[TARGET_ABOVE], reset->places.count);
     if (counts[TARGET_NOTHING] > 0)
         ctl_note(ctl, "%zu of %zu partitions: nothing is committed that could be shifted",
@@ -207,12 +175,13 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < reset->places.count; i++) {
         const struct move *move = &reset->moves[i];
+        const struct target_place *place = &reset->known[i];
         out_object(ctl->out, NULL);
         out_text(ctl->out, "topic", reset->places.rows[i].topic);
         out_integer(ctl->out, "partition", reset->places.rows[i].partition);
-        out_offset(ctl->out, "committed", move->place.committed);
+        out_offset(ctl->out, "committed", place->committed);
         out_offset(ctl->out, "new_offset", move->offset);
-        out_offset(ctl->out, "new_lag", move->offset < 0 ? -1 : move->place.log_end - move->offset);
+        out_offset(ctl->out, "new_lag", move->offset < 0 ? -1 : place->log_end - move->offset);
         out_boolean(ctl->out, "done", executed && move->offset >= 0 && !move->error);
         out_text(ctl->out, "remark", *remark(move) ? remark(move) : NULL);
         out_end(ctl->out);
@@ -238,13 +207,16 @@ reset_open(struct ctl *ctl, struct reset *reset, char **topics)
         return ctl_fail_bus(ctl, rc, reset->group);
     code = list_places(ctl, reset, topics);
     if (code == CTL_OK)
-        code = look_up(ctl, reset);
+        code = places_survey(ctl, reset->bus, &reset->places, &reset->target, &reset->known);
     if (code != CTL_OK)
         return code;
+    reset->moves = calloc(reset->places.count, sizeof *reset->moves);
+    if (!reset->moves)
+        return ctl_no_memory(ctl);
     take_commits(reset);
     for (size_t i = 0; i < reset->places.count; i++) {
         struct move *move = &reset->moves[i];
-        move->found = target_resolve(&reset->target, &move->place, &move->offset);
+        move->found = target_resolve(&reset->target, &reset->known[i], &move->offset);
     }
     warn(ctl, reset);
     bool execute = reset->execute || (!reset->dry_run && !has_terminal());
@@ -311,6 +283,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = reset_open(ctl, &reset, arguments + 1);
         bus_commits_free(&reset.commits);
         places_fini(&reset.places);
+        free(reset.known);
         free(reset.moves);
         bus_close(&reset.bus);
     }

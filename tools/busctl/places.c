@@ -136,6 +136,49 @@ places_add(struct ctl *ctl, struct bus *bus, struct places *places, const char *
     return add_topic(ctl, bus, places, name, text[length] ? text + length + 1 : NULL);
 }
 
+int
+places_ask(struct ctl *ctl, struct bus *bus, const struct places *places, const int64_t *times,
+    size_t time_count, struct bus_offset_query **queries)
+{
+    size_t count = places->count;
+    *queries = calloc(count + 1, time_count * sizeof **queries);
+    if (!*queries)
+        return ctl_no_memory(ctl);
+    for (size_t i = 0; i < time_count * count; i++)
+        (*queries)[i] = (struct bus_offset_query){.topic = places->rows[i % count].topic,
+            .partition = places->rows[i % count].partition,
+            .timestamp_ms = times[i / count]};
+    int rc = bus_offsets_find(bus, *queries, time_count * count);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
+}
+
+int
+places_survey(struct ctl *ctl, struct bus *bus, const struct places *places,
+    const struct target *target, struct target_place **found)
+{
+    /* The end before the time: it stands in when no record is that young, and must not be past
+     * one that comes in between. */
+    const int64_t times[] = {BUS_OFFSET_BEGINNING, BUS_OFFSET_END, target->value};
+    bool by_time = target->kind == TARGET_TIME;
+    size_t count = places->count, time_count = by_time ? 3 : 2;
+    struct bus_offset_query *queries;
+    *found = calloc(count + 1, sizeof **found);
+    if (!*found)
+        return ctl_no_memory(ctl);
+    int code = places_ask(ctl, bus, places, times, time_count, &queries);
+    for (size_t i = 0; code == CTL_OK && i < time_count * count; i++)
+        if (queries[i].error)
+            code = ctl_fail(ctl, "%s-%d: %s", queries[i].topic, queries[i].partition,
+                bus_err_text(queries[i].error));
+    for (size_t i = 0; code == CTL_OK && i < count; i++)
+        (*found)[i] = (struct target_place){.committed = -1,
+            .log_start = queries[i].offset,
+            .log_end = queries[count + i].offset,
+            .at_time = by_time ? queries[2 * count + i].offset : -1};
+    free(queries);
+    return code;
+}
+
 void
 places_fini(struct places *places)
 {

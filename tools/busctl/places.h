@@ -5,6 +5,7 @@
 #define BUSCTL_PLACES_H
 
 #include "busctl/busctl.h"
+#include "busctl/target.h"
 
 /**
  * Marks the partitions of a list as in "0,2-5" in `wanted`, which has room for all `partitions`;
@@ -26,6 +27,20 @@ struct places {
  * telling; places_fini() in any case.
  */
 int places_add(struct ctl *ctl, struct bus *bus, struct places *places, const char *text);
+
+/**
+ * Asks for each of `times`, as bus_offsets_find() takes them, in all places. `*queries` is the
+ * caller's in any case: time by time, in each the places in order. Exit code after telling.
+ */
+int places_ask(struct ctl *ctl, struct bus *bus, const struct places *places, const int64_t *times,
+    size_t time_count, struct bus_offset_query **queries);
+
+/**
+ * What target_resolve() needs to know of each place, with nothing committed. `*found` is the
+ * caller's in any case. A place that does not answer fails all. Exit code after telling.
+ */
+int places_survey(struct ctl *ctl, struct bus *bus, const struct places *places,
+    const struct target *target, struct target_place **found);
 
 /** Whether the partition is one of them. */
 bool places_have(const struct places *places, const char *topic, int32_t partition);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where `group reset` moves offsets to.
+ * A place in a partition as people name it: where `group reset` moves offsets to, and
+ * `topic delete-records` the start.
  */
 #ifndef BUSCTL_TARGET_H
 #define BUSCTL_TARGET_H
@@ -41,7 +42,7 @@ struct target_place {
 enum target_found {
     TARGET_FOUND,
     TARGET_BELOW,   /* was before the log start, and is that now */
-    TARGET_ABOVE,   /* was behind the end, and is that now */
+    TARGET_ABOVE,   /* was past the end, and is that now */
     TARGET_YOUNGER, /* no record is that young: the end */
     TARGET_NOTHING, /* nothing is committed that could be shifted */
 };

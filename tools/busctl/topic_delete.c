@@ -24,16 +24,13 @@ has_offsets(char **topics)
     return *topics != NULL;
 }
 
-/** Asks whoever sits at the terminal; true for "y" and "yes". */
 static bool
 confirmed(char **topics)
 {
-    char answer[16] = "";
     fputs("Delete with all records:", stderr);
     for (; *topics; topics++)
         fprintf(stderr, " %s", *topics);
-    fputs("? [y/N] ", stderr);
-    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+    return ctl_agrees();
 }
 
 static int

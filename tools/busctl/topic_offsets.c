@@ -28,22 +28,18 @@ static const char *const examples[] = {
     NULL,
 };
 
+static size_t
+kinds_of(const struct look *look)
+{
+    return look->has_time ? KINDS : KINDS - 1;
+}
+
 static int
 ask(struct ctl *ctl, struct bus *bus, struct look *look)
 {
     const int64_t times[KINDS] = {
         BUS_OFFSET_BEGINNING, BUS_OFFSET_END, BUS_OFFSET_MAX_TIME, look->time_ms};
-    size_t count = look->places.count;
-    size_t kinds = look->has_time ? KINDS : KINDS - 1;
-    look->queries = calloc(count + 1, KINDS * sizeof *look->queries);
-    if (!look->queries)
-        return ctl_no_memory(ctl);
-    for (size_t i = 0; i < kinds * count; i++)
-        look->queries[i] = (struct bus_offset_query){.topic = look->places.rows[i % count].topic,
-            .partition = look->places.rows[i % count].partition,
-            .timestamp_ms = times[i / count]};
-    int rc = bus_offsets_find(bus, look->queries, kinds * count);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
+    return places_ask(ctl, bus, &look->places, times, kinds_of(look), &look->queries);
 }
 
 /** No record, no time. */
@@ -59,9 +55,9 @@ put_time(struct out *out, const char *key, int64_t time_ms)
 static int
 put_row(struct ctl *ctl, const struct look *look, size_t index)
 {
-    const struct bus_offset_query *of[KINDS];
+    const struct bus_offset_query *of[KINDS] = {0};
     int32_t error = 0;
-    for (size_t i = 0; i < KINDS; i++) {
+    for (size_t i = 0; i < kinds_of(look); i++) {
         of[i] = &look->queries[i * look->places.count + index];
         error = error ? error : of[i]->error;
     }
