@@ -12,6 +12,7 @@ import tap
 
 PROMPT = b"tour> "
 BENCH_PATIENCE_S = 300.0
+NOTES = "busctl: (consume: group billing, generation|group reset: nothing was changed)"
 
 
 class Shell:
@@ -68,8 +69,8 @@ class Shell:
 def lines():
     """The commands of the tour behind the one that sets PATH."""
     text = (harness.SOURCE / "README.md").read_text()
-    block = re.search(r"## A tour of 60 seconds\n.*?\n\n((?:    [^\n]*\n|\n)+)", text, re.S)[1]
-    commands = [line.strip() for line in block.splitlines() if line.strip()]
+    section = re.search(r"## A tour of 60 seconds\n(.*?)\n## ", text, re.S)[1]
+    commands = [line.strip() for line in section.splitlines() if line.startswith("    ")]
     assert commands[0].startswith("export PATH=") and len(commands) > 10, commands
     return commands[1:]
 
@@ -97,6 +98,7 @@ def tour(bus):
             # Two processes that spin need two processors at once, which others may want as well.
             short = line.replace("busctl bench latency", "busctl bench latency --runs 1 --count 1000")
             said = shell.type(short, harness.PATIENCE_S if short == line else BENCH_PATIENCE_S)
+            said = re.sub(NOTES, "", said)
             assert "busctl: " not in said and "busd: " not in said and "bash: " not in said, said
             if line.startswith("busctl consume -o end"):
                 # A reader's eye is slower than the follower; here it gets its time.
@@ -105,6 +107,8 @@ def tour(bus):
         shell.type("kill %busd")
         shell.until(b" ended")
         assert b"nobody -> again" in shell.shown, shell.shown
+        assert re.search(rb"\nlag: +1\r", shell.shown), shell.shown
+        assert b"\ncake costs 4\r\ntea costs 3\r" in shell.shown and b"tea costs 2" not in shell.shown
     finally:
         shell.close()
         bus.forget_shared_memory()
