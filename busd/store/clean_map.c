@@ -58,7 +58,7 @@ load_word(const uint8_t *p, size_t bytes)
 
 /* The kind goes into the secret, so that a producer id is never taken for a key. */
 void
-clean_hash(
+clean_siphash(
     const uint64_t secret[2], enum clean_key kind, const void *key, size_t bytes, uint64_t out[2])
 {
     uint64_t k0 = secret[0] ^ (uint64_t)kind, k1 = secret[1];
@@ -116,7 +116,7 @@ struct clean_hash
 clean_map_hash(const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes)
 {
     struct clean_hash hash;
-    clean_hash(map->secret, kind, key, bytes, hash.words);
+    clean_siphash(map->secret, kind, key, bytes, hash.words);
     /* Most searches end within three slots, which lie in two cache lines. */
     const struct clean_slot *home = &map->slots[home_of(map, hash)];
     __builtin_prefetch(home);

@@ -62,7 +62,7 @@ bool clean_map_put(struct clean_map *map, struct clean_hash key, int64_t offset)
 int64_t clean_map_get(const struct clean_map *map, struct clean_hash key);
 
 /** SipHash-2-4 with a result of 128 bits. */
-void clean_hash(
+void clean_siphash(
     const uint64_t secret[2], enum clean_key kind, const void *key, size_t bytes, uint64_t out[2]);
 
 #endif

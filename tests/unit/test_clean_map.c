@@ -13,14 +13,14 @@ test_vectors(void)
     const uint64_t secret[2] = {UINT64_C(0x0706050403020100), UINT64_C(0x0f0e0d0c0b0a0908)};
     const uint8_t input[1] = {0};
     uint64_t hash[2];
-    clean_hash(secret, CLEAN_KEY_RECORD, input, 0, hash);
+    clean_siphash(secret, CLEAN_KEY_RECORD, input, 0, hash);
     CU_ASSERT_EQUAL(hash[0], UINT64_C(0xe6a825ba047f81a3));
     CU_ASSERT_EQUAL(hash[1], UINT64_C(0x930255c71472f66d));
-    clean_hash(secret, CLEAN_KEY_RECORD, input, 1, hash);
+    clean_siphash(secret, CLEAN_KEY_RECORD, input, 1, hash);
     CU_ASSERT_EQUAL(hash[0], UINT64_C(0x44af996bd8c187da));
     CU_ASSERT_EQUAL(hash[1], UINT64_C(0x45fc229b11597634));
     uint64_t other[2];
-    clean_hash(secret, CLEAN_KEY_PRODUCER, input, 1, other);
+    clean_siphash(secret, CLEAN_KEY_PRODUCER, input, 1, other);
     CU_ASSERT(other[0] != hash[0] && other[1] != hash[1]);
 }
 
