@@ -407,6 +407,13 @@ report(const char *name, const struct figures *figures)
     fflush(stdout);
 }
 
+/** Two-sided, 95 %: the first terms of Abramowitz and Stegun 26.7.5; 2.26 for 9 degrees. */
+static double
+student_t(double degrees)
+{
+    return 1.960 + 2.372 / degrees + 2.823 / (degrees * degrees);
+}
+
 /** The geometric mean of ratios whose logarithms these are, and where it is at 95 %. */
 static void
 report_ratio(const char *name, const double *logs, int count)
@@ -417,8 +424,7 @@ report_ratio(const char *name, const double *logs, int count)
     double mean = sum / count;
     for (int i = 0; i < count; i++)
         squares += (logs[i] - mean) * (logs[i] - mean);
-    /* Student's t for ten rounds; for many it is 1.96. */
-    double error = 2.26 * sqrt(squares / (count - 1) / count);
+    double error = student_t(count - 1) * sqrt(squares / (count - 1) / count);
     printf("; %s %.2f (%.2f to %.2f)", name, exp(mean), exp(mean - error), exp(mean + error));
 }
 
