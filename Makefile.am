@@ -843,6 +843,7 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_client_lane.c \
 	tests/unit/test_client_member.c \
 	tests/unit/test_client_producer.c \
+	tests/unit/test_client_retries.c \
 	tests/unit/test_client_settings.c \
 	tests/unit/test_clock.c \
 	tests/unit/test_cluster.c \
@@ -910,7 +911,9 @@ tests_unit_unit_SOURCES = \
 	tests/unit/test_walltime.c \
 	tests/unit/test_wire.c \
 	tests/unit/test_worker.c \
-	tests/unit/unit.h
+	tests/unit/unit.h \
+	tests/unit/writes.c \
+	tests/unit/writes.h
 
 TESTS += tests/unit/cxx_headers.sh
 EXTRA_DIST += tests/unit/cxx_headers.cc tests/unit/cxx_headers.sh tests/unit/threads.sh

@@ -513,7 +513,7 @@ def static_leader_looks_on():
 
 def refused_members():
     with harness.Bus() as bus:
-        started(bus, group_max_size=2)
+        started(bus, group_max_size=2, group_max_session_timeout_ms=600000)
         topic(bus)
         members = [subscribed(bus, "partition.assignment.strategy=range") for _ in range(2)]
         settle(lambda: members[0].generation() == members[1].generation() > 0, *members)
@@ -528,10 +528,12 @@ def refused_members():
         until_refused(
             hasty, "INVALID_SESSION_TIMEOUT", "session.timeout.ms=100", "group.min.session.timeout.ms"
         )
+        lazy = subscribed(bus, "session.timeout.ms=600001", "group.id=l")
+        until_refused(lazy, "INVALID_SESSION_TIMEOUT", "group.max.session.timeout.ms")
         silent = Member(bus, "session.timeout.ms=500", "heartbeat.interval.ms=500")
         silent.refused("subscribe t", "INVALID_CONFIG", "heartbeat.interval.ms=500", "session.timeout.ms=500")
         settle(lambda: members[0].owned, *members)
-        for member in (full, mixed, hasty):
+        for member in (full, mixed, hasty, lazy):
             member.end()
 
 

@@ -11,12 +11,11 @@
 #include "shm/fill.h"
 #include "shm/lock.h"
 #include "unit/unit.h"
+#include "unit/writes.h"
 
 #include <errno.h>
 #include <string.h>
 #include <sys/resource.h>
-#include <sys/syscall.h>
-#include <sys/uio.h>
 #include <unistd.h>
 
 enum { SEGMENT_BYTES = 256 * 1024, LARGE_BYTES = 40000, PAGE_BYTES = 4096 };
@@ -24,21 +23,6 @@ enum { SEGMENT_BYTES = 256 * 1024, LARGE_BYTES = 40000, PAGE_BYTES = 4096 };
 static struct shm_fixture fixture;
 static struct shm_partition writer, reader;
 static struct cursor cursor;
-static int writes;          /* calls of pwritev() */
-static int write_errnum;    /* they fail with it; 0: they work */
-static ssize_t write_short; /* this many bytes are missing from what they write */
-
-/* In the place of the C library's, to see the calls. */
-ssize_t
-pwritev(int fd, const struct iovec *parts, int count, off_t at)
-{
-    writes++;
-    if (write_errnum) {
-        errno = write_errnum;
-        return -1;
-    }
-    return syscall(SYS_pwritev, fd, parts, count, at, 0) - write_short;
-}
 
 static int64_t
 in_ms(int64_t ms)
@@ -51,8 +35,7 @@ set_up(uint32_t flags)
 {
     struct shm_fixture_options options = {
         .flags = flags, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = SEGMENT_BYTES};
-    writes = write_errnum = 0;
-    write_short = 0;
+    writes = (struct writes){0};
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fixture, &options), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
@@ -113,13 +96,13 @@ test_ways(void)
     struct append_result result;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     CU_ASSERT_EQUAL(append('a', 10, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 0);
+    CU_ASSERT_EQUAL(writes.count, 0);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 1);
+    CU_ASSERT_EQUAL(writes.count, 1);
     CU_ASSERT_EQUAL(append('c', LARGE_BYTES, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 2);
+    CU_ASSERT_EQUAL(writes.count, 2);
     CU_ASSERT_EQUAL(append('d', 10, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 2);
+    CU_ASSERT_EQUAL(writes.count, 2);
     CU_ASSERT_EQUAL(result.base_offset, 3);
     expect(0, 'a', 10);
     expect(1, 'b', 10);
@@ -134,11 +117,11 @@ test_no_flush_no_write(void)
     struct append_result result;
     set_up(0);
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 0);
+    CU_ASSERT_EQUAL(writes.count, 0);
     tear_down();
     set_up(SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_MEMORY);
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes, 0);
+    CU_ASSERT_EQUAL(writes.count, 0);
     tear_down();
 }
 
@@ -152,7 +135,7 @@ test_log_append_time(void)
     for (int i = 0; i < 2; i++) {
         int64_t before_ms = clock_wall_ms();
         CU_ASSERT_EQUAL(append('a', i == 0 ? 10 : LARGE_BYTES, true, &result), APPEND_DONE);
-        CU_ASSERT_EQUAL(writes, i + 1);
+        CU_ASSERT_EQUAL(writes.count, i + 1);
         CU_ASSERT(result.log_append_time_ms >= before_ms);
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &bytes, &header), CURSOR_BATCH);
         CU_ASSERT_EQUAL(header.max_timestamp, result.log_append_time_ms);
@@ -169,14 +152,14 @@ test_failed_write(void)
     const uint8_t *bytes;
     struct batch_header header;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    write_errnum = EIO;
+    writes.errnum = EIO;
     CU_ASSERT(append('a', 10, true, &result) < 0);
-    write_errnum = ENOSPC;
+    writes.errnum = ENOSPC;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
-    write_errnum = 0;
-    write_short = 1;
+    writes.errnum = 0;
+    writes.missing = 1;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
-    write_short = 0;
+    writes.missing = 0;
     CU_ASSERT_EQUAL(cursor_next(&cursor, &bytes, &header), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
@@ -198,7 +181,7 @@ test_limit_on_file_sizes(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
     CU_ASSERT_EQUAL(append('a', LARGE_BYTES, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
-    CU_ASSERT_EQUAL(writes, 0);
+    CU_ASSERT_EQUAL(writes.count, 0);
     expect(0, 'a', LARGE_BYTES);
     tear_down();
 }

@@ -161,6 +161,38 @@ test_middle_of_a_batch(void)
     tear_down();
 }
 
+/* Record n has the time 1000 + n. */
+static bool
+find_by_time(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    const struct list_offsets_request *wanted = request->message;
+    if (request->api->key != API_LIST_OFFSETS || wanted->topics[0].partitions[0].timestamp < 0)
+        return false;
+    int64_t offset = wanted->topics[0].partitions[0].timestamp - 1000;
+    struct list_offsets_response_topic_partition partition = {.offset = offset < 20 ? offset : -1};
+    struct list_offsets_response_topic topic = {
+        .name = "t", .partitions = &partition, .partitions_count = 1};
+    struct list_offsets_response answer = {.topics = &topic, .topics_count = 1};
+    fake_answer(request, &answer, NULL, 0);
+    return true;
+}
+
+static void
+test_seek_time(void)
+{
+    set_up(NULL);
+    fake.hook = find_by_time;
+    append(20, 0, CODEC_NONE);
+    CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
+    CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, 1013), 0);
+    expect(13, 2, 2);
+    CU_ASSERT_EQUAL(bus_seek_time(consumer, "t", 0, 5000), 0);
+    append(3, 20, CODEC_NONE);
+    expect(20, 3, 1000);
+    tear_down();
+}
+
 static void
 test_headers(void)
 {
@@ -651,6 +683,7 @@ static const struct unit_case cases[] = {
     {"reads what was appended", test_read},
     {"gives no more than max.poll.records", test_most_at_a_poll},
     {"starts in the middle of a batch", test_middle_of_a_batch},
+    {"seeks to a time, or to the end when no record is that young", test_seek_time},
     {"gives headers", test_headers},
     {"refuses calls that cannot be", test_bad_calls},
     {"follows auto.offset.reset", test_out_of_range},

@@ -36,6 +36,7 @@ answer_join(const struct fake_request *request)
         .protocol_name = asked->protocols[0].name,
         .leader = "somebody else",
         .member_id = "me"};
+    CU_ASSERT_EQUAL(asked->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
     fake_answer(request, &answer, NULL, 0);
 }
 

@@ -474,6 +474,33 @@ test_partitioner(void)
     tear_down();
 }
 
+static int32_t
+by_digit(void *context, const char *name, int32_t partitions, const void *key, size_t key_size)
+{
+    (void)context;
+    (void)name;
+    CU_ASSERT_EQUAL(partitions, PARTITIONS);
+    return key_size == 1 ? *(const char *)key - '0' : -1;
+}
+
+static void
+test_partitioner_decides(void)
+{
+    struct bus_message message = message_of("a");
+    struct bus_delivery delivery;
+    set_up_partitions(NULL, false, NULL);
+    bus_producer_partition_by(producer, by_digit, NULL);
+    for (int32_t i = 0; i < PARTITIONS; i++) {
+        char digit = (char)('0' + i);
+        message.key = &digit;
+        message.key_size = 1;
+        CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
+        CU_ASSERT_EQUAL(delivery.partition, i);
+        CU_ASSERT_EQUAL(end_offset_of(i), 1);
+    }
+    tear_down();
+}
+
 static void
 test_bad_records(void)
 {
@@ -733,6 +760,7 @@ static const struct unit_case cases[] = {
     {"stays in a partition for a batch of records without key", test_sticky},
     {"serves several threads at once", test_threads},
     {"asks the application's partitioner", test_partitioner},
+    {"and sends where that says for the key", test_partitioner_decides},
     {"refuses records that cannot be", test_bad_records},
     {"wants keys for a compacted topic", test_keys_of_compacted},
     {"lends room in the log", test_loans},
