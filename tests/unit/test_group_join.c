@@ -234,6 +234,75 @@ test_size_shrinks(void)
     gw_fini(&w);
 }
 
+/** It was given its id while there was room. */
+static void
+test_refused_is_not_waited_for(void)
+{
+    gw_init(&w);
+    w.groups.rules.size_max = 1;
+    gw_join(&w, 1, "range");
+    gw_enter(&w, 0, "range");
+    gw_join(&w, 1, "range");
+    CU_ASSERT_EQUAL(w.clients[1].error, BUS_ERR_GROUP_MAX_SIZE_REACHED);
+    gw_pass(&w, 3000);
+    CU_ASSERT_EQUAL(w.clients[0].generation, 1);
+    CU_ASSERT_PTR_NULL(gw_group(&w)->pending);
+    gw_fini(&w);
+}
+
+static void
+test_types_disagree(void)
+{
+    gw_init(&w);
+    gw_stable(&w, 1);
+    CU_ASSERT_EQUAL(try_join("g", "", "connect", 6000, 1), BUS_ERR_INCONSISTENT_GROUP_PROTOCOL);
+    CU_ASSERT_EQUAL(try_join("g", "", "consumer", 6000, 1), BUS_ERR_MEMBER_ID_REQUIRED);
+    gw_fini(&w);
+}
+
+static void
+test_members_are_not_forgotten(void)
+{
+    gw_init(&w);
+    gw_stable(&w, 1);
+    CU_ASSERT_EQUAL(groups_forget(&w.groups, "g"), BUS_ERR_NON_EMPTY_GROUP);
+    CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
+    gw_fini(&w);
+}
+
+/** Groups that have only given an id end with its session, here in another order than they began.
+ */
+static void
+test_timers_of_many(void)
+{
+    enum { COUNT = 23, STEP_MS = 1000 };
+    struct group_pending *given[COUNT] = {0};
+    const struct group_protocol range = {"range", {NULL, 0}};
+    gw_init(&w);
+    for (int i = 0; i < COUNT; i++) {
+        const char name[] = {(char)('a' + i), '\0'};
+        struct group_join join = {.group_id = name,
+            .member_id = "",
+            .fresh_id = "fresh",
+            .given = &given[i],
+            .client_id = "",
+            .client_host = "",
+            .protocol_type = "consumer",
+            .protocols = &range,
+            .protocol_count = 1,
+            .session_timeout_ms = 6000 + (1 + i * 10 % COUNT) * STEP_MS,
+            .needs_known_id = true};
+        group_join(&w.groups, w.now_ms, &join, &w.clients[11].join);
+    }
+    gw_pass(&w, 6000);
+    for (size_t left = COUNT; left > 0; left--) {
+        CU_ASSERT_EQUAL(w.groups.count, left);
+        gw_pass(&w, STEP_MS);
+    }
+    CU_ASSERT_EQUAL(w.groups.count, 0);
+    gw_fini(&w);
+}
+
 static void
 test_other_limits(void)
 {
@@ -467,9 +536,11 @@ static const struct unit_case cases[] = {
     {"without delay the first member goes on alone", test_no_initial_wait},
     {"the members vote for a protocol that all know", test_vote},
     {"who has no protocol in common stays outside", test_protocols_disagree},
+    {"and so does who speaks another type of protocol", test_types_disagree},
     {"an empty group takes another type", test_empty_group_takes_another_type},
     {"a full group takes nobody", test_size},
     {"a group that is too large now loses who comes last", test_size_shrinks},
+    {"who is refused by a full group is not waited for", test_refused_is_not_waited_for},
     {"groups and bytes are limited", test_other_limits},
     {"who is in stays in though the memory is full", test_full_memory_keeps_members},
     {"names of protocols take memory", test_names_take_memory},
@@ -481,6 +552,8 @@ static const struct unit_case cases[] = {
     {"of two joins of a member the first is told to come again", test_join_twice},
     {"another member leads when the leader has left", test_new_leader},
     {"an emptied group is saved and can be forgotten", test_saved_when_empty},
+    {"one with members cannot", test_members_are_not_forgotten},
+    {"each of many groups ends in its own time", test_timers_of_many},
     {NULL, NULL},
 };
 

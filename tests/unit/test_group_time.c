@@ -304,6 +304,24 @@ test_gone_while_syncing(void)
     gw_fini(&w);
 }
 
+/** JoinGroup v0 has no rebalance timeout. */
+static void
+test_patience_of_old_clients(void)
+{
+    gw_init(&w);
+    w.clients[0].rebalance_timeout_ms = w.clients[1].rebalance_timeout_ms = -1;
+    gw_enter(&w, 0, "range");
+    gw_pass(&w, 3000);
+    gw_sync(&w, 0, "0=a0");
+    gw_enter(&w, 1, "range");
+    gw_pass(&w, w.clients[0].session_timeout_ms - 1);
+    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
+    gw_pass(&w, 1);
+    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_UNKNOWN_MEMBER_ID);
+    CU_ASSERT_EQUAL(w.clients[1].generation, 2);
+    gw_fini(&w);
+}
+
 /* ---- busd itself had stopped ---------------------------------------------------------------- */
 
 static void
@@ -314,8 +332,9 @@ test_stall(void)
     w.now_ms += 3600000;
     groups_tick(&w.groups, w.now_ms);
     CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
+    gw_pass(&w, GROUP_PARDON_MS - GROUP_CALL_MS);
     CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-    gw_pass(&w, GROUP_PARDON_MS + GROUP_CALL_MS);
+    gw_pass(&w, GROUP_CALL_MS + GROUP_CALL_MS);
     CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
     CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
     gw_fini(&w);
@@ -566,6 +585,7 @@ static const struct unit_case cases[] = {
     {"an id goes with the connection that asked for it", test_pending_goes_with_connection},
     {"a connection has a few ids to come back with, the newest", test_few_pending_a_connection},
     {"a rebalance waits as long as the most patient member", test_patience},
+    {"and as long as the session of those who do not say", test_patience_of_old_clients},
     {"who waits for an answer is alive", test_waiting_is_living},
     {"a new member is told after five minutes", test_new_member_waits_not_for_ever},
     {"a new member that joins again waits as long", test_new_member_joins_again},

@@ -169,6 +169,15 @@ test_bytes(void)
         (void)producers_unpack(&copy, damaged.data, damaged.length, 0);
         producers_fini(&copy);
     }
+    /* The first sequence, and the last delta, of the first batch are below zero. */
+    for (size_t n = 5 + 19; n <= 5 + 19 + 4; n += 4) {
+        bytes.data[n] ^= 0x80;
+        producers_init(&copy);
+        CU_ASSERT_EQUAL(
+            producers_unpack(&copy, bytes.data, bytes.length, 0), -BUS_ERR_CORRUPT_MESSAGE);
+        producers_fini(&copy);
+        bytes.data[n] ^= 0x80;
+    }
     /* One producer, which has written nothing. */
     static const uint8_t silent[5 + 19] = {1, 0, 0, 0, 1};
     producers_init(&copy);
