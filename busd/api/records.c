@@ -17,6 +17,9 @@ check_delete(const struct api_request *r, const struct cluster_topic *topic)
             "%s may not delete records of topic %s: its setting access.direct and the access "
             "rules say who may",
             r->peer->name, topic->name);
+    if (cluster_name_internal(topic->name))
+        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
+            "topic %s belongs to busd: nobody else deletes records of it", topic->name);
     if (!settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "delete"))
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "records of topic %s go by compaction alone: its cleanup.policy lacks delete",

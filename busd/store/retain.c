@@ -281,8 +281,10 @@ apply_rules(struct log *log)
         rc = told ? log_move_start(log, offset) : 0;
         if (told && rc == 0)
             trace(TRACE_INFO,
-                "%s-%" PRId32 ": retention removed %zu segments: the log starts at offset %" PRId64,
-                log->topic, log->options.partition, count, log->start_offset);
+                "%s-%" PRId32
+                ": retention removed %zu segment%s: the log starts at offset %" PRId64,
+                log->topic, log->options.partition, count, count == 1 ? "" : "s",
+                log->start_offset);
     }
     log->expired = rc == 0 && is_expired(log, &facts.rules);
     free(facts.segments);

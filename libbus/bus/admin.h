@@ -110,8 +110,9 @@ int bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64
 
 /**
  * Moves the start of a partition to `offset` (BUS_OFFSET_END: everything goes). Records below are
- * no longer served. `log_start_offset` may be NULL. Fails with OFFSET_OUT_OF_RANGE, and with
- * POLICY_VIOLATION when cleanup.policy lacks delete.
+ * no longer served. `log_start_offset` may be NULL. Fails with OFFSET_OUT_OF_RANGE,
+ * POLICY_VIOLATION (cleanup.policy lacks delete) and INVALID_TOPIC_EXCEPTION (a topic of the bus
+ * itself).
  */
 int bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
     int64_t *log_start_offset);

@@ -167,7 +167,8 @@ struct bus_offset_query {
 
 /**
  * Looks for offsets in many partitions with few requests. Returns 0 when busd has answered, also
- * when it refused some: `error` of each query tells.
+ * when it refused some: `error` of each query tells. Those of one partition are answered in their
+ * order.
  */
 int bus_offsets_find(struct bus *bus, struct bus_offset_query *queries, size_t count);
 

@@ -173,6 +173,9 @@ delete_refused(struct bus *bus, const char *topic, int32_t partition, int64_t of
         return err_set(BUS_ERR_POLICY_VIOLATION,
             "%s-%d: records go by compaction alone there: the topic's cleanup.policy lacks delete",
             topic, partition);
+    if (wire == BUS_ERR_INVALID_TOPIC_EXCEPTION)
+        return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
+            "topic %s belongs to busd: nobody else deletes records of it", topic);
     bool outside = wire == BUS_ERR_OFFSET_OUT_OF_RANGE;
     if (!outside || state_by_asking(bus, topic, partition, deadline_ns, &state) < 0)
         return partition_refused(topic, partition, wire);

@@ -27,6 +27,14 @@ by_place(const void *a, const void *b)
 }
 
 static int
+by_place_in_order(const void *a, const void *b)
+{
+    const struct question *left = a, *right = b;
+    int order = by_place(a, b);
+    return order != 0 ? order : (left->query > right->query) - (left->query < right->query);
+}
+
+static int
 by_round(const void *a, const void *b)
 {
     const struct question *left = a, *right = b;
@@ -39,7 +47,7 @@ by_round(const void *a, const void *b)
 static void
 arrange(struct question *questions, size_t count)
 {
-    qsort(questions, count, sizeof *questions, by_place);
+    qsort(questions, count, sizeof *questions, by_place_in_order);
     for (size_t i = 1; i < count; i++)
         if (by_place(&questions[i - 1], &questions[i]) == 0)
             questions[i].round = questions[i - 1].round + 1;

@@ -444,12 +444,14 @@ def records_not_deleted():
     fails(attempt("uneven", "--before", "time", "soon"), 2, "'soon' is no time")
     for place in ("-1h", "beginning", "shift 3"):
         fails(attempt("uneven", "--before", place), 2, "write end, offset N or time T")
+    fails(attempt("uneven", "--before", "time", "99990801140000"), 2, "in the future")
+    bus.busctl("topic", "create", "values", "-c", "cleanup.policy=compact")
+    for how in ("--yes", "--dry-run"):
+        done = attempt("uneven", "values", "--before", "end", how)
+        fails(done, 1, "nothing was deleted", "values-0", "cleanup.policy lacks delete")
+    reset("keeper", "uneven", "--to", "end")
+    fails(attempt("__consumer_offsets", "--before", "end"), 1, "belongs to busd")
     assert starts("uneven") == [0, 0]
-    bus.busctl("topic", "create", "latest", "-c", "cleanup.policy=compact")
-    bus.busctl("produce", "-k", ":", "latest", stdin="a:1\n")
-    done = attempt("latest", "uneven", "--before", "end")
-    assert done.returncode == 1 and "latest-0" in done.stderr and "cleanup.policy lacks delete" in done.stderr, done
-    assert starts("latest") == [0] and starts("uneven") == [11, 10]
 
 
 with bus:

@@ -137,7 +137,7 @@ def question_about_records():
     command = ("topic", "delete-records", "shortened", "--before")
     for answer, code, start in ((b"n\n", 1, 0), (b"y\n", 0, 2)):
         terminal = Terminal(*command, "2")
-        terminal.until(b"at 2 of 3 offsets? [y/N]")
+        terminal.until(b"shortened-0: offsets 0 to 1\r\nDelete these records? [y/N]")
         terminal.type(answer)
         assert terminal.wait()[0] == code
         assert bus.json("topic", "offsets", "shortened")[0]["start_offset"] == start

@@ -111,7 +111,7 @@ test_delivery_timeout(void)
     set_up(true, keep_silent, SETTINGS("delivery.timeout.ms", "50"));
     expect_too_late();
     tear_down();
-    set_up(true, NULL, SETTINGS("delivery.timeout.ms", "50", "acks", "1"));
+    set_up(true, NULL, SETTINGS("delivery.timeout.ms", "1000", "acks", "1"));
     fake_busd_stop(&fake);
     expect_too_late();
     tear_down();

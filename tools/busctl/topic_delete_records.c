@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { OPT_BEFORE = OPT_LONG };
 
@@ -54,19 +55,35 @@ check_ends(struct ctl *ctl, const struct cut *cut)
     return CTL_OK;
 }
 
+/** Deleting what is before offset 0 takes nothing, and is refused for all that a real one is. */
+static int
+check_topics(struct ctl *ctl, const struct cut *cut)
+{
+    const struct bus_place *rows = cut->places.rows;
+    for (size_t i = 0; i < cut->places.count; i++)
+        if ((i == 0 || strcmp(rows[i].topic, rows[i - 1].topic) != 0) &&
+            bus_records_delete(cut->bus, rows[i].topic, rows[i].partition, 0, NULL) < 0)
+            return ctl_fail(ctl, "nothing was deleted: %s", bus_error());
+    return CTL_OK;
+}
+
 /** Where nothing would go there is nothing to ask. */
 static bool
 confirmed(const struct cut *cut)
 {
-    long long going = 0, all = 0;
+    bool any = false;
     for (size_t i = 0; i < cut->places.count; i++) {
-        going += new_start(cut, i) - cut->known[i].log_start;
-        all += cut->known[i].log_end - cut->known[i].log_start;
+        long long from = cut->known[i].log_start, to = new_start(cut, i);
+        if (to == from)
+            continue;
+        fprintf(stderr, "%s-%d: offsets %lld to %lld%s\n", cut->places.rows[i].topic,
+            cut->places.rows[i].partition, from, to - 1,
+            to == cut->known[i].log_end ? ", all that it has" : "");
+        any = true;
     }
-    if (going == 0)
-        return true;
-    fprintf(stderr, "Delete the records at %lld of %lld offsets", going, all);
-    return ctl_agrees();
+    if (any)
+        fputs("Delete these records", stderr);
+    return !any || ctl_agrees();
 }
 
 static int
@@ -98,6 +115,8 @@ cut_all(struct ctl *ctl, struct cut *cut, char **topics)
         code = places_survey(ctl, cut->bus, &cut->places, &cut->target, &cut->known);
     if (code == CTL_OK)
         code = check_ends(ctl, cut);
+    if (code == CTL_OK)
+        code = check_topics(ctl, cut);
     if (code != CTL_OK)
         return code;
     if (!cut->dry_run && !cut->yes && ctl_is_watched() && !confirmed(cut))
@@ -115,12 +134,15 @@ take_target(struct opts *opts, struct cut *cut)
 {
     const char *word = opts->value;
     const char *more = target_wants_more(word) ? opts_more(opts) : NULL;
-    int rc = target_parse(word, more, clock_wall_ms(), &cut->target);
+    int64_t now_ms = clock_wall_ms();
+    int rc = target_parse(word, more, now_ms, &cut->target);
     cut->has_target = true;
     if (rc < 0 && (more || *word == '@'))
         return ctl_usage(opts->ctl, "--before: %s", bus_error());
     if (rc < 0 || cut->target.kind == TARGET_SHIFT || cut->target.kind == TARGET_BEGINNING)
         return ctl_usage(opts->ctl, "--before %s: write end, offset N or time T", word);
+    if (cut->target.kind == TARGET_TIME && cut->target.value > now_ms)
+        return ctl_usage(opts->ctl, "--before: that time is in the future: write end for all");
     return CTL_OK;
 }
 
