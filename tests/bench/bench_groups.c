@@ -135,7 +135,7 @@ static void
 part(int seat, int number)
 {
     kill(seats[seat].process, number);
-    seats[seat].process = 0;
+    seats[seat] = (struct seat){0};
     if (number == SIGKILL)
         atomic_store(&owned[seat], 0);
 }
@@ -231,6 +231,21 @@ run(const char *strategy)
     }
 }
 
+static void
+create_topic(void)
+{
+    struct bus_config *config = bus_config_new();
+    struct bus *bus;
+    set(config, "socket.path", socket_path);
+    if (bus_open(config, &bus) < 0)
+        fail(socket_path);
+    int rc = bus_topic_create(bus, topic, PARTITIONS, NULL, 0);
+    if (rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
+        fail(topic);
+    bus_close(&bus);
+    bus_config_free(&config);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -247,6 +262,7 @@ main(int argc, char **argv)
         return 1;
     printf("topic %s, %d partitions; session.timeout.ms %s, heartbeat.interval.ms %s\n", topic,
         PARTITIONS, session_ms, heartbeat_ms);
+    create_topic();
     run("range");
     run("cooperative-sticky");
     return 0;
