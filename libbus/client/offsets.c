@@ -163,7 +163,7 @@ bus_partition_state(
     return rc;
 }
 
-/* busd's answer has a number and no words: the range is asked for, and left out if that fails. */
+/* busd's answer has a number and no words. A range is asked for, and left out if that fails. */
 static int
 delete_refused(struct bus *bus, const char *topic, int32_t partition, int64_t offset, int16_t wire,
     int64_t deadline_ns)

@@ -187,6 +187,17 @@ answer_open(struct fake_busd *fake, const struct fake_request *request)
         close(fd);
 }
 
+void
+fake_answer_produce(const struct fake_request *request, int code, int64_t offset)
+{
+    struct produce_response_topic_partition partition = {
+        .error_code = (int16_t)code, .base_offset = offset, .log_append_time_ms = -1};
+    struct produce_response_topic topic = {
+        .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
+    struct produce_response response = {.responses = &topic, .responses_count = 1};
+    fake_answer(request, &response, NULL, 0);
+}
+
 static void
 answer_produce(struct fake_busd *fake, const struct fake_request *request)
 {

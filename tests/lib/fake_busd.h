@@ -76,6 +76,9 @@ int fake_busd_start(struct fake_busd *fake);
 void fake_answer(
     const struct fake_request *request, const void *message, const int *fds, int fd_count);
 
+/** For hooks: answers a Produce for partition 0 with an `enum bus_err` and a base offset. */
+void fake_answer_produce(const struct fake_request *request, int code, int64_t offset);
+
 /** For hooks: sends bytes as they are. */
 void fake_send(int fd, const void *bytes, size_t size);
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl group, topic offsets and delete-records: what users see of groups and offsets, and what they may do with them."""
+"""busctl group, topic offsets and delete-records: what users see of offsets, and may do with them."""
 
 import struct
 import time

@@ -33,17 +33,6 @@ static int64_t last_delivered;
 static pthread_mutex_t queueing = PTHREAD_MUTEX_INITIALIZER;
 
 static void
-answer(const struct fake_request *request, int code, int64_t offset)
-{
-    struct produce_response_topic_partition partition = {
-        .error_code = (int16_t)code, .base_offset = offset, .log_append_time_ms = -1};
-    struct produce_response_topic topic = {
-        .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
-    struct produce_response response = {.responses = &topic, .responses_count = 1};
-    fake_answer(request, &response, NULL, 0);
-}
-
-static void
 judge(const struct fake_request *request, struct producer_batch *batch)
 {
     struct producer_batch known;
@@ -51,12 +40,13 @@ judge(const struct fake_request *request, struct producer_batch *batch)
     if (rc == PRODUCERS_DUPLICATE) {
         bool offline = trouble == TROUBLE_REPAIR && repeated == 0;
         repeated++;
-        answer(request, offline ? BUS_ERR_PARTITION_OFFLINE : 0, offline ? -1 : known.base_offset);
+        fake_answer_produce(
+            request, offline ? BUS_ERR_PARTITION_OFFLINE : 0, offline ? -1 : known.base_offset);
         return;
     }
     if (rc < 0) {
         refused++;
-        answer(request, -rc, -1);
+        fake_answer_produce(request, -rc, -1);
         return;
     }
     batch->base_offset = end_offset;
@@ -67,7 +57,7 @@ judge(const struct fake_request *request, struct producer_batch *batch)
     bool late =
         appended == (trouble == TROUBLE_FIRST ? 1 : 3) &&
         (trouble == TROUBLE_FIRST || trouble == TROUBLE_ANSWER || trouble == TROUBLE_REPAIR);
-    answer(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
+    fake_answer_produce(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
 }
 
 static bool
@@ -89,11 +79,11 @@ on_produce(struct fake_busd *busd, const struct fake_request *request)
         .first_sequence = header.base_sequence,
         .last_delta = header.last_offset_delta};
     if (++batches == 1 && trouble == TROUBLE_FIRST) {
-        answer(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
+        fake_answer_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
         return true;
     }
     if (batches == 3 && trouble == TROUBLE_REFUSE) {
-        answer(request, BUS_ERR_MESSAGE_TOO_LARGE, -1);
+        fake_answer_produce(request, BUS_ERR_MESSAGE_TOO_LARGE, -1);
         return true;
     }
     if (batches == 3 && trouble == TROUBLE_FORGET) {
@@ -326,11 +316,11 @@ full_at_first(struct fake_busd *busd, const struct fake_request *request)
     struct batch_header header;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
     if (++batches == 1)
-        answer(request, BUS_ERR_DISK_FULL, -1);
+        fake_answer_produce(request, BUS_ERR_DISK_FULL, -1);
     else if (header.producer_epoch == 0)
-        answer(request, BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
+        fake_answer_produce(request, BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
     else
-        answer(request, 0, header.base_sequence);
+        fake_answer_produce(request, 0, header.base_sequence);
     return true;
 }
 

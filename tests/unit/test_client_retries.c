@@ -22,17 +22,6 @@ static struct bus_producer *producer;
 static struct bus_topic *topic;
 static _Atomic int batches; /* that have come to busd */
 
-static void
-answer(const struct fake_request *request, int16_t code, int64_t offset)
-{
-    struct produce_response_topic_partition partition = {
-        .error_code = code, .base_offset = offset, .log_append_time_ms = -1};
-    struct produce_response_topic row = {
-        .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
-    struct produce_response response = {.responses = &row, .responses_count = 1};
-    fake_answer(request, &response, NULL, 0);
-}
-
 static bool
 keep_silent(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -46,7 +35,7 @@ refuse_for_now(struct fake_busd *busd, const struct fake_request *request)
 {
     if (!keep_silent(busd, request))
         return false;
-    answer(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
+    fake_answer_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
     return true;
 }
 
@@ -183,7 +172,7 @@ know_it(struct fake_busd *busd, const struct fake_request *request)
     const struct produce_request *message = request->message;
     const struct bytes *records = &message->topic_data[0].partition_data[0].records;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &asked), BATCH_OK);
-    answer(request, 0, FOUND_AT);
+    fake_answer_produce(request, 0, FOUND_AT);
     return true;
 }
 

@@ -270,8 +270,7 @@ test_members_are_not_forgotten(void)
     gw_fini(&w);
 }
 
-/** Groups that have only given an id end with its session, here in another order than they began.
- */
+/** A group that has only given an id ends with its session, whichever began first. */
 static void
 test_timers_of_many(void)
 {

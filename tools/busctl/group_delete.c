@@ -15,7 +15,6 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Asks whoever sits at the terminal; true for "y" and "yes". */
 static bool
 confirmed(char **groups)
 {

@@ -16,7 +16,6 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Asks whoever sits at the terminal; true for "y" and "yes". */
 static bool
 confirmed(const char *group, const struct bus_commit_change *changes, size_t count)
 {

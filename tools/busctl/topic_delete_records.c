@@ -55,7 +55,7 @@ check_ends(struct ctl *ctl, const struct cut *cut)
     return CTL_OK;
 }
 
-/** Deleting what is before offset 0 takes nothing, and is refused for all that a real one is. */
+/** No record is before offset 0: asking for those shows what busd would refuse, and takes none. */
 static int
 check_topics(struct ctl *ctl, const struct cut *cut)
 {
