@@ -228,8 +228,9 @@ check_space(const struct clean_job *job, const struct clean_source *source)
     if (free_bytes >= source->bytes + job->reserve_bytes)
         return 0;
     return err_set(BUS_ERR_DISK_FULL,
-        "too little disk space to compact a segment of %" PRId64 " bytes: make space",
-        source->bytes);
+        "too little disk space to compact a segment of %" PRId64 " bytes: %" PRId64
+        " are free, and %" PRId64 " are kept for producers: make space",
+        source->bytes, free_bytes, job->reserve_bytes);
 }
 
 /* Whether a source belongs to the group, when those before it have left so many bytes. */
