@@ -4,7 +4,7 @@
 #ifndef BUSD_DAEMON_H
 #define BUSD_DAEMON_H
 
-#include "configuration.h"
+#include "config/config_file.h"
 
 /**
  * Runs until SIGTERM or SIGINT. Borrows `config`, which SIGHUP may change. `start_ns` is when the

@@ -5,7 +5,7 @@
 
 #include "base/clock.h"
 #include "base/programs.h"
-#include "configuration.h"
+#include "config/config_file.h"
 #include "daemon.h"
 
 #include <malloc.h>

@@ -3,8 +3,8 @@
  * mangen: fills the tables of a man page, so that a page never tells anything else than the code.
  * Runs at build time: mangen PAGE.in >PAGE. A line of the page that reads
  *
- *     @TABLE config@    becomes the rows of busd/core/broker.def,
- *     @TABLE topic@     those of busd/core/topic.def,
+ *     @TABLE config@    becomes the rows of busd/config/broker.def,
+ *     @TABLE topic@     those of busd/config/topic.def,
  *     @TABLE client@    those of libbus/client/client.def,
  *     @TABLE errors@    those of libbus/bus/errors.def,
  *     @TABLE requests@  Kafka's requests in libbus/protocol/kafka.messages,
@@ -156,7 +156,7 @@ put_config(void)
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
     put_option(&(const struct option){(name), (standard), (unit), (text), (when), (double)(min),   \
         (double)(max), (int64_t)(min), (int64_t)(max), (type)});
-#include "core/broker.def"
+#include "config/broker.def"
 #undef X
 #undef RESTART
 #undef DYNAMIC
@@ -169,7 +169,7 @@ put_topic(void)
     put_option(&(const struct option){(name), (standard), (unit), (text),                          \
         "For all topics: " broker_name ".", (double)(min), (double)(max), (int64_t)(min),          \
         (int64_t)(max), (type)});
-#include "core/topic.def"
+#include "config/topic.def"
 #undef X
 }
 

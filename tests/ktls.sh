@@ -17,7 +17,7 @@ set -u
 top_srcdir=$(realpath "$top_srcdir") # tar cuts off what stands before ".."
 top_builddir=$(realpath "$top_builddir")
 
-tests=${VM_TESTS:-tests/system/tls.py}
+tests=${VM_TESTS:-tests/system/network/tls.py}
 kernel=${VM_KERNEL:-}
 limit_s=${VM_LIMIT_S:-900}
 
@@ -55,6 +55,7 @@ init() {
     cat <<TEXT
 #!/bin/busybox sh
 export PATH=/bin:/usr/bin TMPDIR=/run top_srcdir=$top_srcdir top_builddir=$top_builddir
+export PYTHONPATH=$top_srcdir/tests/system/lib:$top_srcdir/tests/lib
 mount -t proc proc /proc
 mount -t devtmpfs dev /dev
 mkdir /dev/shm
@@ -83,7 +84,7 @@ for name in kcat openssl python3 strace; do
     path=$(PATH=/usr/bin:/bin command -v "$name") && program "$path"
 done
 program /usr/lib/python3.*/lib-dynload/*.so \
-    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/worker,tests/lib/.libs/faultshim.so}
+    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/lib/worker,tests/lib/.libs/faultshim.so}
 take "$top_srcdir"/tests/{lib,system}
 copied=$root/lib/modules/${modules##*/}
 mkdir "$copied"

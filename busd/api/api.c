@@ -2,16 +2,16 @@
  * The api as a whole: set up, told of changes, taken down.
  */
 #include "api/api.h"
-#include "api/attach.h"
-#include "api/coordinator.h"
-#include "api/offsets_link.h"
-#include "api/producing.h"
-#include "api/request.h"
-#include "api/throttle.h"
+#include "api/request/attachments.h"
+#include "api/request/request.h"
+#include "api/request/throttle.h"
 #include "base/check.h"
 #include "base/err.h"
-#include "run/loop.h"
-#include "run/worker.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/group/offsets_link.h"
+#include "partition/producer_tracker.h"
+#include "runtime/loop.h"
+#include "runtime/worker.h"
 
 #include <stdlib.h>
 

@@ -10,7 +10,7 @@
 
 #include "base/buf.h"
 #include "protocol/apis.h"
-#include "store/log.h"
+#include "storage/log/log.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -38,7 +38,7 @@ enum {
     API_SEGMENT_FDS_MAX = 8,    /* segments that come with an attachment */
     API_FDS_MAX = 4 + API_SEGMENT_FDS_MAX,
     API_PASSING_MAX = 32,      /* requests of a peer that wait while others are handled */
-    API_UNKNOWN_TOLD = 8,      /* names that api/unknown.h remembers of a peer */
+    API_UNKNOWN_TOLD = 8,      /* names that api/request/missing_log.h remembers of a peer */
     API_PRINCIPAL_BYTES = 264, /* "User:" and a name of 255 bytes, with its NUL */
 };
 
@@ -55,8 +55,9 @@ struct api_answer {
     size_t piece_count;
     int fds[API_FDS_MAX]; /* owned by the answer; they go with the frame's first byte */
     int fd_count;
-    bool close;      /* close the connection once the frame is sent; err_text() told why */
-    int64_t mute_ms; /* handle no other request of the peer for so long; see api/throttle.h */
+    bool close; /* close the connection once the frame is sent; err_text() told why */
+    int64_t
+        mute_ms; /* handle no other request of the peer for so long; see api/request/throttle.h */
 };
 
 /** Releases what an answer holds: bytes, pieces, and the fds by closing them. Also when zeroed. */
@@ -109,14 +110,14 @@ struct api_peer {
     uid_t uid;                    /* as the kernel says; (uid_t)-1: it does not */
     gid_t groups[API_GROUPS_MAX]; /* the peer's own first, then those of SO_PEERGROUPS */
     int group_count;
-    bool knows_groups;   /* api/authorize.c has looked for them */
+    bool knows_groups;   /* api/request/authorize.c has looked for them */
     pid_t pid;           /* for the trace only; 0 unknown */
     bool same_pids;      /* its ids of threads are busd's as well: without, it may not append in
                             place, since the append lock tells threads apart by their ids */
     struct quota *quota; /* charged for attachments and for parked requests; may be NULL */
     const char *name;    /* for people: "uid 7, pid 12", "192.0.2.1:4711"; owned by the door */
     const char *address; /* "/192.0.2.1", as Kafka shows members of groups; "" on the Unix door */
-    uint64_t network;    /* who guesses passwords is known by it; see core/suspects.h */
+    uint64_t network;    /* who guesses passwords is known by it; see security/login_limiter.h */
     const struct api_listener *listener; /* owned by the door; NULL on the Unix door */
 
     /* Set by the door at first, then by the api. */
@@ -137,7 +138,7 @@ struct api_peer {
 
     int64_t bad_data_told_ms; /* the last time that the trace told of its bad data; 0 never */
 
-    /* Hashes of the names that the trace has told of, a ring; see api/unknown.h. */
+    /* Hashes of the names that the trace has told of, a ring; see api/request/missing_log.h. */
     uint32_t unknown_told[API_UNKNOWN_TOLD];
     unsigned unknown_count;
 };

@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * From a frame to its handler, and the parked requests.
  */
-#include "api/attach.h"
-#include "api/coordinator.h"
-#include "api/producing.h"
-#include "api/sasl.h"
-#include "api/table.h"
-#include "api/throttle.h"
+#include "api/request/attachments.h"
+#include "api/request/handlers.h"
+#include "api/request/throttle.h"
+#include "api/security/sasl.h"
 #include "base/err.h"
-#include "cluster/offsets.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/offsets/offsets.h"
+#include "partition/producer_tracker.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 #include "client/conn.h"
 
 #include "base/clock.h"
-#include "client/conn_impl.h"
+#include "client/conn_internal.h"
 #include "protocol/wire.h"
 
 #include <errno.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/clock.h"
-#include "client/conn_impl.h"
+#include "client/conn_internal.h"
 #include "protocol/wire.h"
 
 #include <errno.h>

@@ -3,7 +3,7 @@
 
 #include "base/check.h"
 #include "base/err.h"
-#include "client/assign.h"
+#include "group/assignor.h"
 #include "record/codec.h"
 
 #include <ctype.h>

@@ -12,8 +12,8 @@
 #include "record/builder.h"
 #include "record/codec.h"
 #include "shm/control.h"
-#include "store/log.h"
-#include "store/store.h"
+#include "storage/log/data_dir.h"
+#include "storage/log/log.h"
 
 #include <fcntl.h>
 #include <ftw.h>

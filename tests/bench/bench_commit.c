@@ -7,7 +7,7 @@
  *     bench_commit [FOLDER]        FOLDER holds the file; default: the current folder
  */
 #include "base/clock.h"
-#include "bench/figures.h"
+#include "bench/lib/results.h"
 
 #include <fcntl.h>
 #include <pthread.h>

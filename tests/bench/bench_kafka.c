@@ -14,7 +14,7 @@
  * exist, with one partition and nothing in them.
  */
 #include "base/bytes.h"
-#include "kafka_sink.h"
+#include "bench/lib/kafka_sink.h"
 #include "record/builder.h"
 
 #include <arpa/inet.h>

@@ -4,11 +4,11 @@
  * end, and after a sudden one while all groups commit each 5 s, as consumers do.
  * usage: bench_offsets FOLDER [GROUPS [PARTITIONS [MEMBERS]]], the folder on the disk in question
  */
-#include "api/coordinator.h"
 #include "base/clock.h"
 #include "base/err.h"
-#include "cluster/offsets.h"
-#include "store/store.h"
+#include "coordinator/group/coordinator.h"
+#include "coordinator/offsets/offsets.h"
+#include "storage/log/data_dir.h"
 
 #include <stdio.h>
 #include <stdlib.h>

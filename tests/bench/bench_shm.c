@@ -7,7 +7,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
-#include "bench/figures.h"
+#include "bench/lib/results.h"
 #include "lib/shm_fixture.h"
 #include "record/builder.h"
 #include "shm/append.h"

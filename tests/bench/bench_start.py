@@ -12,8 +12,7 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent.parent / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
+import harness
 
 RUNS = 9
 TOPICS = 1000

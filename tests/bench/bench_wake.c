@@ -6,7 +6,7 @@
  *
  * bench_wake SOCKET
  */
-#include "bench/figures.h"
+#include "bench/lib/results.h"
 
 #include <bus/bus.h>
 

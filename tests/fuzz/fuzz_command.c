@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
-#include "core/cluster.h"
 #include "fuzz/target.h"
+#include "metadata/image.h"
 
 #include <string.h>
 

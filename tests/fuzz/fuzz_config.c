@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
-#include "configuration.h"
+#include "config/config_file.h"
 #include "fuzz/target.h"
 
 #include <string.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "fuzz/target.h"
-#include "store/index.h"
+#include "storage/segment/index.h"
 
 #include <fcntl.h>
 #include <stdio.h>

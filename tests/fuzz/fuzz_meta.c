@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "fuzz/target.h"
-#include "meta/meta.h"
+#include "metastore/metastore.h"
 
 #include <fcntl.h>
 #include <stdio.h>

@@ -6,15 +6,15 @@
  * A request of the input: a byte that tells what is done to it and who sends it, one for the API,
  * one for the version, then what is in it (request_maker.h).
  */
-#include "api/sasl.h"
+#include "api/security/sasl.h"
 #include "base/check.h"
 #include "base/err.h"
-#include "core/scram.h"
+#include "fuzz/request_fixture.h"
 #include "fuzz/request_maker.h"
-#include "fuzz/request_world.h"
 #include "fuzz/target.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
+#include "security/scram.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "base/err.h"
-#include "core/sasl.h"
 #include "fuzz/target.h"
+#include "security/sasl.h"
 
 #include <string.h>
 

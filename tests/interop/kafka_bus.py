@@ -11,11 +11,9 @@ whether what came out by one door is what went in by the other.
 import pathlib
 import shutil
 import struct
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
-import tap  # noqa: E402
+import harness
+import tap
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 

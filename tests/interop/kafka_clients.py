@@ -10,18 +10,15 @@ folder (`./quickstart check` does all that); a client that is not there is skipp
 import base64
 import json
 import os
-import pathlib
 import random
 import re
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import certificates  # noqa: E402 (the folder has to be known first)
-import harness  # noqa: E402
-import tap  # noqa: E402
+import certificates
+import harness
+import tap
 
-import kafka_bus  # noqa: E402
+import kafka_bus
 
 CLIENTS = harness.SOURCE / "tests/interop/clients"
 MODULES = harness.BUILD / "tests/interop/clients/node_modules"

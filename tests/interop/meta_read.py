@@ -7,18 +7,15 @@ then busd ends, and every value must be what the page says, and say what happene
 
 import hashlib
 import hmac
-import pathlib
 import socket
 import struct
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
-import tap  # noqa: E402
+import harness
+import tap
 
-import meta_reader  # noqa: E402
-import reader  # noqa: E402
+import meta_reader
+import reader
 
 CREATE, DELETE, GROW, ALTER, NODE_SETTINGS, REGISTER, PRODUCER_IDS = range(1, 8)
 RULE_ADD, RULE_REMOVE, USER_SET, USER_REMOVE = range(8, 12)

@@ -7,8 +7,8 @@ import base64
 import random
 import struct
 
-from wire_client import batches, rig
-from wire_client.rig import NOW, exactly, fetch, produce, with_bus
+from wire_client import batches, fixture
+from wire_client.fixture import NOW, exactly, fetch, produce, with_bus
 
 import tap
 
@@ -101,7 +101,7 @@ def kafka_to_libbus(bus, client):
         for pack in [batches.PACK[number]] + [batches.XERIAL_PACK] * (number == batches.SNAPPY):
             source = random.Random(number)
             topic = f"t{number}-{pack.__name__.strip('_')}"
-            topic_id = rig.create(client, topic)
+            topic_id = fixture.create(client, topic)
             wanted, sent = [], []
             for count in (1, 2, 40, 300):
                 records = some_records(source, count)
@@ -123,7 +123,7 @@ def libbus_to_kafka(bus, client):
     for number in CODECS:
         for direct in ("auto", "never"):
             topic = f"t{number}-{direct}"
-            topic_id = rig.create(client, topic)
+            topic_id = fixture.create(client, topic)
             records = some_records(random.Random(number), 300)
             codec = f"compression.type={batches.NAMES[number]}"
             write_by_libbus(bus, topic, records, codec, f"direct={direct}")
@@ -135,7 +135,7 @@ def libbus_to_kafka(bus, client):
 @with_bus()
 def in_turns(bus, client):
     """Both write to one partition: one sequence of offsets, the same for all readers."""
-    topic_id = rig.create(client, "t")
+    topic_id = fixture.create(client, "t")
     source, wanted = random.Random(99), []
     for turn in range(12):
         records = some_records(source, 5)
@@ -152,7 +152,7 @@ def in_turns(bus, client):
 @with_bus()
 def append_time(bus, client):
     """With LogAppendTime all readers see the time of the log."""
-    topic_id = rig.create(client, "t", message_timestamp_type="LogAppendTime")
+    topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for number in CODECS:
         row = produce(client, "t", batches.build(some_records(random.Random(1), 4), number))
         assert row["ErrorCode"] == 0 and row["LogAppendTimeMs"] > NOW
@@ -161,8 +161,8 @@ def append_time(bus, client):
     exactly(mine, theirs)
 
 
-rig.run("what a Kafka client writes is read by libbus", kafka_to_libbus)
-rig.run("what libbus writes is read by a Kafka client", libbus_to_kafka)
-rig.run("both write in turns", in_turns)
-rig.run("LogAppendTime", append_time)
+fixture.run("what a Kafka client writes is read by libbus", kafka_to_libbus)
+fixture.run("what libbus writes is read by a Kafka client", libbus_to_kafka)
+fixture.run("both write in turns", in_turns)
+fixture.run("LogAppendTime", append_time)
 tap.done()

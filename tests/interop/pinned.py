@@ -3,14 +3,11 @@
 
 import fnmatch
 import json
-import pathlib
 import platform
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
-import tap  # noqa: E402
+import harness
+import tap
 
 CLIENTS = "tests/interop/clients"
 

@@ -6,17 +6,14 @@ these, as `busctl consume` told them too, with indexes that lead where the page 
 """
 
 import base64
-import pathlib
 import random
 import re
 import shutil
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
-import tap  # noqa: E402
+import harness
+import tap
 
-import reader  # noqa: E402
+import reader
 
 PAGE = harness.SOURCE / "man/shmbus-format.7.in"
 START_MS = 1700000000000

@@ -4,8 +4,8 @@
 import os
 import struct
 
-from wire_client import batches, codec, rig
-from wire_client.rig import NOW, each, fetch, produce, same, with_bus
+from wire_client import batches, codec, fixture
+from wire_client.fixture import NOW, each, fetch, produce, same, with_bus
 
 import tap
 
@@ -91,7 +91,7 @@ def lines(bus):
 @with_bus()
 def refused(bus, client):
     """Each is refused alone, named in the trace, and what comes behind it is appended."""
-    topic_id = rig.create(client, "t", 2)
+    topic_id = fixture.create(client, "t", 2)
     end = 0
     for what, (records, error) in BAD.items():
         answer = client.call(
@@ -112,7 +112,7 @@ def refused(bus, client):
     told = lines(bus)
     assert told and "topic t partition 0" in told[0] and client.where() in told[0], bus.busd.tail()
     assert len(told) < len(BAD) / 2, "the trace is flooded"
-    with rig.connect(bus) as other:
+    with fixture.connect(bus) as other:
         produce(client, "t", GOOD + GOOD)
         told = lines(bus)
         produce(other, "t", GOOD + GOOD)
@@ -122,7 +122,7 @@ def refused(bus, client):
 @with_bus()
 def told(bus, own):
     """Each kind of them is named in the trace, with who sent it."""
-    rig.create(own, "t", max_message_bytes=5 << 20)
+    fixture.create(own, "t", max_message_bytes=5 << 20)
     for number, (records, error) in enumerate((
         BAD["magic 3"],
         BAD["CRC"],
@@ -130,7 +130,7 @@ def told(bus, own):
         (bomb(batches.GZIP), TOO_LARGE),
         (batches.build([(NOW, None, bytes(2 << 20), [])]), TOO_LARGE_LIST),
     )):  # fmt: skip
-        with rig.connect(bus) as client:
+        with fixture.connect(bus) as client:
             same(produce(client, "t", records), {"ErrorCode": error})
             assert len(lines(bus)) == number + 1, (error, lines(bus))
             assert client.where() in lines(bus)[-1] and "topic t partition 0" in lines(bus)[-1]
@@ -138,8 +138,8 @@ def told(bus, own):
 
 @with_bus()
 def sizes(bus, client):
-    rig.create(client, "t", max_message_bytes=200)
-    rig.create(client, "segment", max_message_bytes=5 << 20)
+    fixture.create(client, "t", max_message_bytes=200)
+    fixture.create(client, "segment", max_message_bytes=5 << 20)
     for count, error in ((100, NONE), (300, TOO_LARGE)):
         same(produce(client, "t", batches.build([(NOW, None, bytes(count), [])])), {"ErrorCode": error})
     large = batches.build([(NOW, None, bytes(2 << 20), [])])
@@ -155,7 +155,7 @@ def resident(bus):
 @with_bus()
 def bombs(bus, client):
     """What decompresses to very much is refused without being held."""
-    rig.create(client, "t")
+    fixture.create(client, "t")
     produce(client, "t", GOOD)
     for number in range(1, 5):
         if not batches.available(number):
@@ -171,7 +171,7 @@ def bombs(bus, client):
 
 @with_bus()
 def zstd_in_old_versions(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     for version, client in each(bus, "Produce"):
         error = produce(client, "t", batches.build(ONE, batches.ZSTD), version)["ErrorCode"]
         assert error == (NO_CODEC if version < 7 else NONE), (version, error)
@@ -180,8 +180,8 @@ def zstd_in_old_versions(bus, own):
 @with_bus()
 def rules_of_topics(bus, own):
     """Keys on compacted topics, times that are too far away: the records concerned are named."""
-    rig.create(own, "compacted", cleanup_policy="compact")
-    rig.create(own, "timely", message_timestamp_before_max_ms=3600000 * 3)
+    fixture.create(own, "compacted", cleanup_policy="compact")
+    fixture.create(own, "timely", message_timestamp_before_max_ms=3600000 * 3)
     old = (NOW - 3600000 * 9, b"k", b"", [])
     for version, client in each(bus, "Produce"):
         for topic, records, error, index in (
@@ -198,7 +198,7 @@ def rules_of_topics(bus, own):
 
 @with_bus()
 def acks(bus, client):
-    rig.create(client, "t")
+    fixture.create(client, "t")
     for wrong in (2, -2, 17):
         same(produce(client, "t", GOOD, acks=wrong), {"ErrorCode": 21, "BaseOffset": -1})
 
@@ -230,11 +230,11 @@ def frames(bus, client):
     for cut in range(11, len(good)):
         lies[f"cut at {cut}"] = good[:cut]
     for what, raw in lies.items():
-        with rig.connect(bus) as other:
+        with fixture.connect(bus) as other:
             other.send_frame(raw)
             assert other.is_closed(), what
     for size in (-1, -(1 << 31), 104857601, 0x7FFFFFFF):
-        with rig.connect(bus) as other:
+        with fixture.connect(bus) as other:
             other.link.sendall(struct.pack(">i", size))
             assert other.is_closed(), size
     assert client.call("ApiVersions", 0)["ErrorCode"] == 0
@@ -245,9 +245,9 @@ def frames(bus, client):
 @with_bus()
 def half_frames(bus, client):
     """Who stops in the middle holds up nobody."""
-    waiting = rig.connect(bus)
+    waiting = fixture.connect(bus)
     waiting.link.sendall(struct.pack(">i", 5000) + waiting.header(3, 9, 1, True))
-    piecewise = rig.connect(bus)
+    piecewise = fixture.connect(bus)
     frame = piecewise.header(18, 0, 5, False)
     for byte in struct.pack(">i", len(frame)) + frame:
         piecewise.link.sendall(bytes([byte]))
@@ -260,7 +260,7 @@ def half_frames(bus, client):
 @with_bus()
 def pipelined(bus, client):
     """Many requests at once are answered in their order, the last ones before the end included."""
-    rig.create(client, "t")
+    fixture.create(client, "t")
     for i in range(50):
         client.send("Produce", 3 + i % 9, Acks=1, TimeoutMs=1000, TopicData=[
             {"Name": "t", "PartitionData": [{"Index": 0, "Records": GOOD}]}])  # fmt: skip
@@ -273,14 +273,14 @@ def pipelined(bus, client):
     assert client.is_closed()
 
 
-rig.run("bad batches: refused one by one, and told", refused)
-rig.run("each kind of them is told with the address", told)
-rig.run("batches that are too large", sizes)
-rig.run("compressed bombs", bombs)
-rig.run("zstd before Produce 7", zstd_in_old_versions)
-rig.run("records that a topic does not take are named", rules_of_topics)
-rig.run("acks that do not exist", acks)
-rig.run("frames that lie end their connection", frames)
-rig.run("half a frame holds up nobody", half_frames)
-rig.run("pipelined requests", pipelined)
+fixture.run("bad batches: refused one by one, and told", refused)
+fixture.run("each kind of them is told with the address", told)
+fixture.run("batches that are too large", sizes)
+fixture.run("compressed bombs", bombs)
+fixture.run("zstd before Produce 7", zstd_in_old_versions)
+fixture.run("records that a topic does not take are named", rules_of_topics)
+fixture.run("acks that do not exist", acks)
+fixture.run("frames that lie end their connection", frames)
+fixture.run("half a frame holds up nobody", half_frames)
+fixture.run("pipelined requests", pipelined)
 tap.done()

@@ -2,8 +2,8 @@
 """What one node says of cluster, disk, producers and transactions, in every version."""
 
 import wire_client
-from wire_client import batches, connection, rig
-from wire_client.rig import NO_OPERATIONS, NODE, NOW, each, exactly, produce, since, with_bus
+from wire_client import batches, fixture
+from wire_client.fixture import NO_OPERATIONS, NODE, NOW, each, exactly, produce, since, with_bus
 
 ONE = [(NOW, b"key", b"value", [])]
 
@@ -28,8 +28,8 @@ def describe_cluster(bus, own):
 
 @with_bus()
 def log_dirs(bus, own):
-    rig.create(own, "t", 2)
-    rig.create(own, "empty")
+    fixture.create(own, "t", 2)
+    fixture.create(own, "empty")
     size = sum(len(batches.build(ONE)) for _ in range(3) if not produce(own, "t", batches.build(ONE))["ErrorCode"])
     for version, client in each(bus, "DescribeLogDirs"):
 
@@ -55,7 +55,7 @@ def log_dirs(bus, own):
 
 @with_bus()
 def elections(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     for version, client in each(bus, "ElectLeaders"):
         wanted = [{"Topic": "t", "Partitions": [0, 5]}, {"Topic": "no", "Partitions": [0]}]
         for kind in (0, 1)[: 1 + (version >= 1)]:
@@ -81,7 +81,7 @@ def elections(bus, own):
 
 @with_bus()
 def reassignments(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
     for version, client in each(bus, "AlterPartitionReassignments"):
         moves = [(0, [NODE], 0), (1, None, 85), (1, [5], 39), (1, [], 39), (7, [NODE], 3)]
@@ -99,7 +99,7 @@ def reassignments(bus, own):
 @with_bus()
 def quorum(bus, own):
     (node,) = own.call("Metadata", 1, Topics=[])["Brokers"]
-    rig.create(own, "t")
+    fixture.create(own, "t")
     for version, client in each(bus, "DescribeQuorum"):
         wanted = [("__cluster_metadata", 0), ("__cluster_metadata", 4), ("t", 0)]
         answer = client.call(
@@ -154,7 +154,7 @@ def unregister(bus, _):
 
 @with_bus()
 def producers(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     known = own.call("InitProducerId", 5, ProducerId=-1, ProducerEpoch=-1)["ProducerId"]
     for first, count in ((0, 1), (1, 3)):
         fields = {"ProducerId": known, "ProducerEpoch": 0, "BaseSequence": first}
@@ -187,13 +187,13 @@ def transactions(bus, _):
         exactly(found, [("x", 105), ("", 42)])
 
 
-rig.run("DescribeCluster: every version", describe_cluster)
-rig.run("DescribeLogDirs: every version", log_dirs)
-rig.run("ElectLeaders: every version", elections)
-rig.run("Alter- and ListPartitionReassignments", reassignments)
-rig.run("DescribeQuorum: every version", quorum)
-rig.run("UpdateFeatures: every version", features)
-rig.run("UnregisterBroker", unregister)
-rig.run("DescribeProducers", producers)
-rig.run("List- and DescribeTransactions", transactions)
-rig.done(wire_client.CLUSTER)
+fixture.run("DescribeCluster: every version", describe_cluster)
+fixture.run("DescribeLogDirs: every version", log_dirs)
+fixture.run("ElectLeaders: every version", elections)
+fixture.run("Alter- and ListPartitionReassignments", reassignments)
+fixture.run("DescribeQuorum: every version", quorum)
+fixture.run("UpdateFeatures: every version", features)
+fixture.run("UnregisterBroker", unregister)
+fixture.run("DescribeProducers", producers)
+fixture.run("List- and DescribeTransactions", transactions)
+fixture.done(wire_client.CLUSTER)

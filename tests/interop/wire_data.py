@@ -4,8 +4,8 @@
 import uuid
 
 import wire_client
-from wire_client import batches, codec, connection, rig
-from wire_client.rig import NO_OPERATIONS, NODE, NOW, each, exactly, produce, same, since, with_bus
+from wire_client import batches, codec, connection, fixture
+from wire_client.fixture import NO_OPERATIONS, NODE, NOW, each, exactly, produce, same, since, with_bus
 
 
 PRIVATE = 1000
@@ -98,7 +98,7 @@ def check_cluster(version, answer, asked=False):
 
 @with_bus()
 def metadata(bus, client):
-    one, two = rig.create(client, "one", 1), rig.create(client, "two", 2)
+    one, two = fixture.create(client, "one", 1), fixture.create(client, "two", 2)
     for version, client in each(bus, "Metadata"):
         rows = [topic_row(version, "one", one, 1), topic_row(version, "two", two, 2)]
 
@@ -128,9 +128,9 @@ def metadata(bus, client):
 
 @with_bus()
 def metadata_by_id(bus, client):
-    one, other = rig.create(client, "one", 1), uuid.UUID(int=77)
+    one, other = fixture.create(client, "one", 1), uuid.UUID(int=77)
     for version in range(10, 14):
-        with rig.connect(bus) as client:
+        with fixture.connect(bus) as client:
             answer = client.call(
                 "Metadata", version, Topics=[{"TopicId": one, "Name": None}, {"TopicId": other, "Name": None}]
             )
@@ -183,7 +183,7 @@ def produced(version, index, offset, **values):
 
 @with_bus()
 def produce_versions(bus, client):
-    rig.create(client, "t", 2)
+    fixture.create(client, "t", 2)
     next_offset = 0
     for version, client in each(bus, "Produce"):
         for acks in (1, -1):
@@ -230,12 +230,12 @@ def produce_versions(bus, client):
 @with_bus()
 def produce_acks_none(bus, client):
     """Without acks there is no answer; the next request has the next one."""
-    topic_id = rig.create(client, "t")
+    topic_id = fixture.create(client, "t")
     for version, client in each(bus, "Produce"):
         part = [{"Index": 0, "Records": batches.build(TWO)}]
         client.send("Produce", version, Acks=0, TopicData=[{"Name": "t", "PartitionData": part}])
         client.sent.pop()
-        assert rig.fetch(client, "t", topic_id)["HighWatermark"] > 0
+        assert fixture.fetch(client, "t", topic_id)["HighWatermark"] > 0
         connection.Client.driven.add((client.transport, 0, version))
         part = [{"Index": 0, "Records": b"junk"}]
         client.send("Produce", version, Acks=0, TopicData=[{"Name": "t", "PartitionData": part}])
@@ -245,20 +245,20 @@ def produce_acks_none(bus, client):
 @with_bus()
 def old_produce(bus, client):
     """Announced for the sake of old clients, and refused: the connection ends."""
-    rig.create(client, "t")
+    fixture.create(client, "t")
     for version in range(3):
-        with rig.connect(bus) as client:
+        with fixture.connect(bus) as client:
             client.send_frame(client.header(0, version, 1, False) + b"\0\1\0\0\0\1\0\0\0\0")
             assert client.is_closed()
 
 
 @with_bus()
 def append_time(bus, client):
-    topic_id = rig.create(client, "t", message_timestamp_type="LogAppendTime")
+    topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for version, client in each(bus, "Produce"):
         row = produce(client, "t", batches.build(TWO), version)
         assert row["ErrorCode"] == 0 and row["LogAppendTimeMs"] > NOW, row
-        fetched = batches.read(rig.fetch(client, "t", topic_id, offset=row["BaseOffset"])["Records"])
+        fetched = batches.read(fixture.fetch(client, "t", topic_id, offset=row["BaseOffset"])["Records"])
         header, records = fetched[-1]
         assert header["Attributes"] & 8 and header["MaxTimestamp"] == row["LogAppendTimeMs"]
         assert {record[1] for record in records} == {row["LogAppendTimeMs"]}
@@ -269,11 +269,11 @@ def largest_time(_, client):
     """A maximum of the timestamps that is wrong, as some clients send it, is put right."""
     codecs = [number for number in range(5) if batches.available(number)]
     for number in codecs:
-        topic_id = rig.create(client, f"t{number}")
+        topic_id = fixture.create(client, f"t{number}")
         for wrong in (-1, 0, NOW, NOW + 4, NOW + 99999999, 2**63 - 1):
             row = produce(client, f"t{number}", batches.build(TWO, number, MaxTimestamp=wrong))
             assert row["ErrorCode"] == 0, row
-            raw = rig.fetch(client, f"t{number}", topic_id, offset=row["BaseOffset"])["Records"]
+            raw = fixture.fetch(client, f"t{number}", topic_id, offset=row["BaseOffset"])["Records"]
             ((header, records),) = batches.read(raw)
             assert header["MaxTimestamp"] == NOW + 5, (wrong, header)
             exactly([record[1:] for record in records], TWO)
@@ -281,7 +281,7 @@ def largest_time(_, client):
 
 @with_bus()
 def produce_idempotent(bus, own):
-    topic_id = rig.create(own, "t")
+    topic_id = fixture.create(own, "t")
     for version, client in each(bus, "Produce"):
         known = client.call("InitProducerId", 5, TransactionalId=None, ProducerId=-1, ProducerEpoch=-1)
 
@@ -296,7 +296,7 @@ def produce_idempotent(bus, own):
         same(send(9), {"ErrorCode": 45, "BaseOffset": -1})
         same(send(0, 1), {"ErrorCode": 0})
         same(send(4, 0), {"ErrorCode": 47})
-    header, _ = batches.read(rig.fetch(own, "t", topic_id)["Records"])[0]
+    header, _ = batches.read(fixture.fetch(own, "t", topic_id)["Records"])[0]
     assert header["ProducerId"] >= 0 and header["BaseSequence"] == 0
 
 
@@ -325,18 +325,18 @@ def producer_ids(bus, _):
     assert len(ids) == 2 * (6 + 4) and min(ids) >= 0, ids
 
 
-rig.run("ApiVersions: every version, sorted, and nothing that no test drives", announced)
-rig.run("ApiVersions: a newer one is answered in version 0", newer_api_versions)
-rig.run("ApiVersions: names of client software are checked", software_names)
-rig.run("Metadata: every version", metadata)
-rig.run("Metadata: by id", metadata_by_id)
-rig.run("Metadata: creates what both sides want created", auto_create)
-rig.run("Metadata: creates nothing unless busd wants it", no_auto_create)
-rig.run("Produce: every version", produce_versions)
-rig.run("Produce: acks=0", produce_acks_none)
-rig.run("Produce: versions 0 to 2 end the connection", old_produce)
-rig.run("Produce: LogAppendTime", append_time)
-rig.run("Produce: a wrong maximum of timestamps is put right", largest_time)
-rig.run("Produce: idempotence", produce_idempotent)
-rig.run("InitProducerId: every version", producer_ids)
-rig.done(wire_client.DATA)
+fixture.run("ApiVersions: every version, sorted, and nothing that no test drives", announced)
+fixture.run("ApiVersions: a newer one is answered in version 0", newer_api_versions)
+fixture.run("ApiVersions: names of client software are checked", software_names)
+fixture.run("Metadata: every version", metadata)
+fixture.run("Metadata: by id", metadata_by_id)
+fixture.run("Metadata: creates what both sides want created", auto_create)
+fixture.run("Metadata: creates nothing unless busd wants it", no_auto_create)
+fixture.run("Produce: every version", produce_versions)
+fixture.run("Produce: acks=0", produce_acks_none)
+fixture.run("Produce: versions 0 to 2 end the connection", old_produce)
+fixture.run("Produce: LogAppendTime", append_time)
+fixture.run("Produce: a wrong maximum of timestamps is put right", largest_time)
+fixture.run("Produce: idempotence", produce_idempotent)
+fixture.run("InitProducerId: every version", producer_ids)
+fixture.done(wire_client.DATA)

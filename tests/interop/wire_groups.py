@@ -2,8 +2,8 @@
 """Consumer groups in every version that busd announces."""
 
 import wire_client
-from wire_client import connection, rig
-from wire_client.rig import NO_OPERATIONS, NODE, each, exactly, same, since, with_bus
+from wire_client import fixture
+from wire_client.fixture import NO_OPERATIONS, NODE, each, exactly, same, since, with_bus
 
 FAST = {"group.min.session.timeout.ms": 500, "group.initial.rebalance.delay.ms": 0}
 ALONE = {"ProtocolType": "consumer", "Protocols": [{"Name": "range", "Metadata": b"\0\1meta"}]}
@@ -228,7 +228,7 @@ def commit(client, version, group, offset, partition=0, generation=-1, member=""
 
 @with_bus(**FAST)
 def commits(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     for version, client in each(bus, "OffsetCommit"):
         group = f"g{version}{client.strange}"
 
@@ -259,7 +259,7 @@ def commits(bus, own):
 
 @with_bus(**FAST)
 def fetches(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     commit(own, 9, "g", 7)
     for version, client in each(bus, "OffsetFetch"):
         epoch = since(version, 5, CommittedLeaderEpoch=3)
@@ -293,7 +293,7 @@ def fetches(bus, own):
 
 @with_bus(**FAST)
 def offset_delete(bus, own):
-    rig.create(own, "t", 2)
+    fixture.create(own, "t", 2)
     commit(own, 9, "g", 7)
     for version, client in each(bus, "OffsetDelete"):
         parts = [{"PartitionIndex": 0}, {"PartitionIndex": 9}]
@@ -309,7 +309,7 @@ def offset_delete(bus, own):
 
 @with_bus(**FAST)
 def describe(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     member, _ = enter(own, "g")
     commit(own, 9, "simple", 7)
     for version, client in each(bus, "DescribeGroups"):
@@ -357,7 +357,7 @@ def describe(bus, own):
 
 @with_bus(**FAST)
 def lists(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     enter(own, "g")
     commit(own, 9, "simple", 7)
     for version, client in each(bus, "ListGroups"):
@@ -384,7 +384,7 @@ def lists(bus, own):
 
 @with_bus(**FAST)
 def deletes(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     enter(own, "busy")
     for version, client in each(bus, "DeleteGroups"):
         commit(own, 9, "simple", 7)
@@ -394,16 +394,16 @@ def deletes(bus, own):
         exactly(answer, {"ThrottleTimeMs": 0, "Results": rows})
 
 
-rig.run("FindCoordinator: every version", coordinator)
-rig.run("JoinGroup: every version", joins)
-rig.run("JoinGroup: static members", static_members)
-rig.run("SyncGroup: every version", syncs)
-rig.run("Heartbeat: every version", heartbeats)
-rig.run("LeaveGroup: every version", leaves)
-rig.run("OffsetCommit: every version", commits)
-rig.run("OffsetFetch: every version", fetches)
-rig.run("OffsetDelete: every version", offset_delete)
-rig.run("DescribeGroups: every version", describe)
-rig.run("ListGroups: every version", lists)
-rig.run("DeleteGroups: every version", deletes)
-rig.done(wire_client.GROUPS)
+fixture.run("FindCoordinator: every version", coordinator)
+fixture.run("JoinGroup: every version", joins)
+fixture.run("JoinGroup: static members", static_members)
+fixture.run("SyncGroup: every version", syncs)
+fixture.run("Heartbeat: every version", heartbeats)
+fixture.run("LeaveGroup: every version", leaves)
+fixture.run("OffsetCommit: every version", commits)
+fixture.run("OffsetFetch: every version", fetches)
+fixture.run("OffsetDelete: every version", offset_delete)
+fixture.run("DescribeGroups: every version", describe)
+fixture.run("ListGroups: every version", lists)
+fixture.run("DeleteGroups: every version", deletes)
+fixture.done(wire_client.GROUPS)

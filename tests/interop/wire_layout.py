@@ -2,14 +2,11 @@
 """kafka.messages against the layouts of the wire client: the same fields in every version."""
 
 import importlib.util
-import pathlib
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "system"))
-import harness  # noqa: E402 (the folder has to be known first)
-import tap  # noqa: E402
+import harness
+import tap
 
-from wire_client import codec  # noqa: E402
+from wire_client import codec
 
 OURS = 1000  # keys from here on are private
 

@@ -4,8 +4,8 @@
 import uuid
 
 import wire_client
-from wire_client import batches, connection, rig
-from wire_client.rig import NOW, connect, each, exactly, fetch, produce, same, since, with_bus
+from wire_client import batches, fixture
+from wire_client.fixture import NOW, connect, each, exactly, fetch, produce, same, since, with_bus
 
 import harness
 import tap
@@ -56,7 +56,7 @@ def named(version, topic, topic_id, partitions):
 
 @with_bus()
 def fetch_versions(bus, own):
-    topic_id, other = rig.create(own, "t", 2), uuid.UUID(int=9)
+    topic_id, other = fixture.create(own, "t", 2), uuid.UUID(int=9)
     fill(own, "t", 2)
     for version, client in each(bus, "Fetch"):
         for isolation, aborted in ((0, None), (1, [])):
@@ -103,7 +103,7 @@ def fetch_versions(bus, own):
 @with_bus()
 def fetch_sessions(bus, own):
     """Sessions are not kept: full requests get session 0, others are told to send a full one."""
-    topic_id = rig.create(own, "t")
+    topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
     for version, client in each(bus, "Fetch"):
         if version < 7:
@@ -116,7 +116,7 @@ def fetch_sessions(bus, own):
 
 @with_bus()
 def fetch_epochs(bus, own):
-    topic_id = rig.create(own, "t")
+    topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
     for version, client in each(bus, "Fetch"):
         if version >= 9:
@@ -133,7 +133,7 @@ def fetch_epochs(bus, own):
 def fetch_emptied(bus, own):
     """Some clients do not go on behind an answer without records. So a Fetch passes over batches that
     compaction has emptied, and where the log ends with one, it waits; that one tells others the end."""
-    rig.create(own, "t", cleanup_policy="compact", delete_retention_ms=0)
+    fixture.create(own, "t", cleanup_policy="compact", delete_retention_ms=0)
     deleted, mark, last = ((NOW, b"key", b"value", []), (NOW, b"key", None, []), (NOW, b"last", b"", []))
     for record in (deleted, mark):
         assert produce(own, "t", batches.build([record]))["ErrorCode"] == 0
@@ -152,7 +152,7 @@ def fetch_emptied(bus, own):
 @with_bus()
 def fetch_limits(bus, own):
     """The first partition with data gives a whole batch, however little is asked for."""
-    topic_id = rig.create(own, "t", 2)
+    topic_id = fixture.create(own, "t", 2)
     fill(own, "t", 3)
     fill(own, "t", 3, partition=1)
     size = len(batches.build(TWO))
@@ -175,7 +175,7 @@ def fetch_limits(bus, own):
 @with_bus()
 def fetch_waits(bus, own):
     """A fetch at the end waits for min_bytes, for max_wait at most, and holds up nobody else."""
-    topic_id = rig.create(own, "t")
+    topic_id = fixture.create(own, "t")
     for version, client in each(bus, "Fetch"):
         row = fetch(client, "t", topic_id, version, offset=end_of(own, "t"), MaxWaitMs=30, MinBytes=1)
         assert row["Records"] == b""
@@ -193,7 +193,7 @@ def fetch_waits(bus, own):
 @with_bus()
 def fetch_zstd(bus, own):
     """Consumers before version 10 cannot read zstd and are told so; other codecs they get."""
-    topic_id = rig.create(own, "t", 5)
+    topic_id = fixture.create(own, "t", 5)
     for number in range(5):
         fill(own, "t", 1, number, partition=number)
     for version, client in each(bus, "Fetch"):
@@ -218,7 +218,7 @@ def end_of(client, topic, partition=0):
 
 @with_bus()
 def list_offsets(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     fill(own, "t", 3)
     start_at_two(own)
     later = [(NOW + 100, b"k", b"v", []), (NOW + 50, b"k", b"v", [])]
@@ -280,7 +280,7 @@ def start_at_two(client):
 
 @with_bus()
 def epoch_ends(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     fill(own, "t", 2)
     for version, client in each(bus, "OffsetForLeaderEpoch"):
         parts = [
@@ -307,7 +307,7 @@ def epoch_ends(bus, own):
 @with_bus()
 def machine_starts(bus, own):
     """Its logs may have lost their ends: who has read them is told by a higher leader epoch."""
-    rig.create(own, "t")
+    fixture.create(own, "t")
     fill(own, "t", 2)
     bus.kill()
     bus.start(preexec=harness.other_boot(bus.folder))
@@ -323,17 +323,17 @@ def machine_starts(bus, own):
         assert told == [(74, -1), (0, 4), (0, 6)], told
 
 
-rig.run("Fetch: every version", fetch_versions)
-rig.run("Fetch: sessions are not kept", fetch_sessions)
-rig.run("Fetch: leader epochs", fetch_epochs)
-rig.run("Fetch: limits, and a whole batch in any case", fetch_limits)
-rig.run("Fetch: batches that compaction has emptied", fetch_emptied)
-rig.run("Fetch: waits for records, in the order of requests", fetch_waits)
-rig.run("Fetch: zstd", fetch_zstd)
-rig.run("ListOffsets: every version", list_offsets)
-rig.run("OffsetForLeaderEpoch: every version", epoch_ends)
+fixture.run("Fetch: every version", fetch_versions)
+fixture.run("Fetch: sessions are not kept", fetch_sessions)
+fixture.run("Fetch: leader epochs", fetch_epochs)
+fixture.run("Fetch: limits, and a whole batch in any case", fetch_limits)
+fixture.run("Fetch: batches that compaction has emptied", fetch_emptied)
+fixture.run("Fetch: waits for records, in the order of requests", fetch_waits)
+fixture.run("Fetch: zstd", fetch_zstd)
+fixture.run("ListOffsets: every version", list_offsets)
+fixture.run("OffsetForLeaderEpoch: every version", epoch_ends)
 if harness.has_mounts():
-    rig.run("OffsetForLeaderEpoch: the machine has started anew", machine_starts)
+    fixture.run("OffsetForLeaderEpoch: the machine has started anew", machine_starts)
 else:
     tap.skip("OffsetForLeaderEpoch: the machine has started anew", "no mount namespace")
-rig.done(wire_client.READING)
+fixture.done(wire_client.READING)

@@ -4,8 +4,8 @@
 import itertools
 
 import wire_client
-from wire_client import connection, rig
-from wire_client.rig import connect, each, exactly, since, some_text, with_bus
+from wire_client import connection, fixture
+from wire_client.fixture import connect, each, exactly, since, some_text, with_bus
 
 import scram
 
@@ -299,13 +299,13 @@ def deletes_rules(bus, own):
         exactly(own.call("DescribeAcls", 3, **wanted())["Resources"], [])
 
 
-rig.run("SaslHandshake: every version", handshakes)
-rig.run("SaslAuthenticate: every version", authenticates)
-rig.run("AlterUserScramCredentials", alters_passwords)
-rig.run("DescribeUserScramCredentials", tells_passwords)
-rig.run("AlterClientQuotas: every version", alters_quotas)
-rig.run("DescribeClientQuotas: every version", tells_quotas)
-rig.run("CreateAcls: every version", creates_rules)
-rig.run("DescribeAcls: every version", tells_rules)
-rig.run("DeleteAcls: every version", deletes_rules)
-rig.done(wire_client.SECURITY)
+fixture.run("SaslHandshake: every version", handshakes)
+fixture.run("SaslAuthenticate: every version", authenticates)
+fixture.run("AlterUserScramCredentials", alters_passwords)
+fixture.run("DescribeUserScramCredentials", tells_passwords)
+fixture.run("AlterClientQuotas: every version", alters_quotas)
+fixture.run("DescribeClientQuotas: every version", tells_quotas)
+fixture.run("CreateAcls: every version", creates_rules)
+fixture.run("DescribeAcls: every version", tells_rules)
+fixture.run("DeleteAcls: every version", deletes_rules)
+fixture.done(wire_client.SECURITY)

@@ -4,8 +4,8 @@
 import uuid
 
 import wire_client
-from wire_client import batches, codec, connection, rig
-from wire_client.rig import (
+from wire_client import batches, codec, fixture
+from wire_client.fixture import (
     NO_OPERATIONS, NODE, NOW, each, exactly, produce, same, since, some_text, with_bus,
 )  # fmt: skip
 
@@ -66,7 +66,7 @@ def creates(bus, _):
 def grows(bus, own):
     for version, client in each(bus, "CreatePartitions"):
         name = f"t{version}{client.strange}"
-        rig.create(own, name)
+        fixture.create(own, name)
         for validate, count, placed, wanted, error in (
             (True, 3, None, name, 0),
             (False, 3, [{"BrokerIds": [NODE]}] * 2, name, 0),
@@ -88,7 +88,7 @@ def grows(bus, own):
 @with_bus()
 def deletes(bus, own):
     for version, client in each(bus, "DeleteTopics"):
-        topic_id, other = rig.create(own, "t"), uuid.UUID(int=5)
+        topic_id, other = fixture.create(own, "t"), uuid.UUID(int=5)
 
         def ask(*topics):
             names = [topic.get("Name") for topic in topics]
@@ -105,7 +105,7 @@ def deletes(bus, own):
         )
         exactly(ask({"Name": "t"}), [{"Name": "t", **ids[1], "ErrorCode": 3}])
         if version >= 6:
-            again = rig.create(own, "t")
+            again = fixture.create(own, "t")
             assert again != topic_id
             gone = ({"Name": None, "TopicId": topic_id}, {"Name": None, "TopicId": again})
             rows = [(None, topic_id, 100), ("t", again, 0)]
@@ -119,7 +119,7 @@ def deletes(bus, own):
 def cuts(bus, own):
     for version, client in each(bus, "DeleteRecords"):
         name = f"t{version}{client.strange}"
-        rig.create(own, name)
+        fixture.create(own, name)
         for _ in range(4):
             produce(own, name, batches.build(ONE))
         parts = [(0, 2), (0, 1), (0, 9), (3, 1), (0, -1)]
@@ -144,7 +144,7 @@ def cuts(bus, own):
 
 @with_bus()
 def topic_pages(bus, own):
-    ids = {name: rig.create(own, name, 3) for name in ("b", "a", "c")}
+    ids = {name: fixture.create(own, name, 3) for name in ("b", "a", "c")}
     for version, client in each(bus, "DescribeTopicPartitions"):
 
         def ask(names, limit=2000, cursor=None):
@@ -223,8 +223,8 @@ KAFKAS = {
 
 def knows_kafkas_settings(client, set_here):
     """Tools that copy a topic name all settings; `set_here` are those that the bus itself has."""
-    rig.create(client, "plain")
-    rig.create(client, "named", **{name: value for name, (value, _) in KAFKAS.items()})
+    fixture.create(client, "plain")
+    fixture.create(client, "named", **{name: value for name, (value, _) in KAFKAS.items()})
     for topic in ("plain", "named"):
         resource = {"ResourceType": 2, "ResourceName": topic, "ConfigurationKeys": list(KAFKAS)}
         answer = client.call("DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True)
@@ -243,7 +243,7 @@ def knows_kafkas_settings(client, set_here):
 @with_bus(**{"log.retention.ms": 5000})
 def describes_configs(bus, own):
     knows_kafkas_settings(own, {"retention.ms", "segment.bytes"})
-    rig.create(own, "t", max_message_bytes=5000)
+    fixture.create(own, "t", max_message_bytes=5000)
     for version, client in each(bus, "DescribeConfigs"):
 
         def ask(kind, name, keys, **values):
@@ -286,7 +286,7 @@ def value_of(client, name):
 
 @with_bus()
 def alters_configs(bus, own):
-    rig.create(own, "t", retention_ms=1)
+    fixture.create(own, "t", retention_ms=1)
     for version, client in each(bus, "AlterConfigs"):
 
         def ask(name="t", validate=False, kind=2, **configs):
@@ -310,7 +310,7 @@ def alters_configs(bus, own):
 
 @with_bus()
 def alters_incrementally(bus, own):
-    rig.create(own, "t")
+    fixture.create(own, "t")
     put, drop, append, subtract = range(4)
     for version, client in each(bus, "IncrementalAlterConfigs"):
 
@@ -338,12 +338,12 @@ def alters_incrementally(bus, own):
         exactly(ask("retention.ms", put, "1", name="no")[0], 3)
 
 
-rig.run("CreateTopics: every version", creates)
-rig.run("CreatePartitions: every version", grows)
-rig.run("DeleteTopics: every version", deletes)
-rig.run("DeleteRecords: every version", cuts)
-rig.run("DescribeTopicPartitions: pages", topic_pages)
-rig.run("DescribeConfigs: every version", describes_configs)
-rig.run("AlterConfigs: every version", alters_configs)
-rig.run("IncrementalAlterConfigs: every version", alters_incrementally)
-rig.done(wire_client.TOPICS)
+fixture.run("CreateTopics: every version", creates)
+fixture.run("CreatePartitions: every version", grows)
+fixture.run("DeleteTopics: every version", deletes)
+fixture.run("DeleteRecords: every version", cuts)
+fixture.run("DescribeTopicPartitions: pages", topic_pages)
+fixture.run("DescribeConfigs: every version", describes_configs)
+fixture.run("AlterConfigs: every version", alters_configs)
+fixture.run("IncrementalAlterConfigs: every version", alters_incrementally)
+fixture.done(wire_client.TOPICS)

@@ -13,9 +13,8 @@ import sys
 import tempfile
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, HERE)
-import powerloss  # noqa: E402 (the folder has to be known first)
-from waiting import wait_until  # noqa: E402
+import powerloss
+from waiting import wait_until
 
 BUILD = os.environ.get("top_builddir", ".")
 SHIM = os.path.join(BUILD, "tests/lib/.libs/faultshim.so")

@@ -8,7 +8,7 @@
 [ -n "${MAN_PAGES:-}" ] || { echo "no man pages" && exit 77; }
 command -v groff >/dev/null || { echo "groff is missing" && exit 77; }
 bad=0
-said=$(cat "$top_srcdir"/{busd,libbus}/*/*.c "$top_srcdir"/busd/*.c | tr -d '\n' | sed 's/" *"//g')
+said=$(find "$top_srcdir"/{busd,libbus} -name "*.c" -exec cat {} + | tr -d "\n" | sed 's/" *"//g')
 for page in $MAN_PAGES; do
     warnings=$(groff -mdoc -ww -z -Tutf8 -K utf8 "$top_builddir/$page" 2>&1)
     if [ -n "$warnings" ]; then

@@ -6,10 +6,10 @@
  * What must hold: nothing is removed, compacted or forgotten before its time in true time, nothing
  * beyond the limit offset is touched, and once the clock is left alone everything that is due goes.
  */
-#include "core/clean_policy.h"
-#include "core/retain.h"
-#include "core/walltime.h"
 #include "sim/sim.h"
+#include "storage/cleaner/clock_jump.h"
+#include "storage/cleaner/compaction_policy.h"
+#include "storage/cleaner/retention_policy.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -70,7 +70,8 @@ pass(struct ages *a, int64_t ms)
     a->sim->now_ms = a->boot_ms;
 }
 
-/** busd compares the clocks before it believes either: see past() in busd/upkeep.c. */
+/** busd compares the clocks before it believes either: see past() in
+ * busd/storage/manager/clock_monitor.c. */
 static int64_t
 past(struct ages *a, int64_t span_ms)
 {

@@ -8,7 +8,7 @@
 #ifndef SIM_GROUP_SIM_H
 #define SIM_GROUP_SIM_H
 
-#include "core/group.h"
+#include "coordinator/group/group.h"
 #include "sim/sim.h"
 
 enum {

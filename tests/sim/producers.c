@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The world of idempotent producers: one partition, whose daemon follows the log with the rules of
- * core/producers.h, saves what it knows now and then, dies, and loses power together with what was
- * not flushed. Producers have up to five batches in flight over a network that loses, repeats and
- * reorders them, and send again what is not acknowledged. A writer that nobody asks appends beside
- * them.
+ * partition/producer_state.h, saves what it knows now and then, dies, and loses power together with
+ * what was not flushed. Producers have up to five batches in flight over a network that loses,
+ * repeats and reorders them, and send again what is not acknowledged. A writer that nobody asks
+ * appends beside them.
  *
  * What must hold: of each producer the log has every batch once, in order, without a hole; and what
  * was acknowledged is where the acknowledgement said.
  */
-#include "core/producers.h"
+#include "partition/producer_state.h"
 #include "sim/sim.h"
 
 #include "base/err.h"
@@ -118,7 +118,7 @@ is_of_this_log(const struct world *w)
     return producers_same(&newest, &is);
 }
 
-/** As busd/api/producing.c does it. */
+/** As busd/partition/producer_tracker.c does it. */
 static void
 prove(struct world *w)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
-#include "core/cluster.h"
+#include "metadata/image.h"
 #include "torture/scenarios.h"
 
 #include <string.h>

@@ -3,7 +3,7 @@
  * has changed nothing that matters.
  */
 #include "base/err.h"
-#include "core/group.h"
+#include "coordinator/group/group.h"
 #include "torture/scenarios.h"
 
 #include <stdio.h>

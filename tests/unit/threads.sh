@@ -3,4 +3,4 @@
 # The unit tests for the thread sanitizer: all but the long suites that have one thread.
 set -eu
 : "${top_builddir:?is set by make check}"
-exec "$top_builddir/tests/unit/unit" -clean_crashes -cleaner -meta -offsets -offsets_model -recovery -sasl -wire
+exec "$top_builddir/tests/unit/unit" -cleaner_crashes -cleaner -metastore -offsets -offsets_model -recovery -sasl -wire

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "busctl/command.h"
-#include "busctl/settings.h"
+#include "busctl/cli/command.h"
+#include "busctl/config/settings.h"
 
 #include <stdio.h>
 #include <string.h>

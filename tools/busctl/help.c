@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "busctl/command.h"
+#include "busctl/cli/command.h"
 
 #include <stdio.h>
 #include <string.h>

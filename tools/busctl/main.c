@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "busctl/busctl.h"
-#include "busctl/command.h"
+#include "busctl/cli/command.h"
+#include "busctl/cli/context.h"
 
 #include <locale.h>
 #include <signal.h>

@@ -4,8 +4,8 @@
  *
  *     demo BUSD FILE
  */
+#include "demo/clients.h"
 #include "demo/daemon.h"
-#include "demo/ends.h"
 
 #include <inttypes.h>
 #include <signal.h>

@@ -1,0 +1,234 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * DescribeClientQuotas and AlterClientQuotas (KIP-546): the settings quota.* as Kafka's tools know
+ * them. Here they are the same for each user, which Kafka calls the default of users; there are no
+ * others.
+ */
+#include "api/request/checks.h"
+#include "api/request/handlers.h"
+#include "base/err.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+enum {
+    MATCH_EXACT = 0, /* a name */
+    MATCH_ANY = 2,   /* 1 is the default */
+    VALUE_BYTES = 24,
+};
+
+static const struct quota_row {
+    const char *key;
+    enum broker_setting setting;
+} quotas[] = {
+    {"consumer_byte_rate", BROKER_QUOTA_CONSUMER_DEFAULT},
+    {"producer_byte_rate", BROKER_QUOTA_PRODUCER_DEFAULT},
+    {"request_percentage", BROKER_QUOTA_REQUEST_DEFAULT},
+};
+
+enum { QUOTAS = sizeof quotas / sizeof quotas[0] };
+
+static const char *const users = "user"; /* the type of what a quota is for */
+
+/* ---- DescribeClientQuotas ------------------------------------------------------------------- */
+
+static int
+check_components(const struct describe_client_quotas_request *request)
+{
+    for (int32_t i = 0; i < request->components_count; i++) {
+        const struct describe_client_quotas_request_component *c = &request->components[i];
+        if (c->match_type < MATCH_EXACT || c->match_type > MATCH_ANY)
+            return err_set(BUS_ERR_INVALID_REQUEST,
+                "the filter for \"%s\" has the kind %d: there are 0 (a name), 1 (the default) and "
+                "2 (any)",
+                c->entity_type, c->match_type);
+    }
+    return 0;
+}
+
+/** Whether the default of users is asked for. */
+static bool
+is_wanted(const struct describe_client_quotas_request *request)
+{
+    for (int32_t i = 0; i < request->components_count; i++)
+        if (strcmp(request->components[i].entity_type, users) != 0 ||
+            request->components[i].match_type == MATCH_EXACT)
+            return false;
+    return request->components_count > 0 || !request->strict;
+}
+
+/** The quotas that were set; without any there is no entry. */
+static int
+add_entry(struct api_request *r)
+{
+    struct describe_client_quotas_response *out = r->response;
+    const struct settings *settings = &request_cluster(r)->settings;
+    struct describe_client_quotas_response_entry *entry = out->entries;
+    entry->entity = wire_array(&describe_client_quotas_response_entry_entity_schema, &r->arena, 1);
+    entry->values =
+        wire_array(&describe_client_quotas_response_entry_value_schema, &r->arena, QUOTAS);
+    if (!entry->entity || !entry->values)
+        return -BUS_ERR_NO_MEMORY;
+    entry->entity[entry->entity_count++].entity_type = users;
+    for (size_t i = 0; i < QUOTAS; i++)
+        if (settings_source(settings, quotas[i].setting) != SETTING_FROM_DEFAULT)
+            entry->values[entry->values_count++] =
+                (struct describe_client_quotas_response_entry_value){
+                    quotas[i].key, (double)settings_int(settings, quotas[i].setting)};
+    if (entry->values_count > 0)
+        out->entries_count++;
+    return 0;
+}
+
+int
+handle_describe_client_quotas(struct api_request *r)
+{
+    const struct describe_client_quotas_request *request = r->message;
+    struct describe_client_quotas_response *out = r->response;
+    int rc = peer_check_cluster(r, ACL_DESCRIBE_CONFIGS, "see the quotas", true);
+    if (rc == 0)
+        rc = check_components(request);
+    if (rc < 0) {
+        out->error_code = peer_error(r, rc);
+        out->error_message = request_error_text(r);
+        out->entries_count = -1;
+        return HANDLED_DONE;
+    }
+    out->entries = wire_array(&describe_client_quotas_response_entry_schema, &r->arena, 1);
+    if (!out->entries)
+        return -BUS_ERR_NO_MEMORY;
+    rc = is_wanted(request) ? add_entry(r) : 0;
+    return rc < 0 ? rc : HANDLED_DONE;
+}
+
+/* ---- AlterClientQuotas ---------------------------------------------------------------------- */
+
+static int
+check_entity(const struct alter_client_quotas_request_entry *entry)
+{
+    if (entry->entity_count == 1 && strcmp(entry->entity[0].entity_type, users) == 0 &&
+        !entry->entity[0].entity_name)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "quotas are the same for each user here: only the default of users can be set");
+}
+
+/** The setting behind a quota's name. */
+static int
+find_quota(const char *key, const char **setting)
+{
+    for (size_t i = 0; i < QUOTAS; i++)
+        if (strcmp(quotas[i].key, key) == 0) {
+            *setting = setting_table_broker.rows[quotas[i].setting].name;
+            return 0;
+        }
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "there is no quota \"%s\": there are consumer_byte_rate, producer_byte_rate and "
+        "request_percentage",
+        key);
+}
+
+/** Kafka's quotas are real numbers; one that is too large for a setting is as good as none. */
+static int
+format_value(const char *key, double value, char text[VALUE_BYTES])
+{
+    if (value >= (double)INT64_MAX) {
+        snprintf(text, VALUE_BYTES, "%" PRId64, INT64_MAX);
+        return 0;
+    }
+    if (!(value > 0) || (double)(int64_t)value != value)
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "the quota %s has to be a whole number above 0", key);
+    snprintf(text, VALUE_BYTES, "%" PRId64, (int64_t)value);
+    return 0;
+}
+
+static int
+list_changes(const struct alter_client_quotas_request_entry *entry,
+    struct command_setting changes[QUOTAS], char values[QUOTAS][VALUE_BYTES])
+{
+    int rc = 0;
+    if (entry->ops_count > QUOTAS)
+        return err_set(BUS_ERR_INVALID_REQUEST, "there are only %d quotas", QUOTAS);
+    for (int32_t i = 0; i < entry->ops_count && rc == 0; i++) {
+        const struct alter_client_quotas_request_entry_op *op = &entry->ops[i];
+        changes[i] = (struct command_setting){NULL, NULL, SETTING_OP_DELETE};
+        rc = find_quota(op->key, &changes[i].name);
+        if (rc < 0 || op->remove)
+            continue;
+        rc = format_value(op->key, op->value, values[i]);
+        changes[i].op = SETTING_OP_SET;
+        changes[i].value = values[i];
+    }
+    return rc;
+}
+
+static int
+alter(struct api_request *r, const struct alter_client_quotas_request_entry *entry)
+{
+    const struct alter_client_quotas_request *request = r->message;
+    struct controller *controller = r->api->wiring.controller;
+    struct command_setting changes[QUOTAS];
+    char values[QUOTAS][VALUE_BYTES];
+    struct command command = {.type = COMMAND_BROKER_ALTER,
+        .node = -1,
+        .settings = changes,
+        .setting_count = (size_t)entry->ops_count};
+    int rc = peer_check_cluster(r, ACL_ALTER_CONFIGS, "change quotas", false);
+    if (rc == 0)
+        rc = check_entity(entry);
+    if (rc == 0)
+        rc = list_changes(entry, changes, values);
+    if (rc < 0)
+        return rc;
+    return request->validate_only ? controller_check(controller, &command)
+                                  : controller_propose(controller, &command);
+}
+
+static int
+echo_entity(struct api_request *r, const struct alter_client_quotas_request_entry *entry,
+    struct alter_client_quotas_response_entry *out)
+{
+    out->entity = wire_array(
+        &alter_client_quotas_response_entry_entity_schema, &r->arena, (size_t)entry->entity_count);
+    if (!out->entity)
+        return -BUS_ERR_NO_MEMORY;
+    for (; out->entity_count < entry->entity_count; out->entity_count++)
+        out->entity[out->entity_count] = (struct alter_client_quotas_response_entry_entity){
+            entry->entity[out->entity_count].entity_type,
+            entry->entity[out->entity_count].entity_name};
+    return 0;
+}
+
+/** Each entry waits for the disk: others have their turn in between. */
+static int
+alter_on(struct api_request *r)
+{
+    const struct alter_client_quotas_request *request = r->message;
+    struct alter_client_quotas_response *out = r->response;
+    int64_t since_ms = request_now_ms(r);
+    r->wake = alter_on;
+    while (out->entries_count < request->entries_count) {
+        const struct alter_client_quotas_request_entry *entry =
+            &request->entries[out->entries_count];
+        struct alter_client_quotas_response_entry *row = &out->entries[out->entries_count++];
+        if (echo_entity(r, entry, row) < 0)
+            return -BUS_ERR_NO_MEMORY;
+        int rc = alter(r, entry);
+        row->error_code = peer_error(r, rc);
+        row->error_message = rc < 0 ? request_error_text(r) : NULL;
+        if (request_yields(r, since_ms))
+            return HANDLED_PARKED;
+    }
+    return HANDLED_DONE;
+}
+
+int
+handle_alter_client_quotas(struct api_request *r)
+{
+    const struct alter_client_quotas_request *request = r->message;
+    struct alter_client_quotas_response *out = r->response;
+    out->entries = wire_array(
+        &alter_client_quotas_response_entry_schema, &r->arena, (size_t)request->entries_count);
+    return out->entries ? alter_on(r) : -BUS_ERR_NO_MEMORY;
+}

@@ -1,0 +1,323 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "api/data/produce_validate.h"
+
+#include "api/data/record_validator.h"
+#include "base/bytes.h"
+#include "base/err.h"
+#include "quota/resource_limit.h"
+#include "record/codec.h"
+#include "runtime/async_job.h"
+#include "runtime/loop.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { ZSTD_FROM_VERSION = 7 };
+
+/* ---- the batch as a whole ------------------------------------------------------------------- */
+
+/** What may come of a newer client, as opposed to damage. */
+static int
+check_kind(const uint8_t *batch, size_t size)
+{
+    if (size > BATCH_AT_MAGIC && batch[BATCH_AT_MAGIC] != BATCH_MAGIC)
+        return err_set(BUS_ERR_INVALID_RECORD,
+            "the record batch has magic %d; version 2 is the one that is accepted",
+            (int8_t)batch[BATCH_AT_MAGIC]);
+    if (size < BATCH_HEADER_BYTES)
+        return 0;
+    int codec = bytes_get_u16(batch + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CODEC;
+    if (codec >= CODEC_COUNT)
+        return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
+            "the record batch is compressed with codec %d, which is unknown", codec);
+    return 0;
+}
+
+static int
+read_one_batch(const struct bytes *records, struct batch_header *header)
+{
+    if (records->len <= 0)
+        return err_set(BUS_ERR_INVALID_RECORD, "the request has no record batch");
+    size_t size = (size_t)records->len;
+    int kind = check_kind(records->data, size);
+    if (kind < 0)
+        return kind;
+    int rc = batch_header_read(records->data, size, header);
+    if (rc < 0)
+        return rc;
+    if (rc == BATCH_END)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the record batch tells a length of 0");
+    if (rc != BATCH_OK || batch_bytes(header) != size)
+        return err_set(BUS_ERR_INVALID_RECORD,
+            "a request must have exactly one whole record batch per partition");
+    return 0;
+}
+
+static int
+check_size(const struct cluster_topic *topic, size_t size)
+{
+    int64_t batch_max = settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
+    int64_t segment_max = settings_int(&topic->settings, TOPIC_SEGMENT_BYTES);
+    if ((int64_t)size > batch_max)
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
+            "a batch of %zu bytes is larger than max.message.bytes=%lld", size,
+            (long long)batch_max);
+    if ((int64_t)size > segment_max)
+        return err_set(BUS_ERR_RECORD_LIST_TOO_LARGE,
+            "a batch of %zu bytes is larger than segment.bytes=%lld", size, (long long)segment_max);
+    return 0;
+}
+
+static int
+check_attributes(const struct api_request *r, const struct batch_header *header)
+{
+    if (header->attributes & BATCH_ATTR_TRANSACTIONAL)
+        return err_set(BUS_ERR_INVALID_TXN_STATE, "transactions are not supported");
+    if (header->attributes & BATCH_ATTR_LOG_APPEND)
+        return err_set(
+            BUS_ERR_INVALID_TIMESTAMP, "the batch says LogAppendTime, which only the log may set");
+    int codec = batch_codec(header);
+    if (codec == CODEC_ZSTD && r->header.api_version < ZSTD_FROM_VERSION)
+        return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
+            "zstd needs Produce version %d, the request has %d", ZSTD_FROM_VERSION,
+            r->header.api_version);
+    if (!codec_available(codec))
+        return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
+            "this busd was built without %s: choose another compression.type", codec_name(codec));
+    return 0;
+}
+
+/* ---- its records ---------------------------------------------------------------------------- */
+
+static int64_t
+add_capped(int64_t a, int64_t b)
+{
+    int64_t sum;
+    return __builtin_add_overflow(a, b, &sum) ? INT64_MAX : sum;
+}
+
+/**
+ * A few bytes may decompress to gigabytes: so much is not held for a check, nor by any reader. What
+ * would be no larger than an uncompressed batch of this topic is always taken.
+ */
+static size_t
+decompressed_max(const struct cluster_topic *topic)
+{
+    size_t batch_max = (size_t)settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
+    return batch_max > PRODUCE_DECOMPRESSED_BYTES_MAX / PRODUCE_DECOMPRESSED_TIMES
+               ? batch_max * PRODUCE_DECOMPRESSED_TIMES
+               : PRODUCE_DECOMPRESSED_BYTES_MAX;
+}
+
+static struct record_rules
+rules_of(const struct api_request *r, const struct cluster_topic *topic)
+{
+    const struct settings *s = &topic->settings;
+    struct record_rules rules = {
+        .oldest_ms = INT64_MIN,
+        .newest_ms = INT64_MAX,
+        .keys = settings_list_has(s, TOPIC_CLEANUP_POLICY, "compact"),
+        .decompressed_max = decompressed_max(topic),
+    };
+    if (settings_int(s, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME)
+        return rules;
+    int64_t now_ms = request_wall_ms(r);
+    int64_t before_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
+    if (before_ms < INT64_MAX)
+        rules.oldest_ms = now_ms - before_ms;
+    rules.newest_ms = add_capped(now_ms, settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS));
+    return rules;
+}
+
+/* ---- large ones, on another thread ---------------------------------------------------------- */
+
+struct checking {
+    struct errand errand; /* first */
+    struct quota *quota;  /* charged while it is started; NULL: nobody's */
+    bool started;         /* else the worker's queue was full, or the peer has others there */
+    struct record_rules rules;
+    struct batch_header header;
+    int rc; /* this and those below: valid once the errand is done */
+    char error[ERR_TEXT_BYTES_MAX];
+    struct record_findings found;
+    int32_t size;    /* bytes */
+    uint8_t batch[]; /* a copy: the request may end before the check does */
+};
+
+static void
+free_checking(struct errand *errand)
+{
+    free(errand);
+}
+
+static void
+run_checking(struct errand *errand)
+{
+    struct checking *c = (struct checking *)errand;
+    const struct bytes batch = {c->batch, c->size};
+    c->rc = record_rules_check(&batch, &c->header, &c->rules, &c->found);
+    snprintf(c->error, sizeof c->error, "%s", c->rc < 0 ? err_text() : "");
+}
+
+/** Those who wait are served first: the request asks again when it is not its turn. */
+static int
+start(struct api_request *r, struct checking *c)
+{
+    if (c->quota && quota_charge(c->quota, QUOTA_CHECKS, 1) < 0)
+        return PRODUCE_CHECK_WAITS;
+    int rc = errand_start(&c->errand, r->api, r->api->checker);
+    c->started = rc == 0;
+    if (!c->started && c->quota)
+        quota_release(c->quota, QUOTA_CHECKS, 1);
+    return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_CHECK_WAITS : rc;
+}
+
+static int
+start_checking(struct api_request *r, const struct bytes *batch, const struct batch_header *header,
+    const struct record_rules *rules, struct checking **checking)
+{
+    struct checking *c = malloc(sizeof *c + (size_t)batch->len);
+    if (!c)
+        return err_no_memory();
+    c->errand = (struct errand){.run = run_checking, .free = free_checking};
+    c->quota = r->peer->quota;
+    c->started = false;
+    c->rules = *rules;
+    c->header = *header;
+    c->size = batch->len;
+    memcpy(c->batch, batch->data, (size_t)batch->len);
+    *checking = c;
+    return start(r, c);
+}
+
+/** The outcome of a check by the other thread, or PRODUCE_CHECK_WAITS. */
+static int
+take_findings(struct api_request *r, struct checking **checking, struct record_findings *found)
+{
+    struct checking *c = *checking;
+    if (!c->started)
+        return start(r, c);
+    if (!errand_is_done(&c->errand))
+        return PRODUCE_CHECK_WAITS;
+    int rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
+    *found = c->found;
+    produce_check_end(checking);
+    return rc;
+}
+
+void
+produce_check_end(struct checking **checking)
+{
+    struct checking *c = *checking;
+    *checking = NULL;
+    if (!c || !c->started) {
+        free(c);
+        return;
+    }
+    if (c->quota)
+        quota_release(c->quota, QUOTA_CHECKS, 1);
+    if (c->errand.api->news) /* another one may wait for its place */
+        loop_post_send(c->errand.api->news);
+    errand_end(&c->errand);
+}
+
+/** In place what decompresses to little, as nearly all batches do. */
+static int
+look_at_records(struct api_request *r, const struct cluster_topic *topic, const struct bytes *batch,
+    const struct batch_header *header, struct record_findings *found, struct checking **checking)
+{
+    if (*checking)
+        return take_findings(r, checking, found);
+    struct record_rules rules = rules_of(r, topic);
+    /* There are ways to pack nothing into much, which take time all the same. */
+    if (r->api->checker && batch_codec(header) != CODEC_NONE &&
+        batch->len > PRODUCE_IN_PLACE_PACKED_BYTES_MAX)
+        return start_checking(r, batch, header, &rules, checking);
+    size_t most = rules.decompressed_max;
+    if (r->api->checker && most > PRODUCE_IN_PLACE_BYTES_MAX)
+        rules.decompressed_max = PRODUCE_IN_PLACE_BYTES_MAX;
+    int rc = record_rules_check(batch, header, &rules, found);
+    if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || rules.decompressed_max == most)
+        return rc;
+    rules.decompressed_max = most;
+    rules.summed = true; /* only then it was decompressed */
+    return start_checking(r, batch, header, &rules, checking);
+}
+
+/* ---- all of it ------------------------------------------------------------------------------ */
+
+static int
+tell_faults(struct api_request *r, const struct record_findings *found,
+    struct produce_response_topic_partition *out)
+{
+    if (found->fault_count == 0)
+        return 0;
+    out->record_errors = wire_array(
+        &produce_response_topic_partition_record_error_schema, &r->arena, found->fault_count);
+    if (!out->record_errors)
+        return -BUS_ERR_NO_MEMORY;
+    for (size_t i = 0; i < found->fault_count; i++)
+        out->record_errors[out->record_errors_count++] =
+            (struct produce_response_topic_partition_record_error){
+                found->faults[i].record, found->faults[i].text};
+    return 0;
+}
+
+/**
+ * Puts the true maximum into a copy of the batch, as Kafka does it: there are clients that leave it
+ * out. Searches by time and retention go by it.
+ */
+static int
+set_max_timestamp(struct api_request *r, struct bytes *records, struct batch_header *header,
+    int64_t max_timestamp)
+{
+    size_t size = (size_t)records->len;
+    uint8_t *copy = arena_alloc(&r->arena, size);
+    if (!copy)
+        return -BUS_ERR_NO_MEMORY;
+    memcpy(copy, records->data, size);
+    bytes_put_i64(copy + BATCH_AT_MAX_TIMESTAMP, max_timestamp);
+    batch_seal(copy, size);
+    records->data = copy;
+    return batch_header_read(copy, size, header);
+}
+
+/**
+ * What has the right checksum was made so. It is no damage then: a client would send it again and
+ * again.
+ */
+static int
+blame(const struct bytes *records, const struct batch_header *header, int rc)
+{
+    size_t size = (size_t)records->len;
+    bool whole = header->length > 0 && batch_bytes(header) == size;
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE || !whole || !batch_crc_ok(records->data, size))
+        return rc;
+    char why[ERR_TEXT_BYTES_MAX];
+    snprintf(why, sizeof why, "%s", err_text());
+    return err_set(BUS_ERR_INVALID_RECORD, "%s", why);
+}
+
+int
+produce_check(struct api_request *r, const struct cluster_topic *topic, struct bytes *records,
+    struct batch_header *header, struct produce_response_topic_partition *out,
+    struct checking **checking)
+{
+    struct record_findings found;
+    header->length = 0;
+    int rc = read_one_batch(records, header);
+    if (rc == 0)
+        rc = check_size(topic, (size_t)records->len);
+    if (rc == 0)
+        rc = check_attributes(r, header);
+    if (rc < 0)
+        return blame(records, header, rc);
+    found.fault_count = 0;
+    rc = blame(records, header, look_at_records(r, topic, records, header, &found, checking));
+    if (rc < 0 && tell_faults(r, &found, out) < 0)
+        return -BUS_ERR_NO_MEMORY;
+    if (rc == 0 && found.max_timestamp != header->max_timestamp)
+        rc = set_max_timestamp(r, records, header, found.max_timestamp);
+    return rc;
+}

@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Whether what a producer sent may enter a log.
+ */
+#ifndef API_DATA_PRODUCE_VALIDATE_H
+#define API_DATA_PRODUCE_VALIDATE_H
+
+#include "api/request/request.h"
+#include "record/batch.h"
+
+enum {
+    PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch, unless max.message.bytes is large */
+    PRODUCE_DECOMPRESSED_TIMES = 4,            /* as max.message.bytes, then */
+    PRODUCE_IN_PLACE_BYTES_MAX = 2 << 20, /* what decompresses to more goes to the checker: this
+                                             much takes some milliseconds */
+    PRODUCE_IN_PLACE_PACKED_BYTES_MAX = 256 << 10, /* so does what is larger before that */
+    PRODUCE_CHECK_WAITS = 1,
+};
+
+/** A check that another thread does. */
+struct checking;
+
+/**
+ * Checks that `records` are one batch that fits the topic; where its largest timestamp is wrong
+ * they become a copy with the right one, in the arena. 0 and *header, or the failure that Kafka
+ * gives: INVALID_RECORD (with the records concerned in out->record_errors), CORRUPT_MESSAGE,
+ * INVALID_TIMESTAMP, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE, UNSUPPORTED_COMPRESSION_TYPE,
+ * INVALID_TXN_STATE.
+ *
+ * PRODUCE_CHECK_WAITS: it takes long, and another thread does it. The caller asks again with the
+ * same `*checking` (NULL at first) when api_tick() wakes the request, and ends it in any case.
+ */
+int produce_check(struct api_request *r, const struct cluster_topic *topic, struct bytes *records,
+    struct batch_header *header, struct produce_response_topic_partition *out,
+    struct checking **checking);
+
+/** Forgets a check, done or not. Nulls the pointer. */
+void produce_check_end(struct checking **checking);
+
+#endif

@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "api/data/record_validator.h"
+
+#include "base/err.h"
+#include "record/codec.h"
+
+/** What is wrong with a record; NULL nothing. A missing timestamp (-1) is never out of range. */
+static const char *
+fault_of(const struct record_rules *rules, const struct record *record, int *code)
+{
+    *code = BUS_ERR_INVALID_RECORD;
+    if (rules->keys && record->key_bytes < 0)
+        return "a compacted topic wants a key in every record";
+    *code = BUS_ERR_INVALID_TIMESTAMP;
+    if (record->timestamp >= 0 && record->timestamp < rules->oldest_ms)
+        return "the timestamp is older than message.timestamp.before.max.ms allows";
+    if (record->timestamp > rules->newest_ms)
+        return "the timestamp is newer than message.timestamp.after.max.ms allows";
+    return NULL;
+}
+
+/** Looks for the records that break a rule; the failure is that of the first. */
+static int
+find_faults(struct batch_iter *it, const struct record_rules *rules, struct record_findings *found)
+{
+    struct record record;
+    int failure = 0;
+    int rc;
+    while (found->fault_count < RECORD_FAULTS_MAX && (rc = batch_iter_next(it, &record)) != 0) {
+        int code;
+        const char *fault = rc > 0 ? fault_of(rules, &record, &code) : NULL;
+        if (rc < 0)
+            return rc;
+        if (!fault)
+            continue;
+        found->faults[found->fault_count++] = (struct record_fault){(int32_t)record.offset, fault};
+        if (failure == 0)
+            failure = err_set((enum bus_err)code, "record %lld of the batch: %s",
+                (long long)record.offset, fault);
+    }
+    return failure;
+}
+
+int
+record_rules_check(const struct bytes *batch, const struct batch_header *header,
+    const struct record_rules *rules, struct record_findings *found)
+{
+    struct batch_iter it;
+    struct buf scratch;
+    size_t size = (size_t)batch->len;
+    found->fault_count = 0;
+    buf_init(&scratch);
+    int rc = batch_verify_produced(batch->data, size, header, &scratch, rules->decompressed_max,
+        rules->summed ? BATCH_VERIFY_SUMMED : 0, &found->max_timestamp);
+    /* Most topics ask for nothing that the largest timestamp does not tell. */
+    bool suspect =
+        rules->keys || rules->oldest_ms != INT64_MIN || found->max_timestamp > rules->newest_ms;
+    if (rc == 0 && suspect) {
+        if (batch_codec(header) == CODEC_NONE)
+            batch_iter_over(
+                &it, header, batch->data + BATCH_HEADER_BYTES, size - BATCH_HEADER_BYTES);
+        else
+            batch_iter_over(&it, header, scratch.data, scratch.length);
+        rc = find_faults(&it, rules, found);
+    }
+    buf_fini(&scratch);
+    return rc;
+}

@@ -1,0 +1,149 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * One request on its way through the api, and the api itself as its handlers see it.
+ */
+#ifndef API_REQUEST_REQUEST_H
+#define API_REQUEST_REQUEST_H
+
+#include "api/api.h"
+#include "controller/controller.h"
+#include "partition/log_cache.h"
+#include "protocol/arena.h"
+#include "protocol/frame.h"
+#include "protocol/wire.h"
+#include "security/login_limiter.h"
+
+enum {
+    REQUEST_ARENA_BYTES_MAX = 256 << 20,  /* decoded request and response without records */
+    REQUEST_ANSWER_BYTES_MAX = 256 << 20, /* encoded, without records */
+    REQUEST_DECODED_BYTES_MAX = 32 << 20, /* of them the request: what is decoded keeps the loop */
+    REQUESTS_TURN_MS = 20,                /* how long one, or all of a tick, keep the loop */
+};
+
+struct coordinator;
+struct offsets;
+struct producings;
+
+struct api {
+    struct api_wiring wiring;
+    struct controller_listener listener;
+    struct logs logs;
+    struct producings *producings;        /* owned; what is known of idempotent producers */
+    int64_t producer_id, producer_id_end; /* the block that new producers get their ids from */
+    struct offsets *offsets;         /* owned; committed offsets and groups as they are stored */
+    struct coordinator *coordinator; /* owned; the groups */
+    struct watcher *watcher;         /* NULL without a loop */
+    struct loop_post *news;          /* has api_tick() called; NULL without a loop */
+    struct loop_post *flushed;       /* as `news`, for the end of a flush */
+    struct api_request *parked;      /* list of all */
+    struct api_request *cursor;      /* the next one that api_tick() looks at; NULL: the first */
+    bool unseen;                     /* it has not looked at all of them since it last had to */
+    int64_t armed_ms;                /* what arm() was told last; -1 nothing */
+    int64_t started_ms;
+    uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
+    bool has_sasl_secret;
+    struct suspects suspects;
+    struct throttled *quotas;  /* owned; list of users; see api/request/throttle.h */
+    struct api_peer *attached; /* list of those with partitions attached */
+    uint64_t reviews;          /* how many there were */
+    int64_t review_ms;         /* when to look again whether they may still; -1: no need */
+    int64_t told_operator_ms;  /* when a failure that he has to mend was traced last */
+    int64_t bad_data_since_ms; /* refusals of bad data are counted from then on, for a second */
+    int bad_data_told;         /* so many were told */
+    int64_t bad_data_untold;   /* and so many were not, in all */
+    int64_t unknown_since_ms;  /* since when lines of api/request/missing_log.h are counted */
+    int unknown_lines;
+    int64_t told_throttled_ms; /* when a user who is held back was */
+    bool ticking;              /* inside api_tick() */
+    struct worker *checker;    /* owned; checks large batches; NULL without a loop: in place */
+};
+
+/** What a handler did. */
+enum handled {
+    HANDLED_DONE = 0,   /* the response is complete */
+    HANDLED_PARKED = 1, /* `wake` will be called until it says otherwise */
+    HANDLED_SILENT = 2, /* nothing is to be sent */
+    HANDLED_LAST = 4,   /* the response is complete, and the connection ends behind it */
+    HANDLED_CLOSE = 3,  /* nothing is to be sent and the connection ends; err_text() tells why */
+};
+
+/** Lives from the dispatch until it is answered or its peer is gone. */
+struct api_request {
+    struct api *api;
+    struct api_peer *peer;
+    const struct api_info *info;
+    struct request_header header;
+    struct arena arena; /* owns `message`, `response` and what hangs on them */
+    void *message;      /* the decoded request; struct bytes in it end with the dispatch */
+    void *response;     /* after wire_init(); the handler fills it. In RECORDS fields bytes.data
+                           is a struct log_slice with that many bytes, which the answer takes */
+    struct api_answer answer; /* fds that the handler adds go with the response */
+
+    /* What quotas count. */
+    size_t bytes;     /* of its frame; for a Fetch of the records in the answer */
+    int64_t since_ms; /* when its turn began; -1: time is not limited */
+
+    /* Parking. */
+    int (*wake)(struct api_request *r); /* looks again; returns as a handler does */
+    void (*end)(struct api_request *r); /* releases what `state` holds; may be NULL */
+    void *state;                        /* the handler's */
+    int64_t deadline_ms;                /* when to wake at the latest; -1 never */
+    bool has_bell;                      /* `news` tell all that it waits for: a flush is nothing */
+    bool parked;
+    bool raw;        /* a SASL token without a header; the frame of the answer is complete */
+    int64_t charged; /* bytes of QUOTA_BYTES while it waits */
+    struct api_request *previous, *next;
+
+    /* Its place among those of its peer: answers leave in the order of the requests. */
+    bool lets_pass;             /* the handler's: others may be handled while this one waits */
+    bool passed;                /* the door knows of that */
+    bool in_line;               /* in the peer's list */
+    bool answered;              /* `answer` is complete, and waits for those before it */
+    bool cut;                   /* an answer before it ends the connection: nothing follows that */
+    const char *why;            /* in words, when that answer ends the connection */
+    struct api_request *behind; /* the next in line */
+};
+
+/** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */
+typedef int request_handler(struct api_request *r);
+
+/** api_tick() after a flush, which not all of those who wait have to hear of. */
+void api_flushed(struct api *api);
+
+/** The monotonic clock, ms. */
+int64_t request_now_ms(const struct api_request *r);
+
+/**
+ * Whether a handler that began at `since_ms` has kept the loop for long: then it parks the request,
+ * `wake` being set, and is called again when others had their turn. What the response borrows from
+ * the cluster or from a group may be gone then: such a handler copies it.
+ */
+bool request_yields(struct api_request *r, int64_t since_ms);
+
+/** The wall clock, ms. */
+int64_t request_wall_ms(const struct api_request *r);
+
+/** The state of the cluster. Borrowed. */
+const struct cluster *request_cluster(const struct api_request *r);
+
+/** Adds an fd to the answer, which takes it. False, with the fd closed, when there is no room. */
+bool request_add_fd(struct api_request *r, int fd);
+
+/** An arena copy of this thread's error text, for ErrorMessage fields; NULL without memory. */
+const char *request_error_text(struct api_request *r);
+
+/* For dispatch.c. */
+
+/** A request without content, NULL without memory. */
+struct api_request *request_new(struct api *api, struct api_peer *peer);
+
+/** Does what a handler's result asks for; the request is parked or gone then. Returns as
+ * api_dispatch(). */
+int request_settle(struct api_request *r, int rc);
+
+/** Has the handler of a parked request look again. */
+void request_wake(struct api_request *r);
+
+/** Ends a parked request without an answer. */
+void request_cancel(struct api_request *r);
+
+#endif

@@ -1,0 +1,29 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The comparison of a password, which takes milliseconds, on a thread that holds up nobody.
+ *
+ * Thread: the loop.
+ */
+#ifndef API_SECURITY_PASSWORD_CHECK_H
+#define API_SECURITY_PASSWORD_CHECK_H
+
+#include "api/request/request.h"
+#include "security/sasl.h"
+
+struct login;
+
+/**
+ * Has a password compared by the clerk, or in place when there is none. Takes it, also on failure.
+ * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. api_tick() is called when it is done.
+ */
+int login_start(struct api *api, struct sasl_password **password, struct login **login);
+
+/** Whether it is done; `*rc` is then the outcome of sasl_compare(). */
+bool login_is_done(const struct login *login, int *rc);
+
+/** The password; borrowed. */
+const struct sasl_password *login_password(const struct login *login);
+
+/** Forgets it, done or not. Nulls the pointer. */
+void login_end(struct login **login);
+
+#endif

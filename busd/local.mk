@@ -1,0 +1,354 @@
+# SPDX-License-Identifier: Apache-2.0
+# busd, from the lowest layer to the highest.
+
+noinst_LTLIBRARIES += libbusd.la
+libbusd_la_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS) $(OPENSSL_CFLAGS)
+libbusd_la_LIBADD = $(LMDB_LIBS) $(UV_LIBS) $(INIH_LIBS) $(OPENSSL_LIBS)
+libbusd_la_SOURCES =
+
+libbusd_la_SOURCES += \
+	busd/runtime/async_job.c \
+	busd/runtime/async_job.h \
+	busd/runtime/loop.c \
+	busd/runtime/loop.h \
+	busd/runtime/priority.c \
+	busd/runtime/priority.h \
+	busd/runtime/worker.c \
+	busd/runtime/worker.h
+
+libbusd_la_SOURCES += \
+	busd/metastore/backup.c \
+	busd/metastore/cache_tables.c \
+	busd/metastore/env.c \
+	busd/metastore/env.h \
+	busd/metastore/lmdb_verify.c \
+	busd/metastore/metastore.c \
+	busd/metastore/metastore.h \
+	busd/metastore/pending_deletions.c
+
+libbusd_la_SOURCES += \
+	busd/config/broker.def \
+	busd/config/config_file.c \
+	busd/config/config_file.h \
+	busd/config/endpoint.c \
+	busd/config/endpoint.h \
+	busd/config/setting_value.c \
+	busd/config/setting_value.h \
+	busd/config/settings.c \
+	busd/config/settings.h \
+	busd/config/topic.def
+
+libbusd_la_SOURCES += \
+	busd/storage/segment/batch_reader.c \
+	busd/storage/segment/batch_reader.h \
+	busd/storage/segment/files.c \
+	busd/storage/segment/files.h \
+	busd/storage/segment/index.c \
+	busd/storage/segment/index.h \
+	busd/storage/segment/range_set.c \
+	busd/storage/segment/range_set.h
+
+libbusd_la_SOURCES += \
+	busd/quota/resource_limit.c \
+	busd/quota/resource_limit.h \
+	busd/quota/token_bucket.c \
+	busd/quota/token_bucket.h
+
+libbusd_la_SOURCES += \
+	busd/storage/cleaner/clock_jump.c \
+	busd/storage/cleaner/clock_jump.h \
+	busd/storage/cleaner/compact.c \
+	busd/storage/cleaner/compaction_policy.c \
+	busd/storage/cleaner/compaction_policy.h \
+	busd/storage/cleaner/filter.c \
+	busd/storage/cleaner/filter.h \
+	busd/storage/cleaner/job.h \
+	busd/storage/cleaner/key_prefetch.c \
+	busd/storage/cleaner/key_prefetch.h \
+	busd/storage/cleaner/offset_map.c \
+	busd/storage/cleaner/offset_map.h \
+	busd/storage/cleaner/policy.h \
+	busd/storage/cleaner/reader.c \
+	busd/storage/cleaner/reader.h \
+	busd/storage/cleaner/retention_policy.c \
+	busd/storage/cleaner/retention_policy.h \
+	busd/storage/cleaner/throttler.c \
+	busd/storage/cleaner/throttler.h \
+	busd/storage/cleaner/writer.c \
+	busd/storage/cleaner/writer.h
+
+libbusd_la_SOURCES += \
+	busd/security/acl.c \
+	busd/security/acl.h \
+	busd/security/acl_internal.h \
+	busd/security/acl_match.c \
+	busd/security/base64.c \
+	busd/security/base64.h \
+	busd/security/credentials.c \
+	busd/security/credentials.h \
+	busd/security/crypto.c \
+	busd/security/crypto.h \
+	busd/security/login_limiter.c \
+	busd/security/login_limiter.h \
+	busd/security/sasl.c \
+	busd/security/sasl.h \
+	busd/security/scram.c \
+	busd/security/scram.h \
+	busd/security/topic_access.c \
+	busd/security/topic_access.h \
+	busd/security/user_cache.c \
+	busd/security/user_cache.h
+
+libbusd_la_SOURCES += \
+	busd/storage/log/append.c \
+	busd/storage/log/attach.c \
+	busd/storage/log/data_dir.c \
+	busd/storage/log/data_dir.h \
+	busd/storage/log/flush.c \
+	busd/storage/log/generation.c \
+	busd/storage/log/generation_roll.c \
+	busd/storage/log/leader_epochs.c \
+	busd/storage/log/log.c \
+	busd/storage/log/log.h \
+	busd/storage/log/log_internal.h \
+	busd/storage/log/offset_lookup.c \
+	busd/storage/log/preallocate.c \
+	busd/storage/log/producer_scan.c \
+	busd/storage/log/producer_scan.h \
+	busd/storage/log/read.c \
+	busd/storage/log/segment_swap.c \
+	busd/storage/log/segments.c \
+	busd/storage/log/tail.c \
+	busd/storage/log/time_lookup.c \
+	busd/storage/log/trash.c \
+	busd/storage/log/trash.h
+
+libbusd_la_SOURCES += \
+	busd/metadata/apply.c \
+	busd/metadata/apply_security.c \
+	busd/metadata/apply_security.h \
+	busd/metadata/image.c \
+	busd/metadata/image.h \
+	busd/metadata/image_codec.c \
+	busd/metadata/image_internal.h \
+	busd/metadata/pack.c \
+	busd/metadata/pack.h \
+	busd/metadata/pack_security.c \
+	busd/metadata/pack_security.h \
+	busd/metadata/pending_deletion.c \
+	busd/metadata/pending_deletion.h \
+	busd/metadata/record.c \
+	busd/metadata/record.h
+
+libbusd_la_SOURCES += \
+	busd/storage/recovery/partition_metadata.c \
+	busd/storage/recovery/quarantine.c \
+	busd/storage/recovery/recover.c \
+	busd/storage/recovery/verify_tail.c
+
+libbusd_la_SOURCES += \
+	busd/storage/manager/clock_monitor.c \
+	busd/storage/manager/clock_monitor.h \
+	busd/storage/manager/compaction.c \
+	busd/storage/manager/delete.c \
+	busd/storage/manager/indexer.c \
+	busd/storage/manager/maintenance.c \
+	busd/storage/manager/preallocate_trim.c \
+	busd/storage/manager/retention.c \
+	busd/storage/manager/scheduler.c \
+	busd/storage/manager/zero_fill.c
+
+libbusd_la_SOURCES += \
+	busd/controller/controller.c \
+	busd/controller/controller.h
+
+libbusd_la_SOURCES += \
+	busd/partition/append_watcher.c \
+	busd/partition/append_watcher.h \
+	busd/partition/idle_scan.c \
+	busd/partition/log_cache.c \
+	busd/partition/log_cache.h \
+	busd/partition/producer_snapshot.c \
+	busd/partition/producer_state.c \
+	busd/partition/producer_state.h \
+	busd/partition/producer_tracker.c \
+	busd/partition/producer_tracker.h \
+	busd/partition/producer_tracker_internal.h \
+	busd/partition/topic_deletion.c \
+	busd/partition/topic_deletion.h
+
+libbusd_la_SOURCES += \
+	busd/coordinator/offsets/cache.c \
+	busd/coordinator/offsets/expiration.c \
+	busd/coordinator/offsets/log_writer.c \
+	busd/coordinator/offsets/offsets.c \
+	busd/coordinator/offsets/offsets.h \
+	busd/coordinator/offsets/offsets_internal.h \
+	busd/coordinator/offsets/record.c \
+	busd/coordinator/offsets/snapshot.c
+
+libbusd_la_SOURCES += \
+	busd/coordinator/group/assignment_check.c \
+	busd/coordinator/group/assignment_check.h \
+	busd/coordinator/group/coordinator.c \
+	busd/coordinator/group/coordinator.h \
+	busd/coordinator/group/group.c \
+	busd/coordinator/group/group.h \
+	busd/coordinator/group/group_internal.h \
+	busd/coordinator/group/group_table.c \
+	busd/coordinator/group/join.c \
+	busd/coordinator/group/member_index.c \
+	busd/coordinator/group/offsets_link.c \
+	busd/coordinator/group/offsets_link.h \
+	busd/coordinator/group/protocol_vote.c \
+	busd/coordinator/group/rebalance.c \
+	busd/coordinator/group/restore.c \
+	busd/coordinator/group/subscription.c \
+	busd/coordinator/group/subscription.h \
+	busd/coordinator/group/sync.c
+
+libbusd_la_SOURCES += \
+	busd/api/request/attachments.c \
+	busd/api/request/attachments.h \
+	busd/api/request/authorize.c \
+	busd/api/request/authorize.h \
+	busd/api/request/checks.c \
+	busd/api/request/checks.h \
+	busd/api/request/duplicates.c \
+	busd/api/request/duplicates.h \
+	busd/api/request/handlers.h \
+	busd/api/request/missing_log.c \
+	busd/api/request/missing_log.h \
+	busd/api/request/partition_iter.c \
+	busd/api/request/partition_iter.h \
+	busd/api/request/placement.c \
+	busd/api/request/placement.h \
+	busd/api/request/request.c \
+	busd/api/request/request.h \
+	busd/api/request/throttle.c \
+	busd/api/request/throttle.h
+
+libbusd_la_SOURCES += \
+	busd/api/data/describe_producers.c \
+	busd/api/data/fetch.c \
+	busd/api/data/init_producer_id.c \
+	busd/api/data/isolation.c \
+	busd/api/data/isolation.h \
+	busd/api/data/list_offsets.c \
+	busd/api/data/offset_for_leader_epoch.c \
+	busd/api/data/produce.c \
+	busd/api/data/produce_validate.c \
+	busd/api/data/produce_validate.h \
+	busd/api/data/record_validator.c \
+	busd/api/data/record_validator.h \
+	busd/api/data/shm_attach.c
+
+libbusd_la_SOURCES += \
+	busd/api/group/group_admin.c \
+	busd/api/group/group_authorize.c \
+	busd/api/group/membership.c \
+	busd/api/group/membership.h \
+	busd/api/group/offset_commit.c \
+	busd/api/group/offset_fetch.c
+
+libbusd_la_SOURCES += \
+	busd/api/admin/alter_configs.c \
+	busd/api/admin/alter_topics.c \
+	busd/api/admin/client_quotas.c \
+	busd/api/admin/compact_topic.c \
+	busd/api/admin/config_resource.c \
+	busd/api/admin/config_resource.h \
+	busd/api/admin/create_topics.c \
+	busd/api/admin/create_topics.h \
+	busd/api/admin/daemon_status.c \
+	busd/api/admin/delete_records.c \
+	busd/api/admin/describe_cluster.c \
+	busd/api/admin/describe_configs.c \
+	busd/api/admin/describe_log_dirs.c \
+	busd/api/admin/describe_topic_partitions.c \
+	busd/api/admin/metadata.c \
+	busd/api/admin/quorum.c \
+	busd/api/admin/reassign.c
+
+libbusd_la_SOURCES += \
+	busd/api/security/alter_acls.c \
+	busd/api/security/describe_acls.c \
+	busd/api/security/password_check.c \
+	busd/api/security/password_check.h \
+	busd/api/security/sasl.c \
+	busd/api/security/sasl.h \
+	busd/api/security/scram_credentials.c
+
+libbusd_la_SOURCES += \
+	busd/api/api.c \
+	busd/api/api.h \
+	busd/api/api_versions.c \
+	busd/api/dispatch.c \
+	busd/api/handlers.c
+
+libbusd_la_SOURCES += \
+	busd/network/socket/address.c \
+	busd/network/socket/address.h \
+	busd/network/socket/peer_cred.c \
+	busd/network/socket/peer_cred.h \
+	busd/network/socket/stream.c \
+	busd/network/socket/stream.h \
+	busd/network/socket/tcp_peer_uid.c \
+	busd/network/socket/tcp_peer_uid.h \
+	busd/network/socket/tls.c \
+	busd/network/socket/tls.h
+
+libbusd_la_SOURCES += \
+	busd/network/connection.c \
+	busd/network/connection.h \
+	busd/network/fd_passing.c \
+	busd/network/fd_passing.h \
+	busd/network/in_flight.c \
+	busd/network/in_flight.h \
+	busd/network/send_queue.c \
+	busd/network/server.c \
+	busd/network/server.h \
+	busd/network/tcp_listener.c \
+	busd/network/tcp_listener.h \
+	busd/network/time_slice.c \
+	busd/network/time_slice.h \
+	busd/network/unix_listener.c \
+	busd/network/unix_listener.h
+
+libbusd_la_SOURCES += \
+	busd/daemon.c \
+	busd/daemon.h \
+	busd/directories.c \
+	busd/directories.h \
+	busd/sd_notify.c \
+	busd/sd_notify.h
+
+# The libraries to link into a program that uses code of busd.
+BUSD_LAYERS = libbusd.la libshm.la libprotocol.la librecord.la libbase.la
+
+sbin_PROGRAMS += busd/busd
+busd_busd_CFLAGS = $(AM_CFLAGS) $(LMDB_CFLAGS) $(UV_CFLAGS) $(INIH_CFLAGS)
+busd_busd_LDADD = $(BUSD_LAYERS)
+busd_busd_SOURCES = busd/main.c
+
+# ---- systemd ------------------------------------------------------------------------------------
+
+busd/shmbus.service: busd/shmbus.service.in Makefile
+	$(AM_V_GEN)$(MKDIR_P) busd && \
+	$(SUBSTITUTE) $(srcdir)/busd/shmbus.service.in >$@.made && mv $@.made $@
+CLEANFILES += busd/shmbus.service
+
+EXTRA_DIST += busd/shmbus.service.in busd/shmbus.sysusers
+if WITH_SYSTEMD_UNIT
+systemdsystemunit_DATA = busd/shmbus.service
+endif
+if WITH_SYSUSERS
+install-data-hook: install-sysusers
+uninstall-hook: uninstall-sysusers
+endif
+install-sysusers:
+	$(MKDIR_P) "$(DESTDIR)$(sysusersdir)"
+	$(INSTALL_DATA) $(srcdir)/busd/shmbus.sysusers "$(DESTDIR)$(sysusersdir)/shmbus.conf"
+uninstall-sysusers:
+	rm -f "$(DESTDIR)$(sysusersdir)/shmbus.conf"
+.PHONY: install-sysusers uninstall-sysusers

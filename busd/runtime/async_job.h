@@ -1,0 +1,35 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Work that would hold up the loop, on another thread, for a request that may be gone before it is
+ * done. Whoever has such work keeps an errand in front of what the work needs.
+ *
+ * Thread: the loop, but for `run` and `free`.
+ */
+#ifndef RUNTIME_ASYNC_JOB_H
+#define RUNTIME_ASYNC_JOB_H
+
+#include "api/request/request.h"
+
+#include <stdatomic.h>
+
+struct errand {
+    void (*run)(struct errand *errand);  /* on the worker's thread */
+    void (*free)(struct errand *errand); /* on the thread that lets go of it last */
+
+    /* Private. */
+    struct api *api;
+    _Atomic int progress;
+};
+
+/**
+ * Has it run by the worker, or in place when that is NULL; api_tick() is called when it is done.
+ * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
+ */
+int errand_start(struct errand *errand, struct api *api, struct worker *worker);
+
+/** Whether it is done: what `run` has left behind may be read then. */
+bool errand_is_done(const struct errand *errand);
+
+/** Forgets it, done or not. NULL is fine. */
+void errand_end(struct errand *errand);
+
+#endif

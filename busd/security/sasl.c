@@ -1,0 +1,245 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "security/sasl.h"
+
+#include "base/check.h"
+#include "base/err.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+static const struct {
+    unsigned mechanism;
+    const char *name;
+} mechanisms[] = {
+    {SASL_SCRAM_SHA_256, "SCRAM-SHA-256"},
+    {SASL_SCRAM_SHA_512, "SCRAM-SHA-512"},
+    {SASL_PLAIN, "PLAIN"},
+};
+
+enum { MECHANISMS = sizeof mechanisms / sizeof mechanisms[0] };
+
+void
+sasl_fini(struct sasl *sasl)
+{
+    scram_fini(&sasl->scram);
+    sasl_password_free(&sasl->password);
+}
+
+const char *
+sasl_name(unsigned mechanism)
+{
+    for (int i = 0; i < MECHANISMS; i++)
+        if (mechanisms[i].mechanism == mechanism)
+            return mechanisms[i].name;
+    return NULL;
+}
+
+unsigned
+sasl_of_name(const char *name)
+{
+    for (int i = 0; name && i < MECHANISMS; i++)
+        if (strcmp(mechanisms[i].name, name) == 0)
+            return mechanisms[i].mechanism;
+    return 0;
+}
+
+int
+sasl_choose(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw)
+{
+    unsigned wanted = sasl_of_name(mechanism);
+    if (sasl->state != SASL_IDLE)
+        return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
+            "a SaslHandshake in the middle of an exchange: finish it, or connect again");
+    if ((wanted & offered) == 0)
+        return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
+            "the SASL mechanism %.40s is not offered here: choose one of those in the answer",
+            mechanism ? mechanism : "(null)");
+    if (sasl->authenticated && wanted != sasl->used)
+        return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
+            "this connection was authenticated by %s and cannot be renewed by %s",
+            sasl_name(sasl->used), sasl_name(wanted));
+    scram_fini(&sasl->scram);
+    sasl->chosen = wanted;
+    sasl->raw = raw;
+    sasl->state = SASL_CHOSEN;
+    return 0;
+}
+
+/** It is `user`: who was somebody before must be the same one. */
+static int
+admit(struct sasl *sasl, const char *user)
+{
+    if (sasl->authenticated && strcmp(sasl->user, user) != 0)
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+            "this connection belongs to User:%.80s and cannot become that of User:%.80s",
+            sasl->user, user);
+    memcpy(sasl->user, user, strlen(user) + 1);
+    sasl->authenticated = true;
+    sasl->used = sasl->chosen;
+    sasl->state = SASL_IDLE;
+    return SASL_DONE;
+}
+
+/* ---- PLAIN: "acts for" NUL "name" NUL "password" ------------------------------------------------
+ */
+
+void
+sasl_password_free(struct sasl_password **password)
+{
+    if (!*password)
+        return;
+    crypto_wipe(*password, sizeof **password);
+    free(*password);
+    *password = NULL;
+}
+
+/** Takes what goes up to the next NUL. */
+static bool
+take_name(const uint8_t **at, const uint8_t *end, char name[USER_NAME_BYTES_MAX + 1])
+{
+    const uint8_t *nul = memchr(*at, 0, (size_t)(end - *at));
+    if (!nul || nul - *at > USER_NAME_BYTES_MAX)
+        return false;
+    memcpy(name, *at, (size_t)(nul - *at) + 1);
+    *at = nul + 1;
+    return true;
+}
+
+static int
+take_plain(const uint8_t *token, size_t n, struct sasl_password *password)
+{
+    char acts_for[USER_NAME_BYTES_MAX + 1];
+    const uint8_t *at = token, *end = token + n;
+    bool right = take_name(&at, end, acts_for) && take_name(&at, end, password->user) &&
+                 password->user[0] && at < end && !memchr(at, 0, (size_t)(end - at));
+    if (!right)
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a malformed PLAIN message");
+    if (acts_for[0] && strcmp(acts_for, password->user) != 0)
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+            "User:%.80s may not act for somebody else", password->user);
+    password->bytes = (size_t)(end - at);
+    memcpy(password->text, at, password->bytes);
+    return 0;
+}
+
+/** Who is unknown gets something to be compared with too, so that it takes as long. */
+static int
+find_credential(const struct sasl_world *world, struct sasl_password *password)
+{
+    const struct scram_server server = {world->nonce, world->secret, world->users};
+    const struct user_row *row = user_set_find(world->users, password->user, SCRAM_SHA_256);
+    if (!row)
+        row = user_set_find(world->users, password->user, SCRAM_SHA_512);
+    password->known = row != NULL;
+    if (!row)
+        return scram_made_up(SCRAM_SHA_256, password->user, &server, &password->credential);
+    password->credential = row->credential;
+    return 0;
+}
+
+static int
+step_plain(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n)
+{
+    MUST(!sasl->password);
+    sasl->password = calloc(1, sizeof *sasl->password);
+    if (!sasl->password)
+        return err_no_memory();
+    int rc = take_plain(token, n, sasl->password);
+    if (rc == 0)
+        rc = find_credential(world, sasl->password);
+    if (rc < 0) {
+        sasl_password_free(&sasl->password);
+        return rc;
+    }
+    sasl->state = SASL_COMPARING;
+    return SASL_COMPARE;
+}
+
+int
+sasl_compare(const struct sasl_password *password)
+{
+    const struct scram_credential *credential = &password->credential;
+    enum crypto_hash hash = scram_hash(credential->mechanism);
+    struct scram_credential made = *credential;
+    uint8_t salted[CRYPTO_BYTES_MAX];
+    struct crypto_password given = {password->text, password->bytes, credential->salt,
+        credential->salt_bytes, credential->iterations};
+    int rc = crypto_salted(hash, &given, salted);
+    if (rc == 0)
+        rc = scram_keys(&made, salted);
+    bool right = rc == 0 && password->known &&
+                 crypto_equal(made.stored_key, credential->stored_key, crypto_bytes(hash));
+    crypto_wipe(salted, sizeof salted);
+    crypto_wipe(&made, sizeof made);
+    if (rc < 0)
+        return rc;
+    return right ? 0 : -BUS_ERR_SASL_AUTHENTICATION_FAILED;
+}
+
+int
+sasl_compared(struct sasl *sasl, const struct sasl_password *password, int rc)
+{
+    MUST(sasl->state == SASL_COMPARING);
+    if (rc == 0)
+        rc = admit(sasl, password->user);
+    else if (rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED)
+        rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+            "Authentication failed: Invalid username or password");
+    else
+        rc = err_set((enum bus_err) - rc, "a password could not be compared");
+    if (rc < 0)
+        sasl->state = SASL_ENDED;
+    return rc;
+}
+
+/* ---- SCRAM --------------------------------------------------------------------------------------
+ */
+
+static int
+step_first(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n,
+    struct buf *out)
+{
+    struct scram *scram = &sasl->scram;
+    struct scram_server server = {world->nonce, world->secret, world->users};
+    scram->mechanism = sasl->chosen == SASL_SCRAM_SHA_256 ? SCRAM_SHA_256 : SCRAM_SHA_512;
+    int rc = scram_first(scram, token, n);
+    if (rc < 0)
+        return rc;
+    const struct user_row *row = user_set_find(world->users, scram->user, scram->mechanism);
+    rc = scram_challenge(scram, row ? &row->credential : NULL, &server, out);
+    if (rc < 0)
+        return rc;
+    sasl->state = SASL_CHALLENGED;
+    return SASL_MORE;
+}
+
+static int
+step_final(struct sasl *sasl, const uint8_t *token, size_t n, struct buf *out)
+{
+    int rc = scram_final(&sasl->scram, token, n, out);
+    if (rc == 0)
+        rc = admit(sasl, sasl->scram.user);
+    scram_fini(&sasl->scram);
+    return rc;
+}
+
+int
+sasl_step(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n,
+    struct buf *out)
+{
+    int rc;
+    if (n > SASL_TOKEN_BYTES_MAX)
+        rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a SASL token of %zu bytes: at most %d", n,
+            SASL_TOKEN_BYTES_MAX);
+    else if (sasl->state == SASL_CHALLENGED)
+        rc = step_final(sasl, token, n, out);
+    else if (sasl->state != SASL_CHOSEN)
+        rc = err_set(BUS_ERR_ILLEGAL_SASL_STATE, "a SASL token without a SaslHandshake before it");
+    else if (sasl->chosen == SASL_PLAIN)
+        rc = step_plain(sasl, world, token, n);
+    else
+        rc = step_first(sasl, world, token, n, out);
+    if (rc < 0)
+        sasl->state = SASL_ENDED;
+    return rc;
+}

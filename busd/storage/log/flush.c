@@ -1,0 +1,275 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "shm/flush.h"
+
+#include "base/clock.h"
+#include "base/cpu.h"
+#include "base/err.h"
+#include "storage/log/log_internal.h"
+
+#include <fcntl.h>
+#include <inttypes.h>
+#include <time.h>
+
+enum {
+    STEP_BYTES = 512 * 1024, /* between two points where others may have the CPU; some 50 us */
+    GIVE_WAY_MS = 20,        /* so long it does */
+    STRETCHES_MAX = 16,      /* of one pass: a writer may be faster than the disk */
+    PASS_MS = 30000,         /* a background flush that takes longer is left to the next pass */
+    RETRY_MS = 1,            /* between two looks for the generation that follows a fenced one */
+    PATIENCE_MS = 20,        /* with a log that has none: others wait for this thread as well */
+};
+
+/* Bytes of one file. */
+struct stretch {
+    struct log_file *file; /* a reference */
+    int64_t from, to;
+};
+
+/* The generation to flush, and the offset, never behind the end. */
+static int
+begin(struct log *log, int64_t *offset, struct generation **generation)
+{
+    struct shm_tail tail;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    if (rc == 0) {
+        if (*offset > tail.end_offset)
+            *offset = tail.end_offset;
+        *generation = generation_ref(log->generation);
+    }
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+static struct timespec
+timespec_of(int64_t ns)
+{
+    return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
+}
+
+/* One thread of busd at a time uses the view for flushes. */
+static bool
+take_view(struct generation *generation, int64_t deadline_ns)
+{
+    struct timespec deadline = timespec_of(deadline_ns);
+    int rc = 0;
+    pthread_mutex_lock(&generation->flush_mutex);
+    while (generation->flushing && rc == 0)
+        rc = pthread_cond_timedwait(&generation->flush_done, &generation->flush_mutex, &deadline);
+    bool taken = !generation->flushing;
+    generation->flushing = true;
+    pthread_mutex_unlock(&generation->flush_mutex);
+    return taken;
+}
+
+static void
+give_view(struct generation *generation)
+{
+    pthread_mutex_lock(&generation->flush_mutex);
+    generation->flushing = false;
+    pthread_cond_broadcast(&generation->flush_done);
+    pthread_mutex_unlock(&generation->flush_mutex);
+}
+
+/* Lets go of segments that were flushed for the last time. */
+static void
+drop_closed(struct generation *generation)
+{
+    struct shm_segment **segments = generation->flush.segments;
+    int64_t newest = -1;
+    for (int i = 0; i < SHM_SLOTS; i++)
+        if (segments[i] && segments[i]->seq > newest)
+            newest = segments[i]->seq;
+    for (int i = 0; i < SHM_SLOTS; i++)
+        if (segments[i] && segments[i]->seq < newest)
+            shm_segment_unref(&segments[i]);
+}
+
+/* One attempt in one generation. */
+static int
+flush_generation(struct generation *generation, int64_t offset, int64_t deadline_ns)
+{
+    if (shm_durable_offset(&generation->view) >= offset)
+        return FLUSH_DONE;
+    if (!take_view(generation, deadline_ns))
+        return FLUSH_TIMED_OUT;
+    int rc = shm_flush(&generation->flush, offset, deadline_ns);
+    drop_closed(generation);
+    give_view(generation);
+    return rc;
+}
+
+void
+generation_drop_segments(struct generation *generation)
+{
+    for (int i = 0; i < SHM_SLOTS; i++)
+        shm_segment_unref(&generation->view.segments[i]);
+    if (!take_view(generation, 0))
+        return;
+    for (int i = 0; i < SHM_SLOTS; i++)
+        shm_segment_unref(&generation->flush.segments[i]);
+    give_view(generation);
+}
+
+void
+log_go_offline(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    log->flush_failed = true; /* the page says it too, but pages can be ruined */
+    if (log->generation)
+        shm_go_offline(&log->generation->view);
+    pthread_mutex_unlock(&log->mutex);
+}
+
+/* Whether another generation took its place meanwhile, which does not have its segments. */
+static bool
+is_over(struct log *log, const struct generation *generation)
+{
+    pthread_mutex_lock(&log->mutex);
+    bool over = log->generation != generation;
+    pthread_mutex_unlock(&log->mutex);
+    return over;
+}
+
+int
+log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
+{
+    int64_t patience_ns = clock_mono_ns() + PATIENCE_MS * INT64_C(1000000);
+    for (;;) {
+        struct generation *generation;
+        int rc = begin(log, &offset, &generation);
+        bool retry = rc == -BUS_ERR_PARTITION_OFFLINE;
+        int64_t until_ns = retry && patience_ns < deadline_ns ? patience_ns : deadline_ns;
+        if (rc == 0) {
+            rc = flush_generation(generation, offset, deadline_ns);
+            /* The kernel tells of it once. So the heir of a generation that ended meanwhile has to
+             * hear of it as well, and its flush would prove nothing. */
+            bool failed = rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
+            if (failed)
+                log_go_offline(log);
+            retry = rc == FLUSH_FENCED || (rc < 0 && !failed && is_over(log, generation));
+            generation_unref(&generation);
+        }
+        if (!retry)
+            return err_prefix(rc, "%s-%" PRId32, log->topic, log->options.partition);
+        if (clock_mono_ns() >= until_ns)
+            return LOG_FLUSH_TIMED_OUT;
+        struct timespec pause = timespec_of(RETRY_MS * INT64_C(1000000));
+        nanosleep(&pause, NULL);
+    }
+}
+
+/* The newest segment that the keeper has followed up to `offset` or further; NULL none. Not always
+ * the active one: a fast log may have rolled whenever the flusher comes. One that ends at the
+ * offset does not count, for it may have been compacted since. */
+static const struct segment *
+last_followed(const struct log *log, int64_t offset)
+{
+    for (size_t i = log->count; i > 0; i--) {
+        const struct segment *segment = log->segments[i - 1];
+        if (i < log->count && segment->next_offset <= offset)
+            break;
+        if (segment->index.loaded && segment->index.offset >= offset)
+            return segment;
+    }
+    return NULL;
+}
+
+/* How far the keeper has followed the log: a batch boundary whose offset is known. */
+static void
+note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
+{
+    const struct segment *active = segments_active(log);
+    checkpoint->generation = log->number;
+    checkpoint->log_start_offset = log->start_offset;
+    const struct segment *followed = last_followed(log, checkpoint->durable_offset);
+    if (followed) {
+        checkpoint->segment_base = followed->base_offset;
+        checkpoint->position = followed->index.position;
+        /* The two differ where the keeper has stepped over a damaged end. */
+        checkpoint->durable_offset =
+            followed->index.complete ? followed->next_offset : followed->index.offset;
+    }
+    /* A segment without records, right behind a roll: all before it is followed. */
+    bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;
+    if (empty && active->base_offset >= checkpoint->durable_offset) {
+        checkpoint->segment_base = active->base_offset;
+        checkpoint->position = 0;
+        checkpoint->durable_offset = active->base_offset;
+    }
+}
+
+static bool
+differs(const struct store_checkpoint *a, const struct store_checkpoint *b)
+{
+    return a->generation != b->generation || a->segment_base != b->segment_base ||
+           a->position != b->position || a->durable_offset != b->durable_offset ||
+           a->log_start_offset != b->log_start_offset;
+}
+
+/* The next bytes of one segment that were written since the last pass. False: no more. */
+static bool
+next_stretch(struct log *log, struct stretch *stretch)
+{
+    struct log_written *written = &log->written;
+    struct log_file *file;
+    struct shm_tail tail;
+    bool found = false;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    int64_t durable = rc < 0 ? 0 : shm_durable_offset(&log->generation->view);
+    int64_t since = durable > written->base_offset ? durable : written->base_offset;
+    size_t at = rc < 0 || durable >= tail.end_offset ? log->count : segments_find(log, since);
+    for (; !found && at < log->count; at++) {
+        struct segment *segment = log->segments[at];
+        int64_t from = segment->base_offset == written->base_offset ? written->position : 0;
+        int64_t to = at + 1 == log->count ? log->end_position : segment->reserved;
+        found = from < to && segment_file(log, segment, &file) == 0;
+        if (found) {
+            *stretch = (struct stretch){log_file_ref(file), from, to};
+            *written = (struct log_written){segment->base_offset, to};
+        }
+    }
+    pthread_mutex_unlock(&log->mutex);
+    return found;
+}
+
+/* Has the kernel begin to write what the flush will wait for, in steps. The flush would do it in
+ * one system call, and a kernel without preemption leaves its processor to nobody meanwhile. */
+static void
+start_writing(struct log *log)
+{
+    struct stretch stretch;
+    int64_t until_ns = clock_mono_ns() + GIVE_WAY_MS * INT64_C(1000000);
+    for (int i = 0; i < STRETCHES_MAX && next_stretch(log, &stretch); i++) {
+        for (int64_t at = stretch.from; at < stretch.to; at += STEP_BYTES) {
+            int64_t bytes = stretch.to - at < STEP_BYTES ? stretch.to - at : STEP_BYTES;
+            /* Only a hint: the flush is what counts. */
+            (void)sync_file_range(stretch.file->fd, at, bytes, SYNC_FILE_RANGE_WRITE);
+            if (at + STEP_BYTES < stretch.to)
+                cpu_give_way(until_ns);
+        }
+        log_file_unref(&stretch.file);
+    }
+}
+
+int
+log_flush_pass(struct log *log, struct store_checkpoint *checkpoint, bool *moved)
+{
+    struct shm_tail tail;
+    *moved = false;
+    struct store_checkpoint saved = log_saved(log);
+    *checkpoint = saved;
+    pthread_mutex_lock(&log->mutex);
+    int rc = log_tail(log, &tail);
+    if (rc == 0)
+        note_checkpoint(log, checkpoint);
+    pthread_mutex_unlock(&log->mutex);
+    if (rc < 0 || tail.state != SHM_STATE_OPEN)
+        return 0;
+    if (!log->memory)
+        start_writing(log);
+    rc = log_flush(log, tail.end_offset, clock_mono_ns() + PASS_MS * INT64_C(1000000));
+    *moved = rc == LOG_FLUSHED && differs(checkpoint, &saved);
+    return rc < 0 ? rc : 0;
+}

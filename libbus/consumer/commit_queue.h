@@ -1,0 +1,18 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The list of commits under way that is inside of a consumer: see commit.h.
+ */
+#ifndef CONSUMER_COMMIT_QUEUE_H
+#define CONSUMER_COMMIT_QUEUE_H
+
+#include <stdint.h>
+
+struct commit;
+
+/** All zero is empty. Only the owner's thread changes it. */
+struct commits {
+    struct commit *first, *last; /* owned; in the order of the calls */
+    int count;
+    uint64_t numbered; /* so many were sent, those that were waited for too */
+};
+
+#endif

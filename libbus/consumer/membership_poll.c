@@ -1,0 +1,201 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What bus_poll() does for the group: the application's part of a rebalance, automatic commits.
+ */
+#include "base/clock.h"
+#include "base/err.h"
+#include "base/programs.h"
+#include "client/bus.h"
+#include "consumer/autocommit.h"
+#include "consumer/membership.h"
+
+#include <stdio.h>
+
+enum { RETRY_MS = 1000 }; /* between two tries at a partition that cannot be opened */
+
+void
+membership_enter(struct membership *membership)
+{
+    atomic_store_explicit(&membership->polled_ms, INT64_MAX, memory_order_relaxed);
+}
+
+void
+membership_leave(struct membership *membership)
+{
+    atomic_store_explicit(&membership->polled_ms, clock_mono_ms(), memory_order_relaxed);
+}
+
+bool
+membership_interrupt(struct membership *membership)
+{
+    if (!membership ||
+        atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
+        return false;
+    membership_leave(membership);
+    return true;
+}
+
+/* As many as there is room for. */
+static const char *
+list_topics(const struct membership *membership, char *text, size_t size)
+{
+    size_t n = 0;
+    text[0] = '\0';
+    for (size_t i = 0; i < membership->topic_count && n < size; i++)
+        n += (size_t)snprintf(text + n, size - n, "%s%s", i > 0 ? ", " : "", membership->topics[i]);
+    return text;
+}
+
+static int
+refused(const struct membership *membership, int rc)
+{
+    char topics[200];
+    const struct settings *settings = &membership->settings;
+    const char *group = settings->group_id;
+    switch (-rc) {
+    case BUS_ERR_INCONSISTENT_GROUP_PROTOCOL:
+        return err_set(BUS_ERR_INCONSISTENT_GROUP_PROTOCOL,
+            "group %s: its members share no strategy with partition.assignment.strategy=%s: give "
+            "all of them one in common",
+            group, settings->partition_assignment_strategy);
+    case BUS_ERR_INVALID_SESSION_TIMEOUT:
+        return err_set(BUS_ERR_INVALID_SESSION_TIMEOUT,
+            "group %s: session.timeout.ms=%lld is not within busd's group.min.session.timeout.ms "
+            "and group.max.session.timeout.ms: " BUSCTL " config list --busd shows them",
+            group, (long long)settings->session_timeout_ms);
+    case BUS_ERR_FENCED_INSTANCE_ID:
+        return err_set(BUS_ERR_FENCED_INSTANCE_ID,
+            "group %s: another member with group.instance.id=%s has taken the place of this one: "
+            "give each a name of its own",
+            group, settings->group_instance_id);
+    case BUS_ERR_GROUP_MAX_SIZE_REACHED:
+        return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
+            "group %s is full, or busd is: end a member, or raise what is reached of busd's "
+            "group.max.size, groups.max and groups.max.bytes",
+            group);
+    case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
+        return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
+            "group %s refused this member: it may not read the group, or not all that is read "
+            "there, as %s",
+            group, list_topics(membership, topics, sizeof topics));
+    default:
+        return err_set(
+            (enum bus_err) - rc, "group %s refused this member: %s", group, bus_err_text(rc));
+    }
+}
+
+/* `joins_again`: what went may be waited for by another member. */
+static int
+take(struct membership *membership, bool joins_again)
+{
+    bool gave_up, missing;
+    int rc = membership_take(membership, &gave_up, &missing);
+    membership_retry_at(membership, missing ? clock_mono_ms() + RETRY_MS : INT64_MAX);
+    pthread_mutex_lock(&membership->lock);
+    member_taken(&membership->member, clock_mono_ms(), gave_up && joins_again);
+    pthread_cond_signal(&membership->changed);
+    pthread_mutex_unlock(&membership->lock);
+    return rc;
+}
+
+/* Tries again what could not be opened, without telling again why. */
+static void
+retry_missing(struct membership *membership, int64_t now_ms)
+{
+    if (now_ms < membership_retry_ms(membership))
+        return;
+    membership_retry_at(membership, now_ms + RETRY_MS);
+    pthread_mutex_lock(&membership->lock);
+    bool again = member_take_again(&membership->member);
+    pthread_mutex_unlock(&membership->lock);
+    if (again)
+        take(membership, false);
+}
+
+/* What the member wants of the application now. */
+static enum member_duty
+look(struct membership *membership, int64_t now_ms)
+{
+    struct member *member = &membership->member;
+    pthread_mutex_lock(&membership->lock);
+    enum member_state before = member->state;
+    member_polled(member, now_ms, INT64_MAX);
+    if (member->state != before)
+        pthread_cond_signal(&membership->changed);
+    /* What is lost needs no lease, and the thread may be busy for long. */
+    if (member->generation < 0)
+        atomic_store_explicit(&membership->lease_ms, INT64_MAX, memory_order_relaxed);
+    membership->called = false;
+    membership->failure = member->state == MEMBER_FAILED ? member->failure : 0;
+    enum member_duty duty = member->duty;
+    pthread_mutex_unlock(&membership->lock);
+    return duty;
+}
+
+/* What could not be given up for want of memory must not be read either: the next poll begins with
+ * it. */
+static int
+lose(struct membership *membership)
+{
+    int rc = membership_give_up(membership, BUS_LOST);
+    if (rc < 0)
+        atomic_store_explicit(&membership->lease_ms, 0, memory_order_relaxed);
+    return rc;
+}
+
+static int
+do_duty(struct membership *membership, int64_t now_ms)
+{
+    enum member_duty duty = look(membership, now_ms);
+    int rc = 0;
+    if (duty == MEMBER_DUTY_TAKE) {
+        rc = take(membership, true);
+        duty = look(membership, now_ms); /* of an old subscription it is given up at once */
+    }
+    if (rc == 0 && duty == MEMBER_DUTY_REVOKE)
+        rc = membership_give_up(membership, BUS_REVOKED);
+    else if (rc == 0 && duty == MEMBER_DUTY_LOSE)
+        rc = lose(membership);
+    return rc;
+}
+
+static void
+lower_ms(int64_t *until_ns, int64_t to_ms)
+{
+    if (to_ms < *until_ns / 1000000)
+        *until_ns = to_ms * 1000000;
+}
+
+int
+membership_poll(struct membership *membership, int64_t *until_ns)
+{
+    struct bus_consumer *consumer = membership->consumer;
+    int64_t now_ms = clock_mono_ms();
+    bool expired = now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
+    int rc = 0;
+    if (expired || consumer_is_called(consumer)) {
+        consumer_heard_call(consumer);
+        rc = do_duty(membership, now_ms);
+        now_ms = clock_mono_ms(); /* callbacks take their time */
+    }
+    if (rc == 0 && membership->failure < 0)
+        rc = refused(membership, membership->failure);
+    if (rc < 0)
+        return rc;
+    retry_missing(membership, now_ms);
+    autocommit_poll(consumer, now_ms, until_ns);
+    int64_t lease_ms = atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
+    lower_ms(until_ns, lease_ms);
+    lower_ms(until_ns, membership_retry_ms(membership));
+    return now_ms >= lease_ms;
+}
+
+void
+membership_miss(struct membership *membership)
+{
+    int64_t now_ms = clock_mono_ms();
+    membership_retry_at(membership, now_ms + RETRY_MS);
+    pthread_mutex_lock(&membership->lock);
+    member_look_now(&membership->member, now_ms);
+    pthread_cond_signal(&membership->changed);
+    pthread_mutex_unlock(&membership->lock);
+}

@@ -1,0 +1,226 @@
+# SPDX-License-Identifier: Apache-2.0
+# libbus, from the lowest layer to the highest.
+
+# ---- public headers -----------------------------------------------------------------------------
+
+busincludedir = $(includedir)/bus
+businclude_HEADERS = \
+	libbus/bus/admin.h \
+	libbus/bus/bus.h \
+	libbus/bus/client.h \
+	libbus/bus/consumer.h \
+	libbus/bus/errors.def \
+	libbus/bus/errors.h \
+	libbus/bus/groups.h \
+	libbus/bus/producer.h \
+	libbus/bus/security.h
+
+# ---- base ---------------------------------------------------------------------------------------
+
+noinst_LTLIBRARIES += libbase.la
+libbase_la_SOURCES = \
+	libbus/base/buf.c \
+	libbus/base/buf.h \
+	libbus/base/bytes.h \
+	libbus/base/check.c \
+	libbus/base/check.h \
+	libbus/base/clock.h \
+	libbus/base/cpu.h \
+	libbus/base/err.c \
+	libbus/base/err.h \
+	libbus/base/topic_id.h \
+	libbus/base/trace.c \
+	libbus/base/trace.h
+if WITH_TSAN
+libbase_la_SOURCES += tests/lib/tsan.c
+endif
+
+libbus/base/programs.h: libbus/base/programs.h.in Makefile
+	$(AM_V_GEN)$(MKDIR_P) libbus/base && \
+	$(SUBSTITUTE) $(srcdir)/libbus/base/programs.h.in >$@.made && mv $@.made $@
+BUILT_SOURCES += libbus/base/programs.h
+CLEANFILES += libbus/base/programs.h
+EXTRA_DIST += libbus/base/programs.h.in
+
+# ---- record -------------------------------------------------------------------------------------
+
+noinst_LTLIBRARIES += librecord.la
+librecord_la_SOURCES = \
+	libbus/record/batch.c \
+	libbus/record/batch.h \
+	libbus/record/batch_header.c \
+	libbus/record/batch_header.h \
+	libbus/record/batch_iter.c \
+	libbus/record/batch_iter.h \
+	libbus/record/builder.c \
+	libbus/record/builder.h \
+	libbus/record/codec.c \
+	libbus/record/codec.h \
+	libbus/record/codec_gzip.c \
+	libbus/record/codec_impl.h \
+	libbus/record/codec_lz4.c \
+	libbus/record/codec_snappy.c \
+	libbus/record/codec_zstd.c \
+	libbus/record/crc32c.c \
+	libbus/record/crc32c.h \
+	libbus/record/crc32c_table.c \
+	libbus/record/murmur2.c \
+	libbus/record/murmur2.h \
+	libbus/record/once.h \
+	libbus/record/single.c \
+	libbus/record/varint.c \
+	libbus/record/varint.h
+librecord_la_CFLAGS = $(AM_CFLAGS) $(ZSTD_CFLAGS) $(LZ4_CFLAGS) $(SNAPPY_CFLAGS) $(ZLIB_CFLAGS) \
+	$(ISAL_CFLAGS)
+librecord_la_LIBADD = $(ZSTD_LIBS) $(LZ4_LIBS) $(SNAPPY_LIBS) $(ZLIB_LIBS) $(ISAL_LIBS)
+
+# ---- protocol -----------------------------------------------------------------------------------
+
+noinst_LTLIBRARIES += libprotocol.la
+libprotocol_la_SOURCES = \
+	libbus/protocol/apis.c \
+	libbus/protocol/apis.h \
+	libbus/protocol/arena.c \
+	libbus/protocol/arena.h \
+	libbus/protocol/frame.c \
+	libbus/protocol/frame.h \
+	libbus/protocol/frame_reader.c \
+	libbus/protocol/schema.h \
+	libbus/protocol/uvarint.h \
+	libbus/protocol/wire.c \
+	libbus/protocol/wire.h \
+	libbus/protocol/wire_decode.c \
+	libbus/protocol/wire_encode.c \
+	libbus/protocol/wire_field.h
+nodist_libprotocol_la_SOURCES = libbus/protocol/messages.c libbus/protocol/messages.h
+EXTRA_DIST += libbus/protocol/gen.py libbus/protocol/kafka.messages
+BUILT_SOURCES += libbus/protocol/messages.h
+CLEANFILES += libbus/protocol/messages.c libbus/protocol/messages.h
+
+libbus/protocol/messages.h: libbus/protocol/gen.py libbus/protocol/kafka.messages
+	$(AM_V_GEN)$(PYTHON) $(srcdir)/libbus/protocol/gen.py \
+		$(srcdir)/libbus/protocol/kafka.messages libbus/protocol
+
+# One run of gen.py writes both files. This rule repeats the run if only messages.c is missing.
+libbus/protocol/messages.c: libbus/protocol/messages.h
+	$(AM_V_at)test -f $@ || { rm -f libbus/protocol/messages.h; \
+		$(MAKE) $(AM_MAKEFLAGS) libbus/protocol/messages.h; }
+
+# ---- shm ----------------------------------------------------------------------------------------
+
+noinst_LTLIBRARIES += libshm.la
+libshm_la_SOURCES = \
+	libbus/shm/append.c \
+	libbus/shm/append.h \
+	libbus/shm/control.c \
+	libbus/shm/control.h \
+	libbus/shm/cursor.c \
+	libbus/shm/cursor.h \
+	libbus/shm/flush.c \
+	libbus/shm/flush.h \
+	libbus/shm/guard.c \
+	libbus/shm/guard.h \
+	libbus/shm/lock.c \
+	libbus/shm/lock.h \
+	libbus/shm/partition.c \
+	libbus/shm/partition.h \
+	libbus/shm/segment.c \
+	libbus/shm/segment.h \
+	libbus/shm/wait.c \
+	libbus/shm/wait.h \
+	libbus/shm/zero_fill.c \
+	libbus/shm/zero_fill.h
+
+# ---- group, client, producer, consumer, admin ---------------------------------------------------
+
+noinst_LTLIBRARIES += libclient.la
+libclient_la_SOURCES =
+
+libclient_la_SOURCES += \
+	libbus/group/assignor.c \
+	libbus/group/assignor.h \
+	libbus/group/consumer_protocol.c \
+	libbus/group/member.c \
+	libbus/group/member.h
+
+libclient_la_SOURCES += \
+	libbus/client/attachment.c \
+	libbus/client/attachment.h \
+	libbus/client/bus.c \
+	libbus/client/bus.h \
+	libbus/client/client.def \
+	libbus/client/conn.c \
+	libbus/client/conn.h \
+	libbus/client/conn_connect.c \
+	libbus/client/conn_connect.h \
+	libbus/client/conn_internal.h \
+	libbus/client/conn_io.c \
+	libbus/client/list_offsets.c \
+	libbus/client/list_offsets.h \
+	libbus/client/metadata.c \
+	libbus/client/metadata.h \
+	libbus/client/settings.c \
+	libbus/client/settings.h
+
+libclient_la_SOURCES += \
+	libbus/producer/idempotence.c \
+	libbus/producer/loan.c \
+	libbus/producer/partition_writer.c \
+	libbus/producer/produce_request.c \
+	libbus/producer/producer.c \
+	libbus/producer/producer.h \
+	libbus/producer/producer_batch.c \
+	libbus/producer/producer_topic.c \
+	libbus/producer/send.c \
+	libbus/producer/send.h \
+	libbus/producer/sender.c \
+	libbus/producer/writer_flush.c \
+	libbus/producer/writer_limits.c
+
+libclient_la_SOURCES += \
+	libbus/consumer/autocommit.c \
+	libbus/consumer/autocommit.h \
+	libbus/consumer/commit.c \
+	libbus/consumer/commit.h \
+	libbus/consumer/commit_fetch.c \
+	libbus/consumer/commit_filter.c \
+	libbus/consumer/commit_filter.h \
+	libbus/consumer/commit_queue.h \
+	libbus/consumer/consumer.c \
+	libbus/consumer/consumer.h \
+	libbus/consumer/consumer_eventfd.c \
+	libbus/consumer/consumer_wait.c \
+	libbus/consumer/membership.c \
+	libbus/consumer/membership.h \
+	libbus/consumer/membership_leader.c \
+	libbus/consumer/membership_poll.c \
+	libbus/consumer/partition_reader.c \
+	libbus/consumer/rebalance.c \
+	libbus/consumer/subscribe.c
+
+libclient_la_SOURCES += \
+	libbus/admin/acls.c \
+	libbus/admin/compact.c \
+	libbus/admin/configs.c \
+	libbus/admin/group_offsets.c \
+	libbus/admin/group_offsets_alter.c \
+	libbus/admin/group_request.c \
+	libbus/admin/group_request.h \
+	libbus/admin/groups.c \
+	libbus/admin/list_offsets.c \
+	libbus/admin/log_dirs.c \
+	libbus/admin/topics.c \
+	libbus/admin/users.c
+
+# ---- libbus.so; libbus.map selects the exported symbols -----------------------------------------
+
+# Our own programs link these convenience libraries instead of libbus.so, so that a process has
+# one copy of each, in particular of the thread-local error text.
+LIBBUS_LAYERS = libclient.la libshm.la libprotocol.la librecord.la libbase.la
+
+lib_LTLIBRARIES += libbus.la
+libbus_la_SOURCES =
+libbus_la_LIBADD = $(LIBBUS_LAYERS)
+libbus_la_LDFLAGS = $(AM_LDFLAGS) -version-info $(LIBBUS_VERSION_INFO) \
+	-Wl,--version-script=$(srcdir)/libbus.map
+libbus_la_DEPENDENCIES = $(LIBBUS_LAYERS) libbus.map

@@ -1,0 +1,155 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The least that one-record appends to a log that is kept can take on this machine: a lock taken
+ * and released, a batch with a checksum copied into a mapped file, its end published. No check, no
+ * library, no second thread, no eviction. Three things are varied: whether somebody reads at the
+ * tail, whether this process had the pages before, and whether there is a checksum at all.
+ *
+ *     bench_least [FOLDER]      FOLDER holds the file; default: the current folder; two CPUs
+ */
+#include "base/clock.h"
+#include "bench/lib/results.h"
+#include "record/crc32c.h"
+
+#include <fcntl.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum {
+    FILE_BYTES = 512 << 20,
+    PIECE_BYTES = 1 << 20,   /* of zeros, written ahead as busd does it */
+    STEP_BYTES = 512 * 1024, /* pages brought in at once */
+    HEADER_BYTES = 61,       /* RecordBatch v2 */
+    CHECKED_FROM = 21,       /* what its checksum covers */
+    RECORD_BYTES = 9 + 100,  /* lengths, deltas, value */
+    BATCH_BYTES = HEADER_BYTES + RECORD_BYTES,
+    BATCHES = FILE_BYTES / BATCH_BYTES,
+    RUNS = 5,
+};
+
+struct shared {
+    _Alignas(128) _Atomic uint32_t lock;
+    _Alignas(128) _Atomic int64_t published;
+};
+
+struct variant {
+    const char *name;
+    bool reader, touched, sum;
+};
+
+static void
+must(bool good, const char *what)
+{
+    if (good)
+        return;
+    perror(what);
+    exit(1);
+}
+
+static int
+make_file(const char *folder)
+{
+    static const char zeros[PIECE_BYTES];
+    char path[4096];
+    snprintf(path, sizeof path, "%s/bench-least-XXXXXX", folder);
+    int fd = mkstemp(path);
+    must(fd >= 0, "bench_least: make a file");
+    unlink(path);
+    for (int64_t at = 0; at < FILE_BYTES; at += PIECE_BYTES)
+        must(pwrite(fd, zeros, sizeof zeros, at) == sizeof zeros, "bench_least: write the file");
+    return fd;
+}
+
+static void
+append(struct shared *shared, uint8_t *bytes, uint8_t *batch, int64_t i, bool sum)
+{
+    uint32_t nobody = 0;
+    uint8_t *at = bytes + i * BATCH_BYTES;
+    if (sum) {
+        uint32_t crc = crc32c(batch + CHECKED_FROM, BATCH_BYTES - CHECKED_FROM);
+        memcpy(batch + CHECKED_FROM - sizeof crc, &crc, sizeof crc);
+    }
+    /* Acquire: as a lock that somebody else could have had. */
+    while (!atomic_compare_exchange_strong_explicit(
+        &shared->lock, &nobody, 1, memory_order_acquire, memory_order_relaxed))
+        nobody = 0;
+    memcpy(at, batch, BATCH_BYTES);
+    memcpy(at, &i, sizeof i);
+    /* Release: pairs with the acquire in follow(). */
+    atomic_store_explicit(&shared->published, i + 1, memory_order_release);
+    /* Release: as any lock. */
+    atomic_store_explicit(&shared->lock, 0, memory_order_release);
+}
+
+static void
+follow(struct shared *shared, const uint8_t *bytes)
+{
+    uint64_t sum = 0;
+    for (int64_t at = 0; at < BATCHES;) {
+        /* Acquire: pairs with the release in append(). */
+        int64_t end = atomic_load_explicit(&shared->published, memory_order_acquire);
+        for (; at < end; at++)
+            sum += bytes[at * BATCH_BYTES] + bytes[at * BATCH_BYTES + HEADER_BYTES];
+    }
+    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+}
+
+/* Appends a second. */
+static double
+run(int fd, const struct variant *variant)
+{
+    struct shared *shared =
+        mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    uint8_t batch[BATCH_BYTES] = {0};
+    pid_t child = variant->reader ? fork() : -1;
+    uint8_t *bytes = mmap(NULL, FILE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    must(shared != MAP_FAILED && bytes != MAP_FAILED, "bench_least: mmap");
+    figures_pin(child == 0 ? 1 : 0);
+    if (child == 0) {
+        follow(shared, bytes);
+        _exit(0);
+    }
+    int64_t brought = 0;
+    if (variant->touched)
+        must(madvise(bytes, FILE_BYTES, MADV_POPULATE_WRITE) == 0, "bench_least: madvise");
+    int64_t start = clock_mono_ns();
+    for (int64_t i = 0; i < BATCHES; i++) {
+        if (!variant->touched && (i + 1) * BATCH_BYTES > brought && brought < FILE_BYTES) {
+            madvise(bytes + brought, STEP_BYTES, MADV_POPULATE_WRITE);
+            brought += STEP_BYTES;
+        }
+        append(shared, bytes, batch, i, variant->sum);
+    }
+    double seconds = (double)(clock_mono_ns() - start) / 1e9;
+    if (child > 0)
+        waitpid(child, NULL, 0);
+    munmap(bytes, FILE_BYTES);
+    munmap(shared, sizeof *shared);
+    return BATCHES / seconds;
+}
+
+int
+main(int argc, char **argv)
+{
+    static const struct variant variants[] = {
+        {"nobody reads", false, false, true},
+        {"a reader at the tail", true, false, true},
+        {"the same, pages had before", true, true, true},
+        {"the same, no checksum either", true, true, false},
+    };
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    int fd = make_file(argc > 1 ? argv[1] : ".");
+    for (size_t i = 0; i < sizeof variants / sizeof *variants; i++) {
+        double rates[RUNS];
+        for (int j = 0; j < RUNS; j++)
+            rates[j] = run(fd, &variants[i]);
+        printf("%-30s %6.2f M/s\n", variants[i].name, figures_median(rates, RUNS) / 1e6);
+    }
+    close(fd);
+    return 0;
+}

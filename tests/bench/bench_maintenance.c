@@ -1,0 +1,567 @@
+/* SPDX-License-Identifier: Apache-2.0
+ *
+ * What retention and compaction at full tilt cost a local stream beside them: a producer that sends
+ * a record of 100 bytes every 100 us, a consumer that sleeps for it, and of each record how long it
+ * took. All the while feeders write 1 KiB records at a fixed rate into two other topics. Alone,
+ * these topics keep all; then one is compacted and the other one is cut short, again and again.
+ *
+ * bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p PERIOD_US] [-c pinned|apart]
+ *              [-k KEYS] [-f DATA] SOCKET
+ *
+ * A round measures alone, beside, beside, alone, for SECONDS (2) each; there are 15, 10 at least.
+ * On a machine with two CPUs the p99 of one phase is what else ran just then, so a pair says
+ * little: the result is the geometric mean over all rounds, with its 95 % interval, and the same of
+ * alone against alone, which would be 1 on a machine that never changes. Let busd look often:
+ * --set log.retention.check.interval.ms=100 --set log.cleaner.backoff.ms=0.
+ *
+ * Records that were on their way while the host stopped a CPU (witness.h) say nothing of this
+ * machine, but a host may stop it because of what it does. So the result is told three times: of
+ * all records, without those in long stops, and without those in any.
+ *
+ * Each compaction rewrites the last record of all KEYS (5000): with 100000 the cleaner hardly
+ * rests.
+ *
+ * -f measures the floor: busd does no upkeep, and the bench itself unlinks old segments in busd's
+ * folder DATA. No retention or compaction can do less.
+ *
+ * Producer and consumer run where the kernel puts them, as programs do. "pinned" gives each a CPU
+ * that it cannot leave: then it waits for whoever has that one, though the other may be idle.
+ * "apart" keeps CPU 0 for the two, and the feeders on CPU 1; start busd with taskset -c 1 for that.
+ */
+#include "bench/lib/stall_detector.h"
+
+#include <bus/bus.h>
+#include <glob.h>
+#include <inttypes.h>
+#include <limits.h>
+#include <math.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/timerfd.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
+
+enum {
+    VALUE_BYTES = 100,
+    FEED_BYTES = 1024,
+    FEED_RECORDS = 32,
+    SAMPLES_MIN = 1000, /* a view that leaves fewer of a phase leaves out its round */
+    SAMPLES_MAX = 1 << 20,
+    ROUNDS_MIN = 10,
+    ROUNDS_MAX = 999,
+    SETTLE_NS = 500000000,
+    SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
+    POLL_NS = 20000000,
+    PATIENCE_S = 30,          /* with busd's cleaner */
+    BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
+    WARM_BYTES = 1 << 20,
+    WARM_PIECES = 3000,
+    FLOOR_NS = 100000000, /* between two looks */
+    FLOOR_SEGMENTS = 9,   /* stay: more than busd and the feeders may have open */
+};
+
+static const char stream[] = "beside-stream";
+static const struct placement {
+    const char *name;
+    int producer, consumer, feeders; /* CPUs; -1: any */
+} placements[] = {{"", -1, -1, -1}, {"pinned", 0, 1, -1}, {"apart", 0, 0, 1}};
+static const struct placement *placement;
+static const char *const fed[] = {"beside-compact", "beside-delete"};
+
+static struct {
+    int rounds, seconds, megabytes, period_us, keys;
+    const char *floor; /* busd's data folder, or NULL */
+} options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100, .keys = 5000};
+
+/* Which records count. */
+static const struct view {
+    const char *name;
+    int64_t stop_ns_max;
+} views[] = {{"all records", INT64_MAX}, {"no stops above 20 ms", 20000000}, {"no stops", 0}};
+enum { VIEWS = sizeof views / sizeof views[0] };
+
+struct shared {
+    _Atomic bool ends;
+    _Atomic bool measures; /* samples count */
+    _Atomic bool ready;
+    _Atomic int count;
+    int64_t sent_ns[SAMPLES_MAX];
+    int64_t took_ns[SAMPLES_MAX];
+};
+
+struct figures {
+    double p99_us[VIEWS];
+    int left_out[VIEWS];
+    int64_t stolen_ms;
+};
+
+static int64_t
+now_ns(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+static void
+fail(const char *what)
+{
+    fprintf(stderr, "bench_beside: %s: %s\n", what, bus_error());
+    exit(1);
+}
+
+/** The pace of the streams: waits for a timer, one a process. */
+static void
+wait_until(int64_t when_ns)
+{
+    static int timer = -1;
+    static pid_t owner;
+    struct itimerspec when = {
+        .it_value = {.tv_sec = when_ns / 1000000000, .tv_nsec = when_ns % 1000000000}};
+    uint64_t times;
+    if (owner != getpid()) {
+        timer = timerfd_create(CLOCK_MONOTONIC, TFD_CLOEXEC);
+        owner = getpid();
+    }
+    if (timer < 0 || timerfd_settime(timer, TFD_TIMER_ABSTIME, &when, NULL) < 0 ||
+        read(timer, &times, sizeof times) < 0) {
+        perror("timer");
+        exit(1);
+    }
+}
+
+static void
+pin(int cpu)
+{
+    cpu_set_t set;
+    if (cpu < 0)
+        return;
+    CPU_ZERO(&set);
+    CPU_SET((size_t)cpu, &set);
+    sched_setaffinity(0, sizeof set, &set);
+}
+
+static struct bus *
+dial(const char *socket)
+{
+    struct bus *bus = NULL;
+    struct bus_config *config = bus_config_new();
+    if (!config || bus_config_set(config, "socket.path", socket) < 0 || bus_open(config, &bus) < 0)
+        fail(socket);
+    bus_config_free(&config);
+    return bus;
+}
+
+static struct bus_producer *
+open_producer(struct bus *bus, const char *name, struct bus_topic **topic)
+{
+    struct bus_producer *producer = NULL;
+    struct bus_config *config = bus_config_new();
+    if (!config || bus_config_set(config, "acks", "1") < 0 ||
+        bus_producer_open(bus, config, &producer) < 0 ||
+        bus_producer_topic(producer, name, topic) < 0)
+        fail("produce");
+    bus_config_free(&config);
+    return producer;
+}
+
+/* ---- the processes -------------------------------------------------------------------------- */
+
+static void
+consume(struct shared *shared, const char *socket)
+{
+    struct bus *bus = dial(socket);
+    struct bus_consumer *consumer;
+    struct bus_assignment assignment = {.topic = stream, .offset = BUS_OFFSET_END};
+    struct bus_record record;
+    pin(placement->consumer);
+    if (bus_consumer_open(bus, NULL, &consumer) < 0 || bus_assign(consumer, &assignment, 1) < 0 ||
+        bus_poll(consumer, &record, 1, 0) < 0)
+        fail("consume");
+    atomic_store(&shared->ready, true);
+    while (!atomic_load(&shared->ends)) {
+        int64_t sent_ns;
+        int got = bus_poll(consumer, &record, 1, 100);
+        if (got < 0)
+            fail("poll");
+        if (got == 0 || !atomic_load(&shared->measures))
+            continue;
+        memcpy(&sent_ns, record.value, sizeof sent_ns);
+        int at = atomic_load(&shared->count);
+        if (at < SAMPLES_MAX) {
+            shared->sent_ns[at] = sent_ns;
+            shared->took_ns[at] = now_ns() - sent_ns;
+            atomic_store(&shared->count, at + 1);
+        }
+    }
+    bus_consumer_close(&consumer);
+    bus_close(&bus);
+}
+
+static void
+send_stream(struct shared *shared, const char *socket)
+{
+    struct bus *bus = dial(socket);
+    struct bus_topic *topic;
+    struct bus_producer *producer = open_producer(bus, stream, &topic);
+    char value[VALUE_BYTES] = {0};
+    struct bus_message message = {
+        .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = sizeof value};
+    pin(placement->producer);
+    prctl(PR_SET_TIMERSLACK, 1UL);
+    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends);
+         next_ns += options.period_us * INT64_C(1000)) {
+        wait_until(next_ns);
+        int64_t sent_ns = now_ns();
+        memcpy(value, &sent_ns, sizeof sent_ns);
+        if (bus_send(topic, &message, NULL) < 0)
+            fail("send");
+        if (sent_ns - next_ns > BEHIND_NS_MAX)
+            next_ns = sent_ns;
+    }
+    bus_producer_close(&producer, 1000);
+    bus_close(&bus);
+}
+
+static void
+feed(struct shared *shared, const char *socket, const char *name)
+{
+    struct bus *bus = dial(socket);
+    struct bus_topic *topic;
+    struct bus_producer *producer = open_producer(bus, name, &topic);
+    static char value[FEED_BYTES];
+    struct bus_message messages[FEED_RECORDS];
+    char keys[FEED_RECORDS][16];
+    int64_t period_ns = (int64_t)FEED_RECORDS * FEED_BYTES * 1000 / options.megabytes;
+    uint64_t random = 88172645463325252;
+    pin(placement->feeders);
+    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += period_ns) {
+        wait_until(next_ns);
+        for (int i = 0; i < FEED_RECORDS; i++) {
+            random = random * 6364136223846793005 + 1442695040888963407;
+            int n = snprintf(keys[i], sizeof keys[i], "k%d", (int)(random >> 33) % options.keys);
+            messages[i] = (struct bus_message){.timestamp_ms = BUS_TIME_NOW,
+                .key = keys[i],
+                .key_size = (size_t)n,
+                .value = value,
+                .value_size = sizeof value};
+        }
+        if (bus_send_many(topic, messages, FEED_RECORDS) < 0)
+            fail("feed");
+    }
+    bus_producer_close(&producer, 1000);
+    bus_close(&bus);
+}
+
+/* ---- measuring ------------------------------------------------------------------------------ */
+
+static int
+by_value(const void *a, const void *b)
+{
+    int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
+    return (x > y) - (x < y);
+}
+
+static void
+evaluate(const struct shared *shared, const struct witness *witness, struct figures *figures)
+{
+    static int64_t kept_ns[VIEWS][SAMPLES_MAX];
+    int all = atomic_load(&shared->count), kept[VIEWS] = {0};
+    for (int i = 0; i < all; i++) {
+        int64_t sent_ns = shared->sent_ns[i], took_ns = shared->took_ns[i];
+        int64_t stop_ns = witness_stop_ns(witness, sent_ns, sent_ns + took_ns);
+        for (int v = 0; v < VIEWS; v++)
+            if (stop_ns <= views[v].stop_ns_max)
+                kept_ns[v][kept[v]++] = took_ns;
+    }
+    for (int v = 0; v < VIEWS; v++) {
+        if (v == 0 && kept[v] < SAMPLES_MIN) {
+            fprintf(stderr, "bench_beside: only %d records came\n", kept[v]);
+            exit(1);
+        }
+        qsort(kept_ns[v], (size_t)kept[v], sizeof kept_ns[v][0], by_value);
+        figures->p99_us[v] =
+            kept[v] < SAMPLES_MIN ? NAN : (double)kept_ns[v][(int64_t)kept[v] * 99 / 100] / 1e3;
+        figures->left_out[v] = all - kept[v];
+    }
+}
+
+static void
+unlink_old(void)
+{
+    for (size_t t = 0; t < sizeof fed / sizeof fed[0]; t++) {
+        char pattern[PATH_MAX];
+        glob_t found;
+        snprintf(pattern, sizeof pattern, "%s/topics/%s-0/0*.log", options.floor, fed[t]);
+        if (glob(pattern, 0, NULL, &found) != 0) {
+            fprintf(stderr, "bench_beside: there is no %s\n", pattern);
+            exit(1);
+        }
+        for (size_t i = 0; i + FLOOR_SEGMENTS < found.gl_pathc; i++)
+            unlink(found.gl_pathv[i]);
+        globfree(&found);
+    }
+}
+
+static void
+pass(int64_t ns, bool beside)
+{
+    int64_t until_ns = now_ns() + ns;
+    while (beside && options.floor && now_ns() + FLOOR_NS < until_ns) {
+        unlink_old();
+        wait_until(now_ns() + FLOOR_NS);
+    }
+    wait_until(until_ns);
+}
+
+/* Beside upkeep the feeders get the pages that it has freed. Alone they would get pages that the
+ * host has to find first, and upkeep would seem to make the stream faster. So memory is touched and
+ * freed but for a page here and there: such pieces are too small to be given back to the host, and
+ * the kernel hands them out first. */
+static void
+warm_memory(void)
+{
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), bytes = (size_t)WARM_PIECES * WARM_BYTES;
+    char *all = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    if (all == MAP_FAILED)
+        abort();
+    madvise(all, bytes, MADV_NOHUGEPAGE);
+    memset(all, 1, bytes);
+    for (size_t at = 0; at < bytes; at += WARM_BYTES)
+        madvise(all + at, WARM_BYTES - page, MADV_DONTNEED);
+}
+
+static struct figures
+measure(struct shared *shared, const struct witness *witness, bool beside)
+{
+    pass(SETTLE_NS, beside);
+    int64_t stolen_ms = witness_stolen_ms();
+    atomic_store(&shared->count, 0);
+    atomic_store(&shared->measures, true);
+    pass(options.seconds * INT64_C(1000000000), beside);
+    atomic_store(&shared->measures, false);
+    struct figures figures = {.stolen_ms = witness_stolen_ms() - stolen_ms};
+    wait_until(now_ns() + 10000000);
+    evaluate(shared, witness, &figures);
+    return figures;
+}
+
+/** Upkeep at full tilt, or none. */
+static void
+set_upkeep(struct bus *bus, bool on)
+{
+    const struct bus_setting compact[] = {{"cleanup.policy", on ? "compact" : "delete"},
+        {"min.cleanable.dirty.ratio", "0"}, {"retention.ms", "-1"}};
+    const struct bus_setting cut[] = {{"retention.bytes", on ? "16777216" : "-1"}};
+    if (bus_topic_alter(bus, fed[0], compact, 3) < 0 || bus_topic_alter(bus, fed[1], cut, 1) < 0)
+        fail("alter");
+}
+
+/** What compaction has done so far. */
+static int64_t
+compactions(struct bus *bus)
+{
+    struct bus_compactions *all;
+    struct bus_compaction one = {0};
+    if (bus_compactions_fetch(bus, fed[0], 0, &all) < 0)
+        fail("compactions");
+    if (bus_compactions_get(all, 0, &one) < 0)
+        fail("compactions");
+    bus_compactions_free(&all);
+    return one.runs;
+}
+
+/** Turns upkeep on or off, and has it work off what was written alone: at its pace the cleaner
+ * would do nothing but read that for a whole phase. */
+static void
+settle(struct bus *bus, bool on)
+{
+    set_upkeep(bus, on);
+    int64_t until = on ? compactions(bus) + SETTLED_RUNS : 0;
+    if (on && bus_topic_compact(bus, fed[0], 0) < 0)
+        fail("compact");
+    int64_t give_up_ns = now_ns() + PATIENCE_S * INT64_C(1000000000);
+    while (on && compactions(bus) < until) {
+        if (now_ns() > give_up_ns) {
+            fprintf(stderr, "bench_beside: busd does not compact: see its trace and settings\n");
+            exit(1);
+        }
+        wait_until(now_ns() + POLL_NS);
+    }
+}
+
+static void
+report(const char *name, const struct figures *figures)
+{
+    printf("%s  p99", name);
+    for (int v = 0; v < VIEWS; v++)
+        printf(" %8.1f us (%4d left out)", figures->p99_us[v], figures->left_out[v]);
+    printf("; the host took %" PRId64 " ms\n", figures->stolen_ms);
+    fflush(stdout);
+}
+
+/** Two-sided, 95 %: the first terms of Abramowitz and Stegun 26.7.5; 2.26 for 9 degrees. */
+static double
+student_t(double degrees)
+{
+    return 1.960 + 2.372 / degrees + 2.823 / (degrees * degrees);
+}
+
+/** The geometric mean of ratios whose logarithms these are, and where it is at 95 %. */
+static void
+report_ratio(const char *name, const double *logs, int count)
+{
+    double sum = 0, squares = 0;
+    for (int i = 0; i < count; i++)
+        sum += logs[i];
+    double mean = sum / count;
+    for (int i = 0; i < count; i++)
+        squares += (logs[i] - mean) * (logs[i] - mean);
+    double error = student_t(count - 1) * sqrt(squares / (count - 1) / count);
+    printf("; %s %.2f (%.2f to %.2f)", name, exp(mean), exp(mean - error), exp(mean + error));
+}
+
+static void
+report_view(struct figures rounds[][4], int view)
+{
+    static double beside[ROUNDS_MAX], control[ROUNDS_MAX];
+    double alone_sum = 0, beside_sum = 0;
+    int count = 0;
+    for (int i = 0; i < options.rounds; i++) {
+        double logs[4];
+        for (int k = 0; k < 4; k++)
+            logs[k] = log(rounds[i][k].p99_us[view]);
+        beside[count] = (logs[1] + logs[2] - logs[0] - logs[3]) / 2;
+        if (isnan(beside[count]))
+            continue;
+        control[count++] = logs[3] - logs[0];
+        alone_sum += (logs[0] + logs[3]) / 2;
+        beside_sum += (logs[1] + logs[2]) / 2;
+    }
+    printf("%-20s %d rounds, p99 %.1f -> %.1f us", views[view].name, count, exp(alone_sum / count),
+        exp(beside_sum / count));
+    report_ratio("beside / alone", beside, count);
+    report_ratio("alone / alone", control, count);
+    printf("\n");
+}
+
+static void
+compare(struct shared *shared, struct bus *bus)
+{
+    static const bool order[] = {false, true, true, false};
+    static struct figures rounds[ROUNDS_MAX][4];
+    struct witness *witness = witness_start(2);
+    /* What this process does in a phase is to be in nobody's way. */
+    sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
+    for (int i = 0; i < options.rounds; i++)
+        for (int k = 0; k < 4; k++) {
+            if (k == 0 || order[k] != order[k - 1])
+                settle(bus, order[k] && !options.floor);
+            rounds[i][k] = measure(shared, witness, order[k]);
+            report(order[k] ? "beside" : "alone ", &rounds[i][k]);
+        }
+    int aligned, stops = witness_stops(witness, &aligned);
+    witness_end(&witness);
+    printf("%d stops of a CPU, %d of them in step with a quota\n", stops, aligned);
+    for (int v = 0; v < VIEWS; v++)
+        report_view(rounds, v);
+}
+
+static void
+create(struct bus *bus)
+{
+    const struct bus_setting small[] = {{"segment.bytes", "8388608"}};
+    const char *const names[] = {stream, fed[0], fed[1]};
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        if (bus_topic_create(bus, names[i], 1, small, i == 0 ? 0 : 1) < 0)
+            fail(names[i]);
+}
+
+static void
+drop(struct bus *bus)
+{
+    const char *const names[] = {stream, fed[0], fed[1]};
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
+        (void)bus_topic_delete(bus, names[i]);
+}
+
+static const struct placement *
+placement_named(const char *name)
+{
+    for (size_t i = 0; i < sizeof placements / sizeof placements[0]; i++)
+        if (strcmp(placements[i].name, name) == 0)
+            return &placements[i];
+    return NULL;
+}
+
+static bool
+parse(int argc, char **argv)
+{
+    placement = placement_named("");
+    for (int option; (option = getopt(argc, argv, "r:s:m:p:k:c:f:")) != -1;) {
+        if (option == 'r')
+            options.rounds = (int)strtol(optarg, NULL, 10);
+        else if (option == 's')
+            options.seconds = (int)strtol(optarg, NULL, 10);
+        else if (option == 'm')
+            options.megabytes = (int)strtol(optarg, NULL, 10);
+        else if (option == 'p')
+            options.period_us = (int)strtol(optarg, NULL, 10);
+        else if (option == 'k')
+            options.keys = (int)strtol(optarg, NULL, 10);
+        else if (option == 'c')
+            placement = placement_named(optarg);
+        else if (option == 'f')
+            options.floor = optarg;
+        else
+            return false;
+    }
+    return optind == argc - 1 && placement && options.rounds >= ROUNDS_MIN &&
+           options.rounds <= ROUNDS_MAX && options.seconds > 0 && options.megabytes > 0 &&
+           options.period_us > 0 && options.keys > 0;
+}
+
+int
+main(int argc, char **argv)
+{
+    if (!parse(argc, argv)) {
+        fprintf(stderr, "usage: bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] "
+                        "[-p PERIOD_US] [-c pinned|apart] [-k KEYS] [-f DATA] SOCKET\n");
+        return 2;
+    }
+    const char *socket = argv[optind];
+    struct shared *shared =
+        mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (shared == MAP_FAILED)
+        abort();
+    struct bus *bus = dial(socket);
+    warm_memory();
+    create(bus);
+    for (int i = 0; i < 4; i++)
+        if (fork() == 0) {
+            prctl(PR_SET_PDEATHSIG, SIGKILL);
+            if (i == 0)
+                consume(shared, socket);
+            else if (i == 1)
+                send_stream(shared, socket);
+            else
+                feed(shared, socket, fed[i - 2]);
+            _exit(0);
+        }
+    while (!atomic_load(&shared->ready))
+        sched_yield();
+    compare(shared, bus);
+    atomic_store(&shared->ends, true);
+    while (wait(NULL) > 0)
+        ;
+    drop(bus);
+    bus_close(&bus);
+    return 0;
+}

@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "bench/lib/stall_detector.h"
+
+#include "base/clock.h"
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum {
+    CPUS_MAX = 8,
+    STOPS_MAX = 1 << 16,
+    SLEEP_MS = 1,
+    STOP_NS_MIN = 2000000, /* with the sleep */
+    QUOTA_PERIOD_MS = 100, /* the default of cgroups */
+    CATCH_UP_NS = 5000000, /* what came in the meantime is worked off */
+};
+
+struct witness {
+    int cpus;
+    pid_t pids[CPUS_MAX];
+    _Atomic int ready; /* processes that watch */
+    _Atomic int count;
+    struct stop {
+        int64_t from_ns, until_ns;
+    } stops[STOPS_MAX];
+};
+
+/* How long this process has been ready without a CPU, from its file "schedstat". */
+static int64_t
+queued_ns(int schedstat)
+{
+    char text[128] = {0};
+    long long ns;
+    if (pread(schedstat, text, sizeof text - 1, 0) < 0 || sscanf(text, "%*d %lld", &ns) != 1) {
+        perror("/proc/self/schedstat");
+        _exit(1);
+    }
+    return ns;
+}
+
+static void
+watch(struct witness *witness, int cpu)
+{
+    const struct sched_param priority = {.sched_priority = 1};
+    cpu_set_t set;
+    CPU_ZERO(&set);
+    CPU_SET((size_t)cpu, &set);
+    if (sched_setaffinity(0, sizeof set, &set) < 0 ||
+        sched_setscheduler(0, SCHED_FIFO, &priority) < 0) {
+        perror("a witness on each CPU");
+        _exit(1);
+    }
+    int schedstat = open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC);
+    int64_t queued_before_ns = queued_ns(schedstat);
+    atomic_fetch_add(&witness->ready, 1);
+    for (int64_t before_ns = clock_mono_ns();;) {
+        poll(NULL, 0, SLEEP_MS);
+        int64_t now_ns = clock_mono_ns(), queued_now_ns = queued_ns(schedstat);
+        if (now_ns - before_ns - (queued_now_ns - queued_before_ns) > STOP_NS_MIN) {
+            /* Two may write at once: each has a place of its own. */
+            int at = atomic_fetch_add(&witness->count, 1);
+            if (at < STOPS_MAX)
+                witness->stops[at] = (struct stop){before_ns, now_ns};
+        }
+        before_ns = now_ns;
+        queued_before_ns = queued_now_ns;
+    }
+}
+
+struct witness *
+witness_start(int cpus)
+{
+    struct witness *witness =
+        mmap(NULL, sizeof *witness, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (witness == MAP_FAILED || cpus > CPUS_MAX) {
+        perror("witness");
+        exit(1);
+    }
+    witness->cpus = cpus;
+    for (int cpu = 0; cpu < cpus; cpu++) {
+        pid_t pid = fork();
+        if (pid == 0) {
+            prctl(PR_SET_PDEATHSIG, SIGKILL);
+            watch(witness, cpu);
+        }
+        witness->pids[cpu] = pid; /* the child shares this memory */
+        while (pid > 0 && atomic_load(&witness->ready) == cpu && waitpid(pid, NULL, WNOHANG) == 0)
+            sched_yield();
+        if (atomic_load(&witness->ready) == cpu)
+            exit(1);
+    }
+    return witness;
+}
+
+static int
+count_of(const struct witness *witness)
+{
+    int count = atomic_load(&witness->count);
+    return count < STOPS_MAX ? count : STOPS_MAX;
+}
+
+int64_t
+witness_stop_ns(const struct witness *witness, int64_t from_ns, int64_t until_ns)
+{
+    int64_t longest_ns = 0;
+    for (int i = count_of(witness); i > 0; i--) {
+        const struct stop *stop = &witness->stops[i - 1];
+        bool within = stop->from_ns < until_ns && stop->until_ns + CATCH_UP_NS > from_ns;
+        if (within && stop->until_ns - stop->from_ns > longest_ns)
+            longest_ns = stop->until_ns - stop->from_ns;
+    }
+    return longest_ns;
+}
+
+int
+witness_stops(const struct witness *witness, int *aligned)
+{
+    int count = count_of(witness), ends[QUOTA_PERIOD_MS] = {0};
+    for (int i = 0; i < count; i++)
+        ends[witness->stops[i].until_ns / 1000000 % QUOTA_PERIOD_MS]++;
+    *aligned = 0;
+    for (int ms = 0; ms < QUOTA_PERIOD_MS; ms++) {
+        int two = ends[ms] + ends[(ms + 1) % QUOTA_PERIOD_MS];
+        *aligned = two > *aligned ? two : *aligned;
+    }
+    return count;
+}
+
+int64_t
+witness_stolen_ms(void)
+{
+    long long ticks = 0;
+    FILE *stat = fopen("/proc/stat", "r");
+    if (!stat || fscanf(stat, "cpu %*d %*d %*d %*d %*d %*d %*d %lld", &ticks) != 1)
+        perror("/proc/stat");
+    if (stat)
+        fclose(stat);
+    return ticks * 1000 / sysconf(_SC_CLK_TCK);
+}
+
+void
+witness_end(struct witness **witness)
+{
+    struct witness *old = *witness;
+    *witness = NULL;
+    for (int cpu = 0; cpu < old->cpus; cpu++) {
+        kill(old->pids[cpu], SIGKILL);
+        waitpid(old->pids[cpu], NULL, 0);
+    }
+    munmap(old, sizeof *old);
+}

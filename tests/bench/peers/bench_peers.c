@@ -1,0 +1,140 @@
+/* SPDX-License-Identifier: Apache-2.0
+ *
+ * shmbus beside buses that others run for the same job, in turn: one program that sends many
+ * records at a time, one that reads them all, one that waits for each record to be taken, and how
+ * long a sleeping reader takes to get one. Nothing of the others' clients is measured: what they
+ * are asked for is written by hand.
+ *
+ * bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT      "-" leaves one out
+ */
+#include "bench/lib/results.h"
+#include "bench/peers/peers.h"
+
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { RUNS = 5, SINGLES = 2000, WAKES = 300, VALUE_MAX = 1024 };
+
+/* What both ends of a wake-up see. */
+struct shared {
+    _Atomic int64_t sent_ns;
+    _Atomic int reads; /* records that the reader was given */
+    double took_us[WAKES];
+};
+
+static char value[VALUE_MAX];
+
+static int64_t
+now_ns(void)
+{
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
+}
+
+static double
+thousands_a_second(int count, int64_t since_ns)
+{
+    return (double)count / ((double)(now_ns() - since_ns) / 1e6);
+}
+
+static double
+publish_single(const struct peer *peer, void *link, size_t size)
+{
+    static double took_us[SINGLES];
+    for (int i = 0; i < SINGLES; i++) {
+        int64_t since_ns = now_ns();
+        peer->publish(link, value, size, 1);
+        took_us[i] = (double)(now_ns() - since_ns) / 1e3;
+    }
+    return figures_median(took_us, SINGLES);
+}
+
+static void
+read_when_woken(const struct peer *peer, const char *address, struct shared *shared)
+{
+    void *link = peer->open(address, false);
+    for (int i = 0; i <= WAKES; i++) {
+        peer->read(link, 1);
+        if (i > 0)
+            shared->took_us[i - 1] = (double)(now_ns() - atomic_load(&shared->sent_ns)) / 1e3;
+        atomic_store(&shared->reads, i + 1);
+    }
+    _exit(0);
+}
+
+/* From before a record is sent until another process, which slept, has it. */
+static double
+wake(const struct peer *peer, const char *address, size_t size)
+{
+    struct shared *shared =
+        mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (shared == MAP_FAILED)
+        peer_fail("mmap", "no memory");
+    void *link = peer->open(address, true);
+    pid_t child = fork();
+    if (child == 0)
+        read_when_woken(peer, address, shared);
+    for (int i = 0; i <= WAKES; i++) {
+        atomic_store(&shared->sent_ns, now_ns());
+        peer->publish(link, value, size, 1);
+        while (atomic_load(&shared->reads) <= i)
+            if (waitpid(child, NULL, WNOHANG) == child)
+                exit(1);
+        if (i < WAKES)
+            figures_await_sleep(child);
+    }
+    waitpid(child, NULL, 0);
+    peer->close(link);
+    double median = figures_median(shared->took_us, WAKES);
+    munmap(shared, sizeof *shared);
+    return median;
+}
+
+static void
+measure(const struct peer *peer, const char *address, size_t size, int count)
+{
+    double published[RUNS], read[RUNS], single[RUNS], woken[RUNS];
+    for (int i = 0; i < RUNS; i++) {
+        void *link = peer->open(address, true);
+        int64_t since_ns = now_ns();
+        peer->publish(link, value, size, count);
+        published[i] = thousands_a_second(count, since_ns);
+        single[i] = publish_single(peer, link, size);
+        since_ns = now_ns();
+        peer->read(link, count);
+        read[i] = thousands_a_second(count, since_ns);
+        peer->close(link);
+        woken[i] = wake(peer, address, size);
+    }
+    printf("%-16s %4zu B  %8.0f k/s published  %8.0f k/s read  %7.1f us an acknowledged record  "
+           "%7.1f us to a sleeping reader\n",
+        peer->name, size, figures_median(published, RUNS), figures_median(read, RUNS),
+        figures_median(single, RUNS), figures_median(woken, RUNS));
+}
+
+int
+main(int argc, char **argv)
+{
+    static const struct {
+        const struct peer *peer;
+        int count; /* records of a run: some seconds at most */
+    } peers[] = {{&peer_bus, 2000000}, {&peer_redis, 200000}, {&peer_nats, 200000}};
+    if (argc != 4) {
+        fprintf(stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT; - leaves one out\n");
+        return 2;
+    }
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    memset(value, 'v', sizeof value);
+    for (size_t size = 100; size <= VALUE_MAX; size += VALUE_MAX - 100)
+        for (int i = 0; i < 3; i++)
+            if (strcmp(argv[i + 1], "-") != 0)
+                measure(peers[i].peer, argv[i + 1], size, peers[i].count);
+    return 0;
+}

@@ -1,0 +1,226 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A peer to measure beside: the log buffer of terms that message buses for one host are built on,
+ * as its papers describe it. A writer claims room by fetch-and-add and commits a frame by storing
+ * its length; memory is used again and again. Nothing is kept, nothing has a checksum, and a writer
+ * that dies inside a frame stops everybody. So what shmbus takes more is the price of a log.
+ *
+ *     bench_terms        no arguments; two CPUs
+ */
+#include "base/clock.h"
+#include "bench/lib/results.h"
+
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+enum {
+    TERM_BYTES = 16 << 20,
+    TERMS = 3,
+    BUFFER_BYTES = TERM_BYTES * TERMS,
+    WINDOW_BYTES = TERM_BYTES / 2, /* how far a writer may be ahead of the reader */
+    HEADER_BYTES = 32,
+    FRAMES_AT_ONCE = 64, /* between two reports of the reader's position */
+    ROUNDS = 300000,
+    WARM_UP = 50000,
+    RUNS = 5,
+    ABSENCE_NS_MIN = 3000, /* far above two readings of the clock */
+};
+
+struct frame {
+    _Atomic int32_t length; /* with the header; 0: not there yet, negative: padding */
+    uint8_t unused[HEADER_BYTES - sizeof(int32_t)];
+    uint8_t value[];
+};
+
+struct terms {
+    _Alignas(128) _Atomic int64_t tail; /* bytes claimed since the beginning */
+    _Alignas(128) _Atomic int64_t read; /* bytes read */
+    _Alignas(128) uint8_t bytes[BUFFER_BYTES];
+};
+
+static struct terms *
+terms_new(void)
+{
+    struct terms *terms = mmap(NULL, sizeof *terms, PROT_READ | PROT_WRITE,
+        MAP_SHARED | MAP_ANONYMOUS | MAP_POPULATE, -1, 0);
+    if (terms == MAP_FAILED) {
+        perror("bench_terms: mmap");
+        exit(1);
+    }
+    return terms;
+}
+
+static struct frame *
+frame_at(struct terms *terms, int64_t position)
+{
+    return (struct frame *)(void *)(terms->bytes + position % BUFFER_BYTES);
+}
+
+static int64_t
+frame_bytes(int size)
+{
+    return (HEADER_BYTES + size + 31) & ~31;
+}
+
+/* A frame does not cross the end of a term: what was claimed on both sides of it is padding. */
+static void
+pad(struct terms *terms, int64_t start, int64_t end)
+{
+    int64_t border = end - end % TERM_BYTES;
+    /* Release: pairs with the acquire in terms_read(), as for any frame. */
+    atomic_store_explicit(
+        &frame_at(terms, start)->length, (int32_t)(start - border), memory_order_release);
+    if (border < end)
+        atomic_store_explicit(
+            &frame_at(terms, border)->length, (int32_t)(border - end), memory_order_release);
+}
+
+static void
+terms_write(struct terms *terms, const void *value, int size)
+{
+    int64_t bytes = frame_bytes(size);
+    for (;;) {
+        /* Acquire: pairs with the release in terms_read(): what was read has been zeroed. */
+        while (atomic_load_explicit(&terms->tail, memory_order_relaxed) + bytes -
+                   atomic_load_explicit(&terms->read, memory_order_acquire) >
+               WINDOW_BYTES) {
+        }
+        int64_t at = atomic_fetch_add_explicit(&terms->tail, bytes, memory_order_relaxed);
+        if (at / TERM_BYTES != (at + bytes - 1) / TERM_BYTES) {
+            pad(terms, at, at + bytes);
+            continue;
+        }
+        struct frame *frame = frame_at(terms, at);
+        memcpy(frame->value, value, (size_t)size);
+        /* Release: pairs with the acquire in terms_read(). */
+        atomic_store_explicit(&frame->length, HEADER_BYTES + size, memory_order_release);
+        return;
+    }
+}
+
+/* Reads what is there, `most` frames at the most. Returns how many, padding not counted. */
+static int
+terms_read(struct terms *terms, int most, uint64_t *sum)
+{
+    int64_t start = atomic_load_explicit(&terms->read, memory_order_relaxed), position = start;
+    int count = 0;
+    while (count < most) {
+        struct frame *frame = frame_at(terms, position);
+        /* Acquire: pairs with the releases of the writer. */
+        int32_t length = atomic_load_explicit(&frame->length, memory_order_acquire);
+        if (length == 0)
+            break;
+        int64_t bytes = length < 0 ? -length : frame_bytes(length - HEADER_BYTES);
+        if (length > 0) {
+            *sum += frame->value[0];
+            count++;
+        }
+        memset(frame, 0, (size_t)bytes); /* for the next one who claims it */
+        position += bytes;
+    }
+    if (position != start)
+        /* Release: pairs with the acquire in terms_write(). */
+        atomic_store_explicit(&terms->read, position, memory_order_release);
+    return count;
+}
+
+static void
+receive(struct terms *terms)
+{
+    uint64_t sum = 0;
+    while (terms_read(terms, 1, &sum) == 0) {
+    }
+    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+}
+
+static void
+round_trip(void)
+{
+    static int64_t ns[ROUNDS];
+    char value[32] = "round trip";
+    struct terms *ping = terms_new(), *pong = terms_new();
+    pid_t child = fork();
+    figures_pin(child == 0 ? 1 : 0);
+    for (int i = -WARM_UP; i < ROUNDS; i++) {
+        int64_t start = clock_mono_ns();
+        if (child == 0)
+            receive(ping);
+        terms_write(child == 0 ? pong : ping, value, sizeof value);
+        if (child == 0)
+            continue;
+        receive(pong);
+        if (i >= 0)
+            ns[i] = clock_mono_ns() - start;
+    }
+    if (child == 0)
+        _exit(0);
+    waitpid(child, NULL, 0);
+    figures_report("round trip, 32 B", ns, ROUNDS);
+    munmap(ping, sizeof *ping);
+    munmap(pong, sizeof *pong);
+}
+
+/* Records a second from one writer to one reader. */
+static double
+stream(int size, int count)
+{
+    static const char value[1024];
+    struct terms *terms = terms_new();
+    pid_t child = fork();
+    figures_pin(child == 0 ? 1 : 0);
+    if (child == 0) {
+        for (int i = 0; i < count; i++)
+            terms_write(terms, value, size);
+        _exit(0);
+    }
+    uint64_t sum = 0;
+    int64_t start = clock_mono_ns();
+    for (int left = count; left > 0;)
+        left -= terms_read(terms, left < FRAMES_AT_ONCE ? left : FRAMES_AT_ONCE, &sum);
+    double seconds = (double)(clock_mono_ns() - start) / 1e9;
+    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+    waitpid(child, NULL, 0);
+    munmap(terms, sizeof *terms);
+    return count / seconds;
+}
+
+/* How often the machine takes the CPU from a program that only looks at the clock, and for how
+ * long. A round trip on two CPUs meets twice as many. */
+static void
+absences(void)
+{
+    static int64_t ns[ROUNDS];
+    int count = 0;
+    figures_pin(0);
+    int64_t start = clock_mono_ns(), before = start, now = start;
+    for (; now < start + 1000000000 && count < ROUNDS; before = now) {
+        now = clock_mono_ns();
+        if (now - before > ABSENCE_NS_MIN)
+            ns[count++] = now - before;
+    }
+    printf("a CPU is away %14d times a second\n", count);
+    if (count > 0)
+        figures_report("each time", ns, count);
+}
+
+int
+main(void)
+{
+    static const int sizes[] = {32, 100, 1024};
+    setvbuf(stdout, NULL, _IOLBF, 0);
+    absences();
+    round_trip();
+    for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++) {
+        double rate[RUNS];
+        for (int run = 0; run < RUNS; run++)
+            rate[run] = stream(sizes[i], (1 << 30) / (sizes[i] + HEADER_BYTES));
+        printf(
+            "one by one, %4d B            %6.2f M/s\n", sizes[i], figures_median(rate, RUNS) / 1e6);
+    }
+    return 0;
+}

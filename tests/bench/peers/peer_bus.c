@@ -1,0 +1,88 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * shmbus itself, through libbus, as the others are: what was sent survives the end of the server,
+ * not a power loss.
+ */
+#include "bench/peers/peers.h"
+
+#include <bus/bus.h>
+#include <stdlib.h>
+
+enum { AT_ONCE = 1000, PATIENCE_MS = 60000 };
+
+struct link {
+    struct bus *bus;
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    struct bus_consumer *consumer;
+};
+
+static const char name[] = "bench-peers";
+
+static void
+need(int rc, const char *what)
+{
+    if (rc < 0)
+        peer_fail(what, bus_error());
+}
+
+static void *
+link_open(const char *address, bool fresh)
+{
+    struct link *link = calloc(1, sizeof *link);
+    struct bus_config *config = bus_config_new();
+    if (!link || !config)
+        peer_fail(address, "no memory");
+    need(bus_config_set(config, "socket.path", address), address);
+    need(bus_config_set(config, "acks", "1"), "acks");
+    need(bus_open(config, &link->bus), address);
+    if (fresh) {
+        (void)bus_topic_delete(link->bus, name);
+        need(bus_topic_create(link->bus, name, 1, NULL, 0), name);
+    }
+    struct bus_assignment from = {.topic = name, .offset = BUS_OFFSET_BEGINNING};
+    need(bus_producer_open(link->bus, config, &link->producer), "producer");
+    need(bus_producer_topic(link->producer, name, &link->topic), name);
+    need(bus_consumer_open(link->bus, config, &link->consumer), "consumer");
+    need(bus_assign(link->consumer, &from, 1), name);
+    bus_config_free(&config);
+    return link;
+}
+
+static void
+link_publish(void *context, const char *value, size_t size, int count)
+{
+    struct link *link = context;
+    struct bus_message messages[AT_ONCE];
+    int at_once = count < AT_ONCE ? count : AT_ONCE;
+    for (int i = 0; i < at_once; i++)
+        messages[i] =
+            (struct bus_message){.timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = size};
+    for (int sent = 0; sent < count; sent += at_once)
+        need(bus_send_many(link->topic, messages, at_once), "send");
+    need(bus_flush(link->producer, PATIENCE_MS), "flush");
+}
+
+static void
+link_read(void *context, int count)
+{
+    struct link *link = context;
+    struct bus_record records[AT_ONCE];
+    while (count > 0) {
+        int got = bus_poll(
+            link->consumer, records, count < AT_ONCE ? (size_t)count : AT_ONCE, PATIENCE_MS);
+        need(got, "poll");
+        count -= got;
+    }
+}
+
+static void
+link_close(void *context)
+{
+    struct link *link = context;
+    bus_consumer_close(&link->consumer);
+    bus_producer_close(&link->producer, PATIENCE_MS);
+    bus_close(&link->bus);
+    free(link);
+}
+
+const struct peer peer_bus = {"shmbus", link_open, link_publish, link_read, link_close};

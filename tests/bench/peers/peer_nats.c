@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * NATS JetStream, a stream in files: publishing with acknowledgements that come later, and a
+ * consumer to which the server sends by itself.
+ */
+#include "bench/peers/peers.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+enum { AT_ONCE = 1000, HEAD_BYTES = 512, LINKS_MAX = 100 };
+
+struct nats {
+    struct text_link *text;
+    int id; /* answers come to told.<id>, records to records.<id> */
+    bool consumes;
+};
+
+/* Passes over a message and returns its size; the answer to a ping counts as none. */
+static size_t
+next_message(struct nats *nats)
+{
+    const char *line = text_line(nats->text);
+    while (strcmp(line, "PING") == 0) {
+        text_send(nats->text, "PONG\r\n", 6);
+        line = text_line(nats->text);
+    }
+    const char *size = strrchr(line, ' ');
+    if (strncmp(line, "MSG ", 4) != 0 || !size)
+        peer_fail("NATS", line);
+    return strtoul(size + 1, NULL, 10);
+}
+
+/* A request to JetStream; `may_fail`: a stream that is not there cannot be deleted. */
+static void
+ask(struct nats *nats, const char *subject, const char *json, bool may_fail)
+{
+    char request[HEAD_BYTES];
+    int n = snprintf(request, sizeof request, "PUB $JS.API.%s told.%d %zu\r\n%s\r\n", subject,
+        nats->id, strlen(json), json);
+    text_send(nats->text, request, (size_t)n);
+    next_message(nats);
+    const char *answer = text_line(nats->text);
+    if (!may_fail && strstr(answer, "\"error\""))
+        peer_fail(subject, answer);
+}
+
+static void *
+nats_open(const char *address, bool fresh)
+{
+    static int links;
+    char hello[HEAD_BYTES];
+    struct nats *nats = calloc(1, sizeof *nats);
+    if (!nats)
+        peer_fail(address, "no memory");
+    /* The consumer of an earlier link lives for some seconds, and would send to a new one. */
+    nats->id = getpid() * LINKS_MAX + links++ % LINKS_MAX;
+    nats->text = text_open(address);
+    text_line(nats->text);
+    int n = snprintf(hello, sizeof hello,
+        "CONNECT {\"verbose\":false,\"pedantic\":false}\r\nSUB told.%d 1\r\nSUB records.%d "
+        "2\r\nPING\r\n",
+        nats->id, nats->id);
+    text_send(nats->text, hello, (size_t)n);
+    const char *line = text_line(nats->text);
+    if (strcmp(line, "PONG") != 0)
+        peer_fail(address, line);
+    if (fresh) {
+        ask(nats, "STREAM.DELETE.BENCH", "", true);
+        ask(nats, "STREAM.CREATE.BENCH",
+            "{\"name\":\"BENCH\",\"subjects\":[\"bench\"],\"storage\":\"file\",\"retention\":"
+            "\"limits\","
+            "\"max_consumers\":-1,\"max_msgs\":-1,\"max_bytes\":-1,\"num_replicas\":1}",
+            false);
+    }
+    return nats;
+}
+
+static void
+nats_publish(void *link, const char *value, size_t size, int count)
+{
+    struct nats *nats = link;
+    char head[HEAD_BYTES];
+    snprintf(head, sizeof head, "PUB bench told.%d %zu\r\n", nats->id, size);
+    int at_once = count < AT_ONCE ? count : AT_ONCE;
+    size_t bytes;
+    char *commands = text_repeat(head, value, size, at_once, &bytes);
+    for (int sent = 0, told = 0; told < count; told += at_once) {
+        for (; sent < count && sent <= told + at_once; sent += at_once)
+            text_send(nats->text, commands, bytes);
+        for (int i = 0; i < at_once; i++)
+            text_skip(nats->text, next_message(nats) + 2);
+    }
+    free(commands);
+}
+
+static void
+nats_read(void *link, int count)
+{
+    struct nats *nats = link;
+    char wish[HEAD_BYTES];
+    snprintf(wish, sizeof wish,
+        "{\"stream_name\":\"BENCH\",\"config\":{\"deliver_subject\":\"records.%d\","
+        "\"deliver_policy\":\"all\",\"ack_policy\":\"none\",\"replay_policy\":\"instant\"}}",
+        nats->id);
+    if (!nats->consumes)
+        ask(nats, "CONSUMER.CREATE.BENCH", wish, false);
+    nats->consumes = true;
+    for (int i = 0; i < count; i++)
+        text_skip(nats->text, next_message(nats) + 2);
+}
+
+static void
+nats_close(void *link)
+{
+    struct nats *nats = link;
+    text_close(nats->text);
+    free(nats);
+}
+
+const struct peer peer_nats = {"NATS JetStream", nats_open, nats_publish, nats_read, nats_close};

@@ -1,0 +1,99 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Redis Streams: XADD, many commands at a time, and XREAD.
+ */
+#include "bench/peers/peers.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+enum { AT_ONCE = 1000, ID_BYTES = 48, HEAD_BYTES = 128 };
+
+struct redis {
+    struct text_link *text;
+    char seen[ID_BYTES]; /* the id of the record read last */
+};
+
+static void *
+redis_open(const char *address, bool fresh)
+{
+    struct redis *redis = calloc(1, sizeof *redis);
+    if (!redis)
+        peer_fail(address, "no memory");
+    redis->text = text_open(address);
+    memcpy(redis->seen, "0", 2);
+    if (fresh) {
+        text_send(redis->text, "DEL bench\r\n", 11);
+        text_line(redis->text);
+    }
+    return redis;
+}
+
+static void
+redis_publish(void *link, const char *value, size_t size, int count)
+{
+    struct redis *redis = link;
+    char head[HEAD_BYTES];
+    snprintf(head, sizeof head, "*5\r\n$4\r\nXADD\r\n$5\r\nbench\r\n$1\r\n*\r\n$1\r\nv\r\n$%zu\r\n",
+        size);
+    int at_once = count < AT_ONCE ? count : AT_ONCE;
+    size_t bytes;
+    char *commands = text_repeat(head, value, size, at_once, &bytes);
+    for (int sent = 0, told = 0; told < count; told += at_once) {
+        /* One lot is on its way while the answers to the one before come. */
+        for (; sent < count && sent <= told + at_once; sent += at_once)
+            text_send(redis->text, commands, bytes);
+        for (int i = 0; i < at_once; i++) {
+            const char *line = text_line(redis->text);
+            if (line[0] != '$')
+                peer_fail("XADD", line);
+            text_line(redis->text);
+        }
+    }
+    free(commands);
+}
+
+/* A string of the answer. */
+static char *
+text_of(struct redis *redis)
+{
+    text_line(redis->text);
+    return text_line(redis->text);
+}
+
+static void
+redis_read(void *link, int count)
+{
+    struct redis *redis = link;
+    char command[HEAD_BYTES];
+    while (count > 0) {
+        int n = snprintf(command, sizeof command, "XREAD COUNT %d BLOCK 0 STREAMS bench %s\r\n",
+            count < AT_ONCE ? count : AT_ONCE, redis->seen);
+        text_send(redis->text, command, (size_t)n);
+        const char *line = text_line(redis->text);
+        if (strcmp(line, "*1") != 0)
+            peer_fail("XREAD", line);
+        text_line(redis->text);
+        text_of(redis);
+        int got = (int)strtol(text_line(redis->text) + 1, NULL, 10);
+        count -= got;
+        for (; got > 0; got--) {
+            text_line(redis->text);
+            snprintf(redis->seen, sizeof redis->seen, "%s", text_of(redis));
+            text_line(redis->text);
+            text_of(redis);
+            text_skip(redis->text, strtoul(text_line(redis->text) + 1, NULL, 10) + 2);
+        }
+    }
+}
+
+static void
+redis_close(void *link)
+{
+    struct redis *redis = link;
+    text_close(redis->text);
+    free(redis);
+}
+
+const struct peer peer_redis = {
+    "Redis Streams", redis_open, redis_publish, redis_read, redis_close};

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+# Fuzz targets. Each decoder has a fuzz_NAME.c and a corpus/NAME/. With --enable-fuzz, libFuzzer
+# drives the target; otherwise replay.c runs the corpus through it once.
+
+FUZZERS = \
+	tests/fuzz/fuzz_batch \
+	tests/fuzz/fuzz_command \
+	tests/fuzz/fuzz_config \
+	tests/fuzz/fuzz_control \
+	tests/fuzz/fuzz_index \
+	tests/fuzz/fuzz_meta \
+	tests/fuzz/fuzz_protocol \
+	tests/fuzz/fuzz_requests \
+	tests/fuzz/fuzz_sasl
+if WITH_FUZZ
+FUZZ_DRIVER = tests/fuzz/target.h
+else
+FUZZ_DRIVER = tests/fuzz/target.h tests/fuzz/replay.c
+endif
+FUZZ_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+FUZZ_LINK_FLAGS = $(AM_LDFLAGS) $(FUZZ_LDFLAGS)
+check_PROGRAMS += $(FUZZERS)
+TESTS += tests/fuzz/run.sh
+EXTRA_DIST += \
+	tests/fuzz/corpus/batch \
+	tests/fuzz/corpus/command \
+	tests/fuzz/corpus/config \
+	tests/fuzz/corpus/control \
+	tests/fuzz/corpus/index \
+	tests/fuzz/corpus/meta \
+	tests/fuzz/corpus/protocol \
+	tests/fuzz/corpus/requests \
+	tests/fuzz/corpus/sasl \
+	tests/fuzz/replay.c \
+	tests/fuzz/run.sh \
+	tests/fuzz/target.h
+
+tests_fuzz_fuzz_batch_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_batch_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_batch_LDADD = librecord.la libbase.la
+tests_fuzz_fuzz_batch_SOURCES = tests/fuzz/fuzz_batch.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_command_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_command_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_command_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_command_SOURCES = tests/fuzz/fuzz_command.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_config_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_config_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_config_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_config_SOURCES = tests/fuzz/fuzz_config.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_meta_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_meta_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_meta_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_meta_SOURCES = tests/fuzz/fuzz_meta.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_control_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_control_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_control_LDADD = libshm.la librecord.la libbase.la
+tests_fuzz_fuzz_control_SOURCES = tests/fuzz/fuzz_control.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_index_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_index_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_index_LDADD = libbusd.la libshm.la librecord.la libbase.la
+tests_fuzz_fuzz_index_SOURCES = tests/fuzz/fuzz_index.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_protocol_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_protocol_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_protocol_LDADD = libprotocol.la libbase.la
+tests_fuzz_fuzz_protocol_SOURCES = tests/fuzz/fuzz_protocol.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_requests_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_requests_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_requests_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_requests_SOURCES = \
+	tests/fuzz/fuzz_requests.c \
+	tests/fuzz/request_maker.c \
+	tests/fuzz/request_maker.h \
+	tests/fuzz/request_fixture.c \
+	tests/fuzz/request_fixture.h \
+	$(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_sasl_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_sasl_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_sasl_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_sasl_SOURCES = tests/fuzz/fuzz_sasl.c $(FUZZ_DRIVER)

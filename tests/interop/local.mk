@@ -1,0 +1,28 @@
+# SPDX-License-Identifier: Apache-2.0
+# Tests with Kafka clients, and with independent implementations of the protocol and file formats.
+
+INTEROP_TESTS = \
+	tests/interop/kafka_clients.py \
+	tests/interop/kcat.py \
+	tests/interop/meta_read.py \
+	tests/interop/mixed_groups.py \
+	tests/interop/path_equality.py \
+	tests/interop/pinned.py \
+	tests/interop/segment_read.py \
+	tests/interop/wire_bad_data.py \
+	tests/interop/wire_cluster.py \
+	tests/interop/wire_data.py \
+	tests/interop/wire_groups.py \
+	tests/interop/wire_layout.py \
+	tests/interop/wire_read.py \
+	tests/interop/wire_security.py \
+	tests/interop/wire_topics.py
+TESTS += $(INTEROP_TESTS)
+EXTRA_DIST += $(INTEROP_TESTS)
+
+EXTRA_DIST += \
+	tests/interop/clients \
+	tests/interop/kafka_bus.py \
+	tests/interop/meta_reader.py \
+	tests/interop/reader.py \
+	tests/interop/wire_client

@@ -1,0 +1,19 @@
+# SPDX-License-Identifier: Apache-2.0
+# Helpers shared by the test suites.
+
+# faultshim.so, to be loaded with LD_PRELOAD; -rpath makes libtool build a shared object.
+check_LTLIBRARIES += tests/lib/faultshim.la
+tests_lib_faultshim_la_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_lib_faultshim_la_CFLAGS = -std=c11 $(WARN_CFLAGS)
+tests_lib_faultshim_la_LDFLAGS = -module -avoid-version -shared -rpath /nowhere
+tests_lib_faultshim_la_SOURCES = \
+	tests/lib/faultshim.c \
+	tests/lib/shadow.c \
+	tests/lib/shadow.h
+TESTS += tests/lib/check_faultshim.py
+EXTRA_DIST += \
+	tests/lib/check_faultshim.py \
+	tests/lib/driver.sh \
+	tests/lib/powerloss.py \
+	tests/lib/summary.sh \
+	tests/lib/waiting.py

@@ -1,0 +1,127 @@
+# SPDX-License-Identifier: Apache-2.0
+# Checks the layers of ARCHITECTURE.md. A file may include headers of its own directory and of
+# directories with a lower layer number. Each library is confined to a few files, state machines do
+# no I/O, headers form no cycle, and no directory has too many files.
+. "$(dirname "$0")/files.sh"
+
+directory_files_max=26
+bad=0
+mapfile -t sources < <(files 'libbus/*.[ch]' 'busd/*.[ch]' 'tools/*.[ch]')
+[ "${#sources[@]}" -gt 0 ] || { echo "no sources found" && exit 1; }
+
+awk '
+    function layer_of(number, directories,    names, i) {
+        for (i = split(directories, names, " "); i > 0; i--)
+            layer[names[i]] = number
+    }
+    BEGIN {
+        layer_of(-1, "libbus/bus")
+        layer_of(0, "libbus/base")
+        layer_of(1, "libbus/record libbus/protocol")
+        layer_of(2, "libbus/shm libbus/group")
+        layer_of(3, "libbus/client")
+        layer_of(4, "libbus/producer libbus/consumer libbus/admin")
+        layer_of(5, "busd/runtime busd/metastore busd/metrics")
+        layer_of(6, "busd/config busd/storage/segment busd/transport")
+        layer_of(7, "busd/quota busd/storage/cleaner busd/raft")
+        layer_of(8, "busd/security busd/storage/log")
+        layer_of(9, "busd/metadata busd/storage/recovery")
+        layer_of(10, "busd/storage/manager busd/controller")
+        layer_of(11, "busd/partition")
+        layer_of(12, "busd/replication")
+        layer_of(13, "busd/coordinator/offsets")
+        layer_of(14, "busd/coordinator/group busd/coordinator/txn")
+        layer_of(15, "busd/api/request")
+        layer_of(16, "busd/api/data busd/api/group busd/api/admin busd/api/security")
+        layer_of(17, "busd/api")
+        layer_of(18, "busd/network/socket busd/http")
+        layer_of(19, "busd/network")
+        layer_of(20, "busd")
+        layer_of(21, "tools/busctl/output")
+        layer_of(22, "tools/busctl/cli")
+        layer_of(23, "tools/busctl/topic tools/busctl/group tools/busctl/records " \
+            "tools/busctl/log tools/busctl/security tools/busctl/config tools/busctl/cluster " \
+            "tools/busctl/bench")
+        layer_of(24, "tools/busctl/top")
+        layer_of(25, "tools/busctl tools/demo")
+
+        # The files that may include each header of a library.
+        allowed["lmdb.h"] = "^busd/metastore/"
+        allowed["uv.h"] = "^busd/runtime/"
+        allowed["raft.h"] = "^busd/raft/"
+        allowed["zstd.h"] = allowed["lz4.h"] = allowed["lz4frame.h"] = allowed["zlib.h"] = \
+            allowed["snappy-c.h"] = "^libbus/record/codec"
+        allowed["isa-l.h"] = allowed["isa-l/crc.h"] = "^libbus/record/crc32c\\.c"
+        allowed["ini.h"] = "^busd/config/config_file\\.c"
+        allowed["jansson.h"] = "^tools/busctl/output/out_json\\.c"
+        allowed["ncurses.h"] = "^tools/busctl/top/(screen|terminfo)\\.c"
+        allowed["uthash.h"] = "^libbus/base/hash\\.h"
+        allowed["utlist.h"] = "^libbus/base/list\\.h"
+        allowed["CUnit/CUnit.h"] = "^tests/"
+
+        # State machines, which the simulator runs, and the headers that would give them I/O.
+        pure = "^(libbus/group/|busd/(metadata|quota)/|busd/partition/producer_state|" \
+            "busd/storage/cleaner/(compaction_policy|retention_policy|clock_jump)|" \
+            "busd/coordinator/group/(group|restore|member_index|join|rebalance|sync|protocol_vote))"
+        io = "^(unistd\\.h|fcntl\\.h|pthread\\.h|sys/socket\\.h|base/clock\\.h|runtime/|" \
+            "metastore/|shm/|storage/(segment|log|recovery|manager)/)"
+    }
+    function report(why) { printf "%s:%d: %s\n", FILENAME, FNR, why; bad = 1 }
+    function directory_of(path) { return sub(/\/[^\/]*$/, "", path) ? path : "" }
+    FNR == 1 {
+        own = directory_of(FILENAME)
+        if (!(own in layer))
+            report("the directory " own " has no layer")
+    }
+    !/^[ \t]*#[ \t]*include[ \t]/ || !(own in layer) { next }
+    {
+        match($0, /[<"][^>"]*[>"]/)
+        header = substr($0, RSTART + 1, RLENGTH - 2)
+        quoted = substr($0, RSTART, 1) == "\""
+        if (header in allowed && FILENAME !~ allowed[header])
+            report("<" header "> is only allowed in " allowed[header])
+        if (header ~ /^nng\// && FILENAME !~ "^busd/(transport|http)/")
+            report("nng is only allowed in busd/transport and busd/http")
+        if (FILENAME ~ pure && header ~ io)
+            report("a state machine must not do I/O: " header)
+        if (own == "libbus/bus" && quoted)
+            report("a public header may include only <bus/...> and system headers")
+        if (!quoted)
+            next
+        name = directory_of(header)
+        other = name == "" ? own : ("libbus/" name) in layer ? "libbus/" name : \
+            ("busd/" name) in layer ? "busd/" name : "tools/" name
+        if (!(other in layer))
+            report("the directory of " header " has no layer")
+        else if (other == own || (own ~ /^tools/ && header ~ /\.def$/))
+            next # busctl prints the tables of settings
+        else if (layer[other] >= layer[own])
+            report(own " (layer " layer[own] ") includes " header " (layer " layer[other] ")")
+        else if (own ~ /^busd/ && other ~ /^libbus\/(group|client|producer|consumer|admin)$/)
+            report("busd must not use the client library: " header)
+        else if (own ~ /^tools/ && other !~ /^(tools\/|libbus\/(base|record|shm)$)/)
+            report("a tool may use only <bus/...>, base, record and shm: " header)
+    }
+    END { exit bad }
+' "${sources[@]}" || bad=1
+
+# tsort names the members of any cycle among the headers.
+edges=$(awk '
+    /^[ \t]*#[ \t]*include[ \t]*("[a-z_]+\/|<bus\/)/ {
+        match($0, /[<"][^>"]*[>"]/)
+        header = substr($0, RSTART + 1, RLENGTH - 2)
+        own = FILENAME
+        sub(/^(libbus|busd|tools)\//, "", own)
+        if (own ~ /\.h$/)
+            print own, header
+    }' "${sources[@]}")
+if ! cycles=$(tsort <<<"$edges" 2>&1 >/dev/null) || [ -n "$cycles" ]; then
+    echo "an include cycle: $cycles"
+    bad=1
+fi
+
+files '*.[ch]' '*.py' '*.sh' '*.def' | sed 's|/[^/]*$||' | sort | uniq -c |
+    awk -v max="$directory_files_max" '
+        $1 > max { printf "%s has %d source files, the limit is %d\n", $2, $1, max; bad = 1 }
+        END { exit bad }' || bad=1
+exit "$bad"

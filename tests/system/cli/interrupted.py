@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Commands of busctl that end before their time: by a signal, by what fails under way, by a new busd."""
+
+import signal
+import subprocess
+
+import harness
+import tap
+from workload import Feed, send
+
+BUSCTL = harness.BUILD / "tools/busctl/busctl"
+LINES = 200_000
+
+
+def start(bus, *arguments, fault=None, **options):
+    command = [BUSCTL, "--socket", bus.socket, "--json", *arguments]
+    return bus.spawn(command, arguments[0], env=bus.environment(fault=fault), **options)
+
+
+def end_there(process):
+    """A signal for a command that has stopped itself in the middle."""
+    harness.until(lambda: process.state() in "TZ", "it to stop", detail=process.tail)
+    assert process.alive(), process.tail()
+    process.signal(signal.SIGINT)
+    process.signal(signal.SIGCONT)
+    return process.wait()
+
+
+def lines(bus):
+    path = bus.folder / "lines"
+    path.write_text("".join(f"{i:050d}\n" for i in range(LINES)))
+    return path
+
+
+def sent(bus, topic="t"):
+    return sum(row["end_offset"] for row in bus.partitions(topic))
+
+
+def failing_producer():
+    """Whoever feeds it line by line hears of the first one that fails, and not at the end of days."""
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        process = start(bus, "produce", "t", fault="before:fdatasync@t-0/0:1+:EIO", stdin=subprocess.PIPE)
+
+        def has_ended():
+            try:
+                process.popen.stdin.write(b"line\n")
+                process.popen.stdin.flush()
+            except BrokenPipeError:
+                pass
+            return not process.alive()
+
+        harness.until(has_ended, "its end", detail=process.tail)
+        assert process.wait() == 1, process.tail()
+        assert "0 of " in process.err() and '"records":0' in process.out(), process.tail()
+
+
+def interrupted_producer():
+    with harness.Bus() as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        path = lines(bus)
+        process = start(bus, "produce", "t", path, fault="after:pwrite@t-0/0:3:stop")
+        assert end_there(process) == 1, process.tail()
+        assert "interrupted" in process.err() and str(path) in process.err(), process.tail()
+        assert f'"records":{sent(bus)},' in process.out() and 0 < sent(bus) < LINES, process.tail()
+
+
+def interrupted_replay():
+    with harness.Bus() as bus:
+        bus.start()
+        for name in ("t", "copy"):
+            bus.busctl("topic", "create", name)
+        bus.busctl("produce", "t", lines(bus))
+        process = start(
+            bus, "replay", "t", "--into", "copy", "--speed", "max", fault="after:pwrite@copy-0/0:3:stop"
+        )
+        assert end_there(process) == 1, process.tail()
+        assert "interrupted after" in process.err() and '"done":false' in process.out(), process.tail()
+        assert 0 < sent(bus, "copy") < LINES
+
+
+def unreadable_segment():
+    """A bad sector hides no others: all files are checked."""
+    with harness.Bus(settings=harness.SMALL) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        bus.busctl("produce", "t", lines(bus))
+        assert bus.stop() == 0
+        folder = bus.partition_folder("t")
+        good = bus.json("log", "verify", folder)[-1]
+        assert good["damages"] == 0 and good["files"] > 3, good
+        process = start(bus, "log", "verify", folder, fault=f"before:pread@{0:020d}.log:1+:EIO")
+        assert process.wait() == 1, process.tail()
+        assert '"damages":1' in process.out(), process.tail()
+        assert process.out().count("\n") and good["records"] > records_checked(process) > good["records"] // 2
+
+
+def records_checked(process):
+    return int(process.out().split('"records":')[-1].split(",")[0])
+
+
+def compaction_and_a_new_busd():
+    """busd forgets what it was asked for: busctl asks again."""
+    feed = Feed()
+    settings = {**harness.SMALL, "log.cleaner.io.max.bytes.per.second": 65536}
+    with harness.Bus(settings=settings) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
+        send(bus, feed, 15000)
+        process = start(bus, "topic", "compact", "t")
+        harness.until(
+            lambda: bus.json("topic", "compact", "--status", "t")[0]["bytes_total"], "work", detail=process.tail
+        )
+        bus.kill()
+        del bus.settings["log.cleaner.io.max.bytes.per.second"]
+        bus.start()
+        assert process.wait() == 0, process.tail()
+        assert '"compacted"' in process.out(), process.tail()
+
+
+tap.run("produce ends at the first record that fails", failing_producer)
+tap.run("produce is interrupted in the middle of a file", interrupted_producer)
+tap.run("replay is interrupted at full speed", interrupted_replay)
+tap.run("log verify goes on behind a file that cannot be read", unreadable_segment)
+tap.run("topic compact waits across a restart of busd", compaction_and_a_new_busd)
+tap.done()

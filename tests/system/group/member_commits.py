@@ -1,0 +1,330 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Consumers that do what they are told, one step after the other: their commits, with and without
+waiting, and those that they make by themselves."""
+
+import signal
+import time
+
+import wire_member
+import harness
+import tap
+from group_member import Member, send, settle, started, subscribed, topic, until_refused, until_told
+
+LONG_MS = 30000
+
+
+def commits():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=10)
+        one = subscribed(bus)
+        settle(lambda: len(one.read) == 10, one)
+        assert one.offset("committed t 0") == -1
+        one.do("commit t 0 3")
+        assert one.offset("committed t 0") == 3
+        one.do("async t 0 4")
+        one.do("async t 0 5")
+        one.do("async")
+        until_told(one, "stored 1")
+        settle(lambda: len([t for t in one.told if t.startswith("stored")]) == 3, one)
+        assert one.offset("committed t 0") == 10
+        one.do("async")  # also what has not moved, so that it does not expire
+        settle(lambda: len([t for t in one.told if t == "stored 1 NONE"]) == 4, one)
+        one.do("commit")
+        one.do("commit t 0 7")
+        one.end()
+        two = subscribed(bus)
+        settle(lambda: len(two.read) == 3, two)
+        assert two.told == ["assigned t 0 7"], two.told
+        assert [offset for _, _, offset in two.read] == [7, 8, 9]
+        two.do("unsubscribe")
+        assert two.told == ["assigned t 0 7", "revoked t 0 10"]
+        assert two.offset("committed t 0") == 7
+        two.end()
+
+
+def commits_of_no_offset():
+    """Clients of others commit -2 for "from the beginning": nothing is committed then."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        assert wire_member.Member(bus, "other").commit(-2) == 0
+        one = subscribed(bus)
+        assert one.offset("committed t 0") == -1
+        settle(lambda: len(one.read) == 3, one)
+        one.end()
+
+
+def commits_overtake():
+    """What a commit beside other work has stored is not what is stored after a later one."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        one = Member(bus)
+        one.do("assign t 0 0")
+        settle(lambda: len(one.read) == 5, one)
+        one.do("async")
+        one.do("seek t 0 2")
+        one.do("commit")
+        settle(lambda: len(one.read) == 8, one)
+        assert one.offset("committed t 0") == 2
+        one.do("commit")
+        assert one.offset("committed t 0") == 5
+
+
+def commits_go_back():
+    """A position that is stored, then overtaken in busd by a commit whose answer did not count."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, partitions=2, records=5)
+        one = Member(bus)
+        one.do("assign t 0 2")
+        one.do("commit")
+        one.do("async t 0 5")
+        one.do("commit t 1 0")
+        until_told(one, "stored 1")
+        one.do("seek t 0 2")
+        one.do("commit")
+        assert one.offset("committed t 0") == 2
+
+
+def automatic_commits_go_back():
+    """Behind the commit whose answer is heard there is a later one on its way."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
+        settle(lambda: len(one.read) == 5, one)
+        watcher = Member(bus)
+        one.do("async t 0 2")
+        harness.until(lambda: watcher.offset("committed t 0") == 2, "the first commit")
+        bus.busd.signal(signal.SIGSTOP)
+        one.do("async t 0 5")
+        one.do("poll 0")
+        one.do("seek t 0 2")
+        one.tell("close")
+        bus.busd.signal(signal.SIGCONT)
+        one.answer()
+        assert watcher.offset("committed t 0") == 2
+
+
+def polls_after_unsubscribe_wait():
+    """The answer to a commit that was heard while the group was left calls nobody any more."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        one = subscribed(bus)
+        settle(lambda: len(one.read) == 5, one)
+        one.do("async")
+        one.do("unsubscribe")
+        one.do("assign t 0 5")
+        began = time.monotonic()
+        one.do("poll 200")
+        assert time.monotonic() - began >= 0.2
+
+
+def commits_are_told_at_the_end():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        one = subscribed(bus)
+        settle(lambda: len(one.read) == 5, one)
+        bus.busd.signal(signal.SIGSTOP)
+        bus.busd.stopped()
+        for offset in range(1, 4):
+            one.do(f"async t 0 {offset}")
+        bus.busd.signal(signal.SIGCONT)
+        lines = one.do("close")
+        assert [line.strip() for line in lines] == ["revoked t 0 5"] + ["stored 1 NONE"] * 3, lines
+
+
+def automatic_commits():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        settle(lambda: one.offset("committed t 0") == 5, one)
+        one.process.kill()
+        # Nothing else ends the sleep of its poll, not even the session.
+        waits = subscribed(
+            bus, "enable.auto.commit=true", "auto.commit.interval.ms=3000", "group.id=w",
+            "session.timeout.ms=1800000",
+        )  # fmt: skip
+        settle(lambda: len(waits.read) == 5, waits)
+        waits.tell("poll 100000")
+        watcher = Member(bus, "group.id=w")
+        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit while it waits")
+        waits.process.kill()
+        rarely = "enable.auto.commit=true", "auto.commit.interval.ms=1000000", "group.id=h"
+        two, watcher = subscribed(bus, *rarely), Member(bus, "group.id=h")
+        settle(lambda: len(two.read) == 5, two)
+        assert watcher.offset("committed t 0") == -1
+        two.end()
+        assert watcher.offset("committed t 0") == 5
+
+
+def woken():
+    """Also when the poll is about to commit, which it does without returning."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus)
+        one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1")
+        settle(lambda: one.owned, one)
+        for _ in range(50):  # the patience is for a poll that hangs, not for a machine that is slow
+            one.do("wake 1000")
+
+
+def commits_without_a_subscription():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=5)
+        lone = Member(bus)
+        lone.do("assign t 0 2")
+        lone.do("poll 1000")
+        lone.do("commit")
+        assert lone.offset("committed t 0") == 5
+        lone.do("async t 0 3")
+        settle(lambda: lone.told == ["stored 1 NONE"], lone)
+        assert lone.offset("committed t 0") == 3
+        member = subscribed(bus)
+        settle(lambda: member.owned, member)
+        lone.refused("commit t 0 4", "UNKNOWN_MEMBER_ID", "group g")
+        lone.do("async t 0 4")
+        settle(lambda: len(lone.told) == 2, lone)
+        assert lone.told[1].startswith("stored 1 UNKNOWN_MEMBER_ID "), lone.told
+        assert member.offset("committed t 0") == 3
+        lone.do("async")
+        lines = lone.do("close")
+        assert lines and lines[-1].startswith("stored 1 UNKNOWN_MEMBER_ID "), lines
+        nobody = Member(bus, "group.id=")
+        for command in ("commit", "async", "commit t 0 1", "committed t 0", "subscribe t"):
+            nobody.refused(command, "INVALID_GROUP_ID", "group.id")
+
+
+def automatic_commits_without_a_subscription():
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, partitions=2, records=5)
+        send(bus, "t", 3, partition=1)
+        waits = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        watcher = Member(bus)
+        waits.do("assign t 0 2")
+        settle(lambda: len(waits.read) == 3, waits)
+        waits.tell("poll 100000")
+        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit while it waits")
+        waits.process.kill()
+        rarely = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
+        rarely.do("assign t 1 0")
+        settle(lambda: len(rarely.read) == 3, rarely)
+        assert watcher.offset("committed t 1") == -1
+        rarely.do("assign t 0 1")
+        assert watcher.offset("committed t 1") == 3
+        rarely.end()
+        assert watcher.offset("committed t 0") == 1
+
+
+def automatic_commits_of_what_stands_still():
+    """Without members each offset expires by itself, so what has not moved is stored again."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        one.do("assign t 0 0")
+        for _ in range(2):
+            harness.until(lambda: one.do("poll 60") is not None and one.offset("committed t 0") == 3, "a commit")
+            bus.busctl("group", "delete-offsets", "--yes", "g", "t")
+        one.do("close")
+        assert Member(bus).offset("committed t 0") == 3
+
+
+def paused_over_a_restart(bus):
+    """A consumer that has read 3 records, and has not looked at its partition since."""
+    started(bus)
+    topic(bus, records=3)
+    one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+    one.do("assign t 0 0")
+    settle(lambda: one.offset("committed t 0") == 3, one)
+    one.do("pause t 0")
+    assert bus.stop() == 0
+    bus.forget_shared_memory()
+    started(bus)
+    return one
+
+
+def automatic_commits_of_what_is_paused():
+    with harness.Bus() as bus:
+        one = paused_over_a_restart(bus)
+        send(bus, "t", 2)
+        bus.busctl("group", "delete-offsets", "--yes", "g", "t")
+        settle(lambda: one.offset("committed t 0") == 3, one)
+        assert len(one.read) == 3
+        one.do("resume t 0")
+        settle(lambda: len(one.read) == 5, one)
+        assert [offset for _, _, offset in one.read] == [0, 1, 2, 3, 4]
+
+
+def paused_topic_is_another():
+    with harness.Bus() as bus:
+        one = paused_over_a_restart(bus)
+        bus.busctl("topic", "delete", "--yes", "t")
+        topic(bus, records=4)
+        # No such offset is ever stored; the refusal tells when the consumer has found out.
+        settle(lambda: "was deleted" in one.ask("commit t 0 -5")[-1], one)
+        one.do("commit")
+        assert one.offset("committed t 0") == -1
+        one.do("resume t 0")
+        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+
+
+def assigned_topic_is_another():
+    """The page that it has mapped is not the one that tells of the deletion."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus)
+        one.do("assign t 0 0")
+        idle = Member(bus, "enable.auto.commit=true")
+        idle.do("assign t 0 3")
+        idle.do("commit")
+        settle(lambda: len(one.read) == 3, one)
+        assert bus.stop() == 0
+        bus.forget_shared_memory()
+        started(bus)
+        bus.busctl("topic", "delete", "--yes", "t")
+        topic(bus, records=4)
+        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        one.do("commit")
+        idle.end()
+        assert one.offset("committed t 0") == -1
+
+
+def automatic_commits_of_an_event_loop():
+    """Without a subscription there is no member's thread that would call the application."""
+    with harness.Bus() as bus:
+        started(bus)
+        topic(bus, records=3)
+        one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000")
+        one.do("assign t 0 0")
+        while one.offset("committed t 0") != 3:
+            assert one.do(f"wait {LONG_MS}") == ["readable"]
+            while one.do("poll 0"):
+                pass
+
+
+tap.run("commits: sync, async, of offsets; the next member goes on there", commits)
+tap.run("a commit of no offset", commits_of_no_offset)
+tap.run("a commit is not taken for a later one", commits_overtake)
+tap.run("a commit that goes back is stored", commits_go_back)
+tap.run("so is one that comes by itself", automatic_commits_go_back)
+tap.run("a consumer that has left its group waits again", polls_after_unsubscribe_wait)
+tap.run("commits under way are told at the end", commits_are_told_at_the_end)
+tap.run("automatic commits: while polls go on, inside of one, and at the end", automatic_commits)
+tap.run("a poll of a member is woken whatever it does", woken)
+tap.run("commits of assigned partitions", commits_without_a_subscription)
+tap.run("automatic ones, too", automatic_commits_without_a_subscription)
+tap.run("also of what has not moved", automatic_commits_of_what_stands_still)
+tap.run("but not of a topic that is another one now", assigned_topic_is_another)
+tap.run("also of what is paused while busd restarts", automatic_commits_of_what_is_paused)
+tap.run("but not if that is another topic then", paused_topic_is_another)
+tap.run("and with an event loop", automatic_commits_of_an_event_loop)
+tap.done()

@@ -1,0 +1,35 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A data folder that can lose power, for tests in which only busd writes."""
+
+import shutil
+import signal
+
+import powerloss
+
+
+class Disk:
+    """The folder that loses power."""
+
+    def __init__(self, bus):
+        self.bus = bus
+        self.live, self.shadow = bus.folder / "disk", bus.folder / "shadow"
+        self.live.mkdir()
+        bus.data = self.live / "data"
+
+    def start(self, fault=None, when=None):
+        shutil.rmtree(self.shadow, ignore_errors=True)
+        powerloss.begin(str(self.live), str(self.shadow))
+        self.bus.start(env=self.bus.environment(shadow=self.shadow, fault=fault, when=when))
+
+    def lose_power(self, seed):
+        """All stands still, the disk is looked at, and nobody comes back."""
+        bus, after = self.bus, self.bus.folder / "after"
+        if bus.busd.alive():
+            bus.busd.signal(signal.SIGSTOP)
+            bus.busd.stopped()
+        lost = powerloss.cut(str(self.live), str(self.shadow), str(after), seed)
+        bus.kill()
+        bus.forget_shared_memory()
+        shutil.rmtree(self.live)
+        after.rename(self.live)
+        return lost

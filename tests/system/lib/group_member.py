@@ -1,0 +1,141 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A member of a group that does what it is told, and waiting for several of them."""
+
+import subprocess
+
+import harness
+
+SETTINGS = {"group.min.session.timeout.ms": 200, "group.initial.rebalance.delay.ms": 0}
+MEMBER = (
+    "group.id=g",
+    "auto.offset.reset=earliest",
+    "heartbeat.interval.ms=50",
+    "enable.auto.commit=false",
+    "metadata.max.age.ms=100",
+)
+
+
+class Member:
+    """tests/system/lib/member, whose commands are methods."""
+
+    def __init__(self, bus, *settings, preexec=None, env=None):
+        command = [harness.BUILD / "tests/system/lib/member", bus.socket, *MEMBER, *settings]
+        self.process = bus.spawn(
+            command, "member", env=env or bus.environment(), stdin=subprocess.PIPE, preexec=preexec
+        )
+        self.owned, self.read, self.told = {}, [], []
+        self.commands, self.seen = 0, 0
+
+    def tell(self, command):
+        """Gives a command without waiting."""
+        self.process.popen.stdin.write(f"{command}\n".encode())
+        self.process.popen.stdin.flush()
+        self.commands += 1
+
+    def answer(self):
+        """The lines of the commands given, the last one the outcome."""
+        self.process.until(lambda p: p.count("=") >= self.commands, "an answer")
+        lines = self.process.lines()[self.seen :]
+        self.seen += len(lines)
+        return self.take(lines)
+
+    def ask(self, command):
+        self.tell(command)
+        return self.answer()
+
+    def take(self, lines):
+        for line in lines:
+            word, *rest = line.split()
+            place = tuple(rest[:2]) if len(rest) > 1 else None
+            if word == "assigned":
+                self.owned[place] = int(rest[2])
+            elif word in ("revoked", "lost"):
+                del self.owned[place]
+            elif word == "read":
+                self.read.append((rest[0], int(rest[1]), int(rest[2])))
+            if word in ("assigned", "revoked", "lost", "stored"):
+                self.told.append(line.strip())
+        return lines
+
+    def do(self, command):
+        """A command that has to go well; its lines but for the outcome."""
+        lines = self.ask(command)
+        assert lines[-1].strip() == "= NONE", (command, lines)
+        return lines[:-1]
+
+    def refused(self, command, error, *words):
+        """A command that has to fail so, with a text that has these words."""
+        last = self.ask(command)[-1]
+        assert last.startswith(f"= {error} "), (command, last)
+        for word in words:
+            assert word in last, (word, last)
+
+    def offset(self, command):
+        (line,) = self.do(command)
+        return int(line.split()[1])
+
+    def generation(self):
+        (line,) = self.do("member")
+        return int(line.split()[1])
+
+    def partitions(self, topic="t"):
+        return sorted(int(p) for name, p in self.owned if name == topic)
+
+    def end(self):
+        self.process.popen.stdin.close()
+        assert self.process.wait() == 0, self.process.tail()
+
+
+def settle(what, *members):
+    """All poll until what() is true."""
+
+    def step():
+        for member in members:
+            member.do("poll 10")
+        return what()
+
+    harness.until(step, "settling", detail=lambda: [(m.owned, m.told[-5:]) for m in members])
+
+
+def until_told(member, word):
+    """Polls until a line with this word was told."""
+    settle(lambda: any(line.startswith(word) for line in member.told), member)
+
+
+def until_refused(member, error, *words, unless=lambda: False):
+    """Polls until that fails so, or need not any more."""
+    lines = []
+
+    def step():
+        lines[:] = member.ask("poll 10")
+        return not lines[-1].startswith("= NONE") or unless()
+
+    harness.until(step, f"{error} from poll", detail=lambda: (lines, member.told))
+    if lines[-1].startswith("= NONE"):
+        return
+    assert lines[-1].startswith(f"= {error} "), lines
+    for word in words:
+        assert word in lines[-1], (word, lines)
+
+
+def topic(bus, name="t", partitions=1, records=0):
+    bus.busctl("topic", "create", name, "-p", str(partitions))
+    send(bus, name, records)
+
+
+def send(bus, name, records, partition=0):
+    if records:
+        text = "".join(f"{n}\n" for n in range(records))
+        bus.busctl("produce", name, "-p", str(partition), stdin=text)
+
+
+def started(bus, **settings):
+    bus.settings.update(SETTINGS)
+    bus.settings.update({key.replace("_", "."): value for key, value in settings.items()})
+    bus.start()
+
+
+def subscribed(bus, *settings, topics="t"):
+    member = Member(bus, *settings)
+    member.do(f"subscribe {topics}")
+    return member

@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+# System tests: a real busd, real clients and injected faults.
+
+SYSTEM_TESTS = \
+	tests/system/cli/bad_input.py \
+	tests/system/cli/busctl.py \
+	tests/system/cli/consume_group.py \
+	tests/system/cli/doc_examples.py \
+	tests/system/cli/group_admin.py \
+	tests/system/cli/interrupted.py \
+	tests/system/cli/log_files.py \
+	tests/system/cli/replay.py \
+	tests/system/cli/terminal.py \
+	tests/system/cli/top.py \
+	tests/system/cli/tour.py \
+	tests/system/daemon/admin.py \
+	tests/system/daemon/background.py \
+	tests/system/daemon/daemon.py \
+	tests/system/daemon/exhausted.py \
+	tests/system/daemon/installed.py \
+	tests/system/daemon/limits.py \
+	tests/system/daemon/pid_namespace.py \
+	tests/system/daemon/unread.py \
+	tests/system/fault/clock.py \
+	tests/system/fault/compaction_faults.py \
+	tests/system/fault/corruption.py \
+	tests/system/fault/disk_full.py \
+	tests/system/fault/hostile.py \
+	tests/system/fault/io_error.py \
+	tests/system/fault/kill_daemon.py \
+	tests/system/fault/kill_steps.py \
+	tests/system/fault/offsets_crash.py \
+	tests/system/fault/power_loss.py \
+	tests/system/fault/stopped_writer.py \
+	tests/system/group/groups.py \
+	tests/system/group/groups_wire.py \
+	tests/system/group/member_commits.py \
+	tests/system/group/members.py \
+	tests/system/lib/checker_test.py \
+	tests/system/lib/tap_test.py \
+	tests/system/network/fairness.py \
+	tests/system/network/pipelining.py \
+	tests/system/network/quotas.py \
+	tests/system/network/security.py \
+	tests/system/network/tcp_listener.py \
+	tests/system/network/tls.py \
+	tests/system/storage/compaction.py \
+	tests/system/storage/delete_topic.py \
+	tests/system/storage/idempotence.py
+TESTS += $(SYSTEM_TESTS)
+EXTRA_DIST += $(SYSTEM_TESTS)
+
+EXTRA_DIST += \
+	tests/ktls.sh \
+	tests/system/daemon/outside.c \
+	tests/system/lib/certificates.py \
+	tests/system/lib/checker.py \
+	tests/system/lib/disk.py \
+	tests/system/lib/group_member.py \
+	tests/system/lib/harness.py \
+	tests/system/lib/history.py \
+	tests/system/lib/kafka_wire.py \
+	tests/system/lib/scram.py \
+	tests/system/lib/tap.py \
+	tests/system/lib/wire_member.py \
+	tests/system/lib/workload.py
+
+check_PROGRAMS += tests/system/fault/hostile
+tests_system_fault_hostile_LDADD = libprotocol.la librecord.la libbase.la
+tests_system_fault_hostile_SOURCES = tests/system/fault/hostile.c
+
+check_PROGRAMS += tests/system/lib/member
+tests_system_lib_member_LDADD = libbus.la
+tests_system_lib_member_SOURCES = tests/system/lib/member.c
+
+check_PROGRAMS += tests/system/lib/worker
+tests_system_lib_worker_LDADD = $(LIBBUS_LAYERS)
+tests_system_lib_worker_SOURCES = tests/system/lib/worker.c
+
+check_PROGRAMS += tests/system/fault/single_step
+TESTS += tests/system/fault/single_step
+tests_system_fault_single_step_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
+tests_system_fault_single_step_LDADD = libshm.la librecord.la libbase.la
+tests_system_fault_single_step_SOURCES = \
+	tests/lib/shm_fixture.c \
+	tests/lib/shm_fixture.h \
+	tests/system/fault/single_step.c

@@ -1,0 +1,463 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Retention and compaction in a real busd: beside readers and writers, with a full disk and damage."""
+
+import itertools
+import pathlib
+import re
+import signal
+import subprocess
+import time
+
+import harness
+import tap
+from workload import Feed, check, records, send
+
+SETTINGS = {
+    **harness.SMALL,
+    "flush.interval.ms": 50,
+    "log.cleaner.backoff.ms": 100,
+    "log.retention.check.interval.ms": 100,
+}
+COMPACT = ("-c", "cleanup.policy=compact")
+
+
+def wait_compacted(bus, count=1):
+    bus.busd.until(
+        lambda p: len(re.findall(r"compacted up to offset", p.err())) >= count, f"{count} compactions"
+    )
+
+
+def start_topic(bus, *settings):
+    bus.start()
+    bus.busctl("topic", "create", "t", *COMPACT, *settings)
+
+
+# ---- compaction ---------------------------------------------------------------------------------
+
+
+def beside_readers():
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        start_topic(bus)
+        send(bus, feed, 5000)
+        for turn in range(8):
+            # A reader from the start runs into segments that are exchanged meanwhile (to the worker
+            # values that it did not write are torn; here only the offsets count).
+            reader = bus.worker("consume", "t", turn, 0)
+            send(bus, feed, 4000)
+            reader.line(r"^torn 0 \d{4}")
+            check(bus, feed)
+            assert reader.stop() == 0, reader.tail()
+            assert "error" not in reader.out(), reader.tail()
+        wait_compacted(bus)
+        rows = check(bus, feed)
+        assert len(rows) < next(feed.numbers) * 0.9, len(rows)
+        leaves_nothing(bus)
+        files = bus.busctl("log", "verify", bus.partition_folder("t"), check=False)
+        assert files.returncode == 0, files.stdout + files.stderr
+        bus.kill()
+        bus.start()
+        check(bus, feed)
+        assert bus.stop() == 0
+        bus.forget_shared_memory()
+        bus.start()
+        check(bus, feed)
+        assert bus.stop() == 0, bus.busd.tail()
+
+
+def under_a_reader():
+    """A reader stands in the first segment, since nobody takes what it prints, while all segments are
+    exchanged. It goes on with records as they were written, and misses none that is left."""
+    feed = Feed()
+    written = feed.lines(15000).splitlines()
+    with harness.Bus(settings=SETTINGS) as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        bus.busctl("produce", "-k", ":", "t", stdin="\n".join(written))
+        command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "-e", "t"]
+        with subprocess.Popen([*command, "-f", r"%o %k:%s\n"], stdout=subprocess.PIPE, text=True) as reader:
+            lines = [reader.stdout.readline()]
+            bus.busctl("topic", "compact", "t")
+            left = {offset for offset, _, _ in check(bus, feed)}
+            lines += reader.stdout
+        offsets = [int(line.split()[0]) for line in lines]
+        assert reader.returncode == 0 and offsets == sorted(set(offsets)), (reader.returncode, offsets)
+        assert lines == [f"{offset} {written[offset]}\n" for offset in offsets], "a record has changed"
+        assert left < set(offsets) < set(range(len(written))), "not of the old segments and the new ones"
+
+
+def passes_with(buffer_bytes):
+    """How many passes it takes to compact 10,000 keys that were written twice."""
+    keys = [f"k{i}" for i in range(10000)]
+    with harness.Bus(settings={**SETTINGS, "log.cleaner.dedupe.buffer.size": buffer_bytes}) as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        for value in ("old", "new"):
+            bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{key}:{value}\n" for key in keys))
+        bus.busctl("topic", "compact", "t")
+        left = bus.busctl("consume", "-e", "-f", r"%o %k %s\n", "t").stdout.splitlines()
+        assert left == [f"{len(keys) + i} {key} new" for i, key in enumerate(keys)], (len(left), left[:3])
+        bus.busd.line("compacted up to offset 20000")
+        return len(set(re.findall(r"compacted up to offset \d+", bus.busd.err())))
+
+
+def small_buffer():
+    """A key takes 24 bytes of it."""
+    assert passes_with(1 << 20) == 1
+    assert passes_with(1 << 16) >= 20000 * 24 / (1 << 16)
+
+
+def leaves_nothing(bus):
+    """What a pass writes is gone in the end; a further pass may be at work just now."""
+    harness.until(
+        lambda: not list(bus.partition_folder("t").glob("*.clean")),
+        "no half-done segment",
+        detail=bus.busd.tail,
+    )
+
+
+def checked_meanwhile():
+    """log verify stands still before each of the files that it opens, and a compaction exchanges them:
+    that is no damage."""
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
+        folder = bus.partition_folder("t")
+        command = [harness.BUILD / "tools/busctl/busctl", "log", "verify", folder]
+        stops = 0
+        for n in itertools.count(1):
+            send(bus, feed, 15000)
+            env = bus.environment(fault=f"before:open@t-0/0:{n}:stop")
+            checking = bus.spawn(command, "verify", env=env)
+            harness.until(lambda c=checking: c.state() in "TZ", "it to stop or to end")
+            if not checking.alive():
+                break
+            stops += 1
+            bus.busctl("topic", "compact", "t")
+            checking.signal(signal.SIGCONT)
+            assert checking.wait() == 0, checking.tail()
+        assert checking.wait() == 0 and stops > 5, (stops, checking.tail())
+
+
+def under_way():
+    """Whoever looks sees how far a compaction is that he has not asked for."""
+    feed = Feed()
+    with harness.Bus(settings={**SETTINGS, "log.cleaner.io.max.bytes.per.second": 65536}) as bus:
+        start_topic(bus)
+        send(bus, feed, 15000)
+
+        def working():
+            (row,) = bus.json("topic", "compact", "--status", "t")
+            return row["bytes_total"] and row
+
+        row = harness.until(working, "a compaction", detail=bus.busd.tail)
+        assert row["state"] in ("reading", "rewriting") and row["bytes_done"] <= row["bytes_total"], row
+
+
+def without_key():
+    with harness.Bus(settings=SETTINGS) as bus:
+        start_topic(bus)
+        for direct in ("auto", "never"):
+            done = bus.busctl(
+                "produce", "-X", f"direct={direct}", "t", stdin="no key\n", check=False
+            )
+            assert done.returncode != 0
+            assert "key" in done.stderr and "compacted" in done.stderr, done.stderr
+        bus.busctl("produce", "-k", ":", "t", stdin="k:000000000\n")
+        assert len(records(bus)) == 1
+
+
+def disk_full():
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start(env=bus.environment(fault="before:pwrite@.log.clean:1+:ENOSPC"))
+        bus.busctl("topic", "create", "t", *COMPACT)
+        send(bus, feed, 9000)
+        bus.busd.line("compaction failed, the old segments stay.*space")
+        assert len(check(bus, feed)) == 9000
+        leaves_nothing(bus)
+        send(bus, feed, 100)
+        assert len(re.findall("compaction failed", bus.busd.err())) == 1
+        assert bus.stop() == 0
+        bus.start()
+        wait_compacted(bus)
+        assert len(check(bus, feed)) < 9100
+
+
+def damage():
+    feed = Feed()
+    with harness.Bus(settings={**SETTINGS, "log.cleaner.threads": 0}) as bus:
+        start_topic(bus)
+        send(bus, feed, 15000)
+        assert bus.stop() == 0
+        first = bus.partition_folder("t") / f"{0:020d}.log"
+        with open(first, "r+b") as file:
+            file.seek(300000)
+            file.write(b"\xa5" * 8)
+        before = first.read_bytes()
+        bus.settings["log.cleaner.threads"] = 1
+        bus.start()
+        bus.busd.line(r"compaction leaves segment 0{20}\.log as it is: .*")
+        wait_compacted(bus)
+        assert first.read_bytes() == before
+        # Whoever looks, or asks for it, hears of it, too.
+        (row,) = bus.json("topic", "compact", "--status", "t")
+        assert re.match(r"segment 0{20}\.log stays as it is: .+", row["failure"]), row
+        send(bus, feed, 1000)
+        done = bus.busctl("topic", "compact", "t", check=False)
+        assert done.returncode == 1 and "in part" in done.stdout, done
+        assert re.search(r"t-0: segment 0{20}\.log stays as it is: .+", done.stderr), done
+        assert first.read_bytes() == before
+        assert bus.stop() == 0
+
+
+def send_aged(bus, topic, *ages_s):
+    """Records with one key, each so many seconds old and of a producer of its own."""
+    for age_s in ages_s:
+        path = bus.folder / "script"
+        path.write_text(f"{int((time.time() - age_s) * 1000)} {b'k'.hex()} {b'v'.hex()}\n")
+        with open(path) as script:
+            worker = bus.worker("script", topic, 0, 0, "direct=never", stdin=script)
+            assert worker.wait() == 0, worker.tail()
+
+
+def count_left(bus, topic):
+    return len(bus.json("consume", "-e", topic))
+
+
+def deletions(bus):
+    """The first compaction that sees a deletion only notes how long it stays."""
+    for name, retention, then in (("brief", "0", ["b"]), ("lasting", "1h", ["b", "a"])):
+        bus.busctl("topic", "create", name, *COMPACT, "-c", f"delete.retention.ms={retention}")
+        bus.busctl("produce", "-k", ":", "-Z", name, stdin="a:1\nb:1\na:\n")
+        for keys in (["b", "a"], then):
+            bus.busctl("topic", "compact", name)
+            assert [row["key"] for row in bus.json("consume", "-e", name)] == keys, (name, keys)
+
+
+def ends_in_nothing(bus):
+    """consume -e ends at a last batch without records, though another partition goes on."""
+    bus.busctl("topic", "create", "hollow", "-p", "2", *COMPACT, "-c", "delete.retention.ms=0")
+    for line in "a:1\n", "b:\n":
+        bus.busctl("produce", "-k", ":", "-Z", "-p", "0", "hollow", stdin=line)
+    for _ in range(2):
+        bus.busctl("topic", "compact", "hollow")
+    bus.busctl("topic", "alter", "hollow", "-c", "cleanup.policy=delete")
+    worker = bus.worker("produce", "hollow", 1, 0, "worker.pause_us=1000", "worker.partition=1")
+    worker.told("ack", 10)
+    assert bus.busctl("consume", "-e", "-f", r"%p\n", "hollow").stdout.split().count("0") == 1
+    assert worker.stop() == 0, worker.tail()
+
+
+def young_records(bus):
+    bus.busctl("topic", "create", "young", *COMPACT, "-c", "min.compaction.lag.ms=1h")
+    send_aged(bus, "young", 7300, 7200)
+    bus.busctl("topic", "compact", "young")
+    assert count_left(bus, "young") == 1
+    send_aged(bus, "young", 10, 0)
+    bus.busctl("topic", "compact", "young")
+    assert count_left(bus, "young") == 3
+    bus.busctl("topic", "alter", "young", "-c", "min.compaction.lag.ms=0")
+    bus.busctl("topic", "compact", "young")
+    assert count_left(bus, "young") == 1
+
+
+def overdue_records(bus):
+    """Nobody asks, and by its ratio of dirty bytes the topic would never be compacted."""
+    settings = ("-c", "min.cleanable.dirty.ratio=1", "-c", "segment.ms=1")
+    for name, lag in (("overdue", "1h"), ("patient", "3h")):  # the cleaner would take the last one first
+        bus.busctl("topic", "create", name, *COMPACT, *settings, "-c", f"max.compaction.lag.ms={lag}")
+        send_aged(bus, name, 7300, 7200)
+    harness.until(lambda: count_left(bus, "overdue") == 1, "an overdue compaction")
+    assert count_left(bus, "patient") == 2
+
+
+def silent_producers():
+    """Of a producer that has written within producer.id.expiration.ms its last batch stays, though without
+    records: it tells where the producer is. What times the records have does not matter."""
+
+    def left():
+        bus.busctl("topic", "compact", "silent")
+        batches = bus.json("log", "dump", bus.partition_folder("silent"))
+        return [(row["base_offset"], row["records"]) for row in batches]
+
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "silent", *COMPACT)
+        send_aged(bus, "silent", 86400 * 7, 1800, 0)
+        assert left() == [(0, 0), (1, 0), (2, 1)]
+        assert bus.stop() == 0
+        bus.start("--set", "producer.id.expiration.ms=1")
+        send_aged(bus, "silent", 0)
+        rows = left()  # what was written to the same segment is as young as that
+        assert rows[0][0] >= 2 and rows[-1] == (3, 1), rows
+
+
+# ---- retention ----------------------------------------------------------------------------------
+
+
+def start_offset(bus):
+    return bus.partitions("t")[0]["start_offset"]
+
+
+def bases(bus):
+    return sorted(int(path.stem) for path in bus.partition_folder("t").glob("0*.log"))
+
+
+def by_size():
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        send(bus, feed, 15000)
+        assert start_offset(bus) == 0
+        old = bus.worker("consume", "t", 1, 10)  # holds the first segment
+        assert old.wait() == 0
+        # Of 3.2 segments, two can go so that more than one is left. The start moves before they do.
+        harness.until(lambda: len(bases(bus)) == 4, "all segments have their names", detail=lambda: bases(bus))
+        left = bases(bus)[2:]
+        bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1100000")
+        harness.until(lambda: bases(bus) == left, "the oldest segments go", detail=lambda: bases(bus))
+        start = start_offset(bus)
+        assert start == left[0], (start, left)
+        rows = records(bus)
+        assert rows[0][0] == start and rows[-1][0] == 14999
+        # Below the start the policy of the consumer counts.
+        earliest = bus.worker("consume", "t", 2, 1, "worker.from=5", "auto.offset.reset=earliest")
+        assert earliest.wait() == 0 and f"torn 0 {start}\n" in earliest.out(), earliest.tail()
+        none = bus.worker(
+            "consume", "t", 3, 1, "worker.from=5", "auto.offset.reset=none", "worker.give_up_ms=1000"
+        )
+        none.wait()
+        assert f"has the offsets {start} to 15000" in none.out(), none.tail()
+        for _ in range(2):
+            bus.kill()
+            bus.forget_shared_memory()
+            bus.start()
+            assert start_offset(bus) == start
+
+
+def both_policies():
+    """What is old goes, though it is the last of its key; what is not old is compacted."""
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "cleanup.policy=compact,delete")
+        send(bus, feed, 15000)
+        bus.busctl("topic", "compact", "t")
+        assert start_offset(bus) == 0 and len(check(bus, feed)) < 1000
+        bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
+        harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
+
+
+def by_timestamp(bus):
+    """The files are all new: the newest record of a segment says how old it is, wherever it stands. Where
+    only compaction is asked for, age does not count."""
+    topics = {"kept": (7300, 7200), "mixed": (7300, 0, 7200), "aged": (7300, 7200)}
+    for name, ages_s in topics.items():
+        bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
+        send_aged(bus, name, *ages_s)
+        bus.busctl("topic", "alter", name, "-c", "retention.ms=1h", "-c", "segment.ms=1")
+    for end in (2, 3):  # so that the keeper has been all the way round
+        harness.until(lambda end=end: bus.partitions("aged")[0]["start_offset"] == end, "old records go")
+        send_aged(bus, "aged", 7200)
+    assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "mixed")] == [0, 0]
+
+
+def held_space():
+    """The disk space of what retention removes is free again, though its writer goes on."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t", "-c", "retention.bytes=1")
+        command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "produce", "t"]
+        writer = bus.spawn(command, "busctl", env=bus.environment(), stdin=subprocess.PIPE)
+
+        def write(lines):
+            assert writer.alive(), writer.tail()
+            writer.popen.stdin.write(b"%1000d\n" % 0 * lines)
+            writer.popen.stdin.flush()
+            return True
+
+        def held():
+            maps = pathlib.Path(f"/proc/{writer.pid}/maps").read_text()
+            return set(re.findall(r"/t-0/(\d+)\.log", maps))
+
+        harness.until(lambda: write(1) and held(), "the writer has mapped the log")
+        first = held()
+        harness.until(lambda: write(200) and start_offset(bus) > 0, "retention removes the first segment")
+        harness.until(lambda: write(1) and not held() & first, "the writer lets go of it", detail=held)
+        writer.popen.stdin.close()
+        assert writer.wait() == 0, writer.tail()
+
+
+def closed_partitions():
+    """What nobody uses ages as well."""
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start("--set", "log.retention.check.interval.ms=3600000")
+        bus.busctl("topic", "create", "t")
+        send(bus, feed, 15000)
+        bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
+        assert bus.stop() == 0
+        folder = bus.partition_folder("t")
+        assert len(list(folder.glob("0*.log"))) > 1
+        bus.start()
+        bus.busd.line("retention removed")
+        harness.until(lambda: len(list(folder.glob("0*.log"))) == 1, "the last segment is closed and removed, too")
+
+
+def first_look():
+    """Retention begins log.initial.task.delay.ms after the start, not an interval later."""
+    feed = Feed()
+    with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        send(bus, feed, 15000)
+        assert bus.stop() == 0
+        bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
+        harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
+
+
+def from_the_future(bus):
+    """One such record does not keep the segment that is written, and all else in it, until segment.ms."""
+    bus.busctl("topic", "create", "future")
+    send_aged(bus, "future", 0, -365 * 86400)
+    bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
+    harness.until(lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records go")
+
+
+def old_partitions(wanted, *settings):
+    """The segment that a partition was written to last is closed by its age, also when nobody comes."""
+    feed = Feed()
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        send(bus, feed, 10)
+        assert bus.stop() == 0
+        bus.start(*(word for setting in settings for word in ("--set", setting)))
+        harness.until(lambda: bases(bus) == wanted, "another segment", detail=lambda: (bases(bus), bus.busd.tail()))
+
+
+tap.run("compaction beside readers and writers", beside_readers)
+tap.run("segments are exchanged under a reader", under_a_reader)
+tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
+tap.run("a check of the files beside a compaction", checked_meanwhile)
+tap.run("a compaction is seen while it works", under_way)
+tap.run("a record without key is refused", without_key)
+tap.run("a full disk leaves the old segments", disk_full)
+tap.run("a damaged segment is left alone and reported", damage)
+with harness.Bus(settings=SETTINGS) as shared:
+    shared.start()
+    tap.run("delete.retention.ms", deletions, shared)
+    tap.run("a partition that ends in a deletion that is gone", ends_in_nothing, shared)
+    tap.run("min.compaction.lag.ms", young_records, shared)
+    tap.run("max.compaction.lag.ms", overdue_records, shared)
+    tap.run("retention.ms goes by the largest timestamp, and by cleanup.policy", by_timestamp, shared)
+    tap.run("records from the future are as old as their file", from_the_future, shared)
+tap.run("producer.id.expiration.ms", silent_producers)
+tap.run("retention by size, and consumers below the start", by_size)
+tap.run("cleanup.policy=compact,delete does both", both_policies)
+tap.run("a writer holds nothing that retention has removed", held_space)
+tap.run("the first look after a start", first_look)
+tap.run("partitions that nobody uses", closed_partitions)
+tap.run("and their last segment: retention.ms", old_partitions, [10], "log.retention.ms=1")
+tap.run("and their last segment: segment.ms", old_partitions, [0, 10], "log.roll.ms=1")
+tap.done()

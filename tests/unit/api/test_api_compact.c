@@ -1,0 +1,96 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "api/request/request.h"
+#include "partition/log_cache.h"
+#include "storage/log/log_internal.h"
+#include "unit/fixture/api.h"
+#include "unit/unit.h"
+
+#include <string.h>
+
+static struct world w;
+
+static const struct compact_topic_response *
+compact(int who, const char *topic, bool start)
+{
+    struct compact_topic_request request = {.topic = topic, .start = start};
+    return world_call(&w, who, API_COMPACT_TOPIC, 0, &request);
+}
+
+static void
+test_start_and_status(void)
+{
+    static const char *const settings[] = {"cleanup.policy=compact", NULL};
+    world_init(&w);
+    world_topic(&w, "t", 3, settings);
+    const struct compact_topic_response *answer = compact(0, "t", false);
+    CU_ASSERT_EQUAL(answer->error_code, 0);
+    CU_ASSERT_EQUAL_FATAL(answer->partitions_count, 3);
+    for (int32_t i = 0; i < 3; i++) {
+        CU_ASSERT_EQUAL(answer->partitions[i].partition, i);
+        CU_ASSERT_EQUAL(answer->partitions[i].error_code, 0);
+        CU_ASSERT_EQUAL(answer->partitions[i].state, 0);
+        CU_ASSERT_EQUAL(answer->partitions[i].runs, 0);
+        CU_ASSERT_PTR_NULL(answer->partitions[i].failure);
+    }
+    answer = compact(0, "t", true);
+    CU_ASSERT_EQUAL(answer->error_code, 0);
+    CU_ASSERT_EQUAL(answer->partitions[2].state, 1);
+    world_fini(&w);
+}
+
+static void
+test_refused(void)
+{
+    world_init(&w);
+    world_topic(&w, "plain", 1, NULL);
+    CU_ASSERT_EQUAL(compact(0, "none", true)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    const struct compact_topic_response *answer = compact(0, "plain", true);
+    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_POLICY_VIOLATION);
+    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "cleanup.policy"));
+    CU_ASSERT_EQUAL(compact(0, "plain", false)->error_code, 0);
+    /* Nobody waits for a cleaner that is switched off. */
+    static const char *const settings[] = {"cleanup.policy=compact", NULL};
+    world_topic(&w, "t", 1, settings);
+    CU_ASSERT_EQUAL(
+        settings_set(&w.controller.cluster.settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
+    answer = compact(0, "t", true);
+    CU_ASSERT_EQUAL_FATAL(answer->error_code, BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "log.cleaner.threads"));
+    CU_ASSERT_EQUAL(compact(0, "t", false)->error_code, 0);
+    world_fini(&w);
+}
+
+/* The segment that is written would never be compacted: it is closed when its records wait for long
+ * enough. */
+static void
+test_closed_in_time(void)
+{
+    static const char *const lazy[] = {
+        "max.compaction.lag.ms=5000", "segment.ms=9000", "segment.jitter.ms=70", NULL};
+    static const char *const due[] = {
+        "cleanup.policy=compact", "max.compaction.lag.ms=5000", "segment.ms=9000", NULL};
+    static const char *const *const settings[] = {lazy, due};
+    static const char *const names[] = {"lazy", "due"};
+    world_init(&w);
+    for (int i = 0; i < 2; i++) {
+        struct open_log *log;
+        world_topic(&w, names[i], 1, settings[i]);
+        const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, names[i]);
+        CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+        CU_ASSERT_EQUAL(log->log->options.segment_ms, i == 0 ? 9000 : 5000);
+        CU_ASSERT_EQUAL(log->log->options.segment_jitter_ms, i == 0 ? 70 : 0);
+    }
+    world_fini(&w);
+}
+
+void
+register_api_compact(void)
+{
+    static const struct unit_case cases[] = {
+        {"started, and its status", test_start_and_status},
+        {"refused", test_refused},
+        {"the segment that is written is closed in time", test_closed_in_time},
+        {NULL, NULL},
+    };
+    unit_register("api_compact", cases);
+}

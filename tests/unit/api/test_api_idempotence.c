@@ -1,0 +1,523 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "base/bytes.h"
+#include "base/err.h"
+#include "partition/producer_tracker.h"
+#include "unit/fixture/api.h"
+#include "unit/fixture/storage.h"
+
+#include <string.h>
+
+static struct world w;
+static struct batch_builder builder;
+
+static void
+set_up(const char *const *settings)
+{
+    world_init(&w);
+    world_topic(&w, "t", 1, settings);
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
+}
+
+static void
+tear_down(void)
+{
+    builder_fini(&builder);
+    world_fini(&w);
+}
+
+static struct init_producer_id_response
+init_id(const char *transactional_id)
+{
+    struct init_producer_id_request request = {
+        .transactional_id = transactional_id, .producer_id = -1, .producer_epoch = -1};
+    return *(struct init_producer_id_response *)world_call(
+        &w, 0, API_INIT_PRODUCER_ID, 4, &request);
+}
+
+static struct bytes
+make(int64_t id, int16_t epoch, int32_t sequence, int count)
+{
+    struct bytes batch = world_batch(&builder, count, 1, 0);
+    const void *bytes;
+    size_t size;
+    builder_set_producer(&builder, id, epoch, sequence);
+    CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &bytes, &size), 0);
+    batch.data = bytes;
+    batch.len = (int32_t)size;
+    return batch;
+}
+
+static int16_t
+produce(int64_t id, int16_t epoch, int32_t sequence, int count, int64_t *offset)
+{
+    return world_produce(&w, 0, "t", make(id, epoch, sequence, count), offset);
+}
+
+/** As a direct producer does it: busd is not asked. */
+static void
+append(int64_t id, int32_t sequence, int count)
+{
+    struct open_log *log;
+    struct append_result result;
+    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
+    struct bytes batch = make(id, 0, sequence, count);
+    struct append_batch one = {
+        .bytes = batch.data, .size_bytes = (size_t)batch.len, .offsets = (uint32_t)count};
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(log_append(log->log, &one, 1000, &result), LOG_APPENDED);
+}
+
+static void
+test_ids(void)
+{
+    set_up(NULL);
+    int64_t last = -1;
+    for (int i = 0; i < 1003; i++) {
+        struct init_producer_id_response answer = init_id(NULL);
+        CU_ASSERT_EQUAL_FATAL(answer.error_code, 0);
+        CU_ASSERT_EQUAL(answer.producer_epoch, 0);
+        CU_ASSERT_TRUE_FATAL(answer.producer_id > last);
+        last = answer.producer_id;
+    }
+    world_restart(&w);
+    CU_ASSERT_TRUE(init_id(NULL).producer_id > last);
+    struct init_producer_id_response refused = init_id("mine");
+    CU_ASSERT_EQUAL(refused.error_code, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(refused.producer_id, -1);
+    tear_down();
+}
+
+static void
+test_duplicates(void)
+{
+    int64_t first, again, next;
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &first), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
+    CU_ASSERT_EQUAL(again, first);
+    CU_ASSERT_EQUAL(produce(5, 0, 3, 2, &next), 0);
+    CU_ASSERT_EQUAL(next, first + 3);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
+    CU_ASSERT_EQUAL(again, first);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    CU_ASSERT_EQUAL(produce(5, 1, 0, 1, &next), 0);
+    CU_ASSERT_EQUAL(next, first + 5);
+    CU_ASSERT_EQUAL(produce(5, 0, 5, 1, NULL), BUS_ERR_INVALID_PRODUCER_EPOCH);
+    tear_down();
+}
+
+static void
+test_direct(void)
+{
+    int64_t offset;
+    set_up(NULL);
+    append(5, 0, 3);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 3);
+    append(6, 0, 2);
+    append(5, 4, 2);
+    CU_ASSERT_EQUAL(produce(5, 0, 4, 2, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 6);
+    CU_ASSERT_EQUAL(produce(6, 0, 0, 2, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 4);
+    CU_ASSERT_EQUAL(produce(5, 0, 4, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    tear_down();
+}
+
+static void
+test_restart(void)
+{
+    int64_t offset;
+    set_up(NULL);
+    for (int i = 0; i < 7; i++)
+        CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
+    world_restart(&w);
+    append(6, 0, 1);
+    for (int i = 2; i < 7; i++) {
+        CU_ASSERT_EQUAL(produce(5, 0, i, 1, &offset), 0);
+        CU_ASSERT_EQUAL(offset, i);
+    }
+    CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
+    producings_free(&w.api->producings);
+    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* from the log alone */
+    CU_ASSERT_EQUAL(offset, 6);
+    CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 7);
+    tear_down();
+}
+
+/** What was learned outlives the records it was learned from. */
+static void
+test_records_deleted(void)
+{
+    int64_t start, offset;
+    struct open_log *log;
+    set_up(NULL);
+    for (int i = 0; i < 3; i++)
+        CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
+    world_pass(&w, 6000);
+    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    CU_ASSERT_EQUAL(start, 3);
+    world_restart(&w);
+    CU_ASSERT_EQUAL(produce(5, 0, 2, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 2);
+    CU_ASSERT_EQUAL(produce(5, 0, 4, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    CU_ASSERT_EQUAL(produce(5, 0, 3, 1, NULL), 0);
+    tear_down();
+}
+
+/** What LMDB has of the partition, while busd is away. */
+static void
+save_by_hand(const struct producers *state, int64_t end_offset, int64_t durable_offset)
+{
+    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
+    uint8_t key[STORE_ID_BYTES + 4] = {0};
+    struct buf value;
+    memcpy(key, topic->id.b, STORE_ID_BYTES);
+    buf_init(&value);
+    bytes_put_i64(buf_extend(&value, 8), end_offset);
+    bytes_put_i64(buf_extend(&value, 8), durable_offset);
+    bytes_put_i64(buf_extend(&value, 8), 0);
+    CU_ASSERT_EQUAL_FATAL(producers_pack(state, 0, &value), 0);
+    struct meta_row row = {
+        .key = key, .key_bytes = sizeof key, .value = value.data, .value_bytes = value.length};
+    CU_ASSERT_EQUAL_FATAL(meta_table_save(w.meta, META_PRODUCERS, &row, 1), 0);
+    buf_fini(&value);
+}
+
+/** What was saved knows a batch that a power loss took, and another one lies in its place. */
+static void
+test_other_history(void)
+{
+    static const struct producer_batch lost[] = {{5, 0, 0, 0, 0, -1}, {5, 0, 1, 0, 1, -1}};
+    struct producers state;
+    int64_t offset;
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    append(6, 0, 1);
+    producings_free(&w.api->producings);
+    producers_init(&state);
+    CU_ASSERT_EQUAL(producers_note(&state, &lost[0], 0), 0);
+    CU_ASSERT_EQUAL(producers_note(&state, &lost[1], 0), 0);
+    save_by_hand(&state, 2, 1);
+    producers_fini(&state);
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 2);
+    CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 1);
+    tear_down();
+}
+
+/** What lies behind the durable end is read again: it may have been lost and written anew. */
+static void
+test_read_again(void)
+{
+    static const struct producer_batch first = {5, 0, 0, 0, 0, -1};
+    struct producers state;
+    int64_t offset;
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    append(5, 1, 1);
+    append(6, 0, 1);
+    producings_free(&w.api->producings);
+    producers_init(&state);
+    CU_ASSERT_EQUAL(producers_note(&state, &first, 0), 0);
+    save_by_hand(&state, 3, 1);
+    producers_fini(&state);
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 1);
+    tear_down();
+}
+
+/** Direct producers go on while busd does not look, and retention removes what they wrote. */
+static void
+test_gap(void)
+{
+    int64_t start;
+    struct open_log *log;
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    producings_free(&w.api->producings);
+    append(5, 1, 1);
+    append(5, 2, 1);
+    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 3, 1, NULL), 0);
+    tear_down();
+}
+
+static int64_t
+delete_records(void)
+{
+    int64_t start;
+    struct open_log *log;
+    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    return start;
+}
+
+/** What direct producers wrote is taken in before it goes, though nobody had asked for it. */
+static void
+test_direct_deleted(void)
+{
+    int64_t offset;
+    set_up(NULL);
+    append(5, 0, 3);
+    append(5, 3, 1);
+    append(6, 0, 1);
+    CU_ASSERT_EQUAL(delete_records(), 5);
+    for (int i = 0; i < 2; i++) {
+        CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &offset), 0);
+        CU_ASSERT_EQUAL(offset, 0);
+        CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
+        CU_ASSERT_EQUAL(offset, 4);
+        CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+        world_restart(&w);
+    }
+    tear_down();
+}
+
+/** The same where busd had died, and the indexes know more of the log than what was saved. */
+static void
+test_direct_deleted_later(void)
+{
+    int64_t offset;
+    set_up(NULL);
+    append(5, 0, 3);
+    append(5, 3, 1);
+    CU_ASSERT_EQUAL(store_service(w.store, true), 0);
+    producings_free(&w.api->producings);
+    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(delete_records(), 4);
+    CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
+    CU_ASSERT_EQUAL(offset, 3);
+    tear_down();
+}
+
+static int
+count_row(void *context, const struct meta_row *row)
+{
+    (void)row;
+    ++*(int *)context;
+    return 0;
+}
+
+static int
+saved_rows(void)
+{
+    int rows = 0;
+    CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, count_row, &rows), 0);
+    return rows;
+}
+
+/** Up to which offset the row in LMDB is, and how much of that was flushed then; -1 none. */
+static int
+read_row(void *context, const struct meta_row *row)
+{
+    int64_t *of = context;
+    of[0] = bytes_get_i64(row->value);
+    of[1] = bytes_get_i64((const uint8_t *)row->value + 8);
+    return 0;
+}
+
+/** After a power loss a row that is ahead of its log would have all of the log read again. */
+static void
+test_saved_behind_the_flush(void)
+{
+    int64_t row[2] = {-1, -1};
+    set_up(NULL);
+    for (int i = 0; i < 6; i++) {
+        CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
+        /* Somebody always writes between the flush and the save. */
+        CU_ASSERT_EQUAL(store_flush(w.store), 0);
+        CU_ASSERT_EQUAL(produce(6, 0, i, 1, NULL), 0);
+        world_pass(&w, 5000);
+        CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
+        CU_ASSERT_EQUAL(row[0], row[1]);
+        CU_ASSERT_EQUAL(row[0], i == 0 ? -1 : 2 * i);
+    }
+    CU_ASSERT_EQUAL(store_flush(w.store), 0);
+    world_pass(&w, 5000);
+    CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
+    CU_ASSERT_EQUAL(row[0], 12);
+    tear_down();
+}
+
+/** Invented producers do not take the room of everything else in LMDB. */
+static void
+test_too_many_to_save(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "metadata.map.bytes", "1048576"), 0);
+    producings_configure(w.api->producings);
+    for (int64_t id = 1; id <= 12000; id++) {
+        append(id, 0, 1);
+        if (id % 11900 != 100)
+            continue;
+        CU_ASSERT_EQUAL(produce(10000 + id, 0, 0, 1, NULL), 0);
+        CU_ASSERT_EQUAL(store_flush(w.store), 0);
+        world_pass(&w, 5000);
+        int64_t row[2] = {-1, -1};
+        CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
+        CU_ASSERT_EQUAL(row[0], 101); /* of the first hundred, also at the end */
+    }
+    /* What is not saved is read from the log. */
+    world_restart(&w);
+    CU_ASSERT_EQUAL(produce(12000, 0, 5, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    tear_down();
+}
+
+/** A disk that fails once: what was to be saved then is saved later, though nobody writes. */
+static void
+test_saved_later(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    CU_ASSERT_EQUAL(store_flush(w.store), 0);
+    fixture_disk.flush_fails = true;
+    world_pass(&w, 5000);
+    fixture_disk.flush_fails = false;
+    CU_ASSERT_EQUAL(saved_rows(), 0);
+    world_pass(&w, 5000);
+    CU_ASSERT_EQUAL(saved_rows(), 1);
+    tear_down();
+}
+
+/** A producer is known for so long, and until the next look for silent ones. */
+static void
+be_silent(int64_t expiration_ms)
+{
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    w.wall_ms += INT64_C(30) * 86400000; /* somebody sets the clock */
+    world_pass(&w, expiration_ms - 1);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    world_pass(&w, 600000);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
+}
+
+static void
+test_silence(void)
+{
+    set_up(NULL);
+    be_silent(86400000);
+    tear_down();
+    set_up(NULL);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "producer.id.expiration.ms", "3600000"), 0);
+    producings_configure(w.api->producings);
+    be_silent(3600000);
+    tear_down();
+}
+
+/** Also of a partition that busd has long left to LMDB. */
+static void
+test_silence_of_all(void)
+{
+    enum { HOUR = 3600000 };
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    CU_ASSERT_EQUAL(store_flush(w.store), 0);
+    world_pass(&w, 5000);
+    world_pass(&w, HOUR);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    for (int i = 0; i < 23; i++)
+        world_pass(&w, HOUR);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
+    tear_down();
+}
+
+/** What was not flushed when its producer was saved is read again by the next busd, and makes
+ * nobody younger. */
+static void
+test_silence_over_restart(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    producings_free(&w.api->producings);
+    w.mono_ms += 86400000;
+    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
+    tear_down();
+}
+
+/** Nor does it in this one. */
+static void
+test_silence_unflushed(void)
+{
+    enum { HOUR = 3600000 };
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    world_pass(&w, 5000);
+    world_pass(&w, HOUR);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
+    for (int i = 0; i < 23; i++)
+        world_pass(&w, HOUR);
+    CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
+    tear_down();
+}
+
+static void
+test_topic_made_anew(void)
+{
+    set_up(NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
+    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&w.controller, &command), 0);
+    world_topic(&w, "t", 1, NULL);
+    CU_ASSERT_EQUAL(produce(5, 0, 7, 1, NULL), 0);
+    tear_down();
+}
+
+static void
+test_log_append_time(void)
+{
+    static const char *const settings[] = {"message.timestamp.type=LogAppendTime", NULL};
+    int64_t first, again;
+    set_up(settings);
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &first), 0);
+    w.wall_ms += 1000;
+    CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
+    CU_ASSERT_EQUAL(first, again);
+    tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"ids are given once", test_ids},
+    {"a repetition is answered with the first offset", test_duplicates},
+    {"what direct producers append counts", test_direct},
+    {"a restart forgets nothing", test_restart},
+    {"nor does the end of old records", test_records_deleted},
+    {"what was saved of another history does not count", test_other_history},
+    {"what may have been written anew is read again", test_read_again},
+    {"who wrote what was never seen is not known", test_gap},
+    {"what direct producers wrote outlives its records", test_direct_deleted},
+    {"also when busd had died meanwhile", test_direct_deleted_later},
+    {"what could not be saved is saved later", test_saved_later},
+    {"and nothing before it is flushed", test_saved_behind_the_flush},
+    {"nor more than there is room for", test_too_many_to_save},
+    {"silence ends the memory, no wall clock does", test_silence},
+    {"also where nobody writes any more", test_silence_of_all},
+    {"over a restart", test_silence_over_restart},
+    {"or nothing was flushed", test_silence_unflushed},
+    {"a topic made anew knows nobody", test_topic_made_anew},
+    {"with the time of the log", test_log_append_time},
+    {NULL, NULL},
+};
+
+void
+register_api_idempotence(void)
+{
+    unit_register("api_idempotence", cases);
+}

@@ -1,0 +1,402 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A producer whose batches go to a busd that judges them by the rules, and that loses some.
+ */
+#include "lib/fake_busd.h"
+#include "partition/producer_state.h"
+#include "producer/producer.h"
+#include "record/batch_header.h"
+#include "unit/unit.h"
+
+#include <bus/bus.h>
+#include <pthread.h>
+#include <string.h>
+
+enum { RECORDS = 40 };
+
+enum trouble {
+    TROUBLE_NONE,
+    TROUBLE_FIRST,  /* the first batch has to come again, and the first answer to one is lost */
+    TROUBLE_ANSWER, /* the third batch is in the log, and the answer is that it took too long */
+    TROUBLE_REPAIR, /* the same, and the log is being repaired when the batch comes again */
+    TROUBLE_REFUSE, /* the third batch is refused for good */
+    TROUBLE_FORGET, /* busd does not know the third batch's predecessors as they are */
+};
+
+static struct fake_busd fake;
+static enum trouble trouble;
+static struct producers state;
+static int64_t end_offset, producer_id;
+static int batches, appended, refused, repeated, last_epoch;
+static int delivered, failed;
+static int64_t last_delivered;
+/* Held while records are queued: the troubles need batches behind the one that they strike. */
+static pthread_mutex_t queueing = PTHREAD_MUTEX_INITIALIZER;
+
+static void
+judge(const struct fake_request *request, struct producer_batch *batch)
+{
+    struct producer_batch known;
+    int rc = producers_check(&state, batch, &known);
+    if (rc == PRODUCERS_DUPLICATE) {
+        bool offline = trouble == TROUBLE_REPAIR && repeated == 0;
+        repeated++;
+        fake_answer_produce(
+            request, offline ? BUS_ERR_PARTITION_OFFLINE : 0, offline ? -1 : known.base_offset);
+        return;
+    }
+    if (rc < 0) {
+        refused++;
+        fake_answer_produce(request, -rc, -1);
+        return;
+    }
+    batch->base_offset = end_offset;
+    end_offset += batch->last_delta + 1;
+    last_epoch = batch->epoch;
+    appended++;
+    CU_ASSERT_EQUAL(producers_note(&state, batch, 0), 0);
+    bool late =
+        appended == (trouble == TROUBLE_FIRST ? 1 : 3) &&
+        (trouble == TROUBLE_FIRST || trouble == TROUBLE_ANSWER || trouble == TROUBLE_REPAIR);
+    fake_answer_produce(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
+}
+
+static bool
+on_produce(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    if (request->api->key != API_PRODUCE)
+        return false;
+    const struct produce_request *message = request->message;
+    const struct bytes *records = &message->topic_data[0].partition_data[0].records;
+    struct batch_header header;
+    CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
+    CU_ASSERT_TRUE(batch_crc_ok(records->data, (size_t)records->len));
+    pthread_mutex_lock(&queueing);
+    pthread_mutex_unlock(&queueing);
+    producer_id = header.producer_id;
+    struct producer_batch batch = {.producer_id = header.producer_id,
+        .epoch = header.producer_epoch,
+        .first_sequence = header.base_sequence,
+        .last_delta = header.last_offset_delta};
+    if (++batches == 1 && trouble == TROUBLE_FIRST) {
+        fake_answer_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
+        return true;
+    }
+    if (batches == 3 && trouble == TROUBLE_REFUSE) {
+        fake_answer_produce(request, BUS_ERR_MESSAGE_TOO_LARGE, -1);
+        return true;
+    }
+    if (batches == 3 && trouble == TROUBLE_FORGET) {
+        struct producer_batch strange = batch;
+        strange.first_sequence = 1000;
+        strange.base_offset = end_offset++;
+        CU_ASSERT_EQUAL(producers_note(&state, &strange, 0), 0);
+    }
+    judge(request, &batch);
+    return true;
+}
+
+static void
+on_delivered(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    (void)context;
+    (void)opaque;
+    delivered++;
+    if (delivery->error < 0) {
+        failed++;
+        return;
+    }
+    CU_ASSERT_TRUE(delivery->offset > last_delivered);
+    last_delivered = delivery->offset;
+}
+
+static struct bus_config *config;
+static struct bus *bus;
+static struct bus_producer *producer;
+static struct bus_topic *topic;
+
+static void
+set_up(enum trouble wanted)
+{
+    trouble = wanted;
+    batches = appended = refused = repeated = last_epoch = delivered = failed = 0;
+    end_offset = 0;
+    last_delivered = -1;
+    producers_init(&state);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
+    fake.mediated = true;
+    fake.hook = on_produce;
+    config = bus_config_new();
+    CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
+    CU_ASSERT_EQUAL(bus_config_set(config, "retry.backoff.ms", "1"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
+    bus_producer_on_delivery(producer, on_delivered, NULL);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+}
+
+static void
+tear_down(void)
+{
+    bus_producer_close(&producer, 60000);
+    bus_close(&bus);
+    bus_config_free(&config);
+    fake_busd_fini(&fake);
+    producers_fini(&state);
+    CU_ASSERT_TRUE(producer_id >= 1000);
+}
+
+static struct bus_message
+small(void)
+{
+    return (struct bus_message){.partition = 0, .timestamp_ms = 1, .value = "v", .value_size = 1};
+}
+
+static void
+run(enum trouble wanted)
+{
+    set_up(wanted);
+    pthread_mutex_lock(&queueing);
+    for (int i = 0; i < RECORDS; i++) {
+        struct bus_message message = small();
+        CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    }
+    pthread_mutex_unlock(&queueing);
+    tear_down();
+    CU_ASSERT_EQUAL(delivered, RECORDS);
+}
+
+static void
+test_numbers(void)
+{
+    run(TROUBLE_NONE);
+    CU_ASSERT_EQUAL(failed, 0);
+    CU_ASSERT_EQUAL(end_offset, RECORDS);
+    CU_ASSERT_EQUAL(refused + repeated, 0);
+}
+
+/* The second batch would be the first that busd knows of the producer. */
+static void
+test_first_refused(void)
+{
+    run(TROUBLE_FIRST);
+    CU_ASSERT_EQUAL(failed, 0);
+    CU_ASSERT_EQUAL(end_offset, RECORDS);
+    CU_ASSERT_EQUAL(repeated, 1);
+    CU_ASSERT_EQUAL(last_epoch, 0);
+}
+
+static void
+test_answer_lost(void)
+{
+    run(TROUBLE_ANSWER);
+    CU_ASSERT_EQUAL(failed, 0);
+    CU_ASSERT_EQUAL(end_offset, RECORDS);
+    CU_ASSERT_EQUAL(repeated, 1);
+    CU_ASSERT_EQUAL(last_epoch, 0);
+}
+
+/* A log that is offline for good fails a batch at once, but not one that it may have. */
+static void
+test_answer_lost_in_repair(void)
+{
+    run(TROUBLE_REPAIR);
+    CU_ASSERT_EQUAL(failed, 0);
+    CU_ASSERT_EQUAL(end_offset, RECORDS);
+    CU_ASSERT_EQUAL(repeated, 2);
+    CU_ASSERT_EQUAL(last_epoch, 0);
+}
+
+static void
+test_refused(void)
+{
+    run(TROUBLE_REFUSE);
+    CU_ASSERT_EQUAL(failed, RECORDS - (int)end_offset);
+    CU_ASSERT_TRUE(failed > 0);
+    CU_ASSERT_TRUE(refused > 0);
+    CU_ASSERT_EQUAL(repeated, 0);
+    CU_ASSERT_EQUAL(last_epoch, 1);
+}
+
+static void
+test_forgotten(void)
+{
+    run(TROUBLE_FORGET);
+    CU_ASSERT_EQUAL(failed, 0);
+    CU_ASSERT_EQUAL(end_offset, RECORDS + 1);
+    CU_ASSERT_EQUAL(last_epoch, 1);
+}
+
+/* What was lent goes through busd as any other batch. */
+static void
+test_loans(void)
+{
+    set_up(TROUBLE_ANSWER);
+    for (int i = 0; i < 5; i++) {
+        struct bus_message message = small();
+        struct bus_delivery delivery;
+        struct bus_loan loan;
+        CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, "key", 3, 1, &loan), 0);
+        memcpy(loan.value, "v", 1);
+        CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), 0);
+        CU_ASSERT_EQUAL(delivery.offset, 2 * i);
+        CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
+        CU_ASSERT_EQUAL(delivery.offset, 2 * i + 1);
+    }
+    tear_down();
+    CU_ASSERT_EQUAL(repeated, 1);
+    CU_ASSERT_EQUAL(refused, 0);
+    CU_ASSERT_EQUAL(last_epoch, 0);
+}
+
+/* A batch that cannot go to busd at all leaves no gap in the numbers. */
+static void
+test_not_sent(void)
+{
+    static char large[100000];
+    struct bus_message message = small();
+    set_up(TROUBLE_NONE);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    struct lane *lane = lane_get(topic, 0);
+    pthread_mutex_lock(&lane->lock);
+    lane->max_request = 65536;
+    pthread_mutex_unlock(&lane->lock);
+    message.value = large;
+    message.value_size = sizeof large;
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
+    message = small();
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    tear_down();
+    CU_ASSERT_EQUAL(refused, 0);
+    CU_ASSERT_EQUAL(appended, 2);
+}
+
+/* An id has 32768 epochs, and a full disk can use them up: then there is another id. */
+static void
+test_epochs_used_up(void)
+{
+    struct bus_message message = small();
+    set_up(TROUBLE_REFUSE);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    int64_t first_id = producer_id;
+    struct lane *lane = lane_get(topic, 0);
+    pthread_mutex_lock(&lane->lock);
+    lane->epoch = INT16_MAX;
+    lane->sequence = 0;
+    pthread_mutex_unlock(&lane->lock);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    CU_ASSERT_EQUAL(last_epoch, INT16_MAX);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
+    for (int i = 0; i < 3; i++)
+        CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    CU_ASSERT_TRUE(producer_id > first_id);
+    CU_ASSERT_EQUAL(last_epoch, 0);
+    tear_down();
+    CU_ASSERT_EQUAL(refused, 0);
+}
+
+static void
+test_sequences_wrap(void)
+{
+    struct lane lane = {.sequence = INT32_MAX - 1};
+    identity_advance(&lane, 5);
+    CU_ASSERT_EQUAL(lane.sequence, producers_sequence(INT32_MAX - 1, 5));
+    CU_ASSERT_EQUAL(lane.sequence, 3);
+}
+
+/* The disk is full for the first batch that busd is asked to append, which is closed up then. */
+static bool
+full_at_first(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    if (request->api->key != API_PRODUCE)
+        return false;
+    const struct produce_request *message = request->message;
+    const struct bytes *records = &message->topic_data[0].partition_data[0].records;
+    struct batch_header header;
+    CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
+    if (++batches == 1)
+        fake_answer_produce(request, BUS_ERR_DISK_FULL, -1);
+    else if (header.producer_epoch == 0)
+        fake_answer_produce(request, BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
+    else
+        fake_answer_produce(request, 0, header.base_sequence);
+    return true;
+}
+
+/* A producer that appends in place finds no room: what follows a batch that failed goes through
+ * busd with numbers of its own. */
+static void
+test_no_room(void)
+{
+    struct shm_fixture_options options = {
+        .segment_bytes = 1 << 20, .limit = 4096, .max_message_bytes = 4000};
+    static char value[900];
+    struct bus_delivery delivery;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
+    fake.hook = full_at_first;
+    batches = 0;
+    config = bus_config_new();
+    CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
+    CU_ASSERT_EQUAL(bus_config_set(config, "retry.backoff.ms", "1"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = {
+        .partition = 0, .timestamp_ms = 1, .value = value, .value_size = sizeof value};
+    int rc = 0;
+    for (int i = 0; i < 10 && rc == 0; i++)
+        rc = bus_send(topic, &message, &delivery);
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
+    CU_ASSERT_EQUAL(delivery.offset, 0);
+    CU_ASSERT_EQUAL(batches, 2);
+    bus_producer_close(&producer, 60000);
+    bus_close(&bus);
+    bus_config_free(&config);
+    fake_busd_fini(&fake);
+}
+
+static void
+test_settings(void)
+{
+    static const char *const bad[][2] = {
+        {"acks", "1"}, {"max.in.flight.requests.per.connection", "6"}, {"retries", "0"}};
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
+    for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
+        config = bus_config_new();
+        CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
+        CU_ASSERT_EQUAL(bus_config_set(config, bad[i][0], bad[i][1]), 0);
+        CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+        CU_ASSERT_EQUAL(bus_producer_open(bus, config, &producer), 0);
+        CU_ASSERT_EQUAL(bus_producer_close(&producer, 1000), 0);
+        CU_ASSERT_EQUAL(bus_config_set(config, "enable.idempotence", "true"), 0);
+        CU_ASSERT_EQUAL(bus_producer_open(bus, config, &producer), -BUS_ERR_INVALID_CONFIG);
+        CU_ASSERT_PTR_NULL(producer);
+        bus_close(&bus);
+        bus_config_free(&config);
+    }
+    fake_busd_fini(&fake);
+}
+
+static const struct unit_case cases[] = {
+    {"batches are numbered", test_numbers},
+    {"a lost answer doubles nothing", test_answer_lost},
+    {"nor when the first batch had to come again", test_first_refused},
+    {"nor while the log is being repaired", test_answer_lost_in_repair},
+    {"what follows a refused batch is numbered anew", test_refused},
+    {"and what follows one that was never sent", test_not_sent},
+    {"and when busd has lost its memory", test_forgotten},
+    {"and when there is no room to append in place", test_no_room},
+    {"loans too", test_loans},
+    {"epochs that are used up", test_epochs_used_up},
+    {"sequences wrap around as busd expects", test_sequences_wrap},
+    {"settings that do not fit", test_settings},
+    {NULL, NULL},
+};
+
+void
+register_client_idempotence(void)
+{
+    unit_register("client_idempotence", cases);
+}

@@ -1,0 +1,298 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * A member whose group rebalances: it reads on, and when it goes it commits, to a coordinator that
+ * does not take that at once.
+ */
+#include "base/buf.h"
+#include "consumer/commit.h"
+#include "group/assignor.h"
+#include "lib/fake_busd.h"
+#include "unit/unit.h"
+
+#include <bus/bus.h>
+#include <string.h>
+
+enum { RECORDS = 5 };
+
+static struct fake_busd fake;
+static struct bus *bus;
+static struct bus_consumer *consumer;
+static pthread_mutex_t slow_disk = PTHREAD_MUTEX_INITIALIZER; /* commits wait for it */
+
+/* Written by the thread of fake_busd. */
+static int16_t refusal;
+static _Atomic int refusals; /* to come */
+static _Atomic int commits;
+static _Atomic int64_t committed;
+static _Atomic bool left;
+static _Atomic bool rebalancing; /* no member gets a share */
+static _Atomic int joins;
+
+static void
+answer_join(const struct fake_request *request)
+{
+    const struct join_group_request *asked = request->message;
+    struct join_group_response answer = {.generation_id = 1,
+        .protocol_type = "consumer",
+        .protocol_name = asked->protocols[0].name,
+        .leader = "somebody else",
+        .member_id = "me"};
+    CU_ASSERT_EQUAL(asked->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
+    fake_answer(request, &answer, NULL, 0);
+}
+
+static void
+answer_sync(const struct fake_request *request)
+{
+    struct assign_partition mine = {.topic = "t"};
+    const struct assign_list share = {.items = &mine, .count = 1};
+    struct buf buf;
+    buf_init(&buf);
+    CU_ASSERT_EQUAL(assign_put_share(&share, &buf), 0);
+    struct sync_group_response answer = {.assignment = {buf.data, (int32_t)buf.length},
+        .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
+    fake_answer(request, &answer, NULL, 0);
+    buf_fini(&buf);
+}
+
+static void
+answer_heartbeat(const struct fake_request *request)
+{
+    struct heartbeat_response answer = {
+        .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
+    fake_answer(request, &answer, NULL, 0);
+}
+
+static void
+answer_fetch(const struct fake_request *request)
+{
+    struct offset_fetch_response_group_topic_partition row = {.committed_offset = -1};
+    struct offset_fetch_response_group_topic topic = {
+        .name = "t", .partitions = &row, .partitions_count = 1};
+    struct offset_fetch_response_group group = {
+        .group_id = "g", .topics = &topic, .topics_count = 1};
+    struct offset_fetch_response answer = {.groups = &group, .groups_count = 1};
+    fake_answer(request, &answer, NULL, 0);
+}
+
+static void
+answer_commit(const struct fake_request *request)
+{
+    const struct offset_commit_request *asked = request->message;
+    struct offset_commit_response_topic_partition row = {0};
+    struct offset_commit_response_topic topic = {
+        .name = "t", .partitions = &row, .partitions_count = 1};
+    struct offset_commit_response answer = {.topics = &topic, .topics_count = 1};
+    pthread_mutex_lock(&slow_disk);
+    pthread_mutex_unlock(&slow_disk);
+    CU_ASSERT(!left);
+    commits++;
+    if (refusals > 0 && refusals--)
+        row.error_code = refusal;
+    else
+        committed = asked->topics[0].partitions[0].committed_offset;
+    fake_answer(request, &answer, NULL, 0);
+}
+
+static bool
+coordinate(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    switch (request->api->key) {
+    case API_JOIN_GROUP:
+        joins++;
+        answer_join(request);
+        return true;
+    case API_SYNC_GROUP:
+        answer_sync(request);
+        return true;
+    case API_HEARTBEAT:
+        answer_heartbeat(request);
+        return true;
+    case API_OFFSET_FETCH:
+        answer_fetch(request);
+        return true;
+    case API_OFFSET_COMMIT:
+        answer_commit(request);
+        return true;
+    case API_LEAVE_GROUP:
+        left = true;
+        return false;
+    default:
+        return false;
+    }
+}
+
+static void
+write_records(void)
+{
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    struct bus_message message = {.timestamp_ms = BUS_TIME_NOW, .value = "v", .value_size = 1};
+    CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, NULL, &producer), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    for (int i = 0; i < RECORDS; i++)
+        CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), 0);
+}
+
+static void
+read_records(void)
+{
+    struct bus_record records[RECORDS];
+    for (int got = 0; got < RECORDS;) {
+        int n = bus_poll(consumer, records, RECORDS, 10000);
+        CU_ASSERT_FATAL(n >= 0);
+        got += n;
+    }
+}
+
+/* A member that has read all there is. */
+static void
+set_up(void)
+{
+    const char *const topics[] = {"t"};
+    refusals = commits = joins = 0;
+    committed = -1;
+    left = rebalancing = false;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
+    fake.hook = coordinate;
+    struct bus_config *config = bus_config_new();
+    bus_config_set(config, "socket.path", fake.path);
+    bus_config_set(config, "group.id", "g");
+    bus_config_set(config, "auto.offset.reset", "earliest");
+    bus_config_set(config, "heartbeat.interval.ms", "50");
+    bus_config_set(config, "partition.assignment.strategy", "cooperative-sticky");
+    CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
+    bus_config_free(&config);
+    write_records();
+    CU_ASSERT_EQUAL_FATAL(bus_subscribe(consumer, topics, 1), 0);
+    read_records();
+    CU_ASSERT_EQUAL(commits, 0);
+}
+
+static void
+tear_down(void)
+{
+    bus_close(&bus);
+    fake_busd_fini(&fake);
+}
+
+/* Its next `count` commits are refused with `error`. */
+static void
+leave_refused(int16_t error, int count)
+{
+    set_up();
+    refusal = error;
+    refusals = count;
+    bus_consumer_close(&consumer);
+    tear_down();
+}
+
+/* With a cooperative strategy only partitions that move are without a reader for a while. */
+static void
+test_reads_on(void)
+{
+    struct bus_record record;
+    set_up();
+    rebalancing = true;
+    for (int i = 0; joins < 3 && i < 6000; i++)
+        CU_ASSERT_EQUAL_FATAL(bus_poll(consumer, &record, 1, 10), 0);
+    CU_ASSERT_FATAL(joins >= 3);
+    write_records();
+    read_records();
+    CU_ASSERT(rebalancing);
+    rebalancing = false;
+    bus_consumer_close(&consumer);
+    tear_down();
+}
+
+/* busd takes no commits between joining and the new shares, before it has read the offsets, and
+ * while the disk is slow. Who goes just then asks again. */
+static void
+test_refused_for_now(void)
+{
+    static const int16_t errors[] = {BUS_ERR_REBALANCE_IN_PROGRESS,
+        BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_COORDINATOR_NOT_AVAILABLE};
+    for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
+        leave_refused(errors[i], 3);
+        CU_ASSERT_EQUAL(commits, 4);
+        CU_ASSERT_EQUAL(committed, RECORDS);
+        CU_ASSERT(left);
+    }
+}
+
+/* What does not pass is no reason to stay. */
+static void
+test_refused_for_good(void)
+{
+    leave_refused(BUS_ERR_UNKNOWN_MEMBER_ID, 1);
+    CU_ASSERT_EQUAL(commits, 1);
+    CU_ASSERT_EQUAL(committed, -1);
+}
+
+/* In the member's place a consumer that has read all, and commits with each poll. */
+static void
+set_up_each_poll(void)
+{
+    struct bus_assignment all = {"t", 0, RECORDS};
+    set_up();
+    bus_consumer_close(&consumer);
+    left = false;
+    commits = 0;
+    committed = -1;
+    struct bus_config *config = bus_config_new();
+    bus_config_set(config, "group.id", "g");
+    bus_config_set(config, "auto.commit.interval.ms", "0");
+    CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, config, &consumer), 0);
+    bus_config_free(&config);
+    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &all, 1), 0);
+}
+
+/* The answer to a commit wakes the poll, which must not take that for another poll. */
+static void
+test_refused_with_each_poll(void)
+{
+    struct bus_record record;
+    set_up_each_poll();
+    refusal = BUS_ERR_UNKNOWN_MEMBER_ID;
+    refusals = INT32_MAX;
+    CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
+    bus_consumer_close(&consumer);
+    CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* by retry.backoff.ms, and the last */
+    tear_down();
+}
+
+/* Polls come faster than answers. */
+static void
+test_under_way_with_each_poll(void)
+{
+    struct bus_record record;
+    set_up_each_poll();
+    pthread_mutex_lock(&slow_disk);
+    for (int i = 0; i < 10; i++)
+        CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
+    pthread_mutex_unlock(&slow_disk);
+    commits_finish(consumer, INT64_MAX);
+    CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
+    commits_finish(consumer, INT64_MAX);
+    CU_ASSERT_EQUAL(commits, 1);
+    CU_ASSERT_EQUAL(committed, RECORDS);
+    bus_consumer_close(&consumer);
+    tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"what stays is read while the group rebalances", test_reads_on},
+    {"the last commit is repeated until the group takes it", test_refused_for_now},
+    {"a last commit that is refused for good is not repeated", test_refused_for_good},
+    {"automatic commits that are refused do not chase each other", test_refused_with_each_poll},
+    {"a position that is on its way is not sent again", test_under_way_with_each_poll},
+    {NULL, NULL},
+};
+
+void
+register_client_member(void)
+{
+    unit_register("client_member", cases);
+}

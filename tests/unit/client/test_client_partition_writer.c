@@ -1,0 +1,842 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * What becomes of a producer's partitions: when the topic is made anew or grows, when busd is away,
+ * when one of several fails, when the producer closes.
+ */
+#include "base/clock.h"
+#include "base/err.h"
+#include "lib/fake_busd.h"
+#include "shm/append.h"
+#include "shm/flush.h"
+#include "shm/lock.h"
+#include "unit/unit.h"
+
+#include <bus/bus.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+static struct fake_busd fake;
+static struct bus *bus;
+static struct bus_producer *producer;
+static struct bus_topic *topic;
+
+static const struct shm_fixture_options flushed = {
+    .flags = SHM_FLAG_FLUSH_ON_ACK, .segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
+
+static void
+open_bus(const char *const *pairs)
+{
+    struct bus_config *config = bus_config_new();
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "socket.path", fake.path), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "reconnect.backoff.ms", "1"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "reconnect.backoff.max.ms", "500"), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_config_set(config, "retry.backoff.ms", "1"), 0);
+    for (; pairs && *pairs; pairs += 2)
+        CU_ASSERT_EQUAL_FATAL(bus_config_set(config, pairs[0], pairs[1]), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
+    bus_config_free(&config);
+}
+
+static void
+set_up(const char *const *pairs)
+{
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    open_bus(pairs);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+}
+
+static void
+tear_down(void)
+{
+    bus_producer_close(&producer, 0);
+    bus_close(&bus);
+    fake_busd_fini(&fake);
+}
+
+static int64_t
+soon(void)
+{
+    return clock_mono_ns() + INT64_C(10000000000);
+}
+
+static struct bus_message
+message_to(int32_t partition)
+{
+    return (struct bus_message){
+        .partition = partition, .timestamp_ms = 1234, .value = "value", .value_size = 5};
+}
+
+static int
+send_to(int32_t partition, int64_t *offset)
+{
+    struct bus_message message = message_to(partition);
+    struct bus_delivery delivery;
+    int rc = bus_send(topic, &message, &delivery);
+    if (offset)
+        *offset = delivery.offset;
+    return rc;
+}
+
+/* ---- the topic is another ------------------------------------------------------------------- */
+
+/* The topic is deleted and made anew: the old page says so, and names, ids and pages are new. Its
+ * first generation has the number that the old one had. */
+static void
+make_anew_with(uint32_t flags)
+{
+    struct shm_fixture_options options = flushed;
+    options.flags |= flags;
+    options.topic_id[0] = (uint8_t)(fake.topic_id[0] + 7);
+    fake_busd_stop(&fake);
+    shm_fence(&fake.view, SHM_STATE_DELETED);
+    shm_partition_fini(&fake.view);
+    shm_fixture_fini(&fake.fixture);
+    memcpy(fake.topic_id, options.topic_id, sizeof fake.topic_id);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fake.fixture, &options), 0);
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &fake.view), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
+}
+
+static void
+make_anew(void)
+{
+    make_anew_with(0);
+}
+
+static void
+test_made_anew(void)
+{
+    int64_t offset;
+    set_up((const char *const[]){"acks", "all", NULL});
+    for (int i = 0; i < 5; i++)
+        CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+    make_anew();
+    int rc = send_to(0, &offset);
+    CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    int64_t next = rc == 0 ? 1 : 0;
+    CU_ASSERT_EQUAL_FATAL(send_to(0, &offset), 0);
+    CU_ASSERT_EQUAL(offset, next);
+    /* What was durable in the old log says nothing about the new one. */
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), next + 1);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), 0);
+    tear_down();
+}
+
+static void
+test_made_anew_for_loans(void)
+{
+    struct bus_loan loan;
+    struct bus_delivery delivery;
+    set_up((const char *const[]){"acks", "1", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
+    CU_ASSERT_EQUAL(bus_commit(&loan, NULL), 0);
+    make_anew();
+    int rc = bus_loan(topic, 0, NULL, 0, 10, &loan);
+    CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    if (rc == 0)
+        bus_abort(&loan);
+    CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
+    memset(loan.value, 'x', 10);
+    CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), 0);
+    CU_ASSERT_EQUAL(delivery.offset, 0);
+    tear_down();
+}
+
+static int
+send_without_key(void)
+{
+    return send_to(0, NULL);
+}
+
+static int
+lend_without_key(void)
+{
+    struct bus_loan loan;
+    int rc = bus_loan(topic, 0, NULL, 0, 0, &loan);
+    return rc < 0 ? rc : bus_commit(&loan, NULL);
+}
+
+static void
+await_busd(void)
+{
+    struct bus_status status;
+    int64_t until_ns = soon();
+    while (bus_status(bus, &status) < 0)
+        CU_ASSERT_FATAL(clock_mono_ns() < until_ns);
+}
+
+/* The page that the producer has when the record comes tells of the topic before. */
+static void
+follow_policy(int (*without_key)(void))
+{
+    set_up((const char *const[]){"acks", "1", NULL});
+    CU_ASSERT_EQUAL(without_key(), 0);
+    make_anew_with(SHM_FLAG_COMPACTED);
+    await_busd();
+    CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(fake.view.control->slots[0].published, 0);
+    make_anew();
+    await_busd();
+    CU_ASSERT_EQUAL(without_key(), 0);
+    tear_down();
+}
+
+static void
+test_made_anew_compacted(void)
+{
+    follow_policy(send_without_key);
+    follow_policy(lend_without_key);
+}
+
+static void
+notice_growth(const char *direct)
+{
+    set_up((const char *const[]){"acks", "1", "metadata.max.age.ms", "1", "direct", direct, NULL});
+    CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    struct bus_status status;
+    int64_t deadline_ns = soon();
+    while (bus_topic_partitions(topic) == 1 && clock_mono_ns() < deadline_ns) {
+        CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
+        CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* time for an answer */
+    }
+    CU_ASSERT_EQUAL(bus_topic_partitions(topic), 2);
+    CU_ASSERT_EQUAL(send_to(1, NULL), 0);
+    tear_down();
+}
+
+static void
+test_grows(void)
+{
+    notice_growth("auto");
+    notice_growth("never");
+}
+
+/* ---- busd is away --------------------------------------------------------------------------- */
+
+static void
+test_attached_early(void)
+{
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    open_bus((const char *const[]){"acks", "all", "max.block.ms", "0", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    fake_busd_stop(&fake);
+    for (int32_t partition = 0; partition < 3; partition++)
+        CU_ASSERT_EQUAL(send_to(partition, NULL), 0);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    tear_down();
+}
+
+static bool
+refuse_attach(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    struct attach_partition_response answer = {.error_code = BUS_ERR_LIMIT_REACHED};
+    if (request->api->key != API_ATTACH_PARTITION)
+        return false;
+    fake_answer(request, &answer, NULL, 0);
+    return true;
+}
+
+/* Who wants no waiting does not wait for a busd that is away either. */
+static void
+test_does_not_block(void)
+{
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    fake.hook = refuse_attach;
+    open_bus((const char *const[]){"max.block.ms", "0", "request.timeout.ms", "900000", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_LIMIT_REACHED);
+    fake_busd_stop(&fake);
+    struct bus_message message = message_to(0);
+    int rc = bus_send_async(topic, &message);
+    CU_ASSERT(rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION);
+    tear_down();
+}
+
+/* ---- several partitions, one in trouble ----------------------------------------------------- */
+
+struct seen {
+    int told;
+    int failed;
+    int last_error;
+    int resent_rc; /* of the send from within the callback */
+    bool resend;
+    char text[ERR_TEXT_BYTES_MAX];
+};
+
+static void
+note(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    struct seen *seen = context;
+    (void)opaque;
+    seen->told++;
+    if (delivery->error) {
+        seen->failed++;
+        seen->last_error = delivery->error;
+        memcpy(seen->text, bus_error(), strlen(bus_error()) + 1);
+    }
+    if (seen->resend) {
+        struct bus_message message = message_to(0);
+        seen->resend = false;
+        seen->resent_rc = bus_send_async(topic, &message);
+    }
+}
+
+/* Partition 1 goes through the socket, and the first batch of it is lost with the connection. */
+static bool
+lose_first(struct fake_busd *busd, const struct fake_request *request)
+{
+    if (request->api->key == API_ATTACH_PARTITION) {
+        const struct attach_partition_request *wanted = request->message;
+        struct attach_partition_response answer = {.mediated = true};
+        if (wanted->partition != 1)
+            return false;
+        fake_answer(request, &answer, NULL, 0);
+        return true;
+    }
+    if (request->api->key != API_PRODUCE || busd->context)
+        return false;
+    busd->context = busd;
+    shutdown(request->fd, SHUT_RDWR);
+    return true;
+}
+
+static void
+test_flush_goes_on(void)
+{
+    struct seen seen = {0};
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    fake.hook = lose_first;
+    open_bus((const char *const[]){"acks", "all", "linger.ms", "900000", NULL});
+    bus_producer_on_delivery(producer, note, &seen);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    message.partition = 1;
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    shm_fence(&fake.view, SHM_STATE_OFFLINE);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_PARTITION_OFFLINE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
+    CU_ASSERT_EQUAL(seen.told, 2);
+    CU_ASSERT_EQUAL(seen.failed, 1);
+    CU_ASSERT_PTR_NOT_NULL(strstr(seen.text, "offline"));
+    tear_down();
+}
+
+/* A partition whose flush fails at once must not cost the other its time. */
+static void
+test_flush_of_one_fails(void)
+{
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    fake.hook = lose_first;
+    open_bus((const char *const[]){"acks", "all", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
+    shm_fence(&fake.view, SHM_STATE_OFFLINE);
+    message.partition = 1;
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_KAFKA_STORAGE_ERROR);
+    struct shm_tail tail;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.others[0].view, &tail), 0);
+    CU_ASSERT_EQUAL(tail.end_offset, 1);
+    tear_down();
+}
+
+/* ---- memory --------------------------------------------------------------------------------- */
+
+static int stall_pipe[2];
+
+/* busd hangs: its thread reads nothing more until the test lets it. */
+static bool
+hang(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    char byte;
+    if (request->api->key == API_PRODUCE && read(stall_pipe[0], &byte, 1) < 0)
+        return true;
+    return false;
+}
+
+/* What busd has not answered takes memory, with every acks. */
+static void
+test_unanswered_is_bounded(void)
+{
+    static char value[60000];
+    CU_ASSERT_EQUAL_FATAL(pipe(stall_pipe), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    fake.mediated = true;
+    fake.hook = hang;
+    open_bus(
+        (const char *const[]){"acks", "0", "max.block.ms", "0", "buffer.memory", "256k", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    message.value = value;
+    message.value_size = sizeof value;
+    int rc = 0;
+    for (int sent = 0; rc == 0 && sent < 100; sent++)
+        rc = bus_send_async(topic, &message);
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
+    close(stall_pipe[1]);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    tear_down();
+    close(stall_pipe[0]);
+}
+
+static int held_pipe[2], release_pipe[2];
+
+/* Holds the flush lock until the test closes its pipe. */
+static void *
+hold_flush_lock(void *arg)
+{
+    struct shm_partition *view = arg;
+    char byte;
+    shm_lock(&view->control->flush_lock, soon());
+    ssize_t n = write(held_pipe[1], "", 1);
+    n += read(release_pipe[0], &byte, 1);
+    shm_unlock(&view->control->flush_lock);
+    return n < 0 ? arg : NULL;
+}
+
+/* What waits for its flush takes memory for its callback. */
+static void
+test_unflushed_is_bounded(void)
+{
+    struct seen seen = {0};
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    open_bus(
+        (const char *const[]){"acks", "all", "max.block.ms", "0", "buffer.memory", "64k", NULL});
+    bus_producer_on_delivery(producer, note, &seen);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    pthread_t holder;
+    char byte;
+    CU_ASSERT_EQUAL_FATAL(pipe(held_pipe) | pipe(release_pipe), 0);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&holder, NULL, hold_flush_lock, &fake.view), 0);
+    CU_ASSERT_EQUAL(read(held_pipe[0], &byte, 1), 1);
+    struct bus_message message = message_to(0);
+    int rc = 0, taken = 0;
+    while (rc == 0 && taken < 5000)
+        taken += (rc = bus_send_async(topic, &message)) == 0;
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
+    close(release_pipe[1]);
+    pthread_join(holder, NULL);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    CU_ASSERT_EQUAL(seen.told, taken);
+    CU_ASSERT_EQUAL(seen.failed, 0);
+    tear_down();
+    close(release_pipe[0]);
+    close(held_pipe[0]);
+    close(held_pipe[1]);
+}
+
+/* busd has made room when it is asked to append. */
+static bool
+make_room(struct fake_busd *busd, const struct fake_request *request)
+{
+    char path[128];
+    if (request->api->key != API_PRODUCE)
+        return false;
+    snprintf(path, sizeof path, "%s/0.log", busd->fixture.folder);
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    if (fd >= 0 && fallocate(fd, 0, 0, busd->fixture.segment_bytes) == 0)
+        atomic_store(&busd->view.control->slots[0].limit, busd->fixture.segment_bytes);
+    close(fd);
+    return false;
+}
+
+static void
+test_no_room_without_acks(void)
+{
+    struct shm_fixture_options options = {
+        .segment_bytes = 1 << 20, .limit = 4096, .max_message_bytes = 4000};
+    static char value[900];
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
+    fake.hook = make_room;
+    open_bus((const char *const[]){"acks", "0", "batch.size", "1000", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    message.value = value;
+    message.value_size = sizeof value;
+    for (int i = 0; i < 20; i++)
+        CU_ASSERT_EQUAL_FATAL(bus_send_async(topic, &message), 0);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    struct shm_tail tail;
+    CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&fake.view, &tail), 0);
+    CU_ASSERT_EQUAL(tail.end_offset, 20);
+    tear_down();
+}
+
+/* ---- loans ---------------------------------------------------------------------------------- */
+
+static void
+test_loan_of_deleted(void)
+{
+    struct bus_loan loan;
+    set_up((const char *const[]){"max.block.ms", "900000", NULL});
+    shm_fence(&fake.view, SHM_STATE_DELETED);
+    CU_ASSERT_EQUAL(bus_loan(topic, 0, NULL, 0, 10, &loan), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
+    tear_down();
+}
+
+/* busd is slow with the next generation: it is asked again, but not without a pause. */
+static void
+test_loan_of_fenced(void)
+{
+    struct bus_loan loan;
+    set_up((const char *const[]){"max.block.ms", "100", NULL});
+    shm_fence(&fake.view, SHM_STATE_FENCED);
+    int before = fake.requests;
+    CU_ASSERT_EQUAL(bus_loan(topic, 0, NULL, 0, 10, &loan), -BUS_ERR_QUEUE_FULL);
+    CU_ASSERT(fake.requests - before < 100);
+    tear_down();
+}
+
+/* ---- the end -------------------------------------------------------------------------------- */
+
+/* A callback that sends again what has failed: at the close there is an end to it. */
+static void
+test_resends_at_close(void)
+{
+    struct seen seen = {.resend = true};
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    fake.mediated = true;
+    open_bus((const char *const[]){"acks", "1", NULL});
+    bus_producer_on_delivery(producer, note, &seen);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    fake_busd_stop(&fake);
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 5), -BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(seen.told, 1);
+    CU_ASSERT_EQUAL(seen.last_error, -BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(seen.resent_rc, -BUS_ERR_WRONG_STATE);
+    tear_down();
+}
+
+/* A callback sends while the close still flushes: that record is told of as well. */
+static void
+test_sends_during_close(void)
+{
+    struct seen seen = {.resend = true};
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    open_bus((const char *const[]){"acks", "1", "linger.ms", "900000", NULL});
+    bus_producer_on_delivery(producer, note, &seen);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    struct bus_message message = message_to(0);
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(seen.resent_rc, 0);
+    CU_ASSERT_EQUAL(seen.told, 2);
+    CU_ASSERT_EQUAL(seen.failed, 1);
+    tear_down();
+}
+
+/* The text of the call that failed is not that of a callback which ran before it returned. */
+static void
+test_text_is_kept(void)
+{
+    static char large[1 << 19];
+    struct seen seen = {0};
+    set_up((const char *const[]){"acks", "1", NULL});
+    bus_producer_on_delivery(producer, note, &seen);
+    struct bus_message messages[2] = {message_to(0), message_to(0)};
+    messages[0].partition = 5;
+    CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    messages[0] = message_to(0);
+    messages[1].value = large;
+    messages[1].value_size = sizeof large;
+    CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), 1);
+    CU_ASSERT_EQUAL(seen.told, 1);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "max.message.bytes"));
+    tear_down();
+}
+
+/* ---- the topic is altered ------------------------------------------------------------------- */
+
+enum { LARGE = 1 << 18 };
+
+static int
+send_sized(size_t size)
+{
+    static char value[LARGE];
+    struct bus_message message = message_to(0);
+    message.key = "key";
+    message.key_size = 3;
+    message.value = value;
+    message.value_size = size;
+    return bus_send(topic, &message, NULL);
+}
+
+static void
+test_follows_rules(void)
+{
+    set_up((const char *const[]){"acks", "1", NULL});
+    struct shm_control *control = fake.view.control;
+    CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
+    atomic_store_explicit(&control->max_message_bytes, 1 << 19, memory_order_relaxed);
+    CU_ASSERT_EQUAL(send_sized(LARGE), 0);
+    atomic_fetch_or_explicit(&control->flags, SHM_FLAG_COMPACTED, memory_order_relaxed);
+    CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_INVALID_RECORD);
+    atomic_fetch_and_explicit(&control->flags, ~SHM_FLAG_COMPACTED, memory_order_relaxed);
+    CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+    /* One that is made anew has rules of its own, which the old page does not tell. */
+    atomic_store_explicit(&control->max_message_bytes, 200, memory_order_relaxed);
+    CU_ASSERT_EQUAL(send_sized(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
+    make_anew();
+    int64_t until_ns = soon();
+    while (send_sized(1000) < 0 && clock_mono_ns() < until_ns) {
+        /* The new busd is found meanwhile. */
+    }
+    CU_ASSERT_EQUAL(send_sized(1000), 0);
+    tear_down();
+}
+
+/* What busd allows, and what it tells: the largest batch of the topic, and the largest request. */
+static _Atomic int32_t largest, largest_request;
+static _Atomic bool tells = true;
+static _Atomic int closed; /* connections, for a request that was larger */
+
+static void
+tell_largest(const struct fake_request *request)
+{
+    char values[2][16];
+    snprintf(values[0], sizeof values[0], "%d", largest);
+    snprintf(values[1], sizeof values[1], "%d", largest_request);
+    struct describe_configs_response_result_config configs[] = {
+        {.name = "max.message.bytes", .value = values[0]},
+        {.name = "socket.request.max.bytes", .value = values[1]}};
+    struct describe_configs_response_result results[] = {
+        {.resource_name = "t", .configs = &configs[0], .configs_count = 1},
+        {.resource_name = "", .configs = &configs[1], .configs_count = 1}};
+    struct describe_configs_response response = {
+        .results = results, .results_count = tells ? 2 : 0};
+    fake_answer(request, &response, NULL, 0);
+}
+
+static bool
+allow_largest(struct fake_busd *busd, const struct fake_request *request)
+{
+    (void)busd;
+    if (request->api->key == API_DESCRIBE_CONFIGS)
+        tell_largest(request);
+    if (request->api->key != API_PRODUCE)
+        return request->api->key == API_DESCRIBE_CONFIGS;
+    const struct produce_request *message = request->message;
+    int32_t size = message->topic_data[0].partition_data[0].records.len;
+    if (size > largest_request) {
+        closed++;
+        shutdown(request->fd, SHUT_RDWR);
+        return true;
+    }
+    struct produce_response_topic_partition partition = {
+        .error_code = size > largest ? BUS_ERR_MESSAGE_TOO_LARGE : 0, .log_append_time_ms = -1};
+    struct produce_response_topic row = {
+        .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
+    struct produce_response response = {.responses = &row, .responses_count = 1};
+    fake_answer(request, &response, NULL, 0);
+    return true;
+}
+
+/* Five records, in as many batches as the limit asks for. Returns what failed. */
+static int
+send_batched(size_t size)
+{
+    static char value[LARGE];
+    struct bus_message messages[5];
+    for (int i = 0; i < 5; i++) {
+        messages[i] = message_to(0);
+        messages[i].value = value;
+        messages[i].value_size = size;
+    }
+    CU_ASSERT_EQUAL(bus_send_many(topic, messages, 5), 5);
+    return bus_flush(producer, 10000);
+}
+
+static void
+test_follows_rules_through_busd(void)
+{
+    largest = 1 << 18;
+    largest_request = 1 << 20;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    fake.mediated = true;
+    fake.hook = allow_largest;
+    open_bus(NULL);
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
+    largest = 1 << 19;
+    CU_ASSERT_EQUAL(send_sized(LARGE), 0);
+    largest = 3000;
+    CU_ASSERT_EQUAL(send_batched(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(send_batched(1000), 0);
+    tear_down();
+}
+
+enum { SMALL_REQUEST = 65536, LARGER_THAN_THAT = 100000 };
+
+/* A lane that began in place has never heard how large a request may be. */
+static void
+test_asks_before_a_detour(void)
+{
+    struct bus_status status;
+    largest = 1 << 18;
+    largest_request = SMALL_REQUEST;
+    closed = 0;
+    set_up((const char *const[]){"batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
+    fake_busd_stop(&fake);
+    fake.mediated = true;
+    fake.hook = allow_largest;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
+    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(send_batched(30000), 0);
+    CU_ASSERT_EQUAL(closed, 0);
+    tear_down();
+}
+
+static void
+keep_limit(const char *acks)
+{
+    largest = 1 << 18;
+    largest_request = 1 << 20;
+    closed = 0;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    fake.mediated = true;
+    fake.hook = allow_largest;
+    open_bus((const char *const[]){
+        "acks", acks, "batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
+    /* That it is less now shows itself by the connection only, as if an answer had been lost. */
+    largest_request = SMALL_REQUEST;
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_REQUEST_TIMED_OUT);
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "socket.request.max.bytes"));
+    CU_ASSERT_EQUAL(closed, 1);
+    CU_ASSERT_EQUAL(send_batched(30000), 0);
+    /* A busd that does not tell has not taken the limit away. */
+    tells = false;
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(closed, 1);
+    tells = true;
+    tear_down();
+}
+
+static void
+test_keeps_limit(void)
+{
+    keep_limit("all");
+    keep_limit("1"); /* batches have no numbers */
+}
+
+/* ---- the way into the log changes ----------------------------------------------------------- */
+
+static _Atomic int attached; /* how often a producer has asked */
+
+/* Who asks first has to go through busd, and from then on all may append in place. */
+static bool
+mediate_first(struct fake_busd *busd, const struct fake_request *request)
+{
+    if (request->api->key == API_ATTACH_PARTITION)
+        busd->mediated = attached++ == 0;
+    return false;
+}
+
+/* The lane gets its view then, but whoever flushes for it gets none. */
+static bool
+refuse_third(struct fake_busd *busd, const struct fake_request *request)
+{
+    struct attach_partition_response answer = {.error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED};
+    if (request->api->key != API_ATTACH_PARTITION || attached < 2)
+        return mediate_first(busd, request);
+    attached++;
+    fake_answer(request, &answer, NULL, 0);
+    return true;
+}
+
+static void
+test_stays_with_busd(void)
+{
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    attached = 0;
+    fake.hook = refuse_third;
+    open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    int64_t until_ns = soon();
+    while (attached < 3 && clock_mono_ns() < until_ns)
+        CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
+    CU_ASSERT(attached >= 3);
+    CU_ASSERT_EQUAL(send_to(0, NULL), 0);
+    tear_down();
+}
+
+/* A record that is too large has the lane look for its way, and leaves nothing to be flushed. */
+static void
+test_flushes_after_a_detour(void)
+{
+    struct bus_status status;
+    struct bus_message message = message_to(0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
+    make_anew(); /* with an id that is not the one of no topic */
+    open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
+    CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
+    fake_busd_stop(&fake);
+    attached = 0;
+    fake.hook = mediate_first;
+    CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
+    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
+    CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
+    CU_ASSERT_EQUAL(attached, 1);
+    int64_t until_ns = soon();
+    while (attached < 3 && clock_mono_ns() < until_ns)
+        CU_ASSERT_EQUAL_FATAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 0);
+    CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
+    CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 2);
+    tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"finds a topic that was made anew", test_made_anew},
+    {"lends room in a topic that was made anew", test_made_anew_for_loans},
+    {"needs keys as the topic does that was made anew", test_made_anew_compacted},
+    {"notices new partitions", test_grows},
+    {"has all partitions before busd goes", test_attached_early},
+    {"does not wait for busd without max.block.ms", test_does_not_block},
+    {"flushes every partition beside one that fails to append", test_flush_goes_on},
+    {"flushes every partition beside one that fails to flush", test_flush_of_one_fails},
+    {"bounds what busd does not read", test_unanswered_is_bounded},
+    {"bounds what waits for its flush", test_unflushed_is_bounded},
+    {"goes on in order after a full log with acks=0", test_no_room_without_acks},
+    {"lends nothing in a deleted topic", test_loan_of_deleted},
+    {"asks for a new generation with pauses", test_loan_of_fenced},
+    {"takes nothing more while it closes", test_resends_at_close},
+    {"tells of what a callback sent during the close", test_sends_during_close},
+    {"keeps the text of the call", test_text_is_kept},
+    {"follows a topic that is altered", test_follows_rules},
+    {"and does so through busd", test_follows_rules_through_busd},
+    {"asks how large a request may be when its way changes", test_asks_before_a_detour},
+    {"hears of a new limit and keeps the one it knows", test_keeps_limit},
+    {"stays with busd when it gets no view to flush by", test_stays_with_busd},
+    {"flushes what it appended before it had to go through busd", test_flushes_after_a_detour},
+    {NULL, NULL},
+};
+
+void
+register_client_partition_writer(void)
+{
+    unit_register("client_partition_writer", cases);
+}

@@ -1,0 +1,649 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Committed offsets: commits, removals, trouble.
+ */
+#include "base/bytes.h"
+#include "base/err.h"
+#include "coordinator/offsets/offsets_internal.h"
+#include "protocol/wire.h"
+#include "record/batch_iter.h"
+#include "storage/log/log_internal.h"
+#include "unit/fixture/offsets.h"
+#include "unit/fixture/storage.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+
+/* ---- commits -------------------------------------------------------------------------------- */
+
+static void
+test_commit(void)
+{
+    ow_set_up();
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 7, "note"), 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 7);
+    struct offsets_position position;
+    CU_ASSERT_TRUE(offsets_find(ow_offsets(), "g", "t", 0, &position));
+    CU_ASSERT_STRING_EQUAL(position.metadata, "note");
+    CU_ASSERT_EQUAL(position.commit_ms, ow.wall_ms);
+    ow_commit("g", "t", 0, 6);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 6);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(ow_committed("h", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), "g"), 1);
+    ow_tear_down();
+}
+
+static void
+test_forgets_waiter(void)
+{
+    ow_set_up();
+    struct offsets_item item = {"t", 0, 5, 9, NULL};
+    struct offsets_commit one = {"g", &item, 1, -1};
+    struct offsets_job *job;
+    ow_calls = 0;
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &one, &ow_waiter, &job), 0);
+    offsets_forget_waiter(job);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_calls, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
+    ow_tear_down();
+}
+
+static int
+list(void *context, const char *topic, int32_t partition, const struct offsets_position *position)
+{
+    char *text = context;
+    size_t n = strlen(text);
+    snprintf(text + n, 200 - n, "%s-%d=%lld ", topic, partition, (long long)position->offset);
+    return 0;
+}
+
+static void
+test_each(void)
+{
+    char text[200] = "";
+    ow_set_up();
+    ow_commit("g", "u", 0, 1);
+    ow_commit("g", "t", 3, 2);
+    ow_commit("g", "t", 1, 3);
+    ow_commit("h", "t", 1, 4);
+    CU_ASSERT_EQUAL(offsets_each(ow_offsets(), "g", list, text), 0);
+    CU_ASSERT_STRING_EQUAL(text, "t-1=3 t-3=2 u-0=1 ");
+    CU_ASSERT_EQUAL(offsets_each(ow_offsets(), "nobody", list, text), 0);
+    ow_tear_down();
+}
+
+static void
+test_one_batch(void)
+{
+    struct buf bytes;
+    struct batch_header header;
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    int64_t before = ow_end_of("g");
+    for (int i = 0; i < 50; i++)
+        CU_ASSERT_EQUAL(ow_submit("g", "t", i % 4, i, NULL), 0);
+    ow_told = 99;
+    ow_calls = 0;
+    struct offsets_job *job = ow_offsets()->parts[offsets_partition(ow_offsets(), "g")].jobs.first;
+    for (; job->next; job = job->next)
+        job->waiter.done = NULL;
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_calls, 1);
+    CU_ASSERT_EQUAL(ow_end_of("g"), before + 50);
+    buf_init(&bytes);
+    ow_read_log("g", before, &bytes);
+    CU_ASSERT_EQUAL(batch_header_read(bytes.data, bytes.length, &header), BATCH_OK);
+    CU_ASSERT_EQUAL(header.count, 50);
+    CU_ASSERT_EQUAL(batch_bytes(&header), bytes.length);
+    buf_fini(&bytes);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 49);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 48);
+    ow_tear_down();
+}
+
+/** The only record of the batch at `offset`. */
+static void
+one_record(const char *group, int64_t offset, struct buf *bytes, struct record *record)
+{
+    struct batch_header header;
+    struct batch_iter it;
+    struct buf scratch;
+    buf_init(&scratch);
+    ow_read_log(group, offset, bytes);
+    CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes->data, bytes->length, &header), BATCH_OK);
+    CU_ASSERT_EQUAL(header.count, 1);
+    CU_ASSERT_EQUAL_FATAL(
+        batch_iter_init(&it, bytes->data, batch_bytes(&header), &header, &scratch, 1000), 0);
+    CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, record), 1);
+    buf_fini(&scratch);
+}
+
+static void
+test_kafka_records(void)
+{
+    static const uint8_t key[] = {0, 1, 0, 2, 'g', 'g', 0, 1, 't', 0, 0, 0, 3};
+    static const uint8_t value[] = {0, 3, 0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 5, 0, 1, 'x'};
+    static const uint8_t group_key[] = {0, 2, 0, 2, 'g', 'g'};
+    struct buf bytes;
+    struct record record;
+    ow_set_up();
+    buf_init(&bytes);
+    CU_ASSERT_EQUAL(ow_submit("gg", "t", 3, 258, "x"), 0);
+    offsets_run(ow_offsets());
+    one_record("gg", 0, &bytes, &record);
+    CU_ASSERT_EQUAL(record.key_bytes, sizeof key);
+    CU_ASSERT_EQUAL(memcmp(record.key, key, sizeof key), 0);
+    CU_ASSERT_EQUAL(record.value_bytes, sizeof value + 8);
+    CU_ASSERT_EQUAL(memcmp(record.value, value, sizeof value), 0);
+    CU_ASSERT_EQUAL(bytes_get_i64(record.value + sizeof value), ow.wall_ms);
+    buf_clear(&bytes);
+    ow_store_group("gg", 1);
+    one_record("gg", 1, &bytes, &record);
+    CU_ASSERT_EQUAL(record.key_bytes, sizeof group_key);
+    CU_ASSERT_EQUAL(memcmp(record.key, group_key, sizeof group_key), 0);
+    CU_ASSERT_EQUAL(bytes_get_i16(record.value), 3);
+    buf_fini(&bytes);
+    ow_tear_down();
+}
+
+static void
+test_partition(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1); /* makes the topic */
+    static const struct {
+        const char *group;
+        int64_t hash; /* by Java */
+    } known[] = {{"", 0}, {"hello", 99162322}, {"group-1", 506361743},
+        {"polygenelubricants", 0 /* |MIN_VALUE| */}, {"\xc3\xa9", 233}, {"\xe2\x82\xac", 8364},
+        {"\xf0\x9f\x98\x80", 1772899}, {"a\xff", 97 * 31 + 0xfffd}};
+    for (size_t i = 0; i < sizeof known / sizeof known[0]; i++)
+        if (strcmp(known[i].group, "group-1") != 0)
+            CU_ASSERT_EQUAL(offsets_partition(ow_offsets(), known[i].group), known[i].hash % 3);
+    ow_tear_down();
+}
+
+/** The name of a group that nobody needs. */
+static const char *
+invented(int number)
+{
+    static char name[1001];
+    memset(name, 'n', sizeof name - 1);
+    name[0] = (char)('a' + number / 26 % 26);
+    name[1] = (char)('a' + number % 26);
+    return name;
+}
+
+/** Commits for invented groups until there is no room; how many there are then. */
+static int
+fill_up(bool at_once)
+{
+    static char text[4000];
+    memset(text, 'x', sizeof text - 1);
+    const struct offsets_item item = {"t", 0, 5, 5, text};
+    int count = 0, rc = 0;
+    while (count < 26 * 26) {
+        const struct offsets_commit commit = {invented(count), &item, 1, -1};
+        rc = offsets_commit(ow_offsets(), &commit, NULL, NULL);
+        if (rc < 0)
+            break;
+        count++;
+        if (!at_once)
+            offsets_run(ow_offsets());
+    }
+    CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    offsets_run(ow_offsets());
+    return count;
+}
+
+/** Whoever invents groups does not take the room of everything else. */
+static void
+test_no_room(void)
+{
+    ow_set_up();
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "metadata.map.bytes", "1048576"), 0);
+    ow_commit("old", "t", 0, 5);
+    int most = fill_up(false);
+    CU_ASSERT(most > 80 && most < 128);
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(fill_up(false), most); /* all of them are there, and none is added */
+    /* Those who have an offset go on, and what is deleted makes room. */
+    ow_commit("old", "t", 0, 6);
+    for (int i = 0; i < most; i++) {
+        CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), invented(i), NULL, NULL), 0);
+        offsets_run(ow_offsets());
+    }
+    /* Those that are under way count as well. */
+    CU_ASSERT_EQUAL(fill_up(true), most);
+    ow_tear_down();
+}
+
+static void
+test_too_large(void)
+{
+    enum { MANY = 20000 };
+    struct offsets_item *items = calloc(MANY, sizeof *items);
+    char *text = malloc(3000);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(items);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(text);
+    memset(text, 'x', 2999);
+    text[2999] = '\0';
+    for (int i = 0; i < MANY; i++)
+        items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
+    ow_set_up();
+    struct offsets_commit large = {"g", items, MANY, -1};
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL),
+        -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    large.count = 348; /* too large only with what a record has around its texts */
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    large.count = 300;
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 296);
+    large.count = 0;
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
+    CU_ASSERT_EQUAL(ow_told, 99);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    ow_tear_down();
+    free(items);
+    free(text);
+}
+
+static void
+test_nul_is_one_byte(void)
+{
+    static struct offsets_item items[200];
+    static char text[4096 * (sizeof WIRE_NUL - 1) + 1];
+    for (char *at = text; at < text + sizeof text - 1;)
+        at = mempcpy(at, WIRE_NUL, sizeof WIRE_NUL - 1);
+    for (int i = 0; i < 200; i++)
+        items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
+    ow_set_up();
+    struct offsets_commit large = {"g", items, 200, -1};
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, NULL, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 3), 199);
+    ow_tear_down();
+}
+
+/* ---- removals ------------------------------------------------------------------------------- */
+
+static void
+test_delete(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    ow_commit("g", "t", 1, 2);
+    struct offsets_item items[] = {{.topic = "t", .partition = 1}, {.topic = "u", .partition = 7}};
+    struct offsets_commit wanted = {"g", items, 2, -1};
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete(ow_offsets(), &wanted, &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    ow_tear_down();
+}
+
+enum { LONG_NAME_BYTES = 32000, LONG_NAME_OFFSETS = 40 };
+
+/* Each record has the name of its group, so 40 of these are more than a batch. */
+static const char *
+commit_under_a_long_name(struct offsets_item items[LONG_NAME_OFFSETS])
+{
+    static char name[LONG_NAME_BYTES + 1];
+    memset(name, 'g', LONG_NAME_BYTES);
+    world_topic(&ow, "wide", LONG_NAME_OFFSETS, NULL);
+    for (int32_t i = 0; i < LONG_NAME_OFFSETS; i++) {
+        items[i] = (struct offsets_item){"wide", i, 5, 1, NULL};
+        ow_commit(name, "wide", i, 1);
+    }
+    return name;
+}
+
+static void
+test_long_name(void)
+{
+    struct offsets_item items[LONG_NAME_OFFSETS];
+    for (int expires = 0; expires < 2; expires++) {
+        ow_set_up();
+        const char *name = commit_under_a_long_name(items);
+        struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1};
+        CU_ASSERT_EQUAL(
+            offsets_delete(ow_offsets(), &all, NULL, NULL), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+        if (expires)
+            ow_pass(INT64_C(8) * 86400000);
+        else
+            CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, NULL, NULL), 0);
+        ow_pass(0);
+        CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
+        ow_tear_down();
+    }
+}
+
+static void
+limit_batches(const char *bytes)
+{
+    struct command_setting small = {"max.message.bytes", bytes, SETTING_OP_SET};
+    struct command alter = {.type = COMMAND_TOPIC_ALTER,
+        .id = world_id(&ow, OFFSETS_TOPIC),
+        .settings = &small,
+        .setting_count = 1};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&ow.controller, &alter), 0);
+}
+
+/* Its last batch would fit, those before it do not. */
+static void
+test_delete_group_fails_early(void)
+{
+    struct offsets_item items[LONG_NAME_OFFSETS];
+    ow_set_up();
+    const char *name = commit_under_a_long_name(items);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
+    limit_batches("400000");
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), name), LONG_NAME_OFFSETS);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
+    ow_tear_down();
+}
+
+static void
+test_delete_group(void)
+{
+    ow_set_up();
+    ow_store_group("g", 0);
+    for (int i = 0; i < 4; i++)
+        ow_commit("g", "t", i, i);
+    ow_commit("h", "t", 0, 5);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), "g", &ow_waiter, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
+    CU_ASSERT_TRUE(offsets_known(ow_offsets(), "h"));
+    ow_lose_lmdb();
+    world_restart(&ow);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
+    CU_ASSERT_EQUAL(ow_committed("h", "t", 0), 5);
+    ow_tear_down();
+}
+
+/** What was asked for before the group was deleted goes with it. */
+static void
+test_delete_group_with_commits(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 2, NULL), 0);
+    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), "g", NULL, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
+    ow_tear_down();
+}
+
+static void
+test_topic_deleted(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    ow_commit("g", "u", 0, 2);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 3, NULL), 0); /* still on its way */
+    ow_delete_topic("t");
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    world_topic(&ow, "t", 4, NULL);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
+    ow_commit("g", "t", 0, 9);
+    ow_lose_lmdb();
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
+    ow_tear_down();
+}
+
+/** The topic goes while busd is away from its offsets: as after a crash in between. */
+static void
+test_topic_deleted_unseen(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    ow_commit("g", "u", 0, 2);
+    ow_freeze_lmdb();
+    ow_commit("g", "t", 1, 3);
+    ow_offsets()->listening = false;
+    ow_delete_topic("t");
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), "g"), 1);
+    world_topic(&ow, "t", 4, NULL);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    ow_lose_lmdb();
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
+    ow_tear_down();
+}
+
+static void
+test_own_topic_deleted(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 1, NULL), 0);
+    ow_delete_topic(OFFSETS_TOPIC);
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
+    ow_commit("g", "t", 1, 4);
+    world_restart(&ow);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 4);
+    ow_tear_down();
+}
+
+/* ---- trouble -------------------------------------------------------------------------------- */
+
+static void
+test_no_topic(void)
+{
+    ow_set_up();
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "partitions.max", "8"), 0);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 1, NULL), -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "partitions.max"));
+    ow_tear_down();
+}
+
+static void
+test_lock_held(void)
+{
+    struct world_holder holder;
+    world_lock_timeout_ms = 60000;
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    int32_t index;
+    struct log_attachment attachment;
+    CU_ASSERT_EQUAL_FATAL(log_attach(ow_log_of("g", &index), LOG_ACCESS_WRITE, &attachment), 0);
+    struct shm_control *control =
+        mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, attachment.control, 0);
+    CU_ASSERT_PTR_NOT_EQUAL_FATAL(control, MAP_FAILED);
+    world_hold(&holder, control);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 2, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 99);
+    CU_ASSERT_TRUE(offsets_deadline_ms(ow_offsets()) <= ow.mono_ms + LOG_RETRY_MS);
+    ow_pass(5000);
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 3, NULL), 0);
+    offsets_run(ow_offsets());
+    world_release(&holder);
+    ow_pass(LOG_RETRY_MS);
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 3);
+    munmap(control, 4096);
+    log_attachment_close(&attachment);
+    ow_tear_down();
+    world_lock_timeout_ms = 100;
+}
+
+/** A commit larger than what is left of the room in the log; the next one has to wait for more. */
+static size_t
+fill_items(struct offsets_item *items, size_t count, const char *text)
+{
+    for (size_t i = 0; i < count; i++)
+        items[i] = (struct offsets_item){"t", (int32_t)(i % 4), 5, (int64_t)i, text};
+    return count;
+}
+
+/** The disk fails while a commit waits for room. */
+static void
+test_offline(void)
+{
+    static struct offsets_item items[300];
+    static char text[2500];
+    memset(text, 'x', sizeof text - 1);
+    struct offsets_commit large = {"g", items, fill_items(items, 300, text), -1};
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    int32_t index;
+    struct log *log = ow_log_of("g", &index);
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, NULL, NULL), 0);
+    ow_told = 99;
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
+    pthread_mutex_lock(&log->service); /* as the keeper has it at times */
+    fixture_disk.flush_fails = true;
+    offsets_run(ow_offsets());
+    fixture_disk.flush_fails = false;
+    pthread_mutex_unlock(&log->service);
+    CU_ASSERT_TRUE(ow_offsets()->parts[index].failed);
+    ow_pass(5001);
+    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_TRUE(offsets_deadline_ms(ow_offsets()) > ow.mono_ms);
+    ow_tear_down();
+}
+
+/** Each commit fits, all of a turn together do not. */
+static void
+test_small_batches(void)
+{
+    static char text[700];
+    memset(text, 'x', sizeof text - 1);
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    limit_batches("1000");
+    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 2, text), 0);
+    struct offsets_item item = {"t", 2, 5, 3, text};
+    struct offsets_commit other = {"g", &item, 1, -1};
+    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &other, NULL, NULL), 0);
+    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(ow_told, 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 2);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 2), 3);
+    ow_tear_down();
+}
+
+static void
+test_strange_records(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    uint8_t key[] = {0, 1, 0, 1, 'g', 0, 1, 't', 0, 0, 0, 0};
+    uint8_t value[] = {0, 3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7};
+    for (int version = -1; version < 20; version++)
+        for (int32_t n = 0; n <= (int32_t)sizeof key; n++) {
+            bytes_put_i16(key, (int16_t)version);
+            struct offsets_raw raw = {key, value, n, (int32_t)sizeof value};
+            if (n < (int32_t)sizeof key || version > 1 || version < 0)
+                CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
+        }
+    bytes_put_i16(key, 1);
+    for (int32_t n = 0; n < (int32_t)sizeof value; n++) {
+        struct offsets_raw raw = {key, value, sizeof key, n};
+        CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
+    }
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
+    struct offsets_raw raw = {key, value, sizeof key, sizeof value};
+    CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
+    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
+    ow_tear_down();
+}
+
+static void
+test_nobody_else(void)
+{
+    ow_set_up();
+    ow_commit("g", "t", 0, 1);
+    struct attach_partition_request attach = {
+        .topic_name = OFFSETS_TOPIC, .access = 2, .layout_version = SHM_LAYOUT_VERSION};
+    const struct attach_partition_response *attached =
+        world_call(&ow, 0, API_ATTACH_PARTITION, 0, &attach);
+    CU_ASSERT_EQUAL(attached->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
+    struct create_partitions_request_topic more = {
+        .name = OFFSETS_TOPIC, .count = 9, .assignments_count = -1};
+    struct create_partitions_request grow = {&more, 1, 1000, false};
+    const struct create_partitions_response *grown =
+        world_call(&ow, 2, API_CREATE_PARTITIONS, 2, &grow);
+    CU_ASSERT_EQUAL(grown->results[0].error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
+    ow_tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"a commit is in force when it is safe", test_commit},
+    {"whoever waits may go away", test_forgets_waiter},
+    {"offsets are listed in order", test_each},
+    {"commits of a turn are one batch", test_one_batch},
+    {"records are Kafka's", test_kafka_records},
+    {"groups are spread as Kafka does", test_partition},
+    {"a commit has to fit into a batch", test_too_large},
+    {"where a NUL takes one byte", test_nul_is_one_byte},
+    {"invented groups leave room for others", test_no_room},
+    {"offsets are deleted", test_delete},
+    {"groups are deleted", test_delete_group},
+    {"whatever their names take, and they expire", test_long_name},
+    {"a deletion that fails in any batch is told as failed", test_delete_group_fails_early},
+    {"a deleted group takes its commits along", test_delete_group_with_commits},
+    {"a deleted topic takes its offsets along", test_topic_deleted},
+    {"offsets of a topic that went meanwhile", test_topic_deleted_unseen},
+    {"their own topic is deleted", test_own_topic_deleted},
+    {"why their topic cannot be made is told", test_no_topic},
+    {"a held lock delays, and does not block", test_lock_held},
+    {"the disk fails while a commit waits for room", test_offline},
+    {"commits that fit one by one", test_small_batches},
+    {"nobody else writes to the topic, or changes it", test_nobody_else},
+    {"strange records are passed over", test_strange_records},
+    {NULL, NULL},
+};
+
+void
+register_offsets(void)
+{
+    unit_register("offsets", cases);
+}

@@ -1,0 +1,189 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Streams with TLS against a client in this process that does what no honest one would.
+ */
+#include "network/socket/tls.h"
+#include "unit/unit.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <openssl/evp.h>
+#include <openssl/pem.h>
+#include <openssl/ssl.h>
+#include <openssl/x509.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/ioctl.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+static struct {
+    char path[40]; /* of certificate and key */
+    struct settings settings;
+    struct tls *tls;
+    struct tls_events events;
+    struct stream stream;
+    int client; /* its end */
+    int established, failed;
+} t;
+
+/** A certificate that signs itself, with its key, in one file. */
+static void
+make_certificate(void)
+{
+    snprintf(t.path, sizeof t.path, "/tmp/shmbus-unit-tls-XXXXXX");
+    int fd = mkstemp(t.path);
+    FILE *file = fdopen(fd, "w");
+    EVP_PKEY *key = EVP_EC_gen("P-256");
+    X509 *certificate = X509_new();
+    CU_ASSERT_FATAL(file && key && certificate);
+    X509_set_version(certificate, 2);
+    ASN1_INTEGER_set(X509_get_serialNumber(certificate), 1);
+    X509_gmtime_adj(X509_getm_notBefore(certificate), -3600);
+    X509_gmtime_adj(X509_getm_notAfter(certificate), 3600);
+    X509_set_pubkey(certificate, key);
+    CU_ASSERT(X509_sign(certificate, key, EVP_sha256()) > 0);
+    CU_ASSERT_EQUAL(PEM_write_X509(file, certificate), 1);
+    CU_ASSERT_EQUAL(PEM_write_PrivateKey(file, key, NULL, NULL, 0, NULL, NULL), 1);
+    fclose(file);
+    X509_free(certificate);
+    EVP_PKEY_free(key);
+}
+
+static void
+established(void *context, const char *subject)
+{
+    (void)context;
+    (void)subject;
+    t.established++;
+}
+
+static void
+failed(void *context, const char *why)
+{
+    (void)context;
+    (void)why;
+    t.failed++;
+}
+
+static void
+set_up(void)
+{
+    int ends[2];
+    memset(&t, 0, sizeof t);
+    make_certificate();
+    settings_init(&t.settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&t.settings, "ssl.certificate.location", t.path), 0);
+    CU_ASSERT_EQUAL_FATAL(tls_open(&t.settings, &t.tls), 0);
+    CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, ends), 0);
+    t.client = ends[1];
+    t.events = (struct tls_events){established, failed, NULL};
+    t.stream = (struct stream){.ops = &stream_plain, .fd = ends[0]};
+    CU_ASSERT_EQUAL_FATAL(tls_begin(t.tls, &t.events, &t.stream), 0);
+}
+
+static void
+tear_down(void)
+{
+    tls_finish(&t.stream);
+    close(t.stream.fd);
+    close(t.client);
+    tls_close(&t.tls);
+    settings_fini(&t.settings);
+    unlink(t.path);
+}
+
+static int
+waiting(void)
+{
+    int bytes = 0;
+    CU_ASSERT_EQUAL(ioctl(t.stream.fd, FIONREAD, &bytes), 0);
+    return bytes;
+}
+
+/** One call of the loop, which has nothing to give but its time. */
+static void
+expect_nothing(void)
+{
+    char byte;
+    CU_ASSERT_EQUAL(t.stream.ops->receive(&t.stream, &byte, 1), -1);
+    CU_ASSERT_EQUAL(errno, EAGAIN);
+}
+
+/** A heap of messages without any data is not looked through in one call. */
+static void
+test_new_keys(void)
+{
+    enum { KEYS = 100 };
+    char text[6] = "";
+    set_up();
+    SSL_CTX *context = SSL_CTX_new(TLS_client_method());
+    SSL *client = SSL_new(context);
+    SSL_set_fd(client, t.client);
+    SSL_set_connect_state(client);
+    while (!t.established && !t.failed) {
+        (void)SSL_do_handshake(client);
+        expect_nothing();
+    }
+    CU_ASSERT_EQUAL(t.failed, 0);
+    for (int i = 0; i < KEYS; i++) {
+        CU_ASSERT_EQUAL(SSL_key_update(client, SSL_KEY_UPDATE_NOT_REQUESTED), 1);
+        CU_ASSERT_EQUAL(SSL_do_handshake(client), 1);
+    }
+    CU_ASSERT_EQUAL(SSL_write(client, "hello", 5), 5);
+    expect_nothing();
+    CU_ASSERT(waiting() > 0);
+    int calls = 0;
+    while (t.stream.ops->receive(&t.stream, text, 5) < 0 && errno == EAGAIN && calls <= KEYS)
+        calls++;
+    CU_ASSERT(calls > 0 && calls <= KEYS);
+    CU_ASSERT_STRING_EQUAL(text, "hello");
+    SSL_free(client);
+    SSL_CTX_free(context);
+    tear_down();
+}
+
+/** Nor is a greeting that comes byte by byte, each in a record of its own. */
+static void
+test_greeting_in_drops(void)
+{
+    enum { HELLO_MAX = 2000 };
+    uint8_t hello[HELLO_MAX], drops[6 * HELLO_MAX];
+    set_up();
+    SSL_CTX *context = SSL_CTX_new(TLS_client_method());
+    SSL *client = SSL_new(context);
+    BIO *in = BIO_new(BIO_s_mem()), *out = BIO_new(BIO_s_mem());
+    SSL_set_bio(client, in, out);
+    SSL_set_connect_state(client);
+    (void)SSL_do_handshake(client);
+    int n = BIO_read(out, hello, sizeof hello);
+    CU_ASSERT_FATAL(n > 100);
+    size_t bytes = 0;
+    for (int i = 5; i < n; i++) {
+        const uint8_t record[] = {22, 3, 1, 0, 1, hello[i]}; /* of one byte */
+        memcpy(drops + bytes, record, sizeof record);
+        bytes += sizeof record;
+    }
+    CU_ASSERT_EQUAL_FATAL(write(t.client, drops, bytes), (ssize_t)bytes);
+    expect_nothing();
+    CU_ASSERT(waiting() > 0);
+    while (waiting() > 0 && !t.failed)
+        expect_nothing();
+    CU_ASSERT_EQUAL(t.failed, 0);
+    CU_ASSERT(read(t.client, hello, sizeof hello) > 5);
+    CU_ASSERT_EQUAL(hello[0], 22); /* it was understood, and is answered */
+    SSL_free(client);
+    SSL_CTX_free(context);
+    tear_down();
+}
+
+static const struct unit_case cases[] = {
+    {"new keys without end do not keep the loop", test_new_keys},
+    {"nor does a greeting in drops", test_greeting_in_drops},
+    {NULL, NULL},
+};
+
+void
+register_tls(void)
+{
+    unit_register("tls", cases);
+}

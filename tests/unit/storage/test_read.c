@@ -1,0 +1,191 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Slices of many small batches: they end where they must, though little of them is read.
+ */
+#include "base/bytes.h"
+#include "base/clock.h"
+#include "storage/segment/index.h"
+#include "unit/fixture/storage.h"
+#include "unit/unit.h"
+
+#include <fcntl.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum {
+    BATCHES = 2000, /* of one record */
+    VALUE_BYTES = 400,
+    SEGMENT_BYTES = 2 << 20,
+    LITTLE_BYTES = 16 * 1024, /* what lies between two index entries at either end, and some more */
+};
+
+static const char first_log[] = "00000000000000000000.log";
+static struct store_fixture fixture;
+static int64_t size; /* of a batch */
+
+static void
+append(int batches)
+{
+    for (int i = 0; i < batches; i++)
+        CU_ASSERT_FATAL(fixture_append(&fixture, 1, VALUE_BYTES, 1) >= 0);
+}
+
+static void
+set_up(void)
+{
+    size_t bytes;
+    free(fixture_batch(1, VALUE_BYTES, 1, &bytes));
+    size = (int64_t)bytes;
+    fixture_init(&fixture);
+    fixture.options.segment_bytes = SEGMENT_BYTES;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    append(BATCHES);
+}
+
+/** A read gives the batches from its offset up to `end`; returns how many bytes it has looked at.
+ */
+static int64_t
+gives(struct log_read_options options, int64_t end)
+{
+    struct log_slice slice;
+    fixture_disk.bytes_read = 0;
+    CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
+    CU_ASSERT_EQUAL(slice.position, options.offset * size);
+    CU_ASSERT_EQUAL((int64_t)slice.bytes, (end - options.offset) * size);
+    CU_ASSERT_EQUAL(slice.next_offset, end);
+    log_slice_release(&slice);
+    return fixture_disk.bytes_read;
+}
+
+static struct log_read_options
+at_most(int64_t offset, int64_t bytes)
+{
+    return (struct log_read_options){.offset = offset, .max_bytes = (size_t)bytes};
+}
+
+static void
+test_to_the_end(void)
+{
+    set_up();
+    CU_ASSERT(gives(at_most(0, BATCHES * size), BATCHES) < LITTLE_BYTES);
+    gives(at_most(0, BATCHES * size - 1), BATCHES - 1);
+    append(100);
+    CU_ASSERT(gives(at_most(BATCHES, INT64_MAX), BATCHES + 100) < LITTLE_BYTES);
+    fixture_fini(&fixture);
+}
+
+static void
+test_closed_segment(void)
+{
+    set_up();
+    int64_t held = SEGMENT_BYTES / size;
+    append((int)held);
+    CU_ASSERT(gives(at_most(0, INT64_MAX), held) < LITTLE_BYTES);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, held), BATCHES + held);
+    fixture_fini(&fixture);
+}
+
+static void
+test_max_bytes(void)
+{
+    set_up();
+    fixture_serve(&fixture);
+    for (int64_t count = 1000; count < 1020; count++) {
+        CU_ASSERT(gives(at_most(77, count * size - 1), 77 + count - 1) < LITTLE_BYTES);
+        CU_ASSERT(gives(at_most(77, count * size), 77 + count) < LITTLE_BYTES);
+        CU_ASSERT(gives(at_most(77, count * size + 1), 77 + count) < LITTLE_BYTES);
+    }
+    fixture_fini(&fixture);
+}
+
+static const struct log_read_options durable = {
+    .max_bytes = SIZE_MAX, .isolation = LOG_READ_DURABLE};
+
+static void
+set_up_partly_durable(void)
+{
+    set_up();
+    int64_t deadline_ns = clock_mono_ns() + 60 * INT64_C(1000000000);
+    CU_ASSERT_EQUAL(log_flush(fixture.log, BATCHES, deadline_ns), LOG_FLUSHED);
+    append(500);
+    fixture_serve(&fixture);
+}
+
+static void
+test_bound(void)
+{
+    set_up_partly_durable();
+    CU_ASSERT(gives(durable, BATCHES) < LITTLE_BYTES);
+    fixture_fini(&fixture);
+}
+
+static void
+test_unverified(void)
+{
+    set_up();
+    fixture_serve(&fixture);
+    fixture_restart(&fixture);
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    fixture_damage(&fixture, first_log, 1500 * size + 200, 4);
+    CU_ASSERT(gives(at_most(0, 1000 * size), 1000) >= 1000 * size);
+    gives(at_most(1501, INT64_MAX), BATCHES);
+    gives(at_most(0, INT64_MAX), 1500);
+    CU_ASSERT(gives(at_most(0, 1400 * size), 1400) < LITTLE_BYTES);
+    fixture_fini(&fixture);
+}
+
+/** Adds to the position in each entry of the index. */
+static void
+shift_index(int64_t bytes)
+{
+    uint8_t entry[INDEX_ENTRY_BYTES];
+    int fd = open(fixture_path(&fixture, "00000000000000000000.index"), O_RDWR);
+    CU_ASSERT_FATAL(fd >= 0);
+    for (off_t at = 0; pread(fd, entry, sizeof entry, at) > 0; at += INDEX_ENTRY_BYTES) {
+        bytes_put_i32(entry + 4, bytes_get_i32(entry + 4) + (int32_t)bytes);
+        CU_ASSERT_EQUAL(pwrite(fd, entry, sizeof entry, at), INDEX_ENTRY_BYTES);
+    }
+    close(fd);
+}
+
+static void
+test_wrong_index(void)
+{
+    set_up_partly_durable();
+    shift_index(1);
+    gives(at_most(0, 1000 * size), 1000);
+    /* Now it names real batches, but later ones: some that this reader may not see. */
+    shift_index(100 * size - 1);
+    gives(durable, BATCHES);
+    fixture_fini(&fixture);
+}
+
+static void
+test_cut_file(void)
+{
+    struct log_slice slice;
+    struct log_read_options all = at_most(0, INT64_MAX);
+    set_up();
+    fixture_serve(&fixture);
+    CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 1000 * size), 0);
+    CU_ASSERT_EQUAL(log_read(fixture.log, &all, &slice), LOG_READ_OK);
+    CU_ASSERT(slice.bytes > 0 && (int64_t)slice.bytes <= 1000 * size);
+    log_slice_release(&slice);
+    fixture_fini(&fixture);
+}
+
+static const struct unit_case cases[] = {
+    {"up to the end of the log it needs no index", test_to_the_end},
+    {"ends with a closed segment", test_closed_segment},
+    {"keeps to max_bytes", test_max_bytes},
+    {"keeps to what the reader may see", test_bound},
+    {"passes over nothing that was not verified", test_unverified},
+    {"does not believe a wrong index", test_wrong_index},
+    {"gives nothing behind the end of a file that was cut", test_cut_file},
+    {NULL, NULL},
+};
+
+void
+register_read(void)
+{
+    unit_register("read", cases);
+}

@@ -1,0 +1,47 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "busctl/cli/command.h"
+#include "busctl/group/group.h"
+
+static const char *const examples[] = {
+    "$0 group remove-member tills till-3",
+    NULL,
+};
+
+static int
+remove_all(struct ctl *ctl, struct bus *bus, const char *group, char **members)
+{
+    int code = CTL_OK;
+    for (; *members; members++) {
+        int rc = bus_group_remove_member(bus, group, *members);
+        if (rc < 0)
+            code = ctl_fail_bus(ctl, rc, NULL);
+    }
+    return code;
+}
+
+static int
+run(struct ctl *ctl, struct opts *opts)
+{
+    struct bus *bus;
+    if (opts_next(opts) == OPTS_EXIT)
+        return opts->exit_code;
+    int code = opts_expect(opts, 2, -1, "the name of a group or a member");
+    if (code == CTL_OK)
+        code = ctl_connect(ctl, &bus);
+    if (code != CTL_OK)
+        return code;
+    char **arguments = opts_arguments(opts);
+    code = remove_all(ctl, bus, arguments[0], arguments + 1);
+    bus_close(&bus);
+    return code;
+}
+
+const struct command command_group_remove_member = {
+    .group = "group",
+    .name = "remove-member",
+    .arguments = "GROUP MEMBER...",
+    .text = "Sends members that will not come back out of a group, before their sessions end.",
+    .examples = examples,
+    .first = OPT_GROUP,
+    .run = run,
+};

@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+#include "busctl/records/delivery_count.h"
+
+void
+deliveries_note(void *context, void *opaque, const struct bus_delivery *delivery)
+{
+    struct deliveries *deliveries = context;
+    (void)opaque;
+    /* Relaxed: a count and a wish to stop; bus_flush() orders what is read at the end. */
+    if (delivery->error == 0)
+        atomic_fetch_add_explicit(&deliveries->count, 1, memory_order_relaxed);
+    else
+        atomic_store_explicit(&deliveries->failed, true, memory_order_relaxed);
+}
+
+bool
+deliveries_failed(const struct deliveries *deliveries)
+{
+    return atomic_load_explicit(&deliveries->failed, memory_order_relaxed);
+}
+
+int64_t
+deliveries_count(const struct deliveries *deliveries)
+{
+    return atomic_load_explicit(&deliveries->count, memory_order_relaxed);
+}

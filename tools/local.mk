@@ -1,0 +1,190 @@
+# SPDX-License-Identifier: Apache-2.0
+# The command-line tool and the demonstration.
+
+# ---- busctl -------------------------------------------------------------------------------------
+
+# Everything except main.c, so that the unit tests can link it.
+noinst_LTLIBRARIES += libbusctl.la
+libbusctl_la_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
+libbusctl_la_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(JANSSON_CFLAGS) $(NCURSES_CFLAGS)
+libbusctl_la_LIBADD = $(CRYPTO_LIBS) $(JANSSON_LIBS) $(NCURSES_LIBS)
+libbusctl_la_SOURCES =
+
+libbusctl_la_SOURCES += \
+	tools/busctl/output/out.c \
+	tools/busctl/output/out.h \
+	tools/busctl/output/out_json.c \
+	tools/busctl/output/out_text.c \
+	tools/busctl/output/progress.c \
+	tools/busctl/output/progress.h \
+	tools/busctl/output/table.c \
+	tools/busctl/output/table.h \
+	tools/busctl/output/text.c \
+	tools/busctl/output/text.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/cli/command.h \
+	tools/busctl/cli/context.c \
+	tools/busctl/cli/context.h \
+	tools/busctl/cli/interrupt.c \
+	tools/busctl/cli/interrupt.h \
+	tools/busctl/cli/number.c \
+	tools/busctl/cli/number.h \
+	tools/busctl/cli/offset_spec.c \
+	tools/busctl/cli/offset_spec.h \
+	tools/busctl/cli/opt.c \
+	tools/busctl/cli/opt.h \
+	tools/busctl/cli/partition_list.c \
+	tools/busctl/cli/partition_list.h \
+	tools/busctl/cli/suggest.c \
+	tools/busctl/cli/suggest.h \
+	tools/busctl/cli/timeparse.c \
+	tools/busctl/cli/timeparse.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/topic/alter.c \
+	tools/busctl/topic/compact.c \
+	tools/busctl/topic/create.c \
+	tools/busctl/topic/delete.c \
+	tools/busctl/topic/delete_records.c \
+	tools/busctl/topic/describe.c \
+	tools/busctl/topic/list.c \
+	tools/busctl/topic/offsets.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/group/delete.c \
+	tools/busctl/group/delete_offsets.c \
+	tools/busctl/group/describe.c \
+	tools/busctl/group/group.c \
+	tools/busctl/group/group.h \
+	tools/busctl/group/list.c \
+	tools/busctl/group/remove_member.c \
+	tools/busctl/group/reset.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/records/consume.c \
+	tools/busctl/records/consume.h \
+	tools/busctl/records/consume_group.c \
+	tools/busctl/records/consume_print.c \
+	tools/busctl/records/consume_range.c \
+	tools/busctl/records/delivery_count.c \
+	tools/busctl/records/delivery_count.h \
+	tools/busctl/records/format.c \
+	tools/busctl/records/format.h \
+	tools/busctl/records/input.c \
+	tools/busctl/records/input.h \
+	tools/busctl/records/produce.c \
+	tools/busctl/records/produce.h \
+	tools/busctl/records/produce_file.c \
+	tools/busctl/records/replay.c \
+	tools/busctl/records/replay.h \
+	tools/busctl/records/replay_merge.c \
+	tools/busctl/records/replay_merge.h \
+	tools/busctl/records/replay_pace.c \
+	tools/busctl/records/replay_pace.h \
+	tools/busctl/records/replay_read.c \
+	tools/busctl/records/replay_run.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/log/cleaner_checkpoint.c \
+	tools/busctl/log/cleaner_checkpoint.h \
+	tools/busctl/log/dump.c \
+	tools/busctl/log/index_file.c \
+	tools/busctl/log/index_file.h \
+	tools/busctl/log/segment_file.c \
+	tools/busctl/log/segment_file.h \
+	tools/busctl/log/segment_list.c \
+	tools/busctl/log/segment_list.h \
+	tools/busctl/log/verify.c \
+	tools/busctl/log/verify.h \
+	tools/busctl/log/verify_command.c \
+	tools/busctl/log/verify_index.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/security/acl.c \
+	tools/busctl/security/acl.h \
+	tools/busctl/security/acl_add.c \
+	tools/busctl/security/acl_list.c \
+	tools/busctl/security/password.c \
+	tools/busctl/security/password.h \
+	tools/busctl/security/user_list.c \
+	tools/busctl/security/user_set.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/config/explain.c \
+	tools/busctl/config/list.c \
+	tools/busctl/config/settings.c \
+	tools/busctl/config/settings.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/cluster/status.c
+
+libbusctl_la_SOURCES += \
+	tools/busctl/bench/baseline.c \
+	tools/busctl/bench/bench.c \
+	tools/busctl/bench/bench.h \
+	tools/busctl/bench/client.c \
+	tools/busctl/bench/durable.c \
+	tools/busctl/bench/latency.c \
+	tools/busctl/bench/throughput.c \
+	tools/busctl/bench/workers.c \
+	tools/busctl/bench/workers.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/top/batch_mode.c \
+	tools/busctl/top/frame.c \
+	tools/busctl/top/frame.h \
+	tools/busctl/top/interactive.c \
+	tools/busctl/top/rates.c \
+	tools/busctl/top/rates.h \
+	tools/busctl/top/sample.c \
+	tools/busctl/top/sample.h \
+	tools/busctl/top/screen.c \
+	tools/busctl/top/screen.h \
+	tools/busctl/top/terminfo.c \
+	tools/busctl/top/top.c \
+	tools/busctl/top/top.h
+
+libbusctl_la_SOURCES += \
+	tools/busctl/commands.c \
+	tools/busctl/commands.def \
+	tools/busctl/complete.c \
+	tools/busctl/help.c
+
+bin_PROGRAMS += tools/busctl/busctl
+tools_busctl_busctl_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
+tools_busctl_busctl_LDADD = libbusctl.la $(LIBBUS_LAYERS)
+tools_busctl_busctl_SOURCES = tools/busctl/main.c
+
+# The completion script is installed under the (possibly transformed) name of the program.
+tools/busctl/completion.bash: tools/busctl/completion.bash.in Makefile
+	$(AM_V_GEN)$(MKDIR_P) tools/busctl && \
+	$(SUBSTITUTE) $(srcdir)/tools/busctl/completion.bash.in >$@.made && mv $@.made $@
+noinst_DATA = tools/busctl/completion.bash
+CLEANFILES += tools/busctl/completion.bash
+EXTRA_DIST += tools/busctl/completion.bash.in
+if WITH_BASH_COMPLETION
+install-data-hook: install-completion
+uninstall-hook: uninstall-completion
+endif
+install-completion: tools/busctl/completion.bash
+	$(MKDIR_P) "$(DESTDIR)$(bashcompletiondir)"
+	$(INSTALL_DATA) tools/busctl/completion.bash \
+		"$(DESTDIR)$(bashcompletiondir)/`echo busctl | $(SED) '$(transform)'`"
+uninstall-completion:
+	rm -f "$(DESTDIR)$(bashcompletiondir)/`echo busctl | $(SED) '$(transform)'`"
+.PHONY: install-completion uninstall-completion
+
+# ---- demo: the program that ./quickstart runs ---------------------------------------------------
+
+noinst_PROGRAMS += tools/demo/demo
+tools_demo_demo_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
+tools_demo_demo_LDADD = $(LIBBUS_LAYERS)
+tools_demo_demo_SOURCES = \
+	tools/demo/clients.c \
+	tools/demo/clients.h \
+	tools/demo/daemon.c \
+	tools/demo/daemon.h \
+	tools/demo/main.c \
+	tools/demo/stanzas.c \
+	tools/demo/stanzas.h
