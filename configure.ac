@@ -151,6 +151,8 @@ AC_DEFUN([SHMBUS_USE], [
         [AC_MSG_NOTICE([$3 is missing and left out; to have it: apt-get install $4])])
 ])
 
+AC_CHECK_HEADERS([uthash.h utlist.h], [],
+    [AC_MSG_ERROR([uthash is missing: apt-get install uthash-dev])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([ZSTD], [libzstd >= 1.4], [zstd], [libzstd-dev])

@@ -19,6 +19,8 @@ businclude_HEADERS = \
 
 noinst_LTLIBRARIES += libbase.la
 libbase_la_SOURCES = \
+	libbus/base/array.c \
+	libbus/base/array.h \
 	libbus/base/buf.c \
 	libbus/base/buf.h \
 	libbus/base/bytes.h \
@@ -28,6 +30,11 @@ libbase_la_SOURCES = \
 	libbus/base/cpu.h \
 	libbus/base/err.c \
 	libbus/base/err.h \
+	libbus/base/hash.c \
+	libbus/base/hash.h \
+	libbus/base/heap.c \
+	libbus/base/heap.h \
+	libbus/base/list.h \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \
 	libbus/base/trace.h

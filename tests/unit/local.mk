@@ -40,6 +40,7 @@ tests_unit_unit_SOURCES += \
 	tests/unit/base/test_buf.c \
 	tests/unit/base/test_bytes.c \
 	tests/unit/base/test_clock.c \
+	tests/unit/base/test_containers.c \
 	tests/unit/base/test_err.c \
 	tests/unit/base/test_trace.c
 
