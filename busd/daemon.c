@@ -19,6 +19,7 @@
 #include "shm/control.h"
 #include "storage/log/data_dir.h"
 #include "storage/manager/clock_monitor.h"
+#include "storage/manager/manager.h"
 
 #include <errno.h>
 #include <inttypes.h>

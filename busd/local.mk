@@ -102,6 +102,7 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/storage/log/append.c \
 	busd/storage/log/attach.c \
+	busd/storage/log/checkpoint.c \
 	busd/storage/log/data_dir.c \
 	busd/storage/log/data_dir.h \
 	busd/storage/log/flush.c \
@@ -144,6 +145,7 @@ libbusd_la_SOURCES += \
 	busd/storage/recovery/partition_metadata.c \
 	busd/storage/recovery/quarantine.c \
 	busd/storage/recovery/recover.c \
+	busd/storage/recovery/recovery.h \
 	busd/storage/recovery/verify_tail.c
 
 libbusd_la_SOURCES += \
@@ -153,6 +155,9 @@ libbusd_la_SOURCES += \
 	busd/storage/manager/delete.c \
 	busd/storage/manager/indexer.c \
 	busd/storage/manager/maintenance.c \
+	busd/storage/manager/manager.h \
+	busd/storage/manager/manager_internal.h \
+	busd/storage/manager/open.c \
 	busd/storage/manager/preallocate_trim.c \
 	busd/storage/manager/retention.c \
 	busd/storage/manager/scheduler.c \

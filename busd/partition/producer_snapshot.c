@@ -8,6 +8,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/manager/manager.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -2,6 +2,7 @@
 #include "partition/topic_deletion.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/manager/manager.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -14,6 +14,7 @@
 #include "shm/control.h"
 #include "storage/log/data_dir.h"
 #include "storage/log/log.h"
+#include "storage/manager/manager.h"
 
 #include <fcntl.h>
 #include <ftw.h>

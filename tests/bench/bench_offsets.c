@@ -9,6 +9,7 @@
 #include "coordinator/group/coordinator.h"
 #include "coordinator/offsets/offsets.h"
 #include "storage/log/data_dir.h"
+#include "storage/manager/manager.h"
 
 #include <stdio.h>
 #include <stdlib.h>

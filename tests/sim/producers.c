@@ -12,6 +12,7 @@
 #include "sim/sim.h"
 
 #include "base/err.h"
+#include "storage/manager/manager.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

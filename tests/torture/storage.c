@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "record/builder.h"
 #include "storage/log/log.h"
+#include "storage/manager/manager.h"
 #include "torture/scenarios.h"
 
 #include <dirent.h>

@@ -6,6 +6,7 @@
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
+#include "storage/manager/manager.h"
 
 /** Who may write in place could erase as well; else it takes an administrator. */
 static int

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "quota/resource_limit.h"
+#include "storage/manager/manager.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -135,45 +135,4 @@ void clean_job_free(struct clean_job **job);
 /** Runs a job until the keeper is needed; the new state. Thread: the cleaner. Blocks: disk. */
 enum clean_state clean_run(struct clean_job *job);
 
-/* ---- clean_plan.c: the keeper; under log->service unless said otherwise ---------------------- */
-
-/** Starts a job on the log that needs it most, if none runs. Under no lock. */
-void clean_choose(struct store *store);
-
-/** A log has grown by so many bytes. Under log->mutex. */
-void clean_note_growth(struct log *log, int64_t bytes);
-
-/** Ends the job of a log that is being closed. Thread: any. */
-void clean_forget(struct log *log);
-
-/** Stops the job of a log that is to be compacted no more. Thread: any. */
-void clean_cancel(struct log *log);
-
-/** Whether a job of this log waits for the keeper. */
-bool clean_waits(struct log *log);
-
-/** Does the keeper's part of the log's job, and what of a swap was left undone. */
-int clean_serve(struct log *log);
-
-/* ---- clean_swap.c --------------------------------------------------------------------------- */
-
-/** Reads what is remembered of compaction. 0 or a failure. Under both locks. */
-int clean_load(struct log *log);
-
-/** Finishes a swap that a crash interrupted, and removes what else it left. Under both locks. */
-int clean_settle(struct log *log);
-
-/** Writes what is remembered. Under log->service. */
-int clean_save(struct log *log);
-
-/** Puts the group of a job in the place of its sources. Under log->service. */
-int clean_install(struct log *log, struct clean_job *job);
-
-/** Removes a new segment that will not be installed. Under log->service. */
-void clean_drop(struct log *log);
-
-/** Ends a swap whose new segment has its name: removes what it replaces. 0 also when none is under
- * way; after a failure the next call tries again. Under log->service. */
-int clean_finish(struct log *log);
-
 #endif

@@ -66,9 +66,6 @@ struct store_rules {
     void *context;
 };
 
-/** past() of the table; where there is none the wall clock is believed. */
-int64_t rules_past(const struct store_rules *rules, int64_t span_ms);
-
 /** The settings of busd that go with them. */
 struct store_upkeep {
     int64_t retention_check_ms;    /* how often retention looks at a partition */

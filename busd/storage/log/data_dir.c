@@ -320,3 +320,9 @@ store_topics_path(const struct store *store)
 {
     return store->topics;
 }
+
+int64_t
+rules_past(const struct store_rules *rules, int64_t span_ms)
+{
+    return rules->past ? rules->past(rules->context, span_ms) : clock_wall_ms() - span_ms;
+}

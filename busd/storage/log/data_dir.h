@@ -79,43 +79,6 @@ void store_close(struct store **store);
 const char *store_topics_path(const struct store *store);
 
 /**
- * Keeper: looks after the logs: rolls, reserves, keeps spares, writes indexes, rebuilds what was
- * damaged. `all` false: only those that ask for it (after a kick), or that the last pass left with
- * work; true: each (say once a second).
- * What fails is traced once per change and tried again on the next pass. Returns the number of logs
- * that still have work waiting, so that the caller comes back at once. Thread: one at a time.
- * Blocks: for the disk.
- */
-size_t store_service(struct store *store, bool all);
-
-/** A writer has asked for room: a pass that is under way comes to that first. Thread: any. */
-void store_hurry(struct store *store);
-
-/**
- * Flusher: brings every log with unflushed data to stable storage and saves the checkpoints of all
- * that moved in one transaction. Call every flush.interval.ms and before the last store_close().
- * Returns 0 or the failure of saving; a log that cannot be flushed goes OFFLINE by itself. Thread:
- * one at a time. Blocks: for the disk.
- */
-int store_flush(struct store *store);
-
-/**
- * Before the end: follows every log to its end, for at most `patience_ms`, and flushes, so that the
- * next start has nothing to verify. May run beside a pass of the keeper. As store_flush() else.
- */
-int store_settle(struct store *store, int64_t patience_ms);
-
-/** The settings of retention and compaction. Before it is called neither happens. Thread: any. */
-void store_configure(struct store *store, const struct store_upkeep *upkeep);
-
-/**
- * Cleaner: works on the compaction that the keeper has prepared, until there is nothing to do or
- * the keeper has to act, which then wakes the cleaner again. Returns whether work was done. Thread:
- * one at a time; best with a low priority: no lock is held while it works. Blocks: for the disk.
- */
-bool store_clean(struct store *store);
-
-/**
  * Remover: frees removed segments that nobody has open any more (storage/log/trash.h), also those
  * that an earlier busd has left. *again_ms: in how many ms to call it again, -1 not before
  * wake_remover(). 0, or why a file stays. Thread: one at a time; no lock is held. Blocks: for the
@@ -123,11 +86,7 @@ bool store_clean(struct store *store);
  */
 int store_empty_trash(struct store *store, int64_t *again_ms);
 
-/** Has store_clean() and store_empty_trash() return soon, now and from now on: busd ends. Thread:
- * any. */
-void store_clean_stop(struct store *store);
-
-/** Calls `visit` for every open log, which stays open meanwhile. Thread: any. */
-void store_each(struct store *store, void (*visit)(void *context, struct log *log), void *context);
+/** past() of the table; where there is none the wall clock is believed. */
+int64_t rules_past(const struct store_rules *rules, int64_t span_ms);
 
 #endif

@@ -155,28 +155,6 @@ choose_first(struct log *log, int64_t durable_offset, size_t *first)
     return 0;
 }
 
-struct store_checkpoint
-log_saved(struct log *log)
-{
-    pthread_mutex_lock(&log->store->saving);
-    struct store_checkpoint saved = log->saved;
-    pthread_mutex_unlock(&log->store->saving);
-    return saved;
-}
-
-int
-log_checkpoint(struct log *log, const struct store_checkpoint *checkpoint)
-{
-    struct store *store = log->store;
-    const struct store_checkpoints *checkpoints = &store->options.checkpoints;
-    pthread_mutex_lock(&store->saving);
-    int rc = checkpoints->save(checkpoints->context, checkpoint, 1);
-    if (rc == 0)
-        log->saved = *checkpoint;
-    pthread_mutex_unlock(&store->saving);
-    return err_prefix(rc, "checkpoint of %s-%" PRId32, log->topic, log->options.partition);
-}
-
 /* Saved before the new pages exist: so that a number is never used twice. */
 static int
 save_number(struct log *log, uint32_t number, int64_t durable_offset)

@@ -36,36 +36,6 @@ struct log_options {
     struct log_rules rules;        /* of retention and compaction */
 };
 
-/**
- * Opens the partition, creating or recovering it. With the control object of this boot in place
- * nothing is scanned. Failures: PARTITION_OFFLINE (writers of a lost control object are still
- * alive: ask again later), DISK_FULL, LIMIT_REACHED, SYSTEM, or of the checkpoints. Gives *log.
- * Blocks: for the disk; short when nothing is scanned.
- */
-int log_open(struct store *store, const struct log_options *options, struct log **log);
-
-/** Closes it, nulls the pointer. Clients go on with what they have mapped. Blocks: for a pass. */
-void log_close(struct log **log);
-
-/** Whether anything of the partition exists on disk, open or not. */
-bool log_exists(struct store *store, const struct log_options *options);
-
-/**
- * Removes a partition that is not open, damaged or not: tells its clients (state DELETED), removes
- * objects, files and checkpoint. A crash in the middle is finished by store_open(). Returns 0 (also
- * when there is nothing) or a failure. Blocks: for the disk.
- */
-int log_remove(struct store *store, const struct log_options *options);
-
-/** Tells the clients of an open partition that its topic is gone; log_delete() follows. Short. */
-void log_end(struct log *log);
-
-/** log_end(), log_close() and log_remove() of an open partition. Nulls the pointer in any case. */
-int log_delete(struct log **log);
-
-/** New settings; `topic`, `topic_id`, `partition` and SHM_FLAG_MEMORY are ignored. Short. */
-void log_configure(struct log *log, const struct log_options *options);
-
 /** A new leader epoch for the batches to come; never lower than the present one. Short. */
 void log_set_leader_epoch(struct log *log, int32_t leader_epoch);
 
@@ -193,16 +163,6 @@ enum log_flush_outcome { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
  */
 int log_flush(struct log *log, int64_t offset, int64_t deadline_ns);
 
-/** Outcome of log_set_start(): busd is at work on the log; come back in LOG_RETRY_MS. */
-enum { LOG_START_LATER = 1 };
-
-/**
- * DeleteRecords: records below `offset` (-1: the visible end) are gone, and the keeper removes the
- * segments below. *start is the new start. Lower than the present start: no effect. 0,
- * LOG_START_LATER, or a failure: OFFSET_OUT_OF_RANGE, or of the checkpoints. Blocks: for the disk.
- */
-int log_set_start(struct log *log, int64_t offset, int64_t *start);
-
 /** The access that a client asks for. */
 enum log_access { LOG_ACCESS_READ, LOG_ACCESS_WRITE };
 
@@ -295,9 +255,6 @@ int log_watch(struct log *log, struct wait_set *set, struct log_watch **hold);
 /** Ends a watch; nulls the pointer. After the last use of the set. Thread: any. */
 void log_watch_end(struct log_watch **hold);
 
-/** Whether the page asks for store_service(); a few loads, no lock held. */
-bool log_wants_service(struct log *log);
-
 /** What the log occupies, for DescribeLogDirs and metrics. */
 struct log_usage {
     int64_t bytes;    /* of batches */
@@ -308,44 +265,6 @@ struct log_usage {
 
 /** Reads the usage. Short. */
 void log_usage(struct log *log, struct log_usage *usage);
-
-/** Where the compaction of a log stands. */
-enum log_cleaning_state {
-    LOG_CLEANING_IDLE = 0,
-    LOG_CLEANING_ASKED = 1,     /* somebody asked; it has not begun yet */
-    LOG_CLEANING_READING = 2,   /* the newest records of the keys are looked for */
-    LOG_CLEANING_REWRITING = 3, /* segments are rewritten */
-};
-
-enum { LOG_CLEANING_TEXT_BYTES = 256 };
-
-struct log_cleaning_status {
-    enum log_cleaning_state state;
-    int64_t clean_offset; /* up to here it was compacted */
-    double dirty_ratio;   /* of dirty to all bytes, at the last look */
-    int64_t bytes_done;   /* of the run that is under way */
-    int64_t bytes_total;  /* which it has to read */
-    int64_t runs;         /* that ended since the opening */
-    int64_t ended_ms;     /* when the last one ended, wall clock; 0 none */
-    int64_t bytes_before; /* of the last one */
-    int64_t bytes_after;
-    int64_t records_dropped;
-    char
-        failure[LOG_CLEANING_TEXT_BYTES]; /* why the last one failed, or left a segment alone; "" */
-};
-
-/** Reads it. Short. */
-void log_cleaning_status(struct log *log, struct log_cleaning_status *status);
-
-/**
- * Has the log compacted soon, whatever its dirty ratio: the segment being written is closed for it.
- * 0, or POLICY_VIOLATION when it is not compacted at all. Short.
- */
-int log_compact(struct log *log);
-
-/** Whether a partition that is not open has something to retain: a closed segment, or one that
- * should have been closed since. */
-bool log_is_due(struct store *store, const struct log_options *options);
 
 /** The options given at the opening, `topic` included; borrowed until close. */
 const struct log_options *log_options(const struct log *log);

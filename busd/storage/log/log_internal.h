@@ -194,15 +194,6 @@ int store_memory_folder(const struct store *store);
 /** 0, also when there are none, or PERMISSION: they are not ours, so nothing there is touched. */
 int store_memory_check(const struct store *store);
 
-/* ---- owner.c: whose a partition's folder is ------------------------------------------------- */
-
-/** Creates the folder of the partition. One that belongs to another topic is set aside first. */
-int log_claim(struct log *log);
-
-/** Whether the folder is there and belongs to another topic than `log`, whose id goes to `owner`.
- */
-int log_is_foreign(const struct log *log, bool *foreign, uint8_t owner[STORE_ID_BYTES]);
-
 /* ---- generation.c --------------------------------------------------------------------------- */
 
 /** Outcome of generation_open(). */
@@ -343,41 +334,8 @@ struct shm_source log_source_unlocked(struct log *log);
 
 /* ---- recover.c, scan.c, renew.c: under both locks ------------------------------------------- */
 
-/** Whether a writer of this or an earlier generation is still alive: each holds a shared lock. */
-int log_writers_alive(struct log *log, bool *alive);
-
-/** Builds the table and the generation from what is on disk and in shared memory. */
-int log_recover(struct log *log);
-
-/** What a scan found: the log ends here. */
-struct scan_end {
-    int64_t offset;
-    bool reusable; /* the last segment in the table is open at its end and nobody else has it */
-};
-
-struct scan_options {
-    bool alive;   /* evicted writers may still have the files mapped */
-    bool rewrite; /* a flush failed: write what is verified once more, to be flushed again */
-};
-
-/**
- * Builds the table from the folder and verifies everything behind the checkpoint; cuts at the first
- * batch that is not right. What is kept was flushed, or log->flush_failed is set.
- */
-int log_scan(struct log *log, const struct scan_options *options, struct scan_end *end);
-
-/** How much of a segment file can be in use: a writer may have made it longer than that. */
-int64_t segment_bytes_of(const struct files_entry *entry);
-
-/** Builds the table from the segment files in `list`. */
-int log_list(struct log *log, const struct files_list *list);
-
 /** Gives a spare file its final name, for good. Takes the base offset from the segment. */
 int segment_rename(struct log *log, struct segment *segment);
-
-/** Takes over a generation of this boot (a reference). CORRUPT_MESSAGE: it does not fit the files;
- * the generation is then the caller's. */
-int log_adopt(struct log *log, struct generation *generation);
 
 /**
  * Starts a new generation behind log->end_offset. `reuse`: the last segment goes on; else it is
@@ -388,34 +346,8 @@ int log_renew(struct log *log, bool reuse, int64_t durable_offset);
 /** Fences the generation and starts a new one at the published end, to get rid of who has it. */
 int log_evict(struct log *log);
 
-/** Discards a damaged generation: fences, scans, starts a new one. */
-int log_rebuild(struct log *log);
-
 /** Removes the segments that lie wholly below the start. */
 int log_drop_old(struct log *log);
-
-/* ---- retain.c: under log->service, not log->mutex ------------------------------------------- */
-
-/** What the rules look at; `segments` is the caller's (free()). */
-struct log_facts {
-    struct store_facts *segments;
-    struct store_facts_log log;
-    struct log_rules rules;
-    bool asked; /* somebody wants it compacted up to this offset */
-    int64_t asked_offset;
-    int64_t left_offset; /* see struct log_cleaning */
-    bool partial;        /* there are segments that the keeper has not come to yet */
-};
-
-/** Collects them from the oldest closed segment to the first that is not followed to its end. */
-int log_collect_facts(struct log *log, struct log_facts *facts);
-
-/** Retention, if it is time for it, and the removal of what lies below the start; *more: not of all
- * yet. */
-int log_retain(struct log *log, bool *more);
-
-/** Moves the start of the log: told on disk first, then to clients. log_retain() removes. */
-int log_move_start(struct log *log, int64_t offset);
 
 /** Whether offsets may be missing: it is compacted, or was. */
 static inline bool
@@ -471,13 +403,6 @@ void log_hint(struct log *log, const struct segment *segment, int64_t offset, in
 void log_hints_clear(struct log *log);
 
 /* ---- follow.c, epochs.c --------------------------------------------------------------------- */
-
-/** Writes indexes behind the tail, a bounded piece of it. More is waiting when *more. Under
- * log->service, not log->mutex. */
-int log_follow(struct log *log, bool *more);
-
-/** Whether segments are closed faster than they get their indexes. Takes log->mutex. */
-bool log_lags(struct log *log);
 
 /** Reads the epochs of the log; from the segments when the file is missing or damaged. */
 int epochs_load(struct log *log);
@@ -545,9 +470,6 @@ enum { LOG_ROOM_BUSY = 1 };
 /** log_make_room() for one who has to know when it is done, and needs so many bytes. */
 int log_try_room(struct log *log, int64_t bytes);
 
-/** The keeper's work on one log. *more: there is work left. */
-int log_service(struct log *log, bool *more);
-
 /** Half a step that lasts longer calls for a smaller one. */
 enum { ROOM_LATE_MS = 60000 };
 
@@ -574,13 +496,6 @@ void room_adapt(struct log *log);
  * lock as well. */
 void room_limit(struct log *log, struct segment *segment, int64_t reserved);
 
-/** surplus.c: gives back what was not needed for ROOM_LATE_MS. Under log->service. */
-int surplus_of_idle(struct log *log);
-
-/** Gives back all but the least, if that is worth it and no processes go on writing. For a log that
- * is in no list. */
-void surplus_of_closed(struct log *log);
-
 /** Tells writers where to ask for more. Under log->mutex. */
 void room_tell_writers(struct log *log);
 
@@ -590,10 +505,6 @@ int room_names(struct log *log);
 
 /** Keeps a spare ready when the active segment is half full, or at once. Under log->service. */
 int room_spare(struct log *log, bool now);
-
-/** fill.c: puts zeros ahead of the tail of a log that needs them. Returns whether it does, and so
- * is to be called again soon. Under log->service. */
-bool log_fill(struct log *log);
 
 /** Whether the next batch may have so many bytes. Under log->mutex. */
 bool room_for(const struct log *log, const struct shm_tail *tail, int64_t bytes);
@@ -613,12 +524,6 @@ int log_checkpoint(struct log *log, const struct store_checkpoint *checkpoint);
 /** Writes the settings into the control page. Under log->mutex. */
 void log_publish_settings(struct log *log);
 
-/** A log that is in no list yet. NULL without memory. */
-struct log *log_new(struct store *store, const struct log_options *options);
-
-/** Releases a log that is in no list. */
-void log_free(struct log *log);
-
 /** The checkpoint in the table. Takes store->saving. */
 struct store_checkpoint log_saved(struct log *log);
 
@@ -627,5 +532,26 @@ int log_load_checkpoint(struct log *log);
 
 /** Where the files of the partition are. Owned by the caller, NULL without memory. */
 char *log_folder(const struct store *store, const struct log_options *options);
+
+/* ---- clean_swap.c --------------------------------------------------------------------------- */
+
+/** Reads what is remembered of compaction. 0 or a failure. Under both locks. */
+int clean_load(struct log *log);
+
+/** Finishes a swap that a crash interrupted, and removes what else it left. Under both locks. */
+int clean_settle(struct log *log);
+
+/** Writes what is remembered. Under log->service. */
+int clean_save(struct log *log);
+
+/** Puts the group of a job in the place of its sources. Under log->service. */
+int clean_install(struct log *log, struct clean_job *job);
+
+/** Removes a new segment that will not be installed. Under log->service. */
+void clean_drop(struct log *log);
+
+/** Ends a swap whose new segment has its name: removes what it replaces. 0 also when none is under
+ * way; after a failure the next call tries again. Under log->service. */
+int clean_finish(struct log *log);
 
 #endif

@@ -12,13 +12,6 @@ log_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t
         (struct hint){.base_offset = segment->base_offset, .offset = offset, .position = position};
 }
 
-void
-log_hints_clear(struct log *log)
-{
-    for (int i = 0; i < HINTS; i++)
-        log->hints[i].base_offset = -1;
-}
-
 /* A place to start at. */
 struct start {
     int64_t position;

@@ -369,3 +369,49 @@ room_spare(struct log *log, bool now)
         rc = room_names(log);
     return needed && rc == 0 ? make_spare(log, &wanted) : rc;
 }
+
+/* What came of making room, under log->mutex. A failure, of the spare perhaps, is no matter for
+ * whoever has room all the same. */
+static int
+judge_room(struct log *log, int64_t bytes, int made)
+{
+    struct shm_tail tail;
+    int rc = log_tail(log, &tail);
+    if (rc < 0)
+        return rc;
+    if (tail.state != SHM_STATE_OPEN)
+        return err_set(BUS_ERR_PARTITION_OFFLINE,
+            "%s-%" PRId32 " is offline: a flush failed; see busd's log", log->topic,
+            log->options.partition);
+    if (room_for(log, &tail, bytes))
+        return 0;
+    if (made == 0 && log->disk_full)
+        return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full: make space in %s",
+            log->topic, log->options.partition, log->folder);
+    return made;
+}
+
+int
+log_try_room(struct log *log, int64_t bytes)
+{
+    if (!log_service_try(log))
+        return LOG_ROOM_BUSY;
+    int rc = room_reserve(log, bytes);
+    if (rc == 0)
+        rc = room_spare(log, false);
+    pthread_mutex_unlock(&log->service);
+    pthread_mutex_lock(&log->mutex);
+    rc = judge_room(log, bytes, rc);
+    pthread_mutex_unlock(&log->mutex);
+    return rc;
+}
+
+int
+log_make_room(struct log *log)
+{
+    pthread_mutex_lock(&log->mutex);
+    int64_t bytes = log->options.max_message_bytes;
+    pthread_mutex_unlock(&log->mutex);
+    int rc = log_try_room(log, bytes);
+    return rc < 0 ? rc : 0;
+}

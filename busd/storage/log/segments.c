@@ -8,6 +8,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -328,4 +329,30 @@ segment_create(struct log *log, const struct segment_wanted *wanted, struct segm
     else
         *segment = fresh;
     return rc;
+}
+
+int
+segment_rename(struct log *log, struct segment *segment)
+{
+    char *from = segment_path(log, segment);
+    int64_t spare = segment->spare;
+    segment->spare = -1;
+    char *to = segment_path(log, segment);
+    int rc = 0;
+    if (!from || !to)
+        rc = err_no_memory();
+    else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) < 0)
+        rc = err_sys(errno, "rename %s to %s", from, to);
+    if (rc < 0)
+        segment->spare = spare;
+    free(from);
+    free(to);
+    return rc;
+}
+
+void
+log_hints_clear(struct log *log)
+{
+    for (int i = 0; i < HINTS; i++)
+        log->hints[i].base_offset = -1;
 }

@@ -2,7 +2,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
 
 #include <errno.h>
 #include <fcntl.h>

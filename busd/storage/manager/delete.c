@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
 #include "shm/append.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <errno.h>
 #include <inttypes.h>

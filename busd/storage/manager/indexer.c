@@ -3,7 +3,7 @@
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>

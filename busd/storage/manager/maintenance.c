@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-#include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "record/murmur2.h"
 #include "shm/append.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <inttypes.h>
 #include <string.h>
@@ -27,20 +26,6 @@ repair(struct log *log)
             log->options.partition, err_text());
     log->told_damaged = rc < 0;
     return rc;
-}
-
-int64_t
-log_segment_ms(const struct log_options *options, int64_t base_offset)
-{
-    uint8_t key[STORE_ID_BYTES + 4 + 8];
-    int64_t most_ms = options->segment_jitter_ms < options->segment_ms ? options->segment_jitter_ms
-                                                                       : options->segment_ms;
-    if (most_ms <= 0)
-        return options->segment_ms;
-    memcpy(key, options->topic_id, STORE_ID_BYTES);
-    bytes_put_i32(key + STORE_ID_BYTES, options->partition);
-    bytes_put_i64(key + STORE_ID_BYTES + 4, base_offset);
-    return options->segment_ms - murmur2(key, sizeof key) % most_ms;
 }
 
 /* What the active segment has held since before then is old enough to close it. Looking at the
@@ -230,59 +215,4 @@ log_wants_service(struct log *log)
     wants = wants || log->cleaning.asked;
     pthread_mutex_unlock(&log->mutex);
     return wants || clean_waits(log);
-}
-
-bool
-log_service_try(struct log *log)
-{
-    /* Relaxed: a hint to whoever has the lock; nothing depends on when it is seen. */
-    bool taken = pthread_mutex_trylock(&log->service) == 0;
-    atomic_store_explicit(&log->awaited, !taken, memory_order_relaxed);
-    return taken;
-}
-
-/* What came of making room, under log->mutex. A failure, of the spare perhaps, is no matter for
- * whoever has room all the same. */
-static int
-judge_room(struct log *log, int64_t bytes, int made)
-{
-    struct shm_tail tail;
-    int rc = log_tail(log, &tail);
-    if (rc < 0)
-        return rc;
-    if (tail.state != SHM_STATE_OPEN)
-        return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s-%" PRId32 " is offline: a flush failed; see busd's log", log->topic,
-            log->options.partition);
-    if (room_for(log, &tail, bytes))
-        return 0;
-    if (made == 0 && log->disk_full)
-        return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full: make space in %s",
-            log->topic, log->options.partition, log->folder);
-    return made;
-}
-
-int
-log_try_room(struct log *log, int64_t bytes)
-{
-    if (!log_service_try(log))
-        return LOG_ROOM_BUSY;
-    int rc = room_reserve(log, bytes);
-    if (rc == 0)
-        rc = room_spare(log, false);
-    pthread_mutex_unlock(&log->service);
-    pthread_mutex_lock(&log->mutex);
-    rc = judge_room(log, bytes, rc);
-    pthread_mutex_unlock(&log->mutex);
-    return rc;
-}
-
-int
-log_make_room(struct log *log)
-{
-    pthread_mutex_lock(&log->mutex);
-    int64_t bytes = log->options.max_message_bytes;
-    pthread_mutex_unlock(&log->mutex);
-    int rc = log_try_room(log, bytes);
-    return rc < 0 ? rc : 0;
 }

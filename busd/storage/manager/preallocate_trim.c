@@ -6,7 +6,8 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/lock.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <inttypes.h>
 

@@ -6,8 +6,8 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
-#include "storage/log/log_internal.h"
 #include "storage/log/trash.h"
+#include "storage/manager/manager_internal.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -17,12 +17,6 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
-
-int64_t
-rules_past(const struct store_rules *rules, int64_t span_ms)
-{
-    return rules->past ? rules->past(rules->context, span_ms) : clock_wall_ms() - span_ms;
-}
 
 /* ---- facts ---------------------------------------------------------------------------------- */
 

@@ -10,7 +10,7 @@
 
 #include "base/clock.h"
 #include "shm/append.h"
-#include "storage/log/log_internal.h"
+#include "storage/manager/manager_internal.h"
 
 #include <fcntl.h>
 #include <stdlib.h>

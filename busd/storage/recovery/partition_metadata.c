@@ -4,7 +4,7 @@
  */
 #include "base/err.h"
 #include "base/trace.h"
-#include "storage/log/log_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/recovery/recovery.h"
 #include "storage/segment/files.h"
 
 #include <errno.h>

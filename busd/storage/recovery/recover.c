@@ -2,7 +2,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
-#include "storage/log/log_internal.h"
+#include "storage/recovery/recovery.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -206,24 +206,6 @@ log_writers_alive(struct log *log, bool *alive)
     }
     close(fd);
     return rc;
-}
-
-int
-log_load_checkpoint(struct log *log)
-{
-    const struct store_checkpoints *checkpoints = &log->store->options.checkpoints;
-    int rc = checkpoints->load(
-        checkpoints->context, log->options.topic_id, log->options.partition, &log->saved);
-    if (rc < 0)
-        return rc;
-    if (rc == STORE_CHECKPOINT_NONE)
-        log->saved = (struct store_checkpoint){0};
-    memcpy(log->saved.topic_id, log->options.topic_id, STORE_ID_BYTES);
-    log->saved.partition = log->options.partition;
-    log->start_offset = log->saved.log_start_offset;
-    log->high_watermark = log->start_offset;
-    log->number = log->saved.generation;
-    return 0;
 }
 
 /* Scans and starts a new generation. */

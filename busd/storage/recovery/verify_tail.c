@@ -2,7 +2,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
-#include "storage/log/log_internal.h"
+#include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
@@ -49,25 +49,6 @@ log_list(struct log *log, const struct files_list *list)
             return rc;
     }
     return 0;
-}
-
-int
-segment_rename(struct log *log, struct segment *segment)
-{
-    char *from = segment_path(log, segment);
-    int64_t spare = segment->spare;
-    segment->spare = -1;
-    char *to = segment_path(log, segment);
-    int rc = 0;
-    if (!from || !to)
-        rc = err_no_memory();
-    else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) < 0)
-        rc = err_sys(errno, "rename %s to %s", from, to);
-    if (rc < 0)
-        segment->spare = spare;
-    free(from);
-    free(to);
-    return rc;
 }
 
 /* Where the checkpoint says that all before was verified and flushed. Without one the last segment

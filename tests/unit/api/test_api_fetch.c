@@ -6,6 +6,7 @@
 #include "record/batch.h"
 #include "record/codec.h"
 #include "shm/append.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/crc_spy.h"
 

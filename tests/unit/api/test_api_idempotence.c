@@ -2,6 +2,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "partition/producer_tracker.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 #include "unit/fixture/storage.h"
 

@@ -2,6 +2,7 @@
  * ListOffsets, OffsetForLeaderEpoch, DeleteRecords.
  */
 #include "base/err.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 
 static struct world w;

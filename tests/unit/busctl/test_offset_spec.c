@@ -2,6 +2,7 @@
 #include "busctl/cli/offset_spec.h"
 
 #include "base/err.h"
+#include "storage/manager/manager.h"
 #include "unit/unit.h"
 
 #include <string.h>

@@ -5,6 +5,8 @@
 #include "base/err.h"
 #include "record/codec.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

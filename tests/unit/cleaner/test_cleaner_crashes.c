@@ -2,6 +2,7 @@
  * Compaction that is cut off at any point, against a plain model.
  */
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

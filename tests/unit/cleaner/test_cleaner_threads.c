@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "record/builder.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

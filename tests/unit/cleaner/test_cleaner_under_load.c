@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

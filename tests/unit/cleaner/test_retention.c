@@ -4,6 +4,8 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

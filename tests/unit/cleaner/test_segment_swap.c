@@ -2,6 +2,8 @@
  * Swaps of segments that do not go as planned. Crashes at every step: test_clean_crashes.c.
  */
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

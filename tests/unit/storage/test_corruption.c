@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "shm/flush.h"
 #include "shm/partition.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"

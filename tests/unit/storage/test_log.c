@@ -6,6 +6,7 @@
 #include "shm/lock.h"
 #include "shm/partition.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "shm/control.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"
 

@@ -6,6 +6,8 @@
 #include "shm/flush.h"
 #include "shm/partition.h"
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/fixture/storage.h"
 #include "unit/fixture/storage_client.h"
 #include "unit/unit.h"

@@ -2,6 +2,8 @@
  * How old segments are for retention and compaction, and when retention looks at them.
  */
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

@@ -2,6 +2,7 @@
  * Removed segments on their way out: who frees them, and when not.
  */
 #include "storage/log/log_internal.h"
+#include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"
 #include "unit/unit.h"
 

@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Recovery: rebuilds the state of a log from its files and its shared memory, after a restart, a
+ * crash or corruption. Used by storage/manager only.
+ */
+#ifndef STORAGE_RECOVERY_RECOVERY_H
+#define STORAGE_RECOVERY_RECOVERY_H
+
+#include "storage/log/log_internal.h"
+
+/** Creates the folder of the partition. One that belongs to another topic is set aside first. */
+int log_claim(struct log *log);
+
+/** Whether the folder is there and belongs to another topic than `log`, whose id goes to `owner`.
+ */
+int log_is_foreign(const struct log *log, bool *foreign, uint8_t owner[STORE_ID_BYTES]);
+
+/* ---- recover.c, verify_tail.c: the caller holds both locks of the log ------------------------ */
+
+/** Whether a writer of this or an earlier generation is still alive: each holds a shared lock. */
+int log_writers_alive(struct log *log, bool *alive);
+
+/** Builds the table and the generation from what is on disk and in shared memory. */
+int log_recover(struct log *log);
+
+/** What a scan found: the log ends here. */
+struct scan_end {
+    int64_t offset;
+    bool reusable; /* the last segment in the table is open at its end and nobody else has it */
+};
+
+struct scan_options {
+    bool alive;   /* evicted writers may still have the files mapped */
+    bool rewrite; /* a flush failed: write what is verified once more, to be flushed again */
+};
+
+/**
+ * Builds the table from the folder and verifies everything behind the checkpoint; cuts at the first
+ * batch that is not right. What is kept was flushed, or log->flush_failed is set.
+ */
+int log_scan(struct log *log, const struct scan_options *options, struct scan_end *end);
+
+/** How much of a segment file can be in use: a writer may have made it longer than that. */
+int64_t segment_bytes_of(const struct files_entry *entry);
+
+/** Builds the table from the segment files in `list`. */
+int log_list(struct log *log, const struct files_list *list);
+
+/** Takes over a generation of this boot (a reference). CORRUPT_MESSAGE: it does not fit the files;
+ * the generation is then the caller's. */
+int log_adopt(struct log *log, struct generation *generation);
+
+/** Discards a damaged generation: fences, scans, starts a new one. */
+int log_rebuild(struct log *log);
+
+/* ---- quarantine.c: corrupt data that recovery removes from a log --------------------------- */
+
+/** A path for what is cut from a segment, which no file has yet. Owned by the caller. */
+int cut_path(const char *folder, int64_t base_offset, char **path);
+
+/** Sets a segment aside under such a name and removes its indexes: nobody reads it any more. One in
+ * which nothing was ever written is removed. */
+int cut_segment(const char *folder, int64_t base_offset);
+
+/** Removes what was set aside long ago, and the oldest of what takes up too much space: see
+ * shmbus-format(7). The rules say how old it is. */
+int cut_prune(const char *folder, const struct store_rules *rules);
+
+#endif
