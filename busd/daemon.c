@@ -217,7 +217,7 @@ start_store(struct daemon *d)
         .wake_flusher = wake_flusher,
         .wake_remover = wake_remover,
         .context = d,
-        .rules = upkeep_rules(&d->upkeep),
+        .clock = clock_monitor_age_clock(&d->upkeep),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
     };
     int rc = upkeep_init(&d->upkeep, d->data);

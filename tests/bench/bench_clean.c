@@ -76,22 +76,6 @@ drop(void *context, const uint8_t *topic_id, int32_t partition)
     return 0;
 }
 
-/* All that is closed and flushed is due. */
-static void
-assess(void *context, const struct log_rules *rules, const struct store_facts_log *log,
-    struct store_dirt *dirt)
-{
-    (void)context;
-    (void)rules;
-    *dirt = (struct store_dirt){.end_offset = log->clean_offset, .urgency = 1};
-    for (size_t i = 0; i < log->count; i++) {
-        if (log->segments[i].next_offset > log->limit_offset)
-            return;
-        dirt->end_offset = log->segments[i].next_offset;
-        dirt->due = dirt->end_offset > log->clean_offset;
-    }
-}
-
 static void
 start(const char *folder)
 {
@@ -102,7 +86,6 @@ start(const char *folder)
     }
     struct store_options options = {.data = data,
         .checkpoints = {.load = load, .save = save, .drop = drop},
-        .rules = {.assess = assess},
         .append_lock_timeout_ms = 100};
     struct log_options settings = {.topic = "bench",
         .topic_id = {1},
@@ -111,7 +94,8 @@ start(const char *folder)
         .segment_bytes = SEGMENT_BYTES,
         .preallocate_bytes = 16 << 20,
         .index_interval_bytes = 4096,
-        .rules = {.compact = true, .retention_ms = -1, .retention_bytes = -1}};
+        .rules = {
+            .compact = true, .retention_ms = -1, .retention_bytes = -1, .max_lag_ms = INT64_MAX}};
     if (store_open(&options, &store) < 0 || log_open(store, &settings, &opened) < 0)
         die("open");
 }

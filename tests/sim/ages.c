@@ -176,15 +176,17 @@ drop_first(struct log_sim *log)
 static void
 retain(struct ages *a, struct log_sim *log)
 {
-    struct retain_segment segments[SEGMENTS];
+    struct store_facts segments[SEGMENTS];
     struct retain_rules rules = {.remove = log->remove,
         .before_ms = past(a, log->retention_ms),
         .retention_bytes = log->retention_bytes,
         .log_start_offset = log->start_offset,
         .limit_offset = log->limit_offset};
     for (size_t i = 0; i < log->count; i++)
-        segments[i] = (struct retain_segment){log->segments[i].next_offset, log->segments[i].bytes,
-            log->segments[i].max_timestamp, log->segments[i].closed_ms};
+        segments[i] = (struct store_facts){.next_offset = log->segments[i].next_offset,
+            .bytes = log->segments[i].bytes,
+            .max_timestamp = log->segments[i].max_timestamp,
+            .closed_ms = log->segments[i].closed_ms};
     size_t gone = retain_count(&rules, segments, log->count, closed_bytes(log) + 1);
     sim_must(a->sim, gone <= log->count, "%zu of %zu segments go", gone, log->count);
     for (size_t i = 0; i < gone && log->count > 0; i++) {
@@ -199,11 +201,11 @@ retain(struct ages *a, struct log_sim *log)
 
 /* ---- compaction ----------------------------------------------------------------------------- */
 
-static struct clean_verdict
+static struct store_dirt
 assess(struct ages *a, struct log_sim *log, bool asked)
 {
-    struct clean_segment segments[SEGMENTS];
-    struct clean_verdict verdict;
+    struct store_facts segments[SEGMENTS];
+    struct store_dirt verdict;
     struct clean_rules rules = {.compact = log->compact,
         .asked = asked,
         .dirty_ratio = log->dirty_ratio,
@@ -213,8 +215,12 @@ assess(struct ages *a, struct log_sim *log, bool asked)
         .limit_offset = log->limit_offset};
     for (size_t i = 0; i < log->count; i++) {
         const struct segment *s = &log->segments[i];
-        segments[i] = (struct clean_segment){s->base_offset, s->next_offset, s->bytes,
-            s->first_timestamp, retain_newest_ms(s->max_timestamp, s->closed_ms)};
+        segments[i] = (struct store_facts){.base_offset = s->base_offset,
+            .next_offset = s->next_offset,
+            .bytes = s->bytes,
+            .first_timestamp = s->first_timestamp,
+            .max_timestamp = s->max_timestamp,
+            .closed_ms = s->closed_ms};
     }
     clean_assess(&rules, segments, log->count, &verdict);
     return verdict;
@@ -233,7 +239,7 @@ is_too_dirty(const struct log_sim *log, int64_t end_offset)
 }
 
 static void
-check_verdict(const struct ages *a, const struct log_sim *log, const struct clean_verdict *verdict)
+check_verdict(const struct ages *a, const struct log_sim *log, const struct store_dirt *verdict)
 {
     sim_must(a->sim, !verdict->due || log->compact, "a log without compaction is compacted");
     sim_must(a->sim,
@@ -270,7 +276,7 @@ treat_deletion(struct ages *a, struct log_sim *log)
 }
 
 static void
-compact(struct ages *a, struct log_sim *log, const struct clean_verdict *verdict)
+compact(struct ages *a, struct log_sim *log, const struct store_dirt *verdict)
 {
     for (size_t i = 0; i < log->count; i++)
         if (log->segments[i].next_offset <= verdict->end_offset)
@@ -284,11 +290,11 @@ static bool
 clean(struct ages *a)
 {
     struct log_sim *worst = NULL;
-    struct clean_verdict best = {0};
+    struct store_dirt best = {0};
     for (int i = 0; i < LOGS; i++) {
         struct log_sim *log = &a->logs[i];
         bool asked = a->faulty && sim_chance(a->sim, 2);
-        struct clean_verdict verdict = assess(a, log, asked);
+        struct store_dirt verdict = assess(a, log, asked);
         check_verdict(a, log, &verdict);
         sim_must(a->sim,
             !verdict.due || asked || log->max_lag_ms < INT64_MAX ||

@@ -2,6 +2,7 @@
 #include "base/err.h"
 #include "record/builder.h"
 #include "storage/log/log.h"
+#include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "torture/scenarios.h"
 
@@ -274,7 +275,9 @@ scenario_store_delete(void *unused)
         rc = log_delete(&world.log);
     torture_pause();
     int after = world.store ? log_remove(world.store, &log_settings) : 0;
-    bool left = world.store && log_exists(world.store, &log_settings);
+    char *path = world.store ? log_folder(world.store, &log_settings) : NULL;
+    bool left = path && access(path, F_OK) == 0;
+    free(path);
     torture_resume();
     end(&world);
     return after < 0 || left ? 1 : rc;

@@ -1,23 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/cleaner/compaction_policy.h"
 
+#include "storage/cleaner/retention_policy.h"
+
 enum { ASKED = 3, OVERDUE = 2 }; /* more urgent than any ratio */
 
 static bool
-may_clean(const struct clean_rules *rules, const struct clean_segment *segment)
+may_clean(const struct clean_rules *rules, const struct store_facts *segment)
 {
-    return segment->next_offset <= rules->limit_offset && segment->newest_ms < rules->young_ms;
+    return segment->next_offset <= rules->limit_offset &&
+           retain_newest_ms(segment->max_timestamp, segment->closed_ms) < rules->young_ms;
 }
 
 /* Whether the oldest dirty segment has waited too long. */
 static bool
-is_overdue(const struct clean_rules *rules, const struct clean_segment *first)
+is_overdue(const struct clean_rules *rules, const struct store_facts *first)
 {
-    return first && first->first_timestamp < rules->overdue_ms;
+    return first && retain_newest_ms(first->first_timestamp, first->closed_ms) < rules->overdue_ms;
 }
 
 static void
-judge(const struct clean_rules *rules, bool overdue, bool any, struct clean_verdict *verdict)
+judge(const struct clean_rules *rules, bool overdue, bool any, struct store_dirt *verdict)
 {
     int64_t all = verdict->clean_bytes + verdict->dirty_bytes;
     double ratio = all > 0 ? (double)verdict->dirty_bytes / (double)all : 0;
@@ -34,11 +37,11 @@ judge(const struct clean_rules *rules, bool overdue, bool any, struct clean_verd
 }
 
 void
-clean_assess(const struct clean_rules *rules, const struct clean_segment *segments, size_t count,
-    struct clean_verdict *verdict)
+clean_assess(const struct clean_rules *rules, const struct store_facts *segments, size_t count,
+    struct store_dirt *verdict)
 {
-    *verdict = (struct clean_verdict){.end_offset = rules->clean_offset};
-    const struct clean_segment *first = NULL;
+    *verdict = (struct store_dirt){.end_offset = rules->clean_offset};
+    const struct store_facts *first = NULL;
     size_t i = 0;
     if (!rules->compact)
         return;

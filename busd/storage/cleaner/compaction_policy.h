@@ -11,6 +11,8 @@
 #ifndef STORAGE_CLEANER_COMPACTION_POLICY_H
 #define STORAGE_CLEANER_COMPACTION_POLICY_H
 
+#include "storage/cleaner/policy.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -25,26 +27,9 @@ struct clean_rules {
     int64_t limit_offset; /* a segment that reaches beyond is not touched */
 };
 
-/** A closed segment. */
-struct clean_segment {
-    int64_t base_offset;
-    int64_t next_offset;     /* of the segment behind */
-    int64_t bytes;           /* of batches */
-    int64_t first_timestamp; /* of its first batch, as retain_newest_ms() */
-    int64_t newest_ms;       /* of its records, as retain_newest_ms() */
-};
-
-struct clean_verdict {
-    bool due;
-    double urgency;     /* of those that are due, the largest goes first */
-    int64_t end_offset; /* the dirty part ends here; clean_offset when there is none */
-    int64_t clean_bytes;
-    int64_t dirty_bytes;
-};
-
 /** Looks at the closed segments of a partition, the oldest first. */
-void clean_assess(const struct clean_rules *rules, const struct clean_segment *segments,
-    size_t count, struct clean_verdict *verdict);
+void clean_assess(const struct clean_rules *rules, const struct store_facts *segments, size_t count,
+    struct store_dirt *verdict);
 
 /** When a deletion that is seen for the first time at `now_ms` may go: Kafka's delete horizon. */
 int64_t clean_horizon_ms(int64_t now_ms, int64_t delete_retention_ms);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What retention and compaction ask the rules of busd/core, which lie beside this folder: the upper
- * floors fill the table.
+ * The settings and statistics from which the retention and compaction policies decide, and the
+ * result of the compaction policy.
  */
 #ifndef STORAGE_CLEANER_POLICY_H
 #define STORAGE_CLEANER_POLICY_H
@@ -50,20 +50,6 @@ struct store_dirt {
     int64_t clean_bytes, dirty_bytes;
     int64_t horizon_ms; /* for deletions that are seen for the first time */
     int64_t passed_ms;  /* delete horizons up to here have passed */
-};
-
-/** The table. Called by the keeper. NULL members: nothing is removed, nothing is compacted. */
-struct store_rules {
-    /** How many of the closed segments go, the oldest first. */
-    size_t (*retain)(
-        void *context, const struct log_rules *rules, const struct store_facts_log *log);
-    /** Whether and how far the partition is to be compacted. */
-    void (*assess)(void *context, const struct log_rules *rules, const struct store_facts_log *log,
-        struct store_dirt *dirt);
-    /** What carries a time below the result is at least `span_ms` old, whatever the wall clock did
-     * meanwhile; INT64_MIN: nothing is. */
-    int64_t (*past)(void *context, int64_t span_ms);
-    void *context;
 };
 
 /** The settings of busd that go with them. */

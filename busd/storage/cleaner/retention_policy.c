@@ -10,7 +10,7 @@ retain_newest_ms(int64_t max_timestamp, int64_t closed_ms)
 }
 
 static bool
-is_over(const struct retain_rules *rules, const struct retain_segment *segment, int64_t total_bytes)
+is_over(const struct retain_rules *rules, const struct store_facts *segment, int64_t total_bytes)
 {
     if (segment->next_offset > rules->limit_offset)
         return false;
@@ -24,7 +24,7 @@ is_over(const struct retain_rules *rules, const struct retain_segment *segment, 
 }
 
 size_t
-retain_count(const struct retain_rules *rules, const struct retain_segment *segments, size_t count,
+retain_count(const struct retain_rules *rules, const struct store_facts *segments, size_t count,
     int64_t total_bytes)
 {
     size_t gone = 0;

@@ -10,6 +10,8 @@
 #ifndef STORAGE_CLEANER_RETENTION_POLICY_H
 #define STORAGE_CLEANER_RETENTION_POLICY_H
 
+#include "storage/cleaner/policy.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -25,14 +27,6 @@ struct retain_rules {
     int64_t limit_offset;     /* what reaches beyond stays in any case */
 };
 
-/** A closed segment. */
-struct retain_segment {
-    int64_t next_offset;   /* of the segment behind */
-    int64_t bytes;         /* of batches */
-    int64_t max_timestamp; /* of its records, ms; -1 none, or not known */
-    int64_t closed_ms;     /* when its file was written last */
-};
-
 /** The time of the newest record of a segment, as far as it can be believed. */
 int64_t retain_newest_ms(int64_t max_timestamp, int64_t closed_ms);
 
@@ -40,7 +34,7 @@ int64_t retain_newest_ms(int64_t max_timestamp, int64_t closed_ms);
  * How many of the `count` closed segments go, the oldest first. `total_bytes` is the size of the
  * partition, the segment being written included.
  */
-size_t retain_count(const struct retain_rules *rules, const struct retain_segment *segments,
+size_t retain_count(const struct retain_rules *rules, const struct store_facts *segments,
     size_t count, int64_t total_bytes);
 
 #endif

@@ -315,14 +315,10 @@ store_close(struct store **store)
     free(old);
 }
 
-const char *
-store_topics_path(const struct store *store)
-{
-    return store->topics;
-}
-
 int64_t
-rules_past(const struct store_rules *rules, int64_t span_ms)
+age_cutoff(const struct age_clock *clock, int64_t age_ms)
 {
-    return rules->past ? rules->past(rules->context, span_ms) : clock_wall_ms() - span_ms;
+    if (age_ms < 0)
+        return INT64_MIN;
+    return clock->cutoff ? clock->cutoff(clock->context, age_ms) : clock_wall_ms() - age_ms;
 }

@@ -45,6 +45,20 @@ struct store_checkpoints {
     void *context;
 };
 
+/** The clock by which records and files age. Tests replace it. */
+struct age_clock {
+    /** Implements age_cutoff(). If NULL, the wall clock is used and assumed never to jump. */
+    int64_t (*cutoff)(void *context, int64_t age_ms);
+    void *context;
+};
+
+/**
+ * Returns a timestamp such that anything with a lower timestamp is at least `age_ms` old, even if
+ * the wall clock has jumped. Returns INT64_MIN if nothing can be that old or `age_ms` is negative.
+ * Thread: any. Blocks: for the disk, when a jump must be recorded.
+ */
+int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
+
 struct store_options {
     const char *data;                     /* the data folder; created when missing; copied */
     struct store_checkpoints checkpoints; /* copied */
@@ -61,7 +75,7 @@ struct store_options {
      * May be NULL. */
     void (*wake_remover)(void *context);
     void *context;
-    struct store_rules rules;       /* copied */
+    struct age_clock clock;         /* copied */
     int64_t append_lock_timeout_ms; /* a lock held longer without progress is taken away */
 };
 
@@ -75,9 +89,6 @@ int store_open(const struct store_options *options, struct store **store);
 /** Closes the folder and nulls the pointer. Every log was closed and no pass is running. */
 void store_close(struct store **store);
 
-/** The folder of disk topics, "<data>/topics". Borrowed. */
-const char *store_topics_path(const struct store *store);
-
 /**
  * Remover: frees removed segments that nobody has open any more (storage/log/trash.h), also those
  * that an earlier busd has left. *again_ms: in how many ms to call it again, -1 not before
@@ -85,8 +96,5 @@ const char *store_topics_path(const struct store *store);
  * disk.
  */
 int store_empty_trash(struct store *store, int64_t *again_ms);
-
-/** past() of the table; where there is none the wall clock is believed. */
-int64_t rules_past(const struct store_rules *rules, int64_t span_ms);
 
 #endif

@@ -103,7 +103,7 @@ static bool
 is_recent(const struct store *store, const struct stat *status)
 {
     int64_t changed_ms = (int64_t)status->st_ctime * 1000;
-    return changed_ms >= rules_past(&store->options.rules, PATIENCE_MS);
+    return changed_ms >= age_cutoff(&store->options.clock, PATIENCE_MS);
 }
 
 static bool

@@ -5,8 +5,6 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/control.h"
-#include "storage/cleaner/compaction_policy.h"
-#include "storage/cleaner/retention_policy.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -185,82 +183,10 @@ past(void *context, int64_t span_ms)
     return border;
 }
 
-static size_t
-retain(void *context, const struct log_rules *rules, const struct store_facts_log *log)
+struct age_clock
+clock_monitor_age_clock(struct upkeep *upkeep)
 {
-    struct retain_rules limits = {.remove = rules->remove,
-        .before_ms = past(context, rules->retention_ms),
-        .retention_bytes = rules->retention_bytes,
-        .log_start_offset = log->log_start_offset,
-        .limit_offset = log->limit_offset};
-    struct retain_segment *segments = calloc(log->count + 1, sizeof *segments);
-    if (!segments)
-        return 0;
-    for (size_t i = 0; i < log->count; i++)
-        segments[i] = (struct retain_segment){.next_offset = log->segments[i].next_offset,
-            .bytes = log->segments[i].bytes,
-            .max_timestamp = log->segments[i].max_timestamp,
-            .closed_ms = log->segments[i].closed_ms};
-    size_t count = retain_count(&limits, segments, log->count, log->total_bytes);
-    free(segments);
-    return count;
-}
-
-static void
-judge(const struct clean_rules *limits, const struct store_facts_log *log, struct store_dirt *dirt)
-{
-    struct clean_segment *segments = calloc(log->count + 1, sizeof *segments);
-    struct clean_verdict verdict;
-    if (!segments)
-        return;
-    for (size_t i = 0; i < log->count; i++)
-        segments[i] = (struct clean_segment){.base_offset = log->segments[i].base_offset,
-            .next_offset = log->segments[i].next_offset,
-            .bytes = log->segments[i].bytes,
-            .first_timestamp =
-                retain_newest_ms(log->segments[i].first_timestamp, log->segments[i].closed_ms),
-            .newest_ms =
-                retain_newest_ms(log->segments[i].max_timestamp, log->segments[i].closed_ms)};
-    clean_assess(limits, segments, log->count, &verdict);
-    free(segments);
-    dirt->due = verdict.due;
-    dirt->urgency = verdict.urgency;
-    dirt->end_offset = verdict.end_offset;
-    dirt->clean_bytes = verdict.clean_bytes;
-    dirt->dirty_bytes = verdict.dirty_bytes;
-}
-
-/* A horizon was set so long before it passes; by the clock of then. */
-static int64_t
-passed_ms(struct upkeep *upkeep, int64_t delete_retention_ms)
-{
-    int64_t border = past(upkeep, delete_retention_ms);
-    return border == INT64_MIN ? INT64_MIN : clean_horizon_ms(border, delete_retention_ms);
-}
-
-static void
-assess(void *context, const struct log_rules *rules, const struct store_facts_log *log,
-    struct store_dirt *dirt)
-{
-    struct upkeep *upkeep = context;
-    struct clean_rules limits = {.compact = rules->compact,
-        .asked = log->asked,
-        .dirty_ratio = rules->dirty_ratio,
-        .young_ms = rules->min_lag_ms > 0 ? past(upkeep, rules->min_lag_ms) : INT64_MAX,
-        .overdue_ms = past(upkeep, rules->max_lag_ms),
-        .clean_offset = log->clean_offset,
-        .limit_offset = log->limit_offset};
-    *dirt = (struct store_dirt){.end_offset = log->clean_offset,
-        .horizon_ms = clean_horizon_ms(clock_wall_ms(), rules->delete_retention_ms),
-        .passed_ms = passed_ms(upkeep, rules->delete_retention_ms)};
-    judge(&limits, log, dirt);
-}
-
-struct store_rules
-upkeep_rules(struct upkeep *upkeep)
-{
-    return (struct store_rules){
-        .retain = retain, .assess = assess, .past = past, .context = upkeep};
+    return (struct age_clock){.cutoff = past, .context = upkeep};
 }
 
 struct store_upkeep

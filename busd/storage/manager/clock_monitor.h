@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The rules of retention and compaction, put between busd/core, which has them, and busd/store,
- * which carries them out; and the eye on the wall clock that both go by.
+ * Detects jumps of the wall clock, so that retention and compaction do not treat them as age.
  *
  * The jumps of the clock are kept in <data>/clock, so that a restart does not forget them:
  *
@@ -13,7 +12,7 @@
 
 #include "config/settings.h"
 #include "storage/cleaner/clock_jump.h"
-#include "storage/cleaner/policy.h"
+#include "storage/log/data_dir.h"
 
 #include <pthread.h>
 #include <stdint.h>
@@ -37,8 +36,8 @@ void upkeep_fini(struct upkeep *upkeep);
  */
 void upkeep_look(struct upkeep *upkeep);
 
-/** The table for the store; borrows `upkeep`. */
-struct store_rules upkeep_rules(struct upkeep *upkeep);
+/** Returns a clock that compensates for the jumps seen by the monitor, which it borrows. */
+struct age_clock clock_monitor_age_clock(struct upkeep *upkeep);
 
 /** The settings of busd that the store goes by. */
 struct store_upkeep upkeep_settings(const struct settings *settings);

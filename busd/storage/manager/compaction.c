@@ -2,6 +2,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "storage/cleaner/compaction_policy.h"
 #include "storage/manager/manager_internal.h"
 
 #include <errno.h>
@@ -58,7 +59,7 @@ fill_settings(struct clean_job *job, const struct log *log, const struct store_u
     job->segment_bytes = log->options.segment_bytes;
     job->reserve_bytes = memory ? 0 : log->options.preallocate_bytes;
     job->map_bytes = upkeep->dedupe_bytes;
-    job->filter.producer_before_ms = rules_past(&log->store->options.rules, upkeep->producer_ms);
+    job->filter.producer_before_ms = age_cutoff(&log->store->options.clock, upkeep->producer_ms);
     job->rate = upkeep->bytes_per_second_max > 0 ? upkeep->bytes_per_second_max : INT64_MAX;
     job->busy_rate = upkeep->busy_bytes_per_second;
     job->pace = &log->store->pace;
@@ -197,10 +198,32 @@ is_better(const struct choice *choice, const struct store_dirt *dirt, bool rests
     return rests == choice->rests ? dirt->urgency > choice->urgency : choice->rests;
 }
 
+struct store_dirt
+compaction_evaluate(
+    const struct age_clock *clock, const struct log_rules *rules, const struct store_facts_log *log)
+{
+    struct clean_rules limits = {.compact = rules->compact,
+        .asked = log->asked,
+        .dirty_ratio = rules->dirty_ratio,
+        .young_ms = rules->min_lag_ms > 0 ? age_cutoff(clock, rules->min_lag_ms) : INT64_MAX,
+        .overdue_ms = age_cutoff(clock, rules->max_lag_ms),
+        .clean_offset = log->clean_offset,
+        .limit_offset = log->limit_offset};
+    struct store_dirt range;
+    clean_assess(&limits, log->segments, log->count, &range);
+    int64_t now_ms = age_cutoff(clock, 0);
+    range.horizon_ms = clean_horizon_ms(now_ms, rules->delete_retention_ms);
+    /* A delete horizon was set delete.retention.ms in advance, by the wall clock of that time. */
+    int64_t cutoff_ms = age_cutoff(clock, rules->delete_retention_ms);
+    range.passed_ms = cutoff_ms == INT64_MIN
+                          ? INT64_MIN
+                          : clean_horizon_ms(cutoff_ms, rules->delete_retention_ms);
+    return range;
+}
+
 static void
 look_at(struct choice *choice, struct log *log)
 {
-    const struct store_rules *rules = &log->store->options.rules;
     struct log_facts facts;
     struct store_dirt dirt = {0};
     if (log_collect_facts(log, &facts) < 0)
@@ -208,7 +231,7 @@ look_at(struct choice *choice, struct log *log)
     facts.log.limit_offset = limit_of(log);
     bool followed = is_enough(&facts, followed_offset(&facts));
     if (followed && is_enough(&facts, facts.log.limit_offset)) {
-        rules->assess(rules->context, &facts.rules, &facts.log, &dirt);
+        dirt = compaction_evaluate(&log->store->options.clock, &facts.rules, &facts.log);
         note_dirt(log, &facts, &dirt);
         if (dirt.due && is_better(choice, &dirt, rests(log, &facts))) {
             /* Of a producer's batches it leaves the last one only. */
@@ -316,7 +339,7 @@ clean_choose(struct store *store)
     pthread_mutex_lock(&store->cleaning);
     bool busy = store->job != NULL;
     pthread_mutex_unlock(&store->cleaning);
-    if (busy || !choice.upkeep.clean || !store->options.rules.assess ||
+    if (busy || !choice.upkeep.clean ||
         atomic_load_explicit(&store->stopping, memory_order_relaxed))
         return;
     /* Acq_rel: pairs with whoever asks. */

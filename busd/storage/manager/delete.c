@@ -11,15 +11,6 @@
 #include <string.h>
 #include <unistd.h>
 
-bool
-log_exists(struct store *store, const struct log_options *options)
-{
-    char *folder = log_folder(store, options);
-    bool exists = folder && access(folder, F_OK) == 0;
-    free(folder);
-    return exists;
-}
-
 /* The folder gets another name first, in one step: a crash leaves nothing half deleted behind it
  * that could be taken for a partition. */
 static int

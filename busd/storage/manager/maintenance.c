@@ -36,7 +36,7 @@ old_before_ms(struct log *log)
     pthread_mutex_lock(&log->mutex);
     int64_t segment_ms = log_segment_ms(&log->options, segments_active(log)->base_offset);
     pthread_mutex_unlock(&log->mutex);
-    return segment_ms > 0 ? rules_past(&log->store->options.rules, segment_ms) : INT64_MIN;
+    return segment_ms > 0 ? age_cutoff(&log->store->options.clock, segment_ms) : INT64_MIN;
 }
 
 /* Whether the active segment has held records for so long, or somebody wants it compacted or
@@ -181,7 +181,7 @@ prune(struct log *log)
     if (log->pruned_ms > 0 && now_ms - log->pruned_ms < PRUNE_S * 1000)
         return;
     log->pruned_ms = now_ms;
-    if (cut_prune(log->folder, &log->store->options.rules) < 0)
+    if (cut_prune(log->folder, &log->store->options.clock) < 0)
         trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
 }
 

@@ -34,9 +34,6 @@ int log_delete(struct log **log);
 /** New settings; `topic`, `topic_id`, `partition` and SHM_FLAG_MEMORY are ignored. Short. */
 void log_configure(struct log *log, const struct log_options *options);
 
-/** Whether anything of the partition exists on disk, open or not. */
-bool log_exists(struct store *store, const struct log_options *options);
-
 /** Outcome of log_set_start(): busd is at work on the log; come back in LOG_RETRY_MS. */
 enum { LOG_START_LATER = 1 };
 

@@ -78,4 +78,8 @@ bool clean_waits(struct log *log);
 /** Does the keeper's part of the log's job, and what of a swap was left undone. */
 int clean_serve(struct log *log);
 
+/** Applies the compaction policy to a log at the current time of `clock`. Needs no lock. */
+struct store_dirt compaction_evaluate(const struct age_clock *clock, const struct log_rules *rules,
+    const struct store_facts_log *log);
+
 #endif

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "record/batch_header.h"
+#include "storage/cleaner/retention_policy.h"
 #include "storage/log/trash.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -223,8 +224,7 @@ is_time(struct log *log)
     int64_t delay_ms = store->upkeep.retention_delay_ms;
     pthread_mutex_unlock(&store->mutex);
     bool early = now_ms - store->opened_ms < (delay_ms < every_ms ? delay_ms : every_ms);
-    if (every_ms <= 0 || !store->options.rules.retain || early ||
-        (log->retained_ms >= 0 && now_ms - log->retained_ms < every_ms))
+    if (every_ms <= 0 || early || (log->retained_ms >= 0 && now_ms - log->retained_ms < every_ms))
         return false;
     log->retained_ms = now_ms;
     return true;
@@ -237,7 +237,7 @@ is_expired(struct log *log, const struct log_rules *rules)
 {
     if (!rules->remove || rules->retention_ms < 0)
         return false;
-    int64_t before_ms = rules_past(&log->store->options.rules, rules->retention_ms);
+    int64_t before_ms = age_cutoff(&log->store->options.clock, rules->retention_ms);
     int64_t now_ms = clock_wall_ms();
     pthread_mutex_lock(&log->mutex);
     const struct segment *active = segments_active(log);
@@ -256,7 +256,6 @@ is_expired(struct log *log, const struct log_rules *rules)
 static int
 apply_rules(struct log *log)
 {
-    const struct store_rules *rules = &log->store->options.rules;
     struct log_facts facts;
     generation_trim(log);
     int rc = log_collect_facts(log, &facts);
@@ -264,7 +263,12 @@ apply_rules(struct log *log)
         return rc;
     if (log->options.flags & SHM_FLAG_REPLICATED)
         facts.log.limit_offset = log->high_watermark;
-    size_t count = rules->retain(rules->context, &facts.rules, &facts.log);
+    struct retain_rules limits = {.remove = facts.rules.remove,
+        .before_ms = age_cutoff(&log->store->options.clock, facts.rules.retention_ms),
+        .retention_bytes = facts.rules.retention_bytes,
+        .log_start_offset = facts.log.log_start_offset,
+        .limit_offset = facts.log.limit_offset};
+    size_t count = retain_count(&limits, facts.segments, facts.log.count, facts.log.total_bytes);
     if (facts.partial && count == facts.log.count)
         log->retained_ms = -1; /* the next pass knows more */
     if (count > 0) {
@@ -301,10 +305,10 @@ is_old(const struct store *store, const struct log_options *options, int64_t bas
 {
     const struct log_rules *rules = &options->rules;
     int64_t segment_ms = log_segment_ms(options, base_offset);
-    if (segment_ms > 0 && files_born_ms(path) < rules_past(&store->options.rules, segment_ms))
+    if (segment_ms > 0 && files_born_ms(path) < age_cutoff(&store->options.clock, segment_ms))
         return true;
     return rules->remove && rules->retention_ms >= 0 &&
-           files_changed_ms(path) < rules_past(&store->options.rules, rules->retention_ms);
+           files_changed_ms(path) < age_cutoff(&store->options.clock, rules->retention_ms);
 }
 
 /* Whether an only segment is old, and has records. */

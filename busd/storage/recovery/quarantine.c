@@ -145,11 +145,11 @@ must_go(const struct piece *piece, size_t newer, int64_t newer_bytes, const stru
 }
 
 int
-cut_prune(const char *folder, const struct store_rules *rules)
+cut_prune(const char *folder, const struct age_clock *clock)
 {
     struct pieces pieces = {0};
     const struct borders borders = {
-        rules_past(rules, DAYS_MAX * DAY_MS), rules_past(rules, DAYS_MIN * DAY_MS)};
+        age_cutoff(clock, DAYS_MAX * DAY_MS), age_cutoff(clock, DAYS_MIN * DAY_MS)};
     int rc = files_each_name(folder, collect, &pieces);
     if (pieces.count > 1)
         qsort(pieces.all, pieces.count, sizeof *pieces.all, newest_first);

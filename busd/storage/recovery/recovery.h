@@ -62,7 +62,7 @@ int cut_path(const char *folder, int64_t base_offset, char **path);
 int cut_segment(const char *folder, int64_t base_offset);
 
 /** Removes what was set aside long ago, and the oldest of what takes up too much space: see
- * shmbus-format(7). The rules say how old it is. */
-int cut_prune(const char *folder, const struct store_rules *rules);
+ * shmbus-format(7). `clock` gives their age. */
+int cut_prune(const char *folder, const struct age_clock *clock);
 
 #endif

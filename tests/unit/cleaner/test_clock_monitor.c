@@ -4,6 +4,7 @@
 #include "storage/manager/clock_monitor.h"
 
 #include "base/clock.h"
+#include "storage/manager/manager_internal.h"
 #include "unit/unit.h"
 
 #include <stdio.h>
@@ -17,7 +18,7 @@ static struct store_dirt
 assess_file(
     struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms, int64_t closed_ms)
 {
-    const struct store_rules rules = upkeep_rules(upkeep);
+    const struct age_clock clock = clock_monitor_age_clock(upkeep);
     const struct store_facts segment = {.next_offset = 10,
         .bytes = 1000,
         .max_timestamp = newest_ms,
@@ -25,9 +26,7 @@ assess_file(
         .closed_ms = closed_ms};
     const struct store_facts_log log = {
         .segments = &segment, .count = 1, .total_bytes = 1000, .limit_offset = INT64_MAX};
-    struct store_dirt dirt;
-    rules.assess(rules.context, limits, &log, &dirt);
-    return dirt;
+    return compaction_evaluate(&clock, limits, &log);
 }
 
 static struct store_dirt
@@ -40,7 +39,7 @@ assess(struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms)
 static void
 test_compaction(void)
 {
-    char folder[] = "/tmp/shmbus-upkeep-XXXXXX";
+    char folder[] = "/tmp/shmbus-clock-XXXXXX";
     struct upkeep upkeep;
     const struct log_rules lazy = {.compact = true,
         .retention_ms = -1,

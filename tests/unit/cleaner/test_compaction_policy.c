@@ -7,7 +7,7 @@ enum { COUNT = 4 };
 
 /* Segments of ten offsets and a hundred bytes each; their times are 1000, 2000, … */
 static void
-fill(struct clean_rules *rules, struct clean_segment segments[COUNT])
+fill(struct clean_rules *rules, struct store_facts segments[COUNT])
 {
     *rules = (struct clean_rules){.compact = true,
         .dirty_ratio = 0.5,
@@ -15,17 +15,18 @@ fill(struct clean_rules *rules, struct clean_segment segments[COUNT])
         .overdue_ms = INT64_MIN,
         .limit_offset = INT64_MAX};
     for (int i = 0; i < COUNT; i++)
-        segments[i] = (struct clean_segment){.base_offset = 10 * i,
+        segments[i] = (struct store_facts){.base_offset = 10 * i,
             .next_offset = 10 * (i + 1),
             .bytes = 100,
             .first_timestamp = 1000 * (i + 1) - 500,
-            .newest_ms = 1000 * (i + 1)};
+            .max_timestamp = 1000 * (i + 1),
+            .closed_ms = 1000 * (i + 1)};
 }
 
-static struct clean_verdict
-assess(const struct clean_rules *rules, const struct clean_segment segments[COUNT])
+static struct store_dirt
+assess(const struct clean_rules *rules, const struct store_facts segments[COUNT])
 {
-    struct clean_verdict verdict;
+    struct store_dirt verdict;
     clean_assess(rules, segments, COUNT, &verdict);
     return verdict;
 }
@@ -34,9 +35,9 @@ static void
 test_policy(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
-    struct clean_verdict verdict = assess(&rules, segments);
+    struct store_dirt verdict = assess(&rules, segments);
     CU_ASSERT_TRUE(verdict.due);
     CU_ASSERT_EQUAL(verdict.end_offset, 40);
     CU_ASSERT_EQUAL(verdict.dirty_bytes, 400);
@@ -50,12 +51,12 @@ static void
 test_ratio(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.clean_offset = 20;
     CU_ASSERT_FALSE(assess(&rules, segments).due);
     rules.dirty_ratio = 0.499;
-    struct clean_verdict verdict = assess(&rules, segments);
+    struct store_dirt verdict = assess(&rules, segments);
     CU_ASSERT_TRUE(verdict.due);
     CU_ASSERT_EQUAL(verdict.clean_bytes, 200);
     CU_ASSERT_EQUAL(verdict.dirty_bytes, 200);
@@ -72,10 +73,10 @@ static void
 test_inside_a_segment(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.clean_offset = 25;
-    struct clean_verdict verdict = assess(&rules, segments);
+    struct store_dirt verdict = assess(&rules, segments);
     CU_ASSERT_EQUAL(verdict.clean_bytes, 200);
     CU_ASSERT_EQUAL(verdict.end_offset, 40);
 }
@@ -84,14 +85,14 @@ static void
 test_young(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.young_ms = 2000;
     CU_ASSERT_EQUAL(assess(&rules, segments).end_offset, 10);
     rules.young_ms = 2001;
     CU_ASSERT_EQUAL(assess(&rules, segments).end_offset, 20);
     /* What lies behind a young segment waits as well. */
-    segments[0].newest_ms = 5000;
+    segments[0].max_timestamp = 5000;
     CU_ASSERT_EQUAL(assess(&rules, segments).end_offset, 0);
     CU_ASSERT_FALSE(assess(&rules, segments).due);
     /* Who asks does not break the promise. */
@@ -103,7 +104,7 @@ static void
 test_limit(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.limit_offset = 30;
     CU_ASSERT_EQUAL(assess(&rules, segments).end_offset, 30);
@@ -115,13 +116,13 @@ static void
 test_overdue(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.clean_offset = 30;
     rules.overdue_ms = 3500;
     CU_ASSERT_FALSE(assess(&rules, segments).due);
     rules.overdue_ms = 3501;
-    struct clean_verdict verdict = assess(&rules, segments);
+    struct store_dirt verdict = assess(&rules, segments);
     CU_ASSERT_TRUE(verdict.due);
     CU_ASSERT_TRUE(verdict.urgency > 1);
 }
@@ -130,11 +131,11 @@ static void
 test_asked(void)
 {
     struct clean_rules rules;
-    struct clean_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.clean_offset = 40;
     rules.asked = true;
-    struct clean_verdict verdict = assess(&rules, segments);
+    struct store_dirt verdict = assess(&rules, segments);
     CU_ASSERT_TRUE(verdict.due);
     CU_ASSERT_TRUE(verdict.urgency > 2);
     clean_assess(&rules, segments, 0, &verdict);

@@ -339,12 +339,12 @@ test_closed_log_and_the_clock(void)
     clean_world_append_key(&world, 1, 100);
     struct store *store = world.fixture.store;
     world.fixture.options.segment_ms = 1;
-    store->options.rules.past = nothing_is_old;
+    store->options.clock.cutoff = nothing_is_old;
     while (clock_wall_ms() <=
            files_born_ms(fixture_path(&world.fixture, "00000000000000000000.log")) + 1)
         continue;
     CU_ASSERT_FALSE(log_is_due(store, &world.fixture.options));
-    store->options.rules.past = all_is_old;
+    store->options.clock.cutoff = all_is_old;
     CU_ASSERT_TRUE(log_is_due(store, &world.fixture.options));
     clean_world_fini(&world);
 }

@@ -8,12 +8,12 @@ enum { COUNT = 5, BYTES = 100 };
 
 /* Segments of ten offsets and a hundred bytes each; their times are 1000, 2000, … */
 static void
-fill(struct retain_rules *rules, struct retain_segment segments[COUNT])
+fill(struct retain_rules *rules, struct store_facts segments[COUNT])
 {
     *rules = (struct retain_rules){
         .remove = true, .before_ms = INT64_MIN, .retention_bytes = -1, .limit_offset = INT64_MAX};
     for (int i = 0; i < COUNT; i++)
-        segments[i] = (struct retain_segment){.next_offset = 10 * (i + 1),
+        segments[i] = (struct store_facts){.next_offset = 10 * (i + 1),
             .bytes = BYTES,
             .max_timestamp = 1000 * (i + 1),
             .closed_ms = 1000 * (i + 1)};
@@ -23,7 +23,7 @@ static void
 test_nothing(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
     CU_ASSERT_EQUAL(retain_count(&rules, segments, 0, 30), 0);
@@ -33,7 +33,7 @@ static void
 test_age(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.before_ms = 3000;
     CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 2);
@@ -49,7 +49,7 @@ static void
 test_oldest_first(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     segments[1].max_timestamp = segments[1].closed_ms = 9000;
     rules.before_ms = 5000;
@@ -60,7 +60,7 @@ static void
 test_future(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     /* A producer whose clock is wrong by years keeps nothing alive. */
     segments[0].max_timestamp = INT64_MAX;
@@ -78,7 +78,7 @@ static void
 test_size(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.retention_bytes = ALL;
     CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
@@ -95,7 +95,7 @@ static void
 test_both(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.before_ms = 2500;
     rules.retention_bytes = ALL - BYTES;
@@ -108,7 +108,7 @@ static void
 test_bounds(void)
 {
     struct retain_rules rules;
-    struct retain_segment segments[COUNT];
+    struct store_facts segments[COUNT];
     fill(&rules, segments);
     rules.remove = false;
     rules.log_start_offset = 29;

@@ -225,12 +225,12 @@ test_set_aside_and_the_clock(void)
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     set_aside(&fixture, 0, 20, 300 * 24);
-    fixture.store->options.rules.past = past_a_jump;
+    fixture.store->options.clock.cutoff = past_a_jump;
     for (int turn = 0; turn < 2; turn++) {
         fixture.log->pruned_ms = 0; /* it is time to look */
         fixture_serve(&fixture);
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), turn == 0 ? 20 : 0);
-        fixture.store->options.rules.past = NULL;
+        fixture.store->options.clock.cutoff = NULL;
     }
     fixture_fini(&fixture);
 }

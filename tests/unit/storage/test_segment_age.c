@@ -54,6 +54,7 @@ test_age_of_what_is_opened(void)
     clean_world_append_key(&world, 1, 300);
     /* A full one would have no space to give back, neither now nor later. */
     world.fixture.options.segment_ms = 1;
+    world.fixture.store->options.clock.cutoff = NULL; /* the wall clock, until the restart */
     log_configure(world.fixture.log, &world.fixture.options);
     while (world.fixture.log->count < 2)
         clean_world_serve(&world);

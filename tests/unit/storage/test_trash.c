@@ -144,7 +144,7 @@ test_slow_reader(void)
     begin(&scene);
     int reader = open(fixture_path(&scene.world.fixture, first), O_RDONLY | O_CLOEXEC);
     retain_nothing(&scene);
-    scene.world.fixture.store->options.rules.past = all_is_old;
+    scene.world.fixture.store->options.clock.cutoff = all_is_old;
     CU_ASSERT(empty(&scene));
     CU_ASSERT(is_whole(&scene, 0));
     close(reader);
@@ -160,7 +160,7 @@ test_other_name(void)
     CU_ASSERT_EQUAL(link(fixture_path(&scene.world.fixture, first), backup), 0);
     retain_nothing(&scene);
     CU_ASSERT_FALSE(empty(&scene));
-    scene.world.fixture.store->options.rules.past = all_is_old;
+    scene.world.fixture.store->options.clock.cutoff = all_is_old;
     CU_ASSERT(empty(&scene));
     CU_ASSERT(is_whole(&scene, 1));
     free(backup);
