@@ -30,10 +30,13 @@ libbase_la_SOURCES = \
 	libbus/base/cpu.h \
 	libbus/base/err.c \
 	libbus/base/err.h \
+	libbus/base/file.c \
+	libbus/base/file.h \
 	libbus/base/hash.c \
 	libbus/base/hash.h \
 	libbus/base/heap.c \
 	libbus/base/heap.h \
+	libbus/base/hex.h \
 	libbus/base/list.h \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \

@@ -9,6 +9,8 @@
  *     end <CRC-32C of all lines above, 8 hex digits>
  */
 #include "base/buf.h"
+#include "base/file.h"
+#include "base/hex.h"
 #include "base/programs.h"
 #include "base/trace.h"
 #include "metastore/env.h"
@@ -31,30 +33,13 @@ enum {
     END_LINE_BYTES = 13, /* "end 01234567\n" */
 };
 
-static void put_text(struct buf *out, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-
-static void
-put_text(struct buf *out, const char *format, ...)
-{
-    char line[128];
-    va_list args;
-    va_start(args, format);
-    int n = vsnprintf(line, sizeof line, format, args);
-    va_end(args);
-    if (n > 0)
-        buf_put(out, line, (size_t)n);
-}
-
 static void
 put_hex(struct buf *out, const void *bytes, size_t n)
 {
-    static const char digits[] = "0123456789abcdef";
-    const uint8_t *from = bytes;
-    char *to = (char *)buf_extend(out, 2 * n);
-    for (size_t i = 0; to && i < n; i++) {
-        to[2 * i] = digits[from[i] >> 4];
-        to[2 * i + 1] = digits[from[i] & 15];
+    char *to = (char *)buf_extend(out, HEX_BYTES(n));
+    if (to) {
+        hex_format(to, bytes, n);
+        out->length--; /* drop the NUL */
     }
 }
 
@@ -73,46 +58,23 @@ put_row(void *context, const struct meta_row *row)
 static int
 put_all(struct meta *meta, struct buf *out)
 {
-    put_text(out, "shmbus-metadata %d\n", BACKUP_FORM);
-    put_text(out, "cluster %s\ninstance ", meta->identity.cluster_id);
+    buf_printf(out, "shmbus-metadata %d\n", BACKUP_FORM);
+    buf_printf(out, "cluster %s\ninstance ", meta->identity.cluster_id);
     put_hex(out, meta->identity.instance_id, sizeof meta->identity.instance_id);
-    put_text(out, "\nnode %" PRId32 "\n", meta->identity.node_id);
+    buf_printf(out, "\nnode %" PRId32 "\n", meta->identity.node_id);
     int rc = meta_rows(meta, put_row, out);
     if (rc < 0)
         return rc;
-    put_text(out, "end %08" PRIx32 "\n", crc32c(out->data, out->length));
+    buf_printf(out, "end %08" PRIx32 "\n", crc32c(out->data, out->length));
     return buf_failed(out) ? err_no_memory() : 0;
 }
 
 static int
-write_all(int fd, const struct buf *content, const char *path)
-{
-    for (size_t done = 0; done < content->length;) {
-        ssize_t n = write(fd, content->data + done, content->length - done);
-        if (n < 0 && errno != EINTR)
-            return err_sys(errno, "writing %s", path);
-        done += n > 0 ? (size_t)n : 0;
-    }
-    return fdatasync(fd) == 0 ? 0 : err_sys(errno, "flushing %s", path);
-}
-
-/** Writes beside, then renames: whoever looks finds the old copy or the new one. */
-static int
 replace(const struct meta *meta, const struct buf *content)
 {
-    char path[PATH_BYTES_MAX], beside[PATH_BYTES_MAX];
+    char path[PATH_BYTES_MAX];
     snprintf(path, sizeof path, "%s/backup", meta->folder);
-    snprintf(beside, sizeof beside, "%s/backup.new", meta->folder);
-    int fd = open(beside, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0)
-        return err_sys(errno, "opening %s", beside);
-    int rc = write_all(fd, content, beside);
-    close(fd);
-    if (rc == 0 && rename(beside, path) < 0)
-        rc = err_sys(errno, "renaming %s", beside);
-    if (rc < 0)
-        unlink(beside);
-    return rc;
+    return file_replace(path, content->data, content->length, FILE_SYNC_ALL);
 }
 
 static int

@@ -3,6 +3,8 @@
 
 #include "base/err.h"
 
+#include <stdarg.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -78,4 +80,20 @@ bool
 buf_failed(const struct buf *buf)
 {
     return buf->failed;
+}
+
+void
+buf_printf(struct buf *buf, const char *format, ...)
+{
+    char *text;
+    va_list arguments;
+    va_start(arguments, format);
+    int n = vasprintf(&text, format, arguments);
+    va_end(arguments);
+    if (n < 0) {
+        buf->failed = true;
+        return;
+    }
+    buf_put(buf, text, (size_t)n);
+    free(text);
 }

@@ -36,6 +36,9 @@ void buf_put(struct buf *buf, const void *bytes, size_t n);
  */
 uint8_t *buf_extend(struct buf *buf, size_t n);
 
+/** Appends formatted text, without a terminating NUL. */
+void buf_printf(struct buf *buf, const char *format, ...) __attribute__((format(printf, 2, 3)));
+
 /** Whether a put has failed. */
 bool buf_failed(const struct buf *buf);
 

@@ -3,6 +3,8 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
+#include "base/hex.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
 
@@ -64,14 +66,6 @@ take_lock(struct store *store)
 }
 
 static int
-hex_value(char c)
-{
-    const char *digits = "0123456789abcdef";
-    const char *at = c ? strchr(digits, c) : NULL;
-    return at ? (int)(at - digits) : -1;
-}
-
-static int
 damaged_format(const struct store *store, const char *why)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
@@ -91,30 +85,9 @@ parse_format(struct store *store, const char *text)
         return err_set(BUS_ERR_DATA_VERSION,
             "the data folder %s has format %d, this busd knows up to %d: use a newer busd",
             store->data, version, STORE_FORMAT);
-    for (int i = 0; i < STORE_ID_BYTES && at > 0; i++) {
-        int high = hex_value(text[at + 2 * i]);
-        int low = high < 0 ? -1 : hex_value(text[at + 2 * i + 1]);
-        if (low < 0)
-            at = 0;
-        else
-            store->instance[i] = (uint8_t)(high << 4 | low);
-    }
-    if (version < 1 || at == 0)
+    if (version < 1 || at == 0 || !hex_parse(store->instance, text + at, STORE_ID_BYTES))
         return damaged_format(store, "it does not name the instance");
     return 0;
-}
-
-static int
-write_text(const char *path, const char *text)
-{
-    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0)
-        return err_sys(errno, "create %s", path);
-    int rc = 0;
-    if (write(fd, text, strlen(text)) != (ssize_t)strlen(text) || fsync(fd) < 0)
-        rc = err_sys(errno, "write %s", path);
-    close(fd);
-    return rc;
 }
 
 static int
@@ -123,20 +96,10 @@ create_format(struct store *store, const char *path)
     char text[FORMAT_TEXT_BYTES];
     if (getrandom(store->instance, STORE_ID_BYTES, 0) != STORE_ID_BYTES)
         return err_sys(errno, "get random bytes");
-    int n = snprintf(text, sizeof text, "shmbus-data %d\ninstance ", STORE_FORMAT);
-    for (int i = 0; i < STORE_ID_BYTES; i++)
-        n += snprintf(text + n, sizeof text - (size_t)n, "%02x", store->instance[i]);
-    snprintf(text + n, sizeof text - (size_t)n, "\n");
-    char *fresh = files_path(store->data, "format.new");
-    if (!fresh)
-        return err_no_memory();
-    int rc = write_text(fresh, text);
-    if (rc == 0 && rename(fresh, path) < 0)
-        rc = err_sys(errno, "rename %s", fresh);
-    if (rc == 0)
-        rc = files_sync_folder(store->data);
-    free(fresh);
-    return rc;
+    char hex[HEX_BYTES(STORE_ID_BYTES)];
+    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", STORE_FORMAT,
+        hex_format(hex, store->instance, STORE_ID_BYTES));
+    return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
 }
 
 static int
@@ -198,9 +161,8 @@ finish_deletions(const struct store *store)
 static int
 name_folders(struct store *store)
 {
-    char hex[2 * STORE_ID_BYTES + 1];
-    for (int i = 0; i < STORE_ID_BYTES; i++)
-        snprintf(hex + 2 * i, 3, "%02x", store->instance[i]);
+    char hex[HEX_BYTES(STORE_ID_BYTES)];
+    hex_format(hex, store->instance, STORE_ID_BYTES);
     if (asprintf(&store->memory, "/dev/shm/shmbus-%s", hex) < 0)
         store->memory = NULL;
     store->topics = files_path(store->data, "topics");

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/hex.h"
 #include "base/trace.h"
 #include "shm/append.h"
 #include "shm/guard.h"
@@ -20,11 +21,9 @@ void
 generation_name(
     const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES])
 {
-    char instance[2 * STORE_ID_BYTES + 1], topic[2 * STORE_ID_BYTES + 1];
-    for (int i = 0; i < STORE_ID_BYTES; i++) {
-        snprintf(instance + 2 * i, 3, "%02x", log->store->instance[i]);
-        snprintf(topic + 2 * i, 3, "%02x", log->options.topic_id[i]);
-    }
+    char instance[HEX_BYTES(STORE_ID_BYTES)], topic[HEX_BYTES(STORE_ID_BYTES)];
+    hex_format(instance, log->store->instance, STORE_ID_BYTES);
+    hex_format(topic, log->options.topic_id, STORE_ID_BYTES);
     int n = snprintf(name, GENERATION_NAME_BYTES, "/shmbus-%s-%s-%" PRId32 "-%" PRIu32 ".%s",
         instance, topic, log->options.partition, number, suffix);
     MUST(n > 0 && n < GENERATION_NAME_BYTES);

@@ -6,6 +6,7 @@
  *     <epoch> <start offset>
  */
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -158,32 +159,19 @@ epochs_load(struct log *log)
 }
 
 static int
-write_file(const char *path, const struct epoch *epochs, size_t count, bool sync)
-{
-    FILE *file = fopen(path, "we");
-    if (!file)
-        return err_sys(errno, "create %s", path);
-    fprintf(file, "0\n%zu\n", count);
-    for (size_t i = 0; i < count; i++)
-        fprintf(file, "%" PRId32 " %" PRId64 "\n", epochs[i].epoch, epochs[i].start_offset);
-    bool good = fflush(file) == 0 && !ferror(file) && (!sync || fsync(fileno(file)) == 0);
-    int rc = good ? 0 : err_sys(errno, "write %s", path);
-    if (fclose(file) != 0 && rc == 0)
-        rc = err_sys(errno, "write %s", path);
-    return rc;
-}
-
-static int
 replace_file(struct log *log, const struct epoch *epochs, size_t count)
 {
+    struct buf text;
+    buf_init(&text);
+    buf_printf(&text, "0\n%zu\n", count);
+    for (size_t i = 0; i < count; i++)
+        buf_printf(&text, "%" PRId32 " %" PRId64 "\n", epochs[i].epoch, epochs[i].start_offset);
     char *path = files_path(log->folder, file_name);
-    char *fresh = files_path(log->folder, "leader-epoch-checkpoint.new");
-    bool sync = !log->memory;
-    int rc = path && fresh ? write_file(fresh, epochs, count, sync) : err_no_memory();
-    if (rc == 0 && rename(fresh, path) < 0)
-        rc = err_sys(errno, "rename %s", fresh);
+    enum file_sync sync = log->memory ? FILE_SYNC_NONE : FILE_SYNC_ALL;
+    int rc = path && !buf_failed(&text) ? file_replace(path, text.data, text.length, sync)
+                                        : err_no_memory();
     free(path);
-    free(fresh);
+    buf_fini(&text);
     return rc;
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
 
@@ -344,7 +345,7 @@ room_names(struct log *log)
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && renamed && !log->memory)
-        rc = files_sync_folder(log->folder);
+        rc = file_sync_dir(log->folder);
     return rc;
 }
 

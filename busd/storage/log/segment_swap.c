@@ -12,6 +12,7 @@
  * ignored and removed, from then on it is finished, whatever happens in between.
  */
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/log_internal.h"
@@ -78,30 +79,14 @@ clean_load(struct log *log)
     return rc;
 }
 
-static int
-write_file(const char *path, const char *text, bool sync)
-{
-    int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0)
-        return err_sys(errno, "create %s", path);
-    size_t bytes = strlen(text);
-    int rc = 0;
-    if (write(fd, text, bytes) != (ssize_t)bytes || (sync && fsync(fd) < 0))
-        rc = err_sys(errno, "write %s", path);
-    close(fd);
-    return rc;
-}
-
+/* The callers flush the directory: committing a swap must know whether the rename took place. */
 static int
 replace_file(struct log *log, const char *text)
 {
     char *path = files_path(log->folder, file_name);
-    char *fresh = files_path(log->folder, "cleaner-checkpoint.new");
-    int rc = path && fresh ? write_file(fresh, text, !log->memory) : err_no_memory();
-    if (rc == 0 && rename(fresh, path) < 0)
-        rc = err_sys(errno, "rename %s", fresh);
+    enum file_sync sync = log->memory ? FILE_SYNC_NONE : FILE_SYNC_CONTENT;
+    int rc = path ? file_replace(path, text, strlen(text), sync) : err_no_memory();
     free(path);
-    free(fresh);
     return rc;
 }
 
@@ -125,7 +110,7 @@ put_file(struct log *log)
 static int
 sync_folder(const struct log *log)
 {
-    return log->memory ? 0 : files_sync_folder(log->folder);
+    return log->memory ? 0 : file_sync_dir(log->folder);
 }
 
 int

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -307,7 +308,7 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
     int rc = files_reserve(fd, &want, &segment->reserved, &full);
     close(fd);
     if (rc == 0 && !log->memory)
-        rc = files_sync_folder(log->folder);
+        rc = file_sync_dir(log->folder);
     if (rc < 0)
         unlink(path);
     return err_prefix(rc, "%s", path);

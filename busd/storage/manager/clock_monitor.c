@@ -1,8 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/manager/clock_monitor.h"
 
+#include "base/buf.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
+#include "base/hex.h"
 #include "base/trace.h"
 #include "shm/control.h"
 
@@ -16,7 +19,6 @@
 #include <unistd.h>
 
 enum {
-    HEX_BYTES = 2 * UPKEEP_ID_BYTES + 1,
     LINE_BYTES = 128,
 };
 
@@ -30,21 +32,14 @@ boot_ms(void)
 
 /* ---- <data>/clock --------------------------------------------------------------------------- */
 
-static void
-hex_of(const uint8_t id[UPKEEP_ID_BYTES], char hex[HEX_BYTES])
-{
-    for (int i = 0; i < UPKEEP_ID_BYTES; i++)
-        snprintf(hex + 2 * i, 3, "%02x", id[i]);
-}
-
 /* One line; false when it is none of ours. The clocks of an earlier boot tell nothing. */
 static bool
 take_line(struct upkeep *upkeep, const char *line)
 {
     struct walltime *time = &upkeep->time;
-    char hex[HEX_BYTES], own[HEX_BYTES];
+    char hex[HEX_BYTES(UPKEEP_ID_BYTES)], own[HEX_BYTES(UPKEEP_ID_BYTES)];
     int64_t a, b;
-    hex_of(upkeep->boot_id, own);
+    hex_format(own, upkeep->boot_id, UPKEEP_ID_BYTES);
     if (sscanf(line, "boot %32s %" SCNd64 " %" SCNd64, hex, &a, &b) == 3) {
         if (strcmp(hex, own) == 0) {
             time->boot_ms = a;
@@ -79,34 +74,20 @@ load(struct upkeep *upkeep)
 }
 
 static int
-write_all(const struct upkeep *upkeep, const char *path)
-{
-    const struct walltime *time = &upkeep->time;
-    char hex[HEX_BYTES];
-    FILE *file = fopen(path, "we");
-    if (!file)
-        return err_sys(errno, "create %s", path);
-    hex_of(upkeep->boot_id, hex);
-    fprintf(file, "0\nboot %s %" PRId64 " %" PRId64 "\n", hex, time->boot_ms, time->wall_ms);
-    for (size_t i = 0; i < time->count; i++)
-        fprintf(file, "jump %" PRId64 " %" PRId64 "\n", time->jumps[i].before_ms,
-            time->jumps[i].after_ms);
-    bool good = fflush(file) == 0 && !ferror(file) && fsync(fileno(file)) == 0;
-    int rc = good ? 0 : err_sys(errno, "write %s", path);
-    fclose(file);
-    return rc;
-}
-
-static int
 save(const struct upkeep *upkeep)
 {
-    char *fresh;
-    if (asprintf(&fresh, "%s.new", upkeep->path) < 0)
-        return err_no_memory();
-    int rc = write_all(upkeep, fresh);
-    if (rc == 0 && rename(fresh, upkeep->path) < 0)
-        rc = err_sys(errno, "rename %s", fresh);
-    free(fresh);
+    const struct walltime *time = &upkeep->time;
+    char hex[HEX_BYTES(UPKEEP_ID_BYTES)];
+    struct buf text;
+    buf_init(&text);
+    buf_printf(&text, "0\nboot %s %" PRId64 " %" PRId64 "\n",
+        hex_format(hex, upkeep->boot_id, UPKEEP_ID_BYTES), time->boot_ms, time->wall_ms);
+    for (size_t i = 0; i < time->count; i++)
+        buf_printf(&text, "jump %" PRId64 " %" PRId64 "\n", time->jumps[i].before_ms,
+            time->jumps[i].after_ms);
+    int rc = buf_failed(&text) ? err_no_memory()
+                               : file_replace(upkeep->path, text.data, text.length, FILE_SYNC_ALL);
+    buf_fini(&text);
     return rc;
 }
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
+#include "base/file.h"
 #include "shm/append.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
@@ -33,7 +34,7 @@ remove_files(struct log *log)
     if (rc == 0 && !foreign && rename(log->folder, gone) < 0 && errno != ENOENT)
         rc = err_sys(errno, "rename %s", log->folder);
     if (rc == 0 && !memory)
-        rc = files_sync_folder(store->topics);
+        rc = file_sync_dir(store->topics);
     if (rc == 0)
         rc = files_remove_folder(gone);
     free(gone);

@@ -3,6 +3,8 @@
  * be used again while the folder of a deleted topic, or of one that was lost, is still there.
  */
 #include "base/err.h"
+#include "base/file.h"
+#include "base/hex.h"
 #include "base/trace.h"
 #include "storage/recovery/recovery.h"
 
@@ -108,12 +110,11 @@ static int
 set_aside(const struct log *log, const uint8_t owner[STORE_ID_BYTES])
 {
     const struct store *store = log->store;
-    char hex[2 * STORE_ID_BYTES + 1];
+    char hex[HEX_BYTES(STORE_ID_BYTES)];
     char *to;
     if (log->memory)
         return files_remove_folder(log->folder);
-    for (int i = 0; i < STORE_ID_BYTES; i++)
-        snprintf(hex + 2 * i, 3, "%02x", owner[i]);
+    hex_format(hex, owner, STORE_ID_BYTES);
     if (asprintf(&to, "%s/%s-%" PRId32, store->stray, hex, log->options.partition) < 0)
         return err_no_memory();
     int rc = files_make_folder(store->stray);
@@ -125,7 +126,7 @@ set_aside(const struct log *log, const uint8_t owner[STORE_ID_BYTES])
             "was moved to %s; remove that when nobody misses it",
             log->folder, to);
     free(to);
-    return rc < 0 ? rc : files_sync_folder(store->topics);
+    return rc < 0 ? rc : file_sync_dir(store->topics);
 }
 
 int

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "storage/recovery/recovery.h"
 #include "storage/segment/batch_reader.h"
@@ -321,7 +322,7 @@ keep_rest(struct scan *scan, const struct segment *segment, int fd)
         unlink(path);
     /* Before the original is zeroed. */
     if (rc == 0 && !log->memory)
-        rc = files_sync_folder(log->folder);
+        rc = file_sync_dir(log->folder);
     if (rc == 0)
         trace(TRACE_ERROR,
             "%s-%" PRId32 ": segment %020" PRId64 ".log is damaged at position %" PRId64
@@ -388,7 +389,7 @@ settle(struct scan *scan)
         rc = 0;
     }
     if (rc == 0 && !log->memory)
-        rc = files_sync_folder(log->folder);
+        rc = file_sync_dir(log->folder);
     return rc;
 }
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "base/file.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -83,43 +84,10 @@ files_path(const char *folder, const char *name)
 }
 
 int
-files_sync_folder(const char *path)
-{
-    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0)
-        return err_sys(errno, "open the folder %s", path);
-    int rc = 0;
-    if (fsync(fd) < 0)
-        rc = err_sys(errno, "flush the folder %s", path);
-    close(fd);
-    return rc;
-}
-
-int
-files_sync_parent(const char *path)
-{
-    char *parent = strdup(path);
-    if (!parent)
-        return err_no_memory();
-    char *slash = strrchr(parent, '/');
-    int rc = 0;
-    if (!slash)
-        rc = files_sync_folder(".");
-    else if (slash == parent)
-        rc = files_sync_folder("/");
-    else {
-        *slash = '\0';
-        rc = files_sync_folder(parent);
-    }
-    free(parent);
-    return rc;
-}
-
-int
 files_make_folder(const char *path)
 {
     if (mkdir(path, 0700) == 0)
-        return files_sync_parent(path);
+        return file_sync_parent(path);
     if (errno != EEXIST)
         return err_sys(errno, "create the folder %s", path);
     struct stat status;

@@ -40,12 +40,6 @@ char *files_path(const char *folder, const char *name);
 /** Creates a folder, mode 0700, if it is missing, and makes its name durable. 0 or a failure. */
 int files_make_folder(const char *path);
 
-/** Flushes a folder, so that names created, renamed or removed in it survive a power loss. */
-int files_sync_folder(const char *path);
-
-/** Flushes the folder that `path` lies in. */
-int files_sync_parent(const char *path);
-
 /** When a file was made, ms of the wall clock; INT64_MAX when the file system does not tell. */
 int64_t files_born_ms(const char *path);
 

@@ -109,8 +109,10 @@ test_disk_full_at_the_start(void)
     CU_ASSERT_EQUAL_FATAL(symlink("/dev/full", fixture_path(&world.fixture, note)), 0);
     clean_world_restart(&world);
     CU_ASSERT(clean_world_check(&world, false) < world.count);
+    /* Each failed attempt removes its temporary file. */
+    CU_ASSERT_EQUAL_FATAL(symlink("/dev/full", fixture_path(&world.fixture, note)), 0);
     clean_world_reboot(&world);
-    CU_ASSERT_EQUAL(unlink(fixture_path(&world.fixture, note)), 0);
+    CU_ASSERT_NOT_EQUAL(access(fixture_path(&world.fixture, note), F_OK), 0);
     clean_world_run(&world);
     CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
     clean_world_check(&world, true);
