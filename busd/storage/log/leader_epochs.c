@@ -5,6 +5,7 @@
  *     N                     lines that follow
  *     <epoch> <start offset>
  */
+#include "base/array.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
@@ -33,11 +34,9 @@ epochs_note(struct log *log, int32_t epoch, int64_t offset)
     /* An epoch without a record of its own is of no interest. */
     if (n > 0 && log->epochs[n - 1].start_offset >= offset)
         n--;
-    struct epoch *epochs = realloc(log->epochs, (n + 1) * sizeof *epochs);
-    if (!epochs)
+    if (!ARRAY_RESERVE(log->epochs, log->epoch_capacity, n + 1))
         return err_no_memory();
-    epochs[n] = (struct epoch){.epoch = epoch, .start_offset = offset};
-    log->epochs = epochs;
+    log->epochs[n] = (struct epoch){.epoch = epoch, .start_offset = offset};
     log->epoch_count = n + 1;
     log->epochs_dirty = true;
     return 0;

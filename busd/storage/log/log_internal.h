@@ -108,11 +108,11 @@ struct hint {
 
 struct log {
     struct store *store;
-    struct log *next, *previous; /* in the store's list; store->mutex */
-    int users;                   /* passes and visits that hold it; store->mutex */
-    struct log_options options;  /* under `mutex`, but for what log_configure() leaves alone */
-    bool memory;                 /* storage.type=memory: never changes */
-    char *topic;                 /* owned, as the two below */
+    struct log *next, *prev;    /* in the store's list; store->mutex */
+    int users;                  /* passes and visits that hold it; store->mutex */
+    struct log_options options; /* under `mutex`, but for what log_configure() leaves alone */
+    bool memory;                /* storage.type=memory: never changes */
+    char *topic;                /* owned, as the two below */
     char *folder;
     char *writers; /* path of the file that writers lock */
 
@@ -140,7 +140,7 @@ struct log {
     int64_t active_since_ms; /* wall clock of the first append that was seen; -1 none */
 
     struct epoch *epochs;
-    size_t epoch_count;
+    size_t epoch_count, epoch_capacity;
     bool epochs_dirty;
 
     struct store_checkpoint saved; /* in the table of checkpoints; store->saving */

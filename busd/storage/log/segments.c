@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
@@ -46,15 +47,9 @@ segment_free(struct segment **segment)
 int
 segments_push(struct log *log, struct segment *segment)
 {
-    if (log->count == log->capacity) {
-        size_t capacity = log->capacity ? 2 * log->capacity : 4;
-        struct segment **more = realloc(log->segments, capacity * sizeof *more);
-        if (!more) {
-            segment_free(&segment);
-            return err_no_memory();
-        }
-        log->segments = more;
-        log->capacity = capacity;
+    if (!ARRAY_RESERVE(log->segments, log->capacity, log->count + 1)) {
+        segment_free(&segment);
+        return err_no_memory();
     }
     log->segments[log->count++] = segment;
     return 0;
@@ -72,19 +67,19 @@ segments_clear(struct log *log)
     log_hints_clear(log);
 }
 
+static int
+compare_with_base_offset(const void *offset, const void *segment)
+{
+    return *(const int64_t *)offset >= (*(struct segment *const *)segment)->base_offset ? 1 : -1;
+}
+
 size_t
 segments_find(const struct log *log, int64_t offset)
 {
     MUST(log->count > 0);
-    size_t low = 0, high = log->count;
-    while (high - low > 1) {
-        size_t middle = low + (high - low) / 2;
-        if (log->segments[middle]->base_offset <= offset)
-            low = middle;
-        else
-            high = middle;
-    }
-    return low;
+    /* The first segment is the result unless a later one starts at or below the offset. */
+    return array_lower_bound(&offset, log->segments + 1, log->count - 1, sizeof *log->segments,
+        compare_with_base_offset);
 }
 
 char *

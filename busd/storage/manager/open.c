@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "storage/manager/manager_internal.h"
 #include "storage/recovery/recovery.h"
 
@@ -104,10 +105,7 @@ list_add(struct log *log)
 {
     struct store *store = log->store;
     pthread_mutex_lock(&store->mutex);
-    log->next = store->logs;
-    if (log->next)
-        log->next->previous = log;
-    store->logs = log;
+    DL_PREPEND(store->logs, log);
     pthread_mutex_unlock(&store->mutex);
 }
 
@@ -153,12 +151,7 @@ list_remove(struct log *log)
     pthread_mutex_lock(&store->mutex);
     while (log->users > 0)
         pthread_cond_wait(&store->unused, &store->mutex);
-    if (log->previous)
-        log->previous->next = log->next;
-    else
-        store->logs = log->next;
-    if (log->next)
-        log->next->previous = log->previous;
+    DL_DELETE(store->logs, log);
     pthread_mutex_unlock(&store->mutex);
 }
 

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -80,27 +81,8 @@ store_service(struct store *store, bool all)
 struct collected {
     struct store_checkpoint *checkpoints;
     struct log **logs;
-    size_t count, capacity;
+    size_t count, checkpoint_capacity, log_capacity;
 };
-
-static int
-collected_grow(struct collected *all)
-{
-    if (all->count < all->capacity)
-        return 0;
-    size_t capacity = all->capacity ? 2 * all->capacity : 16;
-    struct store_checkpoint *checkpoints =
-        realloc(all->checkpoints, capacity * sizeof *checkpoints);
-    if (!checkpoints)
-        return err_no_memory();
-    all->checkpoints = checkpoints;
-    struct log **logs = realloc(all->logs, capacity * sizeof *logs);
-    if (!logs)
-        return err_no_memory();
-    all->logs = logs;
-    all->capacity = capacity;
-    return 0;
-}
 
 static void
 hold(struct log *log)
@@ -128,7 +110,8 @@ collect(struct store *store, struct collected *all)
         struct store_checkpoint checkpoint;
         if (log_failed(log_flush_pass(log, &checkpoint, &moved)))
             trace(TRACE_ERROR, "flush: %s", err_text());
-        if (!moved || collected_grow(all) < 0)
+        if (!moved || !ARRAY_RESERVE(all->checkpoints, all->checkpoint_capacity, all->count + 1) ||
+            !ARRAY_RESERVE(all->logs, all->log_capacity, all->count + 1))
             continue;
         all->checkpoints[all->count] = checkpoint;
         all->logs[all->count++] = log;

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What recovery takes out of a log: kept for whoever wants to look at it, but not for ever.
  */
+#include "base/array.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "storage/recovery/recovery.h"
@@ -100,7 +101,7 @@ struct piece {
 
 struct pieces {
     struct piece *all; /* owned */
-    size_t count;
+    size_t count, capacity;
 };
 
 static int
@@ -113,11 +114,9 @@ collect(void *context, int folder_fd, const char *name)
         strcmp(name + length - end, suffix) != 0 ||
         fstatat(folder_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0 || !S_ISREG(status.st_mode))
         return 0;
-    struct piece *more = realloc(pieces->all, (pieces->count + 1) * sizeof *more);
-    if (!more)
+    if (!ARRAY_RESERVE(pieces->all, pieces->capacity, pieces->count + 1))
         return err_no_memory();
-    pieces->all = more;
-    struct piece *piece = &more[pieces->count++];
+    struct piece *piece = &pieces->all[pieces->count++];
     memcpy(piece->name, name, length + 1);
     piece->bytes = (int64_t)status.st_blocks * 512;
     piece->time_ms =

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/segment/files.h"
 
+#include "base/array.h"
 #include "base/check.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -172,11 +173,9 @@ list_add(struct files_list *list, int folder_fd, const char *name)
         return err_sys(errno, "look at %s", name);
     if (!S_ISREG(status.st_mode))
         return err_set(BUS_ERR_SYSTEM, "%s is not a regular file", name);
-    struct files_entry *entries = realloc(list->entries, (list->count + 1) * sizeof *list->entries);
-    if (!entries)
+    if (!ARRAY_RESERVE(list->entries, list->capacity, list->count + 1))
         return err_no_memory();
-    list->entries = entries;
-    entries[list->count++] = (struct files_entry){
+    list->entries[list->count++] = (struct files_entry){
         .number = number, .bytes = status.st_size, .spare = kind == FILES_SPARE};
     return 0;
 }

@@ -67,7 +67,7 @@ struct files_entry {
 /** The segment files of a folder: segments by rising base offset, then spares by rising n. */
 struct files_list {
     struct files_entry *entries; /* owned */
-    size_t count;
+    size_t count, capacity;
 };
 
 /** Lists a folder; index files without a segment are removed. 0 or a failure. */
