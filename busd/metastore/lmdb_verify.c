@@ -15,7 +15,8 @@
 #include <unistd.h>
 
 enum {
-    PAGE_BYTES = 4096,
+    PAGE_BYTES_MIN = 4096,
+    PAGE_BYTES_MAX = 32768, /* LMDB uses the page size of the machine, up to this */
     PAGE_HEAD_BYTES = 16,
     NODE_HEAD_BYTES = 8,
     DEPTH_MAX = 24, /* LMDB's cursors hold 32 */
@@ -72,8 +73,9 @@ static_assert(sizeof(struct tree) == 48, "LMDB's tree header");
 struct check {
     const char *path;
     int fd;
-    uint64_t pages; /* in use: the last page + 1 */
-    uint8_t *seen;  /* a bit per page: no page may be reached twice */
+    uint32_t page_bytes; /* from the first meta page */
+    uint64_t pages;      /* in use: the last page + 1 */
+    uint8_t *seen;       /* a bit per page: no page may be reached twice */
     uint64_t walked_branches, walked_leaves, walked_overflows, walked_entries;
     bool is_free_tree;
 };
@@ -86,12 +88,12 @@ damaged(const struct check *check, uint64_t page, const char *why)
 }
 
 static int
-read_page(const struct check *check, uint64_t number, uint8_t page[PAGE_BYTES])
+read_page(const struct check *check, uint64_t number, uint8_t page[PAGE_BYTES_MAX])
 {
-    ssize_t got = pread(check->fd, page, PAGE_BYTES, (off_t)(number * PAGE_BYTES));
+    ssize_t got = pread(check->fd, page, check->page_bytes, (off_t)(number * check->page_bytes));
     if (got < 0)
         return err_sys(errno, "reading %s", check->path);
-    return got == PAGE_BYTES ? 0 : damaged(check, number, "missing");
+    return got == (ssize_t)check->page_bytes ? 0 : damaged(check, number, "missing");
 }
 
 /** Notes that a page is in use; refuses one that is out of range or in use twice. */
@@ -149,7 +151,7 @@ check_big_free_list(struct check *check, uint64_t first, uint64_t n)
     uint8_t *list = malloc(n);
     if (!list)
         return err_no_memory();
-    ssize_t got = pread(check->fd, list, n, (off_t)(first * PAGE_BYTES + PAGE_HEAD_BYTES));
+    ssize_t got = pread(check->fd, list, n, (off_t)(first * check->page_bytes + PAGE_HEAD_BYTES));
     int rc = got == (ssize_t)n ? check_free_list(check, first, list, n)
                                : damaged(check, first, "missing");
     free(list);
@@ -160,8 +162,8 @@ check_big_free_list(struct check *check, uint64_t first, uint64_t n)
 static int
 check_overflow(struct check *check, uint64_t first, uint64_t n)
 {
-    uint8_t page[PAGE_BYTES];
-    uint64_t count = (PAGE_HEAD_BYTES + n + PAGE_BYTES - 1) / PAGE_BYTES;
+    uint8_t page[PAGE_BYTES_MAX];
+    uint64_t count = (PAGE_HEAD_BYTES + n + check->page_bytes - 1) / check->page_bytes;
     int rc = take_pages(check, first, count);
     if (rc == 0)
         rc = read_page(check, first, page);
@@ -189,9 +191,9 @@ struct key {
 
 /** One page while its entries are looked at. */
 struct visit {
-    uint8_t page[PAGE_BYTES];
+    uint8_t page[PAGE_BYTES_MAX];
     struct page_head head;
-    uint8_t used[PAGE_BYTES / 16]; /* a bit for two bytes: entries may not overlap */
+    uint8_t used[PAGE_BYTES_MAX / 16]; /* a bit for two bytes: entries may not overlap */
     size_t used_bytes;
     struct key low, high; /* keys lie in low ≤ key < high */
     int depth;
@@ -220,7 +222,7 @@ static int
 take_bytes(struct check *check, struct visit *visit, size_t at, size_t n)
 {
     n += n % 2;
-    if (at < visit->head.upper || at % 2 != 0 || n > PAGE_BYTES - at)
+    if (at < visit->head.upper || at % 2 != 0 || n > check->page_bytes - at)
         return damaged(check, visit->head.number, "an entry lies outside");
     for (size_t i = at / 2; i < (at + n) / 2; i++) {
         if (visit->used[i / 8] & 1u << (i % 8))
@@ -233,12 +235,13 @@ take_bytes(struct check *check, struct visit *visit, size_t at, size_t n)
 
 /** Finds entry `i` and reads its header; -1 when that passes the end. */
 static int
-read_node(const struct visit *visit, size_t i, struct node *node, size_t *at)
+read_node(
+    const struct check *check, const struct visit *visit, size_t i, struct node *node, size_t *at)
 {
     uint16_t offset;
     memcpy(&offset, visit->page + PAGE_HEAD_BYTES + 2 * i, sizeof offset);
     *at = offset;
-    if (offset > PAGE_BYTES - NODE_HEAD_BYTES)
+    if (offset > check->page_bytes - NODE_HEAD_BYTES)
         return -1;
     memcpy(node, visit->page + offset, sizeof *node);
     return 0;
@@ -287,7 +290,7 @@ check_leaf(struct check *check, struct visit *visit, size_t count)
     for (size_t i = 0; i < count; i++) {
         struct node node;
         size_t at;
-        if (read_node(visit, i, &node, &at) < 0)
+        if (read_node(check, visit, i, &node, &at) < 0)
             return damaged(check, visit->head.number, "an entry lies outside");
         uint64_t n = (uint64_t)node.high << 16 | node.low;
         size_t inside = node.flags & NODE_BIG ? sizeof(uint64_t) : n;
@@ -317,7 +320,7 @@ check_branch(struct check *check, struct visit *visit, size_t count)
         struct key key = visit->high;
         size_t at = 0;
         int rc = 0;
-        if (i < count && read_node(visit, i, &node, &at) < 0)
+        if (i < count && read_node(check, visit, i, &node, &at) < 0)
             return damaged(check, visit->head.number, "an entry lies outside");
         if (i < count)
             rc = take_bytes(check, visit, at, NODE_HEAD_BYTES + node.key_bytes);
@@ -343,8 +346,8 @@ check_head(struct check *check, const struct visit *visit, uint64_t number)
     /* All leaves lie at one depth: a page is a leaf exactly when the depth is used up. */
     if (head->number != number || head->flags != (visit->depth == 1 ? PAGE_LEAF : PAGE_BRANCH))
         return damaged(check, number, "not the page that belongs here");
-    if (head->lower < PAGE_HEAD_BYTES || head->lower > head->upper || head->upper > PAGE_BYTES ||
-        head->lower % 2 != 0)
+    if (head->lower < PAGE_HEAD_BYTES || head->lower > head->upper ||
+        head->upper > check->page_bytes || head->lower % 2 != 0)
         return damaged(check, number, "the header makes no sense");
     if (head->lower < PAGE_HEAD_BYTES + 2 * (head->flags == PAGE_LEAF ? 1 : 2))
         return damaged(check, number, "too few entries");
@@ -372,7 +375,7 @@ check_content_of_page(struct check *check, struct visit *visit, uint64_t number)
         check->walked_branches++;
         rc = check_branch(check, visit, count);
     }
-    if (rc == 0 && visit->used_bytes != (size_t)PAGE_BYTES - visit->head.upper)
+    if (rc == 0 && visit->used_bytes != (size_t)check->page_bytes - visit->head.upper)
         return damaged(check, number, "space that no entry has");
     return rc;
 }
@@ -418,11 +421,11 @@ check_tree(struct check *check, const struct tree *tree, bool sub_trees)
 
 /** Reads both meta pages and gives the one that counts, that of the last transaction. */
 static int
-read_meta(const struct check *check, struct meta_page *meta)
+read_meta(struct check *check, struct meta_page *meta)
 {
     struct meta_page both[2];
     for (uint64_t i = 0; i < 2; i++) {
-        uint8_t page[PAGE_BYTES];
+        uint8_t page[PAGE_BYTES_MAX];
         int rc = read_page(check, i, page);
         if (rc < 0)
             return rc;
@@ -435,8 +438,11 @@ read_meta(const struct check *check, struct meta_page *meta)
                 "%s has version %" PRIu32 " of LMDB's format, this busd reads %" PRIu32
                 "; start the busd that wrote it",
                 check->path, both[i].version, META_VERSION);
-        if (both[i].free_pages.page_bytes != PAGE_BYTES)
-            return damaged(check, i, "not the page size of this machine");
+        uint32_t bytes = both[i].free_pages.page_bytes;
+        if (bytes < PAGE_BYTES_MIN || bytes > PAGE_BYTES_MAX || (bytes & (bytes - 1)) != 0 ||
+            (i == 1 && bytes != check->page_bytes))
+            return damaged(check, i, "invalid page size");
+        check->page_bytes = bytes;
     }
     /* Transactions take turns with the two pages, and LMDB goes by the parity of the last one. */
     if (both[0].transaction % 2 != 0 || (both[1].transaction % 2 != 1 && both[1].transaction != 0))
@@ -452,7 +458,7 @@ check_content(struct check *check, off_t file_bytes)
     int rc = read_meta(check, &meta);
     if (rc < 0)
         return rc;
-    if (meta.last_page < 1 || meta.last_page >= (uint64_t)file_bytes / PAGE_BYTES)
+    if (meta.last_page < 1 || meta.last_page >= (uint64_t)file_bytes / check->page_bytes)
         return damaged(check, meta.last_page, "the file was cut");
     check->pages = meta.last_page + 1;
     check->seen = calloc(check->pages / 8 + 1, 1);
@@ -469,7 +475,7 @@ check_content(struct check *check, off_t file_bytes)
 int
 file_check(const char *path)
 {
-    struct check check = {.path = path};
+    struct check check = {.path = path, .page_bytes = PAGE_BYTES_MIN};
     struct stat about;
     check.fd = open(path, O_RDONLY | O_CLOEXEC);
     if (check.fd < 0)

@@ -406,6 +406,34 @@ test_newer_versions(void)
     remove_folder();
 }
 
+/* LMDB takes the page size of the machine that creates the file: 16 KiB on some Arm systems. */
+static void
+test_large_pages(void)
+{
+    enum { PAGE = 16384 };
+    static uint8_t bytes[2 * PAGE];
+    for (size_t i = 0; i < 2; i++) {
+        /* The meta pages of an empty database, on a little-endian machine. */
+        uint8_t *page = bytes + i * PAGE;
+        page[0] = (uint8_t)i;
+        page[10] = 0x08;
+        memcpy(page + 16, &(uint32_t[]){0xbeefc0de, 1}, 8); /* magic number, version */
+        memcpy(page + 40, &(uint32_t[]){PAGE, 0x08}, 8);    /* page size, flags of the free list */
+        memset(page + 80, 0xff, 8);                         /* no root of the free list */
+        memset(page + 128, 0xff, 8);                        /* no root of the main tree */
+        page[136] = 1;                                      /* last page */
+    }
+    make_folder();
+    write_file("data.mdb", bytes, sizeof bytes);
+    /* The first open fills the file, and the second verifies what LMDB wrote. */
+    for (int i = 0; i < 2; i++) {
+        struct meta *meta;
+        CU_ASSERT_EQUAL_FATAL(open_meta(&meta), 0);
+        meta_close(&meta);
+    }
+    remove_folder();
+}
+
 /* ---- beside the logs ------------------------------------------------------------------------ */
 
 static int
@@ -482,6 +510,7 @@ static const struct unit_case cases[] = {
     {"flipped bits are refused or harmless", test_bit_flips},
     {"a cut file is refused with a remedy", test_cut_file},
     {"newer formats are refused", test_newer_versions},
+    {"a file with 16 KiB pages is accepted", test_large_pages},
     {"logs without metadata are noticed beside a link", test_linked_folder},
     {"the remedy is told in full for a long path", test_long_folder},
     {NULL, NULL},
