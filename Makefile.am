@@ -21,7 +21,8 @@ BUILT_SOURCES =
 CLEANFILES =
 MOSTLYCLEANFILES =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format ARCHITECTURE.md LICENSE NEWS.md README.md libbus.map quickstart
+EXTRA_DIST = .ci/run .clang-format ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md README.md \
+	libbus.map quickstart
 
 # Programs may be installed under other names (--program-prefix and similar options). The systemd
 # unit, the manuals and the completion script use the installed names.
@@ -138,7 +139,17 @@ endif
 
 all-for-check: all
 	$(MAKE) $(AM_MAKEFLAGS) $(check_PROGRAMS) $(check_LTLIBRARIES)
-.PHONY: all-for-check check-sanitizers
+
+SOAK_MINUTES = 60
+EXTRA_DIST += tests/soak.sh
+soak: all-for-check
+	$(BASH) $(srcdir)/tests/soak.sh $(SOAK_MINUTES)
+
+# For tests/lint/dist.sh.
+list-distfiles:
+	@echo $(DISTFILES)
+
+.PHONY: all-for-check check-sanitizers list-distfiles soak
 
 # Replaces the rule of automake, to end with one line that counts all test cases.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The build of shmbus. Every check that can fail names the Debian package that cures it.
+# The build of shmbus. Every check that can fail names the Debian package that is needed.
 AC_PREREQ([2.71])
 AC_INIT([shmbus], [0.1.0])
 AC_CONFIG_SRCDIR([libbus/base/err.c])
@@ -37,19 +37,19 @@ AC_ARG_ENABLE([fuzz],
 AC_ARG_ENABLE([coverage], [AS_HELP_STRING([--enable-coverage], [build for gcov])])
 AC_ARG_WITH([systemdsystemunitdir],
     [AS_HELP_STRING([--with-systemdsystemunitdir=DIR],
-        [where the systemd unit goes @<:@PREFIX/lib/systemd/system@:>@; no: nowhere])],
+        [directory for the systemd unit @<:@PREFIX/lib/systemd/system@:>@; no: do not install it])],
     [], [with_systemdsystemunitdir='${prefix}/lib/systemd/system'])
 AC_ARG_WITH([sysusersdir],
     [AS_HELP_STRING([--with-sysusersdir=DIR],
-        [where the users of the unit are declared @<:@PREFIX/lib/sysusers.d@:>@; no: nowhere])],
+        [directory for the sysusers.d file @<:@PREFIX/lib/sysusers.d@:>@; no: do not install it])],
     [], [with_sysusersdir='${prefix}/lib/sysusers.d'])
 AC_ARG_WITH([bashcompletiondir],
     [AS_HELP_STRING([--with-bashcompletiondir=DIR],
-        [where the bash completion goes @<:@DATADIR/bash-completion/completions@:>@; no: nowhere])],
+        [directory for the bash completion @<:@DATADIR/bash-completion/completions@:>@; no: do not install it])],
     [], [with_bashcompletiondir='${datadir}/bash-completion/completions'])
 
 AS_IF([test "x$enable_asan" = xyes && test "x$enable_tsan" = xyes],
-    [AC_MSG_ERROR([--enable-asan and --enable-tsan exclude each other: build twice, in two folders])])
+    [AC_MSG_ERROR([--enable-asan and --enable-tsan exclude each other: build twice, in two directories])])
 
 AC_SUBST([systemdsystemunitdir], [$with_systemdsystemunitdir])
 AC_SUBST([sysusersdir], [$with_sysusersdir])
@@ -60,10 +60,10 @@ AM_CONDITIONAL([WITH_BASH_COMPLETION], [test "x$with_bashcompletiondir" != xno])
 
 # ---- flags -----------------------------------------------------------------------------------
 
-# SHMBUS_TRY_CFLAGS(VARIABLE, FLAGS): adds those of FLAGS that the compiler takes to VARIABLE.
+# SHMBUS_TRY_CFLAGS(VARIABLE, FLAGS): appends each of FLAGS that the compiler accepts to VARIABLE.
 AC_DEFUN([SHMBUS_TRY_CFLAGS], [
     for flag in $2; do
-        AC_MSG_CHECKING([whether $CC takes $flag])
+        AC_MSG_CHECKING([whether $CC accepts $flag])
         saved_CFLAGS=$CFLAGS
         CFLAGS="$CFLAGS -Werror $flag"
         AC_COMPILE_IFELSE([AC_LANG_PROGRAM([], [])],
@@ -87,7 +87,7 @@ AS_IF([test "x$enable_asan" = xyes], [
 AS_IF([test "x$enable_tsan" = xyes], [
     MODE_CFLAGS="-fsanitize=thread -fno-omit-frame-pointer"
     MODE_LDFLAGS="-fsanitize=thread"
-    # gcc says that it does not model fences; our fences are paired with atomics that it does model.
+    # gcc warns that it does not model fences; our fences are paired with atomics that it does model.
     SHMBUS_TRY_CFLAGS([MODE_CFLAGS], [-Wno-tsan])
 ])
 FUZZ_LDFLAGS=
@@ -120,12 +120,12 @@ AS_IF([test -n "$MODE_CFLAGS"], [
     LDFLAGS=$saved_LDFLAGS
 ])
 
-AC_MSG_CHECKING([whether the linker takes a version script])
+AC_MSG_CHECKING([whether the linker accepts a version script])
 saved_LDFLAGS=$LDFLAGS
 LDFLAGS="$LDFLAGS -Wl,--version-script=$srcdir/libbus.map -shared -fPIC"
 AC_LINK_IFELSE([AC_LANG_SOURCE([[int bus_probe(void); int bus_probe(void) { return 0; }]])],
     [AC_MSG_RESULT([yes])],
-    [AC_MSG_RESULT([no]); AC_MSG_ERROR([the linker must take a version script: apt-get install binutils])])
+    [AC_MSG_RESULT([no]); AC_MSG_ERROR([the linker must accept a version script: apt-get install binutils])])
 LDFLAGS=$saved_LDFLAGS
 
 # ---- the system ------------------------------------------------------------------------------
@@ -138,17 +138,17 @@ AC_SEARCH_LIBS([pthread_create], [pthread], [],
 
 # ---- libraries -------------------------------------------------------------------------------
 
-# SHMBUS_NEED(VARIABLE, MODULE, WHAT, PACKAGE): a library without which there is no shmbus.
+# SHMBUS_NEED(VARIABLE, MODULE, WHAT, PACKAGE): a required library.
 AC_DEFUN([SHMBUS_NEED], [
     PKG_CHECK_MODULES([$1], [$2], [],
-        [AC_MSG_ERROR([$3 is missing or too old (wanted: $2): apt-get install $4])])
+        [AC_MSG_ERROR([$3 is missing or too old (required: $2): apt-get install $4])])
 ])
 
-# SHMBUS_USE(VARIABLE, MODULE, WHAT, PACKAGE): a library that is used when it is there.
+# SHMBUS_USE(VARIABLE, MODULE, WHAT, PACKAGE): an optional library.
 AC_DEFUN([SHMBUS_USE], [
     PKG_CHECK_MODULES([$1], [$2],
-        [AC_DEFINE([HAVE_$1], [1], [Whether $3 is there.])],
-        [AC_MSG_NOTICE([$3 is missing and left out; to have it: apt-get install $4])])
+        [AC_DEFINE([HAVE_$1], [1], [Define if $3 is available.])],
+        [AC_MSG_NOTICE([$3 is missing, so support for it is disabled: apt-get install $4])])
 ])
 
 AC_CHECK_HEADERS([uthash.h utlist.h], [],
@@ -167,11 +167,11 @@ SHMBUS_USE([ZLIB], [zlib], [zlib], [zlib1g-dev])
 SHMBUS_USE([ISAL], [libisal], [ISA-L], [libisal-dev])
 PKG_CHECK_MODULES([CUNIT], [cunit], [have_cunit=yes],
     [have_cunit=no
-     AC_MSG_NOTICE([CUnit is missing, so make check will refuse: apt-get install libcunit1-dev])])
+     AC_MSG_NOTICE([CUnit is missing, so make check will fail: apt-get install libcunit1-dev])])
 AM_CONDITIONAL([HAVE_CUNIT], [test "x$have_cunit" = xyes])
 PKG_CHECK_MODULES([RDKAFKA], [rdkafka], [have_rdkafka=yes],
     [have_rdkafka=no
-     AC_MSG_NOTICE([librdkafka is missing, and with it bench_kafka: apt-get install librdkafka-dev])])
+     AC_MSG_NOTICE([librdkafka is missing, so bench_kafka is not built: apt-get install librdkafka-dev])])
 AM_CONDITIONAL([HAVE_RDKAFKA], [test "x$have_rdkafka" = xyes])
 
 AC_CONFIG_FILES([Makefile libbus.pc])

@@ -1,11 +1,11 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# What must not be written: calls that overrun or hide errors, loose ends, sleeps in tests.
+# Rejects unsafe calls, unfinished work, retired words, and sleeps in tests.
 . "$(dirname "$0")/files.sh"
 
 bad=0
-# complain WHY MATCHES: prints them when there are any.
-complain() {
+# report WHY MATCHES: prints the matches, if any, and fails the lint.
+report() {
     [ -n "$2" ] || return 0
     printf '%s:\n%s\n' "$1" "$2"
     bad=1
@@ -16,25 +16,35 @@ mapfile -t text < <(files '*.[ch]' '*.def' '*.py' '*.sh' '*.md' '*.ac' '*.am' '*
 mapfile -t tests < <(files 'tests/*.c' 'tests/*.h' 'tests/*.py' 'tests/*.sh')
 
 calls='sprintf|vsprintf|strcpy|stpcpy|strcat|strncat|strncpy|atoi|atol|atoll|atof|strtok|gets|alloca'
-complain "a banned call (snprintf, memcpy, strtol, strsep, malloc serve)" \
+report "a banned call (use snprintf, memcpy, strtol, strsep or malloc instead)" \
     "$(grep -nE "\b($calls)[[:space:]]*\(" "${code[@]}" || true)"
-complain "no typedef of a struct, union or enum: write the word" \
+report "a typedef of a struct, union or enum" \
     "$(grep -nE '^[[:space:]]*typedef[[:space:]]+(struct|union|enum)\b' "${code[@]}" || true)"
-complain "a loose end: finish it, or file an issue" \
+report "unfinished work: finish it, or file an issue" \
     "$(grep -nE '\b(TO[D]O|FIX[M]E|XX[X]|HAC[K])\b' "${text[@]}" || true)"
-complain "the tool may have another name where it is installed: BUSCTL of base/programs.h" \
+report "the tool may be installed under another name: use BUSCTL from base/programs.h" \
     "$(grep -nE '"[^"]*\bbusctl [a-z]' "${code[@]}" | grep -E '^(busd|libbus)/' || true)"
 
-# A test waits on an event with a deadline. waiting.py is that wait: it looks, and looks again, until
-# the deadline. In faultshim.c the delay is the fault itself.
-mapfile -t judged < <(printf '%s\n' "${tests[@]}" |
+# Words of an earlier private vocabulary, also as parts of identifiers. The exceptions are the
+# previous name of the setting data.dir, and the corresponding JSON key of `busctl status`.
+retired='doors?|halls?|part(y|ies)|errands?|parcels?|lanes?|keepers?|clerks?|producings|upkeep'
+retired+='|strangers?|folders?|anew|somebody|whoever'
+mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
+report "a retired word: use the standard term" \
+    "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
+        sed -E 's/third.party|"data[._]folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
+
+# A test waits for an event, with a deadline. waiting.py implements that wait by polling. In
+# faultshim.c, the delay is the injected fault.
+mapfile -t checked < <(printf '%s\n' "${tests[@]}" |
     grep -vE '^tests/lib/(waiting\.py|faultshim\.c)$|^tests/lint/')
-complain "a test that sleeps (use wait_until of tests/lib, or wait on the event)" \
+report "a test that sleeps (use wait_until of tests/lib, or wait on the event)" \
     "$(grep -nE '\b(sleep|usleep|nanosleep|clock_nanosleep)[[:space:]]*\(|^[^#]*\bsleep [0-9$]' \
-        "${judged[@]}" || true)"
+        "${checked[@]}" || true)"
 
 for file in "${code[@]}"; do
-    head -n 1 "$file" | grep -q '^/\* SPDX-License-Identifier: Apache-2\.0' ||
-        complain "the first line is not the SPDX line" "$file"
+    { read -r license && read -r opening; } <"$file"
+    [[ $license == '/* SPDX-License-Identifier: Apache-2.0' && $opening == '* '?* ]] ||
+        report "a file must start with the SPDX line and say what it contains" "$file"
 done
 exit "$bad"

@@ -1,16 +1,16 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Every prototype in a header has a comment right above it; a header says what it is and has its
-# guard; every row of a table that people read has a text. What users call says, itself or in the
-# first comment of its header, which thread may call it and whether it blocks.
+# Checks the documentation in the code. Each header has an opening comment and an include guard, each
+# prototype has a comment, and each error and setting has a description. The comment of a public
+# function, or of its header, says which thread may call it and whether it blocks.
 . "$(dirname "$0")/files.sh"
 
 bad=0
 mapfile -t headers < <(files 'libbus/*.h' 'busd/*.h' 'tools/*.h' 'tests/*.h')
 for header in "${headers[@]}"; do
     awk '
-        function complain(why) { printf "%s:%d: %s\n", FILENAME, at ? at : FNR, why; bad = 1 }
-        FNR == 2 && $0 !~ /^ \* ./ { at = 2; complain("the second line does not say what this is") }
+        function report(why) { printf "%s:%d: %s\n", FILENAME, at ? at : FNR, why; bad = 1 }
+        FNR == 2 && $0 !~ /^ \* ./ { at = 2; report("the second line does not describe the file") }
         in_comment {
             if (/\*\//) { in_comment = 0; documented = 1 }
             next
@@ -41,14 +41,14 @@ for header in "${headers[@]}"; do
             sub(/;.*/, "", head)
             is_call = head ~ /^[ \t]*[A-Z_]+\(.*\)[ \t]*$/
             if (head ~ /\(/ && head !~ /^[ \t]*(typedef|_Static_assert|static_assert|struct [a-z_]+[ \t]*$)/ && !is_call && !above)
-                complain("a function without a comment right above it:" head)
+                report("a function without a comment above it:" head)
             statement = ""
             documented = 0
             at = 0
         }
         END {
             at = 1
-            if (!guarded) complain("no include guard (FOLDER_FILE_H)")
+            if (!guarded) report("no include guard (DIRECTORY_FILE_H)")
             exit bad
         }' "$header" || bad=1
 done
@@ -66,23 +66,23 @@ for header in "${headers[@]}"; do
         END { exit bad }' "$header" || bad=1
 done
 
-# X(…, "text"): a row whose last argument is not a text, or is an empty one.
+# X(…, "text"): the last argument of a definition must be a non-empty string.
 mapfile -t tables < <(files 'libbus/bus/errors.def' 'busd/*/broker.def' 'busd/*/topic.def' \
     'busd/*/metrics.def')
 for table in "${tables[@]}"; do
     awk '
-        function judge() {
+        function check_definition() {
             if (row !~ /"[^"]+"[ \t]*\)[ \t]*$/) {
-                printf "%s:%d: a row without a text: %s\n", FILENAME, at, row
+                printf "%s:%d: a definition without a description: %s\n", FILENAME, at, row
                 bad = 1
             }
             rows++
             row = ""
         }
-        /^X\(/ { at = FNR; row = $0; if (/"[ \t]*\)[ \t]*$/ || /\)[ \t]*$/) judge(); next }
-        row != "" { row = row " " $0; if (/\)[ \t]*$/) judge() }
+        /^X\(/ { at = FNR; row = $0; if (/"[ \t]*\)[ \t]*$/ || /\)[ \t]*$/) check_definition(); next }
+        row != "" { row = row " " $0; if (/\)[ \t]*$/) check_definition() }
         END {
-            if (!rows) { print FILENAME ": no rows"; bad = 1 }
+            if (!rows) { print FILENAME ": no definitions"; bad = 1 }
             exit bad
         }' "$table" || bad=1
 done

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=bash
-# For the lints: which files there are. Sourced; leaves the shell in the top of the source tree.
+# Sourced by the lints. Changes to the top of the source tree and defines files().
 set -eu
 cd "${top_srcdir:-$(dirname "${BASH_SOURCE[0]}")/../..}"
 
-# files PATTERN…: the tracked files whose path matches one of the shell patterns; without git (a
-# tarball) those of the folders that the tarball brings.
+# files PATTERN…: prints the tracked files whose path matches one of the shell patterns. In a
+# tarball, which has no git repository, it searches the source directories.
 files() {
     local list
     if [ -e .git ] && command -v git >/dev/null; then
@@ -16,7 +16,7 @@ files() {
     local path pattern
     while IFS= read -r path; do
         for pattern in "$@"; do
-            # shellcheck disable=SC2053 # the right side is a pattern, as the name says
+            # shellcheck disable=SC2053 # the right side is a pattern
             if [[ $path == $pattern && -f $path ]]; then
                 printf '%s\n' "$path"
                 break

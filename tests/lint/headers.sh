@@ -1,7 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Every header compiles by itself, and the public ones as C++ too. Nothing that is shown to users
-# reaches into the library's own folders.
+# Checks that each header compiles by itself, and that the public headers also compile as C++.
 . "$(dirname "$0")/files.sh"
 
 bad=0
@@ -11,7 +10,7 @@ flags=(-D_GNU_SOURCE -Wall -Wextra -Werror -fsyntax-only -Ilibbus -Ibusd)
 
 while IFS= read -r header; do
     printf '#include "%s"\n' "$PWD/$header" |
-        "${compiler[@]}" -x c -std=c11 "${flags[@]}" - || { echo "$header: not by itself" && bad=1; }
+        "${compiler[@]}" -x c -std=c11 "${flags[@]}" - || { echo "$header: does not compile by itself" && bad=1; }
 done < <(files 'libbus/*.h' 'busd/*.h')
 
 cxx=
@@ -19,13 +18,13 @@ for candidate in c++ clang++; do
     command -v "$candidate" >/dev/null && cxx=$candidate && break
 done
 if [ -z "$cxx" ]; then
-    echo "there is no C++ compiler, so the public headers were not tried as C++"
+    echo "there is no C++ compiler, so the public headers were not checked as C++"
     [ "$bad" -eq 0 ] && exit 77
     exit 1
 fi
 while IFS= read -r header; do
     printf '#include <bus/%s>\n' "${header##*/}" |
         "$cxx" -x c++ -std=c++11 -Wall -Wextra -Wpedantic -Werror -fsyntax-only -Ilibbus - ||
-        { echo "$header: not as C++" && bad=1; }
+        { echo "$header: does not compile as C++" && bad=1; }
 done < <(files 'libbus/bus/*.h')
 exit "$bad"

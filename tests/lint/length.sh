@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# A function fits on a screen or two (70 lines), a file in a head (1000).
+# Limits the length of functions and files.
 . "$(dirname "$0")/files.sh"
 
 function_lines_max=70

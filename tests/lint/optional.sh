@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# What configure may not find is not missed: files that ask for a library compile without any.
+# Checks that the files that use optional libraries also compile without them.
 . "$(dirname "$0")/files.sh"
 
 bad=0
@@ -8,8 +8,8 @@ read -ra compiler <<<"${CC:-cc}"
 flags=(-std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -fsyntax-only -Ilibbus -Ibusd -Itests)
 [ -z "${top_builddir:-}" ] || flags+=(-I"$top_builddir/libbus")
 
-# Without HAVE_CONFIG_H nothing was found.
+# Without HAVE_CONFIG_H, no optional library is enabled.
 while IFS= read -r source; do
-    "${compiler[@]}" "${flags[@]}" "$source" || { echo "$source: not without its library" && bad=1; }
+    "${compiler[@]}" "${flags[@]}" "$source" || { echo "$source: does not compile without its library" && bad=1; }
 done < <(files '*.c' | xargs grep -lE '^#if.*HAVE_(ISAL|LZ4|SNAPPY|ZLIB)')
 exit "$bad"

@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Every script under the eyes of shellcheck.
+# Runs shellcheck on every shell script.
 . "$(dirname "$0")/files.sh"
 
 command -v shellcheck >/dev/null || { echo "shellcheck is missing" && exit 77; }

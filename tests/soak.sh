@@ -1,0 +1,20 @@
+#!/bin/bash
+# SPDX-License-Identifier: Apache-2.0
+# `make soak`: repeats the randomized tests with new seeds until one fails or MINUTES have passed.
+# The round in progress is completed. Fuzzing needs the libFuzzer build that `make check-sanitizers`
+# leaves in asan/. Runs in the build directory.
+set -eu
+minutes=${1:?usage: soak.sh MINUTES}
+tests=(tests/system/fault/{corruption,hostile,kill_daemon,power_loss}.py)
+[ -f asan/Makefile ] || echo "soak: not fuzzing; run make check-sanitizers first to build the fuzzers"
+
+rounds=0
+while ((SECONDS < minutes * 60)); do
+    seed=$((RANDOM * 32768 + RANDOM))
+    rounds=$((rounds + 1))
+    echo "soak: round $rounds; to repeat a test, set SHMBUS_SEED=$seed"
+    tests/sim/sim --seed "$seed" --seeds 2000
+    SHMBUS_SEED=$seed make -s -j2 check TESTS="${tests[*]}"
+    [ ! -f asan/Makefile ] || FUZZ_SECONDS=20 make -s -C asan check TESTS=tests/fuzz/run.sh
+done
+echo "soak: $rounds rounds passed"
