@@ -102,9 +102,9 @@ bus_close(struct bus **bus)
         return;
     conn_close(&old->conn);
     while (old->uses) {
-        struct bus_use *next = old->uses->next;
-        free(old->uses);
-        old->uses = next;
+        struct bus_use *use = old->uses;
+        HASH_DEL(old->uses, use);
+        free(use);
     }
     pthread_mutex_destroy(&old->uses_lock);
     free(old);
@@ -122,46 +122,36 @@ bus_request_deadline_ns(const struct bus *bus)
     return clock_mono_ns() + bus->settings.request_timeout_ms * 1000000;
 }
 
-/* The place in the list where the use is, or where it would be added. */
-static struct bus_use **
-find_use(struct bus *bus, const struct uuid *topic_id, int32_t partition)
-{
-    struct bus_use **at = &bus->uses;
-    while (*at && ((*at)->partition != partition ||
-                      memcmp(&(*at)->topic_id, topic_id, sizeof *topic_id) != 0))
-        at = &(*at)->next;
-    return at;
-}
-
 int
 bus_use_begin(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
-    int rc = 0;
+    const struct bus_use_key key = {*topic_id, partition};
+    struct bus_use *use;
     pthread_mutex_lock(&bus->uses_lock);
-    struct bus_use **at = find_use(bus, topic_id, partition);
-    if (*at) {
-        (*at)->count++;
-    } else {
-        struct bus_use *use = malloc(sizeof *use);
-        if (use)
-            *use = (struct bus_use){.topic_id = *topic_id, .partition = partition, .count = 1};
-        else
-            rc = err_no_memory();
-        *at = use;
+    HASH_FIND(hh, bus->uses, &key, sizeof key, use);
+    if (!use && (use = calloc(1, sizeof *use))) {
+        use->key = key;
+        HASH_ADD(hh, bus->uses, key, sizeof key, use);
     }
+    bool added = use && hash_added(&use->hh);
+    if (added)
+        use->count++;
+    else
+        free(use);
     pthread_mutex_unlock(&bus->uses_lock);
-    return rc;
+    return added ? 0 : err_no_memory();
 }
 
 bool
 bus_use_end(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
+    const struct bus_use_key key = {*topic_id, partition};
+    struct bus_use *use;
     pthread_mutex_lock(&bus->uses_lock);
-    struct bus_use **at = find_use(bus, topic_id, partition);
-    struct bus_use *use = *at;
+    HASH_FIND(hh, bus->uses, &key, sizeof key, use);
     bool last = use && --use->count == 0;
     if (last) {
-        *at = use->next;
+        HASH_DEL(bus->uses, use);
         free(use);
     }
     pthread_mutex_unlock(&bus->uses_lock);

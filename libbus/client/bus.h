@@ -4,6 +4,7 @@
 #ifndef CLIENT_BUS_H
 #define CLIENT_BUS_H
 
+#include "base/hash.h"
 #include "client/conn.h"
 #include "client/settings.h"
 
@@ -12,9 +13,11 @@
 
 /* How many attachments this bus has of a partition: busd keeps one for all of them. */
 struct bus_use {
-    struct bus_use *next;
-    struct uuid topic_id;
-    int32_t partition;
+    UT_hash_handle hh;
+    struct bus_use_key {
+        struct uuid topic_id;
+        int32_t partition;
+    } key; /* hashed as bytes, so it must have no padding */
     int32_t count;
 };
 
@@ -22,7 +25,7 @@ struct bus {
     struct settings settings;
     struct conn *conn;
     pthread_mutex_t uses_lock;
-    struct bus_use *uses;
+    struct bus_use *uses; /* hash table */
 };
 
 /** CLOCK_MONOTONIC of now plus the request timeout of the bus. */

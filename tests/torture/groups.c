@@ -114,6 +114,21 @@ sync_all(struct groups *groups, struct asker *askers)
     return -(int)askers[0].error;
 }
 
+/** Restarts the static member, which indexes it under a new member id. */
+static int
+replace_static_member(struct groups *groups, struct asker *askers)
+{
+    askers[2].id[0] = '\0';
+    join(groups, &askers[2], "replacement", "instance");
+    const struct group *group = groups_find(groups, "g");
+    if (HASH_CNT(id_hh, group->by_id) != (unsigned)group->member_count)
+        return 8;
+    for (const struct group_member *m = group->first; m; m = m->next)
+        if (group_member_find(group, m->id) != m)
+            return 9;
+    return -(int)askers[2].error;
+}
+
 static int
 restore(struct groups *groups)
 {
@@ -147,7 +162,8 @@ run_group(struct groups *groups, struct asker *askers)
     for (int i = 0; i < MEMBERS; i++)
         if (askers[i].join.member || askers[i].error || askers[i].generation != 1)
             return groups_find(groups, "g")->state == GROUP_PREPARING ? -BUS_ERR_NO_MEMORY : 6;
-    return sync_all(groups, askers);
+    rc = sync_all(groups, askers);
+    return rc != 0 ? rc : replace_static_member(groups, askers);
 }
 
 int

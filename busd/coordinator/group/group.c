@@ -185,7 +185,6 @@ member_add(struct groups *groups, struct group *group, struct group_member *memb
     group->last = member;
     if (!group->leader)
         group->leader = member;
-    group_index_add(group, member);
     group->member_count++;
     groups->bytes += (int64_t)member->bytes;
 }
@@ -198,7 +197,7 @@ member_remove(struct groups *groups, struct group_member *member)
         .error = BUS_ERR_UNKNOWN_MEMBER_ID, .member_id = "", .leader = ""};
     member_answer_join(groups, member, &sorry);
     member_answer_sync(groups, member, BUS_ERR_UNKNOWN_MEMBER_ID);
-    group_index_drop(group, member);
+    group_index_drop(groups, group, member);
     if (member->previous)
         member->previous->next = member->next;
     else

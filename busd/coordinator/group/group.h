@@ -12,6 +12,7 @@
 #define COORDINATOR_GROUP_GROUP_H
 
 #include "base/err.h"
+#include "base/hash.h"
 #include "protocol/schema.h"
 
 #include <stdbool.h>
@@ -59,11 +60,10 @@ struct group_waiter {
 
 struct group_member {
     struct group *group;
-    struct group_member *next, *previous;           /* in the order of joining */
-    struct group_member *id_chain, *instance_chain; /* in their buckets */
-    uint64_t id_hash, instance_hash;
-    char *id;          /* owned, like all below */
-    char *instance_id; /* NULL: a dynamic member */
+    struct group_member *next, *previous; /* in the order of joining */
+    UT_hash_handle id_hh, instance_hh;    /* in group.by_id and group.by_instance */
+    char *id;                             /* owned, like all below */
+    char *instance_id;                    /* NULL: a dynamic member */
     char *client_id, *client_host;
     char *replaced_id; /* the id before the last replacement of a static member, or NULL */
     struct group_protocol *protocols; /* its favourite first */
@@ -96,16 +96,14 @@ struct group_pending {
 };
 
 struct group {
-    struct group *next; /* in its bucket */
-    uint64_t hash;
+    UT_hash_handle hh; /* in groups.by_id */
     char *id;
     enum group_state state;
     int32_t generation;
     char *protocol_type; /* NULL: no member ever; stays when the group is empty */
     char *protocol;      /* the one in use; NULL: none */
     struct group_member *first, *last, *leader;
-    struct group_member **by_id, **by_instance; /* owned; buckets */
-    size_t bucket_count;                        /* of each */
+    struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending *pending;
     int32_t member_count;
     int32_t joined_count;     /* members with a parked join */
@@ -170,8 +168,7 @@ struct group_ops {
 struct groups {
     struct group_ops ops;
     struct group_rules rules;
-    struct group **buckets; /* owned */
-    size_t bucket_count;
+    struct group *by_id; /* hash table; owns the groups */
     size_t count;
     struct group **timers; /* owned; a heap, the next one first */
     size_t timer_count;

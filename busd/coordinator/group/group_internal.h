@@ -8,9 +8,6 @@
 
 /* ---- groups.c ------------------------------------------------------------------------------- */
 
-/** The hash of a name. */
-uint64_t groups_hash(const char *name);
-
 /** A new empty group; NULL without memory. */
 struct group *groups_add(struct groups *groups, const char *id);
 
@@ -37,7 +34,7 @@ struct group_member *member_new(const struct group_join *join, const char *id);
 /** Frees a member that is in no group. */
 void member_free(struct group_member *member);
 
-/** Puts the member into the group; the first one leads. Charges it. After group_index_reserve(). */
+/** Puts the member into the group; the first one leads. Charges it. After group_index_add(). */
 void member_add(struct groups *groups, struct group *group, struct group_member *member);
 
 /**
@@ -92,17 +89,14 @@ void group_pending_drop(struct groups *groups, struct group_pending **link);
 
 /* ---- group_index.c -------------------------------------------------------------------------- */
 
-/** Makes sure that a member can be added; false without memory. */
-bool group_index_reserve(struct group *group);
+/**
+ * Indexes a member by its member id and instance id, and charges the growth of the hash tables to
+ * groups->bytes. Returns false if memory runs out; the member is then in neither table.
+ */
+bool group_index_add(struct groups *groups, struct group *group, struct group_member *member);
 
-/** Releases the index of a group without members. */
-void group_index_free(struct group *group);
-
-/** Adds a member by its ids. */
-void group_index_add(struct group *group, struct group_member *member);
-
-/** Takes it out, before one of its ids changes. */
-void group_index_drop(struct group *group, const struct group_member *member);
+/** Removes a member from the hash tables that contain it, if any. Call it before changing an id. */
+void group_index_drop(struct groups *groups, struct group *group, struct group_member *member);
 
 /** The static member of an instance id; NULL when there is none. */
 struct group_member *group_instance_find(const struct group *group, const char *instance_id);

@@ -9,15 +9,6 @@
 
 enum { BUCKETS_MIN = 64 };
 
-uint64_t
-groups_hash(const char *name)
-{
-    uint64_t hash = UINT64_C(0xcbf29ce484222325);
-    for (; *name; name++)
-        hash = (hash ^ (uint8_t)*name) * UINT64_C(0x100000001b3);
-    return hash ^ hash >> 32;
-}
-
 void
 groups_init(struct groups *groups, const struct group_ops *ops, const struct group_rules *rules)
 {
@@ -32,60 +23,18 @@ groups_configure(struct groups *groups, const struct group_rules *rules)
 
 /* ---- the table ------------------------------------------------------------------------------ */
 
-static struct group **
-bucket_of(const struct groups *groups, uint64_t hash)
-{
-    return &groups->buckets[hash & (groups->bucket_count - 1)];
-}
-
 struct group *
 groups_find(const struct groups *groups, const char *id)
 {
-    if (groups->count == 0)
-        return NULL;
-    uint64_t hash = groups_hash(id);
-    struct group *group = *bucket_of(groups, hash);
-    while (group && (group->hash != hash || strcmp(group->id, id) != 0))
-        group = group->next;
+    struct group *group;
+    HASH_FIND_STR(groups->by_id, id, group);
     return group;
 }
 
 struct group *
 groups_next(const struct groups *groups, const struct group *group)
 {
-    size_t bucket = 0;
-    if (group && group->next)
-        return group->next;
-    if (group)
-        bucket = (group->hash & (groups->bucket_count - 1)) + 1;
-    for (; bucket < groups->bucket_count; bucket++)
-        if (groups->buckets[bucket])
-            return groups->buckets[bucket];
-    return NULL;
-}
-
-/** Twice the buckets. Without memory the chains just become longer, but the first ones must be. */
-static bool
-grow_buckets(struct groups *groups)
-{
-    if (groups->count < groups->bucket_count)
-        return true;
-    size_t count = groups->bucket_count ? groups->bucket_count * 2 : BUCKETS_MIN;
-    struct group **old = groups->buckets, **buckets = calloc(count, sizeof(struct group *));
-    if (!buckets)
-        return old != NULL;
-    size_t old_count = groups->bucket_count;
-    groups->buckets = buckets;
-    groups->bucket_count = count;
-    for (size_t i = 0; i < old_count; i++)
-        while (old[i]) {
-            struct group *group = old[i], **bucket = bucket_of(groups, group->hash);
-            old[i] = group->next;
-            group->next = *bucket;
-            *bucket = group;
-        }
-    free(old);
-    return true;
+    return group ? group->hh.next : groups->by_id;
 }
 
 /** Room in the queue for all groups, so that starting a timer cannot fail. */
@@ -126,21 +75,19 @@ groups_set_text(struct groups *groups, char **text, char *fresh)
 struct group *
 groups_add(struct groups *groups, const char *id)
 {
-    if (!grow_buckets(groups) || !grow_timers(groups))
+    if (!grow_timers(groups))
         return NULL;
     struct group *group = calloc(1, sizeof *group);
     char *copy = strdup(id);
-    if (!group || !copy) {
+    if (group && copy)
+        HASH_ADD_KEYPTR(hh, groups->by_id, copy, strlen(copy), group);
+    if (!group || !hash_added(&group->hh)) {
         free(group);
         free(copy);
         return NULL;
     }
     group->id = copy;
-    group->hash = groups_hash(id);
     group->sync_ms = group->store_ms = group->armed_ms = INT64_MAX;
-    struct group **bucket = bucket_of(groups, group->hash);
-    group->next = *bucket;
-    *bucket = group;
     groups->count++;
     groups->bytes += own_bytes(group);
     return group;
@@ -155,16 +102,12 @@ groups_remove(struct groups *groups, struct group *group)
     group->store_ms = INT64_MAX;
     groups_arm(groups, group);
     MUST(group->armed_ms == INT64_MAX);
-    struct group **link = bucket_of(groups, group->hash);
-    while (*link != group)
-        link = &(*link)->next;
-    *link = group->next;
+    HASH_DEL(groups->by_id, group);
     groups->count--;
     groups->bytes -= own_bytes(group);
     groups_set_text(groups, &group->protocol_type, NULL);
     groups_set_text(groups, &group->protocol, NULL);
     free(group->id);
-    group_index_free(group);
     free(group);
 }
 
@@ -192,7 +135,6 @@ groups_fini(struct groups *groups)
         groups_remove(groups, group);
     }
     MUST(groups->bytes == 0);
-    free(groups->buckets);
     free(groups->timers);
 }
 

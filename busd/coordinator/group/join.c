@@ -127,9 +127,11 @@ static void
 add_member(const struct joining *j, const char *id, struct group_pending **pending)
 {
     struct group_member *member = member_new(j->join, id);
-    if (!member || !group_index_reserve(j->group) || !take_type(j)) {
-        if (member)
+    if (!member || !group_index_add(j->groups, j->group, member) || !take_type(j)) {
+        if (member) {
+            group_index_drop(j->groups, j->group, member);
             member_free(member);
+        }
         refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
@@ -207,10 +209,16 @@ replace_member(const struct joining *j, struct group_member *member)
     }
     fence(j, member);
     free(member->replaced_id);
-    group_index_drop(j->group, member);
+    group_index_drop(j->groups, j->group, member);
     member->replaced_id = member->id;
     member->id = id;
-    group_index_add(j->group, member);
+    if (!group_index_add(j->groups, j->group, member)) {
+        /* Restoring the old id could fail too. The client's retry joins as a new member. */
+        member_remove(j->groups, member);
+        group_shrunk(j->groups, j->group, j->time_ms);
+        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
+        return;
+    }
     member_touch(member, j->time_ms);
     park(j, member);
     bool same_protocol =

@@ -3,106 +3,62 @@
  */
 #include "coordinator/group/group_internal.h"
 
-#include <stdlib.h>
 #include <string.h>
 
-enum { BUCKETS_MIN = 8 };
-
-static struct group_member **
-bucket_of(const struct group *group, bool by_instance, uint64_t hash)
+/**
+ * Returns the memory that uthash has allocated for the group's tables: about 600 bytes for each
+ * table that is not empty, and more as it grows. The handles are charged as part of the members.
+ */
+static int64_t
+index_bytes(const struct group *group)
 {
-    struct group_member **buckets = by_instance ? group->by_instance : group->by_id;
-    return &buckets[hash & (group->bucket_count - 1)];
-}
-
-static void
-insert(struct group *group, struct group_member *member)
-{
-    struct group_member **bucket = bucket_of(group, false, member->id_hash);
-    member->id_chain = *bucket;
-    *bucket = member;
-    if (!member->instance_id)
-        return;
-    bucket = bucket_of(group, true, member->instance_hash);
-    member->instance_chain = *bucket;
-    *bucket = member;
+    size_t handles = HASH_CNT(id_hh, group->by_id) + HASH_CNT(instance_hh, group->by_instance);
+    return (int64_t)(HASH_OVERHEAD(id_hh, group->by_id) +
+                     HASH_OVERHEAD(instance_hh, group->by_instance) -
+                     handles * sizeof(UT_hash_handle));
 }
 
 bool
-group_index_reserve(struct group *group)
+group_index_add(struct groups *groups, struct group *group, struct group_member *member)
 {
-    if ((size_t)group->member_count < group->bucket_count)
-        return true;
-    size_t count = group->bucket_count ? group->bucket_count * 2 : BUCKETS_MIN;
-    struct group_member **by_id = calloc(count, sizeof(struct group_member *));
-    struct group_member **by_instance = calloc(count, sizeof(struct group_member *));
-    if (!by_id || !by_instance) {
-        free(by_id);
-        free(by_instance);
-        return group->bucket_count > 0; /* longer chains will do */
+    const char *instance_id = member->instance_id;
+    groups->bytes -= index_bytes(group);
+    HASH_ADD_KEYPTR(id_hh, group->by_id, member->id, strlen(member->id), member);
+    bool added = hash_added(&member->id_hh);
+    if (added && instance_id) {
+        HASH_ADD_KEYPTR(instance_hh, group->by_instance, instance_id, strlen(instance_id), member);
+        added = hash_added(&member->instance_hh);
     }
-    group_index_free(group);
-    group->by_id = by_id;
-    group->by_instance = by_instance;
-    group->bucket_count = count;
-    for (struct group_member *m = group->first; m; m = m->next)
-        insert(group, m);
-    return true;
+    groups->bytes += index_bytes(group);
+    if (!added)
+        group_index_drop(groups, group, member);
+    return added;
 }
 
 void
-group_index_free(struct group *group)
+group_index_drop(struct groups *groups, struct group *group, struct group_member *member)
 {
-    free(group->by_id);
-    free(group->by_instance);
-    group->by_id = group->by_instance = NULL;
-    group->bucket_count = 0;
-}
-
-void
-group_index_add(struct group *group, struct group_member *member)
-{
-    member->id_hash = groups_hash(member->id);
-    member->instance_hash = member->instance_id ? groups_hash(member->instance_id) : 0;
-    insert(group, member);
-}
-
-void
-group_index_drop(struct group *group, const struct group_member *member)
-{
-    struct group_member **link = bucket_of(group, false, member->id_hash);
-    while (*link != member)
-        link = &(*link)->id_chain;
-    *link = member->id_chain;
-    if (!member->instance_id)
-        return;
-    link = bucket_of(group, true, member->instance_hash);
-    while (*link != member)
-        link = &(*link)->instance_chain;
-    *link = member->instance_chain;
+    groups->bytes -= index_bytes(group);
+    if (hash_added(&member->id_hh))
+        HASH_DELETE(id_hh, group->by_id, member);
+    if (hash_added(&member->instance_hh))
+        HASH_DELETE(instance_hh, group->by_instance, member);
+    member->id_hh = member->instance_hh = (UT_hash_handle){0};
+    groups->bytes += index_bytes(group);
 }
 
 struct group_member *
 group_member_find(const struct group *group, const char *id)
 {
-    if (group->bucket_count == 0)
-        return NULL;
-    uint64_t hash = groups_hash(id);
-    struct group_member *member = *bucket_of(group, false, hash);
-    while (member && (member->id_hash != hash || strcmp(member->id, id) != 0))
-        member = member->id_chain;
+    struct group_member *member;
+    HASH_FIND(id_hh, group->by_id, id, strlen(id), member);
     return member;
 }
 
 struct group_member *
 group_instance_find(const struct group *group, const char *instance_id)
 {
-    if (group->bucket_count == 0)
-        return NULL;
-    uint64_t hash = groups_hash(instance_id);
-    struct group_member *member = *bucket_of(group, true, hash);
-    while (
-        member && (member->instance_hash != hash || strcmp(member->instance_id, instance_id) != 0))
-        member = member->instance_chain;
+    struct group_member *member;
+    HASH_FIND(instance_hh, group->by_instance, instance_id, strlen(instance_id), member);
     return member;
 }

@@ -47,7 +47,7 @@ add_member(struct groups *groups, struct group *group, int64_t time_ms,
         .rebalance_timeout_ms = saved->rebalance_timeout_ms,
     };
     struct group_member *member = member_new(&join, saved->id);
-    if (!member || !group_index_reserve(group)) {
+    if (!member || !group_index_add(groups, group, member)) {
         if (member)
             member_free(member);
         return false;

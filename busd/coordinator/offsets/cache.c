@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Groups, topics and offsets in memory: two tables of chained buckets that double.
+ * The in-memory cache of groups, topics and committed offsets.
  */
 #include "base/err.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -8,79 +8,10 @@
 #include <string.h>
 
 enum {
-    BUCKETS_MIN = 64,
     ROW_BYTES = 80, /* key, numbers and what the tree needs for them */
     PAGE_BYTES = 4096,
     PAGE_HEAD_BYTES = 64, /* with what is in front of the text */
 };
-
-/* ---- hashes --------------------------------------------------------------------------------- */
-
-static uint64_t
-hash_name(const char *name)
-{
-    uint64_t hash = UINT64_C(14695981039346656037);
-    for (; *name; name++)
-        hash = (hash ^ (uint8_t)*name) * UINT64_C(1099511628211);
-    return hash ^ hash >> 29;
-}
-
-static uint64_t
-hash_entry(uint32_t group, uint32_t topic, int32_t partition)
-{
-    uint64_t hash = ((uint64_t)group << 32 | topic) * UINT64_C(0x9e3779b97f4a7c15);
-    hash = (hash ^ (uint32_t)partition) * UINT64_C(0xff51afd7ed558ccd);
-    return hash ^ hash >> 32;
-}
-
-static uint64_t
-hash_of(const struct offsets_entry *entry)
-{
-    return hash_entry(entry->group->number, entry->topic->number, entry->partition);
-}
-
-/** Doubles a table when it is full; without memory it stays as it is, only slower. */
-static void
-grow_groups(struct offsets *o)
-{
-    if (o->group_count < o->group_buckets)
-        return;
-    size_t more = o->group_buckets ? 2 * o->group_buckets : BUCKETS_MIN;
-    struct offsets_group **next = calloc(more, sizeof(struct offsets_group *));
-    if (!next)
-        return;
-    for (size_t i = 0; i < o->group_buckets; i++)
-        while (o->groups[i]) {
-            struct offsets_group *group = o->groups[i];
-            o->groups[i] = group->chain;
-            group->chain = next[hash_name(group->name) % more];
-            next[hash_name(group->name) % more] = group;
-        }
-    free(o->groups);
-    o->groups = next;
-    o->group_buckets = more;
-}
-
-static void
-grow_entries(struct offsets *o)
-{
-    if (o->entry_count < o->entry_buckets)
-        return;
-    size_t more = o->entry_buckets ? 2 * o->entry_buckets : BUCKETS_MIN;
-    struct offsets_entry **next = calloc(more, sizeof(struct offsets_entry *));
-    if (!next)
-        return;
-    for (size_t i = 0; i < o->entry_buckets; i++)
-        while (o->entries[i]) {
-            struct offsets_entry *entry = o->entries[i];
-            o->entries[i] = entry->chain;
-            entry->chain = next[hash_of(entry) % more];
-            next[hash_of(entry) % more] = entry;
-        }
-    free(o->entries);
-    o->entries = next;
-    o->entry_buckets = more;
-}
 
 /* ---- what it takes in LMDB ------------------------------------------------------------------ */
 
@@ -111,11 +42,8 @@ entry_bytes(const struct offsets_entry *entry)
 struct offsets_group *
 offsets_group_find(const struct offsets *o, const char *name)
 {
-    struct offsets_group *group = NULL;
-    if (o->group_buckets > 0)
-        group = o->groups[hash_name(name) % o->group_buckets];
-    while (group && strcmp(group->name, name) != 0)
-        group = group->chain;
+    struct offsets_group *group;
+    HASH_FIND_STR(o->groups, name, group);
     return group;
 }
 
@@ -125,11 +53,12 @@ offsets_group_get(struct offsets *o, const char *name)
     struct offsets_group *group = offsets_group_find(o, name);
     if (group)
         return group;
-    grow_groups(o);
     group = calloc(1, sizeof *group);
     if (group)
         group->name = strdup(name);
-    if (!group || !group->name || o->group_buckets == 0) {
+    if (group && group->name)
+        HASH_ADD_KEYPTR(hh, o->groups, group->name, strlen(name), group);
+    if (!group || !hash_added(&group->hh)) {
         if (group)
             free(group->name);
         free(group);
@@ -141,10 +70,6 @@ offsets_group_get(struct offsets *o, const char *name)
     group->partition = offsets_partition(o, name);
     group->simple = true;
     o->bytes += group_bytes(group);
-    struct offsets_group **bucket = &o->groups[hash_name(name) % o->group_buckets];
-    group->chain = *bucket;
-    *bucket = group;
-    o->group_count++;
     offsets_dirty(o, &group->thing);
     return group;
 }
@@ -194,11 +119,7 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
 {
     if (group->metadata || group->entries)
         return false;
-    struct offsets_group **at = &o->groups[hash_name(group->name) % o->group_buckets];
-    while (*at != group)
-        at = &(*at)->chain;
-    *at = group->chain;
-    o->group_count--;
+    HASH_DEL(o->groups, group);
     o->bytes -= group_bytes(group);
     offsets_gone(o, &group->thing);
     free(group->name);
@@ -208,31 +129,52 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
 
 /* ---- topics --------------------------------------------------------------------------------- */
 
-static struct offsets_topic **
-bucket_of(const struct offsets *o, const char *name)
+static bool
+is_zero_id(const struct uuid *id)
 {
-    return &o->topics[hash_name(name) % OFFSETS_TOPIC_BUCKETS];
+    static const struct uuid zero;
+    return memcmp(id, &zero, sizeof zero) == 0;
+}
+
+/** Adds the topic to the hash table that its id selects. Returns false if memory runs out. */
+static bool
+index_topic(struct offsets *o, struct offsets_topic *topic)
+{
+    if (is_zero_id(&topic->id))
+        HASH_ADD_KEYPTR(hh, o->unknown_topics, topic->name, strlen(topic->name), topic);
+    else
+        HASH_ADD(hh, o->topics, id, sizeof topic->id, topic);
+    return hash_added(&topic->hh);
+}
+
+static void
+free_topic(struct offsets *o, struct offsets_topic *topic)
+{
+    struct offsets_topic **table = is_zero_id(&topic->id) ? &o->unknown_topics : &o->topics;
+    HASH_DEL(*table, topic);
+    free(topic->name);
+    free(topic);
 }
 
 struct offsets_topic *
 offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, uint32_t number)
 {
     struct offsets_topic *topic = calloc(1, sizeof *topic);
-    if (topic)
+    if (topic) {
         topic->name = strdup(name);
-    if (!topic || !topic->name) {
+        topic->id = *id;
+    }
+    if (!topic || !topic->name || !index_topic(o, topic)) {
+        if (topic)
+            free(topic->name);
         free(topic);
         err_no_memory();
         return NULL;
     }
     topic->thing.kind = OFFSETS_TOPIC_NAME;
-    topic->id = *id;
     topic->number = number;
     const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
     topic->dead = !now || memcmp(&now->id, id, sizeof *id) != 0;
-    struct offsets_topic **bucket = bucket_of(o, name);
-    topic->chain = *bucket;
-    *bucket = topic;
     return topic;
 }
 
@@ -240,12 +182,12 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
 struct offsets_topic *
 offsets_topic_find(const struct offsets *o, const char *name)
 {
-    static const struct uuid none;
     const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
-    const struct uuid *id = now ? &now->id : &none;
-    struct offsets_topic *topic = *bucket_of(o, name);
-    while (topic && (memcmp(&topic->id, id, sizeof *id) != 0 || strcmp(topic->name, name) != 0))
-        topic = topic->chain;
+    struct offsets_topic *topic;
+    if (now)
+        HASH_FIND(hh, o->topics, &now->id, sizeof now->id, topic);
+    else
+        HASH_FIND_STR(o->unknown_topics, name, topic);
     return topic;
 }
 
@@ -270,27 +212,33 @@ offsets_topic_drop(struct offsets *o, struct offsets_topic *topic)
 {
     if (topic->entries > 0)
         return;
-    struct offsets_topic **at = bucket_of(o, topic->name);
-    while (*at != topic)
-        at = &(*at)->chain;
-    *at = topic->chain;
     offsets_gone(o, &topic->thing);
-    free(topic->name);
-    free(topic);
+    free_topic(o, topic);
 }
 
 /* ---- entries -------------------------------------------------------------------------------- */
+
+/* The key of an entry is three adjacent fields, so that it takes no extra memory. */
+enum { ENTRY_HASH_KEY_BYTES = 2 * sizeof(void *) + sizeof(int32_t) };
+_Static_assert(offsetof(struct offsets_entry, partition) + sizeof(int32_t) ==
+                   offsetof(struct offsets_entry, group) + ENTRY_HASH_KEY_BYTES,
+    "the key has no padding");
+
+static const void *
+entry_hash_key(const struct offsets_entry *entry)
+{
+    return (const char *)entry + offsetof(struct offsets_entry, group);
+}
 
 struct offsets_entry *
 offsets_entry_find(const struct offsets *o, const struct offsets_group *group,
     const struct offsets_topic *topic, int32_t partition)
 {
-    struct offsets_entry *entry = NULL;
-    if (o->entry_buckets > 0)
-        entry = o->entries[hash_entry(group->number, topic->number, partition) % o->entry_buckets];
-    while (
-        entry && (entry->group != group || entry->topic != topic || entry->partition != partition))
-        entry = entry->chain;
+    struct offsets_entry probe, *entry;
+    probe.group = (struct offsets_group *)group;
+    probe.topic = (struct offsets_topic *)topic;
+    probe.partition = partition;
+    HASH_FIND(hh, o->entries, entry_hash_key(&probe), ENTRY_HASH_KEY_BYTES, entry);
     return entry;
 }
 
@@ -301,8 +249,7 @@ offsets_entry_get(
     struct offsets_entry *entry = offsets_entry_find(o, group, topic, partition);
     if (entry)
         return entry;
-    grow_entries(o);
-    entry = o->entry_buckets > 0 ? calloc(1, sizeof *entry) : NULL;
+    entry = calloc(1, sizeof *entry);
     if (!entry) {
         err_no_memory();
         return NULL;
@@ -311,16 +258,18 @@ offsets_entry_get(
     entry->group = group;
     entry->topic = topic;
     entry->partition = partition;
-    struct offsets_entry **bucket = &o->entries[hash_of(entry) % o->entry_buckets];
-    entry->chain = *bucket;
-    *bucket = entry;
+    HASH_ADD_KEYPTR(hh, o->entries, entry_hash_key(entry), ENTRY_HASH_KEY_BYTES, entry);
+    if (!hash_added(&entry->hh)) {
+        free(entry);
+        err_no_memory();
+        return NULL;
+    }
     entry->next = group->entries;
     if (entry->next)
         entry->next->previous = entry;
     group->entries = entry;
     group->entry_count++;
     topic->entries++;
-    o->entry_count++;
     o->bytes += entry_bytes(entry);
     return entry;
 }
@@ -342,15 +291,11 @@ offsets_entry_describe(
 void
 offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
 {
-    struct offsets_entry **at = &o->entries[hash_of(entry) % o->entry_buckets];
-    while (*at != entry)
-        at = &(*at)->chain;
-    *at = entry->chain;
+    HASH_DEL(o->entries, entry);
     *(entry->previous ? &entry->previous->next : &entry->group->entries) = entry->next;
     if (entry->next)
         entry->next->previous = entry->previous;
     entry->group->entry_count--;
-    o->entry_count--;
     o->bytes -= entry_bytes(entry);
     offsets_gone(o, &entry->thing);
     if (--entry->topic->entries == 0)
@@ -385,24 +330,16 @@ free_group(struct offsets_group *group)
 void
 offsets_state_clear(struct offsets *o)
 {
-    for (size_t i = 0; i < o->group_buckets; i++)
-        while (o->groups[i]) {
-            struct offsets_group *group = o->groups[i];
-            o->groups[i] = group->chain;
-            free_group(group);
-        }
-    for (size_t i = 0; i < OFFSETS_TOPIC_BUCKETS; i++)
-        while (o->topics[i]) {
-            struct offsets_topic *topic = o->topics[i];
-            o->topics[i] = topic->chain;
-            free(topic->name);
-            free(topic);
-        }
-    free(o->groups);
-    free(o->entries);
-    o->groups = NULL;
-    o->entries = NULL;
-    o->group_buckets = o->group_count = o->entry_buckets = o->entry_count = 0;
+    HASH_CLEAR(hh, o->entries);
+    while (o->groups) {
+        struct offsets_group *group = o->groups;
+        HASH_DEL(o->groups, group);
+        free_group(group);
+    }
+    while (o->topics)
+        free_topic(o, o->topics);
+    while (o->unknown_topics)
+        free_topic(o, o->unknown_topics);
     o->dirtiest = o->cleanest = NULL;
     o->dirty_count = o->bytes = 0;
 }

@@ -165,17 +165,16 @@ offsets_expire_run(struct offsets *o)
     int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     o->check_ms = now + interval_ms;
     /* The clock of ages is stored with every save: see to one. */
-    if (o->saving.due_ms < 0 && o->group_count > 0)
+    if (o->saving.due_ms < 0 && o->groups)
         o->saving.due_ms = now;
     struct age age = {.offsets = o,
         .life_ms = offsets_life_ms(o),
         .retention_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_MINUTES) * MS_A_MINUTE};
     for (int32_t i = 0; i < o->part_count; i++)
         offsets_each_pending(&o->parts[i], renew_entry, &age);
-    for (size_t b = 0; b < o->group_buckets; b++)
-        for (struct offsets_group *group = o->groups[b]; group; group = group->chain)
-            if (o->parts[group->partition].ready)
-                expire_group(&age, group);
+    for (struct offsets_group *group = o->groups; group; group = group->hh.next)
+        if (o->parts[group->partition].ready)
+            expire_group(&age, group);
     queue_all_removals(o);
 }
 
@@ -202,11 +201,10 @@ bury_of(struct offsets *o, struct offsets_group *group)
 static bool
 anybody_dead(const struct offsets *o)
 {
-    for (size_t i = 0; i < OFFSETS_TOPIC_BUCKETS; i++)
-        for (const struct offsets_topic *topic = o->topics[i]; topic; topic = topic->chain)
-            if (topic->dead)
-                return true;
-    return false;
+    for (const struct offsets_topic *topic = o->topics; topic; topic = topic->hh.next)
+        if (topic->dead)
+            return true;
+    return o->unknown_topics != NULL;
 }
 
 void
@@ -214,14 +212,13 @@ offsets_bury(struct offsets *o)
 {
     if (!anybody_dead(o))
         return;
-    for (size_t b = 0; b < o->group_buckets; b++)
-        for (struct offsets_group *group = o->groups[b], *next; group; group = next) {
-            next = group->chain;
-            if (!o->parts[group->partition].ready)
-                continue;
-            bury_of(o, group);
-            offsets_group_drop(o, group);
-        }
+    for (struct offsets_group *group = o->groups, *next; group; group = next) {
+        next = group->hh.next;
+        if (!o->parts[group->partition].ready)
+            continue;
+        bury_of(o, group);
+        offsets_group_drop(o, group);
+    }
     queue_all_removals(o);
 }
 
@@ -243,10 +240,10 @@ bury_record(void *context, const struct offsets_record *record)
 void
 offsets_topic_deleted(struct offsets *o, const struct cluster_topic *gone)
 {
-    for (size_t i = 0; i < OFFSETS_TOPIC_BUCKETS; i++)
-        for (struct offsets_topic *topic = o->topics[i]; topic; topic = topic->chain)
-            if (memcmp(&topic->id, &gone->id, sizeof topic->id) == 0)
-                topic->dead = true;
+    struct offsets_topic *topic;
+    HASH_FIND(hh, o->topics, &gone->id, sizeof gone->id, topic);
+    if (topic)
+        topic->dead = true;
     for (int32_t i = 0; i < o->part_count; i++) {
         struct ended ended = {&o->parts[i], gone->name};
         offsets_each_pending(ended.part, bury_record, &ended);

@@ -195,11 +195,9 @@ int
 offsets_each_group(const struct offsets *o, offsets_group_visit *each, void *context)
 {
     int rc = 0;
-    for (size_t i = 0; i < o->group_buckets && rc == 0; i++)
-        for (const struct offsets_group *group = o->groups[i]; group && rc == 0;
-             group = group->chain)
-            if (group->metadata || group->entries)
-                rc = visit(group, each, context);
+    for (const struct offsets_group *group = o->groups; group && rc == 0; group = group->hh.next)
+        if (group->metadata || group->entries)
+            rc = visit(group, each, context);
     return rc;
 }
 
@@ -215,11 +213,9 @@ offsets_each_name(
     const struct offsets *o, int (*each)(void *context, const char *group), void *context)
 {
     int rc = 0;
-    for (size_t i = 0; i < o->group_buckets && rc == 0; i++)
-        for (const struct offsets_group *group = o->groups[i]; group && rc == 0;
-             group = group->chain)
-            if (group->metadata || group->entries)
-                rc = each(context, group->name);
+    for (const struct offsets_group *group = o->groups; group && rc == 0; group = group->hh.next)
+        if (group->metadata || group->entries)
+            rc = each(context, group->name);
     return rc;
 }
 
@@ -528,7 +524,7 @@ offsets_deadline_ms(const struct offsets *o)
         earlier(&deadline, offsets_part_deadline_ms(&o->parts[i]));
     if (!o->saving.running && !o->saving.broken)
         earlier(&deadline, o->saving.due_ms);
-    if (o->group_count > 0)
+    if (o->groups)
         earlier(&deadline, o->check_ms);
     return deadline;
 }
@@ -536,9 +532,6 @@ offsets_deadline_ms(const struct offsets *o)
 static int
 load(struct offsets *o)
 {
-    o->topics = calloc(OFFSETS_TOPIC_BUCKETS, sizeof(struct offsets_topic *));
-    if (!o->topics)
-        return err_no_memory();
     const struct cluster_topic *topic = own_topic(o);
     int rc = topic ? offsets_parts_open(o, topic) : 0;
     if (rc == 0)
@@ -550,9 +543,7 @@ static void
 release(struct offsets *o)
 {
     offsets_parts_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    if (o->topics)
-        offsets_state_clear(o);
-    free(o->topics);
+    offsets_state_clear(o);
     offsets_rows_fini(o);
     arena_fini(&o->arena);
     buf_fini(&o->scratch);

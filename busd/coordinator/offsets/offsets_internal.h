@@ -6,12 +6,12 @@
 #define COORDINATOR_OFFSETS_OFFSETS_INTERNAL_H
 
 #include "base/buf.h"
+#include "base/hash.h"
 #include "coordinator/offsets/offsets.h"
 
 enum {
-    OFFSETS_PARTITIONS_MAX = 1000, /* of the topic, as offsets.topic.num.partitions */
-    OFFSETS_RECORDS_AT_ONCE = 500, /* of a job that removes many */
-    OFFSETS_TOPIC_BUCKETS = 4096,
+    OFFSETS_PARTITIONS_MAX = 1000,       /* of the topic, as offsets.topic.num.partitions */
+    OFFSETS_RECORDS_AT_ONCE = 500,       /* of a job that removes many */
     OFFSETS_ARENA_BYTES_MAX = 256 << 20, /* a decoded record */
 };
 
@@ -29,11 +29,11 @@ struct offsets_thing {
 
 struct offsets_group {
     struct offsets_thing thing;
-    struct offsets_group *chain; /* of the bucket */
-    char *name;                  /* owned */
-    uint32_t number;             /* in the keys of rows; never used twice */
-    int32_t partition;           /* of the topic */
-    uint8_t *metadata;           /* owned; the record's value; NULL: none */
+    UT_hash_handle hh; /* in offsets.groups */
+    char *name;        /* owned */
+    uint32_t number;   /* in the keys of rows; never used twice */
+    int32_t partition; /* of the topic */
+    uint8_t *metadata; /* owned; the record's value; NULL: none */
     size_t metadata_bytes;
     bool simple;           /* no metadata, or none with a protocol type: offsets age singly */
     bool members;          /* the metadata has some */
@@ -45,8 +45,8 @@ struct offsets_group {
 /** A topic that offsets are committed for. */
 struct offsets_topic {
     struct offsets_thing thing;
-    struct offsets_topic *chain; /* of the bucket */
-    char *name;                  /* owned */
+    UT_hash_handle hh; /* in offsets.topics or offsets.unknown_topics */
+    char *name;        /* owned */
     struct uuid id;
     uint32_t number;
     size_t entries;   /* how many are of this topic */
@@ -57,7 +57,7 @@ struct offsets_topic {
 /** A committed offset. */
 struct offsets_entry {
     struct offsets_thing thing;
-    struct offsets_entry *chain;           /* of the bucket */
+    UT_hash_handle hh; /* in offsets.entries; the key is `group`, `topic` and `partition` */
     struct offsets_entry *next, *previous; /* of the group */
     struct offsets_group *group;
     struct offsets_topic *topic;
@@ -140,12 +140,11 @@ struct offsets {
     struct buf scratch; /* of records that are decoded */
     struct arena arena; /* the same */
 
-    struct offsets_group **groups; /* buckets */
-    size_t group_buckets, group_count;
-    struct offsets_entry **entries; /* buckets */
-    size_t entry_buckets, entry_count;
-    struct offsets_topic **topics; /* OFFSETS_TOPIC_BUCKETS buckets: those alive and those dead */
-    uint32_t next_number;          /* of groups and topics */
+    struct offsets_group *groups;              /* hash table by name */
+    struct offsets_entry *entries;             /* hash table */
+    struct offsets_topic *topics;              /* hash table by topic id; includes deleted topics */
+    struct offsets_topic *unknown_topics;      /* hash table by name: the topics whose id is zero */
+    uint32_t next_number;                      /* of groups and topics */
     struct offsets_thing *dirtiest, *cleanest; /* the list of what is to be saved */
     size_t dirty_count;
     size_t bytes;        /* what groups and entries take in LMDB, about */

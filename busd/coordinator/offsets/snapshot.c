@@ -564,16 +564,15 @@ load_row(void *context, const struct meta_row *row)
 void
 offsets_rows_forget(struct offsets *o, int32_t partition)
 {
-    for (size_t i = 0; i < o->group_buckets; i++)
-        for (struct offsets_group *group = o->groups[i], *next; group; group = next) {
-            next = group->chain;
-            if (group->partition != partition)
-                continue;
-            while (group->entries)
-                offsets_entry_drop(o, group->entries);
-            offsets_group_set(o, group, NULL, 0, 0);
-            offsets_group_drop(o, group);
-        }
+    for (struct offsets_group *group = o->groups, *next; group; group = next) {
+        next = group->hh.next;
+        if (group->partition != partition)
+            continue;
+        while (group->entries)
+            offsets_entry_drop(o, group->entries);
+        offsets_group_set(o, group, NULL, 0, 0);
+        offsets_group_drop(o, group);
+    }
 }
 
 /** Begins with nothing, and with nothing in LMDB. */
@@ -599,7 +598,7 @@ offsets_rows_load(struct offsets *o)
         trace(TRACE_WARNING, "%s; all of " OFFSETS_TOPIC " is read again", err_text());
         return start_anew(o);
     }
-    if (rc < 0 || (o->part_count == 0 && o->group_count == 0))
+    if (rc < 0 || (o->part_count == 0 && !o->groups))
         return rc;
     if (o->part_count == 0)
         return start_anew(o);

@@ -61,6 +61,13 @@ text_bytes(const char *text)
     return text ? (int64_t)strlen(text) + 1 : 0;
 }
 
+/** Returns the memory that uthash has allocated for a table. */
+static int64_t
+table_bytes(const UT_hash_table *table)
+{
+    return (int64_t)(sizeof *table + table->num_buckets * sizeof *table->buckets);
+}
+
 static void
 check_group(const struct sim *s, const struct group *group)
 {
@@ -77,6 +84,10 @@ check_group(const struct sim *s, const struct group *group)
     }
     for (const struct group_pending *p = group->pending; p; p = p->next)
         bytes += (int64_t)(sizeof *p + strlen(p->id) + 1);
+    if (group->by_id)
+        bytes += table_bytes(group->by_id->id_hh.tbl);
+    if (group->by_instance)
+        bytes += table_bytes(group->by_instance->instance_hh.tbl);
     CU_ASSERT_EQUAL(members, group->member_count);
     CU_ASSERT_EQUAL(joined, group->joined_count);
     CU_ASSERT_EQUAL(bytes, s->w.groups.bytes);
