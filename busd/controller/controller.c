@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "controller/controller.h"
 
+#include "base/list.h"
 #include "base/trace.h"
 
 #include <errno.h>
@@ -41,11 +42,7 @@ controller_close(struct controller *controller)
 void
 controller_listen(struct controller *controller, struct controller_listener *listener)
 {
-    struct controller_listener **at = &controller->listeners;
-    while (*at)
-        at = &(*at)->next;
-    listener->next = NULL;
-    *at = listener;
+    LL_APPEND(controller->listeners, listener);
 }
 
 int

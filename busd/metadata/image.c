@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "metadata/image.h"
 
+#include "base/array.h"
 #include "base/check.h"
 #include "metadata/image_internal.h"
 
@@ -58,33 +59,31 @@ cluster_topic_free(struct cluster_topic **topic)
     *topic = NULL;
 }
 
+static int
+compare_topic_name(const void *name, const void *item)
+{
+    return strcmp(name, (*(struct cluster_topic *const *)item)->name);
+}
+
+static int
+compare_topic_id(const void *id, const void *item)
+{
+    return memcmp(id, &(*(struct cluster_topic *const *)item)->id, sizeof(struct uuid));
+}
+
 /** The place of the first topic whose name is not below `name`. */
 static size_t
 place_by_name(const struct cluster *cluster, const char *name)
 {
-    size_t low = 0, high = cluster->topic_count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (strcmp(cluster->by_name[middle]->name, name) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return array_lower_bound(
+        name, cluster->by_name, cluster->topic_count, sizeof *cluster->by_name, compare_topic_name);
 }
 
 static size_t
 place_by_id(const struct cluster *cluster, const struct uuid *id)
 {
-    size_t low = 0, high = cluster->topic_count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (memcmp(&cluster->by_id[middle]->id, id, sizeof *id) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return array_lower_bound(
+        id, cluster->by_id, cluster->topic_count, sizeof *cluster->by_id, compare_topic_id);
 }
 
 struct cluster_topic *
@@ -120,18 +119,10 @@ cluster_partition(const struct cluster_topic *topic, int32_t index)
 int
 cluster_reserve_topic(struct cluster *cluster)
 {
-    if (cluster->topic_count < cluster->topic_capacity)
-        return 0;
-    size_t capacity = cluster->topic_capacity ? cluster->topic_capacity * 2 : 16;
-    struct cluster_topic **by_name = realloc(cluster->by_name, capacity * sizeof *by_name);
-    if (!by_name)
-        return err_no_memory();
-    cluster->by_name = by_name;
-    struct cluster_topic **by_id = realloc(cluster->by_id, capacity * sizeof *by_id);
-    if (!by_id)
-        return err_no_memory();
-    cluster->by_id = by_id;
-    cluster->topic_capacity = capacity;
+    size_t count = cluster->topic_count + 1;
+    if (!ARRAY_RESERVE(cluster->by_name, cluster->by_name_capacity, count) ||
+        !ARRAY_RESERVE(cluster->by_id, cluster->by_id_capacity, count))
+        return -BUS_ERR_NO_MEMORY;
     return 0;
 }
 
@@ -151,8 +142,8 @@ remove_at(struct cluster_topic **list, size_t count, size_t at)
 void
 cluster_add_topic(struct cluster *cluster, struct cluster_topic *topic)
 {
-    MUST(cluster->topic_count < cluster->topic_capacity);
     size_t count = cluster->topic_count;
+    MUST(count < cluster->by_name_capacity && count < cluster->by_id_capacity);
     insert_at(cluster->by_name, count, place_by_name(cluster, topic->name), topic);
     insert_at(cluster->by_id, count, place_by_id(cluster, &topic->id), topic);
     cluster->topic_count++;
@@ -190,10 +181,8 @@ cluster_node(const struct cluster *cluster, int32_t id)
 int
 cluster_reserve_node(struct cluster *cluster)
 {
-    struct cluster_node *nodes = realloc(cluster->nodes, (cluster->node_count + 1) * sizeof *nodes);
-    if (!nodes)
-        return err_no_memory();
-    cluster->nodes = nodes;
+    if (!ARRAY_RESERVE(cluster->nodes, cluster->node_capacity, cluster->node_count + 1))
+        return -BUS_ERR_NO_MEMORY;
     return 0;
 }
 

@@ -50,9 +50,9 @@ struct cluster {
     struct cluster_topic **by_name; /* owned; sorted by name */
     struct cluster_topic **by_id;   /* the same topics, sorted by id */
     size_t topic_count;
-    size_t topic_capacity;
+    size_t by_name_capacity, by_id_capacity;
     struct cluster_node *nodes; /* owned; sorted by id */
-    size_t node_count;
+    size_t node_count, node_capacity;
     int64_t partition_total;  /* of all topics */
     int64_t next_producer_id; /* the first one that no node has */
     struct settings settings; /* busd's, set at run time */

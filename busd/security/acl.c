@@ -3,6 +3,7 @@
  */
 #include "security/acl.h"
 
+#include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "security/acl_internal.h"
@@ -188,34 +189,38 @@ compare(const struct acl_rule *a, const struct acl_rule *b)
     return order ? order : (a->permission > b->permission) - (a->permission < b->permission);
 }
 
+/* For array_lower_bound(), which only needs to know whether the key follows the item. */
+
+static int
+follows_resource(const void *key, const void *item)
+{
+    return compare_resource(&(*(struct acl *const *)item)->rule, key) < 0;
+}
+
+static int
+follows_or_equals_resource(const void *key, const void *item)
+{
+    return compare_resource(&(*(struct acl *const *)item)->rule, key) <= 0;
+}
+
+static int
+follows_acl(const void *key, const void *item)
+{
+    return compare(&(*(struct acl *const *)item)->rule, key) < 0;
+}
+
 size_t
 acl_set_place(const struct acl_set *set, const struct acl_place *place, bool behind)
 {
-    size_t low = 0, high = set->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        int order = compare_resource(&set->rules[middle]->rule, place);
-        if (order < 0 || (behind && order == 0))
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return array_lower_bound(place, set->rules, set->count, sizeof *set->rules,
+        behind ? follows_or_equals_resource : follows_resource);
 }
 
 /** The place of the first rule that is not below. */
 static size_t
 place_of(const struct acl_set *set, const struct acl_rule *rule)
 {
-    size_t low = 0, high = set->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (compare(&set->rules[middle]->rule, rule) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    return array_lower_bound(rule, set->rules, set->count, sizeof *set->rules, follows_acl);
 }
 
 void
@@ -230,15 +235,7 @@ acl_set_fini(struct acl_set *set)
 int
 acl_set_reserve(struct acl_set *set)
 {
-    if (set->count < set->capacity)
-        return 0;
-    size_t capacity = set->capacity ? set->capacity * 2 : 16;
-    struct acl **rules = realloc(set->rules, capacity * sizeof *rules);
-    if (!rules)
-        return err_no_memory();
-    set->rules = rules;
-    set->capacity = capacity;
-    return 0;
+    return ARRAY_RESERVE(set->rules, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 void

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "security/credentials.h"
 
+#include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
 
@@ -60,19 +61,26 @@ compare(const struct user_row *row, const char *name, enum scram_mechanism mecha
     return order ? order : (its > mechanism) - (its < mechanism);
 }
 
+struct credential_key {
+    const char *name;
+    enum scram_mechanism mechanism;
+};
+
+static int
+compare_credential_key(const void *key, const void *item)
+{
+    const struct credential_key *k = key;
+    int order = compare(*(struct user_row *const *)item, k->name, k->mechanism);
+    return (order < 0) - (order > 0);
+}
+
 /** The place of the first row that is not below. */
 static size_t
 place_of(const struct user_set *set, const char *name, enum scram_mechanism mechanism)
 {
-    size_t low = 0, high = set->count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (compare(set->rows[middle], name, mechanism) < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low;
+    const struct credential_key key = {name, mechanism};
+    return array_lower_bound(
+        &key, set->rows, set->count, sizeof *set->rows, compare_credential_key);
 }
 
 static bool
@@ -84,15 +92,7 @@ is_at(const struct user_set *set, size_t at, const char *name, enum scram_mechan
 int
 user_set_reserve(struct user_set *set)
 {
-    if (set->count < set->capacity)
-        return 0;
-    size_t capacity = set->capacity ? set->capacity * 2 : 16;
-    struct user_row **rows = realloc(set->rows, capacity * sizeof *rows);
-    if (!rows)
-        return err_no_memory();
-    set->rows = rows;
-    set->capacity = capacity;
-    return 0;
+    return ARRAY_RESERVE(set->rows, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 struct user_row *

@@ -2,6 +2,7 @@
  * What groups have committed, beside the ends of the partitions.
  */
 #include "admin/group_request.h"
+#include "base/array.h"
 #include "base/err.h"
 #include "client/list_offsets.h"
 
@@ -37,14 +38,8 @@ fetch_error(const void *answer)
 static int
 add_row(struct bus_commits *commits, const struct bus_commit_state *row)
 {
-    if (commits->count == commits->room) {
-        size_t room = commits->room ? 2 * commits->room : 64;
-        struct bus_commit_state *rows = realloc(commits->rows, room * sizeof *rows);
-        if (!rows)
-            return err_no_memory();
-        commits->rows = rows;
-        commits->room = room;
-    }
+    if (!ARRAY_RESERVE(commits->rows, commits->room, commits->count + 1))
+        return -BUS_ERR_NO_MEMORY;
     commits->rows[commits->count++] = *row;
     return 0;
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "admin/group_request.h"
 
+#include "base/array.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/programs.h"
@@ -13,13 +14,10 @@ enum { LOADING_PAUSE_MS = 10 }; /* between two questions to a busd that is still
 int
 replies_keep(struct replies *replies, struct conn_reply *reply)
 {
-    struct conn_reply **items =
-        realloc(replies->items, (replies->count + 1) * sizeof *replies->items);
-    if (!items) {
+    if (!ARRAY_RESERVE(replies->items, replies->capacity, replies->count + 1)) {
         conn_reply_free(&reply);
         return err_no_memory();
     }
-    replies->items = items;
     replies->items[replies->count++] = reply;
     return 0;
 }

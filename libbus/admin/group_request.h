@@ -15,7 +15,7 @@ enum {
 /** The answers that a snapshot refers to. All zeros: none. */
 struct replies {
     struct conn_reply **items; /* owned */
-    size_t count;
+    size_t count, capacity;
 };
 
 /** Adds an answer; takes it, also when it fails with NO_MEMORY. */

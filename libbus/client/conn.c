@@ -2,6 +2,7 @@
 #include "client/conn.h"
 
 #include "base/clock.h"
+#include "base/list.h"
 #include "client/conn_internal.h"
 #include "protocol/wire.h"
 
@@ -239,11 +240,7 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_done *d
         call->id = ++conn->next_id;
         if (id)
             *id = call->id;
-        if (conn->tail)
-            conn->tail->next = call;
-        else
-            conn->head = call;
-        conn->tail = call;
+        DL_APPEND(conn->head, call);
         push(conn);
     }
     pthread_mutex_unlock(&conn->lock);

@@ -14,7 +14,7 @@
 
 /* A request whose answer is awaited; in the list from the moment its bytes are queued. */
 struct call {
-    struct call *next;
+    struct call *prev, *next;
     uint64_t id;
     uint64_t starts_at; /* its first byte, counted over the life of the connection */
     int32_t correlation;
@@ -41,7 +41,6 @@ struct conn {
     size_t out_at;     /* bytes of `out` already sent */
     uint64_t sent;     /* bytes sent since the connection was made */
     struct call *head; /* calls in the order of the wire */
-    struct call *tail;
     uint64_t next_id;
     int32_t next_correlation;
     struct dial_versions versions;

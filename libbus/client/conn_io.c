@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/clock.h"
+#include "base/list.h"
 #include "client/conn_internal.h"
 #include "protocol/wire.h"
 
@@ -86,7 +87,7 @@ void
 conn_fail_calls(struct conn *conn)
 {
     struct call *call = conn->head;
-    conn->head = conn->tail = NULL;
+    conn->head = NULL;
     while (call) {
         struct call *next = call->next;
         int rc;
@@ -186,9 +187,7 @@ answer(struct conn *conn, const uint8_t *frame, size_t bytes)
     if (rc < 0)
         conn_reply_free(&reply);
     pthread_mutex_lock(&conn->lock);
-    conn->head = call->next;
-    if (!conn->head)
-        conn->tail = NULL;
+    DL_DELETE(conn->head, call);
     if (call->done) {
         call->done(call->context, rc, reply);
         reply = NULL;

@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "client/bus.h"
 #include "consumer/commit_filter.h"
 #include "consumer/membership.h"
@@ -14,7 +15,7 @@ enum { COMMIT_BYTES_MAX = 64 << 20 };
 
 /* A commit under way, or answered and not yet told. */
 struct commit {
-    struct commit *next;
+    struct commit *prev, *next;
     struct bus_consumer *consumer;
     uint64_t call;
     int32_t generation;
@@ -381,11 +382,7 @@ begin_list(struct bus_consumer *consumer, const struct commit_choice *choice, bu
         free(commit);
         return rc;
     }
-    if (commits->last)
-        commits->last->next = commit;
-    else
-        commits->first = commit;
-    commits->last = commit;
+    DL_APPEND(commits->first, commit);
     commits->count++;
     return 0;
 }
@@ -449,9 +446,7 @@ tell_first(struct bus_consumer *consumer)
 {
     struct commits *commits = &consumer->commits;
     struct commit *commit = commits->first;
-    commits->first = commit->next;
-    if (!commits->first)
-        commits->last = NULL;
+    DL_DELETE(commits->first, commit);
     commits->count--;
     /* The connection's thread may still be on its way out of on_answer(). */
     conn_cancel(consumer->bus->conn, commit->call);

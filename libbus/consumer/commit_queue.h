@@ -10,7 +10,7 @@ struct commit;
 
 /** All zero is empty. Only the owner's thread changes it. */
 struct commits {
-    struct commit *first, *last; /* owned; in the order of the calls */
+    struct commit *first; /* owned; in the order of the calls */
     int count;
     uint64_t numbered; /* so many were sent, those that were waited for too */
 };

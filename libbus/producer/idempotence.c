@@ -153,7 +153,7 @@ identity_accepted(struct lane *lane)
 static bool
 is_first(const struct parcel *parcel)
 {
-    const struct parcel *at = parcel->lane->queue.head;
+    const struct parcel *at = parcel->lane->queue;
     while (at != parcel && at->state != PARCEL_WAITING && at->state != PARCEL_IN_FLIGHT)
         at = at->next;
     return at == parcel;
@@ -247,7 +247,7 @@ identity_settle(struct lane *lane)
         return false;
     }
     lane->renumber = false;
-    for (struct parcel *parcel = lane->queue.head; parcel; parcel = parcel->next)
+    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next)
         if (parcel->state == PARCEL_WAITING)
             number(lane, parcel);
     return true;

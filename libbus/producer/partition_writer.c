@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/array.h"
 #include "base/clock.h"
 #include "producer/producer.h"
 
@@ -260,13 +261,8 @@ lane_append(
 static int
 grow_notes(struct lane *lane)
 {
-    size_t capacity = lane->note_capacity ? lane->note_capacity * 2 : NOTES_MIN;
-    struct note *notes = realloc(lane->notes, capacity * sizeof *notes);
-    if (!notes)
-        return err_no_memory();
-    lane->notes = notes;
-    lane->note_capacity = capacity;
-    return 0;
+    size_t count = lane->note_capacity ? lane->note_capacity + 1 : NOTES_MIN;
+    return ARRAY_RESERVE(lane->notes, lane->note_capacity, count) ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 /* A header is a name and a value with lengths to the builder. */
@@ -567,7 +563,7 @@ lane_abandon(struct lane *lane)
     lane->mode = LANE_CLOSED;
     int late = err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before it was delivered",
         lane->topic->name, lane->partition);
-    for (struct parcel *parcel = lane->queue.head; parcel; parcel = parcel->next) {
+    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next) {
         if (parcel->state == PARCEL_IN_FLIGHT)
             conn_cancel(producer->bus->conn, parcel->call);
         if (parcel->state != PARCEL_DONE)

@@ -2,6 +2,7 @@
  * Batches that go through the socket.
  */
 #include "base/check.h"
+#include "base/list.h"
 #include "producer/producer.h"
 #include "protocol/frame.h"
 
@@ -26,8 +27,7 @@ answer_arrived(void *context, int rc, struct conn_reply *reply)
         parcel->text = text;
     }
     parcel->answered = true;
-    parcel->next_arrived = producer->arrived;
-    producer->arrived = parcel;
+    LL_PREPEND2(producer->arrived, parcel, next_arrived);
     pthread_cond_signal(&producer->work);
     pthread_mutex_unlock(&producer->lock);
 }

@@ -50,7 +50,7 @@ struct send_waiter {
 /* A batch that left the builder. In the lane's queue it is the lane lock's, later the producer's.
  */
 struct parcel {
-    struct parcel *next;         /* in the lane's queue, then in the producer's `finished` */
+    struct parcel *prev, *next;  /* in the lane's queue, then in the producer's `finished` */
     struct parcel *next_arrived; /* in the producer's `arrived` */
     struct lane *lane;
     enum parcel_state state;
@@ -73,11 +73,6 @@ struct parcel {
     int64_t timestamp_ms;       /* of the first record */
     struct note *notes;         /* owned: one for each record; NULL without a callback */
     struct send_waiter *waiter; /* or NULL */
-};
-
-struct parcel_list {
-    struct parcel *head;
-    struct parcel *tail;
 };
 
 enum identity_state {
@@ -110,8 +105,8 @@ struct lane {
     size_t note_capacity;
     int64_t linger_ns; /* when the batch in the builder shall go; 0: none waits */
     struct attachment attachment;
-    struct parcel_list queue; /* in the order of sending */
-    int unsent;               /* of them WAITING or IN_FLIGHT: nothing may overtake them */
+    struct parcel *queue; /* in the order of sending */
+    int unsent;           /* of them WAITING or IN_FLIGHT: nothing may overtake them */
     int in_flight;
     int64_t no_room_ns;  /* since when the log has had no room for us; 0: it has */
     int64_t flush_end;   /* behind the last record of this lane that acks wants flushed; 0: none */
@@ -130,10 +125,10 @@ struct lane {
     uint32_t flusher_added;     /* `added` of the lane's view when it had the same segments */
 
     /* Under producer->lock. */
-    struct lane *next_work; /* in the list of the sender */
-    bool has_work;          /* is in that list */
-    int64_t work_ns;        /* when the sender shall look */
-    uint64_t delivered;     /* parcels */
+    struct lane *prev_work, *next_work; /* in the list of the sender */
+    bool has_work;                      /* is in that list */
+    int64_t work_ns;                    /* when the sender shall look */
+    uint64_t delivered;                 /* parcels */
 };
 
 struct bus_topic {
@@ -172,10 +167,10 @@ struct bus_producer {
     pthread_t sender;
     bool sender_started;
     bool stopping;
-    int64_t sleeps_until_ns;     /* the sender; 0 while it is awake */
-    struct lane *work_head;      /* lanes that the sender shall look at */
-    struct parcel *arrived;      /* answered by busd; the last comes first */
-    struct parcel_list finished; /* to be told to the callback */
+    int64_t sleeps_until_ns; /* the sender; 0 while it is awake */
+    struct lane *work_head;  /* lanes that the sender shall look at */
+    struct parcel *arrived;  /* answered by busd; the last comes first */
+    struct parcel *finished; /* to be told to the callback */
     bool delivering;
     pthread_t deliverer;
     int first_error; /* since the last flush */

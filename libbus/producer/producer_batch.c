@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 #include "producer/producer.h"
 
 #include <errno.h>
@@ -27,11 +28,7 @@ parcel_add(struct lane *lane, enum parcel_state state)
     parcel->log_append_time_ms = -1;
     parcel->deadline_ns =
         producer_coarse_ns() + lane->topic->producer->settings.delivery_timeout_ms * 1000000;
-    if (lane->queue.tail)
-        lane->queue.tail->next = parcel;
-    else
-        lane->queue.head = parcel;
-    lane->queue.tail = parcel;
+    DL_APPEND(lane->queue, parcel);
     lane->unsent += is_unsent(state);
     lane->in_flight += state == PARCEL_IN_FLIGHT;
     lane->created++;
@@ -170,25 +167,18 @@ void
 parcel_collect(struct lane *lane)
 {
     struct bus_producer *producer = lane->topic->producer;
-    if (!lane->queue.head || lane->queue.head->state != PARCEL_DONE)
+    if (!lane->queue || lane->queue->state != PARCEL_DONE)
         return;
     pthread_mutex_lock(&producer->lock);
-    while (lane->queue.head && lane->queue.head->state == PARCEL_DONE) {
-        struct parcel *parcel = lane->queue.head;
-        lane->queue.head = parcel->next;
-        if (!lane->queue.head)
-            lane->queue.tail = NULL;
-        parcel->next = NULL;
+    while (lane->queue && lane->queue->state == PARCEL_DONE) {
+        struct parcel *parcel = lane->queue;
+        DL_DELETE(lane->queue, parcel);
         if (parcel->waiter)
             tell_waiter(parcel);
         else
             keep_error(producer, parcel->rc, parcel->rc < 0 ? text_of(parcel) : "");
         if (parcel->notes) {
-            if (producer->finished.tail)
-                producer->finished.tail->next = parcel;
-            else
-                producer->finished.head = parcel;
-            producer->finished.tail = parcel;
+            DL_APPEND(producer->finished, parcel);
         } else {
             lane->delivered++;
             parcel_free(parcel);
@@ -222,16 +212,14 @@ producer_deliver(struct bus_producer *producer)
     memcpy(text, err_text(), sizeof text);
     pthread_mutex_lock(&producer->lock);
     bool mine = !producer->delivering;
-    const struct parcel *last = producer->finished.tail;
+    const struct parcel *last = producer->finished ? producer->finished->prev : NULL;
     /* At last the closing thread tells all: nobody can send any more. */
     bool all = producer->stopping && !producer->sender_started;
-    while (mine && producer->finished.head && (last || all)) {
-        struct parcel *parcel = producer->finished.head;
+    while (mine && producer->finished && (last || all)) {
+        struct parcel *parcel = producer->finished;
         if (parcel == last)
             last = NULL;
-        producer->finished.head = parcel->next;
-        if (!producer->finished.head)
-            producer->finished.tail = NULL;
+        DL_DELETE(producer->finished, parcel);
         producer->delivering = true;
         producer->deliverer = pthread_self();
         pthread_mutex_unlock(&producer->lock);
@@ -244,7 +232,7 @@ producer_deliver(struct bus_producer *producer)
     if (mine)
         producer->delivering = false;
     /* A callback that sends the next record each time would keep the caller for ever. */
-    struct lane *left = mine && producer->finished.head ? producer->finished.head->lane : NULL;
+    struct lane *left = mine && producer->finished ? producer->finished->lane : NULL;
     pthread_mutex_unlock(&producer->lock);
     if (left && sender_start(producer) == 0)
         sender_wake(left, 0);

@@ -2,6 +2,7 @@
  * The topics of a producer: found once, looked at again from time to time.
  */
 #include "base/clock.h"
+#include "base/list.h"
 #include "client/metadata.h"
 #include "producer/producer.h"
 
@@ -78,8 +79,7 @@ add_topic(struct bus_producer *producer, struct bus_topic *fresh, struct bus_top
     struct bus_topic *known = find_topic(producer, fresh->name);
     bool full = !known && producer->topic_count >= PRODUCER_TOPICS_MAX;
     if (!known && !full) {
-        fresh->next = producer->topics;
-        producer->topics = fresh;
+        LL_PREPEND(producer->topics, fresh);
         producer->topic_count++;
         known = fresh;
         fresh = NULL;

@@ -3,6 +3,7 @@
  * for acks=all, and sends batches whose linger.ms is over.
  */
 #include "base/clock.h"
+#include "base/list.h"
 #include "producer/producer.h"
 
 #include <signal.h>
@@ -196,7 +197,7 @@ static void
 expire(struct lane *lane, int64_t now_ns)
 {
     struct bus_producer *producer = lane->topic->producer;
-    for (struct parcel *parcel = lane->queue.head; parcel; parcel = parcel->next) {
+    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next) {
         if (parcel->deadline_ns > now_ns || parcel->state == PARCEL_DONE)
             continue;
         if (parcel->state == PARCEL_IN_FLIGHT) {
@@ -253,7 +254,7 @@ drive_queue(struct lane *lane, int64_t now_ns)
     expire(lane, now_ns);
     /* What was sent stays in the queue until somebody takes it out: looking at all of that again
      * for each batch would cost more than the batches when many have gathered. */
-    struct parcel *parcel = lane->queue.head;
+    struct parcel *parcel = lane->queue;
     for (;;) {
         parcel = first_unsent(parcel);
         if (!parcel)
@@ -293,7 +294,7 @@ static struct flush_wish
 look_for_flush(const struct lane *lane)
 {
     struct flush_wish wish = {.deadline_ns = NEVER_NS};
-    for (const struct parcel *parcel = lane->queue.head; parcel; parcel = parcel->next) {
+    for (const struct parcel *parcel = lane->queue; parcel; parcel = parcel->next) {
         if (parcel->state != PARCEL_APPENDED)
             continue;
         wish.end = parcel->base_offset + parcel->records;
@@ -306,7 +307,7 @@ look_for_flush(const struct lane *lane)
 static void
 flushed(struct lane *lane, int64_t end, int rc, int64_t now_ns)
 {
-    for (struct parcel *parcel = lane->queue.head; parcel; parcel = parcel->next) {
+    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next) {
         if (parcel->state != PARCEL_APPENDED || parcel->base_offset + parcel->records > end)
             continue;
         if (rc != -BUS_ERR_TIMED_OUT)
@@ -369,15 +370,13 @@ static int
 take_lanes(struct bus_producer *producer, int64_t now_ns, struct lane **lanes, int64_t *next_ns)
 {
     int count = 0;
-    struct lane **at = &producer->work_head;
     *next_ns = NEVER_NS;
-    while (*at) {
-        struct lane *lane = *at;
+    for (struct lane *lane = producer->work_head, *next; lane; lane = next) {
+        next = lane->next_work;
         if (lane->work_ns > now_ns) {
             *next_ns = sooner(*next_ns, lane->work_ns);
-            at = &lane->next_work;
         } else if (count < LANES_AT_ONCE) {
-            *at = lane->next_work;
+            DL_DELETE2(producer->work_head, lane, prev_work, next_work);
             lane->has_work = false;
             lanes[count++] = lane;
         } else {
@@ -456,8 +455,7 @@ sender_wake(struct lane *lane, int64_t at_ns)
     if (!lane->has_work) {
         lane->has_work = true;
         lane->work_ns = at_ns;
-        lane->next_work = producer->work_head;
-        producer->work_head = lane;
+        DL_PREPEND2(producer->work_head, lane, prev_work, next_work);
     } else {
         lane->work_ns = sooner(lane->work_ns, at_ns);
     }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "protocol/wire.h"
 
+#include "base/array.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
@@ -85,15 +86,9 @@ static void
 add_gap(struct encoder *e, const struct bytes *bytes)
 {
     struct wire_gaps *gaps = e->gaps;
-    if (gaps->count == gaps->capacity) {
-        size_t capacity = gaps->capacity ? gaps->capacity * 2 : 8;
-        struct wire_gap *items = realloc(gaps->items, capacity * sizeof *items);
-        if (!items) {
-            e->rc = err_no_memory();
-            return;
-        }
-        gaps->items = items;
-        gaps->capacity = capacity;
+    if (!ARRAY_RESERVE(gaps->items, gaps->capacity, gaps->count + 1)) {
+        e->rc = -BUS_ERR_NO_MEMORY;
+        return;
     }
     gaps->items[gaps->count++] = (struct wire_gap){
         .at = e->out->length,

@@ -147,7 +147,7 @@ restore(struct groups *groups)
     const struct group *group = groups_find(groups, "saved");
     if (rc < 0)
         return group ? 4 : rc;
-    return group->member_count == 2 && group->leader == group->last ? 0 : 5;
+    return group->member_count == 2 && group->leader == group->first->prev ? 0 : 5;
 }
 
 static int

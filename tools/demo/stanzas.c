@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "demo/stanzas.h"
 
+#include "base/array.h"
+
 #include <errno.h>
 #include <stdbool.h>
 #include <stdio.h>
@@ -57,13 +59,8 @@ add(struct stanzas *stanzas, const char *text, size_t size)
 {
     if (size == 0)
         return 0;
-    if ((stanzas->count & (stanzas->count + 1)) == 0) {
-        size_t room = 2 * (stanzas->count + 1);
-        struct stanza *list = realloc(stanzas->list, room * sizeof *list);
-        if (!list)
-            return -1;
-        stanzas->list = list;
-    }
+    if (!ARRAY_RESERVE(stanzas->list, stanzas->capacity, stanzas->count + 1))
+        return -1;
     struct stanza *stanza = &stanzas->list[stanzas->count++];
     *stanza = (struct stanza){.text = text, .text_size = size};
     find_key(stanza);

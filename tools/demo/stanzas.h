@@ -16,7 +16,7 @@ struct stanza {
 struct stanzas {
     char *text; /* owned: the whole file */
     struct stanza *list;
-    size_t count;
+    size_t count, capacity;
     size_t bytes; /* of all keys and texts */
 };
 

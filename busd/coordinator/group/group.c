@@ -2,6 +2,7 @@
  * The members of a group: what they are, who they are, what they are owed.
  */
 #include "base/check.h"
+#include "base/list.h"
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>
@@ -177,12 +178,7 @@ void
 member_add(struct groups *groups, struct group *group, struct group_member *member)
 {
     member->group = group;
-    member->previous = group->last;
-    if (group->last)
-        group->last->next = member;
-    else
-        group->first = member;
-    group->last = member;
+    DL_APPEND(group->first, member);
     if (!group->leader)
         group->leader = member;
     group->member_count++;
@@ -198,14 +194,7 @@ member_remove(struct groups *groups, struct group_member *member)
     member_answer_join(groups, member, &sorry);
     member_answer_sync(groups, member, BUS_ERR_UNKNOWN_MEMBER_ID);
     group_index_drop(groups, group, member);
-    if (member->previous)
-        member->previous->next = member->next;
-    else
-        group->first = member->next;
-    if (member->next)
-        member->next->previous = member->previous;
-    else
-        group->last = member->previous;
+    DL_DELETE(group->first, member);
     if (group->leader == member)
         group->leader = group->first;
     group->member_count--;
@@ -214,23 +203,19 @@ member_remove(struct groups *groups, struct group_member *member)
 }
 
 struct group_pending *
-group_pending_find(struct group *group, const char *id, struct group_pending ***link)
+group_pending_find(struct group *group, const char *id)
 {
-    *link = &group->pending;
-    while (**link && strcmp((**link)->id, id) != 0)
-        *link = &(**link)->next;
-    return **link;
+    struct group_pending *pending = group->pending;
+    while (pending && strcmp(pending->id, id) != 0)
+        pending = pending->next;
+    return pending;
 }
 
 void
-group_pending_drop(struct groups *groups, struct group_pending **link)
+group_pending_drop(struct groups *groups, struct group_pending *pending)
 {
-    struct group_pending *pending = *link;
-    *link = pending->next;
-    struct group_pending **given = pending->given;
-    while (*given != pending)
-        given = &(*given)->older;
-    *given = pending->older;
+    DL_DELETE(pending->group->pending, pending);
+    LL_DELETE2(*pending->given, pending, older);
     groups->bytes -= (int64_t)(sizeof *pending + strlen(pending->id) + 1);
     free(pending);
 }

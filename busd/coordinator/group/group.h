@@ -13,6 +13,7 @@
 
 #include "base/err.h"
 #include "base/hash.h"
+#include "base/heap.h"
 #include "protocol/schema.h"
 
 #include <stdbool.h>
@@ -60,10 +61,10 @@ struct group_waiter {
 
 struct group_member {
     struct group *group;
-    struct group_member *next, *previous; /* in the order of joining */
-    UT_hash_handle id_hh, instance_hh;    /* in group.by_id and group.by_instance */
-    char *id;                             /* owned, like all below */
-    char *instance_id;                    /* NULL: a dynamic member */
+    struct group_member *prev, *next;  /* in the order of joining */
+    UT_hash_handle id_hh, instance_hh; /* in group.by_id and group.by_instance */
+    char *id;                          /* owned, like all below */
+    char *instance_id;                 /* NULL: a dynamic member */
     char *client_id, *client_host;
     char *replaced_id; /* the id before the last replacement of a static member, or NULL */
     struct group_protocol *protocols; /* its favourite first */
@@ -87,8 +88,8 @@ struct group_member {
  * several members on one connection.
  */
 struct group_pending {
-    struct group_pending *next;  /* of the group */
-    struct group_pending *older; /* of the connection */
+    struct group_pending *prev, *next; /* of the group */
+    struct group_pending *older;       /* of the connection */
     struct group *group;
     struct group_pending **given; /* the connection's list; borrowed */
     int64_t deadline_ms;
@@ -102,7 +103,7 @@ struct group {
     int32_t generation;
     char *protocol_type; /* NULL: no member ever; stays when the group is empty */
     char *protocol;      /* the one in use; NULL: none */
-    struct group_member *first, *last, *leader;
+    struct group_member *first, *leader;
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending *pending;
     int32_t member_count;
@@ -115,8 +116,7 @@ struct group {
     int64_t store_ms;         /* EMPTY: when to store that again; INT64_MAX it is stored */
     bool is_initial;          /* PREPARING from empty: waits for more members in any case */
     bool has_newcomer;        /* during the initial wait */
-    int64_t armed_ms;         /* its place in the queue of timers; INT64_MAX none */
-    size_t timer;             /* index there */
+    struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
 };
 
 /** Limits and delays, from busd's settings. */
@@ -170,12 +170,10 @@ struct groups {
     struct group_rules rules;
     struct group *by_id; /* hash table; owns the groups */
     size_t count;
-    struct group **timers; /* owned; a heap, the next one first */
-    size_t timer_count;
-    size_t timer_capacity; /* at least `count` */
-    int64_t late_ms; /* how long busd itself had stopped: its clients' time does not count it */
-    bool was_late;   /* the last tick was: the sockets have been read since */
-    int64_t bytes;   /* charged for groups and members */
+    struct heap timers; /* has capacity for all groups, so that setting a timer cannot fail */
+    int64_t late_ms;    /* how long busd itself had stopped: its clients' time does not count it */
+    bool was_late;      /* the last tick was: the sockets have been read since */
+    int64_t bytes;      /* charged for groups and members */
     uint64_t last_save;
 };
 

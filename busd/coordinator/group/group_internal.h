@@ -80,12 +80,11 @@ int64_t member_deadline_ms(const struct group_member *member);
 /** A look at the member, when it is time for it. Whether its session is over. */
 bool member_is_gone(struct group_member *member, int64_t time_ms);
 
-/** The pending id; NULL when there is none. `*link` is what points at it. */
-struct group_pending *group_pending_find(
-    struct group *group, const char *id, struct group_pending ***link);
+/** The pending id; NULL when there is none. */
+struct group_pending *group_pending_find(struct group *group, const char *id);
 
 /** Forgets a pending id. */
-void group_pending_drop(struct groups *groups, struct group_pending **link);
+void group_pending_drop(struct groups *groups, struct group_pending *pending);
 
 /* ---- group_index.c -------------------------------------------------------------------------- */
 

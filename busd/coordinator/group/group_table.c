@@ -7,8 +7,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { BUCKETS_MIN = 64 };
-
 void
 groups_init(struct groups *groups, const struct group_ops *ops, const struct group_rules *rules)
 {
@@ -37,21 +35,6 @@ groups_next(const struct groups *groups, const struct group *group)
     return group ? group->hh.next : groups->by_id;
 }
 
-/** Room in the queue for all groups, so that starting a timer cannot fail. */
-static bool
-grow_timers(struct groups *groups)
-{
-    if (groups->count < groups->timer_capacity)
-        return true;
-    size_t capacity = groups->timer_capacity ? groups->timer_capacity * 2 : BUCKETS_MIN;
-    struct group **timers = realloc(groups->timers, capacity * sizeof(struct group *));
-    if (!timers)
-        return false;
-    groups->timers = timers;
-    groups->timer_capacity = capacity;
-    return true;
-}
-
 static int64_t
 own_bytes(const struct group *group)
 {
@@ -75,7 +58,7 @@ groups_set_text(struct groups *groups, char **text, char *fresh)
 struct group *
 groups_add(struct groups *groups, const char *id)
 {
-    if (!grow_timers(groups))
+    if (!heap_reserve(&groups->timers, groups->count + 1))
         return NULL;
     struct group *group = calloc(1, sizeof *group);
     char *copy = strdup(id);
@@ -87,7 +70,7 @@ groups_add(struct groups *groups, const char *id)
         return NULL;
     }
     group->id = copy;
-    group->sync_ms = group->store_ms = group->armed_ms = INT64_MAX;
+    group->sync_ms = group->store_ms = INT64_MAX;
     groups->count++;
     groups->bytes += own_bytes(group);
     return group;
@@ -98,10 +81,10 @@ groups_remove(struct groups *groups, struct group *group)
 {
     MUST(!group->first);
     while (group->pending)
-        group_pending_drop(groups, &group->pending);
+        group_pending_drop(groups, group->pending);
     group->store_ms = INT64_MAX;
     groups_arm(groups, group);
-    MUST(group->armed_ms == INT64_MAX);
+    MUST(!heap_node_is_queued(&group->timer));
     HASH_DEL(groups->by_id, group);
     groups->count--;
     groups->bytes -= own_bytes(group);
@@ -135,73 +118,19 @@ groups_fini(struct groups *groups)
         groups_remove(groups, group);
     }
     MUST(groups->bytes == 0);
-    free(groups->timers);
+    heap_fini(&groups->timers);
 }
 
 /* ---- the queue of timers: a binary heap ----------------------------------------------------- */
-
-static void
-place(struct groups *groups, struct group *group, size_t at)
-{
-    groups->timers[at] = group;
-    group->timer = at;
-}
-
-static void
-sift_up(struct groups *groups, struct group *group)
-{
-    size_t at = group->timer;
-    while (at > 0 && groups->timers[(at - 1) / 2]->armed_ms > group->armed_ms) {
-        place(groups, groups->timers[(at - 1) / 2], at);
-        at = (at - 1) / 2;
-    }
-    place(groups, group, at);
-}
-
-static void
-sift_down(struct groups *groups, struct group *group)
-{
-    size_t at = group->timer, child;
-    while ((child = 2 * at + 1) < groups->timer_count) {
-        if (child + 1 < groups->timer_count &&
-            groups->timers[child + 1]->armed_ms < groups->timers[child]->armed_ms)
-            child++;
-        if (groups->timers[child]->armed_ms >= group->armed_ms)
-            break;
-        place(groups, groups->timers[child], at);
-        at = child;
-    }
-    place(groups, group, at);
-}
-
-static void
-unqueue(struct groups *groups, struct group *group)
-{
-    struct group *last = groups->timers[--groups->timer_count];
-    group->armed_ms = INT64_MAX;
-    if (last == group)
-        return;
-    place(groups, last, group->timer);
-    sift_up(groups, last);
-    sift_down(groups, last);
-}
 
 void
 groups_arm(struct groups *groups, struct group *group)
 {
     int64_t deadline_ms = group_deadline_ms(group);
-    bool queued = group->armed_ms != INT64_MAX;
-    if (deadline_ms == group->armed_ms)
-        return;
-    if (deadline_ms == INT64_MAX) {
-        unqueue(groups, group);
-        return;
-    }
-    group->armed_ms = deadline_ms;
-    if (!queued)
-        group->timer = groups->timer_count++;
-    sift_up(groups, group);
-    sift_down(groups, group);
+    if (deadline_ms == INT64_MAX)
+        heap_remove(&groups->timers, &group->timer);
+    else
+        heap_set(&groups->timers, &group->timer, deadline_ms);
 }
 
 /* ---- time ----------------------------------------------------------------------------------- */
@@ -215,7 +144,8 @@ groups_time(const struct groups *groups, int64_t now_ms)
 int64_t
 groups_deadline_ms(const struct groups *groups)
 {
-    return groups->timer_count == 0 ? INT64_MAX : groups->timers[0]->armed_ms + groups->late_ms;
+    const struct heap_node *timer = heap_first(&groups->timers);
+    return timer ? timer->key + groups->late_ms : INT64_MAX;
 }
 
 /**
@@ -239,8 +169,9 @@ groups_tick(struct groups *groups, int64_t now_ms)
 {
     forgive_stall(groups, now_ms);
     int64_t time_ms = groups_time(groups, now_ms);
-    while (groups->timer_count > 0 && groups->timers[0]->armed_ms <= time_ms)
-        group_expire(groups, groups->timers[0], time_ms);
+    struct heap_node *timer;
+    while ((timer = heap_first(&groups->timers)) && timer->key <= time_ms)
+        group_expire(groups, HEAP_OWNER(timer, struct group, timer), time_ms);
 }
 
 /* ---- saves ---------------------------------------------------------------------------------- */

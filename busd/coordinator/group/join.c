@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * JoinGroup: who comes in, under which id, and whether that makes a rebalance.
  */
+#include "base/list.h"
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>
@@ -99,11 +100,9 @@ give_id(const struct joining *j)
     memcpy(pending->id, id, bytes);
     pending->deadline_ms = j->time_ms + j->join->session_timeout_ms;
     pending->given = j->join->given;
-    pending->older = *pending->given;
-    *pending->given = pending;
+    LL_PREPEND2(*pending->given, pending, older);
     pending->group = j->group;
-    pending->next = j->group->pending;
-    j->group->pending = pending;
+    DL_PREPEND(j->group->pending, pending);
     j->groups->bytes += (int64_t)(sizeof *pending + bytes);
     refuse(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
 }
@@ -124,7 +123,7 @@ take_type(const struct joining *j)
 }
 
 static void
-add_member(const struct joining *j, const char *id, struct group_pending **pending)
+add_member(const struct joining *j, const char *id, struct group_pending *pending)
 {
     struct group_member *member = member_new(j->join, id);
     if (!member || !group_index_add(j->groups, j->group, member) || !take_type(j)) {
@@ -287,12 +286,12 @@ static void
 join_known(const struct joining *j)
 {
     const char *id = j->join->member_id;
-    struct group_pending **pending;
     if (!group_supports(j->group, j->join)) {
         refuse(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, id);
         return;
     }
-    if (group_pending_find(j->group, id, &pending) && !j->join->instance_id) {
+    struct group_pending *pending = group_pending_find(j->group, id);
+    if (pending && !j->join->instance_id) {
         add_member(j, id, pending);
         return;
     }
@@ -342,10 +341,10 @@ static void
 drop_refused(const struct joining *j)
 {
     struct group_member *member = group_member_find(j->group, j->join->member_id);
-    struct group_pending **pending;
+    struct group_pending *pending;
     if (member)
         member_remove(j->groups, member);
-    else if (group_pending_find(j->group, j->join->member_id, &pending))
+    else if ((pending = group_pending_find(j->group, j->join->member_id)))
         group_pending_drop(j->groups, pending);
 }
 
@@ -356,10 +355,8 @@ keep_given(struct groups *groups, int64_t now_ms, struct group_pending **given, 
     for (int i = 0; i < most && *given; i++)
         given = &(*given)->older;
     while (*given) {
-        struct group_pending **link;
         struct group *group = (*given)->group;
-        group_pending_find(group, (*given)->id, &link);
-        group_pending_drop(groups, link);
+        group_pending_drop(groups, *given);
         group_proceed(groups, group, groups_time(groups, now_ms));
     }
 }

@@ -256,12 +256,11 @@ group_deadline_ms(const struct group *group)
 static void
 expire_pending(struct groups *groups, struct group *group, int64_t time_ms)
 {
-    struct group_pending **link = &group->pending;
-    while (*link)
-        if ((*link)->deadline_ms <= time_ms)
-            group_pending_drop(groups, link);
-        else
-            link = &(*link)->next;
+    for (struct group_pending *pending = group->pending, *next; pending; pending = next) {
+        next = pending->next;
+        if (pending->deadline_ms <= time_ms)
+            group_pending_drop(groups, pending);
+    }
 }
 
 static bool

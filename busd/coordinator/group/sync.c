@@ -195,11 +195,11 @@ group_leave(struct groups *groups, int64_t now_ms, const struct group_claim *cla
 {
     int64_t time_ms = groups_time(groups, now_ms);
     struct group *group = groups_find(groups, claim->group_id);
-    struct group_pending **pending;
+    struct group_pending *pending;
     struct group_member *member = NULL;
     if (!group)
         return BUS_ERR_UNKNOWN_MEMBER_ID;
-    if (claim->member_id[0] != '\0' && group_pending_find(group, claim->member_id, &pending)) {
+    if (claim->member_id[0] != '\0' && (pending = group_pending_find(group, claim->member_id))) {
         group_pending_drop(groups, pending);
     } else {
         /* An operator sends a static member away by its instance id alone. */

@@ -2,6 +2,7 @@
  * The in-memory cache of groups, topics and committed offsets.
  */
 #include "base/err.h"
+#include "base/list.h"
 #include "coordinator/offsets/offsets_internal.h"
 
 #include <stdlib.h>
@@ -264,10 +265,7 @@ offsets_entry_get(
         err_no_memory();
         return NULL;
     }
-    entry->next = group->entries;
-    if (entry->next)
-        entry->next->previous = entry;
-    group->entries = entry;
+    DL_PREPEND(group->entries, entry);
     group->entry_count++;
     topic->entries++;
     o->bytes += entry_bytes(entry);
@@ -292,9 +290,7 @@ void
 offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
 {
     HASH_DEL(o->entries, entry);
-    *(entry->previous ? &entry->previous->next : &entry->group->entries) = entry->next;
-    if (entry->next)
-        entry->next->previous = entry->previous;
+    DL_DELETE(entry->group->entries, entry);
     entry->group->entry_count--;
     o->bytes -= entry_bytes(entry);
     offsets_gone(o, &entry->thing);
@@ -340,6 +336,6 @@ offsets_state_clear(struct offsets *o)
         free_topic(o, o->topics);
     while (o->unknown_topics)
         free_topic(o, o->unknown_topics);
-    o->dirtiest = o->cleanest = NULL;
+    o->dirtiest = NULL;
     o->dirty_count = o->bytes = 0;
 }

@@ -66,9 +66,9 @@ void
 offsets_each_pending(struct offsets_part *part, offsets_record_visit *visit, void *context)
 {
     for (struct offsets_flight *flight = part->flights; flight; flight = flight->next)
-        for (struct offsets_job *job = flight->jobs.first; job; job = job->next)
+        for (struct offsets_job *job = flight->jobs; job; job = job->next)
             visit_job(part->offsets, job, visit, context);
-    for (struct offsets_job *job = part->jobs.first; job; job = job->next)
+    for (struct offsets_job *job = part->jobs; job; job = job->next)
         visit_job(part->offsets, job, visit, context);
 }
 
@@ -252,6 +252,6 @@ offsets_topic_deleted(struct offsets *o, const struct cluster_topic *gone)
     offsets_bury(o);
     /* The topic may be made again before the loop turns: its end comes before that in the log. */
     for (int32_t i = 0; i < o->part_count; i++)
-        if (o->parts[i].jobs.first && offsets_part_harden(&o->parts[i]) < 0)
+        if (o->parts[i].jobs && offsets_part_harden(&o->parts[i]) < 0)
             trace(TRACE_WARNING, "the offsets of topic %s: %s", gone->name, err_text());
 }

@@ -3,6 +3,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "record/batch_header.h"
@@ -42,30 +43,12 @@ retry_in(struct offsets_part *part, int64_t ms)
 
 /* ---- lists of jobs -------------------------------------------------------------------------- */
 
-static void
-jobs_init(struct offsets_jobs *jobs)
-{
-    jobs->first = NULL;
-    jobs->end = &jobs->first;
-}
-
-static void
-jobs_put(struct offsets_jobs *jobs, struct offsets_job *job)
-{
-    job->next = NULL;
-    *jobs->end = job;
-    jobs->end = &job->next;
-}
-
 static struct offsets_job *
-jobs_take(struct offsets_jobs *jobs)
+jobs_take(struct offsets_job **jobs)
 {
-    struct offsets_job *job = jobs->first;
-    if (job) {
-        jobs->first = job->next;
-        if (!jobs->first)
-            jobs->end = &jobs->first;
-    }
+    struct offsets_job *job = *jobs;
+    if (job)
+        DL_DELETE(*jobs, job);
     return job;
 }
 
@@ -80,7 +63,7 @@ tell(struct offsets_job *job, int rc)
 
 /** Ends jobs that will not happen. */
 static void
-fail_jobs(struct offsets_jobs *jobs, int rc)
+fail_jobs(struct offsets_job **jobs, int rc)
 {
     for (struct offsets_job *job; (job = jobs_take(jobs));) {
         tell(job, rc);
@@ -109,7 +92,10 @@ offsets_job_queue(struct offsets_job *job)
     struct offsets *o = part->offsets;
     int64_t patience_ms = offsets_setting(o, BROKER_OFFSETS_COMMIT_TIMEOUT_MS);
     job->deadline_ms = now_ms(part) + patience_ms;
-    jobs_put(job->count > 0 ? &part->jobs : &part->told, job);
+    if (job->count > 0)
+        DL_APPEND(part->jobs, job);
+    else
+        DL_APPEND(part->told, job);
     o->given.ops->soon(o->given.context);
 }
 
@@ -267,9 +253,6 @@ offsets_parts_open(struct offsets *o, const struct cluster_topic *topic)
         struct offsets_part *part = &o->parts[i];
         *part = (struct offsets_part){
             .offsets = o, .index = i, .applied = -1, .round_applied = -1, .retry_ms = -1};
-        jobs_init(&part->jobs);
-        jobs_init(&part->told);
-        part->flights_end = &part->flights;
     }
     return 0;
 }
@@ -305,7 +288,7 @@ put_records(struct batch_builder *builder, const struct offsets_job *job, int64_
 static size_t
 choose(const struct offsets_part *part, const struct offsets_job **behind)
 {
-    const struct offsets_job *job = part->jobs.first;
+    const struct offsets_job *job = part->jobs;
     size_t bytes = BATCH_HEADER_BYTES + job->bytes_max;
     size_t enough = log_options(part->log)->max_message_bytes;
     if (enough > BATCH_BYTES_ENOUGH)
@@ -325,8 +308,7 @@ build(const struct offsets_part *part, struct batch_builder *builder, uint32_t *
     size_t bytes = choose(part, behind);
     int rc = builder_init(builder, bytes, bytes);
     *offsets = 0;
-    for (const struct offsets_job *job = part->jobs.first; rc == 0 && job != *behind;
-         job = job->next) {
+    for (const struct offsets_job *job = part->jobs; rc == 0 && job != *behind; job = job->next) {
         rc = put_records(builder, job, wall_ms);
         *offsets += (uint32_t)job->count;
     }
@@ -339,11 +321,11 @@ take_off(struct offsets_part *part, const struct offsets_job *behind, int64_t en
     struct offsets_flight *flight)
 {
     *flight = (struct offsets_flight){.end_offset = end_offset};
-    jobs_init(&flight->jobs);
-    while (part->jobs.first != behind)
-        jobs_put(&flight->jobs, jobs_take(&part->jobs));
-    *part->flights_end = flight;
-    part->flights_end = &flight->next;
+    while (part->jobs != behind) {
+        struct offsets_job *job = jobs_take(&part->jobs);
+        DL_APPEND(flight->jobs, job);
+    }
+    DL_APPEND(part->flights, flight);
 }
 
 /** One batch. 0, LOG_APPEND_BUSY, or a failure that concerns the jobs before `behind`. */
@@ -396,9 +378,10 @@ refuse(struct offsets_part *part, const struct offsets_job *behind, int rc)
         part->index, err_text());
     while (behind && behind->continues)
         behind = behind->next;
-    while (part->jobs.first != behind) {
-        part->jobs.first->rc = group_error(rc);
-        jobs_put(&part->told, jobs_take(&part->jobs));
+    while (part->jobs != behind) {
+        struct offsets_job *job = jobs_take(&part->jobs);
+        job->rc = group_error(rc);
+        DL_APPEND(part->told, job);
     }
 }
 
@@ -421,7 +404,7 @@ append_all(struct offsets_part *part)
 {
     const struct offsets_options *given = &part->offsets->given;
     bool appended = false;
-    while (part->jobs.first) {
+    while (part->jobs) {
         const struct offsets_job *behind;
         int rc = append_batch(part, &behind);
         if (rc == LOG_APPEND_BUSY) {
@@ -463,9 +446,7 @@ static struct offsets_flight *
 flights_take(struct offsets_part *part)
 {
     struct offsets_flight *flight = part->flights;
-    part->flights = flight->next;
-    if (!part->flights)
-        part->flights_end = &part->flights;
+    DL_DELETE(part->flights, flight);
     return flight;
 }
 
@@ -513,14 +494,12 @@ land_all(struct offsets_part *part)
 static void
 give_up(struct offsets_part *part)
 {
-    struct offsets_jobs left;
-    struct offsets_job *job;
-    jobs_init(&left);
+    struct offsets_job *left = NULL, *job;
     int64_t now = now_ms(part);
     for (bool late = false; (job = jobs_take(&part->jobs));) {
         late = now >= job->deadline_ms || (late && job->continues);
         if (!late) {
-            jobs_put(&left, job);
+            DL_APPEND(left, job);
             continue;
         }
         err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
@@ -529,15 +508,10 @@ give_up(struct offsets_part *part)
         offsets_job_free(job);
     }
     /* A `tell` may have queued more: that goes behind. */
-    if (left.first) {
-        *left.end = part->jobs.first;
-        if (part->jobs.first)
-            left.end = part->jobs.end;
-        part->jobs.first = left.first;
-        part->jobs.end = left.end;
-    }
+    DL_CONCAT(left, part->jobs);
+    part->jobs = left;
     for (struct offsets_flight *flight = part->flights; flight; flight = flight->next)
-        for (job = flight->jobs.first; job; job = job->next)
+        for (job = flight->jobs; job; job = job->next)
             if (job->waiter.done && now >= job->deadline_ms) {
                 err_set(BUS_ERR_REQUEST_TIMED_OUT,
                     OFFSETS_TOPIC "-%" PRId32 " was not flushed in time", part->index);
@@ -558,13 +532,13 @@ offsets_part_run(struct offsets_part *part)
     if (part->ready) {
         if (due)
             part->retry_ms = -1;
-        if (part->jobs.first && part->retry_ms < 0)
+        if (part->jobs && part->retry_ms < 0)
             append_all(part);
     }
     if (part->log)
         land_all(part);
     tell_all(part);
-    if (part->jobs.first || part->flights)
+    if (part->jobs || part->flights)
         give_up(part);
 }
 
@@ -572,8 +546,8 @@ int64_t
 offsets_part_deadline_ms(const struct offsets_part *part)
 {
     int64_t deadline = part->retry_ms;
-    if (part->jobs.first && (deadline < 0 || part->jobs.first->deadline_ms < deadline))
-        deadline = part->jobs.first->deadline_ms;
+    if (part->jobs && (deadline < 0 || part->jobs->deadline_ms < deadline))
+        deadline = part->jobs->deadline_ms;
     if (part->flights && (deadline < 0 || part->look_ms < deadline))
         deadline = part->look_ms;
     return deadline;

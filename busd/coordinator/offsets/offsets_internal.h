@@ -22,9 +22,9 @@ enum offsets_kind { OFFSETS_GROUP, OFFSETS_TOPIC_NAME, OFFSETS_ENTRY };
 /** What all that has a row in LMDB begins with. */
 struct offsets_thing {
     enum offsets_kind kind;
-    bool dirty;                                 /* in offsets.dirty: its row is to be written */
-    bool stored;                                /* LMDB has a row of it, or will have one soon */
-    struct offsets_thing *dirtier, *less_dirty; /* neighbours in offsets.dirty */
+    bool dirty;                        /* in offsets.dirty: its row is to be written */
+    bool stored;                       /* LMDB has a row of it, or will have one soon */
+    struct offsets_thing *prev, *next; /* neighbours in offsets.dirty */
 };
 
 struct offsets_group {
@@ -58,7 +58,7 @@ struct offsets_topic {
 struct offsets_entry {
     struct offsets_thing thing;
     UT_hash_handle hh; /* in offsets.entries; the key is `group`, `topic` and `partition` */
-    struct offsets_entry *next, *previous; /* of the group */
+    struct offsets_entry *prev, *next; /* of the group */
     struct offsets_group *group;
     struct offsets_topic *topic;
     int32_t partition;
@@ -74,7 +74,7 @@ struct offsets_entry {
 
 /** Records to be appended together, and who waits. */
 struct offsets_job {
-    struct offsets_job *next;
+    struct offsets_job *prev, *next;
     struct offsets_part *part;
     struct offsets_waiter waiter; /* done NULL: nobody, or told already */
     struct buf records;           /* see offsets_put_record() */
@@ -87,15 +87,11 @@ struct offsets_job {
     int64_t deadline_ms;          /* when whoever waits is told that it takes too long */
 };
 
-struct offsets_jobs {
-    struct offsets_job *first, **end;
-};
-
 /** Jobs in one batch that was appended and is not yet on stable storage. */
 struct offsets_flight {
-    struct offsets_flight *next;
+    struct offsets_flight *prev, *next;
     int64_t end_offset; /* behind the batch */
-    struct offsets_jobs jobs;
+    struct offsets_job *jobs;
 };
 
 /** A partition of the topic. */
@@ -110,9 +106,9 @@ struct offsets_part {
     int64_t round_applied;    /* the same when the round of saves began */
     int64_t retry_ms;         /* when to try again what could not be done; -1 */
     int64_t look_ms;          /* when to look at the flush again while there are flights */
-    struct offsets_jobs jobs; /* to be appended */
-    struct offsets_jobs told; /* refused, or without any record: who waits is to be told job.rc */
-    struct offsets_flight *flights, **flights_end;
+    struct offsets_job *jobs; /* to be appended */
+    struct offsets_job *told; /* refused, or without any record: who waits is to be told job.rc */
+    struct offsets_flight *flights;
     struct offsets_job *removals; /* being filled by offsets_expire.c; NULL in between */
 };
 
@@ -140,12 +136,12 @@ struct offsets {
     struct buf scratch; /* of records that are decoded */
     struct arena arena; /* the same */
 
-    struct offsets_group *groups;              /* hash table by name */
-    struct offsets_entry *entries;             /* hash table */
-    struct offsets_topic *topics;              /* hash table by topic id; includes deleted topics */
-    struct offsets_topic *unknown_topics;      /* hash table by name: the topics whose id is zero */
-    uint32_t next_number;                      /* of groups and topics */
-    struct offsets_thing *dirtiest, *cleanest; /* the list of what is to be saved */
+    struct offsets_group *groups;         /* hash table by name */
+    struct offsets_entry *entries;        /* hash table */
+    struct offsets_topic *topics;         /* hash table by topic id; includes deleted topics */
+    struct offsets_topic *unknown_topics; /* hash table by name: the topics whose id is zero */
+    uint32_t next_number;                 /* of groups and topics */
+    struct offsets_thing *dirtiest;       /* the list of what is to be saved */
     size_t dirty_count;
     size_t bytes;        /* what groups and entries take in LMDB, about */
     size_t queued_bytes; /* what commits that are under way may add */

@@ -6,9 +6,11 @@
  *
  * Keys begin with a digit, and these with the lower digits come first when rows are loaded.
  */
+#include "base/array.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
 
@@ -169,9 +171,7 @@ save_soon(struct offsets *o)
 static void
 unlink_dirty(struct offsets *o, struct offsets_thing *thing)
 {
-    *(thing->dirtier ? &thing->dirtier->less_dirty : &o->dirtiest) = thing->less_dirty;
-    *(thing->less_dirty ? &thing->less_dirty->dirtier : &o->cleanest) = thing->dirtier;
-    thing->dirtier = thing->less_dirty = NULL;
+    DL_DELETE(o->dirtiest, thing);
     thing->dirty = false;
     o->dirty_count--;
 }
@@ -183,9 +183,7 @@ offsets_dirty(struct offsets *o, struct offsets_thing *thing)
     if (thing->dirty)
         return;
     thing->dirty = true;
-    thing->dirtier = o->cleanest;
-    *(o->cleanest ? &o->cleanest->less_dirty : &o->dirtiest) = thing;
-    o->cleanest = thing;
+    DL_APPEND(o->dirtiest, thing);
     o->dirty_count++;
 }
 
@@ -264,7 +262,7 @@ collect(struct offsets *o)
     size_t left = o->saving.round_left;
     buf_put(&rows->bytes, o->saving.removed.bytes.data, o->saving.removed.bytes.length);
     rows->count += o->saving.removed.count;
-    for (int n = 0; thing && n < THINGS_AT_ONCE; n++, thing = thing->less_dirty) {
+    for (int n = 0; thing && n < THINGS_AT_ONCE; n++, thing = thing->next) {
         put_thing(rows, thing);
         left -= left > 0;
     }
@@ -387,14 +385,8 @@ struct loading {
 static int
 remember(struct offsets_thing ***list, size_t *count, size_t *room, struct offsets_thing *thing)
 {
-    if (*count == *room) {
-        size_t more = *room ? 2 * *room : 1024;
-        struct offsets_thing **next = realloc(*list, more * sizeof(struct offsets_thing *));
-        if (!next)
-            return err_no_memory();
-        *list = next;
-        *room = more;
-    }
+    if (!ARRAY_RESERVE(*list, *room, *count + 1))
+        return -BUS_ERR_NO_MEMORY;
     (*list)[(*count)++] = thing;
     return 0;
 }
@@ -406,19 +398,18 @@ number_of(const struct offsets_thing *thing)
                                         : ((const struct offsets_topic *)thing)->number;
 }
 
+static int
+compare_number(const void *key, const void *item)
+{
+    uint32_t a = *(const uint32_t *)key, b = number_of(*(struct offsets_thing *const *)item);
+    return (a > b) - (a < b);
+}
+
 static struct offsets_thing *
 recall(struct offsets_thing *const *list, size_t count, uint32_t number)
 {
-    size_t low = 0;
-    size_t high = count;
-    while (low < high) {
-        size_t middle = low + (high - low) / 2;
-        if (number_of(list[middle]) < number)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return low < count && number_of(list[low]) == number ? list[low] : NULL;
+    size_t at = array_lower_bound(&number, list, count, sizeof *list, compare_number);
+    return at < count && number_of(list[at]) == number ? list[at] : NULL;
 }
 
 static int

@@ -92,7 +92,7 @@ test_one_batch(void)
         CU_ASSERT_EQUAL(ow_submit("g", "t", i % 4, i, NULL), 0);
     ow_told = 99;
     ow_calls = 0;
-    struct offsets_job *job = ow_offsets()->parts[offsets_partition(ow_offsets(), "g")].jobs.first;
+    struct offsets_job *job = ow_offsets()->parts[offsets_partition(ow_offsets(), "g")].jobs;
     for (; job->next; job = job->next)
         job->waiter.done = NULL;
     offsets_run(ow_offsets());

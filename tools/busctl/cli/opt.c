@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/cli/opt.h"
 
+#include "base/array.h"
 #include "base/check.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/number.h"
@@ -204,10 +205,8 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
         return ctl_usage(opts->ctl, "'%s' has not the form name=value", argument);
     if (value)
         *value++ = '\0';
-    struct bus_setting *rows = realloc(list->rows, (list->count + 1) * sizeof *rows);
-    if (!rows)
+    if (!ARRAY_RESERVE(list->rows, list->capacity, list->count + 1))
         return ctl_no_memory(opts->ctl);
-    list->rows = rows;
     list->rows[list->count++] = (struct bus_setting){.name = argument, .value = value};
     return CTL_OK;
 }

@@ -95,7 +95,7 @@ int opts_number(
 /** A table of name=value arguments. */
 struct opt_settings {
     struct bus_setting *rows; /* owned; the strings are borrowed from argv */
-    size_t count;
+    size_t count, capacity;
 };
 
 /**

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/cli/partition_list.h"
 
+#include "base/array.h"
+
 #include <stdlib.h>
 #include <string.h>
 
@@ -62,13 +64,8 @@ places_have(const struct places *places, const char *topic, int32_t partition)
 static bool
 grow(struct places *places, size_t more)
 {
-    struct bus_place *rows = realloc(places->rows, (places->count + more) * sizeof *rows);
-    if (rows)
-        places->rows = rows;
-    char **names = realloc(places->names, (places->name_count + 1) * sizeof *names);
-    if (names)
-        places->names = names;
-    return rows && names;
+    return ARRAY_RESERVE(places->rows, places->capacity, places->count + more) &&
+           ARRAY_RESERVE(places->names, places->name_capacity, places->name_count + 1);
 }
 
 /** Takes the name. */

@@ -18,8 +18,8 @@ int places_parse_list(
 struct places {
     struct bus_place *rows; /* owned */
     char **names;           /* owned, and each of them */
-    size_t count;
-    size_t name_count;
+    size_t count, capacity;
+    size_t name_count, name_capacity;
 };
 
 /**

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/array.h"
 #include "base/buf.h"
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
@@ -35,14 +36,8 @@ add_topic(struct listing *listing, const char *topic)
     size_t count = listing->topic_count;
     if (count > 0 && strcmp(listing->topics[count - 1], topic) == 0)
         return true;
-    if (count == listing->room) {
-        size_t room = listing->room ? 2 * listing->room : 16;
-        const char **topics = realloc(listing->topics, room * sizeof *topics);
-        if (!topics)
-            return false;
-        listing->topics = topics;
-        listing->room = room;
-    }
+    if (!ARRAY_RESERVE(listing->topics, listing->room, count + 1))
+        return false;
     listing->topics[listing->topic_count++] = topic;
     return true;
 }

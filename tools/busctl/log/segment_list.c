@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/log/segment_list.h"
 
+#include "base/array.h"
 #include "base/err.h"
 #include "busctl/log/cleaner_checkpoint.h"
 #include "busctl/log/segment_file.h"
@@ -59,11 +60,9 @@ base_of(const char *path, int64_t *base)
 static int
 add(struct logset *set, const char *path, const struct stat *status, bool below)
 {
-    struct logset_file *files = realloc(set->files, (set->count + 1) * sizeof *files);
-    if (!files)
-        return err_no_memory();
-    set->files = files;
-    struct logset_file *file = &files[set->count];
+    if (!ARRAY_RESERVE(set->files, set->capacity, set->count + 1))
+        return -BUS_ERR_NO_MEMORY;
+    struct logset_file *file = &set->files[set->count];
     *file = (struct logset_file){
         .path = strdup(path), .next = -1, .size = status->st_size, .inode = status->st_ino};
     if (!file->path)
@@ -262,7 +261,7 @@ logset_renew(struct logset *set, size_t i)
         free(set->files[k].path);
     free(set->files);
     set->files = files;
-    set->count = i + more + behind;
+    set->count = set->capacity = i + more + behind;
     fresh.count = from; /* the others are the set's now */
     logset_fini(&fresh);
     return 0;

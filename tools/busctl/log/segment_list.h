@@ -21,7 +21,7 @@ struct logset_file {
 
 struct logset {
     struct logset_file *files; /* owned; folder by folder, by base */
-    size_t count;
+    size_t count, capacity;
     bool found; /* in folders: busd may exchange and remove files there meanwhile */
 };
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/output/table.h"
 
+#include "base/array.h"
 #include "busctl/output/text.h"
 
 #include <stdlib.h>
@@ -13,20 +14,15 @@ grid_clear(struct grid *grid)
         free(grid->cells[i].text);
     free(grid->cells);
     grid->cells = NULL;
-    grid->count = 0;
+    grid->count = grid->capacity = 0;
 }
 
 bool
 grid_add(struct grid *grid, char *text, bool right)
 {
-    if ((grid->count & (grid->count - 1)) == 0) {
-        size_t capacity = grid->count ? grid->count * 2 : 1;
-        struct grid_cell *cells = realloc(grid->cells, capacity * sizeof *cells);
-        if (!cells) {
-            free(text);
-            return false;
-        }
-        grid->cells = cells;
+    if (!ARRAY_RESERVE(grid->cells, grid->capacity, grid->count + 1)) {
+        free(text);
+        return false;
     }
     grid->cells[grid->count++] = (struct grid_cell){.text = text, .right = right};
     return true;

@@ -21,7 +21,7 @@ struct grid {
     size_t widths[GRID_COLUMNS_MAX]; /* of what was written before */
     size_t columns;
     struct grid_cell *cells; /* owned; row by row */
-    size_t count;            /* of cells */
+    size_t count, capacity;  /* of cells */
     bool headed;             /* the line of titles was written */
 };
 

@@ -4,6 +4,7 @@
  */
 #include "busctl/records/consume.h"
 
+#include "base/array.h"
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
 
@@ -31,7 +32,7 @@ struct grouped {
     const struct consume_group *what;
     struct bus_consumer *consumer;
     struct held *held; /* owned */
-    size_t held_count;
+    size_t held_count, held_capacity;
     int64_t left;             /* records to print; -1: no limit */
     int64_t commit_ms;        /* no commit before, but where partitions go */
     int32_t empty_generation; /* in which there is no partition; -1: there are some */
@@ -76,11 +77,8 @@ drop(struct grouped *g, const struct bus_assignment *one)
 static void
 add(struct grouped *g, const struct bus_assignment *one)
 {
-    struct held *more = realloc(g->held, (g->held_count + 1) * sizeof *more);
     char *topic = strdup(one->topic);
-    if (more)
-        g->held = more;
-    if (!more || !topic) {
+    if (!topic || !ARRAY_RESERVE(g->held, g->held_capacity, g->held_count + 1)) {
         free(topic);
         g->code = ctl_no_memory(g->ctl);
         return;

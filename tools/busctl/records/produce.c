@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/records/produce.h"
+#include "base/array.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/text.h"
@@ -58,12 +59,9 @@ add_header(struct opts *opts, struct produce *produce)
     if (!value)
         return ctl_usage(opts->ctl, "-H %s: NAME=VALUE is wanted", opts->value);
     *value++ = '\0';
-    struct bus_header *headers =
-        realloc(produce->headers, (produce->header_count + 1) * sizeof *headers);
-    if (!headers)
+    if (!ARRAY_RESERVE(produce->headers, produce->header_capacity, produce->header_count + 1))
         return ctl_no_memory(opts->ctl);
-    produce->headers = headers;
-    headers[produce->header_count++] =
+    produce->headers[produce->header_count++] =
         (struct bus_header){.key = opts->value, .value = value, .value_size = strlen(value)};
     return CTL_OK;
 }

@@ -16,7 +16,7 @@ struct produce {
     const char *separator; /* between records; borrowed */
     size_t separator_size;
     struct bus_header *headers; /* owned; the strings are borrowed */
-    size_t header_count;
+    size_t header_count, header_capacity;
     int64_t partition;
     bool empty_is_null;
     bool strict;

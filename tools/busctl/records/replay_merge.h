@@ -5,6 +5,8 @@
 #ifndef BUSCTL_RECORDS_REPLAY_MERGE_H
 #define BUSCTL_RECORDS_REPLAY_MERGE_H
 
+#include "base/heap.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -12,13 +14,14 @@
 struct merge_head {
     int64_t timestamp_ms; /* of the record that is next in its sequence */
     size_t sequence;
+    struct heap_node node;
 };
 
 /** A heap of the sequences that have a record; all zeros: none. */
 struct merge {
-    struct merge_head *heads; /* owned */
-    size_t count;
+    struct merge_head *heads; /* owned; indexed by sequence */
     size_t capacity;
+    struct heap heap;
 };
 
 /** Makes room for so many sequences; false when memory is out. */
