@@ -38,6 +38,8 @@ libbase_la_SOURCES = \
 	libbus/base/heap.h \
 	libbus/base/hex.h \
 	libbus/base/list.h \
+	libbus/base/suggest.c \
+	libbus/base/suggest.h \
 	libbus/base/topic_id.h \
 	libbus/base/trace.c \
 	libbus/base/trace.h

@@ -36,8 +36,6 @@ libbusctl_la_SOURCES += \
 	tools/busctl/cli/opt.h \
 	tools/busctl/cli/partition_list.c \
 	tools/busctl/cli/partition_list.h \
-	tools/busctl/cli/suggest.c \
-	tools/busctl/cli/suggest.h \
 	tools/busctl/cli/timeparse.c \
 	tools/busctl/cli/timeparse.h
 

@@ -2,7 +2,6 @@
 #include "config/setting_value.h"
 
 #include "config/endpoint.h"
-#include "security/topic_access.h"
 
 #include <errno.h>
 #include <inttypes.h>
@@ -149,6 +148,43 @@ parse_string(const struct setting_row *row, const char *text, char **string)
             text, n > 40 ? "…" : "", row->min, row->max, n);
     *string = strdup(text);
     return *string ? 0 : err_no_memory();
+}
+
+/** Whether the word is `kind` ("user:") with a name behind it; copies the name. */
+static bool
+name_of(const char *word, size_t n, const char *kind, char name[ACCESS_NAME_BYTES_MAX + 1])
+{
+    size_t head = strlen(kind);
+    if (n <= head || n - head > ACCESS_NAME_BYTES_MAX || memcmp(word, kind, head) != 0)
+        return false;
+    memcpy(name, word + head, n - head);
+    name[n - head] = '\0';
+    return true;
+}
+
+static bool
+word_is(const char *word, size_t n, const char *text)
+{
+    return n == strlen(text) && memcmp(word, text, n) == 0;
+}
+
+enum access_word
+access_word_parse(const char *word, size_t n, char name[ACCESS_NAME_BYTES_MAX + 1])
+{
+    if (word_is(word, n, "*"))
+        return ACCESS_WORD_ANY;
+    if (word_is(word, n, "self"))
+        return ACCESS_WORD_SELF;
+    if (name_of(word, n, "user:", name))
+        return ACCESS_WORD_USER;
+    return name_of(word, n, "group:", name) ? ACCESS_WORD_GROUP : ACCESS_WORD_INVALID;
+}
+
+bool
+access_word_ok(const char *word, size_t n)
+{
+    char name[ACCESS_NAME_BYTES_MAX + 1] = "";
+    return access_word_parse(word, n, name) != ACCESS_WORD_INVALID && !strpbrk(name, ":/ \t");
 }
 
 /** PARTITION:NODE, or * for all of them. */

@@ -32,4 +32,24 @@ const char *setting_value_format(const struct setting_row *row, const struct set
 /** Whether a LIST, as canonical text, has the word of `n` bytes. Pure. */
 bool setting_list_has(const char *list, const char *word, size_t n);
 
+enum { ACCESS_NAME_BYTES_MAX = 64 }; /* of a user or group name in an access list */
+
+enum access_word {
+    ACCESS_WORD_INVALID,
+    ACCESS_WORD_ANY,   /* "*" */
+    ACCESS_WORD_SELF,  /* "self" */
+    ACCESS_WORD_USER,  /* "user:NAME" */
+    ACCESS_WORD_GROUP, /* "group:NAME" */
+};
+
+/**
+ * Returns the kind of an access list word of `n` bytes. For a user or group, copies the name to
+ * `name` without validating its characters. Pure.
+ */
+enum access_word access_word_parse(
+    const char *word, size_t n, char name[ACCESS_NAME_BYTES_MAX + 1]);
+
+/** Whether a word of an access list is one: self, *, user:NAME, group:NAME. */
+bool access_word_ok(const char *word, size_t n);
+
 #endif

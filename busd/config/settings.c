@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/programs.h"
+#include "base/suggest.h"
 #include "config/setting_value.h"
 
 #include <stdio.h>
@@ -102,54 +103,15 @@ settings_swap(struct settings *a, struct settings *b)
     b->values = values;
 }
 
-static unsigned
-least(unsigned a, unsigned b, unsigned c)
-{
-    unsigned m = a < b ? a : b;
-    return m < c ? m : c;
-}
-
-enum { NAME_BYTES_MAX = 64 };
-
-/** How many letters must change, come or go to make `b` of `a`; both are short. */
-static unsigned
-distance(const char *a, const char *b)
-{
-    unsigned row[NAME_BYTES_MAX + 1];
-    size_t n = strlen(b);
-    for (unsigned j = 0; j <= n; j++)
-        row[j] = j;
-    for (unsigned i = 1; a[i - 1]; i++) {
-        unsigned diagonal = row[0];
-        row[0] = i;
-        for (unsigned j = 1; j <= n; j++) {
-            unsigned above = row[j];
-            row[j] = least(above + 1, row[j - 1] + 1, diagonal + (a[i - 1] != b[j - 1]));
-            diagonal = above;
-        }
-    }
-    return row[n];
-}
-
 /** The name that was probably meant; NULL when none is near. */
 static const char *
 nearest(const struct setting_table *table, const char *name)
 {
-    size_t n = strlen(name);
-    if (n > NAME_BYTES_MAX)
-        return NULL;
-    const char *best = NULL;
-    unsigned best_distance = (unsigned)n / 3 + 2;
-    for (unsigned i = 0; i < table->count; i++) {
-        if (strlen(table->rows[i].name) > NAME_BYTES_MAX)
-            continue;
-        unsigned d = distance(name, table->rows[i].name);
-        if (d >= best_distance)
-            continue;
-        best = table->rows[i].name;
-        best_distance = d;
-    }
-    return best;
+    struct suggest suggest;
+    suggest_init(&suggest, name);
+    for (unsigned i = 0; i < table->count; i++)
+        suggest_try(&suggest, table->rows[i].name);
+    return suggest.best;
 }
 
 int

@@ -1,37 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "security/topic_access.h"
 
+#include "config/setting_value.h"
+
 #include <string.h>
-
-enum { NAME_BYTES_MAX = 64 };
-
-/** Whether the word is `kind` ("user:") with a name behind it; copies the name. */
-static bool
-name_of(const char *word, size_t n, const char *kind, char name[NAME_BYTES_MAX + 1])
-{
-    size_t head = strlen(kind);
-    if (n <= head || n - head > NAME_BYTES_MAX || memcmp(word, kind, head) != 0)
-        return false;
-    memcpy(name, word + head, n - head);
-    name[n - head] = '\0';
-    return true;
-}
-
-static bool
-word_is(const char *word, size_t n, const char *text)
-{
-    return n == strlen(text) && memcmp(word, text, n) == 0;
-}
-
-bool
-access_word_ok(const char *word, size_t n)
-{
-    char name[NAME_BYTES_MAX + 1];
-    if (word_is(word, n, "self") || word_is(word, n, "*"))
-        return true;
-    return (name_of(word, n, "user:", name) || name_of(word, n, "group:", name)) &&
-           !strpbrk(name, ":/ \t");
-}
 
 static bool
 in_group(const struct access_peer *peer, uint32_t gid)
@@ -46,16 +18,17 @@ static bool
 word_admits(
     const char *word, size_t n, const struct access_peer *peer, const struct access_names *names)
 {
-    char name[NAME_BYTES_MAX + 1];
+    char name[ACCESS_NAME_BYTES_MAX + 1];
     uint32_t id;
-    if (word_is(word, n, "*"))
+    enum access_word kind = access_word_parse(word, n, name);
+    if (kind == ACCESS_WORD_ANY)
         return true;
-    if (word_is(word, n, "self"))
+    if (kind == ACCESS_WORD_SELF)
         return peer->is_self;
-    if (name_of(word, n, "user:", name))
+    if (kind == ACCESS_WORD_USER)
         return peer->name ? strcmp(name, peer->name) == 0
                           : names->uid_of(names->context, name, &id) && id == peer->uid;
-    if (name_of(word, n, "group:", name))
+    if (kind == ACCESS_WORD_GROUP)
         return names->gid_of(names->context, name, &id) && in_group(peer, id);
     return false;
 }

@@ -37,7 +37,4 @@ struct access_names {
 struct access access_of(
     const struct settings *topic, const struct access_peer *peer, const struct access_names *names);
 
-/** Whether a word of an access list is one: self, *, user:NAME, group:NAME. */
-bool access_word_ok(const char *word, size_t n);
-
 #endif

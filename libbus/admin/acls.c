@@ -54,6 +54,28 @@ check_removed(const struct delete_acls_response *answer)
     return rc;
 }
 
+/* Sends a DeleteAcls or DescribeAcls request. On success, `*acls` owns the response. */
+static int
+request_acls(
+    struct bus *bus, int16_t api_key, const void *request, unsigned flags, struct bus_acls **acls)
+{
+    *acls = calloc(1, sizeof **acls);
+    if (!*acls)
+        return err_no_memory();
+    (*acls)->removed = api_key == API_DELETE_ACLS;
+    int rc = conn_call(
+        bus->conn, api_key, request, flags, bus_request_deadline_ns(bus), &(*acls)->reply);
+    if (rc == 0 && (*acls)->removed) {
+        rc = check_removed((*acls)->reply->message);
+    } else if (rc == 0) {
+        const struct describe_acls_response *response = (*acls)->reply->message;
+        rc = conn_refused(response->error_code, response->error_message);
+    }
+    if (rc != 0)
+        bus_acls_free(acls);
+    return rc;
+}
+
 int
 bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **removed)
 {
@@ -65,20 +87,7 @@ bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
         .operation = (int8_t)filter->operation,
         .permission_type = (int8_t)filter->permission};
     struct delete_acls_request request = {&row, 1};
-    *removed = NULL;
-    struct bus_acls *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
-        return err_no_memory();
-    fresh->removed = true;
-    int rc = conn_call(bus->conn, API_DELETE_ACLS, &request, CONN_RESTART | CONN_ACTS,
-        bus_request_deadline_ns(bus), &fresh->reply);
-    if (rc == 0)
-        rc = check_removed(fresh->reply->message);
-    if (rc == 0)
-        *removed = fresh;
-    else
-        bus_acls_free(&fresh);
-    return rc;
+    return request_acls(bus, API_DELETE_ACLS, &request, CONN_RESTART | CONN_ACTS, removed);
 }
 
 int
@@ -91,21 +100,7 @@ bus_acls_fetch(struct bus *bus, const struct bus_acl *filter, struct bus_acls **
         .host_filter = filter->host,
         .operation = (int8_t)filter->operation,
         .permission_type = (int8_t)filter->permission};
-    *acls = NULL;
-    struct bus_acls *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
-        return err_no_memory();
-    int rc = conn_call(bus->conn, API_DESCRIBE_ACLS, &request, CONN_RESTART | CONN_AGAIN,
-        bus_request_deadline_ns(bus), &fresh->reply);
-    if (rc == 0) {
-        const struct describe_acls_response *answer = fresh->reply->message;
-        rc = conn_refused(answer->error_code, answer->error_message);
-    }
-    if (rc == 0)
-        *acls = fresh;
-    else
-        bus_acls_free(&fresh);
-    return rc;
+    return request_acls(bus, API_DESCRIBE_ACLS, &request, CONN_RESTART | CONN_AGAIN, acls);
 }
 
 void

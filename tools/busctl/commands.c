@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/cli/command.h"
 
-#include "busctl/cli/suggest.h"
+#include "base/suggest.h"
 
 #include <string.h>
 

@@ -109,13 +109,22 @@ dispatch(struct ctl *ctl, int argc, char **argv)
     return run(ctl, command, argc, argv);
 }
 
+static void
+print_help(const struct ctl *ctl)
+{
+    if (ctl->command)
+        help_command(ctl, ctl->command);
+    else
+        help_program(ctl, NULL, false);
+}
+
 int
 main(int argc, char **argv)
 {
     setlocale(LC_CTYPE, "");
     signal(SIGPIPE, SIG_IGN);
     setvbuf(stdout, stdout_bytes, _IOFBF, sizeof stdout_bytes);
-    struct ctl ctl = {.program = "busctl"};
+    struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];
     /* The words to complete are not ours to parse. */

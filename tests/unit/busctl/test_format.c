@@ -2,8 +2,8 @@
 #include "busctl/records/format.h"
 
 #include "base/err.h"
+#include "base/suggest.h"
 #include "busctl/cli/number.h"
-#include "busctl/cli/suggest.h"
 #include "busctl/output/text.h"
 #include "busctl/records/input.h"
 #include "unit/unit.h"

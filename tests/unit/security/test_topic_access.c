@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "security/topic_access.h"
 
+#include "config/setting_value.h"
 #include "unit/unit.h"
 
 #include <string.h>

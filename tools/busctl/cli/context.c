@@ -180,6 +180,15 @@ ctl_agrees(void)
     return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
 }
 
+bool
+ctl_confirm_names(const char *prompt, char **names)
+{
+    fputs(prompt, stderr);
+    for (; *names; names++)
+        fprintf(stderr, " %s", *names);
+    return ctl_agrees();
+}
+
 int
 ctl_flush(const struct ctl *ctl)
 {

@@ -23,6 +23,8 @@ struct ctl {
     bool json;                     /* --json */
     const struct command *command; /* the one that runs, NULL before it is known */
     struct out *out;               /* where data goes */
+    /** Prints the help for `command`, or for the program if that is NULL, to stdout. */
+    void (*help)(const struct ctl *ctl);
 };
 
 /**
@@ -57,6 +59,9 @@ bool ctl_is_watched(void);
 
 /** Ends the question that was begun on stderr, and waits for the answer: true for "y" and "yes". */
 bool ctl_agrees(void);
+
+/** Prints `prompt` and the NULL-terminated `names` to stderr. Returns true if the user confirms. */
+bool ctl_confirm_names(const char *prompt, char **names);
 
 /** As ctl_connect(), with the settings of `config`, which gets --socket. */
 int ctl_connect_as(const struct ctl *ctl, struct bus_config *config, struct bus **bus);

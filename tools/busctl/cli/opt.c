@@ -3,9 +3,8 @@
 
 #include "base/array.h"
 #include "base/check.h"
-#include "busctl/cli/command.h"
+#include "base/suggest.h"
 #include "busctl/cli/number.h"
-#include "busctl/cli/suggest.h"
 
 #include <bus/client.h>
 #include <stdio.h>
@@ -145,10 +144,7 @@ opts_next(struct opts *opts)
             opts->ctl->json = true;
             continue;
         case OPT_HELP:
-            if (opts->ctl->command)
-                help_command(opts->ctl, opts->ctl->command);
-            else
-                help_program(opts->ctl, NULL, false);
+            opts->ctl->help(opts->ctl);
             return leave(opts, CTL_OK);
         case OPT_VERSION:
             show_version(opts->ctl);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/suggest.h"
 #include "busctl/cli/command.h"
-#include "busctl/cli/suggest.h"
 #include "busctl/config/settings.h"
 
 #include <string.h>

@@ -2,8 +2,6 @@
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
-#include <stdio.h>
-
 static const struct opt_row options[] = {
     {'y', "yes", NULL, "do not ask", OPT_NOTHING},
     {0},
@@ -14,15 +12,6 @@ static const char *const examples[] = {
     "$0 group delete --yes old-billing reports",
     NULL,
 };
-
-static bool
-confirmed(char **groups)
-{
-    fputs("Delete with all that they have committed:", stderr);
-    for (; *groups; groups++)
-        fprintf(stderr, " %s", *groups);
-    return ctl_agrees();
-}
 
 static int
 delete_all(struct ctl *ctl, char **groups)
@@ -50,7 +39,8 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "the name of a group");
     if (code != CTL_OK)
         return code;
-    if (!yes && ctl_is_watched() && !confirmed(opts_arguments(opts)))
+    if (!yes && ctl_is_watched() &&
+        !ctl_confirm_names("Delete with all that they have committed:", opts_arguments(opts)))
         return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     return delete_all(ctl, opts_arguments(opts));
 }

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/cli/command.h"
 
-#include <stdio.h>
 #include <string.h>
 
 static const struct opt_row options[] = {
@@ -22,15 +21,6 @@ has_offsets(char **topics)
     while (*topics && strcmp(*topics, "__consumer_offsets") != 0)
         topics++;
     return *topics != NULL;
-}
-
-static bool
-confirmed(char **topics)
-{
-    fputs("Delete with all records:", stderr);
-    for (; *topics; topics++)
-        fprintf(stderr, " %s", *topics);
-    return ctl_agrees();
 }
 
 static int
@@ -63,7 +53,8 @@ run(struct ctl *ctl, struct opts *opts)
         return ctl_fail(ctl,
             "nothing was deleted: __consumer_offsets has the committed offsets of all groups; give "
             "--yes if they are to begin anew");
-    if (!yes && ctl_is_watched() && !confirmed(opts_arguments(opts)))
+    if (!yes && ctl_is_watched() &&
+        !ctl_confirm_names("Delete with all records:", opts_arguments(opts)))
         return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     return delete_all(ctl, opts_arguments(opts));
 }

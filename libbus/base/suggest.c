@@ -1,5 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
-#include "busctl/cli/suggest.h"
+/* SPDX-License-Identifier: Apache-2.0
+ * Spelling suggestions by edit distance (optimal string alignment).
+ */
+#include "base/suggest.h"
 
 #include <stdint.h>
 #include <string.h>

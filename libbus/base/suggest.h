@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Finds the word that a mistyped one was meant to be.
  */
-#ifndef BUSCTL_CLI_SUGGEST_H
-#define BUSCTL_CLI_SUGGEST_H
+#ifndef BASE_SUGGEST_H
+#define BASE_SUGGEST_H
 
 #include <stddef.h>
 
