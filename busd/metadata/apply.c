@@ -391,12 +391,3 @@ changes_fini(struct changes *changes)
     security_changes_fini(changes);
     changes->topic = NULL;
 }
-
-int
-cluster_apply(struct cluster *cluster, const struct command *command, struct changes *changes)
-{
-    int rc = cluster_prepare(cluster, command, changes);
-    if (rc == 0)
-        cluster_commit(cluster, changes);
-    return rc;
-}

@@ -133,9 +133,6 @@ void cluster_commit(struct cluster *cluster, struct changes *changes);
 /** Drops what the changes own: the unused new state, or the deleted topic. */
 void changes_fini(struct changes *changes);
 
-/** prepare and commit in one. */
-int cluster_apply(struct cluster *cluster, const struct command *command, struct changes *changes);
-
 enum { CLUSTER_KEY_BYTES_MAX = 2 + USER_NAME_BYTES_MAX };
 
 /** A piece of the state as it is stored: `value_bytes` 0 removes the key. */

@@ -97,9 +97,6 @@ size_t frame_reader_waiting(const struct frame_reader *reader);
 /** Says that the first `n` bytes of the space have been filled. */
 void frame_reader_filled(struct frame_reader *reader, size_t n);
 
-/** space, copy and filled for bytes that lie elsewhere. Returns 0 or -BUS_ERR_NO_MEMORY. */
-int frame_reader_feed(struct frame_reader *reader, const void *bytes, size_t n);
-
 /** Whether frame_reader_next() would give a frame, or refuse one. */
 bool frame_reader_ready(const struct frame_reader *reader);
 

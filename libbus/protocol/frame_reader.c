@@ -79,25 +79,6 @@ frame_reader_filled(struct frame_reader *reader, size_t n)
     reader->end += n;
 }
 
-int
-frame_reader_feed(struct frame_reader *reader, const void *bytes, size_t n)
-{
-    const uint8_t *from = bytes;
-    while (n > 0) {
-        size_t room;
-        uint8_t *space = frame_reader_space(reader, &room);
-        if (!space)
-            return -BUS_ERR_NO_MEMORY;
-        if (room > n)
-            room = n;
-        memcpy(space, from, room);
-        frame_reader_filled(reader, room);
-        from += room;
-        n -= room;
-    }
-    return 0;
-}
-
 bool
 frame_reader_ready(const struct frame_reader *reader)
 {

@@ -9,7 +9,6 @@
 #include "record/codec_impl.h"
 
 #include <pthread.h>
-#include <string.h>
 
 /* What a decoder gets for a start; many batches fit. */
 enum { ROOM_BYTES_MIN = 16 * 1024 };
@@ -60,16 +59,6 @@ refuse_absent(int codec)
 {
     return err_set(
         BUS_ERR_UNSUPPORTED_CODEC, "codec %s (%d) is not in this build", codec_name(codec), codec);
-}
-
-int
-codec_of_name(const char *name)
-{
-    for (int codec = 0; codec < CODEC_COUNT; codec++)
-        if (strcmp(name, codecs[codec].name) == 0)
-            return codec_available(codec) ? codec : refuse_absent(codec);
-    return err_set(BUS_ERR_INVALID_CONFIG,
-        "compression \"%s\" is none of none, gzip, snappy, lz4, zstd", name);
 }
 
 int

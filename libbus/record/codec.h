@@ -32,12 +32,6 @@ bool codec_available(int codec);
 const char *codec_name(int codec);
 
 /**
- * The codec of a name as codec_name() gives it. -BUS_ERR_INVALID_CONFIG when there is none,
- * -BUS_ERR_UNSUPPORTED_CODEC when this build lacks it. Thread: any.
- */
-int codec_of_name(const char *name);
-
-/**
  * Checks a level: 0 (the codec's default) or one that the codec knows; CODEC_NONE and snappy know
  * none. Returns 0 or -BUS_ERR_INVALID_CONFIG with the range in the text. Thread: any.
  */

@@ -9,6 +9,7 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "lib/codec_lookup.h"
 #include "record/builder.h"
 #include "record/codec.h"
 #include "shm/control.h"

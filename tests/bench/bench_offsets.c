@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/offsets/offsets.h"
+#include "lib/offsets_count.h"
 #include "storage/log/data_dir.h"
 #include "storage/manager/manager.h"
 

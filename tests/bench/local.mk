@@ -22,9 +22,10 @@ tests_bench_bench_maintenance_SOURCES = \
 	tests/bench/lib/stall_detector.h
 tests_bench_bench_groups_LDADD = libbus.la
 tests_bench_bench_groups_SOURCES = tests/bench/bench_groups.c
-tests_bench_bench_offsets_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/busd
+tests_bench_bench_offsets_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_bench_bench_offsets_LDADD = libbusd.la $(LIBBUS_LAYERS)
 tests_bench_bench_offsets_SOURCES = tests/bench/bench_offsets.c
+tests_bench_bench_clean_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
 tests_bench_bench_clean_LDADD = $(BUSD_LAYERS)
 tests_bench_bench_clean_SOURCES = tests/bench/bench_clean.c
 tests_bench_bench_commit_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests

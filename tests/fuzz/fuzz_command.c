@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/check.h"
 #include "fuzz/target.h"
+#include "lib/metadata_apply.h"
 #include "metadata/image.h"
 
 #include <string.h>

@@ -5,6 +5,7 @@
 #include "base/buf.h"
 #include "base/check.h"
 #include "fuzz/target.h"
+#include "lib/frame_feed.h"
 #include "protocol/apis.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"

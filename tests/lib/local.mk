@@ -13,7 +13,11 @@ tests_lib_faultshim_la_SOURCES = \
 TESTS += tests/lib/check_faultshim.py
 EXTRA_DIST += \
 	tests/lib/check_faultshim.py \
+	tests/lib/codec_lookup.h \
 	tests/lib/driver.sh \
+	tests/lib/frame_feed.h \
+	tests/lib/metadata_apply.h \
+	tests/lib/offsets_count.h \
 	tests/lib/powerloss.py \
 	tests/lib/summary.sh \
 	tests/lib/waiting.py

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
+#include "lib/metadata_apply.h"
 #include "metadata/image.h"
 #include "torture/scenarios.h"
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/err.h"
+#include "lib/frame_feed.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
 #include "torture/scenarios.h"

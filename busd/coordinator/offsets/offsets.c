@@ -125,13 +125,6 @@ offsets_find(const struct offsets *o, const char *group, const char *topic, int3
     return true;
 }
 
-size_t
-offsets_count(const struct offsets *o, const char *name)
-{
-    const struct offsets_group *group = offsets_group_find(o, name);
-    return group ? group->entry_count : 0;
-}
-
 static int
 compare_entries(const void *a, const void *b)
 {

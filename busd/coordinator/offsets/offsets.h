@@ -115,9 +115,6 @@ struct offsets_position {
 bool offsets_find(const struct offsets *offsets, const char *group, const char *topic,
     int32_t partition, struct offsets_position *position);
 
-/** How many partitions the group has offsets for. */
-size_t offsets_count(const struct offsets *offsets, const char *group);
-
 /**
  * Calls `each` for every offset of a group, by topic and then by partition. A failure of it ends
  * the walk and is returned; it may not change anything here. 0 or NO_MEMORY.

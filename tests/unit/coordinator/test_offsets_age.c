@@ -2,6 +2,7 @@
  * Committed offsets that expire.
  */
 #include "coordinator/offsets/offsets_internal.h"
+#include "lib/offsets_count.h"
 #include "unit/fixture/offsets.h"
 
 #include <string.h>

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "metadata/image.h"
 
+#include "lib/metadata_apply.h"
 #include "unit/unit.h"
 
 #include <stdio.h>

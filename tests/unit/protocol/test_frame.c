@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/bytes.h"
 #include "base/err.h"
+#include "lib/frame_feed.h"
 #include "protocol/frame.h"
 #include "unit/unit.h"
 

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "lib/codec_lookup.h"
 #include "record/codec.h"
 #include "unit/unit.h"
 

@@ -137,14 +137,6 @@ group_view_fini(struct group_view *view)
     *view = (struct group_view){0};
 }
 
-const struct group_row *
-group_view_find(const struct group_view *view, const char *topic, int32_t partition)
-{
-    const struct group_row wanted = {.topic = topic, .partition = partition};
-    return view->count == 0 ? NULL
-                            : bsearch(&wanted, view->rows, view->count, sizeof wanted, by_place);
-}
-
 /* ---- members in the way --------------------------------------------------------------------- */
 
 /** Adds what the members are called by; their names came from them, and a terminal obeys bytes. */

@@ -32,10 +32,6 @@ int group_view_init(struct ctl *ctl, struct bus *bus, const char *group, struct 
 /** Releases it. */
 void group_view_fini(struct group_view *view);
 
-/** The row of a partition; NULL when the group has nothing to do with it. */
-const struct group_row *group_view_find(
-    const struct group_view *view, const char *topic, int32_t partition);
-
 /**
  * Tells that the group has members and names some of them; `then` is what can be done when they
  * are stopped. Returns CTL_FAILED.
