@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How soon busd is ready, how much memory it keeps when nothing happens, and how soon it is back
-after kill -9 with a large log: medians, in ms and KiB.
+"""Measures busd's startup time, its idle memory use, and its recovery time after kill -9 with a
+large log. Prints medians in ms and KiB.
 
     top_srcdir=. top_builddir=build python3 tests/bench/bench_start.py [GIGABYTES]
 """
@@ -31,7 +31,7 @@ def private_kib(bus):
 
 
 def starts(bus, what, end):
-    """Each start follows an end of that kind."""
+    """Starts busd repeatedly, and ends each run with end()."""
     ready, read, memory = [], [], []
     for _ in range(RUNS):
         ready.append(ms(bus.start))
@@ -41,12 +41,12 @@ def starts(bus, what, end):
         end()
     told = f"{what}: ready {statistics.median(ready):.1f} ms, private {statistics.median(memory):.0f} KiB"
     if read:
-        told += f", last record read {statistics.median(read):.1f} ms later (busctl itself included)"
+        told += f", last record read {statistics.median(read):.1f} ms later (including busctl startup)"
     print(told, flush=True)
 
 
 def fill(bus, gigabytes):
-    """As many records of 1000 bytes, from a pipe."""
+    """Produces `gigabytes` GB of 1000-byte records from a pipe."""
     lines = subprocess.Popen(["yes", LINE], stdout=subprocess.PIPE)
     head = subprocess.Popen(
         ["head", "-c", str(gigabytes * 10**9)], stdin=lines.stdout, stdout=subprocess.PIPE

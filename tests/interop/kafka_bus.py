@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What tests with clients of others share: a bus with a Kafka door, records that are told apart, and
-whether what came out by one door is what went in by the other.
+"""Helpers for tests with third-party clients: a bus with a TCP listener, distinct records, and
+ways to read what was stored.
 
-    with kafka_bus.Door() as door:
-        door.bus.busctl("topic", "create", "t")
-        program = door.spawn(["kcat", "-b", door.address, "-C", "-t", "t"])
+    with kafka_bus.Broker() as broker:
+        broker.bus.busctl("topic", "create", "t")
+        program = broker.spawn(["kcat", "-b", broker.address, "-C", "-t", "t"])
         ...
 """
 
@@ -19,8 +19,8 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
 class Door:
-    """A bus that serves Kafka clients at `address`; used as a context, at whose end busd must end
-    well and must not have cut off a client, unless the test says so."""
+    """A bus that serves Kafka clients at `address`. On leaving the context, busd must shut down
+    cleanly and, unless `forbid_disconnects` is false, must not have disconnected any client."""
 
     def __init__(self, harmless=True, **settings):
         defaults = {
@@ -48,22 +48,22 @@ class Door:
             self.bus.__exit__(kind, *rest)
 
     def spawn(self, arguments, **options):
-        """Starts a program that ends with the door at the latest."""
+        """Starts a program that is killed with the broker, at the latest."""
         name = pathlib.Path(arguments[0]).name
         return self.bus.spawn(arguments, name, env=self.bus.environment(), **options)
 
     def run(self, *arguments, stdin=None):
-        """Runs a program to its end, which must be a good one; its output."""
+        """Runs a program that must succeed and returns its output."""
         done = self.bus.run(*arguments, stdin=stdin)
         assert done.returncode == 0, done
         return done.stdout
 
     def local(self, topic, form="%p %o %T %k %s\\n"):
-        """What a local program reads of the topic, in place: a line a record."""
+        """Reads the topic through shared memory. Returns one line per record."""
         return self.bus.busctl("consume", "-e", "-f", form, topic).stdout.splitlines()
 
     def codecs_of(self, topic, partition=0):
-        """The numbers of the codecs of the batches, as they lie in the files."""
+        """Returns the codec numbers of the batches in the partition's segment files."""
         found = set()
         for path in self.bus.partition_folder(topic, partition).glob("[0-9]*.log"):
             raw, at = path.read_bytes(), 0
@@ -74,12 +74,12 @@ class Door:
 
 
 def needs(program):
-    """Ends the test, with the reason, when a program is not there."""
+    """Skips the whole test if `program` is not installed."""
     if shutil.which(program) is None:
-        tap.lacks(f"what {program} does", program)
+        tap.lacks(f"tests with {program}", program)
         tap.done()
 
 
 def records(count, word="record"):
-    """Key and value of so many records, all different."""
+    """Returns `count` distinct (key, value) pairs."""
     return [(f"{word}-key-{i}", f"{word}-value-{i}") for i in range(count)]

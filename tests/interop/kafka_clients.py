@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Kafka clients that we did not write, on topics of shmbus: what one of them sends, all of them and
-libbus read, byte by byte; groups of several kinds; administration. clients/JOBS.md tells how a
-client is told what to do.
+"""Tests third-party Kafka clients against busd: every client and libbus read exactly what each
+client sends, groups mix client types, and administration works. clients/JOBS.md describes how a
+client is driven.
 
-Needs python3-kafka, python3-confluent-kafka, node, and clients/package.json installed in the build
-folder (`./quickstart check` does all that); a client that is not there is skipped, with its name.
-"""
+Requires python3-kafka, python3-confluent-kafka, node, and clients/package.json installed in the
+build directory (`./quickstart check` does all that). A missing client is reported as skipped."""
 
 import base64
 import json
@@ -22,7 +21,7 @@ import kafka_bus
 
 CLIENTS = harness.SOURCE / "tests/interop/clients"
 MODULES = harness.BUILD / "tests/interop/clients/node_modules"
-PYTHON = "/usr/bin/python3"  # the one that Debian's packages are for
+PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
 PROGRAMS = {
     "confluent": [PYTHON, CLIENTS / "confluent.py"],
     "kafka-python": [PYTHON, CLIENTS / "kafka_python.py"],
@@ -33,22 +32,24 @@ PROGRAMS = {
 PARTITIONS = 3
 KILLS = 5
 START_MS = 1700000000000
-# What a client cannot send, whatever busd does: a header without value, or with any bytes in it.
+# Client limitations: these cannot send null header values, binary header values or empty values.
 NO_NULL_HEADERS = ("kafka-python", "kafkajs", "node-rdkafka")
 TEXT_HEADERS = ("node-rdkafka",)
 NO_EMPTY_VALUES = ("node-rdkafka",)
-# What it tells otherwise than it is: a header without value as an empty one.
+# These report a null header value as empty.
 NULL_HEADERS_AS_EMPTY = ("node-rdkafka",)
-# Its Fetch is older than zstd, and Kafka too refuses zstd to such; the other needs it in Node.js.
+# kafka-python's Fetch version predates zstd, so Kafka rejects it too. platformatic needs zstd
+# support in Node.js.
 NO_ZSTD_READERS = ("kafka-python", "platformatic")
 NO_ZSTD_WRITERS = ("platformatic",)
-# It takes snappy as one block only; these write it in a frame, as Kafka's own clients do.
+# platformatic reads only raw snappy blocks. The writers below use the framing of Kafka's Java
+# client.
 NO_FRAMED_SNAPPY_READERS = ("platformatic",)
 FRAMED_SNAPPY_WRITERS = ("kafka-python", "libbus")
-# The others are librdkafka inside, as kcat is.
+# The other clients wrap librdkafka, as kcat does.
 OWN_CODE = ("kafka-python", "kafkajs", "platformatic")
-TRIMS = ("kafkajs", "platformatic")  # the others cannot delete records
-MECHANISMS = {"kafkajs": "SCRAM-SHA-512"}  # of the others: SCRAM-SHA-256
+TRIMS = ("kafkajs", "platformatic")  # the others have no DeleteRecords
+MECHANISMS = {"kafkajs": "SCRAM-SHA-512"}  # the others use SCRAM-SHA-256
 
 
 def encode(data):
@@ -56,7 +57,7 @@ def encode(data):
 
 
 class Door(kafka_bus.Door):
-    """A Kafka door with clients in front of it."""
+    """A broker that can run jobs with the clients."""
 
     def job(self, work):
         path = self.bus.folder / f"job-{self.bus.names}-{work['op']}.json"
@@ -72,7 +73,7 @@ class Door(kafka_bus.Door):
         return self.bus.spawn(command, client, env=env)
 
     def local_member(self, group, topics, assignor):
-        """A member of a group that is no Kafka client: it reads in place."""
+        """Starts a libbus group member, which reads through shared memory."""
         busctl = harness.BUILD / "tools/busctl/busctl"
         settings = ["-X", f"partition.assignment.strategy={assignor}", "-X", "heartbeat.interval.ms=100"]
         settings += ["-X", "session.timeout.ms=6000"]
@@ -81,7 +82,7 @@ class Door(kafka_bus.Door):
         )
 
     def do(self, client, op, **work):
-        """What the client tells of a job, when it has done it."""
+        """Runs a job to completion and returns the client's output."""
         process = self.start(client, op, **work)
         if process.wait(120) != 0:
             raise RuntimeError(f"{client} cannot {op}:\n{process.tail()}\nbusd:\n{self.bus.busd.err()[-2000:]}")
@@ -92,7 +93,7 @@ class Door(kafka_bus.Door):
 
 
 def make_records(seed, count, client):
-    """Records of all kinds that the client can send."""
+    """Returns random records of every kind that the client can send."""
     source = random.Random(seed)
     records = []
     contents = [b"", b"v" * 200]
@@ -120,7 +121,7 @@ def make_records(seed, count, client):
 
 
 def placed(records, places):
-    """The records as they must be read, by partition and offset."""
+    """Returns the records as a consumer must see them, by (partition, offset)."""
     return {(p["partition"], p["offset"]): {**r, **p} for r, p in zip(records, places, strict=True)}
 
 
@@ -129,14 +130,14 @@ def by_place(records):
 
 
 def bytes_of(told):
-    """A key or value as busctl prints it: text, or base64 in an object."""
+    """Converts a key or value from busctl's JSON (text, or an object with base64) to base64."""
     if told is None:
         return None
     return told["base64"] if isinstance(told, dict) else encode(told.encode())
 
 
 def read_by_libbus(bus, topic):
-    """The records of a topic, read in place."""
+    """Returns the records of a topic, read through shared memory."""
     return by_place(
         {
             "partition": r["partition"],
@@ -161,7 +162,8 @@ def check_same(wanted, told, who):
         if first in told and told[first].get(name) != value
     ]
     raise AssertionError(
-        f"{who}: {len(told)} records, {len(wanted)} wanted, {len(wrong)} wrong; first {first}: {fields}"
+        f"{label}: {len(actual)} records, expected {len(expected)}, {len(wrong)} differ; "
+        f"first {first}: {fields}"
     )
 
 
@@ -188,7 +190,7 @@ def check_read_by_all(door, topic, wanted, codecs):
 
 
 def check_producer(door, client, codecs):
-    """Each codec, read by everybody."""
+    """The client produces with each codec, and every client reads the result."""
     wanted = {}
     topic = f"{client}-{codecs[-1]}"
     door.bus.busctl("topic", "create", topic, "-p", PARTITIONS)
@@ -196,14 +198,14 @@ def check_producer(door, client, codecs):
         records = make_records(seed, 60, client)
         places = door.do(client, "produce", topic=topic, codec=codec, records=records)
         wanted.update(placed(records, places))
-    assert len(wanted) == 60 * len(codecs), f"{len(wanted)} places"
+    assert len(wanted) == 60 * len(codecs), f"{len(expected)} distinct positions"
     there = set.union(*(door.codecs_of(topic, partition) for partition in range(PARTITIONS)))
     assert there >= {kafka_bus.CODECS.index(codec) for codec in codecs}, f"{client}: {there} for {codecs}"
     check_read_by_all(door, topic, wanted, codecs)
 
 
 def check_libbus(door, codecs):
-    """What libbus appends in place with each codec, read by everybody at the Kafka door."""
+    """libbus appends directly with each codec, and every Kafka client reads the result."""
     topic = f"libbus-{codecs[-1]}"
     door.bus.busctl("topic", "create", topic, "-p", PARTITIONS)
     for codec in codecs:
@@ -218,7 +220,7 @@ def check_libbus(door, codecs):
     check_read_by_all(door, topic, wanted, codecs)
 
 
-# ---- single properties --------------------------------------------------------------------------
+# ---- individual features ------------------------------------------------------------------------
 
 
 def check_large(door, client):
@@ -251,8 +253,8 @@ def check_time(door, client):
 
 
 def check_compacted(door, client):
-    """All that compaction has left, once, and what comes behind: the end was a hole as well, where the
-    mark of a deletion had been."""
+    """The client reads each surviving record once, and continues past the offset gap that a
+    removed tombstone left at the log end."""
     topic, bus = f"compacted-{client}", door.bus
     bus.busctl("topic", "create", topic, "-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
     for lines in ("".join(f"{i if i % 3 else 'often'}:{i}\n" for i in range(300)), "1:\n"):
@@ -277,12 +279,12 @@ def check_idempotent(door, client):
 
 
 def check_killed():
-    """busd is killed with batches under way, again and again: those of a Kafka client and of libbus in the
-    same partition. They are sent again and are there once."""
+    """busd is killed repeatedly while a Kafka client and libbus have batches in flight to the
+    same partition. The batches are retried and stored exactly once."""
     with Door() as door:
         bus = door.bus
         bus.busctl("topic", "create", "numbers")
-        bus.settings["listeners"] = door.address  # the port, also after a restart
+        bus.settings["listeners"] = door.address  # keep the port across restarts
         sender = door.start("confluent", "stream", topic="numbers")
         local = bus.worker("stream", "numbers", 1, 0, "direct=never", "worker.pause_us=500", "batch.size=600")
         for _ in range(KILLS):
@@ -315,7 +317,7 @@ def check_admin(door, client):
     door.do(client, "admin", steps=first)
     described = door.bus.json("topic", "describe", topic)[0]
     assert len(described["partitions"]) == 4, described
-    if client != "node-rdkafka":  # it can no more
+    if client != "node-rdkafka":  # it supports no other steps
         steps = [["alter", topic, {"retention.ms": "999999"}], ["configs", topic], ["topics"], ["groups"]]
         told = {line["step"]: line["result"] for line in door.do(client, "admin", steps=steps)}
         assert told["configs"]["retention.ms"] == "999999", told["configs"]
@@ -326,12 +328,12 @@ def check_admin(door, client):
 
 
 def steps_of(door, client, *steps):
-    """The results of administrative steps, by name."""
+    """Runs administrative steps and returns their results by name."""
     return {line["step"]: line.get("result") for line in door.do(client, "admin", steps=steps)}
 
 
 def check_trim(door, client):
-    """DeleteRecords: what is below is gone for everybody."""
+    """DeleteRecords removes the records before the offset for all clients."""
     topic = f"trim-{client}"
     door.bus.busctl("topic", "create", topic, "-p", 2)
     door.bus.busctl("produce", "-p", 1, topic, stdin="a\nb\nc\nd\n")
@@ -342,20 +344,20 @@ def check_trim(door, client):
 
 
 def check_group_admin(door, client):
-    """A group of libbus is looked at, moved and deleted by others."""
+    """A Kafka client describes, resets and deletes a group of libbus consumers."""
     topic, group, bus = f"watched-{client}", f"group-of-{client}", door.bus
     bus.busctl("topic", "create", topic)
     bus.busctl("produce", topic, stdin="a\nb\nc\n")
     member = door.local_member(group, [topic], "range")
     harness.until(lambda: len(member.lines()) == 3, "three records", detail=member.tail)
-    if client != "platformatic":  # it misreads the share of a member if there is no user data behind it
+    if client != "platformatic":  # it misparses an assignment without user data
         told = steps_of(door, client, ["group", group, topic])["group"]
         assert (told["state"].lower(), told["members"]) == ("stable", 1), told
     assert member.stop() == 0, member.tail()
     told = steps_of(door, client, ["groups"], ["group", group, topic])
     assert group in told["groups"], told
     assert told["group"] == {"state": told["group"]["state"], "members": 0, "offsets": {"0": 3}}, told
-    if client != "kafka-python":  # it cannot do that
+    if client != "kafka-python":  # it cannot commit offsets for another group
         steps_of(door, client, ["move", group, topic, 0, 1])
         assert steps_of(door, client, ["group", group, topic])["group"]["offsets"] == {"0": 1}
         assert bus.json("group", "describe", group)[0]["partitions"][0]["committed"] == 1
@@ -364,7 +366,7 @@ def check_group_admin(door, client):
 
 
 def check_rules(door, client):
-    """Access rules made by others count, and go again."""
+    """ACLs that a Kafka client creates and deletes are visible to busctl."""
     who, names = f"User:{client}", f"logs-{client}."
     told = steps_of(door, client, ["allow", who, names], ["rules", who])
     assert told["rules"] == [[3, 4, names]], told
@@ -375,7 +377,7 @@ def check_rules(door, client):
 
 
 def check_security(client):
-    """By TLS and a password that never travels; with a wrong one, or without, nobody comes in."""
+    """The client connects with TLS and SCRAM, and is rejected with a wrong password."""
     with certificates.folder() as folder:
         own = certificates.Certified(folder)
         mechanism = MECHANISMS.get(client, "SCRAM-SHA-256")
@@ -408,7 +410,7 @@ def check_security(client):
 
 
 def check_quota():
-    """librdkafka tells its user of the pauses, and nothing is lost by them."""
+    """librdkafka reports the throttle times, and throttling loses no records."""
     with Door(**{"quota.producer.default": "100k"}) as door:
         door.bus.busctl("topic", "create", "slow")
         value = encode(random.Random(5).randbytes(80_000))
@@ -422,7 +424,7 @@ def check_quota():
 
 
 def events(process):
-    """What a member told, whatever its kind."""
+    """Returns the events of a member of any client type."""
     if not process.name.startswith("libbus"):
         return [json.loads(line) for line in process.lines()]
     shared = [
@@ -434,19 +436,19 @@ def events(process):
 
 
 def owned(process):
-    """The partitions that a member has been told last."""
+    """Returns the partitions of a member's current assignment."""
     told = [e for e in events(process) if e["event"] != "record"]
     return set(told[-1]["partitions"]) if told and told[-1]["event"] == "assigned" else set()
 
 
 def wait_shared(members):
-    """Until each partition has one owner among the members, and each member has one at least."""
+    """Waits until each partition has exactly one owner and each member has a partition."""
 
     def shared():
         parts = [owned(m) for m in members]
         return all(parts) and sorted(sum(map(list, parts), [])) == list(range(4))
 
-    harness.until(shared, "each partition with one member", 120, lambda: "\n".join(m.tail() for m in members))
+    harness.until(shared, "a complete assignment", 120, lambda: "\n".join(m.tail() for m in members))
 
 
 def seen_values(members):
@@ -463,7 +465,7 @@ def wait_numbers(members, count):
     wanted = {encode(f"{partition}-{i}".encode()) for partition in range(4) for i in range(count)}
     harness.until(
         lambda: wanted <= set(seen_values(members)),
-        "each record with one member",
+        "every record to be read",
         120,
         lambda: f"missing: {sorted(map(base64.b64decode, wanted - set(seen_values(members))))[:9]}\n"
         + "\n".join(m.tail() for m in members),
@@ -471,7 +473,7 @@ def wait_numbers(members, count):
 
 
 def check_group(door, clients):
-    """Members of several kinds share four partitions; one is killed, one leaves."""
+    """Members of different client types consume four partitions. One is killed and one leaves."""
     topic = group = "group-" + "-".join(clients)
     bus = door.bus
     bus.busctl("topic", "create", topic, "-p", 4)
@@ -493,7 +495,7 @@ def check_group(door, clients):
 
 
 def check_behind(door, client, trimmer):
-    """A group goes on with the oldest record when the one that it is to read next is deleted."""
+    """A group continues at the log start if its committed offset has been deleted."""
     topic = group = f"behind-{client}"
     door.bus.busctl("topic", "create", topic)
     door.bus.busctl("produce", topic, stdin="a\nb\nc\nd\n")
@@ -506,8 +508,8 @@ def check_behind(door, client, trimmer):
 
 
 def check_sticky(door, clients):
-    """The first leads; by Kafka's sticky assignor each keeps of its partitions what it can when
-    another comes, of whatever kind they are."""
+    """The first member leads. With the sticky assignor, existing members of any client type only
+    lose partitions when another member joins."""
     topic = group = "sticky-" + "-".join(clients)
     door.bus.busctl("topic", "create", topic, "-p", 4)
     members = []
@@ -523,7 +525,7 @@ def check_sticky(door, clients):
         assert member.stop() == 0, member.tail()
 
 
-# ---- what is there ------------------------------------------------------------------------------
+# ---- installed clients --------------------------------------------------------------------------
 
 
 def works(client):
@@ -556,7 +558,7 @@ def main():
     there = available()
     for client in PROGRAMS:
         if client not in there:
-            tap.lacks(f"what {client} does", client)
+            tap.lacks(f"tests with {client}", client)
     if not there:
         return
     with Door(**harness.SMALL) as door:
@@ -564,8 +566,8 @@ def main():
             told = ", ".join(codecs)
             for client in there:
                 if "zstd" not in codecs or client not in NO_ZSTD_WRITERS:
-                    tap.run(f"{client}: all read its {told}", check_producer, door, client, codecs)
-            tap.run(f"libbus: all read its {told}", check_libbus, door, codecs)
+                    tap.run(f"{client}: every client reads its batches ({label})", check_producer, door, client, codecs)
+            tap.run(f"libbus: every client reads its batches ({label})", check_libbus, door, codecs)
         for client in there:
             tap.run(f"{client}: large messages", check_large, door, client)
             tap.run(f"{client}: offsets by time", check_time, door, client)
@@ -575,25 +577,25 @@ def main():
             if client in TRIMS:
                 tap.run(f"{client}: records are deleted", check_trim, door, client)
             if client in OWN_CODE:
-                tap.run(f"{client}: administration of groups", check_group_admin, door, client)
-                tap.run(f"{client}: access rules", check_rules, door, client)
-            if client != "kafka-python":  # it has no idempotence
+                tap.run(f"{client}: group administration", check_group_admin, door, client)
+                tap.run(f"{client}: ACLs", check_rules, door, client)
+            if client != "kafka-python":  # it does not support idempotence
                 tap.run(f"{client}: idempotence", check_idempotent, door, client)
         for client in there:
-            tap.run(f"{client}: a group, one killed, one leaves", check_group, door, [client] * 3)
+            tap.run(f"{client}: a group in which one member is killed and one leaves", check_group, door, [client] * 3)
         for trimmer in [client for client in there if client in TRIMS][:1]:
             for client in there:
-                if client != "platformatic":  # it ends there with an error, with any broker
-                    tap.run(f"{client}: a group behind the oldest record", check_behind, door, client, trimmer)
+                if client != "platformatic":  # it fails in this case with any broker
+                    tap.run(f"{client}: a committed offset before the log start", check_behind, door, client, trimmer)
         kinds = [client for client in there if client in OWN_CODE]
-        tap.run("a group of all kinds", check_group, door, [*kinds[:1], "libbus", *kinds[1:]])
-        tap.run("a group of libbus and others", check_group, door, ["libbus", "libbus", there[0]])
-        if "kafka-python" in there:  # librdkafka and kafkajs have no such assignor
+        tap.run("a group with members of every client type", check_group, door, [*kinds[:1], "libbus", *kinds[1:]])
+        tap.run("a group of libbus and Kafka clients", check_group, door, ["libbus", "libbus", there[0]])
+        if "kafka-python" in there:  # librdkafka and kafkajs have no sticky assignor
             kinds = ("kafka-python", "libbus")
             for leads, follows in (kinds, kinds[::-1]):
                 tap.run(f"sticky: {leads} leads", check_sticky, door, [leads, follows, follows, follows])
     for client in there:
-        tap.run(f"{client}: topics made by use", check_auto_create, client)
+        tap.run(f"{client}: automatic topic creation", check_auto_create, client)
         tap.run(f"{client}: TLS and SCRAM", check_security, client)
     if "confluent" in there:
         tap.run("confluent: a quota", check_quota)

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kcat (librdkafka 2.0) at the Kafka door: what it lists, writes and reads, with each codec, alone and
-in groups, is what local programs see at the same offsets."""
+"""Tests kcat (librdkafka 2.0) against the TCP listener. What it lists, produces and consumes,
+with each codec and in groups, matches what local programs see at the same offsets."""
 
 import json
 import re
@@ -25,7 +25,7 @@ def produce(door, topic, pairs, *arguments):
 
 
 def consume(door, topic, *arguments):
-    """What kcat reads up to the end, in the form of Door.local()."""
+    """Consumes to the end with kcat. Returns lines in the format of Broker.read_locally()."""
     out = kcat(door, "-C", "-t", topic, "-e", "-f", "%p %o %T %k %s\\n", *arguments)
     return out.splitlines()
 
@@ -47,7 +47,7 @@ def codec(door, name):
     there = consume(door, topic)
     assert [line.split(" ", 3)[3] for line in there] == [f"{k} {v}" for k, v in pairs]
     assert there == door.local(topic)
-    # The bytes are those that the client has sent: the batch says how it was compressed.
+    # busd stores the client's bytes unchanged, so the batch still has the client's codec.
     number = kafka_bus.CODECS.index(name)
     assert number in door.codecs_of(topic), door.codecs_of(topic)
 
@@ -83,7 +83,7 @@ def large_messages(door):
 
 
 def large_request(door):
-    """One record that all limits of busd's own allow: here it takes requests of 100 MiB, as Kafka does."""
+    """One very large record. This busd accepts requests of 100 MiB, as Kafka does."""
     door.bus.busctl("topic", "create", "huge", "-c", "max.message.bytes=100000000")
     size, path = 90_000_000, door.bus.folder / "huge"
     with open(path, "wb") as file:
@@ -93,7 +93,8 @@ def large_request(door):
 
 
 def compacted(door):
-    """What is left, once, up to the end, which is a hole as others are: the mark of a deletion was there."""
+    """kcat reads each surviving record once and exits, although a removed tombstone left an
+    offset gap at the log end."""
     settings = ("-c", "cleanup.policy=compact", "-c", "delete.retention.ms=0")
     door.bus.busctl("topic", "create", "compacted", *settings)
     pairs = [(f"key-{i}" if i % 3 else "often", f"value-{i}") for i in range(COUNT)]
@@ -123,14 +124,14 @@ def seeks(door):
 
 
 def given(member):
-    """How many partitions a member of a group has been told last that it has."""
+    """Returns the number of partitions in a member's current assignment."""
     told = re.findall(r"rebalanced.*: (assigned|revoked): (.*)", member.err())
     return told[-1][1].count("[") if told and told[-1][0] == "assigned" else 0
 
 
 def groups(door):
-    """Two members share four partitions; one is killed, and the other gets them all. The group goes on
-    where it was, also with local members."""
+    """Two members consume four partitions. One is killed and the other takes over. A later
+    member resumes at the committed offsets."""
     door.bus.busctl("topic", "create", "shared", "-p", "4")
     form = ["-f", "%p %o\\n", "-u"]
     for setting in ("auto.offset.reset=earliest", "session.timeout.ms=1000", "heartbeat.interval.ms=200"):
@@ -141,16 +142,17 @@ def groups(door):
         members[0].until(lambda _: [given(member) for member in members] == shares, f"{shares} partitions")
 
     def passes_on(count, end):
-        """So many more records of each partition are read, up to this offset."""
+        """Produces `count` records per partition and waits until all up to offset `end` are
+        read."""
         for i in range(4):
             kcat(door, "-P", "-t", "shared", "-p", str(i), stdin=f"{i}\n" * count)
         wanted = {f"{p} {o}" for p in range(4) for o in range(end)}
         seen = lambda: {line for member in members for line in member.lines() if line[:1].isdigit()}  # noqa: E731
-        members[1].until(lambda _: seen() == wanted, "all records are read")
+        members[1].until(lambda _: seen() == wanted, "all records to be read")
 
     passes_on(100, 100)
     members[0].kill()
-    members[1].until(lambda member: given(member) == 4, "all partitions for one")
+    members[1].until(lambda member: given(member) == 4, "the survivor to own all partitions")
     passes_on(1, 101)
     assert members[1].stop() == 0, members[1].tail()
     committed = door.bus.json("group", "describe", "g")[0]
@@ -167,7 +169,7 @@ def idempotent(door):
 
 
 def outlives_busd(door):
-    """A consumer that waits goes on behind a crash of busd."""
+    """A waiting consumer continues after busd crashes and restarts."""
     produce(door, "kept", kafka_bus.records(1))
     port = door.address.rsplit(":", 1)[1]
     follower = door.spawn(["kcat", "-u", "-E", "-b", door.address, "-C", "-t", "kept", "-f", "%o %s\\n"])
@@ -181,18 +183,18 @@ def outlives_busd(door):
 
 kafka_bus.needs("kcat")
 with kafka_bus.Door(**{"group.min.session.timeout.ms": 1000, "socket.request.max.bytes": 100 << 20}) as shared:
-    tap.run("lists node and topics", lists, shared)
+    tap.run("lists the broker and topics", lists, shared)
     for one in kafka_bus.CODECS:
         tap.run(f"writes and reads with codec {one}", codec, shared, one)
-    tap.run("reads what local programs have written", reads_what_was_local, shared)
+    tap.run("reads records from local programs", reads_what_was_local, shared)
     tap.run("keeps headers and tombstones", headers_and_tombstones, shared)
     tap.run("sends and reads a message of 9 MB", large_messages, shared)
     tap.run("sends and reads a request of 90 MB", large_request, shared)
-    tap.run("reads what compaction has left", compacted, shared)
-    tap.run("asks for offsets by time", queries, shared)
+    tap.run("reads a compacted topic", compacted, shared)
+    tap.run("queries offsets by time", queries, shared)
     tap.run("seeks by offset and by time", seeks, shared)
-    tap.run("shares the work of a group", groups, shared)
+    tap.run("consumes in a group", groups, shared)
     tap.run("produces idempotently", idempotent, shared)
 with kafka_bus.Door() as crashing:
-    tap.run("goes on when busd was killed and came back", outlives_busd, crashing)
+    tap.run("continues after busd is killed and restarted", outlives_busd, crashing)
 tap.done()

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The metadata, read by a program that knows shmbus-format(7) only (meta_reader.py).
+"""Reads the metadata with meta_reader.py, which is written from shmbus-format(7) alone.
 
-Topics, settings, a group with offsets, idempotent producers and a deleted topic leave their traces;
-then busd ends, and every value must be what the page says, and say what happened.
-"""
+The test creates topics, settings, a group with offsets and idempotent producers, and deletes a
+topic. After busd exits, every value must match both the manual page and what happened."""
 
 import hashlib
 import hmac
@@ -22,11 +21,11 @@ RULE_ADD, RULE_REMOVE, USER_SET, USER_REMOVE = range(8, 12)
 PASSWORD = "pencil"
 PARTITIONS = 3
 SENT = 40
-MANY = 60  # topics, so that the table of rows takes more than a page
+MANY = 60  # topics; enough for the table to span several LMDB pages
 COMMIT, JOIN, SYNC = 8, 11, 14
 SESSION_MS, REBALANCE_MS = 30000, 61000
 COMMITTED, NOTE = 4711, "a note"
-# The files of a deleted topic stay.
+# Keeps the files of a deleted topic from being removed.
 KEPT = "before:rename@/deleted/:1+:EIO"
 
 
@@ -40,7 +39,7 @@ def blob(value):
 
 
 class World:
-    """A bus, used once; what it left is decoded."""
+    """A bus that runs once, and its decoded metadata."""
 
     def __init__(self):
         self.bus = harness.Bus(settings={"group.initial.rebalance.delay.ms": 0})
@@ -72,7 +71,7 @@ class World:
         bus.busctl("user", "delete", "gone")
 
     def ask(self, key, version, body):
-        """A request and its answer, as their bytes, behind the correlation id."""
+        """Sends a request and returns the bytes of the response after the correlation id."""
         frame = struct.pack(">hhi", key, version, 1) + text("me") + body
         with socket.socket(socket.AF_UNIX) as wire:
             wire.settimeout(harness.PATIENCE_S)
@@ -83,14 +82,14 @@ class World:
             return answer.read(size)[4:]
 
     def commit(self):
-        """As a consumer that belongs to no generation."""
+        """Commits an offset as a consumer without a generation."""
         row = struct.pack(">iqi", 1, COMMITTED, -1) + text(NOTE)
         body = text("g") + struct.pack(">i", -1) + text("") + struct.pack(">hi", -1, 1)
         body += text("t") + struct.pack(">i", 1) + row
-        assert self.ask(COMMIT, 7, body)[-2:] == b"\0\0", "the commit was refused"
+        assert self.ask(COMMIT, 7, body)[-2:] == b"\0\0", "the commit was rejected"
 
     def join(self):
-        """A group of one member, with its share."""
+        """Creates a group with one member and its assignment."""
         body = text("h") + struct.pack(">ii", SESSION_MS, REBALANCE_MS) + text("")
         body += text("consumer") + struct.pack(">i", 1) + text("range") + blob(b"wanted")
         answer = meta_reader.Fields(self.ask(JOIN, 3, body))
@@ -100,7 +99,7 @@ class World:
         assert self.member == leader, (self.member, leader)
         body = text("h") + struct.pack(">i", generation) + text(self.member)
         body += struct.pack(">i", 1) + text(self.member) + blob(b"share")
-        assert self.ask(SYNC, 1, body)[4:6] == b"\0\0", "the share was refused"
+        assert self.ask(SYNC, 1, body)[4:6] == b"\0\0", "the assignment was rejected"
 
     def topics(self):
         rows = self.meta.rows.items()
@@ -164,7 +163,7 @@ def rules():
 
 
 def users():
-    """What is kept checks the password, as RFC 5802 says; the password itself is not there."""
+    """The stored keys verify the password as in RFC 5802. The password itself is not stored."""
     rows = {key: row for key, row in world.meta.rows.items() if key[:1] == b"u"}
     assert sorted(rows) == [b"u\1anna", b"u\2anna"], rows
     for key, row in rows.items():
@@ -218,7 +217,7 @@ def offsets():
     own, row = world.topics()["__consumer_offsets"]
     ends = {key: row for key, row in table.items() if key[:1] == b"1"}
     assert len(ends) == len(row["partitions"]) and all(e["topic"] == own for e in ends.values())
-    # Java's hash of a single letter is its code.
+    # Java's hash of a single letter is its character code.
     written = {b"1" + struct.pack(">i", ord(group) % len(ends)) for group in "gh"}
     assert {key for key, e in ends.items() if e["end"] > 0} == written, ends
 
@@ -243,7 +242,7 @@ def producers():
     topic, _ = world.topics()["t"]
     written = 0
     for key, row in world.meta.producers.items():
-        if key[:16] != topic:  # what was looked at before it was deleted, and had none
+        if key[:16] != topic:  # the deleted topic, which was opened but had no producers
             assert row["producers"] == [], row
             continue
         log = reader.Partition(world.bus.partition_folder("t", struct.unpack(">i", key[16:])[0]))
@@ -261,7 +260,7 @@ def producers():
 
 
 def damage():
-    """This reader can say no."""
+    """The reader detects a flipped bit in any value."""
     for table, pairs in meta_reader.Environment(world.bus.data / "meta/data.mdb").tables.items():
         for key, value in pairs.items():
             for position in {0, 4, len(value) - 1}:
@@ -271,7 +270,7 @@ def damage():
                     meta_reader.content(key, bytes(flipped))
                 except reader.Damage:
                     continue
-                raise AssertionError(f"{table}: a flipped bit was not noticed")
+                raise AssertionError(f"{table}: a flipped bit was not detected")
 
 
 with world.bus:
@@ -279,7 +278,7 @@ with world.bus:
     tap.run("identity", identity)
     tap.run("the metadata log", log)
     tap.run("rows", rows)
-    tap.run("access rules", rules)
+    tap.run("ACLs", rules)
     tap.run("users", users)
     tap.run("the backup", backup)
     tap.run("checkpoints", checkpoints)
@@ -287,5 +286,5 @@ with world.bus:
     tap.run("committed offsets", offsets)
     tap.run("a group", group)
     tap.run("producers", producers)
-    tap.run("damage is noticed", damage)
+    tap.run("corruption is detected", damage)
 tap.done()

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the metadata as shmbus-format(7) describes them, and is written from that page only.
+"""Reads the metadata as shmbus-format(7) describes it. Written from that manual page alone.
 
-Python's library has nothing for LMDB, so there is a walk through its pages here (LMDB 0.9, 64 bits,
-little-endian), for files that nobody writes at the moment.
-"""
+Python's library does not support LMDB, so this module walks the pages itself (LMDB 0.9, 64 bits,
+little-endian). No process may be writing the file."""
 
 import struct
 
@@ -24,7 +23,7 @@ class Environment:
     def __init__(self, path):
         self.data = path.read_bytes()
         metas = [META.unpack_from(self.data, n * PAGE_BYTES + HEAD_BYTES) for n in (0, 1)]
-        expect(all(meta[0] == 0xBEEFC0DE for meta in metas), "no file of LMDB")
+        expect(all(meta[0] == 0xBEEFC0DE for meta in metas), "not an LMDB file")
         main = max(metas, key=lambda meta: meta[7])[5]
         self.tables = {name.decode(): dict(self._tree(tree)) for name, tree in self._tree(main)}
 
@@ -32,7 +31,7 @@ class Environment:
         return self._pairs(struct.unpack_from("<Q", tree, 40)[0])
 
     def _pairs(self, number):
-        """Keys and values below a page."""
+        """Yields the keys and values of the subtree at a page."""
         if number == NO_PAGE:
             return
         start = number * PAGE_BYTES
@@ -44,7 +43,7 @@ class Environment:
             if flags & BRANCH:
                 yield from self._pairs(low | high << 16 | kind << 32)
                 continue
-            expect(flags & LEAF and kind in (0, BIG, TREE), "an unknown page")
+            expect(flags & LEAF and kind in (0, BIG, TREE), "unknown page type")
             size, value_at = low | high << 16, key_at + key_bytes
             if kind == BIG:
                 (first,) = struct.unpack_from("<Q", self.data, value_at)
@@ -53,10 +52,10 @@ class Environment:
 
 
 def content(key, value):
-    """A value without its checksum, which is right."""
+    """Verifies a value's checksum and returns the value without it."""
     expect(len(value) >= 4, "a value without a checksum")
     (crc,) = struct.unpack_from(">I", value)
-    expect(crc == reader.crc32c(key + value[4:]), f"the CRC of {key.hex()}")
+    expect(crc == reader.crc32c(key + value[4:]), f"wrong CRC for {key.hex()}")
     return value[4:]
 
 
@@ -68,13 +67,13 @@ class Fields:
         self.data, self.at = data, 0
 
     def number(self, form):
-        expect(self.at + struct.calcsize(">" + form) <= len(self.data), "a field passes the end")
+        expect(self.at + struct.calcsize(">" + form) <= len(self.data), "a field extends past the end")
         (value,) = struct.unpack_from(">" + form, self.data, self.at)
         self.at += struct.calcsize(">" + form)
         return value
 
     def take(self, count):
-        expect(self.at + count <= len(self.data), "a field passes the end")
+        expect(self.at + count <= len(self.data), "a field extends past the end")
         self.at += count
         return self.data[self.at - count : self.at]
 
@@ -105,7 +104,7 @@ class Fields:
         return self.string(), self.string()
 
     def end(self):
-        expect(self.at == len(self.data), f"{len(self.data) - self.at} bytes are left")
+        expect(self.at == len(self.data), f"{len(self.data) - self.at} trailing bytes")
 
 
 def whole(data, read):
@@ -131,7 +130,7 @@ def rule(f):
 
 def credential(f):
     mechanism, iterations = f.number("b"), f.number("i")
-    expect(mechanism in (1, 2), "a mechanism")
+    expect(mechanism in (1, 2), "unknown mechanism")
     size = 32 * mechanism
     row = {"mechanism": mechanism, "iterations": iterations, "salt": f.take(f.number("B"))}
     return {**row, "stored key": f.take(size), "server key": f.take(size)}
@@ -180,15 +179,15 @@ def row_of_state(key, f):
         return rule(f)
     if key[:1] == b"u":
         row = credential(f)
-        expect(key[1] == row["mechanism"] and len(key) > 2, f"a row {key.hex()}")
+        expect(key[1] == row["mechanism"] and len(key) > 2, f"invalid key {key.hex()}")
         return row
-    expect(key == b"p", f"a row {key.hex()}")
+    expect(key == b"p", f"invalid key {key.hex()}")
     return f.number("q")
 
 
 def checkpoint(data):
     names = ("topic", "partition", "generation", "base", "position", "durable", "start")
-    expect(len(data) == 56, "the size of a checkpoint")
+    expect(len(data) == 56, "wrong checkpoint size")
     return dict(zip(names, struct.unpack("=16siIqqqq", data)))
 
 
@@ -218,7 +217,7 @@ def group_metadata(f):
 
 def row_of_offsets(key, f):
     kind = key[:1]
-    expect(len(key) == (13 if kind == b"4" else 5), f"a row {key.hex()}")
+    expect(len(key) == (13 if kind == b"4" else 5), f"invalid key {key.hex()}")
     if kind == b"0":
         return f.number("q")
     if kind == b"1":
@@ -229,7 +228,7 @@ def row_of_offsets(key, f):
         row = {"since": f.number("q"), "name": f.take(f.number("I")).decode()}
         metadata = f.rest()
         return {**row, "metadata": whole(metadata, group_metadata) if metadata else None}
-    expect(kind == b"4", f"a row {key.hex()}")
+    expect(kind == b"4", f"invalid key {key.hex()}")
     row = {"offset": f.number("q"), "leader epoch": f.number("i")}
     row.update({name: f.number("q") for name in ("committed", "age", "retention")})
     return {**row, "metadata": f.rest().decode()}
@@ -248,7 +247,7 @@ def producers(f):
 
 
 class Metadata:
-    """All of it, decoded, by table and key."""
+    """The decoded metadata, with one attribute per table."""
 
     def __init__(self, folder):
         self.raw = {
@@ -264,20 +263,20 @@ class Metadata:
             "offsets": lambda key, data: whole(data, lambda f: row_of_offsets(key, f)),
             "producers": lambda _, data: whole(data, producers),
         }
-        expect(set(self.raw) == set(decode), f"tables {sorted(self.raw)}")
+        expect(set(self.raw) == set(decode), f"unexpected tables {sorted(self.raw)}")
         for table, pairs in self.raw.items():
             rows = {key: decode[table](key, data) for key, data in pairs.items()}
             setattr(self, table, rows)
 
 
 def backup(path):
-    """The identity's lines, and the rows."""
+    """Parses the backup file. Returns its identity fields and its entries."""
     text = path.read_bytes()
     cut = text.rindex(b"end ")
-    expect(text[cut:] == b"end %08x\n" % reader.crc32c(text[:cut]), "the backup's CRC")
+    expect(text[cut:] == b"end %08x\n" % reader.crc32c(text[:cut]), "wrong backup CRC")
     lines = [line.split(" ") for line in text[:cut].decode().splitlines()]
-    expect(lines[0] == ["shmbus-metadata", "1"], "the first line")
+    expect(lines[0] == ["shmbus-metadata", "1"], "wrong first line")
     if any(len(line) != (3 if line[0] == "row" else 2) for line in lines):
-        raise Damage("a line of the backup")
+        raise Damage("invalid line in the backup")
     rows = {bytes.fromhex(line[1]): bytes.fromhex(line[2]) for line in lines if line[0] == "row"}
     return dict(line for line in lines if line[0] != "row"), rows

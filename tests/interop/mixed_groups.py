@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A group with members of two kinds: kcat (librdkafka) at the Kafka door and a local one of libbus.
-Whoever leads, the partitions are shared out, each record is printed, and who stays gets all."""
+"""Tests a group with two kinds of members: kcat (librdkafka) over TCP, and libbus.
+
+With either as the leader, the partitions are distributed, every record is printed, and the
+remaining member gets all partitions."""
 
 import re
 
@@ -31,7 +33,7 @@ class Group:
         return self.door.spawn([*command, *self.settings, self.name])
 
     def has(self, local, count):
-        """Waits until the local member has so many partitions, by what it told."""
+        """Waits until the libbus member reports that it owns `count` partitions."""
 
         def told(process):
             mine = set()
@@ -40,10 +42,10 @@ class Group:
                 mine = mine | set(places) if "assigned" in line else mine - set(places)
             return len(mine) == count
 
-        local.until(told, f"having {count} partitions")
+        local.until(told, f"an assignment of {count} partitions")
 
     def is_read(self, *members):
-        """Sends to all partitions; everything so far comes out."""
+        """Produces to all partitions and waits until every record so far has been read."""
         for partition in range(PARTITIONS):
             lines = "".join(f"{n}\n" for n in range(COUNT))
             self.door.bus.busctl("produce", "-p", str(partition), self.name, stdin=lines)
@@ -51,7 +53,7 @@ class Group:
         wanted = {f"{p} {o}" for p in range(PARTITIONS) for o in range(self.sent)}
         harness.until(
             lambda: wanted <= {line for member in members for line in member.lines()},
-            "reading everything",
+            "every record to be read",
             detail=lambda: "\n".join(member.tail() for member in members),
         )
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One topic, several doors: what a Kafka client wrote is read by libbus in place, and the other way
-round, with the same offsets, timestamps, keys, values and headers, for every codec; and the bytes of
-a batch are those that its producer sent."""
+"""All paths to a topic are equivalent. libbus reads what a Kafka client wrote, and vice versa,
+with the same offsets, timestamps, keys, values and headers, for every codec. The bytes of a
+batch are those that its producer sent."""
 
 import base64
 import random
@@ -16,7 +16,7 @@ CODECS = [number for number in range(5) if batches.available(number)]
 
 
 def some_records(source, count):
-    """(timestamp, key, value, headers) of many kinds."""
+    """Returns varied random (timestamp, key, value, headers) tuples."""
     found = []
     for _ in range(count):
         size = source.choice((0, 1, 63, 64, 127, 1000, 8191))
@@ -31,14 +31,14 @@ def some_records(source, count):
 
 
 def octets(value):
-    """Bytes of the JSON that busctl prints."""
+    """Converts a key or value from busctl's JSON to bytes."""
     if isinstance(value, dict):
         return base64.b64decode(value["base64"])
     return None if value is None else value.encode()
 
 
 def read_by_libbus(bus, topic):
-    """What busctl, which reads in place with libbus, tells of a topic."""
+    """Returns the records of a topic as busctl reads them, through libbus and shared memory."""
     found = []
     for row in bus.json("consume", "-e", "-J", topic):
         headers = [(h["key"], octets(h["value"])) for h in row["headers"]]
@@ -47,12 +47,12 @@ def read_by_libbus(bus, topic):
 
 
 def word(data):
-    """Bytes as in a script of the worker."""
+    """Encodes bytes for a worker script."""
     return "-" if data is None else data.hex() or "."
 
 
 def write_by_libbus(bus, topic, records, *settings):
-    """A worker sends the records of its script, one batch of them."""
+    """Sends the records as one batch through a worker."""
     path = bus.folder / "script"
     with open(path, "w", encoding="ascii") as text:
         for timestamp, key, value, headers in records:
@@ -68,7 +68,7 @@ def write_by_libbus(bus, topic, records, *settings):
 
 
 def read_by_wire(client, topic, topic_id, end):
-    """What the wire client fetches, batch by batch."""
+    """Fetches the records with the wire client, batch by batch."""
     found, offset = [], 0
     while offset < end:
         row = fetch(client, topic, topic_id, offset=offset)
@@ -80,7 +80,8 @@ def read_by_wire(client, topic, topic_id, end):
 
 
 def raw_batches(client, topic, topic_id, end):
-    """The bytes of each batch behind what a broker may change: base offset and leader epoch."""
+    """Returns the bytes of each batch after the fields that a broker may change: the base offset
+    and the leader epoch."""
     found, offset = [], 0
     while offset < end:
         raw = fetch(client, topic, topic_id, offset=offset)["Records"]
@@ -134,7 +135,7 @@ def libbus_to_kafka(bus, client):
 
 @with_bus()
 def in_turns(bus, client):
-    """Both write to one partition: one sequence of offsets, the same for all readers."""
+    """Both write to one partition, and all readers see the same sequence of offsets."""
     topic_id = fixture.create(client, "t")
     source, wanted = random.Random(99), []
     for turn in range(12):
@@ -151,7 +152,7 @@ def in_turns(bus, client):
 
 @with_bus()
 def append_time(bus, client):
-    """With LogAppendTime all readers see the time of the log."""
+    """With LogAppendTime, all readers see the same append time."""
     topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for number in CODECS:
         row = produce(client, "t", batches.build(some_records(random.Random(1), 4), number))
@@ -161,8 +162,8 @@ def append_time(bus, client):
     exactly(mine, theirs)
 
 
-fixture.run("what a Kafka client writes is read by libbus", kafka_to_libbus)
-fixture.run("what libbus writes is read by a Kafka client", libbus_to_kafka)
-fixture.run("both write in turns", in_turns)
+fixture.run("libbus reads what a Kafka client writes", kafka_to_libbus)
+fixture.run("a Kafka client reads what libbus writes", libbus_to_kafka)
+fixture.run("both write alternately", in_turns)
 fixture.run("LogAppendTime", append_time)
 tap.done()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clients of others that the tests meet are the versions that tests/interop/clients names."""
+"""The installed third-party clients have the versions pinned in tests/interop/clients."""
 
 import fnmatch
 import json
@@ -14,7 +14,7 @@ CLIENTS = "tests/interop/clients"
 
 def compare(name, pinned, installed):
     if installed:
-        tap.case(f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"it is {installed}")
+        tap.case(f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"found {installed}")
     else:
         tap.lacks(f"{name} is {pinned}", name)
 
@@ -34,7 +34,7 @@ if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
         package, version = line.split("=")
         compare(package, version, of_debian(package))
 else:
-    tap.skip("Debian's packages", "they are pinned for Debian 12")
+    tap.skip("Debian packages", "the versions are pinned for Debian 12 only")
 for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())["dependencies"].items():
     compare(package, version, of_npm(package))
 tap.done()

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads segment files, their indexes and control pages as shmbus-format(7) describes them.
 
-It is written from that page and from nothing else: what it cannot read, the page does not tell, or
-shmbus does not write what the page says. Python's library has no zstd, lz4 and snappy; of batches
-compressed with these it reads the header and checks the CRC.
-"""
+It is written from that manual page alone. If it cannot read a file, either the page is
+incomplete or shmbus deviates from it. Python's library lacks zstd, lz4 and snappy, so for such
+batches it only reads the header and checks the CRC."""
 
 import collections
 import struct
@@ -20,7 +19,7 @@ Record = collections.namedtuple("Record", "offset timestamp key value headers")
 
 
 class Damage(Exception):
-    """The bytes are not what the page says."""
+    """The bytes do not match the manual page."""
 
 
 def expect(condition, what):
@@ -55,27 +54,27 @@ def crc32c(data):
 
 
 class Cursor:
-    """A place in bytes, for the records of a batch."""
+    """A read position in the records of a batch."""
 
     def __init__(self, data):
         self.data = data
         self.at = 0
 
     def take(self, count):
-        expect(count >= 0 and self.at + count <= len(self.data), "a field passes the end")
+        expect(count >= 0 and self.at + count <= len(self.data), "a field extends past the end")
         self.at += count
         return self.data[self.at - count : self.at]
 
     def number(self, bits):
-        """A varint (32) or a varlong (64)."""
+        """Reads a varint (32 bits) or a varlong (64 bits)."""
         raw = 0
         for group in range((bits + 6) // 7):
             byte = self.take(1)[0]
             raw |= (byte & 0x7F) << 7 * group
             if byte < 0x80:
-                expect(raw < 1 << bits, "a number is too large")
+                expect(raw < 1 << bits, "a varint is too large")
                 return raw >> 1 ^ -(raw & 1)
-        raise Damage("a number does not end")
+        raise Damage("a varint is not terminated")
 
     def nullable(self):
         length = self.number(32)
@@ -84,15 +83,15 @@ class Cursor:
 
 
 def wrapped(value):
-    """As 64 bits in two's complement."""
+    """Wraps a value to a signed 64-bit integer."""
     return (value + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 class Batch:
-    """A batch in a segment; its header is checked, its CRC and records when asked for."""
+    """A batch in a segment. The header is checked at once, the CRC and the records on demand."""
 
     def __init__(self, data, position):
-        expect(position + HEADER_BYTES <= len(data), "a header passes the end")
+        expect(position + HEADER_BYTES <= len(data), "a header extends past the end")
         fields = HEADER.unpack_from(data, position)
         (self.base_offset, length, self.epoch, self.magic, self.crc, self.attributes) = fields[:6]
         (self.last_delta, self.base_timestamp, self.max_timestamp) = fields[6:9]
@@ -100,7 +99,7 @@ class Batch:
         expect(length >= HEADER_BYTES - 12, f"batchLength {length}")
         expect(self.magic == 2, f"magic {self.magic}")
         self.position, self.size = position, length + 12
-        expect(position + self.size <= len(data), "a batch passes the end")
+        expect(position + self.size <= len(data), "a batch extends past the end")
         self.data = data[position : position + self.size]
         self.codec = CODECS.get(self.attributes & 7)
 
@@ -112,28 +111,28 @@ class Batch:
         return crc32c(self.data[CRC_FROM:]) == self.crc
 
     def check(self):
-        """What the page says of a header."""
+        """Checks the header against the manual page."""
         expect(self.crc_is_right(), f"CRC at position {self.position}")
         expect(self.base_offset >= 0 and self.last_delta >= 0, "offsets")
-        expect(self.codec is not None, "an unknown compression")
-        expect(self.attributes & ~0x7F == 0, "attributes that are not used")
+        expect(self.codec is not None, "unknown compression type")
+        expect(self.attributes & ~0x7F == 0, "unused attribute bits are set")
         expect(0 <= self.count <= self.last_delta + 1, "recordCount")
 
     def records(self):
-        """The records, None when this program cannot decompress them."""
+        """Returns the records, or None if their codec is not available."""
         body = self.data[HEADER_BYTES:]
         if self.codec == "gzip":
             stream = zlib.decompressobj(wbits=31)
             body = stream.decompress(body) + stream.flush()
-            expect(stream.eof and not stream.unused_data, "a gzip stream that does not end here")
+            expect(stream.eof and not stream.unused_data, "the gzip stream does not end with the batch")
         elif self.codec != "none":
             return None
         cursor = Cursor(body)
         records = [self._record(cursor) for _ in range(self.count)]
-        expect(cursor.at == len(body), "bytes behind the records")
+        expect(cursor.at == len(body), "trailing bytes after the records")
         offsets = [record.offset for record in records]
-        expect(offsets == sorted(set(offsets)), "offsets that do not rise")
-        expect(not offsets or offsets[-1] <= self.last_offset, "an offset above the last one")
+        expect(offsets == sorted(set(offsets)), "offsets are not increasing")
+        expect(not offsets or offsets[-1] <= self.last_offset, "an offset exceeds the last offset")
         if records and self.attributes & LOG_APPEND_TIME == 0:
             expect(self.max_timestamp == max(r.timestamp for r in records), "maxTimestamp")
         return records
@@ -141,12 +140,12 @@ class Batch:
     def _record(self, cursor):
         length = cursor.number(32)
         part = Cursor(cursor.take(length))
-        expect(part.take(1) == b"\0", "attributes of a record")
+        expect(part.take(1) == b"\0", "record attributes are not zero")
         timestamp = wrapped(self.base_timestamp + part.number(64))
         offset = self.base_offset + part.number(32)
         key, value = part.nullable(), part.nullable()
         headers = [self._header(part) for _ in range(part.number(32))]
-        expect(part.at == length, "bytes behind a record")
+        expect(part.at == length, "trailing bytes after a record")
         if self.attributes & LOG_APPEND_TIME:
             timestamp = self.max_timestamp
         return Record(offset, timestamp, key, value, headers)
@@ -162,7 +161,7 @@ class Batch:
 
 
 def entries(path, form):
-    """The entries of an index, up to the zeros at its end; none when the file is missing."""
+    """Returns the entries of an index without trailing zeros, or none if the file is missing."""
     data = path.read_bytes() if path.exists() else b""
     data = data[: len(data) - len(data) % form.size]
     found = list(form.iter_unpack(data))
@@ -179,7 +178,8 @@ class Segment:
         self.data = b""
 
     def read(self, end_offset):
-        """Reads the batches up to end_offset; None: as long as they continue each other."""
+        """Reads the batches up to `end_offset` or, if it is None, as long as they are
+        consecutive."""
         data = self.data = self.path.read_bytes()
         position, offset = 0, self.base_offset
         while offset != end_offset:
@@ -190,19 +190,19 @@ class Segment:
             except Damage as damage:
                 if end_offset is None:
                     break
-                raise Damage(f"{self.path} at {position}: {damage}") from None
+                raise Damage(f"{self.path} at {position}: {error}") from None
             self.batches.append(batch)
             position += batch.size
             offset = batch.last_offset + 1
         return offset
 
     def index(self):
-        """(offset, position) of each entry."""
+        """Returns (offset, position) for each entry."""
         found = entries(self.path.with_suffix(".index"), struct.Struct(">ii"))
         return [(self.base_offset + relative, position) for relative, position in found]
 
     def time_index(self):
-        """(timestamp, offset) of each entry."""
+        """Returns (timestamp, offset) for each entry."""
         found = entries(self.path.with_suffix(".timeindex"), struct.Struct(">qi"))
         return [(timestamp, self.base_offset + relative) for timestamp, relative in found]
 
@@ -211,7 +211,7 @@ class Segment:
 
 
 def _begins_at(path):
-    """The base offset of a spare that belongs to the log, else None."""
+    """Returns the base offset of a spare segment that is part of the log, otherwise None."""
     try:
         batch = Batch(path.read_bytes(), 0)
         batch.check()
@@ -221,7 +221,7 @@ def _begins_at(path):
 
 
 class Partition:
-    """The log in a folder of a partition that nobody has open."""
+    """The log in a partition directory that no process has open."""
 
     def __init__(self, folder):
         found = {}
@@ -241,7 +241,7 @@ class Partition:
             yield from segment.batches
 
     def find(self, offset):
-        """The batch with the offset, and how many headers were read, as OFFSET INDEX tells."""
+        """Finds an offset as in OFFSET INDEX. Returns its batch and the number of headers read."""
         segment = [s for s in self.segments if s.base_offset <= offset][-1]
         before = [position for indexed, position in segment.index() if indexed <= offset]
         position, read = before[-1] if before else 0, 0
@@ -253,7 +253,8 @@ class Partition:
             position += batch.size
 
     def find_time(self, timestamp):
-        """The first record at or after a time as TIME INDEX tells; None: there is none."""
+        """Finds the first record at or after a time as in TIME INDEX. Returns None if there is
+        none."""
         for segment in self.segments:
             if segment.batches and segment.max_timestamp() >= timestamp:
                 break
@@ -267,17 +268,17 @@ class Partition:
             for record in batch.records() or ():
                 if record.timestamp >= timestamp:
                     return record
-        raise Damage("a segment has no record with its largest time")
+        raise Damage("a segment has no record with its largest timestamp")
 
 
 # ---- the control page ---------------------------------------------------------------------------
 
 
 class ControlPage:
-    """What a control page said when it was read, in the byte order of the machine."""
+    """A snapshot of a control page, in the machine's byte order."""
 
     def __init__(self, data):
-        expect(len(data) == 4096, "a page of another size")
+        expect(len(data) == 4096, "wrong page size")
         magic, layout, self.partition = struct.unpack_from("=QIi", data, 0)
         expect(magic == 0x6C74632D73756273 and layout == 1, f"magic {magic:x}, layout {layout}")
         (self.state,) = struct.unpack_from("=I", data, 64)
@@ -286,7 +287,8 @@ class ControlPage:
         self.data = data
 
     def slot(self, number):
-        """(base offset, position, next offset, sealed) of a segment; None: it has no slot."""
+        """Returns (base offset, position, next offset, sealed) of a segment, or None if it has
+        no slot."""
         at = 512 + 64 * (number % 8)
         found, base, published, _ = struct.unpack_from("=qqQI", self.data, at)
         if found != number:

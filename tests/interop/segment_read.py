@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What shmbus leaves on disk, read by a program that knows shmbus-format(7) only (reader.py).
+"""Reads the files that shmbus writes with reader.py, which is written from shmbus-format(7)
+alone.
 
-Records of many kinds go in through busctl and libbus; then busd ends, and the files must hold just
-these, as `busctl consume` told them too, with indexes that lead where the page says.
-"""
+Varied records are produced through busctl and libbus. After busd exits, the files must hold
+exactly these records, as `busctl consume` also reported them, and the indexes must match the
+manual page."""
 
 import base64
 import random
@@ -18,7 +19,7 @@ import reader
 PAGE = harness.SOURCE / "man/shmbus-format.7.in"
 START_MS = 1700000000000
 INTERVAL = 4096  # index.interval.bytes
-# name of a topic: settings of its producer
+# topic name: producer settings
 SCRIPTED = {
     "plain": (),
     "mediated": ("direct=never",),
@@ -29,16 +30,16 @@ SCRIPTED = {
 }
 
 
-# ---- what goes in -------------------------------------------------------------------------------
+# ---- input --------------------------------------------------------------------------------------
 
 
 def some_bytes(source, size):
-    """Half of it compresses well."""
+    """Returns bytes of which half compress well."""
     return (source.randbytes(size // 2) + b"abc " * size)[:size]
 
 
 def make_batches(seed, count, rising):
-    """Batches of records, each (timestamp, key, value, headers); offsets are added when it is read."""
+    """Yields batches of (timestamp, key, value, headers) records."""
     source = random.Random(seed)
     now = START_MS
     for _ in range(count):
@@ -60,7 +61,7 @@ def make_batches(seed, count, rising):
 
 
 def word(data):
-    """Bytes as in a script of the worker."""
+    """Encodes bytes for a worker script."""
     return "-" if data is None else data.hex() or "."
 
 
@@ -76,25 +77,25 @@ def send(bus, topic, partition, batches, settings):
     path = bus.folder / f"{topic}-{partition}.script"
     path.write_text("".join("".join(line_of(r) + "\n" for r in batch) + "\n" for batch in batches))
     with open(path, encoding="utf-8") as text:
-        # Only a flush ends a batch, as far as it is not full.
+        # With this linger, a batch ends only at a flush or when it is full.
         extra = (f"worker.partition={partition}", "linger.ms=60000", *settings)
         worker = bus.worker("script", topic, 0, 0, *extra, stdin=text)
         assert worker.wait() == 0, worker.tail()
     return [record for batch in batches for record in batch]
 
 
-# ---- what comes out -----------------------------------------------------------------------------
+# ---- output -------------------------------------------------------------------------------------
 
 
 def octets(value):
-    """Bytes of the JSON that busctl prints."""
+    """Converts a key or value from busctl's JSON to bytes."""
     if isinstance(value, dict):
         return base64.b64decode(value["base64"])
     return None if value is None else value.encode()
 
 
 def told(bus, topic):
-    """Records by partition, as busctl tells them."""
+    """Returns the records by partition, as busctl reports them."""
     found = {}
     for row in bus.json("consume", "-e", "-J", topic):
         headers = [(h["key"], octets(h["value"])) for h in row["headers"]]
@@ -105,12 +106,12 @@ def told(bus, topic):
     return found
 
 
-# The records are as old as their timestamps say: retention would take them.
+# The records have old timestamps, so retention would delete them.
 SETTINGS = {**harness.SMALL, "log.retention.ms": -1}
 
 
 class World:
-    """All topics, filled once; what went in, and what busctl told before busd ended."""
+    """All topics, filled once, with the records sent and those that busctl reported."""
 
     def __init__(self):
         self.bus = harness.Bus(settings=SETTINGS)
@@ -137,7 +138,7 @@ class World:
         assert bus.stop() == 0, bus.busd.tail()
 
     def indexed(self):
-        """Whether busd has got round to each closed segment; how well is looked at later."""
+        """Returns true once every closed segment has an index. Its content is checked later."""
         for folder in (self.bus.data / "topics").iterdir():
             for path in sorted(folder.glob("0*.log"))[:-1]:
                 index = path.with_suffix(".index")
@@ -146,7 +147,8 @@ class World:
         return True
 
     def fill_lines(self):
-        """As a user does it: keys before a colon, a line without one, an empty value for null."""
+        """Produces as a user would: keys before a colon, a line without one, an empty value as
+        null."""
         lines = [f"key{i}:value {i}" for i in range(300)] + ["no key", "gone:", "\u00fc:\u00e4"]
         expected = []
         for codec in ("none", "gzip"):
@@ -162,7 +164,7 @@ class World:
         self.sent["lines", 0] = expected
 
     def fill_busy(self):
-        """Producers of several kinds at once: what is where, they were told."""
+        """Runs several kinds of producers at once, and records the acknowledged positions."""
         kinds = ((), ("direct=never",), ("compression.type=gzip",), ("acks=1",))
         workers = [
             self.bus.worker("produce", "busy", i, 250, "worker.size=8000", *kind)
@@ -186,7 +188,7 @@ world = World()
 
 
 def the_page():
-    """Its numbers and its example are right."""
+    """The numbers and the example in the manual page are correct."""
     text = PAGE.read_text(encoding="utf-8")
     assert reader.crc32c(b"123456789") == 0xE3069283
     numbers = {b"\x00": 0, b"\x01": -1, b"\x02": 1, b"\x03": -2, b"\xac\x02": 150}
@@ -202,20 +204,20 @@ def the_page():
 
 
 def the_format():
-    """The folder says its version as the page does."""
+    """The format file has the version that the manual page describes."""
     text = (world.bus.data / "format").read_text()
     assert re.fullmatch(r"shmbus-data 1\ninstance [0-9a-f]{32}\n", text), text
 
 
 def compare(topic, partition):
-    """Files, busctl and input agree."""
+    """Asserts that the files, busctl's output and the input agree."""
     log = world.partition(topic, partition)
     told_records = world.told[topic, partition]
     assert log.end == len(told_records), (log.end, len(told_records))
     records = []
     for batch in log.batches():
         read = batch.records()
-        if read is None:  # compressed with what Python has not; busctl tells what is in it
+        if read is None:  # Python lacks the codec, so use busctl's records
             read = told_records[batch.base_offset : batch.last_offset + 1]
         assert batch.count == batch.last_delta + 1 == len(read), (batch.position, batch.count)
         records += read
@@ -237,8 +239,8 @@ def scripted(topic):
         log = compare(topic, partition)
         codecs = {batch.codec for batch in log.batches()}
         assert codecs <= {codec, "none"} and codec in codecs, codecs
-        assert len(log.segments) > 1 or codec != "none", "it was to roll"
-        assert any(batch.count > 1 for batch in log.batches()), "no batch of several records"
+        assert len(log.segments) > 1 or codec != "none", "the log did not roll"
+        assert any(batch.count > 1 for batch in log.batches()), "no batch has several records"
         expect_indexes(log)
 
 
@@ -265,7 +267,7 @@ def stamped():
 
 
 def expected_indexes(segment):
-    """The entries of both indexes that the page asks for, for a closed segment."""
+    """Returns the entries that the manual page specifies for both indexes of a closed segment."""
     index, times, last, largest = [], [], 0, (-1, None)
     for batch in segment.batches:
         if batch.max_timestamp > largest[0]:
@@ -300,7 +302,7 @@ def expect_indexes(log):
 
 
 def lookups(topic):
-    """By offset and by time, with the help of the indexes."""
+    """Looks up records by offset and by time through the indexes."""
     for partition in (0, 1):
         log = world.partition(topic, partition)
         records = world.told[topic, partition]
@@ -318,7 +320,7 @@ def lookups(topic):
 
 
 def damage():
-    """This reader can say no: every byte that is flipped in a closed segment is noticed."""
+    """The reader detects any flipped bit in a closed segment."""
     source = random.Random(5)
     segment = world.partition("plain").segments[0]
     whole = segment.path.read_bytes()
@@ -327,7 +329,7 @@ def damage():
     for _ in range(20):
         position = source.randrange(end)
         if any(12 <= position - batch.position < 16 for batch in segment.batches):
-            continue  # the leader epoch, which no CRC covers
+            continue  # the CRC does not cover the leader epoch
         copy = world.bus.folder / "copy.log"
         flipped = bytearray(whole)
         flipped[position] ^= 1 << source.randrange(8)
@@ -336,11 +338,11 @@ def damage():
             reader.Segment(copy, segment.base_offset).read(successor)
         except reader.Damage:
             continue
-        raise AssertionError(f"a flipped bit at {position} was not noticed")
+        raise AssertionError(f"a flipped bit at {position} was not detected")
 
 
 def control_pages():
-    """Without busd, the pages still say where each log ends."""
+    """After busd exits, the control pages still hold the end of each log."""
     ends = []
     for path in world.bus.objects():
         if path.suffix == ".ctl":
@@ -358,7 +360,7 @@ def control_pages():
 
 
 def spare_in_use():
-    """A log that went on in the spare without busd: its last segment has the spare's name."""
+    """If a log rolled while busd was down, its last segment still has the name of the spare."""
     folder = world.bus.folder / "spare-in-use"
     shutil.copytree(world.bus.partition_folder("plain"), folder)
     whole = reader.Partition(folder)
@@ -374,17 +376,17 @@ def spare_in_use():
 
 
 with world.bus:
-    tap.run("the page's own example", the_page)
+    tap.run("the example in the manual page", the_page)
     world.fill()
-    tap.run("the version of the folder", the_format)
+    tap.run("the format version of the data directory", the_format)
     for name in SCRIPTED:
-        tap.run(f"records of {name}", scripted, name)
-    tap.run("lines of busctl", lines)
-    tap.run("many producers", busy)
+        tap.run(f"records of topic {name}", scripted, name)
+    tap.run("lines produced by busctl", lines)
+    tap.run("concurrent producers", busy)
     tap.run("LogAppendTime", stamped)
-    tap.run("look-ups in plain", lookups, "plain")
-    tap.run("look-ups in gzip", lookups, "gzip")
+    tap.run("lookups in uncompressed batches", lookups, "plain")
+    tap.run("lookups in gzip batches", lookups, "gzip")
     tap.run("control pages", control_pages)
-    tap.run("damage is noticed", damage)
-    tap.run("a spare that is in use", spare_in_use)
+    tap.run("corruption is detected", damage)
+    tap.run("a spare segment that is in use", spare_in_use)
 tap.done()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Batches that no sound client sends: Kafka's error code, a line in the trace, nobody disturbed."""
+"""Invalid batches and frames get Kafka's error code and a log line, and do not affect other
+clients."""
 
 import os
 import struct
@@ -27,25 +28,25 @@ def with_body(raw, **fields):
 
 
 GOOD = batches.build(ONE)
-BAD = {  # what is wrong: (bytes, error)
+BAD = {  # defect: (bytes, error code)
     "null": (None, INVALID),
     "nothing": (b"", INVALID),
     "magic 0": (damage(GOOD, 16, b"\0"), INVALID),
     "magic 1": (damage(GOOD, 16, b"\1"), INVALID),
     "magic 3": (damage(GOOD, 16, b"\3"), INVALID),
     "CRC": (damage(GOOD, 17, b"\0\0\0\0"), CORRUPT),
-    "a byte of a record": (damage(GOOD, len(GOOD) - 3, b"?"), CORRUPT),
-    "cut in the header": (GOOD[:40], INVALID),
-    "cut in the records": (GOOD[:-1], INVALID),
+    "a changed byte in a record": (damage(GOOD, len(GOOD) - 3, b"?"), CORRUPT),
+    "truncated in the header": (GOOD[:40], INVALID),
+    "truncated in the records": (GOOD[:-1], INVALID),
     "a byte too many": (GOOD + b"\0", INVALID),
     "two batches": (GOOD + GOOD, INVALID),
     "a length of 0": (batches.build(ONE, Length=0), CORRUPT),
     "a negative length": (batches.build(ONE, Length=-1), CORRUPT),
     "a huge length": (batches.build(ONE, Length=0x7FFFFFFF), INVALID),
-    "an offset": (batches.build(ONE, BaseOffset=5), INVALID),
+    "a nonzero base offset": (batches.build(ONE, BaseOffset=5), INVALID),
     "no records": (with_body(b"", Count=0, LastDelta=0), INVALID),
-    "more records than there are": (with_body(body(), Count=2, LastDelta=1), INVALID),
-    "fewer records than there are": (with_body(body(TWO), Count=1), INVALID),
+    "a record count that is too high": (with_body(body(), Count=2, LastDelta=1), INVALID),
+    "a record count that is too low": (with_body(body(TWO), Count=1), INVALID),
     "a million records": (with_body(body(), Count=1 << 20, LastDelta=(1 << 20) - 1), INVALID),
     "a negative count": (with_body(body(), Count=-1), INVALID),
     "a control batch": (batches.build(ONE, Attributes=0x20), INVALID),
@@ -53,19 +54,19 @@ BAD = {  # what is wrong: (bytes, error)
     "LogAppendTime": (batches.build(ONE, Attributes=8), BAD_TIME),
     "codec 5": (batches.build(ONE, Attributes=5), NO_CODEC),
     "codec 7": (batches.build(ONE, Attributes=7), NO_CODEC),
-    "a record that passes the end": (with_body(b"\x7e" + body()[1:]), INVALID),
-    "a record without an end": (with_body(b"\xff" * 20), INVALID),
+    "a record that extends past the end": (with_body(b"\x7e" + body()[1:]), INVALID),
+    "an unterminated record length": (with_body(b"\xff" * 20), INVALID),
     "a varint that is too long": (with_body(b"\x80" * 12 + b"\1"), INVALID),
 }
 BAD.update(
     {
-        f"{batches.NAMES[number]} that is none": (with_body(b"junk" * 9, Attributes=number), INVALID)
+        f"invalid {batches.NAMES[number]} data": (with_body(b"junk" * 9, Attributes=number), INVALID)
         for number in range(1, 5)
     }
 )
 BAD.update(
     {
-        f"{batches.NAMES[number]} that is cut": (
+        f"truncated {batches.NAMES[number]} data": (
             batches.build(ONE * 9, number, pack=lambda raw, n=number: batches.PACK[n](raw)[:-5]),
             INVALID,
         )
@@ -76,7 +77,7 @@ BAD.update(
 
 
 def bomb(number):
-    """A record of 70 MB in a small batch."""
+    """Returns a small batch that decompresses to a 70 MB record."""
     value = batches.write_record(0, (NOW, None, bytes(70 << 20), []), NOW)
     return with_body(batches.PACK[number](value), Attributes=number)
 
@@ -90,7 +91,7 @@ def lines(bus):
 
 @with_bus()
 def refused(bus, client):
-    """Each is refused alone, named in the trace, and what comes behind it is appended."""
+    """Each invalid batch is rejected and logged, and the next batch of the request is appended."""
     topic_id = fixture.create(client, "t", 2)
     end = 0
     for what, (records, error) in BAD.items():
@@ -111,17 +112,17 @@ def refused(bus, client):
     same(fetch(client, "t", topic_id, partition=1), {"HighWatermark": end})
     told = lines(bus)
     assert told and "topic t partition 0" in told[0] and client.where() in told[0], bus.busd.tail()
-    assert len(told) < len(BAD) / 2, "the trace is flooded"
+    assert len(told) < len(BAD) / 2, "the log is flooded"
     with fixture.connect(bus) as other:
         produce(client, "t", GOOD + GOOD)
         told = lines(bus)
         produce(other, "t", GOOD + GOOD)
-        assert len(lines(bus)) == len(told) + 1, "one client hides another"
+        assert len(lines(bus)) == len(told) + 1, "one client's errors suppress another's"
 
 
 @with_bus()
 def told(bus, own):
-    """Each kind of them is named in the trace, with who sent it."""
+    """Each kind of error is logged with the client's address."""
     fixture.create(own, "t", max_message_bytes=5 << 20)
     for number, (records, error) in enumerate((
         BAD["magic 3"],
@@ -147,14 +148,14 @@ def sizes(bus, client):
 
 
 def resident(bus):
-    """How much memory busd has had at most, bytes."""
+    """Returns busd's peak resident memory, in bytes."""
     status = open(f"/proc/{bus.busd.pid}/status", encoding="ascii").read()
     return int(status.split("VmHWM:")[1].split()[0]) * 1024
 
 
 @with_bus()
 def bombs(bus, client):
-    """What decompresses to very much is refused without being held."""
+    """A batch that decompresses to a huge size is rejected without being held in memory."""
     fixture.create(client, "t")
     produce(client, "t", GOOD)
     for number in range(1, 5):
@@ -179,7 +180,7 @@ def zstd_in_old_versions(bus, own):
 
 @with_bus()
 def rules_of_topics(bus, own):
-    """Keys on compacted topics, times that are too far away: the records concerned are named."""
+    """A missing key in a compacted topic, or a timestamp out of range, is reported per record."""
     fixture.create(own, "compacted", cleanup_policy="compact")
     fixture.create(own, "timely", message_timestamp_before_max_ms=3600000 * 3)
     old = (NOW - 3600000 * 9, b"k", b"", [])
@@ -208,27 +209,27 @@ def acks(bus, client):
 
 @with_bus()
 def frames(bus, client):
-    """Frames that lie end their own connection, with a line in the trace, and no other."""
+    """A malformed frame is logged and closes only its own connection."""
     api = codec.APIS["Metadata"]
     good = client.header(3, 9, 1, True) + codec.encode(api, 9, {"Topics": [{"Name": "t"}]})
     lies = {
         "an unknown key": client.header(9999, 0, 1, False),
         "a negative key": client.header(-1, 0, 1, False),
-        "a version beyond ours": client.header(3, 14, 1, True),
+        "an unsupported version": client.header(3, 14, 1, True),
         "a negative version": client.header(3, -1, 1, False),
         "nothing": b"",
         "half a header": good[:6],
-        "a name that passes the end": struct.pack(">hhih", 3, 1, 1, 30000) + b"x",
-        "a negative name": struct.pack(">hhih", 3, 1, 1, -2) + b"\x7f" * 20,
-        "a count that passes the end": client.header(3, 9, 1, True) + b"\xff\xff\xff\xff\x07\0\0\0\0",
-        "a varint without an end": client.header(3, 9, 1, True) + b"\xff" * 12,
-        "a null that may not be": client.header(3, 0, 1, False) + b"\xff\xff\xff\xff",
-        "tags that do not ascend": good[:-1] + b"\2\5\0\5\0",
-        "a tag that passes the end": good[:-1] + b"\1\5\x7f",
+        "a client id that extends past the end": struct.pack(">hhih", 3, 1, 1, 30000) + b"x",
+        "a negative client id length": struct.pack(">hhih", 3, 1, 1, -2) + b"\x7f" * 20,
+        "a count that extends past the end": client.header(3, 9, 1, True) + b"\xff\xff\xff\xff\x07\0\0\0\0",
+        "an unterminated varint": client.header(3, 9, 1, True) + b"\xff" * 12,
+        "null in a field that is not nullable": client.header(3, 0, 1, False) + b"\xff\xff\xff\xff",
+        "tags that are not ascending": good[:-1] + b"\2\5\0\5\0",
+        "a tag that extends past the end": good[:-1] + b"\1\5\x7f",
         "ApiVersions with a version below 0": client.header(18, -1, 1, False),
     }
     for cut in range(11, len(good)):
-        lies[f"cut at {cut}"] = good[:cut]
+        lies[f"truncated at {length}"] = good[:cut]
     for what, raw in lies.items():
         with fixture.connect(bus) as other:
             other.send_frame(raw)
@@ -244,7 +245,7 @@ def frames(bus, client):
 
 @with_bus()
 def half_frames(bus, client):
-    """Who stops in the middle holds up nobody."""
+    """A client that stops in the middle of a frame does not block others."""
     waiting = fixture.connect(bus)
     waiting.link.sendall(struct.pack(">i", 5000) + waiting.header(3, 9, 1, True))
     piecewise = fixture.connect(bus)
@@ -259,7 +260,7 @@ def half_frames(bus, client):
 
 @with_bus()
 def pipelined(bus, client):
-    """Many requests at once are answered in their order, the last ones before the end included."""
+    """Pipelined requests get their responses in order, even if an invalid request follows them."""
     fixture.create(client, "t")
     for i in range(50):
         client.send("Produce", 3 + i % 9, Acks=1, TimeoutMs=1000, TopicData=[
@@ -273,14 +274,14 @@ def pipelined(bus, client):
     assert client.is_closed()
 
 
-fixture.run("bad batches: refused one by one, and told", refused)
-fixture.run("each kind of them is told with the address", told)
+fixture.run("invalid batches are rejected individually and logged", refused)
+fixture.run("each kind of invalid batch is logged with the address", told)
 fixture.run("batches that are too large", sizes)
-fixture.run("compressed bombs", bombs)
-fixture.run("zstd before Produce 7", zstd_in_old_versions)
-fixture.run("records that a topic does not take are named", rules_of_topics)
-fixture.run("acks that do not exist", acks)
-fixture.run("frames that lie end their connection", frames)
-fixture.run("half a frame holds up nobody", half_frames)
+fixture.run("decompression bombs", bombs)
+fixture.run("zstd before Produce v7", zstd_in_old_versions)
+fixture.run("records that violate a topic's constraints are identified", rules_of_topics)
+fixture.run("invalid acks values", acks)
+fixture.run("a malformed frame closes its connection", frames)
+fixture.run("a partial frame does not block other clients", half_frames)
 fixture.run("pipelined requests", pipelined)
 tap.done()

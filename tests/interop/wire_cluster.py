@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one node says of cluster, disk, producers and transactions, in every version."""
+"""Tests the APIs for the cluster, log directories, producers and transactions, in every version."""
 
 import wire_client
 from wire_client import batches, fixture

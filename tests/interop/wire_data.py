@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Producing, fetching and looking, in every version that busd announces, field by field."""
+"""Tests ApiVersions, Metadata, Produce and InitProducerId field by field, in every version that
+busd advertises."""
 
 import uuid
 
@@ -17,7 +18,7 @@ TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None
 
 @with_bus()
 def announced(bus, _):
-    """The table, in every version; nothing in it that no test here drives."""
+    """Checks the API table in every version, and that the tests cover every API in it."""
     wanted = [
         {"ApiKey": api.key, "MinVersion": api.first, "MaxVersion": api.last}
         for api in codec.APIS.values()
@@ -38,9 +39,9 @@ def announced(bus, _):
 
 @with_bus()
 def newer_api_versions(_, client):
-    """A version beyond ours is answered in version 0, with one row: what to ask for."""
+    """An unsupported version gets a v0 response with one entry: the supported range."""
     for version in (5, 99, 32767):
-        client.send_frame(client.header(18, version, 7, True) + b"what only they know")
+        client.send_frame(client.header(18, version, 7, True) + b"an unknown future body")
         frame = client.receive_frame()
         assert frame[:4] == b"\0\0\0\7"
         answer = codec.decode(codec.APIS["ApiVersions"], 0, frame[4:])
@@ -83,7 +84,7 @@ def missing_row(version, name, error, topic_id=codec.NOTHING):
 
 
 def check_cluster(version, answer, asked=False):
-    """All but the topics."""
+    """Checks all fields except the topics."""
     brokers = answer.pop("Brokers")
     assert [broker["NodeId"] for broker in brokers] == [NODE]
     assert set(brokers[0]) == {"NodeId", "Host", "Port", *since(version, 1, Rack=1)}
@@ -143,7 +144,8 @@ def metadata_by_id(bus, client):
 
 @with_bus(**{"auto.create.topics.enable": "true", "num.partitions": 3})
 def auto_create(bus, _):
-    """Unless the client says no, which it can from version 4 on; before, it always says yes."""
+    """From version 4 on the client can opt out. Earlier versions always allow automatic
+    creation."""
     for version, client in each(bus, "Metadata"):
         name = f"t{version}-{client.strange}"
         if version >= 4:
@@ -160,7 +162,7 @@ def auto_create(bus, _):
 
 @with_bus()
 def no_auto_create(bus, _):
-    """busd has the last word."""
+    """No topic is created unless busd's setting allows it."""
     for version, client in each(bus, "Metadata"):
         answer = client.call("Metadata", version, Topics=[{"Name": "t"}])
         exactly(answer["Topics"], [missing_row(version, "t", 3)])
@@ -229,7 +231,7 @@ def produce_versions(bus, client):
 
 @with_bus()
 def produce_acks_none(bus, client):
-    """Without acks there is no answer; the next request has the next one."""
+    """With acks=0 there is no response, so the next response belongs to the next request."""
     topic_id = fixture.create(client, "t")
     for version, client in each(bus, "Produce"):
         part = [{"Index": 0, "Records": batches.build(TWO)}]
@@ -244,7 +246,7 @@ def produce_acks_none(bus, client):
 
 @with_bus()
 def old_produce(bus, client):
-    """Announced for the sake of old clients, and refused: the connection ends."""
+    """Versions 0 to 2 are advertised for the sake of old clients, but close the connection."""
     fixture.create(client, "t")
     for version in range(3):
         with fixture.connect(bus) as client:
@@ -266,7 +268,7 @@ def append_time(bus, client):
 
 @with_bus()
 def largest_time(_, client):
-    """A maximum of the timestamps that is wrong, as some clients send it, is put right."""
+    """busd corrects a wrong maximum timestamp, which some clients send."""
     codecs = [number for number in range(5) if batches.available(number)]
     for number in codecs:
         topic_id = fixture.create(client, f"t{number}")
@@ -325,18 +327,18 @@ def producer_ids(bus, _):
     assert len(ids) == 2 * (6 + 4) and min(ids) >= 0, ids
 
 
-fixture.run("ApiVersions: every version, sorted, and nothing that no test drives", announced)
-fixture.run("ApiVersions: a newer one is answered in version 0", newer_api_versions)
-fixture.run("ApiVersions: names of client software are checked", software_names)
+fixture.run("ApiVersions: every version, sorted, and only APIs that are tested", announced)
+fixture.run("ApiVersions: a newer version gets a v0 response", newer_api_versions)
+fixture.run("ApiVersions: client software names are validated", software_names)
 fixture.run("Metadata: every version", metadata)
 fixture.run("Metadata: by id", metadata_by_id)
-fixture.run("Metadata: creates what both sides want created", auto_create)
-fixture.run("Metadata: creates nothing unless busd wants it", no_auto_create)
+fixture.run("Metadata: creates topics if both sides allow it", auto_create)
+fixture.run("Metadata: creates no topics unless busd allows it", no_auto_create)
 fixture.run("Produce: every version", produce_versions)
 fixture.run("Produce: acks=0", produce_acks_none)
-fixture.run("Produce: versions 0 to 2 end the connection", old_produce)
+fixture.run("Produce: versions 0 to 2 close the connection", old_produce)
 fixture.run("Produce: LogAppendTime", append_time)
-fixture.run("Produce: a wrong maximum of timestamps is put right", largest_time)
+fixture.run("Produce: a wrong maximum timestamp is corrected", largest_time)
 fixture.run("Produce: idempotence", produce_idempotent)
 fixture.run("InitProducerId: every version", producer_ids)
 fixture.done(wire_client.DATA)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Consumer groups in every version that busd announces."""
+"""Tests the consumer group APIs in every version that busd advertises."""
 
 import wire_client
 from wire_client import fixture
@@ -24,7 +24,7 @@ def join(client, version, group, member="", instance=None, **values):
 
 
 def enter(client, group, version=9):
-    """A member of its own in a stable group; gives its id and the generation."""
+    """Creates a stable group with one member. Returns the member id and the generation."""
     answer = join(client, version, group)
     if answer["ErrorCode"] == 79:
         answer = join(client, version, group, answer["MemberId"])
@@ -49,7 +49,7 @@ def enter(client, group, version=9):
 
 @with_bus(**FAST)
 def coordinator(bus, client):
-    """Where Metadata says that the node is."""
+    """The coordinator has the address that Metadata reports."""
     (node,) = client.call("Metadata", 1, Topics=[])["Brokers"]
     here = {"NodeId": NODE, "Host": node["Host"], "Port": node["Port"]}
     nowhere = {"NodeId": -1, "Host": "", "Port": -1}
@@ -122,7 +122,7 @@ def leave(client, group, member):
 
 @with_bus(**FAST)
 def static_members(bus, _):
-    """Who has an instance id takes its place again; who had it is fenced."""
+    """A member with an existing instance id replaces the previous one, which is fenced."""
     for version, client in each(bus, "JoinGroup"):
         if version < 5:
             continue
@@ -304,7 +304,7 @@ def offset_delete(bus, own):
         exactly(answer, {"ErrorCode": 69, "ThrottleTimeMs": 0, "Topics": []})
 
 
-# ---- looking at groups --------------------------------------------------------------------------
+# ---- group administration -----------------------------------------------------------------------
 
 
 @with_bus(**FAST)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""kafka.messages against the layouts of the wire client: the same fields in every version."""
+"""Compares kafka.messages with the wire client's layouts: every version must have the same
+fields."""
 
 import importlib.util
 
@@ -8,7 +9,7 @@ import tap
 
 from wire_client import codec
 
-OURS = 1000  # keys from here on are private
+OURS = 1000  # API keys from here on are private to shmbus
 
 
 def load_generator():
@@ -23,7 +24,7 @@ GEN = load_generator()
 
 
 def flat_layout(fields, version):
-    """What a version has, as lines that can be compared."""
+    """Returns the fields of a version as a flat list that can be compared."""
     rows = []
     for f in fields:
         if not f.present(version):
@@ -65,7 +66,7 @@ def same_api(ours, theirs):
 
 
 def same_defaults(ours, theirs):
-    """Defaults that the layouts tell are ours too, where a version has to do without the field."""
+    """Checks that the defaults agree for fields that are absent from some versions."""
     first, last = theirs.versions()[0], theirs.last
 
     def told(f):
@@ -87,7 +88,7 @@ def all_known(apis):
 
 def main():
     apis, _ = GEN.parse(harness.SOURCE / "libbus/protocol/kafka.messages")
-    tap.run("every API of ours has a layout", all_known, apis)
+    tap.run("every Kafka API in kafka.messages has a layout", all_known, apis)
     for api in apis:
         if api.key in codec.BY_KEY:
             tap.run(f"{api.name}: the same fields in every version", same_api, api, codec.BY_KEY[api.key])

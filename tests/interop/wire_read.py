@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fetch, ListOffsets and OffsetForLeaderEpoch in every version that busd announces."""
+"""Tests Fetch, ListOffsets and OffsetForLeaderEpoch in every version that busd advertises."""
 
 import uuid
 
@@ -15,7 +15,7 @@ LATEST, EARLIEST, MAX_TIME, EARLIEST_LOCAL, LATEST_TIERED = -1, -2, -3, -4, -5
 
 
 def fill(client, topic, count, codec_number=0, partition=0):
-    """Batches of two records each."""
+    """Produces `count` batches of two records each."""
     for _ in range(count):
         row = produce(client, topic, batches.build(TWO, codec_number), partition=partition)
         assert row["ErrorCode"] == 0, row
@@ -48,7 +48,7 @@ def wanted_part(partition, offset, **values):
 
 
 def named(version, topic, topic_id, partitions):
-    """A topic as the version names it."""
+    """Returns a topic entry that uses the name or the id, depending on the version."""
     if version >= 13:
         return {"TopicId": topic_id, "Partitions": partitions}
     return {"Topic": topic, "Partitions": partitions}
@@ -102,7 +102,8 @@ def fetch_versions(bus, own):
 
 @with_bus()
 def fetch_sessions(bus, own):
-    """Sessions are not kept: full requests get session 0, others are told to send a full one."""
+    """busd keeps no fetch sessions: a full request gets session 0, and an incremental one an
+    error."""
     topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
     for version, client in each(bus, "Fetch"):
@@ -131,8 +132,9 @@ def fetch_epochs(bus, own):
 
 @with_bus()
 def fetch_emptied(bus, own):
-    """Some clients do not go on behind an answer without records. So a Fetch passes over batches that
-    compaction has emptied, and where the log ends with one, it waits; that one tells others the end."""
+    """Some clients do not advance after a response without records. A Fetch therefore skips
+    batches that compaction has emptied. If the log ends with one, the Fetch waits; otherwise
+    that batch is returned, so that clients learn the end offset."""
     fixture.create(own, "t", cleanup_policy="compact", delete_retention_ms=0)
     deleted, mark, last = ((NOW, b"key", b"value", []), (NOW, b"key", None, []), (NOW, b"last", b"", []))
     for record in (deleted, mark):
@@ -151,7 +153,7 @@ def fetch_emptied(bus, own):
 
 @with_bus()
 def fetch_limits(bus, own):
-    """The first partition with data gives a whole batch, however little is asked for."""
+    """The first partition with data returns a whole batch, however small the limit."""
     topic_id = fixture.create(own, "t", 2)
     fill(own, "t", 3)
     fill(own, "t", 3, partition=1)
@@ -174,7 +176,8 @@ def fetch_limits(bus, own):
 
 @with_bus()
 def fetch_waits(bus, own):
-    """A fetch at the end waits for min_bytes, for max_wait at most, and holds up nobody else."""
+    """A Fetch at the log end waits for min_bytes, up to max_wait, without blocking other
+    clients."""
     topic_id = fixture.create(own, "t")
     for version, client in each(bus, "Fetch"):
         row = fetch(client, "t", topic_id, version, offset=end_of(own, "t"), MaxWaitMs=30, MinBytes=1)
@@ -192,7 +195,7 @@ def fetch_waits(bus, own):
 
 @with_bus()
 def fetch_zstd(bus, own):
-    """Consumers before version 10 cannot read zstd and are told so; other codecs they get."""
+    """Before version 10, a zstd batch returns an error. Other codecs are unaffected."""
     topic_id = fixture.create(own, "t", 5)
     for number in range(5):
         fill(own, "t", 1, number, partition=number)
@@ -223,7 +226,7 @@ def list_offsets(bus, own):
     start_at_two(own)
     later = [(NOW + 100, b"k", b"v", []), (NOW + 50, b"k", b"v", [])]
     assert produce(own, "t", batches.build(later))["BaseOffset"] == 6
-    places = (  # time asked for, offset, time told, since version
+    places = (  # requested time, offset, returned time, first version
         (LATEST, 8, -1, 1),
         (EARLIEST, 2, -1, 1),
         (MAX_TIME, 6, NOW + 100, 7),
@@ -306,7 +309,8 @@ def epoch_ends(bus, own):
 
 @with_bus()
 def machine_starts(bus, own):
-    """Its logs may have lost their ends: who has read them is told by a higher leader epoch."""
+    """A reboot may lose the tails of logs, so the leader epoch increases to let consumers detect
+    it."""
     fixture.create(own, "t")
     fill(own, "t", 2)
     bus.kill()
@@ -326,14 +330,14 @@ def machine_starts(bus, own):
 fixture.run("Fetch: every version", fetch_versions)
 fixture.run("Fetch: sessions are not kept", fetch_sessions)
 fixture.run("Fetch: leader epochs", fetch_epochs)
-fixture.run("Fetch: limits, and a whole batch in any case", fetch_limits)
+fixture.run("Fetch: size limits, but at least one whole batch", fetch_limits)
 fixture.run("Fetch: batches that compaction has emptied", fetch_emptied)
-fixture.run("Fetch: waits for records, in the order of requests", fetch_waits)
+fixture.run("Fetch: waits for records and keeps the response order", fetch_waits)
 fixture.run("Fetch: zstd", fetch_zstd)
 fixture.run("ListOffsets: every version", list_offsets)
 fixture.run("OffsetForLeaderEpoch: every version", epoch_ends)
 if harness.has_mounts():
-    fixture.run("OffsetForLeaderEpoch: the machine has started anew", machine_starts)
+    fixture.run("OffsetForLeaderEpoch: after a reboot", machine_starts)
 else:
-    tap.skip("OffsetForLeaderEpoch: the machine has started anew", "no mount namespace")
+    tap.skip("OffsetForLeaderEpoch: after a reboot", "cannot create a mount namespace")
 fixture.done(wire_client.READING)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Who comes in and what he may do then, in every version: SASL, passwords and access rules."""
+"""Tests SASL, SCRAM credentials, quotas and ACLs in every version that busd advertises."""
 
 import itertools
 
@@ -28,11 +28,12 @@ def is_served(client):
 
 @with_bus(**SASL)
 def handshakes(bus, _):
-    """Behind version 0 tokens come without any header, behind version 1 in SaslAuthenticate."""
+    """After version 0, tokens are sent without a header. After version 1, they use
+    SaslAuthenticate."""
     bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
     for version, client in each(bus, "SaslHandshake"):
         answer = client.call("SaslHandshake", version, Mechanism="SCRAM-SHA-512")
-        if bus.transport == "unix":  # the kernel has told who it is
+        if bus.transport == "unix":  # already authenticated by the kernel
             exactly(answer, {"ErrorCode": 34, "Mechanisms": []})
             continue
         exactly(answer, {"ErrorCode": 0, "Mechanisms": MECHANISMS})
@@ -49,7 +50,7 @@ def handshakes(bus, _):
 
 
 def log_in(client, version, password=PASSWORD, digest="sha256"):
-    """The last answer, and what the server has to say in it."""
+    """Runs a SCRAM exchange. Returns the last response and the expected server-final message."""
     answer = client.call("SaslHandshake", 1, Mechanism=f"SCRAM-SHA-{digest[3:]}")
     exactly(answer, {"ErrorCode": 0, "Mechanisms": MECHANISMS})
     login = scram.Login("anna", password, digest)
@@ -89,12 +90,12 @@ def authenticates(bus, _):
 
 # ---- passwords ----------------------------------------------------------------------------------
 
-DIGESTS = {1: "sha256", 2: "sha512"}  # by the mechanism's number
+DIGESTS = {1: "sha256", 2: "sha512"}  # by mechanism number
 SALT, ITERATIONS = b"pepper", 4096
 
 
 def password(name, mechanism=1, **odd):
-    """An upsertion, with something odd about it if need be."""
+    """Returns a credential upsertion, with optional field overrides."""
     salted = scram.salted(PASSWORD, SALT, ITERATIONS, DIGESTS[mechanism])
     row = {"Name": name, "Mechanism": mechanism, "Iterations": ITERATIONS, "Salt": SALT}
     return {**row, "SaltedPassword": salted, **odd}
@@ -156,11 +157,11 @@ def tells_passwords(bus, own):
 
 # ---- quotas -------------------------------------------------------------------------------------
 
-USERS = [{"EntityType": "user", "EntityName": None}]  # the default of all
+USERS = [{"EntityType": "user", "EntityName": None}]  # the default for all users
 
 
 def set_quota(client, version, key, value=0.0, entity=None, remove=False, **values):
-    """The error code of a change."""
+    """Alters a quota and returns the error code."""
     entry = {"Entity": entity or USERS, "Ops": [{"Key": key, "Value": value, "Remove": remove}]}
     answer = client.call("AlterClientQuotas", version, Entries=[entry], **values)
     (row,) = answer["Entries"]
@@ -203,7 +204,7 @@ def tells_quotas(bus, own):
         exactly(told("user", 9), {**found, "ErrorCode": 42, "Entries": None})
 
 
-# ---- access rules -------------------------------------------------------------------------------
+# ---- ACLs ---------------------------------------------------------------------------------------
 
 ANY, MATCH = 1, 2  # in filters
 TOPIC, GROUP, CLUSTER = 2, 3, 4
@@ -213,7 +214,7 @@ DENY, ALLOW = 2, 3
 FIELDS = (
     "ResourceType", "PatternType", "ResourceName", "Principal", "Host", "Operation", "PermissionType"
 )  # fmt: skip
-RULES = [  # in the order in which they are told
+RULES = [  # in the order that DescribeAcls returns them
     dict(zip(FIELDS, values))
     for values in (
         (TOPIC, LITERAL, "t", "User:anna", "*", READ, ALLOW),
@@ -227,7 +228,7 @@ ANNAS, BERTS, THOSE_OF_ALL = [RULES[0], RULES[1], RULES[4]], [RULES[2]], [RULES[
 
 
 def create(client, version=3, more=()):
-    """The rules, and more of them; how it went for each."""
+    """Creates ACLS and `more`. Returns the result of each."""
     creations = [dict(rule) for rule in [*RULES, *more]]
     for row in creations:
         row["ResourcePatternType"] = row.pop("PatternType")
@@ -238,14 +239,14 @@ def create(client, version=3, more=()):
 
 
 def wanted(**values):
-    """A filter; without values it is about all rules."""
+    """Returns an ACL filter. Without arguments it matches all ACLs."""
     names = {"ResourceNameFilter": None, "PrincipalFilter": None, "HostFilter": None}
     types = {"ResourceTypeFilter": ANY, "PatternTypeFilter": ANY, "Operation": ANY, "PermissionType": ANY}
     return {**names, **types, **values}
 
 
 def by_resource(rules):
-    """As DescribeAcls tells them."""
+    """Groups ACLs by resource, as DescribeAcls does."""
     rows = []
     for resource, alike in itertools.groupby(rules, lambda rule: {name: rule[name] for name in FIELDS[:3]}):
         rows.append({**resource, "Acls": [{name: rule[name] for name in FIELDS[3:]} for rule in alike]})

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Creating, changing, describing and deleting topics in every version that busd announces."""
+"""Tests creating, altering, describing and deleting topics in every version that busd
+advertises."""
 
 import uuid
 
@@ -188,7 +189,7 @@ def config_of(version, name, value, source, kind, **values):
 
 NEVER = str(2**63 - 1)
 
-# Kafka's settings of topics: the default, and the name in a broker.
+# Kafka's topic settings: the default value and the name of the broker setting.
 KAFKAS = {
     "cleanup.policy": ("delete", "log.cleanup.policy"),
     "retention.ms": ("604800000", "log.retention.ms"),
@@ -222,7 +223,7 @@ KAFKAS = {
 
 
 def knows_kafkas_settings(client, set_here):
-    """Tools that copy a topic name all settings; `set_here` are those that the bus itself has."""
+    """Tools that copy a topic specify every setting. `overridden` are those that this bus sets."""
     fixture.create(client, "plain")
     fixture.create(client, "named", **{name: value for name, (value, _) in KAFKAS.items()})
     for topic in ("plain", "named"):
@@ -273,7 +274,8 @@ def describes_configs(bus, own):
         (config,) = ask(4, str(NODE), ["auto.create.topics.enable"])["Configs"]
         exactly(config, config_of(version, "auto.create.topics.enable", "false", FROM_DEFAULT, 1))
         told = len(ask(4, "", None)["Configs"])
-        assert told > 50 if bus.transport == "unix" else told == 0, told  # there: what all nodes were given
+        # over TCP: only cluster-wide settings
+        assert told > 50 if bus.transport == "unix" else told == 0, told
         for kind, name, error in ((2, "no", 3), (4, "77", 42), (99, "x", 42)):
             same(ask(kind, name, None), {"ErrorCode": error, "Configs": []})
 
@@ -302,7 +304,7 @@ def alters_configs(bus, own):
 
         exactly((ask(retention_ms="77", segment_ms="1000000"), value_of(own, "retention.ms")), (0, "77"))
         exactly((ask(validate=True, retention_ms="78"), value_of(own, "retention.ms")), (0, "77"))
-        # What is not named goes back to its default.
+        # Settings that are not specified revert to their defaults.
         exactly((ask(segment_ms="2000000"), value_of(own, "retention.ms")), (0, "604800000"))
         exactly([ask(no_such="1"), ask(retention_ms="x"), ask("no")], [40, 40, 3])
         exactly([ask("77", kind=4), ask("x", kind=99)], [42, 42])
@@ -342,7 +344,7 @@ fixture.run("CreateTopics: every version", creates)
 fixture.run("CreatePartitions: every version", grows)
 fixture.run("DeleteTopics: every version", deletes)
 fixture.run("DeleteRecords: every version", cuts)
-fixture.run("DescribeTopicPartitions: pages", topic_pages)
+fixture.run("DescribeTopicPartitions: pagination", topic_pages)
 fixture.run("DescribeConfigs: every version", describes_configs)
 fixture.run("AlterConfigs: every version", alters_configs)
 fixture.run("IncrementalAlterConfigs: every version", alters_incrementally)

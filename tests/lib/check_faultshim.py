@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rig itself: faultshim.so strikes when it is told to, and powerloss.py loses what it may."""
+"""Tests the fault injection tools: faultshim.so follows its rules, and powerloss.py loses only
+unflushed data."""
 
 import errno
 import glob
@@ -31,7 +32,7 @@ def case(name, holds, why=""):
 
 
 def run(program, folder, **variables):
-    """Runs Python text with the shim in `folder`; gives the finished process."""
+    """Runs Python source under the shim in `directory`. Returns the CompletedProcess."""
     environment = dict(os.environ, LD_PRELOAD=os.path.abspath(SHIM), **variables)
     return subprocess.run(
         [sys.executable, "-c", "import os, sys, mmap\n" + program],
@@ -65,7 +66,7 @@ def lines(finished):
 def check_faults(folder):
     good = [f"done {i}" for i in range(4)]
     finished = run(WRITES, folder)
-    case("does nothing unless told", lines(finished) == good, finished)
+    case("does nothing without a rule", lines(finished) == good, finished)
     finished = run(WRITES, folder, SHMBUS_FAULT="before:fdatasync:3:kill")
     case(
         "kills before the third fdatasync",
@@ -81,16 +82,16 @@ def check_faults(folder):
     )
     finished = run(READS, folder, SHMBUS_FAULT="before:pread:2:EIO")
     case(
-        "makes reading fail",
+        "fails a read",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
         finished,
     )
     finished = run(WRITES, folder, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
     full = [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
-    case("goes on failing after n+", lines(finished) == good[:2] + full, finished)
+    case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
     finished = run(WRITES, folder, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO")
     case(
-        "looks at the path, and knows several rules",
+        "matches the path and accepts several rules",
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
         finished,
     )
@@ -103,20 +104,20 @@ def check_faults(folder):
         SHMBUS_FAULT_LOG=os.path.join(folder, "log"),
     )
     case(
-        "counts only once it is armed",
+        "counts calls only once it is armed",
         lines(finished) == good[:2] + [f"error 2 {errno.EIO}", "done 3"],
         finished,
     )
     with open(os.path.join(folder, "log"), encoding="utf-8") as log:
         words = log.read().split()
     case(
-        "tells in its log what it did",
+        "logs each injected fault",
         words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
         words,
     )
     for bad in ("before:fdatasinc:1:EIO", "fdatasync:1:EIO", "before:fsync:0:EIO", "before:fsync:1:EWHAT"):
         finished = run(WRITES, folder, SHMBUS_FAULT=bad)
-        case(f"refuses the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished)
+        case(f"rejects the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished)
 
 
 def check_stop(folder):
@@ -128,11 +129,11 @@ def check_stop(folder):
     os.kill(child.pid, signal.SIGCONT)
     _, status = os.waitpid(child.pid, 0)
     child.returncode = os.waitstatus_to_exitcode(status)
-    case("stops, and goes on when continued", stopped and child.returncode == 7, (stopped, status))
+    case("stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status))
 
 
 def check_hold(folder):
-    """The call that is held fails in the end, as the rule before says."""
+    """The held call fails once it is released, because of the preceding rule."""
     armed = os.path.join(folder, "held")
     log = os.path.join(folder, "holds")
     pathlib.Path(armed).touch()
@@ -151,7 +152,7 @@ def check_hold(folder):
         text=True,
     )
     told = child.stdout.readline()
-    wait_until(lambda: os.path.exists(log) and " hold " in pathlib.Path(log).read_text(), what="a hold")
+    wait_until(lambda: os.path.exists(log) and " hold " in pathlib.Path(log).read_text(), what="the call to be held")
     held = child.poll() is None
     os.unlink(armed)
     told += child.communicate()[0]
@@ -179,7 +180,7 @@ os.write(os.open("once", os.O_WRONLY | os.O_CREAT | os.O_DSYNC), b"S" * 10)
 
 
 def cut(live, shadow, seed):
-    """The folder that the loss leaves, and what it counted."""
+    """Simulates a power loss. Returns the resulting directory and the counters."""
     out = f"{live}.{seed}"
     shutil.rmtree(out, ignore_errors=True)
     return out, powerloss.cut(live, shadow, out, seed)
@@ -194,7 +195,7 @@ def check_power_loss(folder):
     os.mkdir(live)
     powerloss.begin(live, shadow)
     finished = run(PAGES, live, SHMBUS_SHADOW=shadow)
-    case("the writer is not disturbed by the shadow", finished.returncode == 0, finished)
+    case("shadowing does not affect the writer", finished.returncode == 0, finished)
     flushed, new, none = b"F" * 4096, b"U" * 4096, bytes(4096)
     torn = [b"U" * 2048 + bytes(2048), bytes(2048) + b"U" * 2048]
     kept_all, names, mixtures, late_bytes, once = True, set(), set(), set(), set()
@@ -219,11 +220,11 @@ def check_power_loss(folder):
                 with open(os.path.join(out, name), "rb") as file:
                     seen.add(file.read())
         shutil.rmtree(out)
-    case("flushed pages survive every loss, and one name of a rename", kept_all)
-    case("unflushed pages come and go", len(mixtures) > 20, len(mixtures))
-    case("an unflushed name comes and goes", names == {"log", "renamed", "late", "once"}, names)
+    case("flushed pages and one name of a renamed file always survive", kept_all)
+    case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
+    case("an unflushed directory entry may or may not survive", names == {"log", "renamed", "late", "once"}, names)
     case(
-        "an unflushed file may be empty, or zeroes, or there",
+        "an unflushed file may be empty, zero-filled or complete",
         {b"", b"late"} <= late_bytes <= {b"", b"late", bytes(4)},
         late_bytes,
     )
@@ -258,13 +259,13 @@ def check_memory_and_begin(folder):
     with open(os.path.join(out, "mapped"), "rb") as file:
         data = file.read()
     firsts = [data[i * 4096] for i in range(4)]
-    case("msync flushes the pages named, and no other", firsts == [0, 66, 0, 0], (firsts, counts))
-    # The folder was flushed before the file was removed and before d was made.
-    case("a removal that was not flushed is undone", os.path.exists(os.path.join(out, "gone")))
-    case("a folder whose parent was not flushed vanishes", not os.path.exists(os.path.join(out, "d")))
+    case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
+    # The directory was flushed before the file was removed and before d was created.
+    case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
+    case("a directory is lost if its parent was not flushed", not os.path.exists(os.path.join(out, "d")))
     with open(os.path.join(out, "gone"), encoding="utf-8") as file:
         text = file.read()
-    case("what begin recorded is there again", text == "was flushed before", text)
+    case("the content recorded by begin is restored", text == "was flushed before", text)
     tool = os.path.join(HERE, "powerloss.py")
     finished = subprocess.run(
         [sys.executable, tool, "cut", live, shadow, out + "b", "1"],
@@ -274,7 +275,7 @@ def check_memory_and_begin(folder):
     )
     told = json.loads(finished.stdout)
     case(
-        "nothing is lost when the disk was fast enough",
+        "seed 1 loses nothing",
         told["pages_lost"] == 0 and sorted(os.listdir(out + "b")) == ["d", "mapped"],
         finished,
     )

@@ -1,23 +1,23 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""What a power loss leaves of a data folder.
+"""Simulates the effect of a power loss on a data directory.
 
-    powerloss.py begin LIVE SHADOW         all of LIVE counts as flushed; empties SHADOW
-    powerloss.py cut LIVE SHADOW OUT SEED  writes to OUT what a power loss now would leave
+    powerloss.py begin LIVE SHADOW         resets SHADOW; all of LIVE counts as flushed
+    powerloss.py cut LIVE SHADOW OUT SEED  writes to OUT what would survive a power loss now
 
-Between the two, programs work on LIVE with faultshim.so and SHMBUS_SHADOW=SHADOW, which records
-what they flush (tests/lib/shadow.h tells how). Call `cut` when they are dead or stopped. It takes
-what was flushed, and of the rest what the seed says, which is what a disk may do:
+Between the two commands, programs work on LIVE with faultshim.so and SHMBUS_SHADOW=SHADOW, which
+records what they flush (see tests/lib/shadow.h). Run `cut` while they are dead or stopped. It
+keeps all flushed data. For the rest, the seed chooses among the outcomes that a real disk
+allows:
 
-- a page of 4 KiB that was written and not flushed is there, lost, or torn (one half of it new);
-- a size that was not flushed is the new one or the old one;
-- an entry of a folder that was made, renamed or removed since the folder was flushed is as it was
-  or as it is; the names of one rename go together. A file that was never flushed may have a name
-  and no bytes.
+- An unflushed 4 KiB page is kept, lost, or torn (only one half is new).
+- An unflushed file size is either the new size or the old one.
+- A directory entry that was created, renamed or removed since the directory was last flushed has
+  either its old or its new state. Both names of a rename change together. A file that was never
+  flushed may have a name but no data.
 
-Every fourth seed loses all that was not flushed, every fourth (from 1) loses nothing; the others
-mix. `cut` prints what it did as one JSON object.
-"""
+Seeds that are 0 modulo 4 lose all unflushed data, seeds that are 1 modulo 4 lose nothing, and
+the others lose a random part. `cut` prints its counters as one JSON object."""
 
 import ctypes
 import errno
@@ -38,7 +38,7 @@ libc = ctypes.CDLL(None, use_errno=True)
 
 
 def key_of(path):
-    """The name of an inode in the shadow, "<inode>-<birth in ns>"."""
+    """Returns the name of an inode in the shadow directory: "<inode>-<birth time in ns>"."""
     buffer = ctypes.create_string_buffer(256)
     rc = libc.statx(AT_FDCWD, os.fsencode(path), AT_SYMLINK_NOFOLLOW, 0x7FF | STATX_BTIME, buffer)
     if rc != 0:
@@ -55,7 +55,7 @@ def key_of(path):
 
 
 def data_ranges(fd, size):
-    """The parts of a file that are not holes, as (start, end)."""
+    """Yields (start, end) for each range of a file that is not a hole."""
     at = 0
     while at < size:
         try:
@@ -70,7 +70,7 @@ def data_ranges(fd, size):
 
 
 def copy_sparse(source, target):
-    """Copies a file with its holes; target is a path."""
+    """Copies a file to the path `target`, preserving holes."""
     with open(source, "rb") as old, open(target, "wb") as new:
         size = os.fstat(old.fileno()).st_size
         os.ftruncate(new.fileno(), size)
@@ -84,7 +84,7 @@ def copy_sparse(source, target):
 
 
 def list_folder(path):
-    """{name: (key, is a folder)}; what is neither file nor folder is left out, as on no disk."""
+    """Returns {name: (key, is_directory)}. Omits entries that are neither files nor directories."""
     entries = {}
     for entry in os.scandir(path):
         if entry.is_dir(follow_symlinks=False) or entry.is_file(follow_symlinks=False):
@@ -93,7 +93,7 @@ def list_folder(path):
 
 
 def begin(live, shadow):
-    """Records LIVE as it is in an empty SHADOW."""
+    """Empties SHADOW and records the current state of LIVE in it."""
     shutil.rmtree(shadow, ignore_errors=True)
     os.makedirs(os.path.join(shadow, "files"))
     os.makedirs(os.path.join(shadow, "dirs"))
@@ -113,7 +113,7 @@ class Loss:
     def __init__(self, live, shadow, seed):
         self.shadow = shadow
         self.random = random.Random(seed)
-        # The chance that something unflushed has reached the disk all the same.
+        # The probability that an unflushed change has reached the disk anyway.
         self.chance = {0: 0.0, 1: 1.0}.get(seed % 4, self.random.uniform(0.05, 0.95))
         self.paths = {}
         for folder, _, files in os.walk(live):
@@ -139,7 +139,7 @@ class Loss:
         return self.random.random() < self.chance
 
     def flushed_entries(self, key):
-        """The entries of a folder at its last flush; none if it never was flushed."""
+        """Returns the entries of a directory at its last flush, or none if it was never flushed."""
         entries = {}
         try:
             with open(os.path.join(self.shadow, "dirs", key), encoding="utf-8") as rows:
@@ -151,7 +151,8 @@ class Loss:
         return entries
 
     def entries_after(self, key):
-        """For every group of names that a rename ties together: as flushed, or as it is."""
+        """Returns the surviving entries of a directory. Each group of names linked by renames
+        has either its flushed or its current state."""
         old = self.flushed_entries(key)
         new = list_folder(self.paths[key]) if key in self.paths else {}
         after = {name: entry for name, entry in old.items() if new.get(name) == entry}
@@ -180,7 +181,7 @@ class Loss:
         return after
 
     def page_after(self, old, new):
-        """What the disk holds of a page that was not flushed."""
+        """Returns the surviving content of an unflushed page."""
         if not self.happens():
             self.count("pages", False)
             return old
@@ -202,7 +203,7 @@ class Loss:
             os.pwrite(target, after, at)
 
     def write_file(self, key, target):
-        """The flushed bytes of a file, with a part of those that were not."""
+        """Writes the flushed content of a file, plus a random part of the unflushed content."""
         self.counts["files"] += 1
         flushed = os.path.join(self.shadow, "files", key)
         if os.path.exists(flushed):
@@ -240,7 +241,7 @@ class Loss:
 
 
 def cut(live, shadow, out, seed):
-    """Writes what a power loss would leave of LIVE to OUT, which must not exist."""
+    """Writes what would survive of LIVE to OUT, which must not exist. Returns the counters."""
     loss = Loss(live, shadow, seed)
     loss.write_folder(key_of(live), out)
     return loss.counts

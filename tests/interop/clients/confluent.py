@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""confluent-kafka (librdkafka) as one of the clients of kafka_clients.py; JOBS.md says what a job is."""
+"""Runs a job from kafka_clients.py with confluent-kafka (librdkafka); see JOBS.md."""
 
 import signal
 import sys
@@ -11,7 +11,7 @@ from confluent_kafka import admin
 import job
 
 END = confluent_kafka.TopicPartition
-UNDER_WAY, TOLD_EVERY = 1000, 100  # records of a stream
+UNDER_WAY, TOLD_EVERY = 1000, 100  # in records, for the stream job
 
 
 def settings(work, **more):
@@ -80,7 +80,7 @@ def produce(work):
 def stream(work):
     ended = []
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
-    # In many batches, so that several are in doubt when busd dies, and soon there again.
+    # Small batches, so that several are in flight when busd dies, and fast reconnects.
     batches = {"enable.idempotence": True, "batch.num.messages": 50, "linger.ms": 1}
     again = {"retry.backoff.ms": 10, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 50}
     producer = confluent_kafka.Producer(settings(work, **batches, **again))
@@ -117,7 +117,7 @@ def told_record(message):
 def polled(consumer, seconds=60):
     message = consumer.poll(seconds)
     if message is None:
-        raise TimeoutError("no record came")
+        raise TimeoutError("no record arrived")
     raise_for(message.error())
     return message
 

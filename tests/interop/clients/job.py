@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the clients in Python share: a job comes as JSON, what is told goes out as JSON, a line each."""
+"""Shared code of the Python clients: reads a job as JSON and prints results as JSON lines."""
 
 import base64
 import json
@@ -32,10 +32,10 @@ def record(partition, offset, timestamp, key, value, headers):
 
 
 def run(path, operations):
-    """Does the job that the file holds."""
+    """Runs the job in the file `path`."""
     work = json.loads(pathlib.Path(path).read_text())
     operations[work["op"]](work)
-    # Without the end of the interpreter: confluent-kafka 1.7 gives None back too often, and Python
-    # notices that there.
+    # Skip the interpreter's shutdown: confluent-kafka 1.7 has a reference counting bug on None that
+    # Python detects there.
     sys.stdout.flush()
     os._exit(0)

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""python3-kafka as one of the clients of kafka_clients.py; JOBS.md says what a job is."""
+"""Runs a job from kafka_clients.py with python3-kafka; see JOBS.md."""
 
 import signal
 import sys
@@ -103,7 +103,7 @@ def group(work):
     ended = []
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
     if work.get("assignor") == "sticky":
-        # It joins a second time only where this is a list, as it was in Python 2.
+        # The sticky assignor can rejoin only if this returns a list, as it did in Python 2.
         six.iteritems = lambda table: list(table.items())
     consumer = kafka.KafkaConsumer(
         **settings(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A Kafka client of our own that knows layouts.txt and nothing of shmbus."""
+"""An independent Kafka client, based on layouts.txt and on no shmbus code."""
 
 DATA = ("Produce", "Metadata", "ApiVersions", "InitProducerId")
 READING = ("Fetch", "ListOffsets", "OffsetForLeaderEpoch")
@@ -22,5 +22,5 @@ SECURITY = (
     "AlterClientQuotas",
 )  # fmt: skip
 
-# Which test drives what; each of them ends by saying that it left out no version.
+# The APIs that each test covers. Every test finally checks that it omitted no version.
 DRIVEN = DATA + READING + GROUPS + TOPICS + CLUSTER + SECURITY

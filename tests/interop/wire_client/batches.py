@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""RecordBatch v2 as a client makes and reads it, with the codecs of the C libraries, by ctypes.
+"""Builds and parses RecordBatch v2 as a client does, using the C codec libraries through ctypes.
 
-A record is (timestamp, key, value, headers); read ones have their offset in front.
-"""
+A record is (timestamp, key, value, headers). Parsed records have their offset as an additional
+first element."""
 
 import ctypes
 import ctypes.util
@@ -79,7 +79,7 @@ def _lz4_unpack(raw):
         out += room.raw[: made.value]
         raw = raw[used.value :]
     _lz4.LZ4F_freeDecompressionContext(context)
-    assert not hint and not raw, "an lz4 frame that does not end here"
+    assert not hint and not raw, "the lz4 frame does not end with the batch"
     return out
 
 
@@ -91,12 +91,12 @@ def _snappy_block(function, room, raw):
 
 
 def _snappy_pack(raw):
-    """A raw block, as librdkafka writes it."""
+    """Compresses to a raw block, as librdkafka does."""
     return _snappy_block(_snappy.snappy_compress, 32 + len(raw) + len(raw) // 6, raw)
 
 
 def _xerial_pack(raw):
-    """Blocks in the framing of Java's client."""
+    """Compresses to blocks in the framing of the Java client."""
     out = XERIAL + struct.pack(">ii", 1, 1)
     for at in range(0, len(raw), 32768):
         block = _snappy_pack(raw[at : at + 32768])
@@ -213,12 +213,12 @@ class Cursor:
 def read_record(cursor, header):
     size = cursor.varint()
     end = cursor.at + size
-    assert cursor.raw[cursor.at] == 0, "attributes of a record"
+    assert cursor.raw[cursor.at] == 0, "record attributes are not zero"
     cursor.at += 1
     timestamp, offset = cursor.varint() + header["BaseTimestamp"], cursor.varint()
     key, value = cursor.nullable(), cursor.nullable()
     headers = [(cursor.nullable().decode(), cursor.nullable()) for _ in range(cursor.varint())]
-    assert cursor.at == end, "a record that does not end where it says"
+    assert cursor.at == end, "wrong record length"
     if header["Attributes"] & 8:
         timestamp = header["MaxTimestamp"]
     return header["BaseOffset"] + offset, timestamp, key, value, headers
@@ -233,7 +233,8 @@ FIELDS = (
 
 
 def seal(fields, body):
-    """A header in front of the body, with the length and the CRC that they have unless told."""
+    """Prepends a header to the body. The length and the CRC are computed unless `fields` has
+    them."""
     fields = {"BaseOffset": 0, "LeaderEpoch": -1, "Magic": 2, "Attributes": 0, "LastDelta": 0,
               "BaseTimestamp": 0, "MaxTimestamp": 0, "ProducerId": -1, "ProducerEpoch": -1,
               "BaseSequence": -1, "Count": 1, **fields}  # fmt: skip
@@ -244,7 +245,7 @@ def seal(fields, body):
 
 
 def build(records, codec=NONE, pack=None, **fields):
-    """One batch; `fields` replace those of the header."""
+    """Returns one batch. `fields` override header fields."""
     base = records[0][0]
     body = b"".join(write_record(i, record, base) for i, record in enumerate(records))
     told = {
@@ -258,7 +259,8 @@ def build(records, codec=NONE, pack=None, **fields):
 
 
 def read(raw):
-    """The batches of a fetch as (header, records); a cut one at the end is left out, as clients do."""
+    """Parses fetched batches into (header, records). Ignores a partial last batch, as clients
+    do."""
     found, at = [], 0
     while len(raw) - at >= HEADER.size:
         header = dict(zip(FIELDS, HEADER.unpack_from(raw, at)))
@@ -268,7 +270,7 @@ def read(raw):
         assert header["Magic"] == 2 and crc32c(raw[at + 21 : at + size]) == header["Crc"]
         cursor = Cursor(UNPACK[header["Attributes"] & 7](bytes(raw[at + HEADER.size : at + size])))
         records = [read_record(cursor, header) for _ in range(header["Count"])]
-        assert cursor.at == len(cursor.raw), "bytes behind the records"
+        assert cursor.at == len(cursor.raw), "trailing bytes after the records"
         found.append((header, records))
         at += size
     return found

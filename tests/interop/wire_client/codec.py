@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes and reads Kafka's messages as layouts.txt describes them; a message is a dict by names.
+"""Encodes and decodes Kafka messages as described in layouts.txt. A message is a dict of fields.
 
-Reading is strict: what the layout does not allow is a Broken. Tagged fields that the layout does
-not know are kept under "?tags", so that a test can see that there are none.
-"""
+Decoding is strict: anything that the layout does not allow raises DecodeError. Unknown tagged
+fields are collected under "?tags", so that a test can check that there are none."""
 
 import pathlib
 import re
@@ -21,7 +20,7 @@ TOKEN = re.compile(
 
 
 class Broken(Exception):
-    """The bytes are not what the layout says."""
+    """The bytes do not match the layout."""
 
 
 def expect(condition, what):
@@ -30,7 +29,7 @@ def expect(condition, what):
 
 
 def span(text):
-    """'3+', '0-7' or '2' as (first, last)."""
+    """Parses '3+', '0-7' or '2' into (first, last)."""
     first, last = re.fullmatch(r"(\d+)(\+|-\d+)?", text).groups()
     if last is None:
         return int(first), int(first)
@@ -52,7 +51,7 @@ class Field:
         return self.null is not None and self.null[0] <= version <= self.null[1]
 
     def standard(self, version):
-        """What is sent when a test says nothing."""
+        """Returns the value to send if a test does not specify the field."""
         if self.default in ("true", "false"):
             return self.default == "true"
         if self.default is not None:
@@ -103,12 +102,12 @@ class Api:
         return version >= self.flexible_from
 
     def versions(self):
-        """Those that can be asked for: Produce announces three that nobody serves any more."""
+        """Returns the usable versions. Produce also advertises 0 to 2, which no broker serves."""
         return range(3 if self.key == 0 else self.first, self.last + 1)
 
 
 def load():
-    """The APIs of layouts.txt by name."""
+    """Returns the APIs of layouts.txt by name."""
     text = pathlib.Path(__file__).with_name("layouts.txt").read_text()
     text = "\n".join(line for line in text.splitlines() if not line.startswith("#"))
     apis = {}
@@ -136,7 +135,7 @@ def uvarint(value):
 
 
 class Writer:
-    """`strange`: a tagged field that nobody knows goes into every struct of a flexible version."""
+    """With `unknown_tags`, adds unknown tagged fields to every struct of a flexible version."""
 
     def __init__(self, version, flexible, strange=False):
         self.version, self.flexible, self.strange = version, flexible, strange
@@ -232,9 +231,9 @@ class Reader:
             byte = self.take(1)[0]
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
-                expect(shift == 0 or byte, "a varint that is longer than it need be")
+                expect(shift == 0 or byte, "a varint is not minimally encoded")
                 return value
-        raise Broken("a varint without an end")
+        raise Broken("a varint is not terminated")
 
     def length(self, field, form):
         value = self.uvarint() - 1 if self.flexible else self.number(form)
@@ -287,18 +286,18 @@ class Reader:
         before = -1
         for _ in range(self.uvarint()):
             tag, size = self.uvarint(), self.uvarint()
-            expect(tag > before, "tags that do not ascend")
+            expect(tag > before, "tags are not ascending")
             before = tag
             inner = Reader(self.take(size), self.version, True)
             if tag not in known:
                 values.setdefault("?tags", {})[tag] = bytes(inner.raw)
                 continue
             values[known[tag].name] = inner.field(known[tag])
-            expect(inner.at == size, f"bytes behind the tagged {known[tag].name}")
+            expect(inner.at == size, f"trailing bytes after the tagged field {known[tag].name}")
 
 
 def strange_tags(value):
-    """Tags in an answer that the layouts do not know."""
+    """Returns the tags in a response that the layouts do not define."""
     if isinstance(value, dict):
         own = list(value.get("?tags", ()))
         return own + [tag for inner in value.values() for tag in strange_tags(inner)]
@@ -308,9 +307,9 @@ def strange_tags(value):
 
 
 def decode(api, version, raw):
-    """The body of a response; every byte of it."""
+    """Decodes the body of a response, which must have no trailing bytes."""
     reader = Reader(raw, version, api.flexible(version))
     values = reader.struct(api.response)
-    expect(reader.at == len(raw), f"{len(raw) - reader.at} bytes behind the last field")
+    expect(reader.at == len(raw), f"{len(raw) - reader.at} bytes after the last field")
     expect(not strange_tags(values), f"tags {strange_tags(values)}")
     return values

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A connection to a broker, over a Unix socket or TCP: requests go out, answers are checked."""
+"""A connection to a broker over a Unix socket or TCP. It sends requests and validates responses."""
 
 import socket
 import struct
@@ -10,11 +10,11 @@ PATIENCE_S = 60.0
 
 
 class Closed(Exception):
-    """The broker has ended the connection."""
+    """The broker closed the connection."""
 
 
 def dial(address):
-    """`address`: the path of a Unix socket, or (host, port)."""
+    """Connects to `address`, which is the path of a Unix socket or (host, port)."""
     if isinstance(address, tuple):
         return socket.create_connection(address, PATIENCE_S)
     link = socket.socket(socket.AF_UNIX)
@@ -24,14 +24,14 @@ def dial(address):
 
 
 class Client:
-    driven = set()  # (transport, key, version) that some client has understood the answer of
+    driven = set()  # (transport, key, version) of every response decoded so far
 
     def __init__(self, address, name="wire", transport="unix"):
         self.address, self.name, self.transport = address, name, transport
         self.link = dial(address)
-        self.sent = []  # (api, version, correlation id) without an answer yet
+        self.sent = []  # (api, version, correlation id) of pending requests
         self.correlation = 1000
-        self.strange = False  # whether tagged fields that nobody knows are sent
+        self.strange = False  # whether to send unknown tagged fields
 
     def __enter__(self):
         return self
@@ -43,7 +43,7 @@ class Client:
         self.link.close()
 
     def where(self):
-        """What busd calls it in the trace, or the beginning of that."""
+        """Returns this client's name in the busd log, or a prefix of it."""
         return "%s:%d" % self.link.getsockname()[:2] if isinstance(self.address, tuple) else "uid "
 
     # ---- frames ----
@@ -69,7 +69,7 @@ class Client:
         return self.take(count)
 
     def header(self, key, version, correlation, flexible):
-        """Header 1, or 2; the client's name is written the old way in both."""
+        """Returns request header v1 or v2. The client id is never a compact string."""
         name = struct.pack(">h", -1) if self.name is None else (
             struct.pack(">h", len(self.name.encode())) + self.name.encode()
         )
@@ -85,13 +85,13 @@ class Client:
         self.sent.append((api, version, self.correlation))
 
     def receive(self):
-        """The answer to the oldest request."""
+        """Returns the response to the oldest pending request."""
         api, version, correlation = self.sent.pop(0)
         frame = self.receive_frame()
         (told,) = struct.unpack_from(">i", frame)
         codec.expect(told == correlation, f"correlation id {told}, not {correlation}")
         at = 4
-        # ApiVersions is answered with header 0 in every version: who asks may not know the others.
+        # ApiVersions responses always use header v0, because the client may not know later ones.
         if api.flexible(version) and api.name != "ApiVersions":
             codec.expect(frame[4] == 0, "tags in the header of a response")
             at = 5
@@ -107,16 +107,16 @@ class Client:
         return self.receive()
 
     def is_closed(self):
-        """Waits for the end of the connection; an answer instead is a failure."""
+        """Waits for the connection to close. Fails if a response arrives instead."""
         try:
             raw = self.take(1)
         except Closed:
             return True
-        raise AssertionError(f"an answer begins with {raw.hex()}")
+        raise AssertionError(f"unexpected response starting with {raw.hex()}")
 
 
 def missing(names, transport):
-    """Versions of these APIs that no client has driven over this transport."""
+    """Returns the versions of these APIs that no client has used over this transport."""
     return [
         f"{name} v{version}"
         for name in names

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A busd for the wire tests, and what they say of it again and again."""
+"""The busd fixture and common helpers of the wire tests."""
 
 import functools
 import sys
@@ -11,7 +11,8 @@ import tap
 from . import codec, connection
 
 NODE = 1
-NOW = (int(time.time()) - 3600) * 1000  # of records: young enough for retention
+# the timestamp of test records: recent enough to survive retention
+NOW = (int(time.time()) - 3600) * 1000
 NO_OPERATIONS = -2147483648
 
 
@@ -23,7 +24,7 @@ def connect(bus, **options):
 
 
 def with_bus(**settings):
-    """A case that gets a running bus of its own, and a client; on both transports, see run()."""
+    """Decorates a case so that it gets its own running bus and a client; see run()."""
 
     def decorate(function):
         @functools.wraps(function)
@@ -43,21 +44,21 @@ def with_bus(**settings):
 
 
 def run(name, case):
-    """The case over the Unix socket, then over TCP."""
+    """Runs the case over the Unix socket, then over TCP."""
     for transport in TRANSPORTS:
         tap.run(f"{name} [{transport}]", case, transport)
 
 
 def done(names):
-    """Ends a test that drives these APIs: no version of them may have been left out."""
+    """Ends a test, after checking that it covered every version of these APIs."""
     for transport in TRANSPORTS:
         left = connection.missing(names, transport)
-        tap.case(f"no version was left out [{transport}]", not left or len(sys.argv) > 1, left)
+        tap.case(f"every version was tested [{transport}]", not left or len(sys.argv) > 1, left)
     tap.done()
 
 
 def create(client, name, partitions=1, **settings):
-    """A topic; gives its id."""
+    """Creates a topic and returns its id."""
     answer = client.call(
         "CreateTopics",
         7,
@@ -77,7 +78,7 @@ def create(client, name, partitions=1, **settings):
 
 
 def produce(client, topic, records, version=11, partition=0, acks=1):
-    """Sends one batch as it is; gives the row of its partition."""
+    """Sends one batch unchanged and returns the partition's response."""
     answer = client.call(
         "Produce",
         version,
@@ -91,7 +92,7 @@ def produce(client, topic, records, version=11, partition=0, acks=1):
 
 
 def fetch(client, topic, topic_id=None, version=16, offset=0, partition=0, **values):
-    """The row of a partition, by name or by id as the version has it."""
+    """Fetches one partition, by topic name or id depending on the version. Returns its response."""
     part = {
         "Partition": partition,
         "CurrentLeaderEpoch": -1,
@@ -110,29 +111,29 @@ def fetch(client, topic, topic_id=None, version=16, offset=0, partition=0, **val
 
 
 def same(found, wanted):
-    """Equal but for the names that `wanted` leaves out."""
+    """Asserts that the fields in `expected` are equal. Other fields are ignored."""
     got = {name: found.get(name, "absent") for name in wanted}
-    assert got == wanted, f"\nfound  {got}\nwanted {wanted}"
+    assert got == wanted, f"\nfound    {got}\nexpected {expected}"
 
 
 def exactly(found, wanted):
-    assert found == wanted, f"\nfound  {found}\nwanted {wanted}"
+    assert found == wanted, f"\nfound    {found}\nexpected {expected}"
 
 
 def some_text(row, name="ErrorMessage"):
-    """An error has a text, a success has none; gone afterwards."""
+    """Removes the error message, and asserts that it is set exactly if there is an error."""
     if name in row:
         assert bool(row.pop(name)) == (row["ErrorCode"] != 0), row
 
 
 def since(version, first, **values):
-    """`values` when the version has them."""
+    """Returns `values` if `version` is at least `first`, otherwise {}."""
     return values if version >= first else {}
 
 
 def each(bus, name):
-    """(version, client) for every version of an API; flexible ones come twice, once with tagged
-    fields that nobody knows."""
+    """Yields (version, client) for every version of an API. Flexible versions are yielded twice,
+    the second time with unknown tagged fields."""
     for version in codec.APIS[name].versions():
         for strange in (False, True)[: 1 + codec.APIS[name].flexible(version)]:
             with connect(bus) as client:

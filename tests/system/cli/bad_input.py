@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Bad input and trouble: each tells what is wrong and what helps, has its exit code, and leaves
-busd and the records alone. A full disk is in disk_full.py, damaged files are in damage.py."""
+"""Invalid input and failures. Each case must report the problem and a hint, exit with the right
+code, and leave busd and the records intact. See also disk_full.py and corruption.py."""
 
 import contextlib
 import os
@@ -19,7 +19,7 @@ bus = harness.Bus()
 
 
 def fails(done, code, *words):
-    """It ended with the code; the last line of its error text has all the words."""
+    """Asserts the exit code, and that the last line of standard error contains all `words`."""
     text = done.stderr.strip().split("\n")[-1]
     missing = [word for word in words if str(word) not in text]
     assert done.returncode == code and not missing, (code, missing, done)
@@ -45,7 +45,7 @@ def create(topic, *arguments):
 
 
 def unharmed(function):
-    """The case, and then: the same busd serves, and has what it had."""
+    """Wraps a case to check afterwards that the same busd still runs and has lost no records."""
 
     def case():
         busd, before = bus.busd.pid, values("kept")
@@ -72,7 +72,7 @@ def nobody_listens():
 
 
 def without_permission():
-    """To the group of the socket, to its owner, or not even as far as its folder."""
+    """Access is denied by the socket's group, by its owner, or by its directory."""
 
     def attempt(*words):
         done = bus.run(
@@ -96,7 +96,7 @@ def without_permission():
 
 @contextlib.contextmanager
 def closed_folder():
-    """One that lets nobody in but root."""
+    """Yields a directory that only root can enter."""
     folder = bus.folder / "closed"
     folder.mkdir()
     folder.chmod(0)
@@ -113,7 +113,7 @@ def unreadable_log():
 
 
 class Raw:
-    """A connection on which any bytes can be sent."""
+    """A connection for sending arbitrary bytes."""
 
     def __init__(self):
         self.socket = socket.socket(socket.AF_UNIX)
@@ -130,7 +130,7 @@ class Raw:
         try:
             self.socket.sendall(data)
         except (BrokenPipeError, ConnectionResetError):
-            pass  # it was cut off before the end of it
+            pass  # busd closed the connection before all data was sent
 
     def receive(self, size):
         data = b""
@@ -145,7 +145,7 @@ class Raw:
         return data
 
     def request(self, key, body, version=0):
-        """Sends a request with the header of flexible versions; its answer, None when cut off."""
+        """Sends a request with a flexible header. Returns the response, or None if disconnected."""
         header = struct.pack(">hhih", key, version, 7, 3) + b"raw\0"
         frame = header + body
         self.send(struct.pack(">i", len(frame)) + frame)
@@ -154,12 +154,12 @@ class Raw:
 
 
 def attach(topic, layout):
-    """An AttachPartition request; its error code and text."""
+    """Sends an AttachPartition request. Returns the error code and message."""
     name = topic.encode()
     body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, layout) + b"\0"
     with Raw() as raw:
         answer = raw.request(1000, body)
-    # The answer: correlation id, no tags, error code, a text with its length + 1.
+    # The response: correlation id, no tagged fields, error code, compact string.
     correlation, tags, code = struct.unpack_from(">ibh", answer)
     assert (correlation, tags) == (7, 0), answer
     length = answer[7] & 0x7F
@@ -180,19 +180,19 @@ def other_layout():
 
 
 def garbage():
-    """Each connection with nonsense is cut; busd tells it and goes on with the others."""
+    """busd logs and closes each connection that sends garbage, and keeps serving the others."""
     other = Raw()
     frames = {
-        "no frame": b"GET / HTTP/1.1\r\nHost: bus\r\n\r\n",
+        "not a frame": b"GET / HTTP/1.1\r\nHost: bus\r\n\r\n",
         "a negative size": struct.pack(">i", -1),
         "the largest size": struct.pack(">i", 2**31 - 1),
-        "more than is accepted": struct.pack(">i", 104857601),
+        "a size above the limit": struct.pack(">i", 104857601),
         "nothing": struct.pack(">i", 0),
         "less than a header": struct.pack(">i", 3) + b"abc",
         "an unknown request": struct.pack(">ihhih", 11, 32000, 0, 1, 1) + b"x",
-        "a body that is cut": struct.pack(">ihhih", 12, 1000, 0, 1, 1) + b"x\0",
-        "a body of nonsense": struct.pack(">ihhih", 42, 1000, 0, 1, 1) + b"x\0" + b"\xff" * 30,
-        "a version that is none": struct.pack(">ihhih", 11, 1000, 99, 1, 1) + b"x",
+        "a truncated body": struct.pack(">ihhih", 12, 1000, 0, 1, 1) + b"x\0",
+        "a malformed body": struct.pack(">ihhih", 42, 1000, 0, 1, 1) + b"x\0" + b"\xff" * 30,
+        "an unsupported version": struct.pack(">ihhih", 11, 1000, 99, 1, 1) + b"x",
     }
     for what, frame in frames.items():
         with Raw() as raw:
@@ -202,12 +202,13 @@ def garbage():
     with other:
         name = b"kept"
         body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, 1) + b"\0"
-        assert other.request(1000, body), "another connection was cut too"
+        assert other.request(1000, body), "an unrelated connection was closed too"
     bus.busd.line(r"connection cut: a frame of \d+ bytes; at most 67108864 are accepted")
 
 
 def half_a_frame():
-    """Who promises a lot and sends little takes no memory, and nobody else's time."""
+    """Clients that announce a large frame but send little use no memory and block no other
+    client."""
     promised = [Raw() for _ in range(50)]
     for raw in promised:
         raw.send(struct.pack(">i", 67108864) + b"x")
@@ -228,7 +229,7 @@ def unknown_topic():
     refused(["config", "list", "--topic", "nope"], FAILURE, "nope", "busctl topic list")
     done = bus.busctl("produce", "-X", "direct=never", "nope", stdin="lost?\n", check=False)
     fails(done, FAILURE, "nope", "create")
-    assert topics() == before, "none was created by asking for it"
+    assert topics() == before, "a topic was created implicitly"
 
 
 def topic_names():
@@ -263,7 +264,7 @@ def topic_exists():
     refused(["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "exists already", "another name")
     assert topics()["kept"] == 1
     refused(["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "exists already")
-    assert {"beside1", "beside2"} <= set(topics()), "the others are made"
+    assert {"beside1", "beside2"} <= set(topics()), "the other topics must be created"
 
 
 def partitions():
@@ -313,11 +314,11 @@ def configuration_of_busd():
         data = bus.folder / "never"
         command = [harness.BUILD / "busd/busd", "--data", data, "--socket", bus.folder / "never.sock"]
         fails(bus.run(*command, "--set", setting), CONFIGURATION, *words)
-        assert not data.exists(), "busd made a data folder before it knew its settings"
+        assert not data.exists(), "busd created the data directory before validating its settings"
 
 
 def no_place_for_data():
-    """What the system says comes before what helps."""
+    """The system error precedes the hint."""
     command = [harness.BUILD / "busd/busd", "--socket", bus.folder / "never.sock", "--data"]
     fails(bus.run(*command, "/proc/nowhere"), FAILURE, "/proc/nowhere: No such file or directory: make it")
 
@@ -335,7 +336,7 @@ def large_record():
         assert values("small") == before + ["first"], values("small")
     bus.busctl("topic", "alter", "small", "-c", "max.message.bytes=10000")
     bus.busctl("produce", "small", stdin=large + "\n")
-    assert values("small")[-1] == large, "the remedy does not help"
+    assert values("small")[-1] == large, "following the hint did not help"
 
 
 def missing_key():
@@ -348,11 +349,11 @@ def missing_key():
     assert values("keys") == ["1", "no key", "2", "none either"] * 2
     done = bus.busctl("produce", "--strict", "-k", ":", "keys", stdin=lines, check=False)
     fails(done, FAILURE, "record 2", "':'", "--strict")
-    assert values("keys")[8:] == ["1"], "what came before the mistake, nothing behind it"
+    assert values("keys")[8:] == ["1"], "only the records before the error must be sent"
 
 
 def offsets():
-    """busctl begins nowhere else than where it was told: auto.offset.reset is none."""
+    """busctl starts only at the requested offset, because auto.offset.reset is none."""
     create("offsets")
     bus.busctl("produce", "offsets", stdin="a\nb\n")
     for extra in ([], ["-X", "auto.offset.reset=none"]):
@@ -360,7 +361,7 @@ def offsets():
             ["consume", "-e", "-o", "999999", *extra, "offsets"],
             *(FAILURE, "offsets-0", "0 to 2", "999999", "begin at"),
         )
-    assert bus.json("consume", "-e", "-o", "2", "offsets") == [], "the end is within"
+    assert bus.json("consume", "-e", "-o", "2", "offsets") == [], "the end offset must be in range"
     refused(["consume", "-e", "-p", "7", "offsets"], FAILURE, "partition 7", "partition 0 only")
     done = bus.busctl("produce", "-p", "7", "offsets", stdin="x\n", check=False)
     fails(done, FAILURE, "offsets", "7")
@@ -377,11 +378,11 @@ def tokens_and_times():
         refused(["consume", "-e", "-o", given, "kept"], USAGE, "-o", f"'{given}'", "write", HELP)
 
 
-# ---- the data folder ----------------------------------------------------------------------------
+# ---- the data directory -------------------------------------------------------------------------
 
 
 def newer_format():
-    """busd keeps its hands off, and the one that wrote it finds all there."""
+    """busd does not touch a data directory in a newer format, so no data is lost."""
     before = values("kept")
     assert bus.stop() == 0, bus.busd.tail()
     path = bus.data / "format"
@@ -390,7 +391,7 @@ def newer_format():
     path.write_text(text.replace(str(number), str(number + 7), 1))
     listing = sorted(str(p) for p in bus.data.rglob("*"))
     fails(bus.run(*bus.command()), FAILURE, bus.data, number + 7, "newer busd")
-    assert sorted(str(p) for p in bus.data.rglob("*")) == listing, "it made or removed something"
+    assert sorted(str(p) for p in bus.data.rglob("*")) == listing, "busd created or removed a file"
     path.write_text(text)
     bus.start()
     assert values("kept") == before
@@ -398,29 +399,29 @@ def newer_format():
 
 with bus:
     bus.settings.update(harness.SMALL)
-    tap.run("no busd listens", nobody_listens)
+    tap.run("busd is not running", nobody_listens)
     bus.start()
     create("kept")
     bus.busctl("produce", "kept", stdin="first\n")
     for name, function in (
         ("no permission for the socket", without_permission),
-        ("a client of another layout", other_layout),
+        ("a client with a different shared-memory layout", other_layout),
         ("garbage on the socket", garbage),
-        ("promises on the socket", half_a_frame),
+        ("partial frames on the socket", half_a_frame),
         ("an unknown topic", unknown_topic),
-        ("names of topics", topic_names),
-        ("a topic that exists", topic_exists),
-        ("numbers of partitions", partitions),
-        ("settings of topics and clients", configuration),
-        ("settings of busd", configuration_of_busd),
-        ("a folder that cannot be made", no_place_for_data),
-        ("a log that may not be read", unreadable_log),
+        ("invalid topic names", topic_names),
+        ("a topic that already exists", topic_exists),
+        ("invalid partition counts", partitions),
+        ("invalid topic and client settings", configuration),
+        ("invalid busd settings", configuration_of_busd),
+        ("a data directory that cannot be created", no_place_for_data),
+        ("an unreadable log", unreadable_log),
         ("a record that is too large", large_record),
-        ("a line without its key", missing_key),
-        ("offsets and partitions that are not there", offsets),
-        ("tokens, times and starts that are none", tokens_and_times),
+        ("a line without a key", missing_key),
+        ("nonexistent offsets and partitions", offsets),
+        ("invalid format tokens, times and start offsets", tokens_and_times),
     ):
         tap.run(name, unharmed(function))
-    tap.run("data of a newer format", newer_format)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.run("a data directory in a newer format", newer_format)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The commands of busctl with their options, as text and as JSON, against a real busd; log is in
-log_files.py."""
+"""Tests busctl's commands and options against a real busd, with text and JSON output. See
+log_files.py for `busctl log`."""
 
 import base64
 import json
@@ -24,7 +24,7 @@ bus = harness.Bus()
 
 
 def consumed(topic, *arguments):
-    """Records as JSON objects."""
+    """Returns the topic's records as JSON objects."""
     return bus.json("consume", "-e", *arguments, topic)
 
 
@@ -83,19 +83,19 @@ def topic_alter():
     done = bus.busctl("topic", "alter", "altered", "-c", "segment.ms=5", "-c", "nonsense=1", check=False)
     fails(done, 1, "nonsense")
     one = bus.json("topic", "describe", "altered")[0]
-    assert [row["name"] for row in one["settings"]] == ["retention.bytes"], "all or none"
+    assert [row["name"] for row in one["settings"]] == ["retention.bytes"], "the change must be atomic"
 
 
 def topic_delete():
     create("goes", "stays")
     bus.busctl("produce", "goes", stdin="x\n")
-    # Standard input is no terminal, so nothing is asked.
+    # Standard input is not a terminal, so there is no prompt.
     bus.busctl("topic", "delete", "goes")
     names = [row["topic"] for row in bus.json("topic", "list")]
     assert "goes" not in names and "stays" in names, names
     assert not bus.partition_folder("goes").exists()
     create("goes")
-    assert consumed("goes") == [], "a topic of the same name begins anew"
+    assert consumed("goes") == [], "a recreated topic must be empty"
     done = bus.busctl("topic", "delete", "--yes", "goes", "unknown", "stays", check=False)
     fails(done, 1, "unknown")
     names = [row["topic"] for row in bus.json("topic", "list")]
@@ -124,7 +124,7 @@ def topic_compact():
     assert len(consumed("compacted", "-p", "1")) == 7
     assert bus.busctl("topic", "compact", "compacted").stdout.count("\n") == 3
     create("kept")
-    # What is advised there removes records: it says so, and so does the setting.
+    # Following the hint deletes records, so both the message and the setting's help warn of it.
     fails(bus.busctl("topic", "compact", "kept", check=False), 1, "kept", "cleanup.policy", "without a key")
     assert "without a key" in bus.busctl("config", "explain", "cleanup.policy").stdout
     fails(bus.busctl("topic", "compact", "unknown", check=False), 1, "no topic unknown", "topic create")
@@ -137,7 +137,7 @@ def topic_compact():
 
 
 def topic_compact_status():
-    """What compaction does and has done is told without starting any."""
+    """--status reports current and past compactions without starting one."""
     create("watched", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
 
     def states(*topics):
@@ -153,8 +153,8 @@ def topic_compact_status():
     same = ("clean_offset", "records_removed", "bytes_before", "bytes_after")
     assert done["records_removed"] > 0 and [row[key] for key in same] == [done[key] for key in same], row
     assert row["state"] == "idle" and row["ended"] > 0 and row["bytes_total"] is None, row
-    assert states("watched") == [row], "to look starts nothing"
-    # Without a name: all that are compacted, and no others.
+    assert states("watched") == [row], "--status must not start a compaction"
+    # Without a topic name, exactly the compacted topics are listed.
     create("unwatched")
     every = {row["topic"] for row in states()}
     assert "watched" in every and "unwatched" not in every, every
@@ -164,19 +164,19 @@ def topic_compact_status():
 
 
 def topic_compact_status_damaged():
-    """A partition that is out of order hides no other."""
+    """A broken partition does not hide the others."""
     with harness.Bus(settings=harness.SMALL) as other:
         other.start()
         for topic, partitions in (("large", "3"), ("small", "1")):
             other.busctl("topic", "create", topic, "-p", partitions, "-c", "cleanup.policy=compact")
-        # Partitions get their folder when they are first used.
-        other.partition_folder("large", 1).write_text("no folder")
+        # A partition's directory is created on first use.
+        other.partition_folder("large", 1).write_text("not a directory")
         rows = other.json("topic", "compact", "--status")
         states = [(row["topic"], row["partition"], row["state"]) for row in rows]
         large = [("large", 0, "idle"), ("large", 1, "unknown"), ("large", 2, "idle")]
         assert states == [*large, ("small", 0, "idle")], rows
         assert [bool(row["failure"]) for row in rows] == [False, True, False, False], rows
-        # Without a name: of all topics that have this partition.
+        # Without a topic name, -p selects that partition of every topic that has it.
         (row,) = other.json("topic", "compact", "--status", "-p", "2")
         assert (row["topic"], row["partition"]) == ("large", 2), row
         done = other.busctl("topic", "compact", "--status", "-p", "2", "small", check=False)
@@ -215,7 +215,7 @@ def files():
     done = bus.busctl("produce", "files", paths[1], bus.folder / "missing", check=False)
     fails(done, 1, str(bus.folder / "missing"))
     fails(bus.busctl("produce", "files", bus.folder, check=False), 1, str(bus.folder), "folder")
-    assert len(consumed("files")) == 7, "what came before the trouble was sent"
+    assert len(consumed("files")) == 7, "the input before the error must be sent"
 
 
 def keys():
@@ -225,7 +225,7 @@ def keys():
     assert sorted(f"{row['key']}:{row['value']}" for row in rows) == sorted(LINES)
     places = {}
     for row in rows:
-        assert places.setdefault(row["key"], row["partition"]) == row["partition"], "a key moved"
+        assert places.setdefault(row["key"], row["partition"]) == row["partition"], "a key changed its partition"
     assert len(set(places.values())) > 1, places
     for partition in range(4):
         offsets = [row["offset"] for row in rows if row["partition"] == partition]
@@ -263,7 +263,7 @@ def partition():
     assert len(consumed("chosen", "-p", "0,2")) == 3
     done = bus.busctl("produce", "-p", "3", "chosen", stdin="d\n", check=False)
     fails(done, 1, "chosen", "0 to 2")
-    assert "before" not in done.stderr, "nothing was sent before the first record"
+    assert "before" not in done.stderr, "no record precedes the first, so the message must not mention any"
     fails(bus.busctl("consume", "-p", "3", "-e", "chosen", check=False), 1, "3", "0 to 2")
     fails(bus.busctl("consume", "-p", "x", "-e", "chosen", check=False), 2, "x")
 
@@ -299,7 +299,8 @@ def compression():
 
 
 def level_and_bomb():
-    """compression.level shows in the log; a batch that unpacks to more than is allowed is refused."""
+    """compression.level affects the log size. A batch that decompresses beyond the limit is
+    rejected."""
     text = pathlib.Path(__file__).read_text(encoding="utf-8")
     sizes = []
     for level in (1, 19):
@@ -315,7 +316,7 @@ def level_and_bomb():
 
 
 def created_by_asking():
-    """busd makes a topic that a producer names if both have it so."""
+    """A topic is created automatically only if both busd and the client allow it."""
     with harness.Bus(settings={**harness.SMALL, "auto.create.topics.enable": "true"}) as other:
         other.start()
         no = ("-X", "allow.auto.create.topics=false")
@@ -342,10 +343,10 @@ def strict():
     assert told == [{"records": 4, "without_key": 2, "done": True}], told
     done = bus.busctl("produce", "--strict", "-k", ":", "strict", stdin=text, check=False)
     fails(done, 1, "record 2", "':'", "--strict")
-    assert len(consumed("strict")) == 9, "the record before the mistake was sent, none behind it"
+    assert len(consumed("strict")) == 9, "only the record before the error must be sent"
 
 
-# ---- where to begin, when to end ----------------------------------------------------------------
+# ---- start and end offsets ----------------------------------------------------------------------
 
 
 def starts():
@@ -385,7 +386,7 @@ def ranges():
     script("ranges", [f"{ms} - {f'v{i}'.encode().hex()}" for i, ms in enumerate(times)])
 
     def values(range_, *arguments):
-        # Without -e: a range ends by itself.
+        # A range needs no -e: consume exits at its end.
         return [row["value"] for row in bus.json("consume", "-p", "0", "-o", range_, *arguments, "ranges")]
 
     assert values("1:3") == ["v1", "v2"]
@@ -394,7 +395,7 @@ def ranges():
     assert values("-3:-1") == ["v1", "v2"] and values("1:-1") == ["v1", "v2"]
     assert values("@-1w:@-1h") == ["v0", "v1"]
     assert values("@-2h30m:@-20m") == ["v1", "v2"]
-    assert values(f"@{times[0]}:@{times[2]}") == ["v0", "v1"], "the end does not belong to it"
+    assert values(f"@{times[0]}:@{times[2]}") == ["v0", "v1"], "the end is exclusive"
     assert values(f"@{times[1]}:@{now + HOUR_MS}") == ["v1", "v2", "v3"]
     assert values("@-1m:@-1m") == []
     stamps = [time.strftime("@%Y-%m-%dT%H:%M:%SZ", time.gmtime(ms / 1000)) for ms in times]
@@ -404,7 +405,7 @@ def ranges():
     both = bus.json("consume", "-o", "@-1w:@-1h", "ranges")
     assert [row["value"] for row in both] == ["v0", "v1"], "the other partition is empty"
     both = bus.json("consume", "-o", "1:3", "ranges")
-    assert [row["value"] for row in both] == ["v1", "v2"], "the other partition does not reach so far"
+    assert [row["value"] for row in both] == ["v1", "v2"], "the other partition ends before the range"
     fails(bus.busctl("consume", "-o", "7:9", "ranges", check=False), 1, "ranges-", "not 7")
     text = bus.busctl("consume", "-p", "0", "-o", "beginning:2", "ranges").stdout
     assert text == "v0\nv1\n", text
@@ -414,29 +415,29 @@ def ranges():
     for bad in ("1:", ":1", "1:2:3", "@-1h:@", "@-1h:5"):
         fails(bus.busctl("consume", "-o", bad, "ranges", check=False), 2, "write")
     assert bus.worker("cut", "ranges", 0, 2).wait() == 0
-    assert values("1:3") == ["v2"], "what is left of the range"
+    assert values("1:3") == ["v2"], "the remainder of the range"
     fails(bus.busctl("consume", "-p", "0", "-o", "0:1", "ranges", check=False), 1, "2 to 4", "not 0")
 
 
 def range_meanwhile():
-    """A partition that has nothing of the range gives nothing, whatever arrives meanwhile."""
+    """A partition with no records in the range prints nothing, even if records arrive later."""
     create("meanwhile", "-p", "2")
     bus.busctl("produce", "-p", "0", "meanwhile", stdin="short\n")
     bus.busctl("produce", "-p", "1", "meanwhile", stdin="a\nb\nc\nd\ne\n")
-    # The first time it only asks for the offsets.
+    # The first mapping only queries the offsets.
     env = bus.environment(fault="before:mmap@meanwhile-1:2:stop")
     busctl = harness.BUILD / "tools/busctl/busctl"
     consumer = bus.spawn(
         [busctl, "--socket", bus.socket, "consume", "-o", "2:4", "meanwhile"], "consume", env=env
     )
-    consumer.stopped()  # It has partition 0, and not yet the other.
+    consumer.stopped()  # partition 0 is assigned, partition 1 not yet
     bus.busctl("produce", "-p", "0", "meanwhile", stdin="late\n")
     consumer.signal(signal.SIGCONT)
     assert consumer.wait() == 0 and consumer.out() == "c\nd\n", consumer.tail()
 
 
 def range_before_damage():
-    """What lies behind the range in one partition does not keep the others from being printed."""
+    """Corruption past the range in one partition does not stop the others from being printed."""
     create("flawed", "-p", "2")
     for partition, lines in ("0", "a\n"), ("0", "flaw\n"), ("1", "b\n" * 5000):
         bus.busctl("produce", "-p", partition, "flawed", stdin=lines)
@@ -459,7 +460,7 @@ def outside():
 
 
 def count_without_exit():
-    """-c ends it without -e; more records than there are are waited for."""
+    """-c exits without -e, and waits if there are not enough records yet."""
     create("count")
     bus.busctl("produce", "count", stdin="a\nb\n")
     assert bus.busctl("consume", "-c", "1", "count").stdout == "a\n"
@@ -483,7 +484,7 @@ def follow_until_interrupted():
         bus.busctl("produce", "follow", stdin="new\n")
         return follower.lines()
 
-    rows = [json.loads(line) for line in harness.until(told, "the follower to see something")]
+    rows = [json.loads(line) for line in harness.until(told, "the consumer to print a record")]
     assert all(row["value"] == "new" for row in rows), rows
     follower.signal(2)
     assert follower.wait() == 0, follower.tail()
@@ -503,7 +504,7 @@ def formats():
 
 
 def binary():
-    """Any bytes come through; JSON has what is no UTF-8 as base64."""
+    """Arbitrary bytes are preserved. JSON output encodes invalid UTF-8 as base64."""
     create("binary")
     value = bytes(range(256))
     script("binary", [f"1 ff00 {value.hex()}"])
@@ -527,7 +528,7 @@ def durable_only():
     fails(bus.busctl("consume", "-X", "check.crc=true", "durable", check=False), 2, "check.crcs")
 
 
-# ---- the rest -----------------------------------------------------------------------------------
+# ---- other commands -----------------------------------------------------------------------------
 
 
 def bench():
@@ -546,7 +547,7 @@ def bench():
     row = bus.json("bench", "latency", "--floor-only", "--runs", "1")[0]
     assert row["floor_p50_ns"] > 0 and "p50_ns" not in row, row
     left = [row["topic"] for row in bus.json("topic", "list") if "bench" in row["topic"]]
-    assert left == [], "a bench removes its topics"
+    assert left == [], "a benchmark must delete its topics"
 
 
 def config():
@@ -562,7 +563,7 @@ def config():
     create("configured", "-c", "segment.ms=1h")
     topic = {row["name"]: row for row in bus.json("config", "list", "--topic", "configured")}
     assert topic["segment.ms"]["value"] == str(HOUR_MS) and not topic["segment.ms"]["default"], topic
-    assert topic["segment.bytes"]["value"] == str(1 << 20), "busd's own value is the topic's default"
+    assert topic["segment.bytes"]["value"] == str(1 << 20), "busd's setting must be the topic's default"
     assert "retention.ms" in bus.busctl("config", "list").stdout
     fails(bus.busctl("config", "list", "--scope", "x", check=False), 2, "x", "topic")
     row = bus.json("config", "explain", "retention.ms")[0]
@@ -570,7 +571,7 @@ def config():
     assert "Where" in bus.busctl("config", "explain", "socket.path").stdout
     fails(bus.busctl("config", "explain", "retention.mss", check=False), 1, "retention.ms")
     assert len(bus.json("config", "explain")) == len(rows)
-    # All that busd takes is there, and nothing else.
+    # The list has exactly the settings that busd accepts.
     assert {row["name"] for row in rows if row["scope"] == "busd"} == set(busd)
     row = bus.json("config", "explain", "log.segment.bytes")[0]
     assert row["default_of"] == "segment.bytes" and row["scope"] == "busd", row
@@ -588,7 +589,7 @@ def status():
 
 
 def near_misses():
-    """What was written, and what may have been meant, is named."""
+    """An error quotes the input and suggests what may have been meant."""
     for words, *told in (
         ["list", "did you mean 'topic list' or 'group list' or '"],
         ["topics", "did you mean 'topic'?"],
@@ -665,7 +666,7 @@ def mistakes():
 
 
 def completion():
-    """The script is sourced in a bash and asked as the shell would ask."""
+    """Sources the script in bash and calls it as the shell would."""
     create("complete-me")
     path = bus.folder / "completion.bash"
     text = (harness.SOURCE / "tools/busctl/completion.bash.in").read_text()
@@ -692,7 +693,7 @@ def completion():
     assert found == ["complete-me"], found
     assert candidates("busctl", "topic", "create", "-c", "retention.b") == ["retention.bytes="]
     assert "retention.ms" in candidates("busctl", "config", "explain", "retention")
-    # bash makes words of its own of the '='; others leave name=value whole.
+    # bash splits words at '='; other shells keep name=value as one word.
     for words, expected in (
         (("topic", "create", "-c", "storage.type", "="), ["disk", "memory"]),
         (("topic", "create", "-c", "storage.type", "=", "m"), ["memory"]),
@@ -707,7 +708,8 @@ def completion():
     ):
         assert candidates("busctl", *words) == expected, (words, candidates("busctl", *words))
     bus.busctl("group", "reset", "complete-us", "complete-me", "--to", "end")
-    for group in "complete;touch x", "complete$(id)", "complete\n:files":  # any client can name one
+    # any client can choose a group name
+    for group in "complete;touch x", "complete$(id)", "complete\n:files":
         bus.busctl("group", "reset", group, "complete-me", "--to", "end")
     where = ("busctl", "--socket", str(bus.socket), "group")
     assert candidates(*where, "describe", "compl") == ["complete-us"]
@@ -717,14 +719,14 @@ def completion():
 
 
 def broken_pipe():
-    """A reader of the output that has seen enough is no failure."""
+    """It is not an error if the reader of standard output exits early."""
     create("pipe")
     bus.busctl("produce", "pipe", stdin="x" * 1000 + "\n" + TEXT * 20)
     busctl = harness.BUILD / "tools/busctl/busctl"
     line = f'set -o pipefail; "{busctl}" --socket "{bus.socket}" consume -e pipe | head -n 1'
     done = bus.run("bash", "-c", line)
     assert done.returncode == 0 and done.stderr == "" and done.stdout == "x" * 1000 + "\n", done
-    # A follower that nobody reads ends as well, though nothing comes that it could fail to write.
+    # An idle consumer also exits when the pipe closes, although no write fails.
     create("quiet-pipe")
     bus.busctl("produce", "quiet-pipe", stdin="one\n")
     line = f'set -o pipefail; "{busctl}" --socket "{bus.socket}" consume quiet-pipe | head -n 1'
@@ -741,9 +743,9 @@ with bus:
         ("topic delete", topic_delete),
         ("topic compact", topic_compact),
         ("topic compact --status", topic_compact_status),
-        ("topic compact --status beside damage", topic_compact_status_damaged),
+        ("topic compact --status with a broken partition", topic_compact_status_damaged),
         ("produce and consume", round_trip),
-        ("the last line without its end", last_line),
+        ("a last line without a newline", last_line),
         ("produce files", files),
         ("produce -k", keys),
         ("produce -D", delimiters),
@@ -753,26 +755,26 @@ with bus:
         ("produce --compression", compression),
         ("compression.level and max.unpacked.batch.bytes", level_and_bomb),
         ("allow.auto.create.topics", created_by_asking),
-        ("produce --strict and without", strict),
+        ("produce with and without --strict", strict),
         ("consume -o", starts),
         ("consume -o with a range", ranges),
-        ("consume -o with a range, and records arrive", range_meanwhile),
-        ("consume -o with a range that ends before damage", range_before_damage),
-        ("consume -o outside of the log", outside),
+        ("consume -o with a range while records arrive", range_meanwhile),
+        ("consume -o with a range that ends before corrupt data", range_before_damage),
+        ("consume -o with an offset out of range", outside),
         ("consume -c without -e", count_without_exit),
-        ("consume follows until it is interrupted", follow_until_interrupted),
+        ("consume waits for new records until it is interrupted", follow_until_interrupted),
         ("consume -f", formats),
-        ("bytes that are no text", binary),
+        ("binary keys and values", binary),
         ("consume --durable and -X", durable_only),
         ("bench", bench),
         ("config list and explain", config),
         ("status", status),
         ("help and examples", help_texts),
-        ("near misses name what may have been meant", near_misses),
-        ("mistakes in the command line", mistakes),
+        ("typos produce suggestions", near_misses),
+        ("usage errors", mistakes),
         ("bash completion", completion),
         ("a broken pipe", broken_pipe),
     ):
         tap.run(name, function)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

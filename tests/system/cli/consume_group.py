@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`busctl consume -G`: a member of a group on the command line."""
+"""Tests `busctl consume -G`, which consumes as a member of a group."""
 
 import json
 import os
@@ -25,12 +25,12 @@ def send(bus, topic, texts, partition=0):
 
 
 def consumed(bus, *arguments):
-    """What the group has not printed yet."""
+    """Consumes and returns the records that group g has not committed yet."""
     return bus.busctl("consume", "-G", "g", "-e", *QUICK, *arguments).stdout.split()
 
 
 def member(bus, *arguments, group="g"):
-    """A process that prints on and on."""
+    """Starts a member that runs until it is stopped."""
     command = [BUSCTL, "--socket", bus.socket, "consume", "-G", group, *QUICK, *arguments]
     return bus.spawn(command, "consume", env=bus.environment())
 
@@ -57,7 +57,7 @@ def goes_on():
 
 
 def ends_without_a_share():
-    """Others may have all partitions: -e has nothing to wait for then."""
+    """If other members own all partitions, -e has nothing to wait for."""
     with harness.Bus() as bus:
         started(bus, "t")
         send(bus, "t", ["a"])
@@ -80,25 +80,26 @@ def rebalances_are_told():
         one.line(r"revoked t-0@0 t-1@0$")
         assert two.stop() == 0, two.tail()
         two.line(r"revoked t-[01]@0$")
-        one.until(lambda p: p.err().count("assigned t-0@0 t-1@0") == 2, "having all again")
+        one.until(lambda p: p.err().count("assigned t-0@0 t-1@0") == 2, "both partitions to be reassigned")
         assert one.stop() == 0 and one.out() == "", one.tail()
 
 
 def crash():
-    """Two share; one is killed: everything is printed, and what came back from the end once."""
+    """One of two members is killed. The other takes over its partition, and every record is
+    printed."""
     with harness.Bus() as bus:
         started(bus, "t", partitions=2)
         quick = ("-X", "session.timeout.ms=1000", "-X", "partition.assignment.strategy=range")
         members = [member(bus, *quick, "t") for _ in range(2)]
         for one in members:
-            one.until(lambda p: p.err().rsplit("assigned", 1)[-1].count("t-") == 1, "a share each")
+            one.until(lambda p: p.err().rsplit("assigned", 1)[-1].count("t-") == 1, "one partition per member")
         for partition in (0, 1):
             send(bus, "t", [f"{partition}-{n}" for n in range(100)], partition)
         harness.until(lambda: sum(one.count("0-99") + one.count("1-99") for one in members) == 2, "all")
         members[0].kill()
         for partition in (0, 1):
             send(bus, "t", [f"{partition}+{n}" for n in range(100)], partition)
-        members[1].until(lambda p: {"0+99", "1+99"} <= set(p.lines()), "what the other one had")
+        members[1].until(lambda p: {"0+99", "1+99"} <= set(p.lines()), "the killed member's partition")
         assert members[1].stop() == 0
         printed = set(members[0].lines()) | set(members[1].lines())
         assert len(printed) == 400
@@ -106,13 +107,13 @@ def crash():
 
 
 def commits(bus, group):
-    """How often offsets of the group were stored: keys of version 1, with its name behind the length."""
+    """Counts the group's offset commits: records whose key has version 1 and the group's name."""
     start = f"\0\1\0{chr(len(group))}{group}"
     return sum((row["key"] or "").startswith(start) for row in bus.json("consume", "-e", "__consumer_offsets"))
 
 
 def idle():
-    """Each commit waits for stable storage: where nothing happens there is one, for the beginning."""
+    """Each commit costs a flush, so an idle member commits only its start position."""
     with harness.Bus() as bus:
         started(bus, "quiet", "busy")
         quick = ("-X", "session.timeout.ms=1000")
@@ -122,10 +123,10 @@ def idle():
             send(bus, "busy", ["x"])
             return commits(bus, "busy") >= 4
 
-        harness.until(goes_on, "commits of who prints")
-        harness.until(lambda: commits(bus, "quiet") > 0, "the first commit of who does not")
+        harness.until(goes_on, "commits by the busy member")
+        harness.until(lambda: commits(bus, "quiet") > 0, "the idle member's first commit")
         assert commits(bus, "quiet") == 1
-        # A crash leaves out nothing that came behind where it began.
+        # After a crash, no record past the start position is skipped.
         members[0].kill()
         send(bus, "quiet", ["a"])
         assert bus.busctl("consume", "-G", "quiet", "-o", "end", "-e", *QUICK, "quiet").stdout == "a\n"
@@ -144,7 +145,7 @@ def commits_nothing():
 
 
 def nobody_reads():
-    """What could not be printed is not committed."""
+    """Records that could not be printed are not committed."""
     with harness.Bus() as bus:
         started(bus, "t")
         send(bus, "t", range(1000))
@@ -165,7 +166,8 @@ def nobody_reads():
 def topics_come_and_go():
     with harness.Bus() as bus:
         started(bus, "t")
-        one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")  # a poll is to meet the deletion
+        # a poll must discover the deletion
+        one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")
         one.line(r"no topic later.*waiting for it")
         one.line(r"assigned t-0@0$")
         started_later = bus.busctl("topic", "create", "later")
@@ -217,14 +219,14 @@ def not_allowed():
             assert done.returncode == 1 and "secret" in done.stderr, done
 
 
-tap.run("a group goes on where it stopped; -c commits what it printed", goes_on)
-tap.run("a member without partitions ends with -e; auto.offset.reset counts", ends_without_a_share)
-tap.run("rebalances are told on standard error", rebalances_are_told)
-tap.run("a member is killed: the other one prints on", crash)
-tap.run("who prints nothing commits nothing", idle)
+tap.run("a group resumes where it stopped; -c commits what it printed", goes_on)
+tap.run("a member without partitions exits with -e; auto.offset.reset applies", ends_without_a_share)
+tap.run("rebalances are reported on standard error", rebalances_are_told)
+tap.run("a member takes over from a killed member", crash)
+tap.run("an idle member does not repeat its commit", idle)
 tap.run("enable.auto.commit=false: nothing is committed", commits_nothing)
-tap.run("what could not be printed is not committed", nobody_reads)
-tap.run("topics come and go", topics_come_and_go)
-tap.run("what is refused", refused)
-tap.run("a topic that may not be read", not_allowed)
+tap.run("records that could not be printed are not committed", nobody_reads)
+tap.run("subscribed topics are created and deleted", topics_come_and_go)
+tap.run("invalid arguments are rejected", refused)
+tap.run("a topic without read permission", not_allowed)
 tap.done()

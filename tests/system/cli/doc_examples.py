@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What the help, the manual and the README show, works when it is pasted.
+"""The examples in the help texts, the manual and the README work as written.
 
-The examples of busctl's help run in a bash, against a busd of the test's own: `busctl` is found in a
-folder that comes first in PATH and adds --socket, and the data folder takes the place of the usual
-one. The C programs are compiled and run as they stand."""
+The examples from busctl's help run in bash against a private busd. A wrapper at the front of
+PATH adds --socket, and the test's data directory replaces the default one. The C programs are
+compiled and run unchanged."""
 
 import json
 import os
@@ -49,7 +49,8 @@ bus = harness.Bus(settings=harness.SMALL)
 
 
 def stand_ins():
-    """The programs that examples call, as files of a folder for PATH."""
+    """Creates wrappers for the programs that the examples call. Returns an environment that has
+    them in PATH."""
     folder = bus.folder / "path"
     folder.mkdir()
     programs = {"busctl": f'exec "{BUSCTL}" --socket "{bus.socket}" "$@"', "journalctl": "seq 20"}
@@ -67,27 +68,27 @@ def examples(command):
 
 
 def here(line):
-    """The example with the places of this test."""
+    """Returns the example with its paths replaced by those of this test."""
     line = line.replace("/var/lib/shmbus", str(bus.data)).replace("/run/shmbus/bus.sock", str(bus.socket))
     status = "/var/lib/dpkg/status"
     return line if os.path.exists(status) else line.replace(status, "/etc/passwd")
 
 
 def follow(line, env):
-    """An example that waits for what comes: it sees it, and ends by SIGINT."""
+    """Runs an example that waits for new records: it must print one, and exit on SIGINT."""
     follower = bus.spawn(["bash", "-c", f"exec {line}"], "follower", env=env)
 
     def told():
         bus.busctl("produce", "-k", ":", "users", stdin="someone:new\n")
         return follower.lines()
 
-    assert "someone: new" in harness.until(told, "the follower to see something")[0]
+    assert "someone: new" in harness.until(told, "the consumer to print a record")[0]
     follower.signal(signal.SIGINT)
     assert follower.wait() == 0, follower.tail()
 
 
 def follow_group(line, env):
-    """An example that reads as a member of a group; what it has read is committed at its end."""
+    """Runs an example that consumes as a group member. It must commit its offsets on exit."""
     member = bus.spawn(["bash", "-c", f"exec {line}"], "member", env=env)
     member.line("^line 0 of many$")
     member.signal(signal.SIGINT)
@@ -106,8 +107,8 @@ def run_examples(command, env):
             follow_group(line, env)
             continue
         done = bus.run("bash", "-c", f"set -o pipefail; {line}", env=env)
-        # What a reset could not do exactly it tells; whether there are records of two o'clock, the
-        # time of the day decides.
+        # A reset warns if it had to adjust an offset. Whether there are records from 14:00 depends
+        # on the time of day.
         told = command == "group reset" or ("--from 14:00" in line and "nothing to replay" in done.stderr)
         assert done.returncode == 0 and (told or not done.stderr), (line, done)
         quiet = command in QUIET or "@-1h:@-30m" in line
@@ -115,7 +116,7 @@ def run_examples(command, env):
 
 
 def topics_of_examples():
-    """What the examples take for granted."""
+    """Creates the topics and groups that the examples assume."""
     bus.busctl("topic", "create", "greetings", "users", "packages", "logs", "payments")
     bus.busctl("topic", "create", "old-orders", "older-orders")
     for group in ("reports", "old-billing"):
@@ -125,7 +126,7 @@ def topics_of_examples():
 
 
 def fill_orders():
-    """Enough that there is an index of the first segment."""
+    """Produces enough records for the first segment to have an index."""
     for start in range(0, len(LINES), 5000):
         bus.busctl("produce", "-p", "0", "orders", stdin=LINES[start : start + 5000])
     index = bus.partition_folder("orders") / f"{0:020}.timeindex"
@@ -136,11 +137,11 @@ def c_program(text, name, printed):
     source = bus.folder / f"{name}.c"
     source.write_text(text)
     command = os.environ.get("CC", "cc").split() + ["-Wall", "-Wextra", "-Werror", f"-I{harness.SOURCE / 'libbus'}"]
-    command += os.environ.get("MODE_CFLAGS", "").split()  # the library wants them of its users too
+    command += os.environ.get("MODE_CFLAGS", "").split()  # programs must use the library's flags
     command += [str(source), "-o", str(bus.folder / name), f"-L{harness.BUILD / '.libs'}", "-lbus"]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
-    # A user who is not root finds the socket where XDG says; root would look in /run first.
+    # An unprivileged user finds the socket in XDG_RUNTIME_DIR; root would try /run first.
     runtime = bus.folder / "run"
     (runtime / "shmbus").mkdir(parents=True)
     (runtime / "shmbus/bus.sock").symlink_to(bus.socket)
@@ -168,8 +169,8 @@ def manual():
 
 
 def private_busd():
-    """busd for the demonstration, which notes how it is called and, when it is started once more,
-    what lies in its folder."""
+    """Creates a busd wrapper for the demo. It records its arguments and, on restart, the
+    contents of the data directory."""
     seen = bus.folder / "seen"
     seen.mkdir()
     seen.chmod(0o777)
@@ -185,10 +186,10 @@ exec {bus.program("busd")} "$@"
 
 
 def demonstration():
-    """What ./quickstart runs when all is built, on a file of its own."""
+    """Runs the demo that ./quickstart runs after the build, on a generated file."""
     path = bus.folder / "stanzas"
     path.write_text("".join(f"Package: p{i}\nVersion: {i}\n\n" for i in range(100)))
-    # The settings and the port of the user's own busd are none of its business.
+    # The demo must ignore the settings and the port of the user's own busd.
     (bus.folder / ".config/shmbus").mkdir(parents=True)
     (bus.folder / ".config/shmbus/busd.conf").write_text("a mistake\n")
     busd, seen = private_busd()
@@ -202,11 +203,11 @@ def demonstration():
     records = [json.loads(line) for line in (seen / "records").read_text().splitlines()]
     wrong = [r for r in records if not r["value"].startswith(f"Package: {r['key']}\n")]
     assert len(records) == 1000 and not wrong, wrong[:3]
-    assert (seen / "data/format").exists() and harness.Bus(seen).objects() == [], "it leaves memory behind"
+    assert (seen / "data/format").exists() and harness.Bus(seen).objects() == [], "the demo leaked shared memory"
 
 
 def any_file():
-    """The machine's own packages, and what nobody meant to be cut into stanzas."""
+    """Runs the demo on the machine's package list and on a file that has no stanzas."""
     odd = bus.folder / "odd"
     odd.write_bytes(b"\0" * 300_000 + b"a line\n" * 30_000 + b"\n\n\nand its end")
     for path in (odd, "/var/lib/dpkg/status"):
@@ -222,9 +223,9 @@ with bus:
         tap.run(f"busctl {each}", run_examples, each, paths)
         if each == "produce":
             fill_orders()
-    tap.run("the C program of the README", readme)
-    tap.run("the C program of libbus(3)", manual)
-    tap.run("the demonstration", demonstration)
-    tap.run("the demonstration takes any file", any_file)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.run("the C example in the README", readme)
+    tap.run("the C example in libbus(3)", manual)
+    tap.run("the demo", demonstration)
+    tap.run("the demo accepts any file", any_file)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

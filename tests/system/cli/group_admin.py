@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl group, topic offsets and delete-records: what users see of offsets, and may do with them."""
+"""Tests the commands that show and change offsets: busctl group, topic offsets and topic
+delete-records."""
 
 import struct
 import time
@@ -16,7 +17,7 @@ bus = harness.Bus(settings={**harness.SMALL, **wire_member.SETTINGS})
 
 
 def create(topic, partitions=2, records=10):
-    """A topic with so many records in each partition."""
+    """Creates a topic with `records` records in each partition."""
     bus.busctl("topic", "create", topic, "-p", partitions)
     for number in range(partitions):
         bus.busctl("produce", "-p", number, topic, stdin="x\n" * records)
@@ -24,7 +25,7 @@ def create(topic, partitions=2, records=10):
 
 
 def timed(topic, times):
-    """A topic of one partition, with these timestamps in its records."""
+    """Creates a topic with one partition whose records have these timestamps."""
     bus.busctl("topic", "create", topic)
     path = bus.folder / f"{topic}.script"
     path.write_text("".join(f"{time_ms} - 78\n" for time_ms in times))
@@ -52,14 +53,15 @@ def groups():
 
 
 def share(topic, *partitions):
-    """An assignment in Kafka's consumer protocol, as text: all its bytes are below 128."""
+    """Returns an assignment in Kafka's consumer protocol, as a string: all its bytes are below
+    128."""
     raw = struct.pack(">hi", 0, 1) + wire_member.text(topic)
     raw += struct.pack(f">i{len(partitions)}i", len(partitions), *partitions) + struct.pack(">i", 0)
     return raw.decode()
 
 
 def member(group, topic, *partitions):
-    """A live member of a group, alone in it."""
+    """Joins a group as its only member."""
     one = wire_member.Member(bus, "painter", group, topic, LONG_SESSION_MS)
     one.start_join()
     error, listed = one.read_join()
@@ -76,7 +78,7 @@ def leaves(one):
     assert answer.number("h") == 0
 
 
-# ---- looking ------------------------------------------------------------------------------------
+# ---- list and describe --------------------------------------------------------------------------
 
 
 def listed():
@@ -108,7 +110,7 @@ def described():
     assert first["topic"] == "shown" and first["partition"] == 0, first
     assert (first["committed"], first["log_start"], first["log_end"], first["lag"]) == (7, 0, 10, 3), first
     assert first["member"] == one.id and first["client"] == "painter" and first["host"].startswith("unix:")
-    # Nothing is committed for the second: how far it is behind is for the member to decide.
+    # The second partition has no committed offset, so its lag is unknown.
     assert (second["partition"], second["committed"], second["lag"]) == (1, None, None), second
     assert second["log_end"] == 10 and second["member"] == one.id, second
     (person,) = all_of["members"]
@@ -122,11 +124,11 @@ def described():
     assert [(row["partition"], row["member"], row["lag"]) for row in rows] == [(0, None, 3)], rows
     done = bus.busctl("group", "describe", "no-such", "shower", check=False)
     fails(done, 1, "no group no-such", "group list")
-    assert "shower" in done.stdout, "the other one is shown all the same"
+    assert "shower" in done.stdout, "the other group must still be shown"
 
 
 def own_words():
-    """What a member of another kind has cannot be told; everything else can."""
+    """An assignment in an unknown format cannot be shown, but the rest of the group can."""
     create("foreign")
     one = member("foreigner", "foreign")
     (person,) = describe("foreigner", "--members")["members"]
@@ -143,7 +145,7 @@ def reset_places():
         (("beginning",), 0),
         (("end",), 10),
         (("offset", "4"), 4),
-        (("4k",), None),  # behind the end
+        (("4k",), None),  # past the log end
         (("shift", "-3"), 7),
         (("shift", "+2"), 9),
         (("shift 1",), 10),
@@ -173,7 +175,8 @@ def reset_places():
 
 
 def reset_scope():
-    """Without topics: all partitions of the topics that the group has committed something for."""
+    """Without topics, a reset covers all partitions of the topics that the group has offsets
+    for."""
     create("wide", 3), create("wider"), create("other")
     reset("scoped", "wide:0,2", "wider:1", "--to", "offset", "5")
     assert sorted(committed("scoped")) == [("wide", 0), ("wide", 2), ("wider", 1)]
@@ -184,7 +187,7 @@ def reset_scope():
     reset("scoped", "--to", "end")
     assert len(committed("scoped")) == 5 and set(committed("scoped").values()) == {10}
     rows = reset("scoped", "wide:0-1", "wide:1,2", "--to", "beginning")
-    assert [row["partition"] for row in rows] == [0, 1, 2], "each once"
+    assert [row["partition"] for row in rows] == [0, 1, 2], "each partition must appear once"
 
 
 def dry_run():
@@ -201,7 +204,7 @@ def dry_run():
 
 
 def cut(topic, offset):
-    """DeleteRecords: the log of partition 0 starts at this offset then."""
+    """Sends DeleteRecords to move the log start of partition 0 to `offset`."""
     asker = wire_member.Member(bus, "cutter")
     body = struct.pack(">i", 1) + wire_member.text(topic) + struct.pack(">iiqi", 1, 0, offset, 30000)
     answer = asker.ask(21, 0, body)
@@ -230,14 +233,14 @@ def future():
     assert '"remark":"no record that young"' in done.stdout and committed("clocker") == {("clock", 0): 3}
     done = bus.busctl("group", "reset", "clocker", "--to", "time", "-90m")
     assert done.stderr == "" and committed("clocker") == {("clock", 0): 1}, done
-    # A record that was written with a time to come is found.
+    # A record with a future timestamp is found.
     timed("ahead", [now, now + 3 * HOUR_MS])
     reset("clocker", "ahead", "--to", "time", str(now + HOUR_MS))
     assert committed("clocker")[("ahead", 0)] == 1
 
 
 def hostile_names():
-    """What members call themselves is shown, and cannot command a terminal."""
+    """Control characters in client ids are escaped, so they cannot control the terminal."""
     create("loud")
     one = wire_member.Member(bus, "e\x1b[2Jvil\n", "loud", "loud", LONG_SESSION_MS)
     one.start_join()
@@ -250,7 +253,7 @@ def hostile_names():
 
 
 def live():
-    """Members commit for themselves, so nobody else may."""
+    """The offsets of a group with active members cannot be changed from outside."""
     create("busy")
     one = member("worker", "busy", 0, 1)
     assert one.commit(3) == 0
@@ -261,7 +264,7 @@ def live():
     done = bus.busctl("group", "delete-offsets", "worker", "busy", check=False)
     fails(done, 1, "members that read topic busy", "stop them")
     assert committed("worker")[("busy", 0)] == 3
-    # What its members do not read may be forgotten all the same.
+    # Offsets of topics that no member subscribes to can still be deleted.
     create("left")
     leaves(one)
     reset("worker", "left", "--to", "end")
@@ -276,7 +279,7 @@ def live():
 
 
 def static_member():
-    """It stays a member after its end, so that it finds its partitions again."""
+    """A static member stays in the group after it exits, so that it gets its partitions back."""
     create("fixed")
     settings = ("-X", "group.instance.id=me", "-X", f"session.timeout.ms={LONG_SESSION_MS}")
     bus.busctl("consume", "-G", "fixer", *settings, "-c", "1", "fixed")
@@ -289,7 +292,7 @@ def static_member():
 
 
 def removed():
-    """Who is gone without a word need not be waited for."""
+    """A member that disappeared without leaving can be removed before its session expires."""
     create("parted")
     one = member("parter", "parted", 0, 1)
     one.socket.close()
@@ -298,7 +301,7 @@ def removed():
     fails(bus.busctl("group", "remove-member", "parter", check=False), 2, "missing")
     done = bus.busctl("group", "remove-member", "parter", "you", one.id, check=False)
     fails(done, 1, "no member you")
-    assert groups()["parter"]["state"] == "Empty", "the other one is removed all the same"
+    assert groups()["parter"]["state"] == "Empty", "the valid member must still be removed"
 
 
 # ---- deleting -----------------------------------------------------------------------------------
@@ -321,17 +324,17 @@ def deleted():
 
 
 def topic_gone():
-    """With a topic go the offsets that were committed for it."""
+    """Deleting a topic deletes its committed offsets."""
     create("going"), create("staying")
     reset("stayer", "going", "staying", "--to", "end")
     bus.busctl("topic", "delete", "going")
-    harness.until(lambda: len(committed("stayer")) == 2, "the offsets to go")
+    harness.until(lambda: len(committed("stayer")) == 2, "the offsets to be deleted")
     assert sorted({topic for topic, _ in committed("stayer")}) == ["staying"]
     fails(bus.busctl("group", "reset", "stayer", "going", "--to", "end", check=False), 1, "no topic going")
 
 
 def nameless():
-    """Older Java clients commit for the group "" unless they are told another."""
+    """Older Java clients commit under the empty group id by default."""
     old = wire_member.Member(bus, "old", group="", topic=create("unnamed", partitions=1))
     assert old.commit(4) == 0 and committed("") == {("unnamed", 0): 4}
     reset("", "--to", "end")
@@ -341,7 +344,7 @@ def nameless():
 
 
 def survives():
-    """What was reset is there after a crash."""
+    """A reset survives a crash."""
     create("durable")
     reset("durables", "durable", "--to", "offset", "6")
     bus.kill()
@@ -349,7 +352,7 @@ def survives():
     assert set(committed("durables").values()) == {6}
 
 
-# ---- mistakes -----------------------------------------------------------------------------------
+# ---- invalid arguments --------------------------------------------------------------------------
 
 
 def mistakes():
@@ -389,7 +392,7 @@ def mistakes():
 
 def offsets():
     now = int(time.time() * 1000)
-    # The newest by time is not the last one; of two the first counts.
+    # The newest timestamp is not in the last record. On a tie, the first record wins.
     timed("mixed", [now - 5000, now - 1000, now - 3000, now - 1000, now - 4000])
     (row,) = bus.json("topic", "offsets", "mixed")
     expected = {"topic": "mixed", "partition": 0, "start_offset": 0, "end_offset": 5}
@@ -422,10 +425,10 @@ def records_deleted():
     assert (row["new_start"], row["end_offset"], row["done"]) == (4, 10, True) and starts("aging") == [0, 4, 0]
     assert bus.busctl("consume", "-e", "-p", "1", "-f", "%o", "aging").stdout == "456789"
     bus.busctl("topic", "delete-records", "aging", "--before", "2")
-    assert starts("aging") == [2, 4, 2], "a start does not go back"
+    assert starts("aging") == [2, 4, 2], "a log start offset must not decrease"
     bus.busctl("topic", "delete-records", "aging:0,2", "--before", "end")
     assert starts("aging") == [10, 4, 10]
-    # An old record after a young one stays with it.
+    # An old record that follows a newer one is kept.
     now = int(time.time() * 1000)
     timed("dated", [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now, now - 3 * HOUR_MS])
     bus.busctl("topic", "delete-records", "dated", "--before", "time", "-1h")
@@ -459,24 +462,24 @@ with bus:
     for name, function in (
         ("group list", listed),
         ("group describe", described),
-        ("group describe of members that speak no consumer protocol", own_words),
-        ("group reset --to each place", reset_places),
-        ("group reset of partitions, topics, all", reset_scope),
+        ("group describe with an unknown assignment format", own_words),
+        ("group reset --to each kind of target", reset_places),
+        ("group reset of partitions, topics or all topics", reset_scope),
         ("group reset --dry-run and --execute", dry_run),
-        ("group reset to what is no more", below_log_start),
-        ("group reset --to time, and to times to come", future),
-        ("a group with members is left alone", live),
-        ("a static member that was stopped is still one", static_member),
+        ("group reset to an offset before the log start", below_log_start),
+        ("group reset --to time, including future times", future),
+        ("a group with active members cannot be changed", live),
+        ("a stopped static member stays in its group", static_member),
         ("group remove-member", removed),
-        ("names that command terminals", hostile_names),
+        ("control characters in names are escaped", hostile_names),
         ("group delete and delete-offsets", deleted),
-        ("a group without a name", nameless),
-        ("offsets go with their topic", topic_gone),
+        ("a group with an empty id", nameless),
+        ("deleting a topic deletes its offsets", topic_gone),
         ("a reset survives a crash of busd", survives),
-        ("mistakes are told", mistakes),
+        ("invalid arguments are reported", mistakes),
         ("topic offsets", offsets),
         ("topic delete-records", records_deleted),
-        ("what topic delete-records refuses", records_not_deleted),
+        ("topic delete-records rejects invalid requests", records_not_deleted),
     ):
         tap.run(name, function)
     tap.done()

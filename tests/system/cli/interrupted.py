@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Commands of busctl that end before their time: by a signal, by what fails under way, by a new busd."""
+"""Tests busctl commands that are interrupted by a signal, an I/O error or a restart of busd."""
 
 import signal
 import subprocess
@@ -18,8 +18,8 @@ def start(bus, *arguments, fault=None, **options):
 
 
 def end_there(process):
-    """A signal for a command that has stopped itself in the middle."""
-    harness.until(lambda: process.state() in "TZ", "it to stop", detail=process.tail)
+    """Sends SIGINT to a command that the fault shim has stopped. Returns its exit status."""
+    harness.until(lambda: process.state() in "TZ", "the process to stop", detail=process.tail)
     assert process.alive(), process.tail()
     process.signal(signal.SIGINT)
     process.signal(signal.SIGCONT)
@@ -37,7 +37,8 @@ def sent(bus, topic="t"):
 
 
 def failing_producer():
-    """Whoever feeds it line by line hears of the first one that fails, and not at the end of days."""
+    """With input that arrives line by line, the first failure is reported without waiting for
+    EOF."""
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -51,7 +52,7 @@ def failing_producer():
                 pass
             return not process.alive()
 
-        harness.until(has_ended, "its end", detail=process.tail)
+        harness.until(has_ended, "the process to exit", detail=process.tail)
         assert process.wait() == 1, process.tail()
         assert "0 of " in process.err() and '"records":0' in process.out(), process.tail()
 
@@ -82,7 +83,7 @@ def interrupted_replay():
 
 
 def unreadable_segment():
-    """A bad sector hides no others: all files are checked."""
+    """An unreadable segment does not stop the other files from being verified."""
     with harness.Bus(settings=harness.SMALL) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -102,7 +103,7 @@ def records_checked(process):
 
 
 def compaction_and_a_new_busd():
-    """busd forgets what it was asked for: busctl asks again."""
+    """busd forgets compaction requests when it restarts, so busctl sends the request again."""
     feed = Feed()
     settings = {**harness.SMALL, "log.cleaner.io.max.bytes.per.second": 65536}
     with harness.Bus(settings=settings) as bus:
@@ -120,9 +121,9 @@ def compaction_and_a_new_busd():
         assert '"compacted"' in process.out(), process.tail()
 
 
-tap.run("produce ends at the first record that fails", failing_producer)
+tap.run("produce exits at the first record that fails", failing_producer)
 tap.run("produce is interrupted in the middle of a file", interrupted_producer)
 tap.run("replay is interrupted at full speed", interrupted_replay)
-tap.run("log verify goes on behind a file that cannot be read", unreadable_segment)
+tap.run("log verify continues after an unreadable file", unreadable_segment)
 tap.run("topic compact waits across a restart of busd", compaction_and_a_new_busd)
 tap.done()

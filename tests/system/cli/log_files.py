@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl log dump and log verify, on segment files that a real busd has written."""
+"""Tests `busctl log dump` and `busctl log verify` on segment files written by a real busd."""
 
 import json
 import os
@@ -18,7 +18,7 @@ bus = harness.Bus()
 def one_segment(topic, *arguments):
     bus.busctl("topic", "create", topic, *arguments)
     bus.busctl("produce", "-X", "batch.size=2k", "--acks", "all", "-k", ":", topic, stdin=TEXT)
-    # busd goes on working in its folder, so only what does not change any more is taken.
+    # busd keeps modifying its directory, so copy only the file that no longer changes.
     name = f"{0:020}.log"
     folder = bus.folder / f"{topic}.copy"
     folder.mkdir()
@@ -56,10 +56,10 @@ def log_verify_good():
 
 
 def log_verify_compacted():
-    """Where offsets may be missing, the folder tells; elsewhere a missing one is damage."""
+    """The cleaner checkpoint says where offset gaps are expected. Any other gap is corruption."""
     bus.busctl("topic", "create", "squeezed", "-c", "cleanup.policy=compact")
     for _ in range(3):
-        # Of idempotent producers a batch would stay, without records.
+        # An idempotent producer would leave an empty batch in the log.
         bus.busctl("produce", "-X", "enable.idempotence=false", "-k", ":", "squeezed", stdin=TEXT)
     bus.busctl("topic", "compact", "squeezed")
     assert len(bus.json("consume", "-e", "squeezed")) == 7
@@ -78,7 +78,7 @@ def log_verify_compacted():
 
     assert damages()[0] == 0
     bus.busctl("log", "verify", first)
-    # Not compacted so far: what is missing there is lost.
+    # A gap beyond the compacted range means lost records.
     checkpoint.write_text(good.replace("rewritten 1500", "rewritten 10"))
     count, told = damages()
     assert count > 0 and "the offsets 0 to 999 are missing" in told, told
@@ -89,7 +89,7 @@ def log_verify_compacted():
         assert count == 1 and f"{checkpoint}: " in told and "no cleaner-checkpoint" in told, told
     checkpoint.unlink()
     assert damages()[0] > 0 and damages("-C")[0] == 0
-    # A crash in the middle of an exchange leaves segments that count no more.
+    # A crash during a segment swap leaves obsolete segments.
     left = folder / f"{5:020}.log"
     shutil.copy(first, left)
     checkpoint.write_text(good)
@@ -97,7 +97,7 @@ def log_verify_compacted():
     checkpoint.write_text(f"{good}swap 0 1500 {first.stat().st_size}\n")
     assert damages() == (0, "")
     left.rename(folder / f"{1500:020}.log")
-    assert damages()[0] > 0, "only what the exchange covers"
+    assert damages()[0] > 0, "only segments within the swap range are obsolete"
 
 
 def log_of_indexes():
@@ -131,7 +131,7 @@ def log_of_indexes():
 
 
 def log_of_other_files():
-    """What has no batch in it is not called sound."""
+    """A file that contains no batch is not reported as valid."""
     other = bus.folder / "other"
     other.write_text("no segment\n" * 1000)
     bus.busctl("topic", "create", "others")
@@ -146,11 +146,11 @@ def log_of_other_files():
         done = bus.busctl("log", command, bus.folder / "none", check=False)
         fails(done, 1, str(bus.folder / "none"), "no segment file")
         fails(bus.busctl("log", command, bus.folder / "gone", check=False), 1, "gone", "name a file")
-    # A spare is a segment, with nothing in it yet.
-    harness.until(lambda: list(folder.glob("spare-*.log")), "a spare")
+    # A spare segment is a valid, empty segment.
+    harness.until(lambda: list(folder.glob("spare-*.log")), "a spare segment")
     spare = next(folder.glob("spare-*.log"))
     assert bus.json("log", "verify", spare)[-1]["files"] == 1 and bus.json("log", "dump", spare) == []
-    # Under whatever name, a copy of a segment is one.
+    # A copy of a segment is recognized under any name.
     shutil.copy(one_segment("renamed"), bus.folder / "any-name")
     assert bus.json("log", "verify", bus.folder / "any-name")[-1]["records"] == 500
 
@@ -176,7 +176,7 @@ def log_verify_damaged():
     done = bus.busctl("--json", "log", "dump", path, check=False)
     rows = [json.loads(line) for line in done.stdout.splitlines()]
     assert done.returncode == 1 and [row["crc_ok"] for row in rows].count(False) == 1, done
-    # A header that makes no sense: everything behind it is still found.
+    # With an invalid header, all later batches are still found.
     flip(path, second["position"] + 100)
     flip(path, second["position"] + 16)
     done = bus.busctl("--json", "log", "dump", "-r", path, check=False)
@@ -188,7 +188,7 @@ def log_verify_damaged():
 
 
 def log_verify_cut():
-    """A hole of zeros in the middle, and a file that ends within a batch."""
+    """A zeroed batch in the middle of a file, and a file that ends within a batch."""
     path = one_segment("cut")
     batches = bus.json("log", "dump", path)
     with open(path, "r+b") as file:
@@ -222,14 +222,14 @@ with bus:
     bus.start()
     for name, function in (
         ("log dump", log_dump),
-        ("log verify of what is good", log_verify_good),
-        ("log verify of what was compacted", log_verify_compacted),
+        ("log verify of an intact log", log_verify_good),
+        ("log verify of a compacted log", log_verify_compacted),
         ("log dump and verify of indexes", log_of_indexes),
         ("log dump and verify of other files", log_of_other_files),
         ("log dump and verify of flipped bits", log_verify_damaged),
-        ("log verify of zeros and of a cut file", log_verify_cut),
-        ("log verify of a damaged index", log_verify_index),
+        ("log verify of a zeroed batch and a truncated file", log_verify_cut),
+        ("log verify of a corrupt index", log_verify_index),
     ):
         tap.run(name, function)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl replay: what arrives is what was there, in the order of its timestamps and at their pace.
+"""Tests `busctl replay`: the target receives the source's records in timestamp order and with
+their original spacing.
 
-How long a record waits is for the unit test of the pace, which has a clock of its own; here the
-speeds are large."""
+The unit test for pacing checks the delays with a fake clock. The tests here use high speeds."""
 
 import json
 import os
@@ -35,7 +35,8 @@ def hexed(text):
 
 
 def source(topic, partitions=3, count=60):
-    """A topic whose partitions take turns in time: a record each 100 s, keys, headers, a null."""
+    """Creates a topic with one record every 100 s across its partitions, with keys, headers and
+    nulls."""
     bus.busctl("topic", "create", topic, "-p", str(partitions), "-c", "segment.bytes=1m")
     lines = []
     for i in range(count):
@@ -50,7 +51,7 @@ def consumed(topic, *arguments):
 
 
 def by_partition(topic, *fields):
-    """For each partition the records in their order, as tuples of the fields."""
+    """Returns the records of each partition in order, as tuples of `fields`."""
     rows = {}
     for row in consumed(topic):
         rows.setdefault(row["partition"], []).append(tuple(str(row[field]) for field in fields))
@@ -68,7 +69,8 @@ def refused(code, words, *arguments):
 
 
 def copies():
-    """Everything, at once, with the old timestamps: the same records, and settings, and a summary."""
+    """A full-speed replay with the original timestamps copies the records and the topic
+    settings."""
     source("src")
     told = replay("src", "--into", "copy", "--create", "--speed", "max", "--keep-timestamps")
     assert told["records"] == 60 and told["done"] is True and told["into"] == "copy", told
@@ -79,29 +81,29 @@ def copies():
     assert by_partition("copy", *fields) == by_partition("src", *fields)
     described = bus.json("topic", "describe", "copy")[0]
     assert described["settings"] == [{"name": "segment.bytes", "value": str(1 << 20), "default": False}]
-    # Once more into what is there: behind what it has. More partitions are no harm.
+    # A second replay appends to the existing topic, which may have more partitions.
     bus.busctl("topic", "alter", "copy", "-p", "5")
     assert replay("src", "--into", "copy", "--create", "-s", "max", "--acks", "1")["records"] == 60
     assert len(consumed("copy")) == 120
 
 
 def order():
-    """One reader that sees all partitions of the target sees the order of the old timestamps."""
+    """Across all partitions of the target, records follow the order of the original timestamps."""
     bus.busctl("topic", "create", "ordered", "-p", "3")
-    # In a log of one partition the order is visible: the pace gives each its time.
+    # Pacing gives each record a distinct timestamp, which reveals the order.
     before = int(time.time() * 1000)
     told = replay("src", "--into", "ordered", "--speed", "100000", "--linger", "0")
     after = int(time.time() * 1000)
     rows = sorted(consumed("ordered"), key=lambda row: row["timestamp"])
     assert [row["key"] for row in rows] == [f"key {i}" for i in range(60)], rows
-    # 100 s at that speed are 1 ms: the new timestamps are that far apart, and are the present time.
+    # At this speed 100 s become 1 ms, so the new timestamps are 1 ms apart and start now.
     first = rows[0]["timestamp"]
     assert [row["timestamp"] - first for row in rows] == list(range(60)), rows
     assert before <= first <= after and told["took_ms"] >= 59, (before, first, after, told)
 
 
 def ranges():
-    """By time, by offset, by partition."""
+    """Selects records by time, by offset and by partition."""
     bus.busctl("topic", "create", "part", "-p", "3")
 
     def keys(*arguments):
@@ -121,7 +123,7 @@ def ranges():
     every = by_partition("src", "key")
     some = keys("-p", "1,2", "-o", "2:4")
     assert some == sorted(int(key.split()[1]) for p in (1, 2) for (key,) in every[p][2:4]), some
-    # A partition that is shorter gives what it has, or nothing; where none reaches so far is a mistake.
+    # A shorter partition contributes what it has. It is an error if none reaches the range.
     bus.busctl("topic", "create", "uneven", "-p", "3")
     for partition, count in enumerate((5, 3, 1)):
         lines = [f"{OLD_MS + i} {hexed(f'{partition}.{i}')} -" for i in range(count)]
@@ -133,13 +135,13 @@ def ranges():
     refused(1, ["uneven-2", "0 to 1", "not 2"], "uneven", "--into", "uneven2", "-o", "2")
     tail = keys("-o", "-1")
     assert tail == sorted(int(every[p][-1][0].split()[1]) for p in range(3)), tail
-    # What comes after the start of the command is no part of it, and nothing is said as much.
+    # Records produced after the command starts are excluded, and an empty range is reported.
     done = bus.busctl("--json", "replay", "src", "--into", "part", "--from", "now")
     assert "nothing to replay" in done.stderr and '"records":0' in done.stdout, done
 
 
 def going_back():
-    """Timestamps that go back, far ahead of it all or missing do not hold anything up."""
+    """Timestamps that decrease or are missing do not delay the replay."""
     bus.busctl("topic", "create", "back")
     stamps = [OLD_MS + 500_000, OLD_MS, OLD_MS + 600_000, OLD_MS + 100, 0]
     script("back", [f"{stamp} - {hexed(str(i))}" for i, stamp in enumerate(stamps)])
@@ -153,7 +155,7 @@ def going_back():
 
 
 def codecs():
-    """Compressed in, compressed out, large values, many segments."""
+    """Replays between compressed topics, with large values and many segments."""
     bus.busctl("topic", "create", "packed", "-p", "2", "-c", "segment.bytes=1m")
     value = "ab" * 30_000
     script("packed", [f"{OLD_MS + i} {hexed(str(i))} {value}" for i in range(100)], "compression.type=zstd")
@@ -167,7 +169,7 @@ def codecs():
 def dry_run():
     told = replay("src", "--into", "nowhere", "--create", "--dry-run", "--speed", "100")
     assert told["records"] == 60 and told["span_ms"] == 5_900_000 and told["takes_ms"] == 59_000, told
-    assert told["done"] is False, "nothing was done"
+    assert told["done"] is False, "a dry run must not report completion"
     assert "nowhere" not in [row["topic"] for row in bus.json("topic", "list")]
     text = bus.busctl("replay", "src", "--into", "copy", "-n").stdout
     assert "records:" in text and "takes ms: 5900000" in text, text
@@ -192,12 +194,12 @@ def bad_input():
     refused(1, ["narrow has 2 partitions", "partition 2 of src", "-p 3"], "src", "--into", "narrow")
     assert replay("src", "-p", "0-1", "--into", "narrow", "-s", "max")["records"] > 0
     refused(1, ["0 to 2"], "src", "-p", "7", "--into", "copy")
-    # Offsets that are not there are an error, not another range.
+    # Offsets out of range are an error; the range is not adjusted.
     refused(1, ["offset"], "src", "-o", "900000", "--into", "copy")
 
 
 def target_refuses():
-    """A record that the target does not take ends the replay there, and says which one it is."""
+    """If the target rejects a record, the replay stops and identifies the record."""
     bus.busctl("topic", "create", "mixed")
     script("mixed", [f"{OLD_MS} {hexed('k')} {hexed('a')}", f"{OLD_MS + 1} - {hexed('b')}"])
     bus.busctl("topic", "create", "compacted", "-c", "cleanup.policy=compact")
@@ -208,10 +210,10 @@ def target_refuses():
 
 
 def interrupted():
-    """Ended in the middle of a wait of a year: what was due is there, and the count is told."""
+    """A signal during a year-long wait: the records that were due have arrived and are counted."""
     bus.busctl("topic", "create", "slow", "-p", "3")
     late = [f"{OLD_MS + 365 * 86_400_000} - {hexed('x')}"]
-    # The one that waits stands in front of what comes later in its own partition only.
+    # A record that is not due yet blocks only its own partition.
     script("slow", [f"{OLD_MS} - -"] + late + [f"{OLD_MS + 1} - -"], "worker.partition=0")
     script("slow", [f"{OLD_MS + i} - -" for i in (2, 3)] + late, "worker.partition=1")
     script("slow", [f"{OLD_MS + i} - -" for i in (1, 4)], "worker.partition=2")
@@ -231,7 +233,7 @@ def interrupted():
 
 
 def progress():
-    """On a terminal a line tells how far it is, and when it goes on."""
+    """On a terminal, a progress line shows the position and the time until the next record."""
     end, other = pty.openpty()
     command = [str(BUSCTL), "--socket", str(bus.socket), "replay", "slow", "--into", "slow2"]
     popen = subprocess.Popen(
@@ -251,10 +253,10 @@ def progress():
 
 
 def busd_goes_away():
-    """busd is killed and comes back while the replay waits for its next record."""
+    """busd is killed and restarted while the replay waits for its next record."""
     bus.busctl("topic", "create", "gap", "-p", "2")
     lines = [f"{OLD_MS + i} {hexed(str(i))} {hexed('v')}" for i in range(20)]
-    # All in one partition, whatever their keys would say: they stay there.
+    # All records are in one partition, and must stay there regardless of their keys.
     script("gap", lines + [f"{OLD_MS + 86_400_000} - -"], "worker.partition=1")
     bus.busctl("topic", "create", "gap2", "-p", "2")
     arguments = [BUSCTL, "--socket", bus.socket, "--json", "replay", "gap", "--into", "gap2", "-s", "20000"]
@@ -269,16 +271,16 @@ def busd_goes_away():
 
 with bus:
     bus.start()
-    tap.run("a copy at once is a copy", copies)
-    tap.run("records come in the order of their timestamps, at their distances", order)
-    tap.run("ranges of time, of offsets, of partitions", ranges)
-    tap.run("timestamps that go back do not wait", going_back)
+    tap.run("a replay at full speed makes an exact copy", copies)
+    tap.run("records arrive in timestamp order with their original spacing", order)
+    tap.run("time, offset and partition ranges", ranges)
+    tap.run("decreasing timestamps cause no delay", going_back)
     tap.run("compressed and large records", codecs)
     tap.run("a dry run counts and changes nothing", dry_run)
-    tap.run("what makes no sense is refused", bad_input)
-    tap.run("a record that the target refuses ends it, and is named", target_refuses)
-    tap.run("signals end it, and the count is told", interrupted)
+    tap.run("invalid arguments are rejected", bad_input)
+    tap.run("a rejected record stops the replay and is identified", target_refuses)
+    tap.run("a signal stops the replay, which reports its count", interrupted)
     tap.run("the progress line", progress)
-    tap.run("busd restarts meanwhile", busd_goes_away)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.run("busd restarts during a replay", busd_goes_away)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl on a terminal: it tells how far it is, and asks before it deletes; elsewhere neither."""
+"""On a terminal, busctl shows progress and asks for confirmation before deleting. Otherwise it
+does neither."""
 
 import os
 import pty
@@ -13,13 +14,14 @@ import tap
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 
-RATE = 2 << 20  # of the cleaner, bytes a second
+RATE = 2 << 20  # the cleaner's I/O limit, in bytes per second
 
 bus = harness.Bus(settings={**harness.SMALL, "log.cleaner.io.max.bytes.per.second": RATE})
 
 
 class Terminal:
-    """busctl with a terminal as standard input and error, unless those are given."""
+    """Runs busctl with a terminal as standard input and standard error, unless they are
+    overridden."""
 
     def __init__(self, *arguments, stdin=None, stderr=None, fault=None):
         self.end, other = pty.openpty()
@@ -34,7 +36,7 @@ class Terminal:
         os.close(other)
 
     def until(self, word):
-        """Reads until the word was shown."""
+        """Reads until `word` appears in the output."""
         deadline = time.monotonic() + harness.PATIENCE_S
         while word not in self.shown:
             left = deadline - time.monotonic()
@@ -54,7 +56,7 @@ class Terminal:
         os.write(self.end, text)
 
     def wait(self):
-        """The exit code, and all that was shown."""
+        """Returns the exit code and all output."""
         code = self.popen.wait(harness.PATIENCE_S)
         while self.read(0):
             pass
@@ -63,12 +65,12 @@ class Terminal:
 
 
 def progress_of_produce():
-    """Input that goes on and on: the line appears, is renewed, and is gone at the end."""
+    """With continuous input, the progress line appears, is updated, and is erased on exit."""
     bus.busctl("topic", "create", "long")
     source, sink = os.pipe()
     terminal = Terminal("produce", "long", stdin=source)
     os.close(source)
-    # It comes with the first records after a second, however long that takes here.
+    # The line appears with the first record after one second, so keep writing until it does.
     while b"sent " not in terminal.shown:
         os.write(sink, b"record\n")
         terminal.read(0.01)
@@ -81,7 +83,7 @@ def progress_of_produce():
 
 
 def progress_of_verify():
-    """A slow disk: each window of the file takes its time."""
+    """Simulates a slow disk by delaying every read."""
     bus.busctl("topic", "create", "large", "-c", "segment.bytes=4m")
     bus.busctl("produce", "large", stdin="a record of some length\n" * 120000)
     path = bus.partition_folder("large") / f"{0:020}.log"
@@ -95,7 +97,7 @@ def progress_of_verify():
 
 
 def progress_of_compact():
-    """The cleaner keeps its rate, and whoever waits sees how far it is."""
+    """The cleaner is throttled, and the waiting command shows its progress."""
     bus.busctl("topic", "create", "slow", "-c", "cleanup.policy=compact")
     bus.busctl("produce", "-k", ":", "slow", stdin=f"key:{'value' * 100}\n" * 9000)
     code, shown = Terminal("topic", "compact", "slow").wait()
@@ -105,7 +107,7 @@ def progress_of_compact():
 
 
 def question():
-    """Deleting asks; anything but yes deletes nothing."""
+    """Deletion prompts for confirmation, and only "yes" deletes."""
     bus.busctl("topic", "create", "asked")
 
     def names():
@@ -125,7 +127,7 @@ def question():
     bus.busctl("topic", "create", "asked")
     code, shown = Terminal("topic", "delete", "--yes", "asked").wait()
     assert (code, shown) == (0, b"") and "asked" not in names(), shown
-    # Where nobody can answer, nobody is asked.
+    # Without a terminal there is no prompt.
     bus.busctl("topic", "create", "asked")
     done = bus.busctl("topic", "delete", "asked")
     assert done.stderr == "" and "asked" not in names(), done
@@ -146,7 +148,7 @@ def question_about_records():
 
 
 def reset_is_shown_first():
-    """On a terminal nothing is moved before it was seen; elsewhere it is done at once."""
+    """On a terminal, a reset is only previewed by default. Otherwise it is executed at once."""
     bus.busctl("topic", "create", "moved")
     bus.busctl("produce", "moved", stdin="a\nb\nc\n")
     bus.busctl("group", "reset", "mover", "moved", "--to", "end")
@@ -169,7 +171,7 @@ def reset_is_shown_first():
 
 
 def question_about_groups():
-    """Deleting groups, and their offsets, asks as well."""
+    """Deleting groups or their offsets also prompts for confirmation."""
     bus.busctl("topic", "create", "read")
     bus.busctl("group", "reset", "reader", "read", "--to", "end")
 
@@ -201,9 +203,9 @@ with bus:
     tap.run("progress of produce", progress_of_produce)
     tap.run("progress of log verify", progress_of_verify)
     tap.run("progress of topic compact", progress_of_compact)
-    tap.run("the question before deleting", question)
-    tap.run("the question before deleting records", question_about_records)
-    tap.run("the question before deleting groups and offsets", question_about_groups)
-    tap.run("a reset of a group is shown first", reset_is_shown_first)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.run("confirmation before deleting a topic", question)
+    tap.run("confirmation before deleting records", question_about_records)
+    tap.run("confirmation before deleting groups and offsets", question_about_groups)
+    tap.run("group reset shows a preview first", reset_is_shown_first)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""busctl top: frames in a row, and the screen, which is read as a terminal shows it."""
+"""Tests `busctl top` in batch mode and, through a terminal emulator, in interactive mode."""
 
 import fcntl
 import json
@@ -23,7 +23,7 @@ bus = harness.Bus(settings=harness.SMALL)
 
 
 class Screen:
-    """What a vt100 shows, as far as curses uses one."""
+    """Emulates the subset of a VT100 that curses uses."""
 
     def __init__(self, width, height):
         self.resize(width, height)
@@ -96,12 +96,13 @@ class Screen:
             self.column = max(self.column - first, 0)
 
     def scroll(self, gone, new):
-        """Takes a row out of the scrolling region, and puts an empty one in."""
+        """Removes a row from the scrolling region and inserts an empty one."""
         del self.rows[gone]
         self.rows.insert(new, [" "] * self.width)
 
     def erase(self, how, below):
-        """From the cursor (0), up to it (1) or all of it (2): the row, or the rows below too."""
+        """Erases from the cursor (0), up to the cursor (1) or everything (2), in the row or the
+        screen."""
         row = self.rows[self.row]
         begin, end = (self.column if how == 0 else 0), (self.column + 1 if how == 1 else self.width)
         row[begin:end] = " " * (end - begin)
@@ -111,7 +112,7 @@ class Screen:
 
 
 class Top:
-    """busctl top on a terminal of its own."""
+    """Runs `busctl top` on its own pseudo-terminal."""
 
     def __init__(self, *arguments, width=100, height=24, term="vt100"):
         self.end, other = pty.openpty()
@@ -145,7 +146,7 @@ class Top:
             self.screen.feed(data)
 
     def until(self, *patterns):
-        """Waits until the screen shows all of it; gives the screen."""
+        """Waits until the screen matches all patterns. Returns the screen's text."""
         deadline = time.monotonic() + harness.PATIENCE_S
         while not all(re.search(pattern, self.screen.text(), re.M) for pattern in patterns):
             assert time.monotonic() < deadline, (patterns, self.screen.text())
@@ -162,7 +163,7 @@ class Top:
         self.popen.send_signal(signal.SIGWINCH)
 
     def wait(self):
-        """The exit code, when the terminal was given back as it was."""
+        """Returns the exit code, after checking that the terminal settings were restored."""
         deadline = time.monotonic() + harness.PATIENCE_S
         while self.popen.poll() is None:
             assert time.monotonic() < deadline, self.screen.text()
@@ -181,7 +182,7 @@ def row(frame, topic):
 
 
 def filled():
-    """Two topics, and a group that is 30 records behind in one of them."""
+    """Creates two topics, and a group with a lag of 30 on one of them."""
     bus.busctl("topic", "create", "logs", "-p", "3")
     bus.busctl("topic", "create", "orders")
     bus.busctl("produce", "-p", "0", "orders", stdin="a record of some length\n" * 100)
@@ -189,7 +190,7 @@ def filled():
 
 
 def batch():
-    """The figures of a frame, as JSON and as text."""
+    """Checks the values of a frame, as JSON and as text."""
     frame = frames("-n", "1", "-d", "0.2")[0]
     orders = row(frame, "orders")
     assert orders["partitions"] == 1 and orders["records"] == 100, orders
@@ -210,13 +211,13 @@ def batch():
 
 
 def rates():
-    """Somebody writes all the time: what the frames say in sum is what came."""
+    """With a steady producer, the reported rates add up to the records produced."""
     worker = bus.worker("produce", "logs", 1, 0, "worker.pause_us=1000", "worker.partition=1")
     worker.told("ack", 10)
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.3"]
     top = bus.spawn(command, "top", env=bus.environment())
     rated = lambda line: row(json.loads(line), "logs")["records_per_s"] > 0  # noqa: E731
-    top.until(lambda p: sum(map(rated, p.lines())) >= 6, "six frames in which something came")
+    top.until(lambda p: sum(map(rated, p.lines())) >= 6, "six frames with a nonzero rate")
     top.signal(signal.SIGINT)
     assert top.wait() == 0, top.tail()
     assert worker.stop() == 0, worker.tail()
@@ -224,7 +225,7 @@ def rates():
     rows = [row(frame, "logs") for frame in told]
     assert all(r["bytes_per_s"] > 0 for r in rows if r["records_per_s"] > 0), rows
     assert all(f["records_per_s"] >= r["records_per_s"] for f, r in zip(told, rows)), told
-    # Rate times time is what came, up to the millisecond that the time of a frame is told in.
+    # Rate times interval equals the record count, within the 1 ms resolution of frame times.
     for one, next_one, r in zip(told, told[1:], rows[1:]):
         seconds = (next_one["time"] - one["time"]) / 1000
         came = r["records"] - row(one, "logs")["records"]
@@ -232,7 +233,7 @@ def rates():
 
 
 def after_a_stop():
-    """The frames that were missed are not made up for: their rates would be those of a moment."""
+    """Missed frames are not made up for, because their rates would cover only an instant."""
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.1"]
     top = bus.spawn(command, "top", env=bus.environment())
     top.until(lambda p: p.lines(), "a frame")
@@ -276,7 +277,7 @@ def reader_goes_away():
 
 
 def screen():
-    """The figures on the screen, the keys, the end."""
+    """Checks the values on the screen, the key bindings and quitting."""
     with Top("-d", "0.2") as top:
         top.until(r"busd \d+\.\d+\.\d+, up ", r"^TOPIC .* RECORDS/S +BYTES/S", r"^orders +1 +100 ")
         text = top.until(r"^billing +Empty +0 +1 +30 +0", r"^logs +3 .* 0 +0 B$", "^q quit")
@@ -297,7 +298,7 @@ def screen():
 
 
 def windows():
-    """It fits itself into any window, the smallest included, and scrolls."""
+    """The display fits any window size, including the smallest, and scrolls."""
     bus.busctl("topic", "create", *[f"many-{i:02}" for i in range(40)])
     with Top("-d", "0.2", width=60, height=12) as top:
         top.until(r"^TOPIC .* RECORDS/S +BYTES/S$", r"^logs ", r"\.\.\. \d+ more topics")
@@ -317,7 +318,8 @@ def windows():
 
 
 def away_and_back():
-    """busd is killed, comes back, is stopped, goes on: it is told, and the figures stay."""
+    """busd is killed, restarted, stopped and continued. top reports each and keeps the last
+    values."""
     with Top("-d", "0.2", "-s", "size") as top:
         top.until(r"busd \d+\.\d+", r"^orders +1 +150 ")
         bus.kill()
@@ -340,7 +342,7 @@ def away_in_batches():
     top.line('"away":true,"reason":"')
     bus.start()
     have = len(top.lines())
-    top.until(lambda p: '"away":false' in "".join(p.lines()[have:]), "figures again")
+    top.until(lambda p: '"away":false' in "".join(p.lines()[have:]), "busd to be available again")
     top.signal(signal.SIGTERM)
     assert top.wait() == 0, top.tail()
     bus.kill()
@@ -350,7 +352,7 @@ def away_in_batches():
 
 
 def terminal_goes_away():
-    """The window is closed: nobody is left behind."""
+    """The process exits when its terminal is closed."""
     top = Top("-d", "0.2")
     top.until("^q quit")
     os.close(top.other)
@@ -360,16 +362,16 @@ def terminal_goes_away():
 
 with bus:
     bus.start()
-    tap.run("there is something to show", filled)
-    tap.run("frames in a row", batch)
-    tap.run("rates are what came in the time that it took", rates)
-    tap.run("no frames in a burst after it was stopped", after_a_stop)
-    tap.run("what cannot be is refused", refusals)
-    tap.run("a reader that has seen enough", reader_goes_away)
+    tap.run("create the test data", filled)
+    tap.run("batch mode", batch)
+    tap.run("rates match the records produced", rates)
+    tap.run("no burst of frames after SIGSTOP", after_a_stop)
+    tap.run("invalid usage is rejected", refusals)
+    tap.run("a broken pipe", reader_goes_away)
     tap.run("the screen and its keys", screen)
     tap.run("windows of any size", windows)
-    tap.run("busd goes away and comes back", away_and_back)
-    tap.run("busd goes away and comes back between frames", away_in_batches)
-    tap.run("the terminal goes away", terminal_goes_away)
-    tap.case("busd ends cleanly after all of it", bus.stop() == 0, bus.busd.tail())
+    tap.run("busd becomes unavailable and recovers", away_and_back)
+    tap.run("busd becomes unavailable and recovers in batch mode", away_in_batches)
+    tap.run("the terminal is closed", terminal_goes_away)
+    tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

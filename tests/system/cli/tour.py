@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The tour of the README, typed line by line into a shell by an ordinary user."""
+"""Types the README's tour line by line into an unprivileged user's shell."""
 
 import os
 import pty
@@ -16,7 +16,7 @@ NOTES = "busctl: (consume: group billing, generation|group reset: nothing was ch
 
 
 class Shell:
-    """An interactive bash on a terminal of its own."""
+    """An interactive bash on its own pseudo-terminal."""
 
     def __init__(self, folder, env):
         self.shown = b""
@@ -32,7 +32,7 @@ class Shell:
         self.ready()
 
     def read(self):
-        """Takes what is there; waits for it a little."""
+        """Waits briefly for more output. Returns all output so far."""
         if select.select([self.end], [], [], 0.05)[0]:
             self.shown += os.read(self.end, 65536)
         return self.shown
@@ -51,14 +51,14 @@ class Shell:
         )
 
     def type(self, line, seconds=harness.PATIENCE_S):
-        """What is shown from then on up to the next prompt."""
+        """Types a line and returns the output up to the next prompt."""
         before = len(self.shown)
         os.write(self.end, line.encode() + b"\n")
         self.ready(seconds)
         return self.shown[before:].decode()
 
     def close(self):
-        """All that it started ends with it."""
+        """Kills the shell and its children."""
         for line in open(f"/proc/{self.pid}/task/{self.pid}/children", encoding="ascii").read().split():
             os.kill(int(line), signal.SIGKILL)
         os.kill(self.pid, signal.SIGKILL)
@@ -67,7 +67,7 @@ class Shell:
 
 
 def lines():
-    """The commands of the tour behind the one that sets PATH."""
+    """Returns the commands of the tour that follow the one that sets PATH."""
     text = (harness.SOURCE / "README.md").read_text()
     section = re.search(r"## A tour of 60 seconds\n(.*?)\n## ", text, re.S)[1]
     commands = [line.strip() for line in section.splitlines() if line.startswith("    ")]
@@ -80,7 +80,7 @@ def tour(bus):
     for folder in (home, home / "run", home / "config", home / "config/shmbus"):
         folder.mkdir()
         os.chown(folder, harness.ordinary_uid(), -1)
-    # Port 9092 may be somebody else's.
+    # Port 9092 may be in use.
     (home / "config/shmbus/busd.conf").write_text("listeners =\n")
     programs = bus.program("busd").parent
     bus.program("busctl")
@@ -95,13 +95,13 @@ def tour(bus):
     shell = Shell(home, bus.environment(extra=extra))
     try:
         for line in lines():
-            # Two processes that spin need two processors at once, which others may want as well.
+            # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
             short = line.replace("busctl bench latency", "busctl bench latency --runs 1 --count 1000")
             said = shell.type(short, harness.PATIENCE_S if short == line else BENCH_PATIENCE_S)
             said = re.sub(NOTES, "", said)
             assert "busctl: " not in said and "busd: " not in said and "bash: " not in said, said
             if line.startswith("busctl consume -o end"):
-                # A reader's eye is slower than the follower; here it gets its time.
+                # Unlike a person, the test could outrun the background consumer, so wait for it.
                 while b"early -> bird" not in shell.shown:
                     shell.type("echo early:bird | busctl produce -k : users")
         shell.type("kill %busd")
@@ -115,5 +115,5 @@ def tour(bus):
 
 
 with harness.Bus() as one_bus:
-    tap.run("the tour of the README", tour, one_bus)
+    tap.run("the tour in the README", tour, one_bus)
 tap.done()

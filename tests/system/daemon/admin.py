@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What only libbus can ask of busd, on a real one: records are deleted, a connection comes and goes.
-The rest of the administration is in busctl.py."""
+"""Tests administrative calls that only libbus offers, against a real busd: record deletion and
+the connection state.
+
+See busctl.py for the other administrative operations."""
 
 import harness
 import tap
@@ -20,7 +22,7 @@ def filled(bus):
 
 
 def cut(bus, offset, partition=1):
-    """Deletes; the exit code and what was told."""
+    """Deletes the records before `offset`. Returns the worker's exit code and output."""
     worker = bus.worker("cut", "t", partition, offset)
     return worker.wait(), worker.out().strip()
 
@@ -30,11 +32,11 @@ def start_of(bus, partition=1):
 
 
 def records_are_deleted(bus):
-    """What is below the offset is gone for everyone, for good, and nothing else is."""
+    """Exactly the records before the offset are deleted, permanently and for all clients."""
     filled(bus)
     follower = bus.worker("consume", "t", 0, 0, "worker.partition=1")
     assert cut(bus, 40) == (0, "start 40") and start_of(bus) == 40
-    assert cut(bus, 10) == (0, "start 40"), "the start does not go back"
+    assert cut(bus, 10) == (0, "start 40"), "the log start offset must not decrease"
     assert values(bus, "-p", "1") == LINES[40:] and values(bus, "-p", "0") == ["other"]
     done = bus.busctl("consume", "-e", "-p", "1", "-o", "39", "t", check=False)
     assert done.returncode == 1 and "40 to 100" in done.stderr and "39" in done.stderr, done
@@ -43,7 +45,7 @@ def records_are_deleted(bus):
         end()
         bus.start()
         assert start_of(bus) == 40 and values(bus, "-p", "1") == LINES[40:]
-    assert cut(bus, -1) == (0, "start 100"), "-1 is the end"
+    assert cut(bus, -1) == (0, "start 100"), "-1 must mean the log end"
     assert values(bus, "-p", "1") == [] and values(bus, "-p", "0") == ["other"]
     bus.busctl("produce", "-p", "1", "t", stdin="new\n")
     assert values(bus, "-p", "1") == ["new"] and bus.partitions("t")[1]["end_offset"] == 101
@@ -60,13 +62,13 @@ def mistakes(bus):
 
 
 def connection(bus):
-    """A program can ask whether busd is there; it comes back by itself."""
+    """A program can query whether it is connected to busd, and reconnects automatically."""
     bus.start()
     bus.busctl("topic", "create", "t")
     worker = bus.worker("link", "t", 0, 0)
 
     def told(word, times):
-        worker.until(lambda p: p.count(word) >= times, f"{times} times {word}")
+        worker.until(lambda p: p.count(word) >= times, f"{times} '{word}' lines")
 
     for times in range(1, 4):
         told("connected", times)
@@ -79,8 +81,8 @@ def connection(bus):
 
 for name, function in (
     ("records are deleted", records_are_deleted),
-    ("records that cannot be deleted", mistakes),
-    ("a connection comes and goes", connection),
+    ("invalid record deletions are rejected", mistakes),
+    ("the connection state follows busd restarts", connection),
 ):
     with harness.Bus(settings=harness.SMALL) as one_bus:
         tap.run(name, function, one_bus)

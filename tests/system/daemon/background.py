@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Upkeep is in nobody's way: who frees removed segments, and how busd's threads stand back."""
+"""Maintenance does not block clients: segments are deleted in the background, and background
+threads run at low priority."""
 
 import os
 import pathlib
@@ -14,7 +15,7 @@ SETTINGS = {
     "flush.interval.ms": 50,
     "log.retention.check.interval.ms": 100,
 }
-RECORDS = 10000  # of 1000 bytes: two segments and a bit
+RECORDS = 10000  # 1000 bytes each: a little over two segments
 
 
 def fill(bus, topic, *settings):
@@ -24,7 +25,7 @@ def fill(bus, topic, *settings):
 
 def retain(bus):
     if shutil.disk_usage(bus.folder).free < 4 << 30:
-        raise tap.Skip("on a disk this full segments are freed at once")
+        raise tap.Skip("the disk is so full that segments are deleted synchronously")
     fill(bus, "old", "-c", "retention.bytes=1")
 
 
@@ -38,12 +39,13 @@ def trash(bus):
 
 
 def start_slow_disk(bus):
-    """Returns when the remover hangs in the disk, where it stays as long as the returned file does."""
+    """Starts busd and blocks its deleter thread in unlink(). Removing the returned file releases
+    it."""
     when, faults = bus.folder / "now", bus.folder / "faults"
     when.touch()
     bus.start(env=bus.environment(fault="before:unlink@/trash:1:hold", when=when))
     retain(bus)
-    harness.until(lambda: faults.exists() and faults.read_text(), "a segment is being freed")
+    harness.until(lambda: faults.exists() and faults.read_text(), "a segment deletion to start")
     return when
 
 
@@ -52,9 +54,9 @@ def nobody_waits():
         when = start_slow_disk(bus)
         compact(bus)
         assert bus.busctl("consume", "-e", "-f", "%o", "keys").stdout == str(RECORDS - 1)
-        assert len(trash(bus)) >= 4, trash(bus)  # one of retention, three of compaction
+        assert len(trash(bus)) >= 4, trash(bus)  # one from retention, three from compaction
         when.unlink()
-        harness.until(lambda: not trash(bus), "all space is free again")
+        harness.until(lambda: not trash(bus), "the trash to be emptied")
         assert bus.stop() == 0, bus.busd.tail()
 
 
@@ -64,14 +66,14 @@ def after_a_kill():
         bus.kill()
         assert trash(bus)
         bus.start("--set", "log.retention.check.interval.ms=3600000")
-        harness.until(lambda: not trash(bus), "the next busd frees it")
+        harness.until(lambda: not trash(bus), "the restarted busd to empty the trash")
 
 
 def slice_ns(thread):
     about = thread / "sched"
     found = about.exists() and re.search(r"^se\.slice\s*:\s*(\d+)", about.read_text(), re.M)
     if not found or [int(n) for n in re.findall(r"\d+", os.uname().release)[:2]] < [6, 12]:
-        raise tap.Skip("threads do not choose their time slice on this kernel")
+        raise tap.Skip("this kernel has no per-thread time slices")
     return int(found[1])
 
 
@@ -86,10 +88,10 @@ def priorities():
         assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
         usual = slice_ns(tasks / str(bus.busd.pid))
         for name in ("busd-keeper", "busd-remover", "busd-cleaner"):
-            harness.until(lambda name=name: slice_ns(threads[name]) > usual, f"{name} is patient")
+            harness.until(lambda name=name: slice_ns(threads[name]) > usual, f"{name} to get a longer time slice")
 
 
-tap.run("writers, readers and compaction go on while a segment is freed", nobody_waits)
-tap.run("what a killed busd had removed is freed by the next", after_a_kill)
-tap.run("cleaner, keeper and remover stand back", priorities)
+tap.run("producers, consumers and compaction continue while a segment is deleted", nobody_waits)
+tap.run("a restarted busd completes pending deletions", after_a_kill)
+tap.run("the cleaner, maintenance and deleter threads run at low priority", priorities)
 tap.done()

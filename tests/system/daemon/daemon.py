@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""How busd starts, refuses to start, re-reads its settings and ends."""
+"""Tests busd's startup, startup errors, settings reload and shutdown."""
 
 import os
 import pathlib
@@ -23,7 +23,7 @@ def is_socket(path):
 
 
 def refused(done, code, *words):
-    """The run ended with the code, and its error text has all the words."""
+    """Asserts the exit code, and that standard error contains all `words`."""
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (code, missing, done)
 
@@ -44,7 +44,7 @@ def usage(bus):
     for arguments in (["--nonsense"], ["extra"], ["--set", "no-equals"], ["--data"]):
         done = bus.run(BUSD, *arguments)
         assert done.returncode == 2 and arguments[-1] in done.stderr and "--help" in done.stderr, done
-    # A variable that is not set in a script must not lead to the usual places.
+    # An unset variable in a script must not select the default paths.
     for flag in ("--data", "--socket", "--config"):
         refused(bus.run(BUSD, flag, "", "--check-config"), 2, flag, "empty")
 
@@ -54,7 +54,7 @@ def check_config(bus):
     path.write_text("# a comment\nflush.interval.ms = 500\n[busd]\nlog.retention.ms = 7d\n")
     done = bus.run(BUSD, "--data", bus.data, "--config", path, "--check-config")
     assert done.returncode == 0 and str(bus.data) in done.stdout, done
-    assert not bus.data.exists(), "checking must not make anything"
+    assert not bus.data.exists(), "--check-config must not create anything"
 
 
 def check_config_refuses(bus):
@@ -86,11 +86,12 @@ def set_refuses(bus):
         refused(bus.run(*bus.command("--set", setting)), 78, *words)
 
 
-# ---- places -------------------------------------------------------------------------------------
+# ---- paths --------------------------------------------------------------------------------------
 
 
 def usual_places(bus):
-    """--check-config names them and makes nothing, so that root's can be looked at here, too."""
+    """--check-config prints the paths without creating them, so root's defaults can be tested
+    too."""
     own = f"/tmp/shmbus-{harness.ordinary_uid()}/bus.sock"
     xdg = {"XDG_STATE_HOME": "/anna/state", "XDG_RUNTIME_DIR": "/anna/run"}
     relative = {"XDG_STATE_HOME": "state", "XDG_RUNTIME_DIR": "run"}
@@ -120,7 +121,7 @@ def ordinary_environment(bus, **variables):
 
 
 def run_to_ready(bus, env):
-    """Starts busd without arguments as an ordinary user."""
+    """Starts busd without arguments as an unprivileged user."""
     with harness.Notify(bus.folder / "notify") as notify:
         env = dict(env, NOTIFY_SOCKET=str(notify.path))
         bus.busd = bus.spawn([bus.program("busd")], "busd", env=env, preexec=harness.drop_root)
@@ -146,10 +147,10 @@ def places_of_xdg(bus):
 
 
 def own_folder_in_tmp():
-    """/tmp/shmbus-UID, unless a busd of this user is there already."""
+    """Returns /tmp/shmbus-UID. Skips the case if a busd of that user already created it."""
     folder = pathlib.Path(f"/tmp/shmbus-{harness.ordinary_uid()}")
     if folder.exists():
-        raise tap.Skip(f"{folder} is there already")
+        raise tap.Skip(f"{directory} already exists")
     return folder
 
 
@@ -172,7 +173,7 @@ def places_without_xdg(bus):
 
 
 def not_fooled(bus, env, folder):
-    """A client does not even knock at what a stranger listens to."""
+    """A client does not connect to a socket in a directory that another user owns."""
     os.chown(folder, harness.NOBODY - 1, -1)
     with socket.socket(socket.AF_UNIX) as trap:
         trap.bind(str(folder / "bus.sock"))
@@ -185,11 +186,11 @@ def not_fooled(bus, env, folder):
             trap.accept()
         except BlockingIOError:
             return
-        raise AssertionError("busctl connected to a stranger's socket")
+        raise AssertionError("busctl connected to another user's socket")
 
 
 def socket_folder_of_a_stranger(bus):
-    """Somebody else may have made /tmp/shmbus-UID, open for all, to listen there."""
+    """An attacker may have created a world-writable /tmp/shmbus-UID in order to listen there."""
     folder = own_folder_in_tmp()
     env, _ = ordinary_environment(bus)
     try:
@@ -213,7 +214,7 @@ def data_without_permission(bus):
     os.chmod(bus.data, 0o700)
 
 
-# ---- one at a time ------------------------------------------------------------------------------
+# ---- startup and locking ------------------------------------------------------------------------
 
 
 def second_busd(bus):
@@ -229,7 +230,7 @@ def second_busd(bus):
 
 
 def just_started(bus):
-    """busctl in a script right behind "busd &": it tries again, until busd listens."""
+    """busctl retries until busd listens, so a script can run it right after "busd &"."""
     env = bus.environment(fault="before:socket:2:stop")
     status = bus.spawn([BUSCTL, "--socket", bus.socket, "status"], "status", env=env)
     status.stopped()
@@ -239,7 +240,7 @@ def just_started(bus):
 
 
 def killed_a_moment_ago(bus):
-    """kill -9 and start again in one breath: what dies still holds its lock for a while."""
+    """busd restarts right after kill -9, although the dying process may still hold the lock."""
     bus.start()
     for _ in range(10):
         bus.busd.signal(signal.SIGKILL)
@@ -257,7 +258,7 @@ def stale_socket(bus):
 
 
 def mode_from_the_first(bus):
-    """Whoever looks at the socket before it is ready is neither shut out nor let in by mistake."""
+    """The socket has the configured mode from its creation, even before busd is ready."""
     for mode in ("0666", "0600"):
         bus.settings["socket.mode"] = mode
         busd = bus.launch(env=bus.environment(fault="before:chmod@bus.sock:1:stop"))
@@ -321,7 +322,7 @@ def clean_end(bus):
 
 
 def priorities(bus):
-    """What is no terminal gets the prefixes that journald knows."""
+    """If standard error is not a terminal, log lines have journald's priority prefixes."""
     bus.start("--set", "log.level=debug")
     assert bus.stop() == 0
     lines = bus.busd.err().splitlines()
@@ -355,12 +356,12 @@ def reread(bus):
 
 
 def idle_memory(bus):
-    """What belongs to busd alone when it has started and answered somebody."""
+    """Measures busd's private memory after it has started and served one request."""
     if os.environ.get("SANITIZED") == "yes":
-        raise tap.Skip("a sanitizer takes more")
+        raise tap.Skip("a sanitizer uses more memory")
     bus.start()
     bus.busctl("status")
-    # Clean pages are files, which others may map and the kernel may drop.
+    # Clean pages are file-backed: other processes can share them and the kernel can drop them.
     rollup = pathlib.Path(f"/proc/{bus.busd.pid}/smaps_rollup").read_text()
     private = int(re.search(r"^Private_Dirty: +(\d+) kB$", rollup, re.M)[1])
     assert 0 < private <= IDLE_KIB_MAX, rollup
@@ -383,7 +384,7 @@ def thousand_topics(bus):
 
 
 def hangs_up_on_nobody(bus):
-    """Connections that say nothing, or nonsense, keep nobody from working or ending."""
+    """Idle connections and connections that send garbage block neither clients nor shutdown."""
     bus.start()
     silent = [socket.socket(socket.AF_UNIX) for _ in range(20)]
     for number, one in enumerate(silent):
@@ -398,29 +399,29 @@ def hangs_up_on_nobody(bus):
 
 for name, function in (
     ("--version and --help", version_and_help),
-    ("mistakes in the command line", usage),
-    ("--check-config of good settings", check_config),
-    ("a bad file is refused with its line", check_config_refuses),
-    ("--set is refused with the remedy", set_refuses),
-    ("the usual places", usual_places),
-    ("the places of XDG", places_of_xdg),
-    ("the places without XDG", places_without_xdg),
-    ("the socket folder of a stranger", socket_folder_of_a_stranger),
-    ("a data folder without permission", data_without_permission),
-    ("a second busd is refused", second_busd),
-    ("busctl waits for a busd that starts", just_started),
-    ("a busd that is killed and started at once", killed_a_moment_ago),
+    ("usage errors", usage),
+    ("--check-config with valid settings", check_config),
+    ("an invalid settings file is rejected with a line number", check_config_refuses),
+    ("an invalid --set is rejected with a hint", set_refuses),
+    ("default paths", usual_places),
+    ("paths from the XDG variables", places_of_xdg),
+    ("paths without the XDG variables", places_without_xdg),
+    ("a socket directory owned by another user", socket_folder_of_a_stranger),
+    ("an inaccessible data directory", data_without_permission),
+    ("a second busd does not start", second_busd),
+    ("busctl waits for busd to start", just_started),
+    ("busd restarts immediately after a kill", killed_a_moment_ago),
     ("a stale socket is replaced", stale_socket),
-    ("the socket has its mode from the first", mode_from_the_first),
-    ("what is no socket is not replaced", no_socket_in_its_place),
-    ("data of a newer format is refused", newer_format),
-    ("a service manager is told", service_manager),
-    ("SIGINT ends it and loses nothing", clean_end),
-    ("the trace has priorities", priorities),
-    ("SIGHUP reads the settings again", reread),
-    ("an idle busd is small", idle_memory),
+    ("the socket is created with its final mode", mode_from_the_first),
+    ("a regular file at the socket path is not replaced", no_socket_in_its_place),
+    ("a data directory in a newer format is rejected", newer_format),
+    ("the service manager is notified", service_manager),
+    ("SIGINT shuts down without losing records", clean_end),
+    ("log lines have priorities", priorities),
+    ("SIGHUP reloads the settings", reread),
+    ("an idle busd uses little memory", idle_memory),
     ("a thousand topics", thousand_topics),
-    ("silent clients", hangs_up_on_nobody),
+    ("idle connections", hangs_up_on_nobody),
 ):
     with harness.Bus() as one_bus:
         tap.run(name, function, one_bus)

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F12: address space, threads and descriptors run out, in a client or in busd.
+"""Fault F12: a client or busd runs out of address space, threads or file descriptors.
 
-New work is refused in words that help, work that goes on goes on, and it all works again when there
-is room. Limits on connections and mappings are in limits.py.
-"""
+New work is rejected with a helpful message, running work continues, and everything recovers once
+resources are available. See limits.py for the limits on connections and mappings."""
 
 import os
 import resource
@@ -17,12 +16,12 @@ TOPICS = 60
 
 
 def limit(what, count):
-    """preexec_fn of a child with a limit that it cannot raise."""
+    """Returns a preexec_fn that sets a hard resource limit."""
     return lambda: resource.setrlimit(what, (count, count))
 
 
 def address_space():
-    """A client that may not map a segment is told so, and busd and the others do not notice."""
+    """A client that cannot map a segment gets an error. busd and other clients are unaffected."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -39,7 +38,7 @@ def address_space():
 
 
 def threads_of_a_client():
-    """A client without threads fails in words, not in silence; root has no such limit."""
+    """A client that cannot create a thread reports an error. The limit does not apply to root."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -59,7 +58,7 @@ def threads_of_a_client():
 
 
 def descriptors_of_busd():
-    """More partitions than busd has descriptors for: some are refused, and served later."""
+    """If busd runs out of descriptors, it rejects some partitions and serves them later."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(preexec=limit(resource.RLIMIT_NOFILE, 128))
         bus.busctl("topic", "create", "kept", "-p", "1")
@@ -76,13 +75,13 @@ def descriptors_of_busd():
             crowd.append(worker)
             harness.until(
                 lambda: worker.count("ack") >= 8 or worker.count("fail") or not worker.alive(),
-                "the worker to say how it goes",
+                "the worker to succeed or fail",
             )
             if worker.count("fail") or not worker.alive():
                 refused.append(worker)
                 if len(refused) >= 3:
                     break
-        assert refused, "there was no limit"
+        assert refused, "the limit was never reached"
         for worker in refused:
             text = worker.out()
             assert "ulimit -n" in text or "open files" in text or "busd" in text, worker.tail()
@@ -93,7 +92,7 @@ def descriptors_of_busd():
         harness.until(
             lambda: bus.busctl("topic", "create", "late", check=False).returncode == 0
             or "exists" in bus.busctl("topic", "create", "late", check=False).stderr,
-            "busd to take new work",
+            "busd to accept new work",
             detail=bus.busd.tail,
         )
         late = bus.worker("produce", "late", 5, 20)
@@ -105,7 +104,7 @@ def descriptors_of_busd():
 
 
 def connections_of_a_user():
-    """A user has used up its share: it is told, and others come in."""
+    """A user at the connection limit gets an error, while other users can still connect."""
     with harness.Bus(settings={**SETTINGS, "max.connections.per.user": 4}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -124,15 +123,15 @@ def connections_of_a_user():
         assert [worker.alive() for worker in crowd] == [True] * 4
         for worker in crowd:
             assert worker.stop() == 0, worker.tail()
-        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "room again")
+        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "a free connection slot")
         assert bus.stop() == 0, bus.busd.tail()
 
 
 if os.environ.get("SANITIZED") == "yes":
-    tap.skip("no address space in a client", "a sanitizer takes terabytes of it")
+    tap.skip("a client runs out of address space", "a sanitizer reserves terabytes of address space")
 else:
-    tap.run("no address space in a client", address_space)
-tap.run("no threads in a client", threads_of_a_client)
-tap.run("no descriptors in busd for more partitions", descriptors_of_busd)
-tap.run("no connections for one user", connections_of_a_user)
+    tap.run("a client runs out of address space", address_space)
+tap.run("a client cannot create threads", threads_of_a_client)
+tap.run("busd runs out of descriptors for partitions", descriptors_of_busd)
+tap.run("a user runs out of connections", connections_of_a_user)
 tap.done()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What `make install` installs, used by programs of somebody else, renamed, and uninstalled."""
+"""Tests `make install`: the installed files, third-party programs that use them, program
+renaming, and `make uninstall`."""
 
 import os
 import re
@@ -12,7 +13,7 @@ import harness
 import tap
 
 if os.environ.get("SANITIZED") == "yes":
-    print("programs of others are built without a sanitizer")
+    print("third-party programs are built without a sanitizer")
     sys.exit(77)
 if not shutil.which("pkg-config"):
     print("pkg-config is missing: apt-get install pkg-config")
@@ -28,7 +29,8 @@ root = folder / "root"
 
 
 def without_tests(path, names):
-    """What a copy of the build folder leaves out; make wants the dependencies of the tests."""
+    """Returns the names to omit from the copy of the build directory. make needs the tests'
+    .deps."""
     below = harness.pathlib.Path(path).relative_to(harness.BUILD).parts
     if not below:
         return [name for name in names if name in ("asan", "tsan", ".git", "autom4te.cache")]
@@ -39,7 +41,8 @@ def without_tests(path, names):
 
 
 def copy():
-    """Copies the build folder: other tests use the real one. It finds its sources as it did."""
+    """Copies the build directory, which other tests are using, and keeps its path to the sources
+    valid."""
     shutil.copytree(harness.BUILD, build, symlinks=True, ignore=without_tests)
     makefile = (build / "Makefile").read_text()
     where = re.search(r"(?m)^srcdir = (.*)$", makefile)[1]
@@ -64,13 +67,13 @@ def run(*arguments, env=None):
 
 
 def make(target):
-    # A jobserver of the make around us is not ours to use.
+    # Do not use the jobserver of the enclosing make.
     env = {name: value for name, value in os.environ.items() if name not in ("MAKEFLAGS", "MFLAGS")}
     run("make", "-C", build, target, f"DESTDIR={root}", env=env)
 
 
 def one(name):
-    """The installed file with this name."""
+    """Returns the installed file with this name."""
     found = [path for path in root.rglob(name) if not path.is_dir()]
     assert len(found) == 1, (name, found)
     return found[0]
@@ -101,9 +104,9 @@ def complete():
 def unit_and_completion():
     unit = one("shmbus.service").read_text()
     assert re.search(r"ExecStart=\S*/sbin/busd\b", unit), unit
-    for when in "Wants", "After":  # the kernel does not load it for a service without capabilities
+    for when in "Wants", "After":  # a service without capabilities cannot autoload the module
         assert re.search(rf"^{when}=.*\bmodprobe@tls\.service", unit, re.M), unit
-    # Without netlink local Kafka clients would all be User:ANONYMOUS.
+    # Without netlink, all local Kafka clients would be User:ANONYMOUS.
     families = re.search(r"^RestrictAddressFamilies=(.*)$", unit, re.M)[1].split()
     assert sorted(families) == ["AF_INET", "AF_INET6", "AF_NETLINK", "AF_UNIX"], families
     completion = root.rglob("completions/busctl")
@@ -137,7 +140,7 @@ def outside(compiler, standard, language):
 def in_cxx():
     compiler = next(filter(shutil.which, ("c++", "g++", "clang++")), None)
     if not compiler:
-        raise tap.Skip("no compiler for C++")
+        raise tap.Skip("no C++ compiler")
     outside([compiler], "c++11", "c++")
 
 
@@ -147,7 +150,7 @@ def uninstalled():
 
 
 def renamed():
-    """As configure --program-transform-name makes it: the name is in the Makefile alone."""
+    """Emulates configure --program-transform-name, which affects only the Makefile."""
     makefile = build / "Makefile"
     doubled = RENAME.replace("$", "$$")
     text, count = re.subn(
@@ -174,14 +177,14 @@ def renamed():
 
 try:
     copy()
-    tap.run("install: programs, library, headers and pages", complete)
-    tap.run("install: unit and completion", unit_and_completion)
-    tap.run("libbus.so exports its own names alone", exported)
-    tap.run("a program in C uses the installed libbus", outside, os.environ["CC"].split(), "c11", "c")
-    tap.run("a program in C++ uses the installed libbus", in_cxx)
-    tap.run("uninstall leaves nothing", uninstalled)
-    tap.run("the tool has another name, everywhere", renamed)
-    tap.run("uninstall leaves nothing of the other name", uninstalled)
+    tap.run("install: programs, library, headers and manual pages", complete)
+    tap.run("install: systemd unit and bash completion", unit_and_completion)
+    tap.run("libbus.so exports only bus_ symbols", exported)
+    tap.run("a C program uses the installed libbus", outside, os.environ["CC"].split(), "c11", "c")
+    tap.run("a C++ program uses the installed libbus", in_cxx)
+    tap.run("uninstall removes everything", uninstalled)
+    tap.run("a renamed busctl uses its new name everywhere", renamed)
+    tap.run("uninstall removes the renamed files", uninstalled)
 finally:
     shutil.rmtree(folder, ignore_errors=True)
 tap.done()

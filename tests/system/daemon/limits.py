@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F12 and other limits: descriptors, mappings, connections, permissions, a tired user.
+"""Fault F12 and other limits: descriptors, mappings, connections, permissions and interruption.
 
-What is new is refused in words that help, what works goes on, and everything recovers. Mistakes in
-what is asked for are in bad_input.py."""
+New work is rejected with a helpful message, running work continues, and everything recovers. See
+bad_input.py for invalid requests."""
 
 import os
 import resource
@@ -18,14 +18,14 @@ KEPT = "one\ntwo\nthree\n"
 
 
 def fails(done, code, *words):
-    """The exit code, and an error text with all the words; nothing of a crash."""
+    """Asserts the exit code and a regular error message, not a crash, that contains all `words`."""
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (code, missing, done)
     assert done.stderr.startswith("busctl") or done.stderr.startswith("busd"), done
 
 
 def started(**settings):
-    """A bus with a topic that holds what must not get lost."""
+    """Starts a bus with a topic whose records must survive the test."""
     bus = harness.Bus(settings={**harness.SMALL, **settings})
     bus.start()
     bus.busctl("topic", "create", "kept", "-p", "2")
@@ -34,13 +34,13 @@ def started(**settings):
 
 
 def unharmed(bus, pid):
-    """The same busd, and nothing is missing."""
+    """Asserts that the same busd still runs and has lost no records."""
     assert bus.busd.alive() and bus.busd.pid == pid, bus.busd.tail()
     assert bus.busctl("consume", "-e", "kept").stdout == KEPT
 
 
 def shared(function):
-    """A case on a bus of its own that must come out of it unharmed."""
+    """Runs a case on its own bus, which must be healthy afterwards."""
 
     def case():
         with started() as bus:
@@ -54,9 +54,9 @@ def shared(function):
 
 @shared
 def not_allowed(bus):
-    """Who may do what is decided per topic by the user that the kernel names."""
+    """Access is checked per topic, for the user that the kernel reports."""
     if os.geteuid() != 0:
-        raise tap.Skip("only root can be two users")
+        raise tap.Skip("switching users requires root")
     bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
     os.chmod(bus.folder, 0o755)
     stranger = [bus.program("busctl"), "--socket", bus.socket]
@@ -64,7 +64,7 @@ def not_allowed(bus):
         done = bus.run(*stranger, *command, stdin="x\n", preexec=harness.drop_root)
         fails(done, 1, "closed")
         assert "access." in done.stderr or "permission" in done.stderr, done
-    # In an open topic the stranger's records go through busd, and it sees no difference.
+    # In an open topic, the other user's records transparently go via the broker.
     done = bus.run(*stranger, "produce", "-p", "1", "kept", stdin="mediated\n", preexec=harness.drop_root)
     assert done.returncode == 0, done
     assert bus.busctl("consume", "-p", "1", "-e", "kept").stdout == "mediated\n"
@@ -107,7 +107,8 @@ def few_descriptors_of_a_client():
 
 
 def few_descriptors_of_busd():
-    """Used-up descriptors: new work is refused, what is attached works, and it recovers."""
+    """Without free descriptors, busd rejects new work, keeps serving attached clients, and
+    recovers."""
     with harness.Bus(settings=harness.SMALL) as bus:
         bus.start(preexec=limit_files(64))
         bus.busctl("topic", "create", "kept", "-p", "2")
@@ -128,14 +129,14 @@ def few_descriptors_of_busd():
         assert bus.busd.alive(), bus.busd.tail()
         for one in idle:
             one.close()
-        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "busd to answer again")
+        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "busd to respond again")
         assert producer.stop() == 0, producer.tail()
         assert bus.busctl("consume", "-p", "0", "-e", "kept").stdout == KEPT
         assert bus.stop() == 0, bus.busd.tail()
 
 
 def mappings():
-    """A client that may map no more tells so."""
+    """A client that cannot create more mappings reports the relevant limits."""
     with started() as bus:
         fault = "before:mmap@/topics/:1+:ENOMEM"
         done = bus.busctl("consume", "-e", "kept", check=False, env=bus.environment(fault=fault))
@@ -144,7 +145,7 @@ def mappings():
 
 
 def attached_partitions():
-    """One connection may have so many partitions, and is told which setting says so."""
+    """A connection can attach a limited number of partitions, and the error names the setting."""
     with started(**{"client.max.attached": 2}) as bus:
         bus.busctl("topic", "create", "wide", "-p", "3")
         done = bus.busctl("consume", "-e", "wide", check=False)
@@ -153,7 +154,7 @@ def attached_partitions():
 
 
 def large_requests():
-    """What busd would not take is not sent, and what can be sent in smaller batches is."""
+    """A record above busd's request limit is not sent. Smaller records are split across batches."""
     with started(**{"socket.request.max.bytes": 65536}) as bus:
         bus.busctl("topic", "create", "large")
         large = "x" * 100000 + "\n"
@@ -172,7 +173,8 @@ def large_requests():
 
 
 def lowered_requests():
-    """A producer hears of a limit that is lower since busd was restarted, not only that it is cut off."""
+    """If busd restarts with a lower limit, the producer reports the limit, not just a
+    disconnect."""
     with started() as bus:
         bus.busctl("topic", "create", "lowered")
         path = bus.folder / "pipe"
@@ -202,12 +204,12 @@ def too_many_connections():
         fails(done, 1, str(bus.socket))
         for one in idle:
             one.close()
-        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "room for a client")
+        harness.until(lambda: bus.busctl("status", check=False).returncode == 0, "a free connection slot")
         unharmed(bus, bus.busd.pid)
 
 
 def busctl_is_interrupted():
-    """^C in the middle of a long produce: what was sent is there."""
+    """After SIGINT during a long produce, the records already sent are in the log."""
     with started() as bus:
         bus.busctl("topic", "create", "cut")
         path = bus.folder / "endless"
@@ -225,13 +227,13 @@ def busctl_is_interrupted():
 
 for name, function in (
     ("a topic without permission", not_allowed),
-    ("no key in a compacted topic", compacted_without_key),
-    ("no descriptors left in a client", few_descriptors_of_a_client),
-    ("no descriptors left in busd", few_descriptors_of_busd),
-    ("no mappings left in a client", mappings),
-    ("more partitions than one may attach", attached_partitions),
-    ("larger requests than busd takes", large_requests),
-    ("requests that were not too large before", lowered_requests),
+    ("a record without a key in a compacted topic", compacted_without_key),
+    ("a client runs out of descriptors", few_descriptors_of_a_client),
+    ("busd runs out of descriptors", few_descriptors_of_busd),
+    ("a client runs out of mappings", mappings),
+    ("too many attached partitions", attached_partitions),
+    ("requests above busd's size limit", large_requests),
+    ("the request size limit is lowered by a restart", lowered_requests),
     ("too many connections", too_many_connections),
     ("busctl is interrupted", busctl_is_interrupted),
 ):

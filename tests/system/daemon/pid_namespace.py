@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A writer in another PID namespace: its thread ids may be those of somebody else here, and the
-append lock tells threads apart by nothing else. So it writes through busd, and reads in place."""
+"""A producer in another PID namespace writes via the broker, but still reads directly.
+
+The append lock identifies its owner only by thread id, and thread ids are not unique across
+namespaces."""
 
 import pathlib
 import subprocess
@@ -13,22 +15,22 @@ ELSEWHERE = ["unshare", "--pid", "--fork", "--kill-child"]
 
 
 def why_not():
-    """Why there is no other namespace to be had, or None."""
+    """Returns the reason why a PID namespace cannot be created, or None."""
     try:
         can = subprocess.run(ELSEWHERE + ["true"], check=False, capture_output=True, text=True)
     except FileNotFoundError:
-        return "no unshare"
+        return "unshare is not installed"
     return None if can.returncode == 0 else can.stderr.strip()
 
 
 def maps_for_writing(pid):
-    """Whether the process has a segment mapped so that it may write to it."""
+    """Returns true if the process has a writable mapping of a segment."""
     maps = pathlib.Path(f"/proc/{pid}/maps").read_text()
     return any(" rw-s " in line and line.endswith(".log") for line in maps.splitlines())
 
 
 def child_of(process):
-    """The process that unshare has started, by its id here."""
+    """Returns the pid, in this namespace, of the process that unshare started."""
     path = pathlib.Path(f"/proc/{process.pid}/task/{process.pid}/children")
     return int(harness.until(path.read_text, "the child").split()[0])
 
@@ -44,7 +46,7 @@ def writer_elsewhere():
         )
         here.told("ack", 20)
         there.told("ack", 20)
-        assert maps_for_writing(here.pid), "the test sees nothing"
+        assert maps_for_writing(here.pid), "the test cannot detect writable mappings"
         pid = child_of(there)
         assert not maps_for_writing(pid)
         assert here.stop() == 0, here.tail()

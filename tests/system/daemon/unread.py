@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client that asks for file descriptors and never takes them out of its socket: busd stops
-serving it at client.max.fds, others are not disturbed, and it is served on once it reads."""
+"""A client requests file descriptors but never reads them from its socket. busd stops serving it
+at client.max.fds, without affecting other clients, and resumes once it reads."""
 
 import os
 import re
@@ -19,7 +19,7 @@ LAYOUT = int(
 
 
 def attach(topic, correlation):
-    """A frame that asks to read partition 0."""
+    """Returns an AttachPartition frame for reading partition 0."""
     name = topic.encode()
     header = struct.pack(">hhih", ATTACH, 0, correlation, 1) + b"x\0"
     body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, READ, LAYOUT) + b"\0"
@@ -35,7 +35,7 @@ class Client:
         self.fds = self.answers = 0
 
     def take(self):
-        """Reads a piece and closes the descriptors that come along."""
+        """Reads once from the socket and closes the descriptors that arrive."""
         data, control, _, _ = self.socket.recvmsg(65536, socket.CMSG_SPACE(64 * 4))
         for level, kind, payload in control:
             assert (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS)
@@ -63,7 +63,7 @@ def unread():
         bus.busctl("topic", "create", "t", "-p", "1")
         client = Client(bus)
         client.socket.sendall(b"".join(attach("t", number) for number in range(REQUESTS)))
-        # Two turns of the loop later everything is in the socket that ever will be.
+        # After two more event loop iterations, busd has sent all that it is going to send.
         for _ in range(2):
             bus.busctl("topic", "list")
         other = bus.worker("produce", "t", 1, 100)
@@ -80,5 +80,5 @@ def unread():
         assert bus.stop() == 0, bus.busd.tail()
 
 
-tap.run("descriptors that nobody takes are bounded", unread)
+tap.run("unread descriptors are limited", unread)
 tap.done()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F11: the wall clock jumps by a day, forth and back. Nothing expires early, nothing
+"""Fault F11: the wall clock jumps forward and back by a day. Nothing expires early, and no group
 rebalances."""
 
 import re
@@ -23,7 +23,7 @@ def start_offset(bus):
 
 
 def set_clock(path, days):
-    """The wall clock of a busd under the shim is so many days ahead."""
+    """Sets the wall clock of a busd that runs under the shim `days` days ahead."""
     if not path.exists():
         path.write_bytes(bytes(8))
     with open(path, "r+b") as file:
@@ -44,24 +44,24 @@ def nothing_expires():
             told = len(re.findall("wall clock has jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > told, "the jump is seen"
+                lambda p: len(re.findall("wall clock has jumped", p.err())) > told, "the jump to be detected"
             )
-        # A whole look at the partition with the new time.
+        # Wait for a complete retention check at the new time.
         bus.busctl("topic", "create", "u", "-c", "retention.bytes=0")
         bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
-        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 0, "retention has looked")
+        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 0, "a retention check")
         assert start_offset(bus) == 0, bus.busd.tail()
         segments = sorted(path.name for path in bus.partition_folder("open").glob("0*.log"))
-        assert segments == [f"{0:020d}.log"], "a segment was closed early"
-        # A restart remembers the jump.
+        assert segments == [f"{0:020d}.log"], "a segment was rolled early"
+        # The jump is remembered across a restart.
         assert bus.stop() == 0
         bus.start(env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}))
         bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
-        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 1, "retention has looked")
+        harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 1, "a retention check")
         assert start_offset(bus) == 0, bus.busd.tail()
-        # What is really too old goes.
+        # Records that really are too old are still deleted.
         bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
-        harness.until(lambda: start_offset(bus) > 0, "the start moves")
+        harness.until(lambda: start_offset(bus) > 0, "the log start to advance")
 
 
 def told(members, *words):
@@ -82,7 +82,7 @@ def nothing_rebalances():
         env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
         bus.start(env=env)
         bus.busctl("topic", "create", "t", "-p", "4")
-        # Nobody is in this group: by the jumping clock its offset would be a day old.
+        # This group has no members. By the jumping clock, its offset would be a day old.
         bus.busctl("topic", "create", "old")
         bus.busctl("produce", "old", stdin="a\nb\nc\n")
         bus.busctl("group", "reset", "idle", "old", "--to", "end")
@@ -94,7 +94,7 @@ def nothing_rebalances():
             )
             for number in range(2)
         ]
-        harness.until(lambda: len(told(members, "assigned")) >= 4, "sharing out")
+        harness.until(lambda: len(told(members, "assigned")) >= 4, "the assignment")
         producer = bus.worker("produce", "t", 7, 0, "worker.pause_us=1000", env=env)
         harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
         before = told(members, "assigned", "revoked", "lost")
@@ -102,10 +102,10 @@ def nothing_rebalances():
             seen = len(re.findall("wall clock has jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen, "the jump is seen"
+                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen, "the jump to be detected"
             )
             counts = [m.count("read") for m in members]
-            # Several heartbeats and commits later they go on as before.
+            # After several heartbeats and commits, the assignment is unchanged.
             harness.until(
                 lambda: all(m.count("read") > n + 300 for m, n in zip(members, counts)), "more records"
             )
@@ -117,6 +117,6 @@ def nothing_rebalances():
             assert member.stop() == 0, member.tail()
 
 
-tap.run("a wall clock that jumps: nothing expires", nothing_expires)
-tap.run("a wall clock that jumps: nothing rebalances", nothing_rebalances)
+tap.run("nothing expires when the wall clock jumps", nothing_expires)
+tap.run("no group rebalances when the wall clock jumps", nothing_rebalances)
 tap.done()

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A compaction that ends at each of its steps: by a crash, and by a loss of power.
+"""Interrupts a compaction at each of its steps, by a crash and by a power loss.
 
-The fault shim kills or stops busd before the n-th call that changes something in the partition's
-folder, for n = 1, 2, 3, … until a compaction ends without reaching the n-th. Whatever the step, the
-log that is started afterwards has each record that must be left at its offset, and no half-done
-file; and the last compaction of each series goes through on what all those before left.
-"""
+The fault shim kills or stops busd before the n-th call that modifies the partition's directory,
+for n = 1, 2, 3, … until a compaction completes in fewer calls. After each restart, the log must
+have every surviving record at its offset, and no temporary files. The last compaction of each
+series must succeed on the state that the earlier ones left."""
 
 import re
 
@@ -14,7 +13,7 @@ import tap
 from disk import Disk
 from workload import Feed, check, send
 
-# Whose paths count. After a crash busd flushes the indices of all segments, a compaction or not.
+# The path filter for each call. After a crash, busd flushes all indexes even without a compaction.
 CALLS = {"fsync": "t-0", "fdatasync": ".clean", "rename": "t-0", "unlink": "t-0"}
 POINTS_MAX = 40
 SETTINGS = {
@@ -22,7 +21,7 @@ SETTINGS = {
     "flush.interval.ms": 50,
     "log.cleaner.backoff.ms": 20,
 }
-# Some lose all that was not flushed, some nothing, most a part: see powerloss.py.
+# Some seeds lose all unflushed data, one loses none, and most lose a part; see powerloss.py.
 LOSSES = (0, 2, 3, 4, 6, 7, 1)
 
 
@@ -31,7 +30,8 @@ def compactions(bus):
 
 
 def compact(bus):
-    """Asks for a compaction; returns when it has ended, or busd has."""
+    """Requests a compaction and waits. Returns true if it completed, false if busd died or
+    stopped."""
     before = compactions(bus)
     busctl = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket]
     asking = bus.spawn(busctl + ["topic", "compact", "t"], "busctl", env=bus.environment())
@@ -43,7 +43,7 @@ def compact(bus):
         with open(state, encoding="ascii") as stat:
             return stat.read().rsplit(")", 1)[1].split()[0] == "T"
 
-    harness.until(over, "death or success", detail=bus.busd.tail)
+    harness.until(over, "the compaction to complete or busd to die", detail=bus.busd.tail)
     asking.kill()
     return compactions(bus) > before
 
@@ -63,7 +63,7 @@ def create(bus):
 
 
 def killed_at(call, reboot):
-    """Crashes at each step of this kind; how many."""
+    """Crashes busd at each occurrence of `call`. Returns the number of crashes."""
     feed, strikes = Feed(), 0
     with harness.Bus(settings=SETTINGS) as bus:
         when = bus.folder / "now"
@@ -90,9 +90,9 @@ def killed_at(call, reboot):
 
 
 def killed():
-    """A rig that never strikes would pass everything."""
+    """Also checks that faults were injected, since the test would otherwise pass trivially."""
     strikes = {call: killed_at(call, i % 2 == 0) for i, call in enumerate(list(CALLS)[1:])}
-    print(f"# deaths: {strikes}", flush=True)
+    print(f"# crashes: {injected}", flush=True)
     assert all(strikes[call] >= 1 for call in strikes), strikes
 
 
@@ -106,7 +106,7 @@ def power_lost_at(call):
         assert bus.stop() == 0
         for n in range(1, POINTS_MAX):
             disk.start(f"before:{call}@{CALLS[call]}:{n}:stop", when)
-            # Through busd, which sees to it that all of it is flushed under the shim.
+            # Produce via the broker, so that all flushes happen under the shim.
             send(bus, feed, 4000, "-X", "direct=never", "-X", "acks=all")
             when.touch()
             ended = compact(bus)
@@ -126,12 +126,12 @@ def power_lost_at(call):
 
 def power_lost():
     strikes = {call: power_lost_at(call) for call in CALLS}
-    print(f"# cuts: {strikes}", flush=True)
+    print(f"# power losses: {injected}", flush=True)
     assert all(strikes[call] >= 1 for call in ("fsync", "rename", "unlink")), strikes
 
 
 if not harness.SHIM.exists():
     raise SystemExit(f"{harness.SHIM} is missing: make check builds it")
-tap.run("busd dies at each step of a compaction", killed)
-tap.run("the power goes at each step of a compaction", power_lost)
+tap.run("busd is killed at each step of a compaction", killed)
+tap.run("power is lost at each step of a compaction", power_lost)
 tap.done()

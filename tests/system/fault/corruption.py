@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F9: bits flip, files are cut, zeroed, or of another version: every kind of file.
+"""Fault F9: every kind of file has bits flipped, is truncated or zeroed, or has another version.
 
-Damage is told with its place, only what is damaged is withheld, what is derived is made anew, and
-nothing healthy is deleted.
-"""
+Corruption is reported with its location, only corrupt records are withheld, derived files are
+rebuilt, and no intact data is deleted."""
 
 import os
 import random
@@ -21,11 +20,11 @@ RECORDS = 4000
 SETTINGS = {**harness.SMALL, "flush.interval.ms": 50}
 
 
-# ---- a log to be damaged ------------------------------------------------------------------------
+# ---- the log to corrupt -------------------------------------------------------------------------
 
 
 class Template:
-    """A data folder with a few segments, made once; the cases damage copies of it."""
+    """A data directory with a few segments. It is created once, and each case corrupts a copy."""
 
     def __init__(self):
         self.bus = harness.Bus(settings=SETTINGS)
@@ -48,7 +47,7 @@ class Template:
         return [path.name for path in self.bus.partition_folder("t").glob("spare-*")]
 
     def copy(self):
-        """A bus on a copy of the folder; not started."""
+        """Returns a bus, not yet started, on a copy of the directory."""
         bus = harness.Bus(settings=SETTINGS)
         shutil.copytree(self.bus.data, bus.data)
         return bus
@@ -58,12 +57,12 @@ class Template:
 
 
 def logs(bus):
-    """The segment files of t-0, the last one is the active one."""
+    """Returns the segment files of t-0. The last one is the active segment."""
     return sorted(bus.partition_folder("t").glob("0*.log"))
 
 
 def batches(path):
-    """(position, size, first offset, next offset) of each batch of a segment file."""
+    """Returns (position, size, first offset, next offset) for each batch of a segment file."""
     data = path.read_bytes()
     found, at = [], 0
     while at + 61 <= len(data):
@@ -91,7 +90,8 @@ def flip(path, position, bit):
 
 
 def read_around(bus, expected, *settings):
-    """Reads all there is, over the damage; the values by offset, and the errors."""
+    """Reads the whole log, skipping corrupt batches. Returns the values by offset, and the
+    errors."""
     worker = bus.worker(
         "consume",
         "t",
@@ -116,7 +116,8 @@ def read_around(bus, expected, *settings):
 
 
 def expect_values(bus, template, withheld, *settings):
-    """What is not withheld is there with its value, and nothing else; gives the errors."""
+    """Asserts that exactly the records not in `withheld` are readable and intact. Returns the
+    errors."""
     expected = {o: v for o, v in template.values.items() if o not in withheld}
     values, errors = read_around(bus, expected, *settings)
     wrong = {o: v for o, v in values.items() if template.values.get(o) != v}
@@ -127,7 +128,7 @@ def expect_values(bus, template, withheld, *settings):
 
 
 def goes_on(bus, number=7, count=20):
-    """An honest producer appends, and what it appends can be read."""
+    """Asserts that a producer can append records and a consumer can read them."""
     writer = bus.worker("produce", "t", number, count)
     assert writer.wait() == 0 and writer.count("ack") == count, writer.tail()
     first = int(next(line for line in writer.lines() if line.startswith("ack")).split()[4])
@@ -142,7 +143,7 @@ def goes_on(bus, number=7, count=20):
 
 
 def overlapping(path, position, size):
-    """Offsets of the batches that have a byte in the range."""
+    """Returns the offsets of the batches that overlap the byte range."""
     hurt = set()
     for at, length, first, behind in batches(path):
         if at < position + size and at + length > position:
@@ -150,12 +151,12 @@ def overlapping(path, position, size):
     return hurt
 
 
-# name → (bytes from the start of a batch, bit)
+# name → (byte position in the batch, bit)
 FLIPS = {
-    "the base offset, by much": (6, 3),
-    "the base offset, by little": (7, 2),
-    "the length, by much": (8, 5),
-    "the length, by little": (11, 1),
+    "the base offset (high bit)": (6, 3),
+    "the base offset (low bit)": (7, 2),
+    "the length (high bit)": (8, 5),
+    "the length (low bit)": (11, 1),
     "the magic": (16, 0),
     "the checksum": (18, 4),
     "the attributes": (22, 0),
@@ -167,7 +168,7 @@ FLIPS = {
 
 
 def verify_tells(bus, path, position):
-    """busctl log verify names the file and the place, and fails."""
+    """Asserts that `busctl log verify` fails and names the file and the position."""
     done = bus.busctl("log", "verify", path, check=False)
     text = done.stdout + done.stderr
     assert done.returncode == 1, done
@@ -194,7 +195,7 @@ def flipped(template, segment, field):
 
 
 def busctl_tells(template):
-    """Whoever reads with busctl gets what is before the damage, its place, and what to do about it."""
+    """busctl prints the records before the corrupt batch, then its location and a hint."""
     with template.copy() as bus:
         path = logs(bus)[0]
         at, _, first, behind = batches(path)[20]
@@ -211,7 +212,7 @@ def busctl_tells(template):
 
 
 def several_flips(template):
-    """Many places at once, in every segment."""
+    """Corrupts several batches in every segment."""
     rng = random.Random(SEED)
     with template.copy() as bus:
         hurt = set()
@@ -226,7 +227,7 @@ def several_flips(template):
 
 
 def zeroed(template, segment, where):
-    """A range of zeros: in the middle, or the tail."""
+    """Zeroes a range in the middle or at the end of a segment."""
     with template.copy() as bus:
         path = logs(bus)[segment]
         end = sum(batches(path)[-1][:2])
@@ -236,16 +237,16 @@ def zeroed(template, segment, where):
         patch(path, position, bytes(size))
         bus.start()
         errors = expect_values(bus, template, hurt)
-        # Behind the end of the log nothing is read, so that nobody meets the missing tail there.
+        # Consumers stop at the log end, so they never notice a missing tail of the active segment.
         assert errors or (where == "tail" and segment == -1), errors
         first = goes_on(bus)
-        assert first >= RECORDS, f"offset {first} was given twice"
+        assert first >= RECORDS, f"offset {first} was assigned twice"
         if segment == -1 and where == "tail":
             bus.busd.line(r"t-0: .*(offsets \d+ to \d+ .*missing|damaged on disk at position)")
 
 
 def cut(template, segment, share):
-    """A file that was truncated."""
+    """Truncates a segment file."""
     with template.copy() as bus:
         path = logs(bus)[segment]
         end = sum(batches(path)[-1][:2])
@@ -255,11 +256,11 @@ def cut(template, segment, share):
         bus.start()
         expect_values(bus, template, hurt)
         first = goes_on(bus)
-        assert first >= RECORDS, f"offset {first} was given twice"
+        assert first >= RECORDS, f"offset {first} was assigned twice"
 
 
 def lost_segment(template):
-    """A segment file is gone altogether: the others are served."""
+    """If a segment file is missing, the other segments are still served."""
     with template.copy() as bus:
         path = logs(bus)[1]
         hurt = overlapping(path, 0, path.stat().st_size)
@@ -270,7 +271,8 @@ def lost_segment(template):
 
 
 def damage_behind_checkpoint(template):
-    """What was not looked at before a crash is cut at the damage, and what is cut is kept aside."""
+    """Recovery truncates the unchecked tail at the corrupt batch and quarantines the removed
+    data."""
     with template.copy() as bus:
         bus.start()
         keeper_stopped = bus.worker("produce", "t", 5, 200, "worker.size=1000")
@@ -289,7 +291,7 @@ def damage_behind_checkpoint(template):
         assert kept, [p.name for p in bus.partition_folder("t").iterdir()]
 
 
-# ---- what is derived ----------------------------------------------------------------------------
+# ---- derived files ------------------------------------------------------------------------------
 
 
 def hurt_index(path, how, rng):
@@ -333,12 +335,13 @@ def indexes(template, suffix, how):
         goes_on(bus)
         if how == "garbage":
             bus.busd.line(r"t-0/.*\.index.* written again")
-        # Closed segments get their indexes back, byte for byte; what a flip leaves plausible stays.
+        # The indexes of closed segments are rebuilt byte for byte, unless a flip left them
+        # plausible.
         for name in sorted(whole)[:-1] if how != "flips" else ():
             path = bus.partition_folder("t") / name
             harness.until(
                 lambda: path.exists() and path.read_bytes() == whole[name],
-                f"{name} to be as before",
+                f"{name} to be rebuilt",
                 detail=bus.busd.tail,
             )
 
@@ -353,7 +356,7 @@ def epochs(template):
 
 
 def spares(template):
-    """A spare with anything in it is no part of the log."""
+    """A spare segment is never part of the log, whatever it contains."""
     rng = random.Random(SEED)
     for content in (b"", rng.randbytes(100000), bytes(100000)):
         with template.copy() as bus:
@@ -396,7 +399,8 @@ def hurt_page(path, how, rng):
 
 
 def pages(suffix, how, crash):
-    """Damage while busd is away; then everything is there, in a new generation if need be."""
+    """Corrupts a page while busd is down. No record is lost, though a new shm generation may
+    start."""
     rng = random.Random(f"{SEED} {suffix} {how}")
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -414,14 +418,15 @@ def pages(suffix, how, crash):
         late = bus.read_all("t")
         wrong = history.judge([writer], [x for x in late if not re.match(r"read \d+ \d+ 7 ", x)])
         assert not wrong, wrong[:10]
-        # A bell is made whole where it hangs.
+        # A doorbell page is repaired in place.
         if how != "flips" and suffix == ".ctl":
             bus.busd.line("t-0.*generation")
             assert bus.generations() != before, before
 
 
 def pages_live(how):
-    """Damage while busd and both ends run: they find each other in a new generation."""
+    """Corrupts the control page while it is in use. Both clients continue in a new shm
+    generation."""
     rng = random.Random(f"{SEED} live {how}")
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -437,7 +442,7 @@ def pages_live(how):
         else:
             fresh[:] = rng.randbytes(len(fresh))
         patch(path, 0, bytes(fresh))
-        harness.until(lambda: bus.generations() not in ([], before), "a new generation")
+        harness.until(lambda: bus.generations() not in ([], before), "a new shm generation")
         writer.told("ack", 100)
         reader.told("read", 100)
         assert writer.stop() == 0 and reader.stop() == 0, writer.tail() + reader.tail()
@@ -446,8 +451,8 @@ def pages_live(how):
 
 
 def page_lost_in_append(repaired):
-    """The batch is written and not published when the page is lost: the repair finds it in the file,
-    before its writer goes on or while he asks."""
+    """The control page is lost while a batch is written but not yet published. The repair finds
+    the batch in the file, either before the producer resumes or when the producer asks for it."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -457,18 +462,18 @@ def page_lost_in_append(repaired):
         before = bus.generations()
         patch(page_of(bus, ".ctl"), 0, bytes(4096))
         if repaired:
-            harness.until(lambda: bus.generations() not in ([], before), "a new generation")
+            harness.until(lambda: bus.generations() not in ([], before), "a new shm generation")
         writer.signal(signal.SIGCONT)
         assert writer.wait() == 0 and writer.count("ack") == 100, writer.tail()
         wrong = history.judge([writer], bus.read_all("t"))
         assert not wrong, wrong[:10]
 
 
-# ---- what busd starts from ----------------------------------------------------------------------
+# ---- files needed at startup --------------------------------------------------------------------
 
 
 def refuses(bus, *words):
-    """busd does not start: exit 1, and the text has all words."""
+    """Asserts that busd exits with 1 and an error that contains all `words`. Returns the error."""
     done = bus.run(*bus.command(), seconds=30)
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == 1 and not missing, (missing, done)
@@ -491,7 +496,7 @@ def formats(template):
         for content, words in cases:
             path.write_bytes(content)
             told = refuses(bus, str(bus.data), *words)
-            assert path.read_bytes() == content, "a refusal must not change anything"
+            assert path.read_bytes() == content, "a failed startup must not change the file"
         restore_as_told(bus, told)
         bus.start()
         expect_values(bus, template, set())
@@ -503,14 +508,14 @@ def formats(template):
 
 
 def restore_as_told(bus, text):
-    """Does what the refusal says: moves the file away."""
+    """Runs the command from the error message that moves the corrupt file away."""
     remedy = re.search(r"cd \S+ && mv \S+ \S+?\.damaged", text)
     assert remedy, text
     bus.run("sh", "-ec", remedy[0])
 
 
 def whole(bus, template):
-    """All topics with their settings and records are there."""
+    """Asserts that all topics exist with their settings and records."""
     names = {topic["topic"] for topic in bus.json("topic", "list")}
     assert {"t", "second"} <= names, names
     second = bus.busctl("topic", "describe", "second").stdout
@@ -519,7 +524,8 @@ def whole(bus, template):
 
 
 def lmdb(template, how):
-    """busd refuses to start from damaged metadata, and what it proposes brings everything back."""
+    """busd does not start with corrupt metadata, and the command it suggests restores
+    everything."""
     rng = random.Random(f"{SEED} {how}")
     with template.copy() as bus:
         path = bus.data / "meta/data.mdb"
@@ -530,7 +536,7 @@ def lmdb(template, how):
             data[:] = rng.randbytes(len(data))
         elif how == "cut":
             del data[4096 * 3 :]
-        elif how == "cut in the first page":
+        elif how == "truncated in the first page":
             del data[100:]
         elif how == "no magic":
             data[16:20] = data[4112:4116] = bytes(4)
@@ -541,7 +547,7 @@ def lmdb(template, how):
             data[8192:12288], data[12288:16384] = data[12288:16384], data[8192:12288]
         path.write_bytes(data)
         text = refuses(bus, "data.mdb", "damaged", "backup")
-        assert path.read_bytes() == bytes(data), "a refusal must not change anything"
+        assert path.read_bytes() == bytes(data), "a failed startup must not change the file"
         restore_as_told(bus, text)
         bus.start()
         bus.busd.line("made again from")
@@ -550,20 +556,21 @@ def lmdb(template, how):
 
 
 def begin_as_told(bus, text):
-    """Does what the refusal says when nothing is left of the metadata: puts the logs aside."""
+    """Runs the command that busd suggests when all metadata is lost. It moves the logs aside."""
     remedy = re.search(r"(cd \S+ && mkdir \w+ && mv .*?), and start busd again", text)
     assert remedy and "data.mdb.damaged" not in text, text
     bus.run("sh", "-ec", remedy[1])
 
 
 def lmdb_alone(template, rest):
-    """Without a good backup busd never begins anew beside the logs: no topic is gone without a word,
-    an older copy of the metadata brings all back, and the remedy without one keeps the records."""
+    """Without a valid backup, busd never starts with empty metadata next to existing logs, so no
+    topic disappears silently. An older copy of the metadata restores everything, and the
+    suggested command preserves the records if there is no copy."""
     with template.copy() as bus:
         meta = bus.data / "meta"
         shutil.copytree(meta, bus.folder / "copy")
         (meta / "data.mdb").write_bytes(random.Random(SEED).randbytes(65536))
-        if rest == "a damaged backup":
+        if rest == "a corrupt backup":
             flip(meta / "backup", 100, 1)
         else:
             (meta / "backup").unlink()
@@ -594,7 +601,8 @@ def lmdb_version(template):
 
 
 def lmdb_flips(template):
-    """A bit anywhere: either nothing depends on it, or busd refuses; it never dies of it."""
+    """A flipped bit anywhere is either harmless or makes busd exit with an error. It never
+    crashes."""
     rng = random.Random(SEED)
     refusals = 0
     with template.copy() as bus:
@@ -602,7 +610,7 @@ def lmdb_flips(template):
         good = path.read_bytes()
         for i in range(40):
             data = bytearray(good)
-            # Half of them where LMDB keeps what leads to all the rest.
+            # Half of the flips hit LMDB's meta pages.
             at = rng.randrange(len(data)) if i % 2 else 4096 * rng.randrange(2) + rng.randrange(152)
             data[at] ^= 1 << rng.randrange(8)
             path.write_bytes(data)
@@ -618,12 +626,12 @@ def lmdb_flips(template):
             assert {"t", "second"} <= names, (at, names)
             assert bus.stop() == 0, (at, bus.busd.tail())
             bus.forget_shared_memory()
-        print(f"# {refusals} of 40 flips were refused", flush=True)
+        print(f"# {rejections} of 40 flips were rejected", flush=True)
         assert 0 < refusals < 40, refusals
 
 
 def backups(template):
-    """Without metadata, a damaged backup is refused; with metadata it is written anew."""
+    """A corrupt backup is rejected if the metadata is missing, and rewritten if it is present."""
     rng = random.Random(SEED)
     with template.copy() as bus:
         backup, data = bus.data / "meta/backup", bus.data / "meta/data.mdb"
@@ -640,7 +648,7 @@ def backups(template):
         ):
             backup.write_bytes(content)
             refuses(bus, *words)
-            assert backup.read_bytes() == content, "a refusal must not change anything"
+            assert backup.read_bytes() == content, "a failed startup must not change the file"
             data.unlink(missing_ok=True)
         data.with_suffix(".away").rename(data)
         bus.start()
@@ -658,15 +666,15 @@ def main():
     template = Template()
     for segment, name in ((0, "a closed segment"), (-1, "the active segment")):
         for field in FLIPS:
-            tap.run(f"{name}: a flip in {field}", flipped, template, segment, field)
+            tap.run(f"{name}: a bit flip in {field}", flipped, template, segment, field)
         for where in ("middle", "tail"):
             tap.run(f"{name}: zeros in the {where}", zeroed, template, segment, where)
         for share in (0.4, 0.95):
-            tap.run(f"{name}: cut to {share}", cut, template, segment, share)
-    tap.run("busctl tells of a flip", busctl_tells, template)
-    tap.run("flips everywhere", several_flips, template)
-    tap.run("a segment is gone", lost_segment, template)
-    tap.run("damage behind the checkpoint", damage_behind_checkpoint, template)
+            tap.run(f"{name}: truncated to {fraction}", cut, template, segment, share)
+    tap.run("busctl reports a bit flip", busctl_tells, template)
+    tap.run("bit flips in every segment", several_flips, template)
+    tap.run("a segment is missing", lost_segment, template)
+    tap.run("corruption after the checkpoint", damage_behind_checkpoint, template)
     for suffix in ("index", "timeindex"):
         for how in ("flips", "cut", "zeroed", "garbage", "longer", "empty"):
             tap.run(f"{suffix}: {how}", indexes, template, suffix, how)
@@ -679,23 +687,23 @@ def main():
     for how in ("zeroed", "garbage"):
         tap.run(f"the control page, while in use: {how}", pages_live, how)
     for repaired in (True, False):
-        tap.run(f"the control page, in an append, repaired: {repaired}", page_lost_in_append, repaired)
-    tap.run("format and lock", formats, template)
+        tap.run(f"the control page, during an append, repaired: {repaired}", page_lost_in_append, repaired)
+    tap.run("the format and lock files", formats, template)
     for how in (
         "zeroed",
         "garbage",
         "cut",
-        "cut in the first page",
+        "truncated in the first page",
         "no magic",
         "a root beyond the end",
         "pages swapped",
     ):
         tap.run(f"data.mdb: {how}", lmdb, template, how)
-    for rest in ("no backup", "a damaged backup"):
+    for rest in ("no backup", "a corrupt backup"):
         tap.run(f"data.mdb: garbage, with {rest}", lmdb_alone, template, rest)
     tap.run("data.mdb of another version", lmdb_version, template)
     tap.run("data.mdb with a flipped bit", lmdb_flips, template)
-    tap.run("the backup of the metadata", backups, template)
+    tap.run("the metadata backup", backups, template)
     template.close()
     tap.done()
 

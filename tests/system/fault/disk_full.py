@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F7: no space left, on a real file system and, piece by piece, through the shim.
+"""Fault F7: the disk is full, on a real file system and for single kinds of file through the
+shim.
 
-A producer gets an error that names partition and remedy, what has room goes on, what was
-acknowledged stays, nobody dies of SIGBUS, and with space everything goes on by itself.
-"""
+A producer gets an error with the partition and a hint. Partitions with preallocated space
+continue, acknowledged records survive, no process gets SIGBUS, and everything recovers once
+space is freed."""
 
 import os
 import pathlib
@@ -16,19 +17,19 @@ import history
 import tap
 
 DISK_BYTES = 16 << 20
-PARTITIONS = 16  # as many as a producer attaches before it writes to them
+PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
     **harness.SMALL,
     "log.segment.preallocate.bytes": 65536,
     "flush.interval.ms": 100,
 }
-# A producer that tells soon that there is no room.
+# Settings that make a producer report a full disk quickly.
 IMPATIENT = ("max.block.ms=2000", "delivery.timeout.ms=3000", "worker.size=4000")
 MEDIATED = IMPATIENT + ("direct=never",)
 META_PAGE = "pwrite@data.mdb+dsync"
 
 
-# ---- a disk of our own --------------------------------------------------------------------------
+# ---- a real file system -------------------------------------------------------------------------
 
 
 class Disk:
@@ -51,7 +52,7 @@ class Disk:
         subprocess.run([str(word) for word in command], check=True, capture_output=True)
 
     def fill(self):
-        """Takes every free block."""
+        """Allocates every free block."""
         fd = os.open(self.ballast, os.O_WRONLY | os.O_CREAT)
         size, step = 0, 1 << 20
         while step >= 4096:
@@ -70,9 +71,9 @@ class Disk:
 
 
 def why_no_disk(kind):
-    """Why such a disk cannot be had here, or None."""
+    """Returns the reason why this kind of file system cannot be mounted, or None."""
     if os.geteuid() != 0:
-        return "only root may mount"
+        return "mounting requires root"
     if kind == "ext4" and not (shutil.which("mkfs.ext4") and os.path.exists("/dev/loop-control")):
         return "no mkfs.ext4 or no loop devices"
     probe = pathlib.Path(tempfile.mkdtemp(prefix="shmbus-mount-probe-"))
@@ -85,7 +86,7 @@ def why_no_disk(kind):
 
 
 def tells_full(worker, partition):
-    """The failures of a producer name what is full and what helps."""
+    """Asserts that a producer's errors name the partition and give a hint."""
     worker.told("fail", 3)
     failed = [line for line in worker.lines() if line.startswith("fail")]
     for line in failed:
@@ -96,7 +97,8 @@ def tells_full(worker, partition):
 
 
 def busctl_tells_full(bus, topic):
-    """So does busctl; its record is larger than the room that may be left."""
+    """Asserts that busctl reports a full disk. Its record exceeds any remaining preallocated
+    space."""
     for direct in ("auto", "never"):
         options = ("-X", "max.block.ms=50", "-X", f"direct={direct}")
         done = bus.busctl("produce", *options, topic, stdin="x" * 200000, check=False)
@@ -105,13 +107,13 @@ def busctl_tells_full(bus, topic):
 
 
 def end_well(*workers):
-    """SIGTERM; a death by SIGBUS would show here."""
+    """Stops the workers and checks their exit status, which would reveal a SIGBUS."""
     for worker in workers:
         assert worker.stop() == 0, worker.tail()
 
 
 def a_few(bus, topic, number, *settings, count=50):
-    """A producer that must not meet any trouble."""
+    """Runs a producer that must not get any error."""
     worker = bus.worker("produce", topic, number, count, *settings)
     assert worker.wait() == 0 and worker.count("ack") == count, worker.tail()
     return worker
@@ -135,7 +137,7 @@ def fill_and_free(bus, disk):
         bus.busctl("topic", "create", topic, "-p", "1")
     bus.busctl("topic", "create", "memory", "-p", "1", "-c", "storage.type=memory")
     before = a_few(bus, "other", 9)
-    # Not so fast that they fill the disk again before the other one has had its share.
+    # Throttled, so that one producer cannot refill the disk before the other has recovered.
     direct = bus.worker("produce", "direct", 1, 0, *IMPATIENT, "worker.pause_us=1000")
     mediated = bus.worker("produce", "mediated", 2, 0, *MEDIATED, "worker.pause_us=1000")
     direct.told("ack", 50)
@@ -144,7 +146,7 @@ def fill_and_free(bus, disk):
     tells_full(direct, "direct-0")
     tells_full(mediated, "mediated-0")
     others = [a_few(bus, "other", 10), a_few(bus, "memory", 11), before]
-    disk.fill()  # busd may have given something back
+    disk.fill()  # busd may have released some space
     created = bus.busctl("topic", "create", "late", check=False)
     if created.returncode == 0:
         refused = bus.worker("produce", "late", 12, 1, *IMPATIENT)
@@ -173,8 +175,7 @@ def fill_and_free(bus, disk):
 
 
 def many_partitions(kind):
-    """With the settings that everybody has, partitions that hold next to nothing take next to nothing,
-    so there is room for others; also after a restart."""
+    """With default settings, nearly empty partitions use little space, even after a restart."""
     with harness.Bus() as bus:
         disk = Disk(bus.folder, kind, 16 * DISK_BYTES)
         try:
@@ -197,11 +198,11 @@ def many_partitions(kind):
             disk.close()
 
 
-# ---- piece by piece -----------------------------------------------------------------------------
+# ---- injected faults ----------------------------------------------------------------------------
 
 
 class Fault:
-    """A busd under the shim, whose rules hold while the fault is on."""
+    """Starts busd under the shim, with rules that apply while the fault is switched on."""
 
     def __init__(self, bus, rules):
         self.switch = bus.folder / "on"
@@ -215,13 +216,15 @@ class Fault:
         self.switch.unlink()
 
     def struck(self):
-        """Waits until the fault has struck at least once."""
+        """Waits until the fault has been injected at least once."""
         harness.until(lambda: self.told.exists() and self.told.read_text(), "the fault")
 
 
 def reservation(rules, early, *settings):
-    """Reserving fails: producers hear of it until it works again. An early fault is there before the
-    first record: what was made before could not be opened either, which no full disk does."""
+    """Producers get errors while preallocation fails, and then recover.
+
+    An `early` fault starts before the first record. Started later, it would also prevent opening
+    existing files, which a full disk does not."""
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(bus, rules)
         bus.busctl("topic", "create", "full", "-p", "1")
@@ -249,7 +252,7 @@ def reservation(rules, early, *settings):
 
 
 def indexes():
-    """Indexes cannot be written: nobody notices but the trace; they come when there is space."""
+    """A failure to write indexes is only logged. They are written once there is space."""
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(
             bus, "before:pwrite@index:1+:ENOSPC;before:write@index:1+:ENOSPC;before:open@index:1+:ENOSPC"
@@ -281,7 +284,7 @@ def indexes():
 
 
 def retention():
-    """Retention makes space, so it does not wait for indexes that need some."""
+    """Retention frees space, so it must not wait for indexes that need space."""
     settings = {**SETTINGS, "log.retention.check.interval.ms": 100}
     with harness.Bus(settings=settings) as bus:
         fault = Fault(bus, "before:pwrite@index:1+:ENOSPC;before:open@index:1+:ENOSPC")
@@ -303,7 +306,7 @@ def retention():
 
 
 def refused_without_space(bus, fault, worker):
-    """Metadata do not change while the fault is on; records go on."""
+    """While the fault is on, metadata changes fail but producing continues."""
     fault.on()
     refused = bus.busctl("topic", "create", "late", check=False)
     assert refused.returncode == 1 and "space" in refused.stderr, refused
@@ -316,7 +319,7 @@ def refused_without_space(bus, fault, worker):
 
 
 def metadata(*writes):
-    """LMDB has no space: what changes metadata is refused, records go on, and it recovers."""
+    """When LMDB has no space, metadata changes fail, producing continues, and busd recovers."""
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(bus, ";".join(f"before:{write}:1+:ENOSPC" for write in writes))
         bus.busctl("topic", "create", "t", "-p", "1")
@@ -349,9 +352,9 @@ for name, rules, early in (
     ("spare segments", "before:open@full-0/spare:1+:ENOSPC", True),
 ):
     tap.run(f"no space for {name}, direct producer", reservation, rules, early, *IMPATIENT)
-    tap.run(f"no space for {name}, mediated producer", reservation, rules, early, *MEDIATED)
+    tap.run(f"no space for {name}, producer via the broker", reservation, rules, early, *MEDIATED)
 tap.run("no space for indexes", indexes)
-tap.run("retention makes space though there is none for indexes", retention)
+tap.run("retention runs although there is no space for indexes", retention)
 tap.run("no space for LMDB", metadata, "write@data.mdb", "pwrite@data.mdb")
-tap.run("no space for LMDB's meta page, after which it wants to be opened anew", metadata, META_PAGE)
+tap.run("no space for LMDB's meta page, which requires reopening LMDB", metadata, META_PAGE)
 tap.done()

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F14: a client does its worst with everything that it was given (hostile.c).
+"""Fault F14: a malicious client (hostile.c) abuses all the access that it was granted.
 
-Meanwhile busd, and honest clients of another partition, must not notice; those who share the
-offender's partition may be told of damage, but they neither crash nor hang, and when the offender
-is gone the partition works again.
-"""
+busd and the clients of other partitions must be unaffected. Clients of the attacked partition
+may get corruption errors, but must neither crash nor hang. The partition must work again once
+the attacker has exited."""
 
 import errno
 import os
@@ -20,7 +19,7 @@ SANITIZED = os.environ.get("SANITIZED") == "yes"
 FDS_MARGIN = 24
 RSS_MARGIN_KIB = 24 << 10
 
-# Whoever runs this test may append in place to `victim`; the offender is nobody else's user.
+# Both the test's user and the attacker, who runs as "nobody", have direct access.
 SETTINGS = {
     **harness.SMALL,
     "log.segment.preallocate.bytes": 65536,
@@ -39,7 +38,7 @@ def rss_kib(pid):
 
 
 class Scene:
-    """busd, honest clients, and the offender at their partition."""
+    """busd and well-behaved clients, on the attacked partition and on another one."""
 
     def __init__(self, bus):
         self.bus = bus
@@ -70,9 +69,9 @@ class Scene:
         )
 
     def expect_life(self):
-        """Everybody still runs, and those of the other partition get on."""
+        """Asserts that all processes are alive and that the other partition makes progress."""
         for process in (self.bus.busd, self.writer, self.reader, self.witness, self.beside):
-            assert process.alive(), f"{process.name} ended: {process.popen.returncode}\n{process.tail()}"
+            assert process.alive(), f"{process.name} exited: {process.popen.returncode}\n{process.tail()}"
         self.writer.told("ack", 50)
         self.reader.told("read", 50)
 
@@ -80,15 +79,15 @@ class Scene:
         return re.search("^<3>victim-0: offline", self.bus.busd.err(), re.M)
 
     def expect_repair(self):
-        """The partition takes records again, from those who were there and from newcomers.
+        """Asserts that the partition accepts records again, from existing and from new
+        producers.
 
-        Whoever may append in place may say that a flush failed, and nobody can tell that from the
-        truth: then it takes the restart that busd asks for.
-        """
+        A client with direct access can claim that a flush failed, which busd cannot verify. In
+        that case the partition needs the restart that busd asks for."""
         fresh = self.bus.worker("produce", "victim", 3, 0, "worker.pause_us=1000")
         fresh.until(
             lambda p: p.count("ack") >= 60 or (p.count("fail") and self.is_offline()),
-            "60 records, or none since it is offline",
+            "60 records, or the partition to be offline",
         )
         if fresh.count("ack") < 60:
             assert self.bus.stop() == 0, self.bus.busd.tail()
@@ -105,7 +104,7 @@ class Scene:
         pid = self.bus.busd.pid
         harness.until(
             lambda: open_fds(pid) <= self.fds + FDS_MARGIN,
-            f"descriptors of busd back near {self.fds}",
+            f"busd's descriptor count to return to about {self.fds}",
             detail=lambda: f"{open_fds(pid)} now",
         )
         if not SANITIZED:
@@ -115,7 +114,7 @@ class Scene:
     def end(self):
         for worker in (self.writer, self.reader, self.witness, self.beside):
             status = worker.stop()
-            assert status == 0, f"{worker.name} ended with {status}\n{worker.tail()}"
+            assert status == 0, f"{worker.name} exited with {status}\n{worker.tail()}"
         history.expect_good([self.writer], self.bus.read_all("other"), readers=[self.reader])
         assert self.bus.stop() == 0, self.bus.busd.tail()
         errors = self.bus.busd.err()
@@ -135,13 +134,14 @@ def attack(mode, rounds, damaging):
             assert bus.generations() != scene.generations, "nothing was repaired"
         scene.expect_no_leak()
         scene.end()
-        # What the other partition holds is on disk as well.
+        # The other partition's records are also intact on disk.
         bus.start()
         history.expect_good([scene.writer], bus.read_all("other"))
 
 
 def called_offline():
-    """Nobody writes until busd starts anew, and nothing is lost of what was flushed."""
+    """A partition marked offline rejects writes until busd restarts, and keeps all flushed
+    records."""
     with harness.Bus(settings=SETTINGS) as bus:
         scene = Scene(bus)
         strict = bus.worker("produce", "victim", 4, 0, "acks=all", "worker.pause_us=1000")
@@ -162,7 +162,7 @@ def called_offline():
 
 
 def killed_in_the_act():
-    """The offender dies in the middle of it, again and again."""
+    """The attacker is repeatedly killed in the middle of an attack."""
     with harness.Bus(settings=SETTINGS) as bus:
         scene = Scene(bus)
         for mode in ("everything", "locks", "silent", "frames", "sizes"):
@@ -176,7 +176,7 @@ def killed_in_the_act():
 
 
 def restart_meanwhile():
-    """busd is killed and started while the offender is at work: what it finds is not trusted."""
+    """busd is killed and restarted during an attack, and must not trust the state it finds."""
     with harness.Bus(settings=SETTINGS) as bus:
         scene = Scene(bus)
         for mode in ("everything", "sizes"):
@@ -192,7 +192,7 @@ def restart_meanwhile():
 
 
 def reader_may_not_write():
-    """What a reader gets is read-only, says the kernel."""
+    """The kernel enforces that a consumer's descriptors are read-only."""
     with harness.Bus(settings=SETTINGS) as bus:
         scene = Scene(bus)
         reader = scene.attack("reader", 1)
@@ -204,13 +204,13 @@ def reader_may_not_write():
                 tries[int(words[1])] = {k: int(v) for k, v in zip(words[2::2], words[3::2])}
         assert len(tries) >= 3, reader.tail()
         for fd, got in tries.items():
-            if fd == 1:  # the bell, which everybody may ring
+            if fd == 1:  # the doorbell, which every client can write
                 continue
             assert got["mmap"] == errno.EACCES, (fd, got)
             assert got["mprotect"] == errno.EACCES, (fd, got)
             assert got["ftruncate"] in (errno.EINVAL, errno.EBADF), (fd, got)
             assert got["pwrite"] == errno.EBADF, (fd, got)
-            if os.geteuid() == 0:  # else it is busd's own user, who may open its own files
+            if os.geteuid() == 0:  # otherwise the client is busd's own user and owns the files
                 assert got["reopen"] == errno.EACCES, (fd, got)
         scene.expect_life()
         scene.end()
@@ -218,7 +218,7 @@ def reader_may_not_write():
 
 def main():
     print(f"# seed {SEED}", flush=True)
-    tap.run("a reader may not write", reader_may_not_write)
+    tap.run("a consumer cannot write", reader_may_not_write)
     for mode, rounds, damaging in (
         ("control", 40, True),
         ("words", 60, True),
@@ -235,8 +235,8 @@ def main():
     ):
         tap.run(f"{mode}", attack, mode, rounds, damaging)
     tap.run("offline", called_offline)
-    tap.run("killed in the act", killed_in_the_act)
-    tap.run("busd starts anew meanwhile", restart_meanwhile)
+    tap.run("the attacker is killed during an attack", killed_in_the_act)
+    tap.run("busd restarts during an attack", restart_meanwhile)
     tap.done()
 
 

@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F8: the disk fails.
+"""Fault F8: the disk returns I/O errors.
 
-A flush that failed is never turned into an acknowledgement, however often it is asked for again:
-the partition is offline for producers until busd is started anew, readers keep what is there, and
-other partitions do not notice.
-"""
+A failed flush never results in an acknowledgement, however often it is retried. The partition is
+offline for producers until busd restarts, consumers can still read it, and other partitions are
+unaffected."""
 
 import os
 import re
@@ -14,13 +13,13 @@ import history
 import tap
 
 SETTINGS = {**harness.SMALL, "flush.interval.ms": 50}
-PACE = "worker.pause_us=200"  # so as not to overrun the disk of the test
-# A producer that tells soon what is wrong.
+PACE = "worker.pause_us=200"  # keeps the test from filling the disk
+# Settings that make a producer report errors quickly.
 IMPATIENT = ("delivery.timeout.ms=1000", "max.block.ms=500", PACE)
 
 
 class Rig:
-    """A bus with a partition to be hurt and one beside it, and producers on both."""
+    """A bus with one failing and one healthy partition, and a producer on each."""
 
     def __init__(self, bus, rules, *settings, producer_too=False):
         self.bus = bus
@@ -31,7 +30,7 @@ class Rig:
             bus.busctl("topic", "create", topic, "-p", "1")
         env = self.shim if producer_too else bus.environment()
         self.producer = bus.worker("produce", "bad", 1, 0, *IMPATIENT, *settings, env=env)
-        # A restart of busd may take longer than the other one has patience, and is no failure.
+        # No short timeouts here: a restart of busd may exceed them, and must not cause a failure.
         self.other = bus.worker("produce", "other", 2, 0, PACE, *settings)
         self.reader = bus.worker("consume", "bad", 0, 0)
         for worker in (self.producer, self.other):
@@ -50,14 +49,14 @@ def failures(worker):
 
 
 def acks_behind_failure(worker):
-    """Records acknowledged after the first failure."""
+    """Returns the records acknowledged after the first failure."""
     lines = worker.lines()
     first = next(i for i, line in enumerate(lines) if line.startswith("fail"))
     return [line for line in lines[first:] if line.startswith("ack")]
 
 
 def expect_offline(worker):
-    """Every failure has the name of the partition, and the later ones say that it is offline."""
+    """Asserts that every failure names the partition, and that the last one says it is offline."""
     worker.told("fail", 3)
     for line in failures(worker):
         assert "bad-0" in line, line
@@ -67,7 +66,8 @@ def expect_offline(worker):
 
 
 def expect_kept(bus, fixture):
-    """Everything acknowledged is there; a batch that was sent again after an error may be twice."""
+    """Asserts that no acknowledged record is lost. A batch retried after an error may be
+    duplicated."""
     ends = [worker.stop() for worker in (fixture.producer, fixture.other, fixture.reader)]
     assert ends == [0, 0, 0], ends
     wrong = history.judge(
@@ -84,7 +84,7 @@ def failed_flush(rules, *settings, producer_too=False, crash=False):
         fixture.on()
         expect_offline(fixture.producer)
         bus.busd.line("bad-0.*offline")
-        # The disk seems to work again, which proves nothing about what was written before.
+        # The disk appears to work again, but that proves nothing about earlier writes.
         fixture.off()
         fixture.producer.told("fail", 3)
         late = bus.worker("produce", "bad", 3, 1, *IMPATIENT, "acks=1", *settings)
@@ -105,9 +105,9 @@ def failed_flush(rules, *settings, producer_too=False, crash=False):
 
 
 def failed_flush_of_the_past():
-    """Others had to attach anew while the flush was under way: the new pages are offline as well."""
+    """A new shm generation starts during a flush that then fails. It must go offline as well."""
     if os.geteuid() != 0:
-        raise tap.Skip("only root can be somebody else")
+        raise tap.Skip("switching users requires root")
     with harness.Bus(settings={**SETTINGS, "topic.access.direct": "*"}) as bus:
         bus.start()
         bus.busctl("topic", "create", "bad", "-p", "1")
@@ -117,12 +117,12 @@ def failed_flush_of_the_past():
         held = bus.folder / "held"
         env = bus.environment(fault=rules, when=held)
         producer = bus.worker("produce", "bad", 1, 0, *IMPATIENT, env=env)
-        harness.until(guest.lines, "a reader that has to attach anew")
+        harness.until(guest.lines, "the consumer to attach")
         held.touch()
-        harness.until((bus.folder / "faults").exists, "a flush under way")
+        harness.until((bus.folder / "faults").exists, "a flush to start")
         before = bus.generations()
         bus.busctl("acl", "add", "nobody", "-d", "-t", "bad", "-o", "read")
-        harness.until(lambda: bus.generations() != before, "new pages")
+        harness.until(lambda: bus.generations() != before, "a new shm generation")
         held.unlink()
         producer.told("fail", 1)
         bus.busd.line("bad-0.*offline")
@@ -132,7 +132,7 @@ def failed_flush_of_the_past():
 
 
 def failed_flush_at_start():
-    """Recovery cannot flush what it found: offline, until it can."""
+    """If recovery cannot flush the log, the partition is offline until a later recovery can."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "bad", "-p", "1")
@@ -153,7 +153,8 @@ def failed_flush_at_start():
 
 
 def unreadable():
-    """Reading a segment fails: whoever needs it is told, and goes on when it can be read again."""
+    """A segment read error is reported to the affected client, which succeeds once the error
+    clears."""
     with harness.Bus(settings=SETTINGS) as bus:
         fixture = Rig(bus, "before:pread@bad-0/0:1+:EIO", "worker.size=2000")
         fixture.producer.told("ack", 1000)
@@ -171,7 +172,8 @@ def unreadable():
 
 
 def unreadable_at_start():
-    """One partition cannot be recovered yet: busd starts, the others are there, it follows."""
+    """busd starts and serves other partitions while one is unreadable, and recovers that one
+    later."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         for topic in ("bad", "other"):
@@ -196,9 +198,9 @@ def unreadable_at_start():
 
 
 def metadata(call):
-    """LMDB cannot write: changes are refused, records go on, a restart brings everything back."""
+    """If LMDB cannot write, metadata changes fail, producing continues, and a restart recovers."""
     with harness.Bus(settings=SETTINGS) as bus:
-        patient = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is started anew
+        patient = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is restarted
         fixture = Rig(bus, f"before:{call}@data.mdb:1+:EIO", *patient)
         bus.busctl("topic", "create", "before")
         fixture.on()
@@ -221,17 +223,17 @@ def metadata(call):
 
 FLUSH = "before:fdatasync@bad-0:1+:EIO"
 tap.run("busd cannot flush for a producer", failed_flush, FLUSH, "direct=never")
-tap.run("one flush of busd fails", failed_flush, "after:fdatasync@bad-0:1:EIO", "direct=never")
+tap.run("a single flush by busd fails", failed_flush, "after:fdatasync@bad-0:1:EIO", "direct=never")
 tap.run("busd cannot flush, and is killed", lambda: failed_flush(FLUSH, "direct=never", crash=True))
 tap.run("a direct producer cannot flush", lambda: failed_flush(FLUSH, producer_too=True))
 tap.run(
-    "one flush of a direct producer fails",
+    "a single flush by a direct producer fails",
     lambda: failed_flush("after:fdatasync@bad-0:1:EIO", producer_too=True, crash=True),
 )
-tap.run("a flush fails whose pages were replaced meanwhile", failed_flush_of_the_past)
+tap.run("a flush fails after its shm generation was replaced", failed_flush_of_the_past)
 tap.run("recovery cannot flush", failed_flush_at_start)
 tap.run("a segment cannot be read", unreadable)
 tap.run("recovery cannot read", unreadable_at_start)
 for call in ("pwrite", "write", "fdatasync"):
-    tap.run(f"LMDB fails at {call}", metadata, call)
+    tap.run(f"LMDB fails in {call}", metadata, call)
 tap.done()

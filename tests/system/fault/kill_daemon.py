@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F1 and the first promise: busd is killed under load, and local traffic goes on.
+"""Fault F1: busd is killed under load, and local traffic continues.
 
-Producers (acks=all and 1) and a consumer work all the time while busd is killed at random moments
-and started again. Nothing acknowledged is lost, doubled, torn or in another order, and a consumer
-that comes late reads the same.
-"""
+Producers (acks=all and acks=1) and a consumer run continuously while busd is killed at random
+times and restarted. No acknowledged record is lost, duplicated, torn or reordered, and a
+consumer that starts later reads the same records."""
 
 import os
 import random
@@ -18,12 +17,12 @@ import tap
 ROUNDS = 12
 PARTITIONS = 4
 
-# Room for everything that these producers write while busd is away.
+# Enough preallocated space for everything that the producers write while busd is down.
 ROOMY = {"log.segment.bytes": 1 << 26, "log.segment.preallocate.bytes": 1 << 24}
 
 
 def start_load(bus, topic, pause_us=300):
-    """Producers of each kind of promise, and a consumer."""
+    """Starts producers with different durability settings, and a consumer."""
     common = (f"worker.pause_us={pause_us}",)
     producers = [
         bus.worker("produce", topic, 1, 0, "acks=all", *common),
@@ -33,7 +32,7 @@ def start_load(bus, topic, pause_us=300):
     ]
     reader = bus.worker("consume", topic, 9, 0)
     for worker in producers:
-        worker.told("ack", 40)  # so many keys meet every partition: each is attached now
+        worker.told("ack", 40)  # enough keys to attach every partition
     reader.told("read", 1)
     return producers, reader
 
@@ -49,7 +48,8 @@ def end_load(bus, topic, producers, reader, least):
 
 
 def killed_at_random(seed, settings):
-    """With small segments there are rolls, and at times no room: then nobody need go on."""
+    """With small segments, producers may use up the preallocated space and block until the
+    restart."""
     source = random.Random(seed)
     with harness.Bus(settings=settings) as bus:
         bus.start()
@@ -68,7 +68,7 @@ def killed_at_random(seed, settings):
 
 
 def killed_while_it_starts(seed):
-    """At a random moment of the start: its own clock is the number of bytes that it wrote."""
+    """Kills busd at a random point of its startup, measured in system calls."""
     source = random.Random(seed)
     with harness.Bus(settings=harness.SMALL) as bus:
         bus.start()
@@ -79,26 +79,26 @@ def killed_while_it_starts(seed):
             bus.launch(env=bus.environment(fault=f"before:any:{source.randrange(1, 200)}:kill"))
             one = source.choice(producers)
             goal = one.count("ack") + 1
-            # A busd that dies so early makes no room.
-            one.until(lambda p, goal=goal: p.count("ack") >= goal or settled(p), "a record, or no room")
+            # A busd that dies this early does not preallocate, so the producer may block.
+            one.until(lambda p, goal=goal: p.count("ack") >= goal or settled(p), "an acknowledgement, or the producer to block")
             bus.kill()
         bus.start()
         end_load(bus, "t", producers, reader, 20)
 
 
 def away_until_the_room_is_used_up():
-    """Producers wait for room when the reserved segments are full, and go on when busd is back."""
+    """Producers block when the preallocated segments are full, and continue when busd is back."""
     with harness.Bus(settings=harness.SMALL) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         producer = bus.worker("produce", "t", 1, 0, "acks=1", "worker.size=30000")
         producer.told("ack", 100)
         bus.kill()
-        # A full active segment and a full spare are 2 MiB at the most.
+        # The active and the spare segment hold at most 2 MiB.
         before = producer.count("ack")
-        producer.until(lambda p: p.count("send") == p.count("ack") + 1, "it to wait")
-        harness.until(lambda: settled(producer), "the producer to have no room left")
-        assert producer.count("ack") - before < 400, "more than there was room for"
+        producer.until(lambda p: p.count("send") == p.count("ack") + 1, "a pending send")
+        harness.until(lambda: settled(producer), "the producer to run out of space")
+        assert producer.count("ack") - before < 400, "more was written than was preallocated"
         bus.start()
         producer.told("ack", 200)
         assert producer.stop() == 0, producer.tail()
@@ -106,7 +106,7 @@ def away_until_the_room_is_used_up():
 
 
 def settled(producer):
-    """Whether the producer sleeps in the kernel, and has not moved meanwhile."""
+    """Returns true if the producer is asleep in the kernel with one unacknowledged record."""
     sends = producer.count("send")
     with open(f"/proc/{producer.pid}/stat", encoding="ascii") as stat:
         asleep = stat.read().rsplit(")", 1)[1].split()[0] == "S"
@@ -114,7 +114,7 @@ def settled(producer):
 
 
 def same_generation():
-    """A restart with clients attached takes the shared memory over: nothing is scanned anew."""
+    """With clients attached, a restarted busd adopts the shared memory without scanning the log."""
     with harness.Bus(settings=ROOMY) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
@@ -133,7 +133,7 @@ def same_generation():
 
 
 def upgrade():
-    """The way of a package upgrade: SIGTERM, another program, start; clients stay."""
+    """Clients keep running through the steps of a package upgrade: SIGTERM, then a new start."""
     with harness.Bus(settings=ROOMY) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
@@ -149,7 +149,7 @@ def upgrade():
 
 
 def away_for_new_clients():
-    """Without busd nobody new comes in, but those who are in still produce with acks=all."""
+    """While busd is down, new clients fail, but attached ones still produce with acks=all."""
     with harness.Bus(settings=ROOMY) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -167,7 +167,7 @@ def away_for_new_clients():
 
 
 def flushed_late():
-    """A producer that flushes only at its end needs no busd for it, whatever was rolled meanwhile."""
+    """A producer that flushes only on close does not need busd for it, even after many rolls."""
     with harness.Bus(settings={**harness.SMALL, "flush.interval.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -183,11 +183,11 @@ def flushed_late():
 
 
 def memory_topic():
-    """A topic in memory survives busd, not the boot."""
+    """An in-memory topic survives a restart of busd, but not a reboot."""
     with harness.Bus(settings=ROOMY) as bus:
         bus.start()
         bus.busctl("topic", "create", "m", "-c", "storage.type=memory")
-        # Little is kept ahead in memory: what there is has to do for as long as busd is away.
+        # Little space is preallocated in memory, and it must last while busd is down.
         producers, reader = start_load(bus, "m", pause_us=5000)
         for _ in range(3):
             bus.kill()
@@ -206,7 +206,8 @@ def memory_topic():
 
 
 def worker_killed_too():
-    """Producers die as well; what they were told is there, and the others go on."""
+    """Producers are killed too. Their acknowledged records survive, and other producers
+    continue."""
     source = random.Random(7)
     with harness.Bus(settings=ROOMY) as bus:
         bus.start()
@@ -233,13 +234,13 @@ def worker_killed_too():
 
 
 for random_seed, room in ((1, ROOMY), (2, ROOMY), (3, harness.SMALL), (4, harness.SMALL)):
-    tap.run(f"killed at random moments, seed {random_seed}", killed_at_random, random_seed, room)
-tap.run("killed while it starts", killed_while_it_starts, 3)
-tap.run("away until the room is used up", away_until_the_room_is_used_up)
-tap.run("a restart does not begin a new generation", same_generation)
+    tap.run(f"killed at random times, seed {random_seed}", killed_at_random, random_seed, room)
+tap.run("killed during startup", killed_while_it_starts, 3)
+tap.run("down until the preallocated space is used up", away_until_the_room_is_used_up)
+tap.run("a restart keeps the shm generation", same_generation)
 tap.run("an upgrade under load", upgrade)
-tap.run("producers with acks=all need no busd", away_for_new_clients)
-tap.run("a flush after many rolls needs no busd", flushed_late)
-tap.run("a topic in memory", memory_topic)
+tap.run("producers with acks=all do not need busd", away_for_new_clients)
+tap.run("a flush after many rolls does not need busd", flushed_late)
+tap.run("an in-memory topic", memory_topic)
 tap.run("producers are killed as well", worker_killed_too)
 tap.done()

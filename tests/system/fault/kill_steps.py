@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F1 at named points: busd dies before and after each flush, rename, reservation and removal.
+"""Fault F1 at specific points: busd is killed before and after each flush, rename, preallocation
+and unlink.
 
-The fault shim kills busd at the n-th call for n = 1, 2, 3, … until what is under test has come to
-its end without reaching the n-th: the first start, a start on data, the creation and deletion of a
-topic, and rolls under load. After each death busd starts again and everything is there.
-"""
+The fault shim kills busd at the n-th call, for n = 1, 2, 3, … until the operation completes in
+fewer calls. The operations are the first startup, a startup with existing data, topic creation
+and deletion, and segment rolls under load. After each crash, busd must restart without losing
+data."""
 
 import shutil
 
@@ -18,7 +19,8 @@ ROLLS = 3
 
 
 def points(call):
-    """Faults before and after the n-th call, until `struck(False)` is told for one n of both."""
+    """Yields (fault, report) for a kill before, then after, the n-th call. Each series ends when
+    the caller calls report(False)."""
     for when in ("before", "after"):
         for n in range(1, POINTS_MAX + 1):
             answer = []
@@ -28,7 +30,7 @@ def points(call):
 
 
 def started_under(bus, fault):
-    """Starts busd with the fault; whether it came to be ready."""
+    """Starts busd with the fault. Returns true if it became ready."""
     try:
         bus.start(env=bus.environment(fault=fault))
         return True
@@ -38,7 +40,7 @@ def started_under(bus, fault):
 
 
 def remake(bus):
-    """A data folder that never was."""
+    """Removes the data directory and the shared memory."""
     bus.forget_shared_memory()
     shutil.rmtree(bus.data, ignore_errors=True)
 
@@ -61,10 +63,10 @@ def first_start(call):
 
 
 def unless_dead(bus, *arguments):
-    """Runs busctl; its output, or None when busd died meanwhile or before."""
+    """Runs busctl and returns its output, or None if busd died before it finished."""
     busctl = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket]
     process = bus.spawn(busctl + list(arguments), "busctl", env=bus.environment())
-    harness.until(lambda: not bus.busd.alive() or not process.alive(), "an answer, or death", detail=process.tail)
+    harness.until(lambda: not bus.busd.alive() or not process.alive(), "busctl to finish or busd to die", detail=process.tail)
     done = process.popen.poll() == 0
     process.kill()
     if not done:
@@ -73,7 +75,8 @@ def unless_dead(bus, *arguments):
 
 
 def start_on_data(call, reboot):
-    """Starts on what a crash left; with a reboot the log is scanned, else taken over."""
+    """Starts after a crash. After a reboot busd scans the log; otherwise it adopts the shared
+    memory."""
     strikes = 0
     with harness.Bus(settings=harness.SMALL) as bus:
         bus.start()
@@ -97,7 +100,7 @@ def start_on_data(call, reboot):
 
 
 def change_of_topics(call):
-    """Creating and deleting: afterwards the topic is there as a whole, or not at all."""
+    """Topic creation and deletion are atomic across a crash."""
     strikes = 0
     with harness.Bus(settings=harness.SMALL) as bus:
         armed = bus.folder / "armed"
@@ -120,13 +123,13 @@ def change_of_topics(call):
             assert bus.busctl("consume", "-e", "made").stdout == "works\n"
             bus.busctl("topic", "delete", "made")
             topics = bus.data / "topics"
-            harness.until(lambda: not list(topics.iterdir()), "the folders to go", detail=bus.busd.tail)
+            harness.until(lambda: not list(topics.iterdir()), "the directories to be deleted", detail=bus.busd.tail)
             assert bus.stop() == 0, bus.busd.tail()
     return strikes
 
 
 def rolls(call, acks):
-    """Segments fill and roll under a producer that lives through all of it."""
+    """Segments fill and roll under a producer that outlives every crash."""
     strikes = 0
     settings = dict(harness.SMALL, **{"flush.interval.ms": 50})
     with harness.Bus(settings=settings) as bus:
@@ -140,10 +143,10 @@ def rolls(call, acks):
         for fault, tell in points(call):
             bus.start(env=bus.environment(fault=fault, when=armed))
             armed.touch()
-            # A segment takes some 20 of these values.
+            # A segment holds about 20 of these values.
             goal = producer.count("ack") + 25 * ROLLS
             producer.until(
-                lambda p, goal=goal: not bus.busd.alive() or p.count("ack") >= goal, "rolls, or death"
+                lambda p, goal=goal: not bus.busd.alive() or p.count("ack") >= goal, "segment rolls, or busd to die"
             )
             struck = not bus.busd.alive()
             armed.unlink()
@@ -153,7 +156,7 @@ def rolls(call, acks):
         bus.start()
         assert producer.stop() == 0, producer.tail()
         late = bus.read_all("t")
-        reader.until(lambda r: r.count("read") + r.count("torn") >= len(late) - 1, "the consumer to see all")
+        reader.until(lambda r: r.count("read") + r.count("torn") >= len(late) - 1, "the consumer to read everything")
         assert reader.stop() == 0, reader.tail()
         history.expect_good([producer], late, [reader], 30)
         summary = bus.json("log", "verify", bus.data)[-1]
@@ -165,9 +168,10 @@ def rolls(call, acks):
 
 
 def every_call(what, *arguments, calls=CALLS):
-    """Runs it for each call; a rig that never strikes would pass everything."""
+    """Runs the case for each call. Checks that busd crashed, since the case would otherwise pass
+    trivially."""
     strikes = {call: what(call, *arguments) for call in calls}
-    print(f"# deaths: {strikes}", flush=True)
+    print(f"# crashes: {crashes}", flush=True)
     assert sum(strikes.values()) >= 1, strikes
 
 
@@ -177,9 +181,9 @@ def rolls_of_all():
 
 if not harness.SHIM.exists():
     raise SystemExit(f"{harness.SHIM} is missing: make check builds it")
-tap.run("the first start", every_call, first_start)
-tap.run("a start that takes over", every_call, start_on_data, False)
-tap.run("a start that scans", every_call, start_on_data, True)
+tap.run("the first startup", every_call, first_start)
+tap.run("a startup that adopts the shared memory", every_call, start_on_data, False)
+tap.run("a startup that scans the log", every_call, start_on_data, True)
 tap.run("topics are created and deleted", every_call, change_of_topics)
 tap.run("rolls under load, acks=1", every_call, rolls, "1")
 tap.run("rolls under load, acks=all", rolls_of_all)

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F19: busd dies between its log and LMDB, and committed offsets are right afterwards.
+"""Fault F19: committed offsets stay correct if busd dies between writing its log and LMDB.
 
-One client commits rising offsets for several groups; busd is killed before or after the n-th call
-that writes or flushes. After each start what was acknowledged is there, nothing that was not sent,
-and nothing goes back; at the end the topic is compacted, LMDB is taken away, and what is left of the
-topic alone tells the same.
-"""
+One client commits increasing offsets for several groups, and busd is killed before or after the
+n-th write or flush. After each restart, every acknowledged offset is present, no offset is
+higher than what was sent, and no offset decreases. Finally the topic is compacted and LMDB is
+removed, and the topic alone must yield the same offsets."""
 
 import random
 import socket
@@ -19,7 +18,7 @@ GROUPS = 6
 KILLS = 14
 COMMIT, FETCH = 8, 9
 CALLS = ("fdatasync", "any", "pwrite")
-# A transaction of LMDB: pages, their flush, and the meta page that makes them count.
+# The steps of an LMDB transaction: write the pages, flush them, and write the meta page.
 SAVE_STEPS = (
     "before:pwrite@data.mdb",
     "after:pwrite@data.mdb",
@@ -44,19 +43,19 @@ class Client:
         while len(raw) < n:
             more = self.socket.recv(n - len(raw))
             if not more:
-                raise ConnectionError("busd is away")
+                raise ConnectionError("busd closed the connection")
             raw += more
         return raw
 
     def call(self, key, version, body):
-        """The answer without its correlation id."""
+        """Sends a request and returns the response without its correlation id."""
         raw = struct.pack(">hhi", key, version, 1) + text("crash") + body
         self.socket.sendall(struct.pack(">i", len(raw)) + raw)
         (n,) = struct.unpack(">i", self.receive(4))
         return self.receive(n)[4:]
 
     def commit(self, group, offset):
-        """The error code."""
+        """Commits an offset and returns the error code."""
         body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("t")
         body += struct.pack(">iiq", 1, 0, offset) + text("")
         return struct.unpack(">h", self.call(COMMIT, 2, body)[-2:])[0]
@@ -70,7 +69,7 @@ class Client:
 
 
 def listens(bus):
-    """The socket of a busd that was killed is still there."""
+    """Tries to connect, because a killed busd leaves its socket file behind."""
     try:
         Client(bus).socket.close()
         return True
@@ -79,7 +78,7 @@ def listens(bus):
 
 
 def commit_some(bus, state, most):
-    """Commits until busd dies, or `most` times."""
+    """Commits up to `max_commits` times, or until busd dies."""
     try:
         client = Client(bus)
         for number in range(most):
@@ -96,14 +95,14 @@ def expect_right(bus, state, seen):
     client = Client(bus)
     for group, (sent, acked) in enumerate(state):
         offset = client.fetch(f"group-{group}")
-        assert offset >= acked, f"group {group}: {acked} was acknowledged, {offset} is there"
-        assert offset <= sent, f"group {group}: {sent} was sent, {offset} is there"
+        assert offset >= acked, f"group {group}: {acked} was acknowledged, but found {offset}"
+        assert offset <= sent, f"group {group}: {sent} was sent, but found {offset}"
         assert offset >= seen[group], f"group {group} went back from {seen[group]} to {offset}"
         seen[group] = offset
 
 
 def compact(bus):
-    """Leaves the last offset of each group in the topic, and of one that was deleted the mark."""
+    """Compacts the topic to the last offset of each group, and the tombstone of a deleted group."""
     assert Client(bus).commit("deleted", 5) == 0
     bus.busctl("group", "delete", "--yes", "deleted")
     rows = bus.json("topic", "compact", "__consumer_offsets")
@@ -123,7 +122,7 @@ def killed_at_calls(seed):
             when, call = source.choice(("before", "after")), source.choice(CALLS)
             fault = f"{when}:{call}:{source.randrange(20, 400)}:kill"
             bus.launch(env=bus.environment(fault=fault))
-            harness.until(lambda: listens(bus) or not bus.busd.alive(), "busd to listen, or death")
+            harness.until(lambda: listens(bus) or not bus.busd.alive(), "busd to listen or die")
             commit_some(bus, state, source.randrange(50, 400))
             bus.kill()
             bus.start()
@@ -140,9 +139,9 @@ def killed_at_calls(seed):
 
 
 def ends_in_save(loses_power):
-    """Commits go on until LMDB is told of them, and meanwhile."""
+    """Keeps committing until busd saves the offsets to LMDB, and during the save."""
     state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
-    # No checkpoints of logs, so that all that is written to LMDB are offsets.
+    # Disable log checkpoints, so that only offsets are written to LMDB.
     with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
         disk, when = Disk(bus), bus.folder / "now"
         disk.start()
@@ -162,7 +161,7 @@ def ends_in_save(loses_power):
 
 
 tap.run("killed at each step of a save", ends_in_save, False)
-tap.run("the power goes at each step of a save", ends_in_save, True)
-tap.run("killed at calls, seed 1", killed_at_calls, 1)
-tap.run("killed at calls, seed 2", killed_at_calls, 2)
+tap.run("power is lost at each step of a save", ends_in_save, True)
+tap.run("killed at random system calls, seed 1", killed_at_calls, 1)
+tap.run("killed at random system calls, seed 2", killed_at_calls, 2)
 tap.done()

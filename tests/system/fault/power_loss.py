@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F2: the power goes, and with it what was not flushed: pages, sizes, names.
+"""Fault F2: a power loss discards unflushed pages, file sizes and directory entries.
 
-busd and all workers run under the shim, which keeps a shadow of what was flushed. A cut takes the
-shadow and, as the seed says, some of the rest, in whole and in torn pages. What is left is started
-as after a boot, without shared memory. What was acknowledged with acks=all is there, and what a
-reader of durable records saw; each partition is the beginning of what it was; nothing else is
-served; and the log goes on. One data folder lives through all cuts of a seed.
-"""
+busd and all workers run under the shim, which keeps a shadow copy of the flushed data. A power
+loss keeps the shadow and a seed-dependent part of the rest, in whole and torn pages. busd then
+starts on the result without shared memory, as after a reboot. Records acknowledged with acks=all
+or seen by a read_durable consumer must survive. Each partition must be a prefix of its former
+content, and must accept new records. One data directory goes through all power losses of a seed."""
 
 import os
 import random
@@ -19,18 +18,18 @@ import tap
 
 import powerloss
 
-# 0 modulo 4 loses all that was not flushed, 1 loses nothing, the others mix: see powerloss.py.
+# 0 modulo 4 loses all unflushed data, 1 loses nothing, the others lose a part; see powerloss.py.
 SEEDS = [int(seed) for seed in os.environ.get("SHMBUS_SEED", "2 3 4 5 6").split()]
 PARTITIONS = 3
-# A topic where producers wait for flushes, and one that nobody flushes: each its first partition
-# in the history.
+# One topic whose producers wait for flushes, and one that is never flushed. The value is the number
+# of the topic's first partition in the history.
 TOPICS = {"t": 0, "lazy": PARTITIONS}
 SETTINGS = {**harness.SMALL, "flush.interval.ms": 3600000}
 ACKS = 150
 
 
 class Life:
-    """A data folder from cut to cut, and what may be asked of it after them."""
+    """A data directory across several power losses, and the records that it must retain."""
 
     def __init__(self, bus, seed):
         self.bus = bus
@@ -38,14 +37,14 @@ class Life:
         self.random = random.Random(seed)
         self.disk = bus.folder / "disk"
         self.disk.mkdir()
-        bus.data = self.disk / "data"  # not there yet: its name has to survive as well
+        bus.data = self.disk / "data"  # created by busd: its entry must survive too
         self.cuts = 0
         self.producer_id = 0
-        self.sent = {}  # (id, seq), of all lives
+        self.sent = {}  # (id, seq), across all power losses
         self.promised = {}  # (id, seq) → (partition, offset), acknowledged with acks=all
-        self.weak = {}  # as promised, with less than acks=all, since the last cut
-        self.durable = []  # (partition, offset, id, seq) that a reader of durable records saw
-        self.fresh = []  # the same of a reader of all records, since the last cut
+        self.weak = {}  # like durable_acks, but with acks=1, since the last power loss
+        self.durable = []  # (partition, offset, id, seq) seen by a read_durable consumer
+        self.fresh = []  # likewise for read_uncommitted, since the last power loss
         self.workers = []
         self.readers = []
 
@@ -60,10 +59,10 @@ class Life:
         worker.topic, worker.durable = topic, "isolation.level=read_durable" in settings
         return worker
 
-    # ---- before the cut
+    # ---- before the power loss
 
     def begin(self):
-        """Starts busd on the disk; all that is there counts as flushed."""
+        """Starts busd. Everything already on the disk counts as flushed."""
         bus = self.bus
         self.shadow = bus.folder / f"shadow-{self.cuts}"
         powerloss.begin(str(self.disk), str(self.shadow))
@@ -71,7 +70,7 @@ class Life:
         bus.start(env=self.env)
 
     def load(self):
-        """Producers of each kind of promise, and readers."""
+        """Starts producers with different durability settings, and consumers."""
         self.workers = []
         for topic, *settings in (
             ("t", "acks=all", "worker.size=3000"),
@@ -93,22 +92,22 @@ class Life:
         ]
         for worker in self.workers:
             worker.told("ack", 1)
-        # The moment of the cut is a number of records, from one producer's view.
+        # The power loss happens after one producer has sent a random number of records.
         self.random.choice(self.workers).told("ack", self.random.randrange(ACKS, 2 * ACKS))
 
     def without_busd(self):
-        """busd dies; those who write into the log themselves go on for a while."""
+        """Kills busd and lets the direct producers continue for a while."""
         self.bus.kill()
         alone = self.random.choice((self.workers[0], self.workers[1]))
         acks = alone.count("ack")
         more = self.random.randrange(1, 40)
-        # They may run out of room before, as they wait for busd then.
+        # They may use up the preallocated space first, and then block until busd is back.
         alone.until(lambda p: p.count("ack") >= acks + more or asleep(p), "more acknowledgements")
 
-    # ---- the cut
+    # ---- the power loss
 
     def cut(self):
-        """All stop at one moment, the disk is looked at, and nobody comes back."""
+        """Stops all processes at once, computes what the disk retains, then kills them."""
         everybody = [p for p in self.workers + self.readers + [self.bus.busd] if p.alive()]
         for process in everybody:
             process.signal(signal.SIGSTOP)
@@ -127,7 +126,7 @@ class Life:
         return lost
 
     def remember(self):
-        """What was told up to now."""
+        """Records what the workers have reported so far."""
         self.weak = {}
         for worker in self.workers:
             history = checker.History()
@@ -145,10 +144,11 @@ class Life:
             else:
                 self.fresh += seen.reads[reader.name]
 
-    # ---- after the cut
+    # ---- after the power loss
 
     def judge(self):
-        """What is there after the cut: the beginning of what was there."""
+        """Asserts that each partition is a prefix of its former content, with all durable
+        records."""
         late = [line for topic in TOPICS for line in placed(self.bus.read_all(topic), topic)]
         history = checker.History()
         history.sent = self.sent
@@ -164,13 +164,13 @@ class Life:
                     wrong.append(f"{name} reader saw {number, seq} at {partition, offset}, not {found}")
         for value, place in self.weak.items():
             if there.get(place, value) != value:
-                wrong.append(f"{value} was acknowledged at {place}, where {there[place]} is")
+                wrong.append(f"{value} was acknowledged at {position}, which holds {surviving[position]}")
         for partition in range(PARTITIONS * len(TOPICS)):
             offsets = sorted(offset for p, offset in there if p == partition)
             if offsets != list(range(len(offsets))):
-                wrong.append(f"partition {partition} does not begin at 0 or has holes: {offsets[:3]}")
+                wrong.append(f"partition {partition} does not start at 0 or has gaps: {offsets[:3]}")
         assert not wrong, (len(wrong), wrong[:20])
-        # What was lost is not asked for again, and what survived is promised from now on.
+        # Lost records are no longer expected, and the surviving ones are durable from now on.
         self.promised.update({value: place for place, value in there.items()})
         self.durable, self.fresh, self.weak = [], [], {}
 
@@ -180,7 +180,7 @@ class Life:
 
 
 def placed(lines, topic):
-    """A worker's lines with the partitions of its topic as they are in the history."""
+    """Returns a worker's lines with the topic's partitions numbered as in the history."""
     column = {"ack": 3, "read": 1, "torn": 1}
     result = []
     for line in lines:
@@ -192,14 +192,14 @@ def placed(lines, topic):
 
 
 def asleep(process):
-    """Whether a producer sleeps in the kernel with a record that is not acknowledged."""
+    """Returns true if a producer is asleep in the kernel with one unacknowledged record."""
     with open(f"/proc/{process.pid}/stat", encoding="ascii") as stat:
         state = stat.read().rsplit(")", 1)[1].split()[0]
     return state == "S" and process.count("send") == process.count("ack") + 1
 
 
 def goes_on(life):
-    """New appends, which are judged with the old ones."""
+    """Appends new records and checks them together with the old ones."""
     writers = [life.produce(topic, 50, "worker.size=4000") for topic in TOPICS]
     for writer in writers:
         assert writer.wait() == 0 and writer.count("ack") == 50, writer.tail()
@@ -211,7 +211,7 @@ def goes_on(life):
 
 
 def one_seed(seed):
-    """Cuts while all run, after busd died, and right after a recovery."""
+    """Loses power under load, after busd was killed, and right after a recovery."""
     with harness.Bus(settings=SETTINGS) as bus:
         life = Life(bus, seed)
         life.begin()
@@ -221,12 +221,12 @@ def one_seed(seed):
             if death == "busd":
                 life.without_busd()
             lost = life.cut()
-            print(f"# cut {life.cuts} with {death} dead: {lost}", flush=True)
+            print(f"# power loss {scenario.losses} with {death} dead: {lost}", flush=True)
             life.begin()
             life.judge()
             goes_on(life)
         life.workers, life.readers = [], []
-        # A recovery is durable: what it cut off does not come back.
+        # Recovery is durable: truncated data does not reappear.
         life.cut()
         life.begin()
         life.judge()

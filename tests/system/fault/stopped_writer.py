@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fault F4: a writer that is stopped while it holds the append lock, and goes on after busd took
-the lock away. The others go on meanwhile, and what the late one writes reaches nobody."""
+"""Fault F4: a producer is stopped while it holds the append lock, and resumes after busd has
+evicted it. Other clients continue in the meantime, and never see its late writes."""
 
 import random
 import signal
@@ -12,9 +12,9 @@ import tap
 
 SEED = 4
 LOAN_BYTES = 50000
-STOPS = 60  # of the writer that is stopped at random moments
+STOPS = 60  # for the producer that is stopped at random times
 STOPS_MAX = 1500
-EVICTIONS = 2  # so many of them have to hit the lock
+EVICTIONS = 2  # the number of stops that must occur while the lock is held
 
 DIRECT = ("acks=1", "worker.pause_us=2000")
 MEDIATED = ("acks=1", "direct=never", "worker.pause_us=2000")
@@ -28,7 +28,7 @@ def start(bus, lock_timeout_ms):
 
 
 def everybody(bus, direct=2):
-    """Producers of both kinds and a consumer, all of them at work."""
+    """Starts direct producers, one that writes via the broker, and a consumer."""
     producers = [bus.worker("produce", "t", i + 1, 0, *DIRECT) for i in range(direct)]
     producers.append(bus.worker("produce", "t", direct + 1, 0, *MEDIATED))
     for producer in producers:
@@ -39,18 +39,18 @@ def everybody(bus, direct=2):
 
 
 def goes_on(producers, reader, more=30):
-    """All that work do so still."""
+    """Asserts that all clients still make progress."""
     for producer in producers:
         producer.told("ack", more)
     reader.told("read", more)
 
 
 def finish(bus, producers, reader):
-    """Ends all; the history is perfect and so is what is on the disk."""
+    """Stops all processes, then checks the history and the files on disk."""
     for producer in producers:
         assert producer.stop() == 0, producer.tail()
     acked = sum(producer.count("ack") for producer in producers)
-    reader.until(lambda r: r.count("read") >= acked, "reading all that was acknowledged")
+    reader.until(lambda r: r.count("read") >= acked, "the consumer to read every acknowledged record")
     assert reader.stop() == 0, reader.tail()
     history.expect_good(producers, bus.read_all("t"), [reader], least=100)
     assert bus.stop() == 0, bus.busd.tail()
@@ -63,7 +63,7 @@ def evictions(bus):
 
 
 def lend(bus, *settings):
-    """A worker that holds the append lock, and stands."""
+    """Returns a worker that is stopped while it holds the append lock."""
     loan = bus.worker(
         "loan", "t", 9, 1, f"worker.size={LOAN_BYTES}", *settings, stdin=subprocess.PIPE
     )
@@ -74,7 +74,7 @@ def lend(bus, *settings):
 
 
 def wake(loan):
-    """Lets it go on, write into the loan once more, and commit; its last line."""
+    """Resumes the worker, which writes to its loan again and commits. Returns its last line."""
     loan.signal(signal.SIGCONT)
     loan.popen.stdin.write(b"go\n")
     loan.popen.stdin.close()
@@ -83,7 +83,7 @@ def wake(loan):
 
 
 def stopped_with_a_loan(bus):
-    start(bus, 2000)  # no other writer is kept waiting for a CPU for so long
+    start(bus, 2000)  # longer than any other producer waits for a CPU
     producers, reader = everybody(bus)
     before = bus.generations()
     loan = lend(bus)
@@ -95,12 +95,12 @@ def stopped_with_a_loan(bus):
     told = wake(loan)
     assert told.startswith("commit EVICTED") and "append.lock.timeout.ms" in told, told
     goes_on(producers, reader)
-    assert bus.generations() == after and evictions(bus) == 1, "only the stopped one was evicted"
+    assert bus.generations() == after and evictions(bus) == 1, "only the stopped producer must be evicted"
     finish(bus, producers, reader)
 
 
 def stopped_alone(bus):
-    """Nobody else waits for the lock until later; the commit comes before anybody looked."""
+    """No other producer waits for the lock, and the commit comes before the lock timeout."""
     start(bus, 60000)
     producers, reader = everybody(bus, direct=1)
     for producer in producers:
@@ -108,7 +108,7 @@ def stopped_alone(bus):
     loan = lend(bus)
     told = wake(loan)
     assert told.startswith("commit NONE"), told
-    reader.line("^torn 0 ")  # so a reader does tell when it sees the bytes of a loan
+    reader.line("^torn 0 ")  # proves that a consumer would report the loan's bytes
     assert evictions(bus) == 0, bus.busd.tail()
 
 
@@ -121,7 +121,7 @@ def stopped_at_random(bus):
     stops = 0
     while stops < STOPS or (evictions(bus) < EVICTIONS and stops < STOPS_MAX):
         for _ in range(draw.randrange(20000)):
-            pass  # some moment, unlike the last one
+            pass  # a random delay
         victim.signal(signal.SIGSTOP)
         victim.stopped()
         goes_on(producers, reader, more=4)
@@ -129,12 +129,12 @@ def stopped_at_random(bus):
         victim.told("ack", draw.randrange(1, 4))
         stops += 1
     print(f"# {stops} stops, {evictions(bus)} evictions", flush=True)
-    assert evictions(bus) >= EVICTIONS, f"{stops} stops hit the lock too seldom"
+    assert evictions(bus) >= EVICTIONS, f"too few of {stops} stops occurred while the lock was held"
     finish(bus, producers + [victim], reader)
 
 
 def killed_with_a_loan(bus):
-    """The kernel hands the lock of a dead holder over: busd has nothing to do."""
+    """The kernel releases the lock of a dead owner, so busd does not need to evict it."""
     start(bus, 60000)
     producers, reader = everybody(bus)
     before = bus.generations()
@@ -148,8 +148,8 @@ def killed_with_a_loan(bus):
 
 for name, function in (
     ("a writer stopped while it holds the lock", stopped_with_a_loan),
-    ("a writer stopped for a moment keeps its loan", stopped_alone),
-    ("a writer stopped at random moments", stopped_at_random),
+    ("a briefly stopped writer keeps its loan", stopped_alone),
+    ("a writer stopped at random times", stopped_at_random),
     ("a writer killed while it holds the lock", killed_with_a_loan),
 ):
     with harness.Bus() as one_bus:

@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Members of a group through libbus: 1 to 6 and back to 1 over four partitions; they join, leave,
-are killed and stopped, and busd is killed. Every record is processed, none by two members of one
-generation, and a cooperative rebalance stops only the partitions that move."""
+"""Tests libbus consumer groups on four partitions, growing from one to six members and back.
+
+Members join, leave, and are killed or stopped, and busd is killed. Every record is processed, no
+record is processed by two members of one generation, and a cooperative rebalance revokes only
+the partitions that move."""
 
 import collections
 import signal
@@ -22,7 +24,7 @@ MEMBER = (
 
 
 class Group:
-    """Members over a topic that a producer writes to."""
+    """A consumer group on a topic with a running producer."""
 
     def __init__(self, bus, producer, strategy, name="g"):
         self.bus, self.producer, self.strategy, self.name = bus, producer, strategy, name
@@ -54,12 +56,13 @@ class Group:
             member.stopped()
 
     def is_stable(self):
-        """Whether busd knows all that live: one that has yet to join looks like one that is idle."""
+        """Returns true once all live members have joined. Their output cannot tell that from
+        being idle."""
         rows = [row for row in self.bus.json("group", "list") if row["group"] == self.name]
         return [(row["state"], row["members"]) for row in rows] == [("Stable", len(self.live))]
 
     def balanced(self):
-        """Until the partitions are shared out evenly among those that live, and all of them read."""
+        """Waits until the partitions are assigned evenly to the live members."""
 
         def even():
             shares = [owned(member) for member in self.live]
@@ -68,17 +71,17 @@ class Group:
             want = sorted([least + 1] * rest + [least] * (len(shares) - rest))
             return sizes == want and set().union(*shares) == set(range(PARTITIONS))
 
-        harness.until(even, "sharing out", detail=lambda: [sorted(owned(m)) for m in self.live])
+        harness.until(even, "an even assignment", detail=lambda: [sorted(owned(m)) for m in self.live])
 
     def finish(self):
-        """Everything has been read; nobody reports anything, and nobody read beside another."""
+        """Waits until everything is read, then checks for errors and for overlapping ownership."""
         acked = {tuple(map(int, line.split()[3:5])) for line in lines(self.producer, "ack")}
 
         def read():
             seen = {place for member in self.all for place in reads(member)}
             return acked <= seen
 
-        harness.until(read, "processing every record")
+        harness.until(read, "every record to be processed")
         for member in list(self.live):
             self.part(member, "leave")
         for member in self.all:
@@ -98,7 +101,7 @@ def reads(member):
 
 
 def owned(member):
-    """What a member has by what it told."""
+    """Returns a member's partitions, according to its output."""
     mine = set()
     for line in member.lines():
         word, *rest = line.split()
@@ -110,14 +113,14 @@ def owned(member):
 
 
 def once(group):
-    """No record twice: with members that only join and leave, all commit before they give up."""
+    """Asserts that no record was read twice. Members that leave cleanly commit before a
+    revocation."""
     seen = [place for member in group.all for place in reads(member)]
     assert len(seen) == len(set(seen)), "a record was processed twice"
 
 
 def spans(member):
-    """(partition, first, behind the last) of each time that the member had a partition, and
-    whether it had all that between: positions go one by one."""
+    """Asserts that a member read consecutive offsets from each assignment to its revocation."""
     at = {}
     for line in member.lines():
         word, *rest = line.split()
@@ -132,7 +135,8 @@ def spans(member):
 
 
 def history(group):
-    """Of the producer, of each time that a member had a partition, and of all of them together."""
+    """Returns the history of the producer, of each single assignment, and of the group as a
+    whole."""
     told = checker.History()
     told.add_producer(group.producer.lines())
     everything = set()
@@ -143,14 +147,14 @@ def history(group):
             if word == "assigned":
                 turns[rest[0]] += 1
             elif word == "read":
-                told.add_consumer(f"{member.name}, partition {rest[0]}, turn {turns[rest[0]]}", [line])
+                told.add_consumer(f"{member.name}, partition {rest[0]}, assignment {assignment_counts[rest[0]]}", [line])
                 everything.add(tuple(map(int, rest)))
     told.reads["the group"] = sorted(everything)
     return told
 
 
 def one_reader_a_generation(members):
-    """In each generation a partition has one reader at most."""
+    """Asserts that a partition has at most one reader in each generation."""
     readers = collections.defaultdict(set)
     for member in members:
         generation = None
@@ -166,7 +170,7 @@ def one_reader_a_generation(members):
 
 
 class Undisturbed:
-    """Around a rebalance: who keeps a partition was not made to give it up in between."""
+    """Wraps a rebalance and asserts that no member had to revoke a partition that it keeps."""
 
     def __init__(self, group):
         self.group = group
@@ -190,7 +194,7 @@ class Undisturbed:
 
 
 def start(bus):
-    """busd, the topic, and a producer that goes on and on."""
+    """Starts busd, creates the topic, and returns a producer that runs until it is stopped."""
     bus.settings.update(SETTINGS)
     bus.start()
     bus.busctl("topic", "create", "t", "-p", str(PARTITIONS))
@@ -259,13 +263,14 @@ def side_by_side():
 
 
 def killed_and_stopped(strategy):
-    """From six to one, two at a time; one of them comes back when its partitions have long been others'."""
+    """Shrinks from six members to one, two at a time. A stopped member resumes after its
+    partitions were reassigned."""
     with harness.Bus() as bus:
         producer = start(bus)
         group = Group(bus, producer, strategy)
         for _ in range(6):
             group.join()
-        harness.until(group.is_stable, "all have joined")
+        harness.until(group.is_stable, "all members to join")
         group.balanced()
         stopped = next(member for member in group.live if owned(member))
         group.part(stopped, "stop")
@@ -278,7 +283,7 @@ def killed_and_stopped(strategy):
         group.balanced()
         stopped.signal(signal.SIGCONT)
         group.live.append(stopped)
-        harness.until(lambda: lines(stopped, "lost"), "noticing that all was lost")
+        harness.until(lambda: lines(stopped, "lost"), "the member to notice its lost partitions")
         group.balanced()
         finish(bus, producer, group)
 
@@ -305,7 +310,7 @@ def busd_restarts():
 for name in ("range", "roundrobin", "sticky", "cooperative-sticky"):
     tap.run(f"{name}: 1 to 6 and back to 1, every record once", one_to_six_and_back, name)
     tap.run(f"{name}: from 6 to 1 by kills and stops", killed_and_stopped, name)
-tap.run("a cooperative rebalance stops only what moves", only_what_moves_stops)
-tap.run("two groups side by side", side_by_side)
-tap.run("busd is killed: the members keep what they have", busd_restarts)
+tap.run("a cooperative rebalance revokes only the partitions that move", only_what_moves_stops)
+tap.run("two groups are independent", side_by_side)
+tap.run("members keep their partitions when busd is killed", busd_restarts)
 tap.done()

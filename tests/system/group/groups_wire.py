@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Consumer groups as busd's socket has them: a member of a few lines, frame by frame.
+"""Tests consumer groups at the protocol level, frame by frame, with a minimal member.
 
-Members that die, a busd that is killed or stopped: who lives keeps its generation, and the share of
-who does not goes to the others."""
+Members die, and busd is killed or stopped. Surviving members keep their generation, and the
+partitions of dead members are reassigned."""
 
 import signal
 import struct
@@ -21,7 +21,8 @@ from wire_member import (
 
 
 def share_out(members):
-    """All have sent their joins: they get a generation, and each a share that has its name."""
+    """Completes a rebalance after all members have sent JoinGroup. Each one's assignment is its
+    name."""
     led = [member.read_join() for member in members]
     assert all(error == 0 for error, _ in led), led
     leader = next(i for i, (_, listed) in enumerate(led) if listed)
@@ -35,7 +36,7 @@ def share_out(members):
 
 
 def gather(bus, count):
-    """Members in one stable generation."""
+    """Returns the members of a new, stable group."""
     members = [Member(bus, f"m{i}") for i in range(count)]
     members[0].start_join()
     share_out(members[:1])
@@ -48,7 +49,7 @@ def gather(bus, count):
 
 
 def rejoin(*members):
-    """Heartbeats until all of them are told to join again, and they do."""
+    """Sends heartbeats until every member is told to rejoin, then rejoins."""
 
     def told():
         return all([member.beat() == REBALANCE_IN_PROGRESS for member in members])
@@ -71,7 +72,7 @@ def with_bus(function):
 
 @with_bus
 def member_dies(bus):
-    """The share of a member that is silent goes to the others; the group goes on."""
+    """The assignment of a member that stops sending heartbeats goes to the others."""
     members = gather(bus, 3)
     members[2].socket.close()
     rejoin(*members[:2])
@@ -81,7 +82,7 @@ def member_dies(bus):
 
 @with_bus
 def dies_while_joining(bus):
-    """A join that nobody waits for any more holds the others up for its session only."""
+    """A member that disconnects while joining delays the others only until its session expires."""
     members = gather(bus, 2)
     late = Member(bus, "late")
     late.start_join()
@@ -92,7 +93,7 @@ def dies_while_joining(bus):
 
 @with_bus
 def daemon_killed(bus):
-    """A killed busd comes back with the group as it was; nobody has to join again."""
+    """A restarted busd restores the group, so no member has to rejoin."""
     members = gather(bus, 2)
     generation = members[0].generation
     assert members[1].commit(42) == 0
@@ -110,14 +111,14 @@ def daemon_killed(bus):
 
 @with_bus
 def daemon_stopped(bus):
-    """busd itself is stopped for longer than the sessions: its members have done nothing wrong."""
+    """Sessions do not expire when busd itself is stopped for longer than the session timeout."""
     members = gather(bus, 2)
     bus.busd.signal(signal.SIGSTOP)
     bus.busd.stopped()
     for member in members:
         member.send(HEARTBEAT, 3, member.claim() + struct.pack(">h", -1))
     over = time.monotonic() + SESSION_MS / 1000 * 2
-    harness.until(lambda: time.monotonic() > over, "the sessions' end")
+    harness.until(lambda: time.monotonic() > over, "the session timeout to pass")
     bus.busd.signal(signal.SIGCONT)
     for member in members:
         answer = member.receive()
@@ -128,7 +129,7 @@ def daemon_stopped(bus):
 
 @with_bus
 def note_with_nul(bus):
-    """Programs in C often count the end of a string in; Kafka gives it back."""
+    """C programs often include a string's terminator in the offset metadata. Kafka preserves it."""
     member = Member(bus, "m")
     for note in ("\0", "a\0\0b\0", "\0" * 4096):
         assert member.commit(7, note) == 0
@@ -142,9 +143,9 @@ def note_with_nul(bus):
 
 
 if __name__ == "__main__":
-    tap.run("what is committed beside an offset may have NUL bytes", note_with_nul)
-    tap.run("the share of a dead member goes to the others", member_dies)
-    tap.run("a client that dies while it joins does not stop the group", dies_while_joining)
-    tap.run("after a kill of busd members go on in their generation", daemon_killed)
-    tap.run("no session ends because busd was stopped", daemon_stopped)
+    tap.run("offset metadata may contain NUL bytes", note_with_nul)
+    tap.run("the assignment of a dead member goes to the others", member_dies)
+    tap.run("a client that dies while joining does not block the group", dies_while_joining)
+    tap.run("members keep their generation when busd is killed", daemon_killed)
+    tap.run("no session expires while busd is stopped", daemon_stopped)
     tap.done()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Consumers that do what they are told, one step after the other: their commits, with and without
-waiting, and those that they make by themselves."""
+"""Tests offset commits step by step with scripted consumers: synchronous, asynchronous and
+automatic."""
 
 import signal
 import time
@@ -28,7 +28,7 @@ def commits():
         until_told(one, "stored 1")
         settle(lambda: len([t for t in one.told if t.startswith("stored")]) == 3, one)
         assert one.offset("committed t 0") == 10
-        one.do("async")  # also what has not moved, so that it does not expire
+        one.do("async")  # unchanged offsets are committed too, so that they do not expire
         settle(lambda: len([t for t in one.told if t == "stored 1 NONE"]) == 4, one)
         one.do("commit")
         one.do("commit t 0 7")
@@ -44,7 +44,8 @@ def commits():
 
 
 def commits_of_no_offset():
-    """Clients of others commit -2 for "from the beginning": nothing is committed then."""
+    """Some other clients commit -2 to mean "from the beginning". It reads as no committed
+    offset."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -56,7 +57,8 @@ def commits_of_no_offset():
 
 
 def commits_overtake():
-    """What a commit beside other work has stored is not what is stored after a later one."""
+    """A completed asynchronous commit is not mistaken for the current offset after a later
+    commit."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -73,7 +75,7 @@ def commits_overtake():
 
 
 def commits_go_back():
-    """A position that is stored, then overtaken in busd by a commit whose answer did not count."""
+    """A position is committed again after an asynchronous commit has overwritten it in busd."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, partitions=2, records=5)
@@ -89,7 +91,7 @@ def commits_go_back():
 
 
 def automatic_commits_go_back():
-    """Behind the commit whose answer is heard there is a later one on its way."""
+    """The response to one commit arrives while a later commit is still in flight."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -109,7 +111,7 @@ def automatic_commits_go_back():
 
 
 def polls_after_unsubscribe_wait():
-    """The answer to a commit that was heard while the group was left calls nobody any more."""
+    """A commit response that arrives during unsubscribe does not make later polls return early."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -145,7 +147,7 @@ def automatic_commits():
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
         settle(lambda: one.offset("committed t 0") == 5, one)
         one.process.kill()
-        # Nothing else ends the sleep of its poll, not even the session.
+        # Only the commit timer can wake this poll: the session timeout is far away.
         waits = subscribed(
             bus, "enable.auto.commit=true", "auto.commit.interval.ms=3000", "group.id=w",
             "session.timeout.ms=1800000",
@@ -153,7 +155,7 @@ def automatic_commits():
         settle(lambda: len(waits.read) == 5, waits)
         waits.tell("poll 100000")
         watcher = Member(bus, "group.id=w")
-        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit while it waits")
+        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll")
         waits.process.kill()
         rarely = "enable.auto.commit=true", "auto.commit.interval.ms=1000000", "group.id=h"
         two, watcher = subscribed(bus, *rarely), Member(bus, "group.id=h")
@@ -164,13 +166,13 @@ def automatic_commits():
 
 
 def woken():
-    """Also when the poll is about to commit, which it does without returning."""
+    """bus_wakeup() ends a poll even if the poll is about to commit automatically."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus)
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1")
         settle(lambda: one.owned, one)
-        for _ in range(50):  # the patience is for a poll that hangs, not for a machine that is slow
+        for _ in range(50):  # short rounds, so that only a hang exceeds the timeout
             one.do("wake 1000")
 
 
@@ -211,7 +213,7 @@ def automatic_commits_without_a_subscription():
         waits.do("assign t 0 2")
         settle(lambda: len(waits.read) == 3, waits)
         waits.tell("poll 100000")
-        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit while it waits")
+        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll")
         waits.process.kill()
         rarely = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
         rarely.do("assign t 1 0")
@@ -224,7 +226,8 @@ def automatic_commits_without_a_subscription():
 
 
 def automatic_commits_of_what_stands_still():
-    """Without members each offset expires by itself, so what has not moved is stored again."""
+    """In a group without members each offset expires separately, so unchanged ones are
+    recommitted."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -238,7 +241,7 @@ def automatic_commits_of_what_stands_still():
 
 
 def paused_over_a_restart(bus):
-    """A consumer that has read 3 records, and has not looked at its partition since."""
+    """Returns a consumer that read 3 records and was then paused across a restart of busd."""
     started(bus)
     topic(bus, records=3)
     one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
@@ -268,7 +271,7 @@ def paused_topic_is_another():
         one = paused_over_a_restart(bus)
         bus.busctl("topic", "delete", "--yes", "t")
         topic(bus, records=4)
-        # No such offset is ever stored; the refusal tells when the consumer has found out.
+        # This commit always fails. Its error shows when the consumer has noticed the deletion.
         settle(lambda: "was deleted" in one.ask("commit t 0 -5")[-1], one)
         one.do("commit")
         assert one.offset("committed t 0") == -1
@@ -277,7 +280,7 @@ def paused_topic_is_another():
 
 
 def assigned_topic_is_another():
-    """The page that it has mapped is not the one that tells of the deletion."""
+    """The deletion is marked on a newer control page than the one that the consumer has mapped."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -299,7 +302,8 @@ def assigned_topic_is_another():
 
 
 def automatic_commits_of_an_event_loop():
-    """Without a subscription there is no member's thread that would call the application."""
+    """Without a subscription there is no member thread, but the fd must still signal a due
+    commit."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -311,20 +315,20 @@ def automatic_commits_of_an_event_loop():
                 pass
 
 
-tap.run("commits: sync, async, of offsets; the next member goes on there", commits)
-tap.run("a commit of no offset", commits_of_no_offset)
-tap.run("a commit is not taken for a later one", commits_overtake)
-tap.run("a commit that goes back is stored", commits_go_back)
-tap.run("so is one that comes by itself", automatic_commits_go_back)
-tap.run("a consumer that has left its group waits again", polls_after_unsubscribe_wait)
-tap.run("commits under way are told at the end", commits_are_told_at_the_end)
-tap.run("automatic commits: while polls go on, inside of one, and at the end", automatic_commits)
-tap.run("a poll of a member is woken whatever it does", woken)
-tap.run("commits of assigned partitions", commits_without_a_subscription)
-tap.run("automatic ones, too", automatic_commits_without_a_subscription)
-tap.run("also of what has not moved", automatic_commits_of_what_stands_still)
-tap.run("but not of a topic that is another one now", assigned_topic_is_another)
-tap.run("also of what is paused while busd restarts", automatic_commits_of_what_is_paused)
-tap.run("but not if that is another topic then", paused_topic_is_another)
-tap.run("and with an event loop", automatic_commits_of_an_event_loop)
+tap.run("sync, async and explicit commits; the next member resumes there", commits)
+tap.run("a negative offset counts as no commit", commits_of_no_offset)
+tap.run("an earlier commit is not mistaken for a later one", commits_overtake)
+tap.run("a commit of a lower offset is stored", commits_go_back)
+tap.run("an automatic commit of a lower offset is stored", automatic_commits_go_back)
+tap.run("poll blocks again after unsubscribe", polls_after_unsubscribe_wait)
+tap.run("close reports the commits in flight", commits_are_told_at_the_end)
+tap.run("automatic commits happen between polls, during a poll and on close", automatic_commits)
+tap.run("bus_wakeup() always ends a member's poll", woken)
+tap.run("commits with manual assignment", commits_without_a_subscription)
+tap.run("automatic commits with manual assignment", automatic_commits_without_a_subscription)
+tap.run("automatic commits include unchanged offsets", automatic_commits_of_what_stands_still)
+tap.run("nothing is committed for a recreated topic", assigned_topic_is_another)
+tap.run("automatic commits include a partition paused across a restart", automatic_commits_of_what_is_paused)
+tap.run("nothing is committed for a paused topic that was recreated", paused_topic_is_another)
+tap.run("automatic commits with an event loop", automatic_commits_of_an_event_loop)
 tap.done()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Members of a group that do what they are told, one step after the other: time-outs, static
-members, topics that come and go, and everything that is refused."""
+"""Tests group membership step by step with scripted consumers: timeouts, static members, topic
+changes and errors."""
 
 import contextlib
 import os
@@ -15,11 +15,11 @@ import tap
 from group_member import Member, send, settle, started, subscribed, topic, until_refused, until_told
 
 LONG_MS = 30000
-# A session whose end is waited for: longer than a busy machine keeps a process waiting.
+# For tests that wait for a session to expire. Longer than scheduling delays on a busy machine.
 BRIEF_MS = 2000
 BRIEF = f"session.timeout.ms={BRIEF_MS}"
 
-# ---- time-outs -----------------------------------------------------------------------------------
+# ---- timeouts -----------------------------------------------------------------------------------
 
 
 def no_poll():
@@ -34,7 +34,7 @@ def no_poll():
         lazy.refused(f"commit t {lazy.partitions()[0]} 0", "UNKNOWN_MEMBER_ID", "bus_poll")
         until_told(lazy, "lost")
         settle(lambda: lazy.partitions() and busy.partitions(), lazy, busy)
-        # A poll that waits for longer than that is no pause.
+        # Time spent blocked in a poll does not count against max.poll.interval.ms.
         generation = lazy.generation()
         lazy.do("poll 2500")
         assert lazy.generation() == generation
@@ -42,7 +42,7 @@ def no_poll():
 
 
 def callback_hangs(word):
-    """Time in a callback is the application's, although it passes inside of a poll."""
+    """Time in a callback counts against max.poll.interval.ms, although it is inside a poll."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus)
@@ -54,7 +54,7 @@ def callback_hangs(word):
         one.tell("poll 100000")
         one.process.until(lambda p: p.count("hangs"), "the callback")
         send(bus, "t", 1)
-        harness.until(lambda: bus.json("group", "describe", "g")[0]["state"] == "Empty", "its leave")
+        harness.until(lambda: bus.json("group", "describe", "g")[0]["state"] == "Empty", "the member to leave")
         one.process.popen.stdin.write(b"\n")
         one.process.popen.stdin.flush()
         words = [line.split()[0] for line in one.answer()]
@@ -62,7 +62,8 @@ def callback_hangs(word):
 
 
 def session():
-    """busd is not heard of: the partitions are lost without its help, and come back with it."""
+    """If busd stops responding, the member loses its partitions on its own and later regains
+    them."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -78,7 +79,7 @@ def session():
 
 
 def stopped_member(command):
-    """The first thing that a member does after its session, before it can know."""
+    """Runs `command` right after the member's session expired, before the member can know."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -101,9 +102,9 @@ def stopped_member(command):
 
 
 def lost_end():
-    """What a machine took with it is not passed over in what is written at its offsets."""
+    """If a reboot loses the log's tail, a commit past the new end must not skip later records."""
     if not harness.has_mounts():
-        raise tap.Skip("no mount namespace")
+        raise tap.Skip("cannot create a mount namespace")
     with harness.Bus() as bus:
         started(bus)
         bus.busctl("topic", "create", "t", "-c", "flush.on.ack=false")
@@ -127,15 +128,15 @@ def lost_end():
 
 
 def stopped_in_poll():
-    """It wakes up in the middle of a poll, with records that its heir has."""
+    """The member resumes inside a poll, with new records that now belong to its successor."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
         one = subscribed(bus, BRIEF)
         settle(lambda: len(one.read) == 5, one)
         one.tell("poll 60000")
-        call = pathlib.Path(f"/proc/{one.process.pid}/syscall")  # 0: it reads the next command
-        harness.until(lambda: call.read_text().split()[0] not in ("0", "running"), "a poll that waits")
+        call = pathlib.Path(f"/proc/{one.process.pid}/syscall")  # 0: read() of the next command
+        harness.until(lambda: call.read_text().split()[0] not in ("0", "running"), "the poll to block")
         one.process.signal(signal.SIGSTOP)
         one.process.stopped()
         heir = subscribed(bus)
@@ -143,13 +144,14 @@ def stopped_in_poll():
         send(bus, "t", 1)
         heir.do("commit t 0 2")
         one.process.signal(signal.SIGCONT)
-        heir.end()  # the poll ends with records that are its own again
+        heir.end()  # the poll returns once the member owns the partition again
         lines = one.answer()
         assert lines[:3] == ["lost t 0 5", "assigned t 0 2", "read t 0 2"], lines
 
 
 def stopped_in_join(strategy="cooperative-sticky"):
-    """While its JoinGroup waits for others it keeps its partitions; not so when it sleeps through that."""
+    """A member keeps its partitions while its JoinGroup is pending, unless it is stopped for the
+    whole rebalance."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, partitions=2, records=5)
@@ -160,7 +162,7 @@ def stopped_in_join(strategy="cooperative-sticky"):
         (kept,), read = one.partitions(), len(one.read)
         silent.process.signal(signal.SIGSTOP)
         heir = subscribed(bus, *settings)
-        one.do("poll 300")  # the join waits for the silent one
+        one.do("poll 300")  # the join waits for the stopped member
         one.process.signal(signal.SIGSTOP)
         one.process.stopped()
         settle(lambda: heir.partitions() == [0, 1], heir)
@@ -173,7 +175,8 @@ def stopped_in_join(strategy="cooperative-sticky"):
 
 
 def turned_away():
-    """Who closes a member's connections is there, and may have given its partitions to others."""
+    """A server that closes the member's connections is running, and may have reassigned its
+    partitions."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -192,12 +195,13 @@ def turned_away():
                 one.do("poll 10")
                 return "lost t 0 5" in one.told
 
-            harness.until(turn_away, "an end of the session", detail=lambda: one.told)
+            harness.until(turn_away, "the session to expire", detail=lambda: one.told)
         bus.socket.unlink()
 
 
 def session_in_poll():
-    """The member's thread is held up: the application's finds out by itself."""
+    """If the member thread is blocked, the application thread detects the session timeout
+    itself."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -207,7 +211,7 @@ def session_in_poll():
         one.do("subscribe t")
         settle(lambda: len(one.read) == 5, one)
         armed.touch()
-        harness.until((bus.folder / "faults").exists, "a heartbeat that is held up")
+        harness.until((bus.folder / "faults").exists, "a heartbeat to be delayed")
         heir = subscribed(bus)
         settle(lambda: heir.owned, heir)
         send(bus, "t", 1)
@@ -216,7 +220,8 @@ def session_in_poll():
 
 
 def lost_is_told(command):
-    """Who leaves when others have its partitions is not told that its positions count."""
+    """A member that leaves after its partitions were reassigned sees them as lost, not as
+    revoked."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -233,7 +238,8 @@ def lost_is_told(command):
 
 
 def busd_stays_away():
-    """For longer than a session: nobody else can have the partitions, so nothing is given up or read again."""
+    """While busd is down, no other member can get the partitions, so they survive the session
+    timeout."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=5)
@@ -287,7 +293,7 @@ def topics_change():
         settle(lambda: len(one.read) + len(two.read) == 2, one, two)
         bus.busctl("topic", "delete", "--yes", "later")
         for member in (one, two):
-            # The group may take the partition away before a poll has met the deletion.
+            # The group may revoke the partition before a poll discovers the deletion.
             if member.partitions("later"):
                 until_refused(
                     member, "UNKNOWN_TOPIC_OR_PARTITION", "later",
@@ -301,7 +307,7 @@ def topics_change():
 
 
 def deleted_beside_another():
-    """What is committed for the others counts, though one of the topics is gone."""
+    """A commit succeeds for the remaining topics although one topic was deleted."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -315,7 +321,8 @@ def deleted_beside_another():
 
 
 def deleted_and_quiet():
-    """Until the group takes a deleted topic away there is nothing to do, but to look now and then."""
+    """Until the group revokes a deleted topic, the member only checks periodically and does not
+    spin."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, "u")
@@ -335,14 +342,15 @@ def deleted_and_quiet():
 
 
 def worked_s(member):
-    """How long its process has had a processor."""
+    """Returns the CPU time of the member's process, in seconds."""
     stat = pathlib.Path(f"/proc/{member.process.pid}/stat").read_text()
     user, system = stat.rsplit(")", 1)[1].split()[11:13]
     return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def end_of_another_page():
-    """The log has a new control page, which a consumer that does not poll has not seen."""
+    """The log is in a new shm generation that the consumer has not seen, because it did not
+    poll."""
     with harness.Bus() as bus:
         started(bus, topic_access_direct="*")
         topic(bus, records=3)
@@ -353,7 +361,7 @@ def end_of_another_page():
         theirs.until(lambda p: len(p.lines()) == 3, "reading")
         before = bus.generations()
         bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", "read")
-        harness.until(lambda: bus.generations() != before, "a new page")
+        harness.until(lambda: bus.generations() != before, "a new shm generation")
         send(bus, "t", 2)
         assert one.offset("end t 0") == 5
         one.do("seek t 0 -1")
@@ -364,7 +372,8 @@ def end_of_another_page():
 
 
 def topic_is_another():
-    """Deleted and made again before anybody looks, while the leader has nothing to do with it."""
+    """A topic is deleted and recreated between two polls, and the leader does not subscribe to
+    it."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, "u")
@@ -377,11 +386,11 @@ def topic_is_another():
         generation = one.generation()
         bus.busctl("topic", "delete", "--yes", "t")
         topic(bus, records=4)
-        one.do("commit")  # of a log that is no more: the new one has nothing to do with it
+        one.do("commit")  # belongs to the deleted log and must not affect the new one
         one.refused("commit t 0 3", "UNKNOWN_TOPIC_OR_PARTITION", "deleted")
         harness.until(
             lambda: one.ask("poll 10") and leader.do("poll 0") is not None and len(one.read) == 7,
-            "reading the new topic",
+            "the new topic to be read",
             detail=lambda: one.told,
         )
         assert one.generation() == generation
@@ -402,7 +411,7 @@ def subscription_changes():
             settle(lambda one=one: one.partitions("b") == [0] and len(one.owned) == 1, one)
             if strategy == "range":
                 one.tell("subscribe a")
-                one.tell("poll 0")  # at once, and gives up b
+                one.tell("poll 0")  # returns at once and revokes b
                 assert any(line.startswith("revoked b") for line in one.answer())
                 one.tell("subscribe b")
                 one.tell("poll 0")
@@ -431,7 +440,7 @@ def event_loop():
 
 
 def event_loop_stays():
-    """Who polls when the fd says so is called in time, and commits."""
+    """An application that polls only when the fd is readable stays in the group and commits."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, records=3)
@@ -469,14 +478,14 @@ def static_members():
         assert again.told[-1].startswith("lost"), again.told
         until_refused(again, "FENCED_INSTANCE_ID")
         assert thief.partitions() == mine
-        # After the fall the handle is good for a new try.
+        # A fenced consumer can still unsubscribe and be reused.
         again.do("unsubscribe")
         again.end()
 
 
 def static_members_read_what_is_new():
-    """While a static member is away its topic grows, or it comes back for another one: it does not
-    get what it had, and no less than there is."""
+    """A static member gets a new assignment if partitions were added while it was away, or if it
+    returns with another subscription."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus)
@@ -507,7 +516,7 @@ def static_leader_looks_on():
         settle(lambda: again.partitions() == [0, 1], again)
 
 
-# ---- what is refused -----------------------------------------------------------------------------
+# ---- errors -------------------------------------------------------------------------------------
 
 
 def refused_members():
@@ -537,7 +546,7 @@ def refused_members():
 
 
 def beside_a_stranger(subscription, partitions):
-    """A leader of ours shares out whatever another member has joined with."""
+    """A libbus leader computes an assignment whatever subscription another member sends."""
     with harness.Bus() as bus:
         started(bus, message_max_bytes=4 << 20)
         topic(bus, partitions=2)
@@ -569,7 +578,7 @@ def refused_calls():
 
 
 def paused_without_a_position():
-    """A new control page does not give it one."""
+    """A new shm generation does not give a paused partition a position."""
     with harness.Bus() as bus:
         started(bus)
         topic(bus, partitions=2, records=3)
@@ -621,43 +630,43 @@ def offsets_out_of_range():
         assert last.owned == {("t", "0"): 10}, last.owned
 
 
-tap.run("a commit for records that are no more", lost_end)
-tap.run("what is lost is told as lost when the subscription ends", lost_is_told, "unsubscribe")
-tap.run("and when the consumer does", lost_is_told, "close")
-tap.run("busd is away for longer than a session", busd_stays_away)
-tap.run("a member that does not poll is out until it does", no_poll)
-tap.run("and one that hangs in the callback of a rebalance", callback_hangs, "assigned")
-tap.run("or of a commit", callback_hangs, "stored")
-tap.run("busd is not heard of: all is lost after the session's time", session)
-tap.run("a member that was stopped cannot commit any more", stopped_member, "commit t 0 5")
-tap.run("a member that was stopped does not read on", stopped_member, "poll 0")
-tap.run("a member that was stopped while it polls does not read on", stopped_in_poll)
-tap.run("a member that was stopped while it joins does not read on", stopped_in_join)
-tap.run("a member that busd turns away loses its session", turned_away)
-tap.run("a session that ends unseen by the member's thread", session_in_poll)
-tap.run("busd is killed and started: the same generation goes on", busd_restarts)
-tap.run("topics come, grow and go", topics_change)
-tap.run("a topic is deleted and made again", topic_is_another)
-tap.run("a deleted topic does not keep the others from being committed", deleted_beside_another)
-tap.run("and is waited for in peace", deleted_and_quiet)
+tap.run("a committed offset beyond records lost in a reboot", lost_end)
+tap.run("lost partitions are reported as lost on unsubscribe", lost_is_told, "unsubscribe")
+tap.run("lost partitions are reported as lost on close", lost_is_told, "close")
+tap.run("busd is down for longer than the session timeout", busd_stays_away)
+tap.run("a member that stops polling leaves until it polls again", no_poll)
+tap.run("a member that hangs in a rebalance callback leaves", callback_hangs, "assigned")
+tap.run("a member that hangs in a commit callback leaves", callback_hangs, "stored")
+tap.run("partitions are lost when busd does not respond within the session timeout", session)
+tap.run("a stopped member cannot commit after its session expired", stopped_member, "commit t 0 5")
+tap.run("a stopped member does not read after its session expired", stopped_member, "poll 0")
+tap.run("a member stopped in a poll does not read after its session expired", stopped_in_poll)
+tap.run("a member stopped in a join does not read after its session expired", stopped_in_join)
+tap.run("a member whose connections are rejected loses its session", turned_away)
+tap.run("a session expires while the member thread is blocked", session_in_poll)
+tap.run("the generation survives a kill and restart of busd", busd_restarts)
+tap.run("topics are created, get more partitions and are deleted", topics_change)
+tap.run("a topic is deleted and recreated", topic_is_another)
+tap.run("a deleted topic does not prevent commits for other topics", deleted_beside_another)
+tap.run("a deleted topic does not cause busy polling", deleted_and_quiet)
 if os.geteuid() == 0:
-    tap.run("the end of a log that has got a new control page", end_of_another_page)
+    tap.run("the end offset after a new shm generation", end_of_another_page)
 else:
-    tap.skip("the end of a log that has got a new control page", "only root can be two users")
+    tap.skip("the end offset after a new shm generation", "switching users requires root")
 tap.run("a subscription changes", subscription_changes)
-tap.run("the fd of an event loop tells of a rebalance", event_loop)
+tap.run("the consumer's fd signals a rebalance", event_loop)
 tap.run("an application with an event loop stays in its group", event_loop_stays)
-tap.run("static members come back to what they had, and are fenced", static_members)
-tap.run("static members get what is new, and what they ask for", static_members_read_what_is_new)
-tap.run("a static leader that came back looks for new partitions", static_leader_looks_on)
-tap.run("members that are refused are told why", refused_members)
+tap.run("static members regain their partitions, and duplicates are fenced", static_members)
+tap.run("static members get new partitions and new subscriptions", static_members_read_what_is_new)
+tap.run("a restarted static leader detects new partitions", static_leader_looks_on)
+tap.run("rejected members get the reason", refused_members)
 MANY_TOPICS = wire_member.subscription([f"a{n}" for n in range(11000)] + ["t"])
-tap.run("a member wants more topics than one request may name", beside_a_stranger, MANY_TOPICS, 1)
+tap.run("a member subscribes to more topics than one request may name", beside_a_stranger, MANY_TOPICS, 1)
 LIKE_KAFKA_GO = wire_member.subscription(["t"], version=1)
-tap.run("a member says version 1 and writes version 0", beside_a_stranger, LIKE_KAFKA_GO, 1)
+tap.run("a member declares version 1 but sends version 0", beside_a_stranger, LIKE_KAFKA_GO, 1)
 HUGE = LIKE_KAFKA_GO + struct.pack(">i", 2900000) + bytes(2900000)
-tap.run("a member claims more than the leader has memory for", beside_a_stranger, HUGE, 2)
-tap.run("calls that are refused", refused_calls)
-tap.run("committed offsets outside of the log, or none", offsets_out_of_range)
-tap.run("and none while the partition is paused", paused_without_a_position)
+tap.run("a member declares more data than the leader has memory for", beside_a_stranger, HUGE, 2)
+tap.run("invalid calls are rejected", refused_calls)
+tap.run("committed offsets that are out of range or missing", offsets_out_of_range)
+tap.run("a paused partition without a committed offset", paused_without_a_position)
 tap.done()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An authority and certificates of its own, made by openssl(1), for tests of TLS."""
+"""A certificate authority and certificates for TLS tests, generated with openssl(1)."""
 
 import contextlib
 import pathlib
@@ -10,7 +10,7 @@ import tempfile
 import kafka_wire as wire
 
 
-# Quick to make, also in a machine that is emulated.
+# EC keys are fast to generate, even on an emulated machine.
 KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
 
 
@@ -26,14 +26,14 @@ def certificate(folder, name, subject):
 
 
 class Certified:
-    """A folder with an authority and certificates, and the settings for busd."""
+    """A directory with a CA and certificates, and the busd settings that use them."""
 
     def __init__(self, folder):
         self.folder = folder
         openssl(
             folder,
             *("req", "-x509", *KEY, "-keyout", "ca.key"),
-            *("-out", "ca.pem", "-subj", "/CN=an authority", "-days", "2"),
+            *("-out", "ca.pem", "-subj", "/CN=test CA", "-days", "2"),
         )
         certificate(folder, "server", "/CN=localhost")
         certificate(folder, "anna", "/O=there/CN=anna")
@@ -43,7 +43,8 @@ class Certified:
         return {**{f"ssl.{n}.location": self.folder / p for n, p in names.items()}, **more}
 
     def client(self, address, name=None, version=None, suite=None, receive_bytes=None):
-        """A connection with TLS; `name` is whose certificate it shows, `suite` one of TLS 1.2."""
+        """Returns a TLS connection. `name` selects the client certificate, `suite` a TLS 1.2
+        cipher suite."""
         context = ssl.create_default_context(cafile=self.folder / "ca.pem")
         if name:
             context.load_cert_chain(self.folder / f"{name}.pem", self.folder / f"{name}.key")
@@ -58,6 +59,6 @@ class Certified:
 
 @contextlib.contextmanager
 def folder():
-    """Where certificates are, for the time of a test."""
+    """Yields a temporary directory for certificates."""
     with tempfile.TemporaryDirectory(prefix="shmbus-tls-") as name:
         yield pathlib.Path(name)

@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Judges histories that tests/system/lib/worker.c tells, the way Jepsen judges logs.
+"""Checks the histories that tests/system/lib/worker.c prints, in the style of Jepsen's log
+tests.
 
-A history is a list of lines of several producers and consumers; the order of lines within one
-process counts, the order between processes does not. What is found wrong is a list of sentences.
-"""
+A history consists of the output lines of several producers and consumers. The order of lines
+matters within a process, but not between processes. The result is a list of violations."""
 
 import collections
 
 
 class History:
     def __init__(self):
-        self.sent = {}  # (id, seq) → True, in order of sending
+        self.sent = {}  # (id, seq) → True, in send order
         self.acked = {}  # (id, seq) → (partition, offset)
         self.failed = {}  # (id, seq) → error name
         self.reads = {}  # consumer → [(partition, offset, id, seq)]
@@ -37,7 +37,7 @@ class History:
 
 
 def _single_values(history):
-    """Two values at one offset, whoever read or was told it."""
+    """Reports offsets at which two different values were read or acknowledged."""
     at = {}
     for name, reads in history.reads.items():
         for partition, offset, producer, seq in reads:
@@ -53,7 +53,7 @@ def _single_values(history):
 
 
 def _polls(history):
-    """Skipped or non-monotonic polls: offsets of a partition come one by one."""
+    """Reports skipped or non-monotonic polls: the offsets of a partition must be consecutive."""
     for name, reads in history.reads.items():
         last = {}
         for partition, offset, *_ in reads:
@@ -76,11 +76,11 @@ def _values(history, complete, duplicates_allowed):
         if value not in history.sent:
             yield f"unseen: {value} was never sent"
         if times > 1 and not duplicates_allowed:
-            yield f"duplicate: {value} is {times} times in the log"
+            yield f"duplicate: {value} appears {times} times in the log"
 
 
 def _order(history):
-    """Values of one producer in one partition keep their order."""
+    """Reports values of one producer that were reordered within a partition."""
     for name, reads in history.reads.items():
         last = {}
         for partition, offset, producer, seq in reads:
@@ -94,12 +94,10 @@ def _order(history):
 
 
 def judge(history, complete=(), duplicates_allowed=False):
-    """What is wrong, as sentences; [] is a good history.
+    """Returns a description of each violation, or [] for a valid history.
 
-    complete: names of consumers that read everything there is, from the beginning; with one of
-    them acknowledged writes are looked for. duplicates_allowed: a producer retried through the
-    socket without idempotence.
-    """
+    `complete` names the consumers that read the whole log; one of them is used to detect lost
+    writes. Set `duplicates_allowed` if a producer retried via the broker without idempotence."""
     wrong = list(history.wrong)
     wrong += _single_values(history)
     wrong += _polls(history)

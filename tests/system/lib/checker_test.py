@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The checker finds each kind of wrong history, and nothing in a good one."""
+"""The checker detects each kind of violation, and reports none for a valid history."""
 
 import checker
 import tap
@@ -21,17 +21,17 @@ def expect(name, wrong, word):
     tap.case(name, len(wrong) == 1 and word in wrong[0], wrong)
 
 
-tap.case("a good history", verdict() == [], verdict())
+tap.case("a valid history", verdict() == [], verdict())
 maybe = verdict(reads=GOOD_READS + ["read 0 2 1 2"])
 tap.case("a failed send may be in the log", maybe == [], maybe)
 expect("lost", verdict(reads=["read 0 0 1 0"]), "lost")
 expect("unseen", verdict(reads=GOOD_READS + ["read 0 2 9 9"]), "unseen")
 expect("duplicate", verdict(reads=GOOD_READS + ["read 0 2 1 1"]), "duplicate")
 allowed = verdict(reads=GOOD_READS + ["read 0 2 1 1"], duplicates_allowed=True)
-tap.case("a duplicate that is allowed", allowed == [], allowed)
+tap.case("duplicates can be allowed", allowed == [], allowed)
 expect("torn", verdict(reads=GOOD_READS + ["torn 0 2"]), "torn")
 expect("two values", verdict(more_reads=["read 0 0 1 2"]), "two values")
-expect("another offset than acknowledged", verdict(sends=GOOD_SENDS[:3] + ["ack 1 1 0 0"]), "is there")
+expect("a value is not at its acknowledged offset", verdict(sends=GOOD_SENDS[:3] + ["ack 1 1 0 0"]), "is there")
 expect("skipped", verdict(reads=["read 0 0 1 0", "read 0 2 1 1"]), "skipped")
 expect("went back", verdict(reads=GOOD_READS, more_reads=["read 0 1 1 1", "read 0 1 1 1"]), "went back")
 expect(

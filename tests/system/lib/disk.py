@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A data folder that can lose power, for tests in which only busd writes."""
+"""Simulated power loss for tests in which only busd writes to the data directory."""
 
 import shutil
 import signal
@@ -8,7 +8,7 @@ import powerloss
 
 
 class Disk:
-    """The folder that loses power."""
+    """The directory that is subject to power loss."""
 
     def __init__(self, bus):
         self.bus = bus
@@ -22,7 +22,7 @@ class Disk:
         self.bus.start(env=self.bus.environment(shadow=self.shadow, fault=fault, when=when))
 
     def lose_power(self, seed):
-        """All stands still, the disk is looked at, and nobody comes back."""
+        """Stops busd, computes what the disk retains, then kills busd and drops shared memory."""
         bus, after = self.bus, self.bus.folder / "after"
         if bus.busd.alive():
             bus.busd.signal(signal.SIGSTOP)

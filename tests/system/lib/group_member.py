@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A member of a group that does what it is told, and waiting for several of them."""
+"""A group member controlled by the test, and helpers that poll several members."""
 
 import subprocess
 
@@ -16,7 +16,7 @@ MEMBER = (
 
 
 class Member:
-    """tests/system/lib/member, whose commands are methods."""
+    """Wraps tests/system/lib/member and exposes its commands as methods."""
 
     def __init__(self, bus, *settings, preexec=None, env=None):
         command = [harness.BUILD / "tests/system/lib/member", bus.socket, *MEMBER, *settings]
@@ -27,14 +27,14 @@ class Member:
         self.commands, self.seen = 0, 0
 
     def tell(self, command):
-        """Gives a command without waiting."""
+        """Sends a command without waiting for the result."""
         self.process.popen.stdin.write(f"{command}\n".encode())
         self.process.popen.stdin.flush()
         self.commands += 1
 
     def answer(self):
-        """The lines of the commands given, the last one the outcome."""
-        self.process.until(lambda p: p.count("=") >= self.commands, "an answer")
+        """Returns the output of the commands sent so far. The last line is the status."""
+        self.process.until(lambda p: p.count("=") >= self.commands, "a response")
         lines = self.process.lines()[self.seen :]
         self.seen += len(lines)
         return self.take(lines)
@@ -58,13 +58,13 @@ class Member:
         return lines
 
     def do(self, command):
-        """A command that has to go well; its lines but for the outcome."""
+        """Runs a command that must succeed. Returns its output without the status line."""
         lines = self.ask(command)
         assert lines[-1].strip() == "= NONE", (command, lines)
         return lines[:-1]
 
     def refused(self, command, error, *words):
-        """A command that has to fail so, with a text that has these words."""
+        """Runs a command that must fail with `error` and a message that contains all `words`."""
         last = self.ask(command)[-1]
         assert last.startswith(f"= {error} "), (command, last)
         for word in words:
@@ -87,7 +87,7 @@ class Member:
 
 
 def settle(what, *members):
-    """All poll until what() is true."""
+    """Polls all members until what() is true."""
 
     def step():
         for member in members:
@@ -98,12 +98,12 @@ def settle(what, *members):
 
 
 def until_told(member, word):
-    """Polls until a line with this word was told."""
+    """Polls until the member reports an event that starts with `word`."""
     settle(lambda: any(line.startswith(word) for line in member.told), member)
 
 
 def until_refused(member, error, *words, unless=lambda: False):
-    """Polls until that fails so, or need not any more."""
+    """Polls until a poll fails with `error` and `words`, or until unless() is true."""
     lines = []
 
     def step():

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Real busd, busctl and workers in a folder of their own, for system tests.
+"""Runs real busd, busctl and worker processes in a private directory, for system tests.
 
     with harness.Bus() as bus:
         bus.start()
@@ -7,9 +7,8 @@
         producer = bus.worker("produce", "t", 1, 1000)
         ...
 
-Nothing here sleeps to synchronise: start() waits for READY=1, Process.line() for a line,
-Process.told() for so many lines of a kind.
-"""
+Nothing here synchronizes by sleeping: start() waits for READY=1, Process.line() for a matching
+line, and Process.wait_for_lines() for a number of lines of one kind."""
 
 import collections
 import ctypes
@@ -34,17 +33,17 @@ SHIM = BUILD / "tests/lib/.libs/faultshim.so"
 PATIENCE_S = 60.0
 NOBODY = 65534
 
-# How the report of a sanitizer begins, in the error output of a program that was built with one.
+# Matches the start of a sanitizer report on standard error.
 REPORT = re.compile(
     r"ERROR: (?:Address|Leak)Sanitizer|WARNING: ThreadSanitizer|: runtime error: |Sanitizer CHECK failed"
 )
 
-# Segments as small as they may be, so that a test sees rolls and does not fill the disk.
+# The minimum segment size, so that tests roll segments without filling the disk.
 SMALL = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
 
 
 def until(predicate, what, seconds=PATIENCE_S, detail=lambda: ""):
-    """Waits until the predicate is true and gives its value; TimeoutError when it never is."""
+    """Waits until the predicate is true and returns its value. Raises TimeoutError on timeout."""
     try:
         return waiting.wait_until(predicate, seconds, what)
     except TimeoutError as error:
@@ -52,13 +51,13 @@ def until(predicate, what, seconds=PATIENCE_S, detail=lambda: ""):
 
 
 def fails(done, code, *words):
-    """A command ended with this code, and its error output has all the words."""
+    """Asserts that a command exited with `code` and printed all `words` on standard error."""
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (code, missing, done)
 
 
 def drop_root():
-    """preexec_fn of a child that shall be an ordinary user; nothing when we are one already."""
+    """A preexec_fn that makes the child unprivileged. Does nothing unless run as root."""
     if os.geteuid() == 0:
         os.setgroups([])
         os.setgid(NOBODY)
@@ -70,7 +69,7 @@ CLONE_NEWNS, MS_BIND, MS_REC, MS_PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
 
 
 def other_boot(folder):
-    """preexec_fn of a child that shall believe that the machine has started anew."""
+    """Returns a preexec_fn that gives the child a new boot id, as after a reboot."""
     path = pathlib.Path(folder) / "boot_id"
     path.write_text(f"{uuid.uuid4()}\n")
 
@@ -78,13 +77,13 @@ def other_boot(folder):
         libc = ctypes.CDLL(None)
         mounts = ((b"none", b"/", MS_REC | MS_PRIVATE), (bytes(path), BOOT_ID, MS_BIND))
         if libc.unshare(CLONE_NEWNS) or any(libc.mount(a, b, None, flags, None) for a, b, flags in mounts):
-            raise PermissionError("no mount namespace")
+            raise PermissionError("cannot create a mount namespace")
 
     return enter
 
 
 def has_mounts():
-    """Whether other_boot() works here."""
+    """Returns a true value if fake_reboot() works on this machine."""
     with tempfile.TemporaryDirectory() as folder:
         try:
             return subprocess.run(["true"], preexec_fn=other_boot(folder), check=True)
@@ -93,23 +92,23 @@ def has_mounts():
 
 
 def ordinary_uid():
-    """The user that a child is after drop_root()."""
+    """Returns the uid of a child after drop_root()."""
     return NOBODY if os.geteuid() == 0 else os.geteuid()
 
 
 def sanitizer_reports(text):
-    """What sanitizers told in the error output: no test may pass over it."""
+    """Returns the first sanitizer report in `text`, as a list. A report must fail the test."""
     return [text[found.start() : found.start() + 6000] for found in REPORT.finditer(text)][:1]
 
 
 def regardless_of_leaks(env):
-    """For the many programs that end soon: looking for leaks takes as long as all else they do. busd,
-    the members of groups and the unit tests go on being looked at, and so libbus is."""
+    """Disables leak detection, which doubles the run time of the many short-lived programs.
+    busd, group members and the unit tests keep it, so libbus is still covered."""
     return {**env, "ASAN_OPTIONS": env.get("ASAN_OPTIONS", "") + ":detect_leaks=0"}
 
 
 class Process:
-    """A child with its output in files; ended with the bus at the latest."""
+    """A child process whose output goes to files. Killed when the Bus exits, at the latest."""
 
     def __init__(self, arguments, folder, name, env=None, stdin=None, preexec=None):
         self.name = name
@@ -125,7 +124,7 @@ class Process:
                 preexec_fn=preexec,
             )
         self.pid = self.popen.pid
-        self._read_to = 0  # bytes of the output that _words has counted
+        self._read_to = 0  # bytes of output already counted in _words
         self._words = collections.Counter()
 
     def out(self):
@@ -135,11 +134,11 @@ class Process:
         return self.err_path.read_text(errors="replace")
 
     def lines(self):
-        """The complete lines so far (the last one may be cut by a kill)."""
+        """Returns the complete lines so far. A kill may have truncated the last one."""
         return self.out().split("\n")[:-1]
 
     def count(self, word):
-        """How many complete lines begin with the word; reads only what is new."""
+        """Returns how many complete lines start with `word`. Reads only new output."""
         with open(self.out_path, "rb") as out:
             out.seek(self._read_to)
             fresh = out.read()
@@ -164,10 +163,10 @@ class Process:
         try:
             return self.popen.wait(seconds)
         except subprocess.TimeoutExpired:
-            raise TimeoutError(f"{self.name} does not end; it wrote:\n{self.tail()}") from None
+            raise TimeoutError(f"{self.name} did not exit; its output:\n{self.tail()}") from None
 
     def stop(self, seconds=PATIENCE_S):
-        """SIGTERM, and its exit status."""
+        """Sends SIGTERM and returns the exit status."""
         if self.alive():
             self.popen.terminate()
         return self.wait(seconds)
@@ -176,38 +175,38 @@ class Process:
         return self.out()[-2000:] + self.err()[-4000:]
 
     def until(self, predicate, what, seconds=PATIENCE_S):
-        """Waits until predicate(process) is true; fails when the process ends before."""
+        """Waits until predicate(process) is true. Fails if the process exits first."""
         return until(
             lambda: predicate(self) or self._must_live(what), f"{self.name}: {what}", seconds, self.tail
         )
 
     def _must_live(self, what):
         if not self.alive():
-            raise RuntimeError(f"{self.name} ended ({self.popen.returncode}) before {what}:\n{self.tail()}")
+            raise RuntimeError(f"{self.name} exited ({self.popen.returncode}) before {what}:\n{self.tail()}")
         return False
 
     def line(self, pattern, seconds=PATIENCE_S):
-        """Waits for a line of output or error output that matches."""
+        """Waits for a line on standard output or standard error that matches `pattern`."""
         return self.until(
-            lambda p: re.search(pattern, p.out() + p.err(), re.M), f"a line like {pattern}", seconds
+            lambda p: re.search(pattern, p.out() + p.err(), re.M), f"a line matching {pattern}", seconds
         )
 
     def told(self, word, more, seconds=PATIENCE_S):
-        """Waits for `more` further lines that begin with the word."""
+        """Waits for `more` additional lines that start with `word`."""
         wanted = self.count(word) + more
-        self.until(lambda p: p.count(word) >= wanted, f"{more} more lines '{word}'", seconds)
+        self.until(lambda p: p.count(word) >= wanted, f"{more} more '{word}' lines", seconds)
 
     def state(self):
-        """The kernel's letter: T is stopped, Z has ended and was not waited for."""
+        """Returns the state letter from /proc: T is stopped, Z is a zombie."""
         return pathlib.Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
 
     def stopped(self):
-        """Waits until the kernel says that the process is stopped."""
-        self.until(lambda p: p.state() == "T", "being stopped")
+        """Waits until the kernel reports the process as stopped."""
+        self.until(lambda p: p.state() == "T", "the stopped state")
 
 
 class Notify:
-    """The socket of a service manager."""
+    """A service manager's notification socket (NOTIFY_SOCKET)."""
 
     def __init__(self, path):
         self.path = path
@@ -224,7 +223,8 @@ class Notify:
         self.path.unlink(missing_ok=True)
 
     def wait(self, word, process, seconds=PATIENCE_S):
-        """Waits for a message with the word; fails when the process ends without it."""
+        """Waits for a message that contains `word`. Fails if the process exits without sending
+        it."""
         deadline = time.monotonic() + seconds
         while True:
             ended = not process.alive()
@@ -245,7 +245,7 @@ class Bus:
         self.busd = None
         self.processes = []
         self.names = 0
-        self._listening = None, []  # busd, and what it has told kafka()
+        self._listening = None, []  # the cache of kafka(): a busd process and its listeners
 
     def __enter__(self):
         return self
@@ -262,7 +262,7 @@ class Bus:
             raise AssertionError("\n".join(reports))
 
     def environment(self, fault=None, shadow=None, when=None, extra=None):
-        """The environment of a child; with faults it runs under the shim."""
+        """Returns the environment for a child. `fault` and `shadow` preload the fault shim."""
         env = dict(os.environ)
         for name in ("XDG_RUNTIME_DIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "NOTIFY_SOCKET"):
             env.pop(name, None)
@@ -281,7 +281,8 @@ class Bus:
         return env
 
     def program(self, name):
-        """A copy of busd, busctl or demo that an ordinary user may run, wherever the build folder is."""
+        """Returns a copy of busd, busctl or demo that an unprivileged user can run, even if the
+        build directory is not accessible."""
         copy = self.folder / "bin" / name
         if not copy.exists():
             copy.parent.mkdir(exist_ok=True)
@@ -299,7 +300,7 @@ class Bus:
         return process
 
     def command(self, *arguments):
-        """The command line of busd; a setting of None keeps its default."""
+        """Returns busd's command line. A setting whose value is None keeps its default."""
         command = [BUILD / "busd/busd", "--data", self.data, "--socket", self.socket]
         for name, value in {"listeners": "", **self.settings}.items():
             command += ["--set", f"{name}={value}"] if value is not None else []
@@ -313,7 +314,7 @@ class Bus:
         return self.busd
 
     def start(self, *arguments, env=None, preexec=None):
-        """Starts busd and returns when it says READY=1."""
+        """Starts busd and waits for READY=1."""
         with Notify(self.folder / "notify") as notify:
             env = dict(env or self.environment())
             env["NOTIFY_SOCKET"] = str(notify.path)
@@ -322,14 +323,14 @@ class Bus:
         return busd
 
     def kill(self):
-        """SIGKILL to busd, as a crash."""
+        """Simulates a crash of busd with SIGKILL."""
         self.busd.kill()
 
     def stop(self):
         return self.busd.stop()
 
     def run(self, *arguments, seconds=PATIENCE_S * 2, env=None, stdin=None, preexec=None):
-        """Runs busd to its end, as for an error; the CompletedProcess has text output."""
+        """Runs a program to completion. Returns a CompletedProcess with text output."""
         done = subprocess.run(
             [str(a) for a in arguments],
             input=stdin if stdin is not None else "",
@@ -345,7 +346,7 @@ class Bus:
         return done
 
     def busctl(self, *arguments, check=True, stdin=None, env=None, preexec=None):
-        """Runs busctl; the CompletedProcess has text output."""
+        """Runs busctl. Returns a CompletedProcess with text output."""
         program = BUILD / "tools/busctl/busctl"
         env = regardless_of_leaks(env or self.environment())
         done = self.run(
@@ -356,7 +357,7 @@ class Bus:
         return done
 
     def json(self, *arguments, **options):
-        """What busctl prints with --json: one object a line."""
+        """Runs busctl with --json and returns the objects it prints, one per line."""
         return [json.loads(line) for line in self.busctl("--json", *arguments, **options).stdout.splitlines()]
 
     def worker(self, kind, topic, number, count, *settings, env=None, stdin=None, preexec=None):
@@ -365,11 +366,11 @@ class Bus:
         return self.spawn(arguments + list(settings), kind, env=env, stdin=stdin, preexec=preexec)
 
     def reader(self, topic, name=0, count=0, *settings, give_up_ms=1500):
-        """A worker that reads everything from the beginning and ends when nothing comes."""
+        """Starts a consumer that reads from the beginning and exits when it becomes idle."""
         return self.worker("consume", topic, name, count, f"worker.give_up_ms={give_up_ms}", *settings)
 
     def read_all(self, topic, *settings):
-        """The history lines of a late consumer that read all there is."""
+        """Reads the whole topic with a new consumer and returns its history lines."""
         end = sum(p["end_offset"] - p["start_offset"] for p in self.partitions(topic))
         worker = self.worker("consume", topic, 0, end, *settings) if end else None
         if worker and worker.wait() != 0:
@@ -377,8 +378,8 @@ class Bus:
         return worker.lines() if worker else []
 
     def kafka(self):
-        """Where Kafka clients are served: host and port of each listener. With the setting
-        listeners=127.0.0.1:0 there is one, at a port that nobody else has."""
+        """Returns the host and port of each TCP listener. The setting listeners=127.0.0.1:0
+        creates one listener on a free port."""
         if self._listening[0] is not self.busd:
             text = self.json("status")[0]["listeners"]
             pairs = [word.rsplit(":", 1) for word in text.split(",") if word]
@@ -386,40 +387,41 @@ class Bus:
         return self._listening[1]
 
     def moved(self, action):
-        """What action() gives, and what busd's loop, which answers, moved meanwhile: name and bytes of
-        each system call."""
+        """Runs action() while tracing busd's event loop thread. Returns the result of action()
+        and the name and byte count of each I/O system call."""
         trace = self.folder / "strace"
         calls = ["strace", "-f", "-o", trace, "-e", "trace=desc,network", "-p", self.busd.pid]
         tracer = self.spawn(calls, "strace")
         tracer.line("attached")
         result = action()
         tracer.stop()
-        # A call that another thread came between has two lines, the second with "resumed".
+        # strace splits a call that another thread interrupts into two lines; the second says
+        # "resumed".
         line = rf"^{self.busd.pid} +(?:<\.\.\. )?(\w+)(?:\(| resumed>).* = (\d+)$"
         told = re.findall(line, trace.read_text(), re.M)
         moves = re.compile("read|write|send|recv")
         return result, [(name, int(n)) for name, n in told if moves.search(name)]
 
     def partitions(self, topic):
-        """What describe tells of each partition."""
+        """Returns the partitions listed by `busctl topic describe`."""
         return self.json("topic", "describe", topic)[0]["partitions"]
 
     def partition_folder(self, topic, partition=0):
         return self.data / "topics" / f"{topic}-{partition}"
 
     def objects(self):
-        """The shared-memory objects of this bus: those that its processes map or busd knows."""
+        """Returns the shared-memory objects of this bus."""
         instance = self._instance()
         if instance is None:
             return []
         return sorted(pathlib.Path("/dev/shm").glob(f"shmbus-{instance}*"))
 
     def generations(self):
-        """The control pages of this bus, by name: a new generation has a new one."""
+        """Returns the names of this bus's control pages. Each shm generation has its own."""
         return [path.name for path in self.objects() if path.suffix == ".ctl"]
 
     def forget_shared_memory(self):
-        """As a reboot does."""
+        """Removes the shared-memory objects, as a reboot does."""
         for path in self.objects():
             if path.is_dir():
                 shutil.rmtree(path, ignore_errors=True)
@@ -427,7 +429,7 @@ class Bus:
                 path.unlink(missing_ok=True)
 
     def _instance(self):
-        """The random number of the data folder that is in the names of its objects."""
+        """Returns the data directory's random instance id, which is part of its object names."""
         path = self.data / "format"
         found = re.search(r"^instance ([0-9a-f]{32})$", path.read_text(), re.M) if path.exists() else None
         return found.group(1) if found else None

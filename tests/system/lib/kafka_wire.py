@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client of Kafka's protocol in a few lines: some requests in old versions, and frames by hand.
+"""A minimal Kafka protocol client: a few requests in old versions, and hand-made frames.
 
-tests/interop has one that knows every version; this one is for what happens around the messages."""
+The client in tests/interop covers every version. This one is for testing connection handling."""
 
 import contextlib
 import socket
@@ -46,7 +46,7 @@ def varint(n):
 
 
 def batch(values):
-    """A batch of records without keys."""
+    """Returns a record batch with these values and no keys."""
     records = b""
     for i, value in enumerate(values):
         record = b"\0\0" + varint(i) + varint(-1) + varint(len(value)) + value + varint(0)
@@ -57,19 +57,19 @@ def batch(values):
 
 
 def produce(topic, records, acks=-1, partition=0):
-    """The body of Produce 3."""
+    """Returns the body of a Produce v3 request."""
     body = struct.pack(">hhii", -1, acks, 30000, 1) + text(topic)
     return body + struct.pack(">iii", 1, partition, len(records)) + records
 
 
 def fetch(topic, offset, wait_ms, most=1 << 20, partition=0, least=1):
-    """The body of Fetch 4."""
+    """Returns the body of a Fetch v4 request."""
     body = struct.pack(">iiiibi", -1, wait_ms, least, most, 0, 1) + text(topic)
     return body + struct.pack(">iiqi", 1, partition, offset, most)
 
 
 class Answer:
-    """Takes the fields of an answer one by one."""
+    """Reads the fields of a response in order."""
 
     def __init__(self, raw):
         self.raw, self.at = raw, 0
@@ -117,12 +117,12 @@ class Client:
         self.socket.close()
 
     def reset(self):
-        """Ends the connection as a crash of the machine's network would."""
+        """Aborts the connection with a TCP reset."""
         self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         self.socket.close()
 
     def name(self):
-        """As busd's trace names this side."""
+        """Returns this client's address as it appears in the busd log."""
         host, port = self.socket.getsockname()[:2]
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -139,7 +139,7 @@ class Client:
         while len(raw) < n:
             piece = self.socket.recv(n - len(raw))
             if not piece:
-                raise ConnectionError("busd hung up")
+                raise ConnectionError("busd closed the connection")
             raw += piece
         return bytes(raw)
 
@@ -152,14 +152,15 @@ class Client:
         return self.receive()
 
     def closed(self):
-        """Whether busd ends the connection before it says another thing: waits for either."""
+        """Waits for data or end of file. Returns true if busd closed the connection without
+        sending more."""
         try:
             return not self.socket.recv(1)
         except ConnectionResetError:
             return True
 
     def rest(self):
-        """How many bytes come until busd ends the connection."""
+        """Reads until busd closes the connection and returns the number of bytes received."""
         n = 0
         with contextlib.suppress(ConnectionResetError):
             while piece := self.socket.recv(1 << 16):
@@ -169,14 +170,14 @@ class Client:
     # ---- requests ----
 
     def api_versions(self, name="test"):
-        """The keys that are served."""
+        """Returns the supported API keys."""
         self.socket.sendall(self.frame(API_VERSIONS, 0, b"", name=name))
         answer = self.receive()
         assert answer.number("h") == 0
         return [(answer.number("h"), answer.at, answer.number("i"))[0] for _ in range(answer.number("i"))]
 
     def brokers(self):
-        """Node, host and port of each, as Metadata tells them."""
+        """Returns the node id, host and port of each broker, from Metadata."""
         answer = self.ask(METADATA, 1, struct.pack(">i", 0))
         brokers = []
         for _ in range(answer.number("i")):
@@ -190,10 +191,10 @@ class Client:
         return answer.number("i"), answer.text(), answer.number("i")
 
     def described_brokers(self):
-        """The same by DescribeCluster."""
+        """Returns the node id, host and port of each broker, from DescribeCluster."""
         answer = self.ask(DESCRIBE_CLUSTER, 0, b"\0" + b"\0" + b"\0")
-        answer.number("b")  # tags of the header
-        answer.number("i")  # throttled
+        answer.number("b")  # tagged fields of the header
+        answer.number("i")  # throttle time
         assert answer.number("h") == 0
         answer.compact_text()  # error
         answer.compact_text()  # cluster
@@ -202,11 +203,11 @@ class Client:
         for _ in range(answer.number("B") - 1):
             brokers.append((answer.number("i"), answer.compact_text(), answer.number("i")))
             answer.compact_text()  # rack
-            answer.number("b")  # tags
+            answer.number("b")  # tagged fields
         return brokers
 
     def produce(self, topic, records):
-        """Appends a batch with acks=1; its offset."""
+        """Appends a batch with acks=1 and returns its offset."""
         answer = self.ask(PRODUCE, 3, produce(topic, records, acks=1))
         assert answer.number("i") == 1 and answer.text() == topic and answer.number("i") == 1
         partition, error, offset = (answer.number(form) for form in "ihq")
@@ -214,5 +215,5 @@ class Client:
         return offset
 
     def fetch(self, topic, offset):
-        """The answer to a Fetch that does not wait, as it came."""
+        """Sends a Fetch that does not wait and returns the unparsed response."""
         return self.ask(FETCH, 4, fetch(topic, offset, 0, most=1 << 30))

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The client's side of SCRAM (RFC 5802), by Python's library: what it says, whoever carries it."""
+"""The client side of SCRAM (RFC 5802), built on Python's library and independent of the
+transport."""
 
 import base64
 import hashlib
@@ -8,12 +9,12 @@ import os
 
 
 def salted(password, salt, iterations, digest="sha256"):
-    """All that a server is ever told of a password."""
+    """Returns the salted password, which is all that a server ever learns of a password."""
     return hashlib.pbkdf2_hmac(digest, password.encode(), salt, iterations)
 
 
 class Login:
-    """One exchange: first() and last() are sent, and server() is what must come back then."""
+    """One exchange: the client sends first() and last(), then expects server() in return."""
 
     def __init__(self, user, password, digest="sha256"):
         self.password, self.digest = password, digest
@@ -28,7 +29,7 @@ class Login:
         return hmac.digest(key, text, self.digest)
 
     def last(self, challenge):
-        """The answer to the server's first message."""
+        """Returns the client-final message for the server-first message `challenge`."""
         fields = dict(word.split("=", 1) for word in challenge.decode().split(","))
         assert fields["r"].startswith(self.nonce) and len(fields["r"]) >= len(self.nonce) + 20, fields
         self.key = salted(self.password, base64.b64decode(fields["s"]), int(fields["i"]), self.digest)
@@ -40,5 +41,6 @@ class Login:
         return f"{plain},p={base64.b64encode(proof).decode()}".encode()
 
     def server(self):
-        """The server's last message: it knows the password too."""
+        """Returns the expected server-final message, which proves that the server has the
+        credential."""
         return b"v=" + base64.b64encode(self.sign(self.sign(self.key, b"Server Key"), self.said))

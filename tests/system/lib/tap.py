@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Cases of a system test, in the lines that tests/lib/driver.sh counts.
+"""Reports the cases of a system test in the TAP lines that tests/lib/driver.sh counts.
 
-By hand, an argument of the test is a pattern: only cases whose name matches are run.
-"""
+When a test is run by hand, its argument is a pattern that selects cases by name."""
 
 import os
 import re
@@ -14,7 +13,7 @@ _failed = 0
 
 
 def case(name, passed, detail=None):
-    """Tells one case; `detail` is shown when it failed."""
+    """Reports one case. `detail` is printed if it failed."""
     global _failed
     print(("ok - " if passed else "not ok - ") + name, flush=True)
     if not passed:
@@ -23,18 +22,18 @@ def case(name, passed, detail=None):
 
 
 class Skip(Exception):
-    """Raised in a case that cannot be had here, with the reason."""
+    """Raised, with the reason, by a case that cannot run on this machine."""
 
 
 def skip(name, why):
-    """Tells a case that cannot be had here."""
+    """Reports a case that cannot run on this machine."""
     print(f"ok - {name} # SKIP {why}", flush=True)
 
 
 def lacks(name, what):
-    """Tells a case that lacks what `./quickstart check` installs. With SHMBUS_CHECK=whole, as in CI, that
-    is a failure: else nobody would notice that the clients of others are tested no more."""
-    why = f"{what} is not installed; ./quickstart check does that"
+    """Skips a case that needs something `./quickstart check` installs. With SHMBUS_CHECK=whole,
+    as in CI, the case fails instead, so that third-party clients cannot go untested unnoticed."""
+    why = f"{what} is not installed; run ./quickstart check to install it"
     if os.environ.get("SHMBUS_CHECK") == "whole":
         case(name, False, why)
     else:
@@ -42,8 +41,8 @@ def lacks(name, what):
 
 
 def run(name, function, *arguments, needs=()):
-    """A case that passes when the function returns; an exception but Skip is its failure. `needs` are
-    programs of others."""
+    """Runs a case. It passes if the function returns, and fails on any exception other than
+    Skip. `needs` lists the third-party programs that it requires."""
     if len(sys.argv) > 1 and not re.search(sys.argv[1], name):
         return
     missing = [program for program in needs if not shutil.which(program)]
@@ -54,12 +53,12 @@ def run(name, function, *arguments, needs=()):
         function(*arguments)
     except Skip as why:
         skip(name, why)
-    except Exception:  # a failed test must not keep the others from running
+    except Exception:  # one failure must not stop the remaining cases
         case(name, False, traceback.format_exc().replace("\n", "\n# "))
     else:
         case(name, True)
 
 
 def done():
-    """Ends the program as the driver expects."""
+    """Exits with the status that the driver expects."""
     sys.exit(1 if _failed else 0)

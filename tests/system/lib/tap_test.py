@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A case that lacks a program of others is told as skipped, and fails where everything has to be there."""
+"""A case that needs a missing program is skipped, or fails if SHMBUS_CHECK=whole."""
 
 import os
 import subprocess
@@ -32,6 +32,6 @@ def failed():
     assert told("whole") == (1, "not ok - not there")
 
 
-tap.run("a case that lacks a program is skipped", skipped)
+tap.run("a case that needs a missing program is skipped", skipped)
 tap.run("with SHMBUS_CHECK=whole it fails", failed)
 tap.done()

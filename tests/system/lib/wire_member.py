@@ -22,13 +22,13 @@ def blob(value):
 
 
 def subscription(topics, version=0):
-    """The fields of version 0."""
+    """Returns a subscription with the fields of version 0."""
     names = b"".join(text(topic) for topic in topics)
     return struct.pack(">hi", version, len(topics)) + names + struct.pack(">i", -1)
 
 
 class Reader:
-    """Takes the fields of an answer one by one."""
+    """Reads the fields of a response in order."""
 
     def __init__(self, raw):
         self.raw, self.at = raw, 0
@@ -70,7 +70,7 @@ class Member:
             while len(raw) < n:
                 piece = self.socket.recv(n - len(raw))
                 if not piece:
-                    raise ConnectionError(f"{self.name}: busd hung up")
+                    raise ConnectionError(f"{self.name}: busd closed the connection")
                 raw += piece
             return raw
 
@@ -98,9 +98,9 @@ class Member:
         )
 
     def read_join(self):
-        """The error, and the members if this one leads."""
+        """Returns the error code and, if this member is the leader, the member ids."""
         answer = self.receive()
-        answer.number("i")  # throttled
+        answer.number("i")  # throttle time
         error, self.generation = answer.number("h"), answer.number("i")
         answer.text()  # protocol
         answer.text()  # leader
@@ -113,7 +113,8 @@ class Member:
         return error, members
 
     def start_join(self):
-        """Sends the join that waits for the others; the id is known after it."""
+        """Obtains a member id if needed, then sends the JoinGroup that waits for the other
+        members."""
         self.send_join()
         if not self.id:
             assert self.read_join()[0] == MEMBER_ID_REQUIRED

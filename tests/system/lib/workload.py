@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keyed records for a compacted topic t, and whether a reader gets what must be left of them."""
+"""Generates keyed records for the compacted topic t, and checks what remains after compaction."""
 
 import itertools
 import json
@@ -8,7 +8,7 @@ KEYS = 50
 
 
 class Feed:
-    """Lines for busctl produce, each with a key; remembers the last of each."""
+    """Generates keyed lines for `busctl produce` and remembers the last value of each key."""
 
     def __init__(self):
         self.numbers = itertools.count()
@@ -28,18 +28,18 @@ def send(bus, feed, count, *options):
 
 
 def records(bus, *options):
-    """(key, number) of all that a consumer gets from the beginning to the end."""
+    """Consumes the whole topic and returns (offset, key, number) for each record."""
     out = bus.busctl("--json", "consume", "-e", *options, "t").stdout
     rows = [json.loads(line) for line in out.splitlines()]
     return [(row["offset"], row["key"], int(row["value"][:9])) for row in rows]
 
 
 def check(bus, feed, rows=None):
-    """What a reader gets is in order, and ends with the last value of each key."""
+    """Asserts that the records are in order and include the last value of each key."""
     rows = records(bus) if rows is None else rows
-    assert [r[0] for r in rows] == sorted({r[0] for r in rows}), "offsets do not rise"
+    assert [r[0] for r in rows] == sorted({r[0] for r in rows}), "offsets are not increasing"
     assert [r[2] for r in rows] == sorted(r[2] for r in rows), "records were reordered"
-    assert all(offset == number for offset, _, number in rows), "an offset has another record"
+    assert all(offset == number for offset, _, number in rows), "a record is at the wrong offset"
     last = {key: number for _, key, number in rows}
     assert last == feed.last, f"{len(last)} keys; {set(last.items()) ^ set(feed.last.items())}"
     return rows

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one Kafka client can take from the others: the loop's time, connections.
+"""Tests that one Kafka client cannot take event loop time or connections from the others.
 
-Clients here keep to the protocol and are up to no good, or have bad luck with their timing."""
+The clients here follow the protocol, but are either abusive or unlucky in their timing."""
 
 import contextlib
 import gzip
@@ -20,7 +20,7 @@ import tap
 
 LOOKS = 20
 HEAP = 20
-TOPICS = 3000  # more than are made in one turn
+TOPICS = 3000  # more than one event loop iteration creates
 
 
 @contextlib.contextmanager
@@ -32,7 +32,7 @@ def started(**settings):
 
 
 def comes_to_rest(bus):
-    """Waits until the loop sleeps each time that one looks, so many times running."""
+    """Waits until the event loop thread is asleep in IDLE_SAMPLES consecutive samples."""
     state = pathlib.Path(f"/proc/{bus.busd.pid}/task/{bus.busd.pid}/stat")
     asleep = 0
 
@@ -41,12 +41,12 @@ def comes_to_rest(bus):
         asleep = asleep + 1 if state.read_text().rsplit(")", 1)[1].split()[0] == "S" else 0
         return asleep >= LOOKS
 
-    harness.until(look, "busd to rest")
+    harness.until(look, "busd to become idle")
 
 
 @contextlib.contextmanager
 def stopped(bus):
-    """What is sent meanwhile is all there when busd looks again."""
+    """Stops busd, so that everything sent in the block is pending at once when it resumes."""
     bus.busd.signal(signal.SIGSTOP)
     bus.busd.stopped()
     yield
@@ -54,7 +54,7 @@ def stopped(bus):
 
 
 def packed(zeros):
-    """A small batch whose records are large: to check it takes a while."""
+    """Returns a small batch with a large decompressed size, which is slow to validate."""
     value = bytes(zeros)
     record = b"\0\0" + wire.varint(0) + wire.varint(-1) + wire.varint(len(value)) + value + wire.varint(0)
     records = gzip.compress(wire.varint(len(record)) + record)
@@ -63,13 +63,13 @@ def packed(zeros):
 
 
 def in_turns():
-    """Two clients with a heap of work each, sent in one go."""
+    """Two clients each send a backlog of requests at once."""
     with started() as bus, wire.Client(bus.kafka()[0]) as one, wire.Client(bus.kafka()[0]) as other:
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
         body = wire.produce("t", packed(16 << 20), acks=1)
         clients = {one.socket: one, other.socket: other}
         for client in clients.values():
-            client.produce("t", wire.batch([bytes(900000)]))  # makes the buffer of the connection large
+            client.produce("t", wire.batch([bytes(900000)]))  # grows the connection's buffer
         with stopped(bus):
             for client in clients.values():
                 client.socket.sendall(client.frame(wire.PRODUCE, 3, body) * HEAP)
@@ -82,7 +82,8 @@ def in_turns():
 
 
 def none_forgotten():
-    """Clients of one address that always have a next request, more than there is time for."""
+    """Clients from one address always have a request pending, and together exceed their time
+    budget."""
     with started() as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
         body = wire.produce("t", packed(1900 << 10), acks=1)
@@ -101,7 +102,7 @@ def none_forgotten():
 
 
 def checked_in_turns():
-    """Batches that take long to check: whoever has one waits for few of those who have many."""
+    """A client with one slow batch waits for only a few of another address's many slow batches."""
     with started(listeners="127.0.0.1:0,[::1]:0") as bus, contextlib.ExitStack() as stack:
         here, there = bus.kafka()
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
@@ -115,20 +116,21 @@ def checked_in_turns():
         answered = select.select([client.socket for client in many], [], [], 0)[0]
         assert len(answered) < HEAP // 2, len(answered)
         for client in many[HEAP // 2 :]:
-            client.close()  # what waits for its check leaves nothing behind
+            client.close()  # a batch that awaits validation must not leak
         for client in many[: HEAP // 2]:
             client.receive()
 
 
 def arrived_ms_ago(client):
-    """When the last bytes came, as the kernel noted it; this program may have been asleep."""
+    """Returns the time since the last data arrived, as recorded by the kernel, not by this
+    process."""
     last_data_recv = 8 + 11 * 4  # in struct tcp_info
     info = client.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 104)
     return struct.unpack_from("=I", info, last_data_recv)[0]
 
 
 def topics_by_the_way():
-    """Topics that are made because somebody asked for them hold up nobody else."""
+    """Automatic topic creation does not block other clients."""
     with started(**{"auto.create.topics.enable": "true"}) as bus:
         with wire.Client(bus.kafka()[0]) as maker, wire.Client(bus.kafka()[0]) as other:
             names = [f"t{i}" for i in range(TOPICS)]
@@ -149,7 +151,7 @@ def room_for_local_programs():
         address = bus.kafka()[0]
         with contextlib.ExitStack() as stack:
             for i in range(16):
-                source = (f"127.0.0.{i + 1}", 0)  # whoever is on this machine has millions of them
+                source = (f"127.0.0.{i + 1}", 0)  # a local user has millions of source addresses
                 client = stack.enter_context(wire.Client(address, source=source))
                 with contextlib.suppress(ConnectionError):
                     client.api_versions()
@@ -157,7 +159,7 @@ def room_for_local_programs():
 
 
 def any_may_wait():
-    """Kafka's queued.max.requests is about requests that nobody has looked at yet; there are none here."""
+    """Kafka's queued.max.requests limits unprocessed requests, so it does not limit parked ones."""
     with started(**{"queued.max.requests": 1}) as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
         waiting = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(5)]
@@ -167,15 +169,15 @@ def any_may_wait():
         for client in waiting:
             client.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
         comes_to_rest(bus)
-        assert len(list(threads.iterdir())) == before, "a request that waits has a thread"
+        assert len(list(threads.iterdir())) == before, "a parked request uses a thread"
         with wire.Client(bus.kafka()[0]) as other:
             other.produce("t", wire.batch([b"news"]))
         assert all(b"news" in client.receive().raw for client in waiting)
 
 
 def few_at_a_time():
-    """Requests in flight have a limit of their own. Who waits for his turn is served in the order of
-    coming, also when somebody ahead of him has left; other users are served all the while."""
+    """In-flight requests are limited per user. Waiting connections are served in arrival order,
+    even if an earlier one disconnects, and other users are not affected."""
     limit = {"max.in.flight.requests.per.user": 2}
     with started(**limit) as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
@@ -202,12 +204,12 @@ def few_at_a_time():
         clients[2].send(wire.API_VERSIONS, 0, b"")
         comes_to_rest(bus)
         assert not select.select([clients[2].socket], [], [], 0)[0]
-        clients[0].close()  # its turn goes to the next, without an answer
+        clients[0].close()  # its slot goes to the next connection without a response
         assert clients[2].receive().raw
 
 
 class Tls:
-    """A client that has what it encrypts in its own hands, and sends as much of it as it likes."""
+    """A TLS client that exposes its ciphertext, so that a test can send any part of it."""
 
     def __init__(self, address, folder, receive_bytes=None):
         context = ssl.create_default_context(cafile=folder / "ca.pem")
@@ -269,7 +271,7 @@ def half_a_record():
 
 
 def read_late():
-    """An answer that had to wait for its reader is over, and the next request waits for records."""
+    """busd goes idle once a slowly read response is sent and the next request is parked."""
     with with_tls(**{"log.segment.bytes": 64 << 20}) as (bus, folder):
         bus.busctl("topic", "create", "t")
         with Tls(bus.kafka()[0], folder) as tls:
@@ -288,14 +290,14 @@ def read_late():
             assert b"one" in tls.receive().raw
 
 
-tap.run("connections that have much to do take turns", in_turns)
-tap.run("and none is forgotten", none_forgotten)
-tap.run("large batches of one address do not hold up those of another", checked_in_turns)
-tap.run("topics that are made by the way hold up nobody", topics_by_the_way)
+tap.run("busy connections are served alternately", in_turns)
+tap.run("no connection is starved", none_forgotten)
+tap.run("large batches from one address do not delay those from another", checked_in_turns)
+tap.run("automatic topic creation does not block other clients", topics_by_the_way)
 tap.run("any number of requests may wait for records", any_may_wait)
-tap.run("a user may have so many requests in flight", few_at_a_time)
-tap.run("Kafka clients leave room for programs of this machine", room_for_local_programs)
-tap.run("half a greeting of TLS does not keep busd busy", half_a_greeting, needs=["openssl"])
-tap.run("half a record of TLS does not keep busd busy", half_a_record, needs=["openssl"])
-tap.run("an answer that was read late does not keep busd busy", read_late, needs=["openssl"])
+tap.run("in-flight requests are limited per user", few_at_a_time)
+tap.run("Kafka clients cannot use up the connections of local programs", room_for_local_programs)
+tap.run("a partial TLS handshake does not make busd spin", half_a_greeting, needs=["openssl"])
+tap.run("a partial TLS record does not make busd spin", half_a_record, needs=["openssl"])
+tap.run("a slowly read response does not make busd spin", read_late, needs=["openssl"])
 tap.done()

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Requests of one connection that are under way together: what waits for its flush holds up none of
-those behind it, and the answers keep their order."""
+"""Tests pipelining: a request that waits for its flush does not block later requests on the same
+connection, and responses keep their order."""
 
 import contextlib
 import signal
@@ -17,7 +17,7 @@ HELD = "before:fdatasync@t-0:1:hold"
 
 @contextlib.contextmanager
 def held(**settings):
-    """A bus whose next flush of t takes until the file is removed, and a client."""
+    """Yields a bus, a client and a file. The next flush of t blocks until the file is removed."""
     with harness.Bus(settings={**SETTINGS, **settings}) as bus:
         switch = bus.folder / "held"
         bus.start(env=bus.environment(fault=HELD, when=switch))
@@ -39,7 +39,7 @@ def until_written(bus, count):
 
 
 def expect_answers(client, count):
-    """One for each of the batches, with their offsets in order."""
+    """Expects one response per batch, with consecutive offsets."""
     for i in range(count):
         answer = client.receive()
         assert answer.correlation == i, (answer.correlation, i)
@@ -57,7 +57,8 @@ def writes_meanwhile():
 
 
 def keeps_others_in_order():
-    """Whatever else was asked for is done when the batches before it are: they find their topic."""
+    """Other requests run only after the preceding batches, which therefore still find their
+    topic."""
     with held() as (bus, client, switch):
         send(client, 2)
         client.send(wire.DELETE_TOPICS, 1, struct.pack(">i", 1) + wire.text("t") + b"\0\0\x75\x30", 2)
@@ -72,7 +73,8 @@ def keeps_others_in_order():
 
 
 def answers_before_it_ends():
-    """What is in the log when busd is told to end is acknowledged: else it would be sent again."""
+    """On shutdown, busd acknowledges appended batches, so that the client does not send them
+    again."""
     with held() as (bus, client, switch):
         send(client, 5)
         until_written(bus, 5)
@@ -86,7 +88,7 @@ def answers_before_it_ends():
 
 
 def answers_who_is_done():
-    """A client that will send nothing more still has its answers to come, then the end."""
+    """A client that shuts down its sending side still gets its responses, then end of file."""
     with held() as (bus, client, switch):
         send(client, 3)
         client.socket.shutdown(socket.SHUT_WR)
@@ -97,7 +99,8 @@ def answers_who_is_done():
 
 
 def counts_each():
-    """Each of them is in flight: those beyond the limit wait for the answers to others."""
+    """Each pipelined request takes an in-flight slot. Requests beyond the limit wait for a
+    response."""
     with held(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
         send(client, 4)
         bus.busd.line("max.in.flight.requests.per.user")
@@ -107,7 +110,7 @@ def counts_each():
 
 
 def forgets_who_goes():
-    """What was sent is kept, and the places are free for others."""
+    """After a disconnect, the appended batches are kept and the in-flight slots are released."""
     with held(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
         send(client, 2)
         until_written(bus, 2)
@@ -119,10 +122,10 @@ def forgets_who_goes():
             assert [other.receive().correlation for _ in range(2)] == [0, 1]
 
 
-tap.run("a batch is written while those before wait for their flush", writes_meanwhile)
-tap.run("everything else waits for those before it", keeps_others_in_order)
-tap.run("an end of busd leaves no batch unanswered", answers_before_it_ends)
-tap.run("who has closed one half gets all answers", answers_who_is_done)
-tap.run("each request counts as one in flight", counts_each)
-tap.run("who goes leaves no request behind", forgets_who_goes)
+tap.run("a batch is appended while earlier ones wait for their flush", writes_meanwhile)
+tap.run("other requests wait for earlier batches", keeps_others_in_order)
+tap.run("busd responds to every appended batch before it shuts down", answers_before_it_ends)
+tap.run("a half-closed connection gets all its responses", answers_who_is_done)
+tap.run("each pipelined request counts as in flight", counts_each)
+tap.run("a disconnect releases the in-flight slots", forgets_who_goes)
 tap.done()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Quotas of rates, from outside: who goes beyond is told to pause, and is not served meanwhile.
+"""Tests rate quotas: a client above its quota gets a throttle time and is not served during it.
 
-No upper bounds here, since the machine may be busy: a pause can only be longer than told, but for the
-part of a ms that busd's timers do not count."""
+No upper bound on a delay is checked, since the machine may be busy. A delay is at least the
+reported throttle time, less the 1 ms resolution of busd's timers."""
 
 import contextlib
 import os
@@ -12,7 +12,7 @@ import harness
 import kafka_wire as wire
 import tap
 
-RATE = 100_000  # bytes a second
+RATE = 100_000  # bytes per second
 TICK_S = 0.001
 
 
@@ -32,7 +32,7 @@ def batch_of(size):
 
 
 def produced(answer):
-    """throttle_time_ms of an answer to Produce 3."""
+    """Returns throttle_time_ms from a Produce v3 response."""
     assert answer.number("i") == 1 and answer.text() == "t" and answer.number("i") == 1
     partition, error, _, _ = (answer.number(form) for form in "ihqq")
     assert (partition, error) == (0, 0)
@@ -40,7 +40,7 @@ def produced(answer):
 
 
 def mutes_a_producer():
-    """What it has sent already is handled when the pause is over. The trace tells of it, once."""
+    """Requests already sent are handled after the throttle time. Throttling is logged once."""
     with started(**{"quota.producer.default": RATE}) as bus, wire.Client(bus.kafka()[0]) as client:
         before = time.monotonic()
         client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(3 * RATE)))
@@ -66,17 +66,17 @@ def mutes_a_consumer():
 
 
 def keeps_what_was_sent():
-    """A client that sends without wanting answers and leaves: nothing behind a pause is lost."""
+    """A client sends with acks=0 and disconnects. No request queued during throttling is lost."""
     with started(**{"quota.producer.default": RATE}) as bus:
         with wire.Client(bus.kafka()[0]) as client:
-            assert client.api_versions()  # busd has to learn who it is before it is gone
+            assert client.api_versions()  # busd must identify the client before it disconnects
             for _ in range(6):
                 client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(RATE // 2), acks=0))
         ends = lambda: [row["end_offset"] for row in bus.json("topic", "offsets", "t")]  # noqa: E731
         harness.until(lambda: ends() == [6], "all six records", detail=lambda: str(ends()))
 
 
-tap.run("a producer beyond its quota pauses", mutes_a_producer)
-tap.run("so does a consumer", mutes_a_consumer)
-tap.run("a pause loses nothing of a client that left", keeps_what_was_sent)
+tap.run("a producer above its quota is throttled", mutes_a_producer)
+tap.run("a consumer above its quota is throttled", mutes_a_consumer)
+tap.run("throttling loses no records of a disconnected client", keeps_what_was_sent)
 tap.done()

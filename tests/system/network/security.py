@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Users, access rules, SASL and TLS, from outside: busctl as root and as nobody, frames by hand, and
-kcat where it is installed.
+"""Tests users, ACLs, SASL and TLS, using busctl as root and as "nobody", hand-made frames, and
+kcat if it is installed.
 
-A rule counts on every door; who may no more use a log that it has mapped is cut off from it."""
+An ACL applies on every listener. A client that loses access to a log that it has mapped is
+evicted."""
 
 import contextlib
 import json
@@ -48,7 +49,7 @@ def granted(done):
     return done.stdout
 
 
-# ---- users and rules ----------------------------------------------------------------------------
+# ---- users and ACLs -----------------------------------------------------------------------------
 
 
 def users_are_kept():
@@ -80,7 +81,7 @@ def rules_are_kept():
         bus.start()
         bus.busctl("acl", "add", "anna", "-t", "orders-*", "-g", "team", "-o", "read,Describe")
         bus.busctl("acl", "add", "*", "-d", "-C", "-o", "alter", "-H", "10.0.0.1")
-        bus.busctl("acl", "add", "anna", "-g", "team", "-o", "read")  # once more: nothing changes
+        bus.busctl("acl", "add", "anna", "-g", "team", "-o", "read")  # a duplicate changes nothing
         assert bus.stop() == 0
         bus.start()
         rules = bus.json("acl", "list")
@@ -123,7 +124,7 @@ def rules_bind_local_users():
 
 
 def one_group_hides_no_other():
-    """Who may see all groups but not what one of them reads still sees how far the others are."""
+    """A user who can list groups but not describe one of them still sees the lag of the others."""
     with started() as bus:
         bus.busctl("topic", "create", "open", "closed")
         for topic in "open", "closed":
@@ -151,7 +152,8 @@ def without_rules_nobody():
 
 
 def evicts(kind, operation, others):
-    """A process of nobody's that has the log mapped loses it with a rule; others go on."""
+    """A new ACL evicts a process of user "nobody" that has the log mapped. Other clients
+    continue."""
     with started(**{"topic.access.direct": "*"}) as bus:
         bus.busctl("topic", "create", "t")
         ours = bus.worker(others, "t", 1, 0, "worker.pause_us=1000")
@@ -164,7 +166,7 @@ def evicts(kind, operation, others):
         theirs.told(word, 50)
         before = bus.generations()
         bus.busctl("acl", "add", "nobody", "-d", "-t", "t", "-o", operation)
-        harness.until(lambda: bus.generations() != before, "new pages")  # they wait for the lock
+        harness.until(lambda: bus.generations() != before, "a new shm generation")  # needs the append lock
         theirs.line("TOPIC_AUTHORIZATION_FAILED|may not")
         ours.told("ack", 50)
         ours.signal(signal.SIGTERM)
@@ -180,7 +182,7 @@ def evicts(kind, operation, others):
             assert acked <= set(kept) and len(kept) == len(set(kept)), (len(acked), len(kept))
 
 
-# ---- SASL, by hand ------------------------------------------------------------------------------
+# ---- SASL with hand-made frames -----------------------------------------------------------------
 
 
 def handshake(client, mechanism, version=1):
@@ -190,13 +192,13 @@ def handshake(client, mechanism, version=1):
 
 
 def authenticate(client, token):
-    """Error code, text, the other's token, and how long it counts."""
+    """Returns the error code, the error message, the server's token and the session lifetime."""
     answer = client.ask(SASL_AUTHENTICATE, 1, struct.pack(">i", len(token)) + token)
     return answer.number("h"), answer.bytes("h").decode(), answer.bytes("i"), answer.number("q")
 
 
 def log_in(client, user, password, digest="sha256"):
-    """By SCRAM; the signature of the server is checked."""
+    """Authenticates with SCRAM and verifies the server's signature."""
     assert handshake(client, f"SCRAM-SHA-{digest[3:]}")[0] == 0
     login = scram.Login(user, password, digest)
     code, why, challenge, _ = authenticate(client, login.first())
@@ -217,7 +219,7 @@ def scram_admits():
                 assert log_in(client, "anna", PASSWORD, digest) == (0, "")
                 client.produce("t", wire.batch([digest.encode()]))
                 assert digest.encode() in client.fetch("t", 0).raw
-        # Who is known may say more than strangers may, who say nothing long.
+        # Large frames are accepted only after authentication.
         with wire.Client(bus.kafka()[0]) as client:
             assert log_in(client, "anna", PASSWORD) == (0, "")
             client.produce("t", wire.batch([os.urandom(1000) for _ in range(300)]))
@@ -228,7 +230,7 @@ def scram_admits():
             client.socket.sendall(struct.pack(">i", 65537))
             assert client.closed()
             bus.busd.line(f"{client.name()}.*65537")
-        # Nothing but the questions of strangers before.
+        # Before authentication, only ApiVersions and the SASL requests are allowed.
         with wire.Client(bus.kafka()[0]) as client:
             client.send(wire.METADATA, 1, struct.pack(">i", 0))
             assert client.closed()
@@ -249,7 +251,7 @@ def scram_refuses():
                 texts.add(why)
                 assert client.closed()
                 bus.busd.line(f"{client.name()}.*invalid credentials")
-        assert len(texts) == 1, texts  # it does not tell which of the two was wrong
+        assert len(texts) == 1, texts  # must not reveal whether the user or the password was wrong
         with wire.Client(bus.kafka()[0]) as client:
             code, offered = handshake(client, "PLAIN")
             assert (code, offered) == (33, ["SCRAM-SHA-256", "SCRAM-SHA-512"]), (code, offered)
@@ -262,14 +264,15 @@ def scram_refuses():
             for digest in ("sha256", "sha512"):
                 with wire.Client(bus.kafka()[0]) as client:
                     assert log_in(client, "anna", password, digest)[0] == wanted, (password, digest)
-        # A user who is deleted does not come in any more, with a password that was right.
+        # A deleted user can no longer log in with the old password.
         bus.busctl("user", "delete", "anna")
         with wire.Client(bus.kafka()[0]) as client:
             assert log_in(client, "anna", "a new one")[0] == 58
 
 
 def guesses_wait():
-    """Who guesses is told in the trace; who knows the password comes in from the same address."""
+    """Repeated failures are logged. A client with the right password still logs in from that
+    address."""
     settings = {"failed.logins.per.minute": 3, "connection.failed.authentication.delay.ms": 0}
     with started(listeners="SASL_PLAINTEXT://127.0.0.1:0", **settings) as bus:
         bus.busctl("user", "add", "anna", stdin=f"{PASSWORD}\n")
@@ -280,7 +283,7 @@ def guesses_wait():
         before = time.monotonic()
         with wire.Client(bus.kafka()[0]) as client:
             assert log_in(client, "anna", PASSWORD) == (0, "")
-        print(f"# who is behind the same address waited {time.monotonic() - before:.1f} s")
+        print(f"# a valid login from the same address waited {time.monotonic() - before:.1f} s")
 
 
 # ---- TLS ----------------------------------------------------------------------------------------
@@ -301,11 +304,11 @@ def tls_carries():
             bus.busctl("topic", "create", "t")
             bus.busctl("acl", "add", "User:CN=anna,O=there", "-t", "t", "-o", "write")
             open_one, asking = bus.kafka()
-            # Larger than a record of TLS, and than what the sockets hold.
+            # Larger than a TLS record and than the socket buffers.
             values = [os.urandom(700) for _ in range(1200)]
             with c.client(open_one, "anna") as client:
                 assert client.produce("t", wire.batch(values)) == 0
-                assert client.fetch("t", 0).raw.count(values[0]) == 0  # it may write only
+                assert client.fetch("t", 0).raw.count(values[0]) == 0  # write access only
             bus.busctl("acl", "remove", "-y")
             with c.client(asking) as client:
                 assert handshake(client, "PLAIN") == (0, ["SCRAM-SHA-256", "PLAIN"])
@@ -314,7 +317,7 @@ def tls_carries():
                 assert all(value in raw for value in values), len(raw)
             with c.client(asking) as client:
                 assert log_in(client, "anna", PASSWORD) == (0, "")
-            # Who speaks no TLS, or shows nothing, gets nothing.
+            # A client that does not use TLS gets no response.
             with wire.Client(open_one) as client:
                 client.send(wire.METADATA, 1, struct.pack(">i", 0))
                 client.rest()
@@ -328,13 +331,13 @@ def tls_at_the_wrong_door():
         except (ssl.SSLError, ConnectionError):
             bus.busd.line("connection cut: it speaks TLS, which is for listeners with SSL://")
         else:
-            raise AssertionError("TLS was spoken")
+            raise AssertionError("the TLS handshake succeeded")
 
 
 def certificates_are_demanded():
     with certified() as c:
         demanded = c.settings(**{"ssl.client.auth": "required"})
-        # Reachable from other machines, and yet nobody unknown comes in.
+        # A public address is allowed, because every client must authenticate.
         with started(listeners="SSL://0.0.0.0:0", **demanded) as bus:
             address = ("127.0.0.1", bus.kafka()[0][1])
             with c.client(address, "anna") as client:
@@ -360,7 +363,7 @@ def certificates_are_read_again():
                 bus.busd.signal(signal.SIGHUP)
                 bus.busd.line("read the certificates again")
                 assert shown() != before
-                assert client.brokers()  # who was there stays
+                assert client.brokers()  # existing connections stay open
             (c.folder / "server.pem").write_text("nonsense")
             kept = shown()
             bus.busd.signal(signal.SIGHUP)
@@ -379,7 +382,7 @@ def wrong_certificates():
             ({"ssl.certificate.location": server}, "set ssl.key.location"),
             (c.settings(**{"ssl.key.location": nothing}), f"{nothing}: No such file or directory"),
             (c.settings(**{"ssl.key.location": anna}), f"another certificate than {server}"),
-            # Encrypted is not authenticated, nor is who may show a certificate and need not.
+            # Neither encryption nor an optional client certificate counts as authentication.
             (c.settings(listeners="SSL://0.0.0.0:0"), "without authentication"),
             (c.settings(listeners="SSL://0.0.0.0:0", **{"ssl.client.auth": "requested"}), "without authentication"),
             (c.settings(**{"ssl.ca.location": "", "ssl.client.auth": "required"}), "set ssl.ca.location"),
@@ -391,7 +394,7 @@ def wrong_certificates():
 
 
 def locked_key():
-    """Nobody is asked for a password: busd would stand still until somebody answers."""
+    """busd must not prompt for the key's password, because that would block its startup."""
     with certified() as c, harness.Bus() as bus:
         certificates.openssl(
             c.folder, *("pkey", "-aes128", "-passout", "pass:secret", "-in", "server.key", "-out", "locked.key")
@@ -404,7 +407,7 @@ def locked_key():
 
 
 def strangers_do_not_stay():
-    """Else one address could take all places, without a password."""
+    """Otherwise one address could take every connection slot without a password."""
     with certified() as c:
         listeners = "SASL_PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"
         patience = {"request.arrival.timeout.ms": 300}
@@ -416,7 +419,7 @@ def strangers_do_not_stay():
 
 
 def strangers_make_room():
-    """However many are silent, who has a password comes in."""
+    """A client with a password can log in however many unauthenticated connections are idle."""
     settings = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "max.connections": 16}
     for limit in {}, {"max.connections.per.ip": 1}:
         with started(**settings, **limit) as bus, contextlib.ExitStack() as clients:
@@ -467,29 +470,29 @@ def kcat_comes_in():
             bus.busd.line("invalid credentials")
 
 
-tap.run("users are set and kept, and their passwords nowhere", users_are_kept)
-tap.run("rules are set and kept", rules_are_kept)
+tap.run("users persist, and their passwords are not stored", users_are_kept)
+tap.run("ACLs persist", rules_are_kept)
 if os.geteuid() == 0:
-    tap.run("rules bind local users by their login names", rules_bind_local_users)
-    tap.run("a group that one may not read hides no other", one_group_hides_no_other)
-    tap.run("without rules nobody, where that is set", without_rules_nobody)
-    tap.run("who may no more write is evicted", evicts, "produce", "write", "produce")
-    tap.run("who may no more read is cut off", evicts, "consume", "read", "produce")
+    tap.run("ACLs apply to local users by login name", rules_bind_local_users)
+    tap.run("a group without access does not hide other groups", one_group_hides_no_other)
+    tap.run("access without an ACL is denied if so configured", without_rules_nobody)
+    tap.run("a producer that loses write access is evicted", evicts, "produce", "write", "produce")
+    tap.run("a consumer that loses read access is evicted", evicts, "consume", "read", "produce")
 else:
-    tap.skip("rules about local users", "only root can be two users")
-tap.run("SCRAM admits who knows the password", scram_admits)
-tap.run("who has a password finds a place among many who are silent", strangers_make_room)
-tap.run("SCRAM refuses others, and does not tell why", scram_refuses)
-tap.run("guesses make their address wait, and lock nobody out", guesses_wait)
+    tap.skip("ACLs for local users", "switching users requires root")
+tap.run("SCRAM accepts the right password", scram_admits)
+tap.run("a valid client displaces unauthenticated connections", strangers_make_room)
+tap.run("SCRAM rejects wrong credentials without saying which", scram_refuses)
+tap.run("failed logins throttle their address but do not lock it out", guesses_wait)
 for label, function in (
-    ("TLS carries requests, files and both kinds of names", tls_carries),
-    ("who speaks TLS where there is none is told of", tls_at_the_wrong_door),
-    ("certificates of clients are demanded", certificates_are_demanded),
-    ("certificates are read again", certificates_are_read_again),
-    ("certificates that do not fit are named", wrong_certificates),
-    ("a key with a password is refused", locked_key),
-    ("who does not say who he is does not stay", strangers_do_not_stay),
+    ("TLS carries requests and file data, with certificate and SASL principals", tls_carries),
+    ("TLS on a plaintext listener is logged", tls_at_the_wrong_door),
+    ("client certificates can be required", certificates_are_demanded),
+    ("SIGHUP reloads the certificates", certificates_are_read_again),
+    ("invalid certificate settings are reported", wrong_certificates),
+    ("an encrypted key is rejected", locked_key),
+    ("unauthenticated connections time out", strangers_do_not_stay),
 ):
     tap.run(label, function, needs=["openssl"])
-tap.run("kcat comes in by SASL and TLS", kcat_comes_in, needs=["openssl", "kcat"])
+tap.run("kcat connects with SASL and TLS", kcat_comes_in, needs=["openssl", "kcat"])
 tap.done()

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Kafka door as a socket: where it listens, what it does with frames, good and bad, with clients
-that are slow, silent, half closed or gone, and what it tells about itself.
+"""Tests the TCP listener: its addresses, valid and invalid frames, clients that are slow, idle,
+half-closed or disconnected, and what busd logs and advertises.
 
-The clients that people use are in tests/interop; here frames are made by hand."""
+These tests use hand-made frames. Real clients are tested in tests/interop."""
 
 import contextlib
 import ctypes
@@ -36,7 +36,7 @@ SENT_AT_ONCE, CHECKED_AT_ONCE = 1 << 20, 2 << 20
 BATCHES, BATCH_RECORDS = 32, 1000
 VALUE = b"any bytes" * 88
 SIP_BYTES_PER_S = 5000
-# A segment that is larger than what sockets hold.
+# A segment size that exceeds the socket buffers.
 LARGE = {"log.segment.bytes": 64 << 20}
 
 
@@ -58,7 +58,8 @@ def serves(bus, index=0):
 
 
 def refuses(*words, **settings):
-    """busd does not start with these settings, and says why."""
+    """Asserts that busd does not start with these settings, and that its error contains all
+    `words`."""
     with harness.Bus(settings=settings) as bus:
         busd = bus.launch()
         assert busd.wait() == CONFIGURATION, busd.tail()
@@ -67,14 +68,14 @@ def refuses(*words, **settings):
 
 
 def told(bus, *words):
-    """Waits for a line of the trace with all the words."""
+    """Waits for a line in the busd log that contains all `words`."""
     bus.busd.until(
         lambda p: any(all(word in line for word in words) for line in p.err().splitlines()),
         f"a line with {words}",
     )
 
 
-# ---- where it listens ---------------------------------------------------------------------------
+# ---- listener addresses -------------------------------------------------------------------------
 
 
 def listens():
@@ -87,7 +88,8 @@ def listens():
 
 
 def own_network():
-    """preexec_fn of a child that shall have every port for itself: only the loopback is there."""
+    """A preexec_fn that gives the child its own network namespace, with only the loopback
+    interface."""
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
     with socket.socket() as any_one:
@@ -95,7 +97,7 @@ def own_network():
 
 
 def own_network_v4():
-    """The same without IPv6."""
+    """Like private_network(), but without the IPv6 loopback address."""
     own_network()
     with socket.socket(socket.AF_INET6) as any_one:
         loopback = struct.pack("16sIi", socket.inet_pton(socket.AF_INET6, "::1"), 128, 1)
@@ -104,11 +106,11 @@ def own_network_v4():
 
 def needs_network():
     if subprocess.run(["unshare", "--net", "true"], check=False, capture_output=True).returncode != 0:
-        raise tap.Skip("no other network to be had")
+        raise tap.Skip("cannot create a network namespace")
 
 
 def listens_by_default():
-    """At Kafka's port, for this machine only."""
+    """By default, busd listens on Kafka's port on the loopback addresses only."""
     needs_network()
     with harness.Bus(settings={"listeners": None}) as bus:
         bus.start(preexec=own_network)
@@ -117,7 +119,7 @@ def listens_by_default():
 
 
 def listens_without_v6():
-    """That an address is not there is told to who has asked for it."""
+    """A missing address is logged only if it was configured explicitly."""
     needs_network()
     for listeners, told in (None, 0), ("127.0.0.1:9092,[::1]:9092", 1):
         with harness.Bus(settings={"listeners": listeners}) as bus:
@@ -162,7 +164,8 @@ def keeps_strangers_out():
 
 
 def knows_local_users():
-    """The kernel tells who is at the other end, so a client is who it is on the Unix socket."""
+    """The kernel identifies a local TCP client, so it has the same principal as on the Unix
+    socket."""
     with started() as bus:
         bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
         batch = wire.batch([b"one"])
@@ -191,7 +194,8 @@ def knows_local_users():
 
 
 def hears_nobody_who_has_gone():
-    """Who has closed cannot be known any more, and might be somebody who may not."""
+    """A client that has already closed cannot be identified, so its requests cannot be
+    authorized."""
     with started() as bus:
         bus.busctl("topic", "create", "t")
         address = bus.kafka()[0]
@@ -199,7 +203,7 @@ def hears_nobody_who_has_gone():
         with wire.Client(address) as c:
             c.send(wire.PRODUCE, 3, wire.produce("t", wire.batch([b"one"]), acks=1))
         with wire.Client(address):
-            pass  # has asked for nothing: there is nothing to tell
+            pass  # sent no request, so it is not logged
         bus.busd.signal(signal.SIGCONT)
         told(bus, "turned away", "has sent requests and closed")
         serves(bus)
@@ -244,7 +248,7 @@ def advertises():
 
 
 def answers_in_order():
-    """A Fetch that waits holds up what comes behind it, and nothing overtakes."""
+    """A parked Fetch delays the requests after it, so responses keep their order."""
     with started() as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as c:
@@ -269,7 +273,7 @@ def ends_what_it_does_not_serve():
                 assert c.closed(), (key, version)
                 told(bus, c.name(), f"API key {key}, version {version}")
         with client(bus) as c:
-            c.send(wire.API_VERSIONS, 99, b"\0")  # a header of today has tags
+            c.send(wire.API_VERSIONS, 99, b"\0")  # a flexible header has tagged fields
             answer = c.receive()
             assert answer.number("h") == 35
             assert answer.number("i") == 1 and answer.number("h") == 18
@@ -309,8 +313,8 @@ def tells_of_truncated_frames():
 
 
 def tells_what_is_unknown():
-    """Kafka's error, which many clients keep to themselves while they try again: so one line for each
-    name says who misses what, and what helps."""
+    """Many clients retry these errors silently, so busd logs each unknown name once, with the
+    client and a hint."""
     with started() as bus, client(bus) as c:
         for _ in range(3):
             answer = c.ask(wire.METADATA, 4, struct.pack(">i", 1) + wire.text("newtopic") + b"\1")
@@ -326,7 +330,8 @@ def tells_what_is_unknown():
 
 
 def tells_of_unknown_ids():
-    """Newer clients ask by id, and their user knows none: a topic that was deleted, perhaps made anew."""
+    """Newer clients use topic ids, which their users never see. The topic may have been
+    recreated."""
     topic = bytes(range(16))
     partition = struct.pack(">iiqiqi", 0, -1, 0, -1, -1, 1 << 20) + b"\0"
     fetch = struct.pack(">iiiibii", -1, 0, 1, 1 << 20, 0, 0, -1) + b"\2" + topic + b"\2" + partition + b"\0\1\1\0"
@@ -342,7 +347,8 @@ def tells_of_unknown_ids():
 
 
 def passes_over_the_rest():
-    """As librdkafka 2.12 asks for all topics: an array of 4 bytes where one byte is the format's."""
+    """librdkafka 2.12 requests all topics with a 4-byte array length where the format has one
+    byte."""
     with started() as bus, client(bus) as c:
         bus.busctl("topic", "create", "here")
         c.send(wire.METADATA, 13, b"\0" + b"\0\0\0\0" + b"\1\0\0", 1)
@@ -366,7 +372,7 @@ def says_nothing_for_acks_0():
         assert bus.partitions("t")[0]["end_offset"] == 6
 
 
-# ---- clients in trouble -------------------------------------------------------------------------
+# ---- slow and failing clients -------------------------------------------------------------------
 
 
 def cuts_off_the_slow():
@@ -380,7 +386,7 @@ def cuts_off_the_slow():
 
 
 def cuts_off_who_drips():
-    """A byte now and then is no better than silence: the time is that of the whole request."""
+    """Sending a byte at a time does not extend the timeout, which covers the whole request."""
     with started(**{"request.arrival.timeout.ms": 300}) as bus, client(bus) as c:
         c.socket.sendall(struct.pack(">i", 200))
         try:
@@ -413,7 +419,7 @@ def cuts_off_who_takes_nothing():
 
 
 def cuts_off_who_sips():
-    """A little now and then would keep the files of the answer for days."""
+    """A client that reads very slowly would otherwise keep the response's files open for days."""
     with started(**LARGE, **{"response.send.timeout.ms": 5000}) as bus:
         fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=4096, segment_bytes=536) as slow:
@@ -427,7 +433,7 @@ def cuts_off_who_sips():
                     taken += len(slow.socket.recv(due)) if due > 0 else 0
                 return "too slowly" in bus.busd.err()
 
-            harness.until(sip, "an end to it")
+            harness.until(sip, "the connection to be closed")
             told(bus, slow.name(), "too slowly", "response.send.timeout.ms")
 
 
@@ -454,7 +460,7 @@ def answers_the_half_closed():
 
 
 def forgets_the_reset():
-    """Those who are gone leave nothing behind, also in the middle of a request that waits."""
+    """A reset connection is released, even with a partial or parked request."""
     with started() as bus:
         bus.busctl("topic", "create", "t")
         bystander = client(bus)
@@ -468,10 +474,10 @@ def forgets_the_reset():
                     c.send(wire.FETCH, 4, body)
                 else:
                     assert c.api_versions()
-            harness.until(lambda: connections(bus) == alone + 20, "all are connected")
+            harness.until(lambda: connections(bus) == alone + 20, "all clients to connect")
             for c in clients:
                 c.reset()
-            harness.until(lambda: connections(bus) == alone, "none is left")
+            harness.until(lambda: connections(bus) == alone, "all connections to be released")
         assert 18 in bystander.api_versions()
 
 
@@ -484,11 +490,12 @@ def limits_an_address():
             told(bus, "turned away", third.name(), "2 of 2 connections", "max.connections.per.ip")
         serves(bus, 1)  # another address
         second.close()
-        harness.until(lambda: can_connect(bus), "there is room again")
+        harness.until(lambda: can_connect(bus), "a free connection slot")
 
 
 def limits_memory():
-    """Of one connection, one address, and all over TCP: who goes beyond is cut off, others are served."""
+    """Memory is limited per connection, per address and for TCP overall. Other clients are
+    unaffected."""
     with started(**{"client.max.bytes": 2 << 20, "clients.max.bytes": 4 << 20}) as bus:
         alone = connections(bus)
         for who, listeners, size in (
@@ -499,11 +506,11 @@ def limits_memory():
             with contextlib.ExitStack() as clients:
                 for index in listeners:
                     c = clients.enter_context(client(bus, index))
-                    with contextlib.suppress(ConnectionError):  # it may be cut off while it sends
+                    with contextlib.suppress(ConnectionError):  # busd may disconnect mid-send
                         c.socket.sendall(struct.pack(">i", FRAME_MAX) + bytes(size))
                 told(bus, "connection cut", f"{who} has", "bytes in flight")
                 bus.busctl("topic", "list")
-            harness.until(lambda: connections(bus) == alone, "none is left")
+            harness.until(lambda: connections(bus) == alone, "all connections to be released")
 
 
 def limits_its_trace():
@@ -517,7 +524,7 @@ def limits_its_trace():
 
 
 def keeps_silent_clients_small(connect=wire.Client, **settings):
-    """So many are served without a setting."""
+    """The default settings allow IDLE_CLIENTS connections."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     if most < IDLE_CLIENTS * 2:
         raise tap.Skip(f"ulimit -Hn is {most}")
@@ -528,9 +535,9 @@ def keeps_silent_clients_small(connect=wire.Client, **settings):
         before = rss(bus)
         clients = [connect(bus.kafka()[0]) for _ in range(IDLE_CLIENTS)]
         for c in clients:
-            c.api_versions(name="n" * 32000)  # leaves large buffers behind
+            c.api_versions(name="n" * 32000)  # grows the connection's buffers
         used = lambda: (rss(bus) - before) / IDLE_CLIENTS  # noqa: E731
-        harness.until(lambda: used() <= IDLE_BYTES_MAX, "memory is given back", detail=lambda: str(used()))
+        harness.until(lambda: used() <= IDLE_BYTES_MAX, "memory to be released", detail=lambda: str(used()))
         assert connections(bus) >= IDLE_CLIENTS
         for c in clients:
             c.close()
@@ -543,7 +550,7 @@ def keeps_silent_tls_clients_small():
 
 
 def highest(records):
-    """The offset behind the last batch that is whole; None without one."""
+    """Returns the offset after the last complete batch, or None if there is none."""
     at, end = 0, None
     while at + 27 <= len(records):
         base, length = struct.unpack_from(">qi", records, at)
@@ -554,7 +561,7 @@ def highest(records):
 
 
 def stays_below_the_watermark():
-    """A Fetch beside one who appends in place: what it gives ends where it says that the log does."""
+    """With a concurrent direct producer, a Fetch returns nothing past its own high watermark."""
     with started() as bus:
         bus.busctl("topic", "create", "t")
         writer = bus.worker("produce", "t", 1, 0, "acks=1")
@@ -568,13 +575,13 @@ def stays_below_the_watermark():
                 end = highest(answer.bytes("i"))
                 assert end is None or offset < end <= watermark, (offset, end, watermark)
                 offset = end or offset
-                if watermark > 1_000_000 and offset > 1000:  # the disk is other tests' too
+                if watermark > 1_000_000 and offset > 1000:  # other tests share the disk
                     break
         assert offset > 1000 and writer.stop() == 0, (offset, writer.tail())
 
 
 def sends_what_was_deleted():
-    """A slow reader gets every byte, though the topic is gone long before."""
+    """A slow client gets the whole response, although the topic is deleted while it is sent."""
     with started(**LARGE) as bus:
         sent = fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
@@ -582,13 +589,13 @@ def sends_what_was_deleted():
             head = slow.take(1 << 16)
             bus.busctl("topic", "delete", "-y", "t")
             folder = bus.partition_folder("t")
-            harness.until(lambda: not folder.exists(), "the files are gone")
+            harness.until(lambda: not folder.exists(), "the files to be deleted")
             raw = head + slow.take(struct.unpack(">i", head[:4])[0] + 4 - len(head))
             assert len(raw) > sent and raw.count(VALUE) == BATCHES * BATCH_RECORDS
 
 
 def survives_a_cut_file():
-    """A closed segment; the one that is written to is mended, and as long as before in a moment."""
+    """Truncates a closed segment, because busd would repair the size of the active one at once."""
     with started(**{"log.segment.bytes": 16 << 20}) as bus:
         fill(bus)
         closed = min(bus.partition_folder("t").glob("*.log"))
@@ -603,7 +610,8 @@ def survives_a_cut_file():
 
 
 def copies_no_batch(*shape):
-    """The batches of a Fetch go from the file to the socket; busd reads headers only."""
+    """Fetched batches go from the file to the socket with sendfile(). busd reads only their
+    headers."""
     with started(**LARGE) as bus:
         sent = fill(bus, *shape)
         with client(bus) as c:
@@ -612,18 +620,19 @@ def copies_no_batch(*shape):
         copied = sum(n for _, n in moved) - sum(by_kernel)
         assert sum(by_kernel) >= sent and len(answer.raw) > sent, moved
         assert copied < sent // 500, moved
-        assert max(by_kernel) <= SENT_AT_ONCE, max(by_kernel)  # others come in between
+        assert max(by_kernel) <= SENT_AT_ONCE, max(by_kernel)  # so that other clients get a turn
 
 
 def holds_nothing_back():
-    """A small answer does not wait until the one before has arrived."""
+    """A small response does not wait for the previous one to be acknowledged."""
     with started() as bus:
         bus.moved(lambda: serves(bus))
         assert "TCP_NODELAY, [1]" in (bus.folder / "strace").read_text()
 
 
 def checks_piece_by_piece():
-    """What was appended in place is read before it is sent, but not so much that others wait."""
+    """Directly appended batches are verified before they are sent, in chunks so that other
+    clients do not wait."""
     with started(**LARGE) as bus:
         bus.busctl("topic", "create", "t")
         bus.busctl("produce", "t", stdin=(999 * "x" + "\n") * 8000)
@@ -653,7 +662,7 @@ def can_connect(bus):
 
 
 def fill(bus, batches=BATCHES, records=BATCH_RECORDS):
-    """Makes topic t with so many batches of so many records; how many bytes."""
+    """Creates topic t with `batches` batches of `records` records. Returns their size in bytes."""
     bus.busctl("topic", "create", "t")
     batch = wire.batch([VALUE] * records)
     with client(bus) as c:
@@ -662,45 +671,45 @@ def fill(bus, batches=BATCHES, records=BATCH_RECORDS):
     return batches * len(batch)
 
 
-tap.run("it listens on IPv4 and IPv6 and tells its ports", listens)
-tap.run("without settings it listens at 9092 of both loopbacks", listens_by_default)
-tap.run("without IPv6 it listens at the other loopback, and is quiet about it", listens_without_v6)
-tap.run("a port that is taken costs the listener only", port_taken)
-tap.run("an empty list of listeners switches it off", listens_nowhere)
-tap.run("nobody from elsewhere comes in without authentication", keeps_strangers_out)
-tap.run("who comes from this machine is who it is on the Unix socket", knows_local_users)
-tap.run("requests of a local client that has gone are not heard", hears_nobody_who_has_gone)
-tap.run("it is told when the kernel does not say who local clients are", tells_that_it_knows_nobody)
-tap.run("listeners that make no sense are refused", refuses_nonsense)
-tap.run("clients are told the address that they came in by", advertises)
-tap.run("answers come in the order of the requests", answers_in_order)
-tap.run("unknown requests end the connection, behind the answers to those before", ends_what_it_does_not_serve)
-tap.run("frames that are too large are refused before memory is taken", refuses_large_frames)
-tap.run("who leaves in the middle of a frame is in the trace", tells_of_truncated_frames)
-tap.run("unknown topics and groups are errors, and each is told once", tells_what_is_unknown)
-tap.run("so are unknown ids of topics", tells_of_unknown_ids)
-tap.run("a request may go on behind its last field", passes_over_the_rest)
-tap.run("acks=0 has no answer, and a failure ends the connection", says_nothing_for_acks_0)
-tap.run("a request that does not come to its end is cut off", cuts_off_the_slow)
-tap.run("nor does it help to send it drop by drop", cuts_off_who_drips)
-tap.run("a silent connection is closed, a waiting one is not", cuts_off_the_silent)
-tap.run("who takes none of his answers is cut off", cuts_off_who_takes_nothing)
-tap.run("nor does it help to take a little of them", cuts_off_who_sips)
-tap.run("who has closed one half gets the answers that are due", answers_the_half_closed)
-tap.run("connections that were reset leave nothing behind", forgets_the_reset)
-tap.run("an address has so many connections", limits_an_address)
-tap.run("what clients have in memory is limited", limits_memory)
-tap.run("bad clients do not fill the trace", limits_its_trace)
+tap.run("busd listens on IPv4 and IPv6 and logs its ports", listens)
+tap.run("the default is port 9092 on both loopback addresses", listens_by_default)
+tap.run("without IPv6, the default falls back to IPv4 silently", listens_without_v6)
+tap.run("a port in use disables only that listener", port_taken)
+tap.run("an empty listener list disables TCP", listens_nowhere)
+tap.run("remote clients must authenticate", keeps_strangers_out)
+tap.run("a local TCP client has the same principal as on the Unix socket", knows_local_users)
+tap.run("requests from a local client that already closed are ignored", hears_nobody_who_has_gone)
+tap.run("failure to identify local clients is logged", tells_that_it_knows_nobody)
+tap.run("invalid listeners are rejected", refuses_nonsense)
+tap.run("clients get the advertised address of their listener", advertises)
+tap.run("responses are sent in request order", answers_in_order)
+tap.run("an unsupported request closes the connection after the earlier responses", ends_what_it_does_not_serve)
+tap.run("oversized frames are rejected before memory is allocated", refuses_large_frames)
+tap.run("a disconnect in the middle of a frame is logged", tells_of_truncated_frames)
+tap.run("unknown topics and groups return errors and are logged once", tells_what_is_unknown)
+tap.run("unknown topic ids return errors and are logged once", tells_of_unknown_ids)
+tap.run("bytes after a request's last field are ignored", passes_over_the_rest)
+tap.run("acks=0 gets no response, and a failure closes the connection", says_nothing_for_acks_0)
+tap.run("an incomplete request times out", cuts_off_the_slow)
+tap.run("a request sent byte by byte times out", cuts_off_who_drips)
+tap.run("an idle connection is closed, but not one with a parked request", cuts_off_the_silent)
+tap.run("a client that does not read its response times out", cuts_off_who_takes_nothing)
+tap.run("a client that reads its response too slowly times out", cuts_off_who_sips)
+tap.run("a half-closed connection gets its pending responses", answers_the_half_closed)
+tap.run("reset connections are released", forgets_the_reset)
+tap.run("connections are limited per address", limits_an_address)
+tap.run("client memory is limited", limits_memory)
+tap.run("bad clients cannot flood the log", limits_its_trace)
 if os.environ.get("SANITIZED") == "yes":
-    tap.skip("a silent client takes little memory", "a sanitizer takes more")
+    tap.skip("an idle client uses little memory", "a sanitizer uses more memory")
 else:
-    tap.run("a silent client takes little memory", keeps_silent_clients_small)
-    tap.run("a silent client takes little memory with TLS", keeps_silent_tls_clients_small, needs=["openssl"])
-tap.run("a Fetch gives nothing beyond the high watermark", stays_below_the_watermark)
-tap.run("a topic may be deleted while it is sent", sends_what_was_deleted)
-tap.run("a segment that was cut under an answer ends the connection", survives_a_cut_file)
-tap.run("a Fetch checks what is new piece by piece", checks_piece_by_piece)
-tap.run("a Fetch copies no batches", copies_no_batch, needs=["strace"])
-tap.run("nor small ones", copies_no_batch, 1000, 4, needs=["strace"])
-tap.run("small answers leave at once", holds_nothing_back, needs=["strace"])
+    tap.run("an idle client uses little memory", keeps_silent_clients_small)
+    tap.run("an idle TLS client uses little memory", keeps_silent_tls_clients_small, needs=["openssl"])
+tap.run("a Fetch returns nothing beyond the high watermark", stays_below_the_watermark)
+tap.run("a topic can be deleted while a response is sent", sends_what_was_deleted)
+tap.run("truncating a segment during a response closes the connection", survives_a_cut_file)
+tap.run("a Fetch verifies new batches in chunks", checks_piece_by_piece)
+tap.run("a Fetch does not copy batches", copies_no_batch, needs=["strace"])
+tap.run("a Fetch does not copy small batches", copies_no_batch, 1000, 4, needs=["strace"])
+tap.run("small responses are sent without delay", holds_nothing_back, needs=["strace"])
 tap.done()

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The bytes of the Kafka door under TLS, whoever encrypts them: OpenSSL, or the kernel where it has the
-module tls (then they leave by sendfile). tests/ktls.sh, which is run by hand, has such a machine.
+"""Tests data transfer on a TLS listener. Encryption is done by OpenSSL or, if the tls module is
+loaded, by the kernel, which allows sendfile(). tests/ktls.sh, run by hand, provides such a
+machine.
 
-Who comes in with which certificate is in security.py."""
+See security.py for client certificates."""
 
 import contextlib
 import os
@@ -28,8 +29,8 @@ VERSIONS = {"TLS 1.2": ssl.TLSVersion.TLSv1_2, "TLS 1.3": ssl.TLSVersion.TLSv1_3
 
 @contextlib.contextmanager
 def started(segment_bytes=64 << 20, fault=None):
-    """busd with a listener without TLS and one with, and a topic t that sockets cannot hold. The fault
-    waits for the file "armed"."""
+    """Starts busd with a plaintext and a TLS listener, and a topic t that exceeds the socket
+    buffers. The fault is enabled by creating the file "armed"."""
     settings = {"listeners": "127.0.0.1:0,SSL://127.0.0.1:0", "log.segment.bytes": segment_bytes}
     with certificates.folder() as folder:
         certified = certificates.Certified(folder)
@@ -44,7 +45,7 @@ def started(segment_bytes=64 << 20, fault=None):
 
 
 def arrives(suite, version):
-    """A reader that is slower than busd gets what it gets without TLS, byte by byte."""
+    """A client that is slower than busd gets exactly the same bytes as without TLS."""
     with started() as (bus, certified):
         with wire.Client(bus.kafka()[0]) as client:
             wanted = client.fetch("t", 0).raw
@@ -67,7 +68,7 @@ def tells_who_encrypts():
 
 
 def tells_cut_file(version):
-    """A closed segment; the one that is written to is mended, and as long as before in a moment."""
+    """Truncates a closed segment, because busd would repair the size of the active one at once."""
     with started(segment_bytes=9 << 20) as (bus, certified):
         with certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16) as slow:
             slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=MOST))
@@ -78,7 +79,7 @@ def tells_cut_file(version):
 
 
 def forgets_who_leaves(version):
-    """Who leaves is no trouble, be it without a goodbye or in the middle of an answer."""
+    """A disconnect without close_notify, or in the middle of a response, is not an error."""
     with started() as (bus, certified):
         client = certified.client(bus.kafka()[1], version=version, receive_bytes=1 << 16)
         assert client.brokers()
@@ -87,12 +88,12 @@ def forgets_who_leaves(version):
         client.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=MOST))
         client.take(1 << 16)
         client.reset()
-        harness.until(lambda: bus.json("status")[0]["connections"] == 1, "they are gone")
+        harness.until(lambda: bus.json("status")[0]["connections"] == 1, "the connections to be released")
         assert "connection cut" not in bus.busd.err(), bus.busd.err()
 
 
 def hello():
-    """The first message of a client."""
+    """Returns a ClientHello message."""
     sent = ssl.MemoryBIO()
     with contextlib.suppress(ssl.SSLWantReadError):
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(
@@ -102,31 +103,33 @@ def hello():
 
 
 def greets_between():
-    """Many who want to agree on keys do not hold up who has come before them."""
+    """Many concurrent handshakes do not delay an established connection."""
     with started(fault="before:sendmsg:1:stop") as (bus, _), contextlib.ExitStack() as stack:
         guest = stack.enter_context(wire.Client(bus.kafka()[0]))
         assert guest.brokers()
         address, greeting = bus.kafka()[1], hello()
         crowd = [stack.enter_context(wire.Client(address)) for _ in range(CROWD)]
-        bus.json("status")  # all have been let in
+        bus.json("status")  # all connections have been accepted
         bus.busd.signal(signal.SIGSTOP)
         bus.busd.stopped()
         for client in crowd:
             client.socket.sendall(greeting)
         guest.send(wire.API_VERSIONS, 0, b"")
-        (bus.folder / "armed").touch()  # OpenSSL uses write(): the next sendmsg() is for the guest
+        # OpenSSL uses write(), so the next sendmsg() is for the established client
+        (bus.folder / "armed").touch()
         bus.busd.signal(signal.SIGCONT)
-        harness.until((bus.folder / "faults").exists, "the guest's turn")
+        harness.until((bus.folder / "faults").exists, "the response to the established client")
         bus.busd.stopped()
         greeted = len(select.select([client.socket for client in crowd], [], [], 0)[0])
         bus.busd.signal(signal.SIGCONT)
         guest.receive()
         assert greeted < CROWD // 2, greeted
-        assert all(client.take(1) for client in crowd)  # each in its turn
+        assert all(client.take(1) for client in crowd)  # every handshake is served eventually
 
 
 def takes_new_keys():
-    """A client may want new keys of busd at any time; where the kernel encrypts it has to come again."""
+    """A client may request a key update at any time. With kernel TLS it has to reconnect
+    instead."""
     with started() as (bus, certified):
         host, port = bus.kafka()[1]
         command = ["openssl", "s_client", "-connect", f"{host}:{port}", "-CAfile", certified.folder / "ca.pem"]
@@ -142,7 +145,7 @@ def takes_new_keys():
                 bus.busd.line("connection cut: TLS: it asks for new keys")
                 return
             whole = n * BATCHES * BATCH_RECORDS * VALUE_BYTES
-            client.until(lambda p, whole=whole: p.out_path.stat().st_size > whole, "an answer")
+            client.until(lambda p, whole=whole: p.out_path.stat().st_size > whole, "a response")
 
 
 def kernel_encrypts():
@@ -163,16 +166,16 @@ if not shutil.which("openssl"):
     tap.lacks("TLS", "openssl")
     tap.done()
 for suite in SUITES:
-    tap.run(f"every byte arrives by {suite}", arrives, suite, ssl.TLSVersion.TLSv1_2)
-tap.run("every byte arrives by TLS 1.3", arrives, None, ssl.TLSVersion.TLSv1_3)
-tap.run("the trace tells once who encrypts", tells_who_encrypts)
+    tap.run(f"data arrives intact with {suite}", arrives, suite, ssl.TLSVersion.TLSv1_2)
+tap.run("data arrives intact with TLS 1.3", arrives, None, ssl.TLSVersion.TLSv1_3)
+tap.run("the encryption mode is logged once", tells_who_encrypts)
 for label, version in VERSIONS.items():
-    tap.run(f"a segment that was cut is told, {label}", tells_cut_file, version)
-    tap.run(f"who leaves is forgotten, {label}", forgets_who_leaves, version)
-tap.run("many who greet at once hold up nobody", greets_between)
-tap.run("a client may renew the keys", takes_new_keys)
+    tap.run(f"a truncated segment is logged, {label}", tells_cut_file, version)
+    tap.run(f"closed connections are released, {label}", forgets_who_leaves, version)
+tap.run("concurrent handshakes do not block other clients", greets_between)
+tap.run("a client can request a key update", takes_new_keys)
 if KERNEL.exists():
     tap.run("the kernel encrypts, and no batch is copied", kernel_encrypts, needs=["strace"])
 else:
-    tap.skip("the kernel encrypts, and no batch is copied", "the kernel has no module tls")
+    tap.skip("the kernel encrypts, and no batch is copied", "the kernel's tls module is not loaded")
 tap.done()

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Retention and compaction in a real busd: beside readers and writers, with a full disk and damage."""
+"""Tests retention and compaction in a real busd, with concurrent clients, a full disk and
+corrupt data."""
 
 import itertools
 import pathlib
@@ -41,8 +42,8 @@ def beside_readers():
         start_topic(bus)
         send(bus, feed, 5000)
         for turn in range(8):
-            # A reader from the start runs into segments that are exchanged meanwhile (to the worker
-            # values that it did not write are torn; here only the offsets count).
+            # A consumer that starts at the beginning meets segments that are being swapped. The
+            # worker reports values it did not write as torn; only the offsets matter here.
             reader = bus.worker("consume", "t", turn, 0)
             send(bus, feed, 4000)
             reader.line(r"^torn 0 \d{4}")
@@ -66,8 +67,8 @@ def beside_readers():
 
 
 def under_a_reader():
-    """A reader stands in the first segment, since nobody takes what it prints, while all segments are
-    exchanged. It goes on with records as they were written, and misses none that is left."""
+    """A consumer is blocked on its output in the first segment while all segments are swapped.
+    It continues with unchanged records, and misses none that survived."""
     feed = Feed()
     written = feed.lines(15000).splitlines()
     with harness.Bus(settings=SETTINGS) as bus:
@@ -82,11 +83,11 @@ def under_a_reader():
         offsets = [int(line.split()[0]) for line in lines]
         assert reader.returncode == 0 and offsets == sorted(set(offsets)), (reader.returncode, offsets)
         assert lines == [f"{offset} {written[offset]}\n" for offset in offsets], "a record has changed"
-        assert left < set(offsets) < set(range(len(written))), "not of the old segments and the new ones"
+        assert left < set(offsets) < set(range(len(written))), "expected records from both the old and the new segments"
 
 
 def passes_with(buffer_bytes):
-    """How many passes it takes to compact 10,000 keys that were written twice."""
+    """Returns the number of passes needed to compact 10,000 keys that were written twice."""
     keys = [f"k{i}" for i in range(10000)]
     with harness.Bus(settings={**SETTINGS, "log.cleaner.dedupe.buffer.size": buffer_bytes}) as bus:
         start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
@@ -100,23 +101,23 @@ def passes_with(buffer_bytes):
 
 
 def small_buffer():
-    """A key takes 24 bytes of it."""
+    """Each key takes 24 bytes of the buffer."""
     assert passes_with(1 << 20) == 1
     assert passes_with(1 << 16) >= 20000 * 24 / (1 << 16)
 
 
 def leaves_nothing(bus):
-    """What a pass writes is gone in the end; a further pass may be at work just now."""
+    """Waits for the temporary files to disappear, since another pass may still be running."""
     harness.until(
         lambda: not list(bus.partition_folder("t").glob("*.clean")),
-        "no half-done segment",
+        "the temporary segments to be removed",
         detail=bus.busd.tail,
     )
 
 
 def checked_meanwhile():
-    """log verify stands still before each of the files that it opens, and a compaction exchanges them:
-    that is no damage."""
+    """`log verify` is stopped before each file it opens while a compaction swaps the files. It
+    must not report corruption."""
     feed = Feed()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
@@ -127,7 +128,7 @@ def checked_meanwhile():
             send(bus, feed, 15000)
             env = bus.environment(fault=f"before:open@t-0/0:{n}:stop")
             checking = bus.spawn(command, "verify", env=env)
-            harness.until(lambda c=checking: c.state() in "TZ", "it to stop or to end")
+            harness.until(lambda c=checking: c.state() in "TZ", "the process to stop or exit")
             if not checking.alive():
                 break
             stops += 1
@@ -138,7 +139,7 @@ def checked_meanwhile():
 
 
 def under_way():
-    """Whoever looks sees how far a compaction is that he has not asked for."""
+    """--status shows the progress of a background compaction."""
     feed = Feed()
     with harness.Bus(settings={**SETTINGS, "log.cleaner.io.max.bytes.per.second": 65536}) as bus:
         start_topic(bus)
@@ -198,7 +199,7 @@ def damage():
         bus.busd.line(r"compaction leaves segment 0{20}\.log as it is: .*")
         wait_compacted(bus)
         assert first.read_bytes() == before
-        # Whoever looks, or asks for it, hears of it, too.
+        # Both --status and an explicit compaction report the failure too.
         (row,) = bus.json("topic", "compact", "--status", "t")
         assert re.match(r"segment 0{20}\.log stays as it is: .+", row["failure"]), row
         send(bus, feed, 1000)
@@ -210,7 +211,7 @@ def damage():
 
 
 def send_aged(bus, topic, *ages_s):
-    """Records with one key, each so many seconds old and of a producer of its own."""
+    """Sends one record per age in seconds, all with the same key, each from a new producer."""
     for age_s in ages_s:
         path = bus.folder / "script"
         path.write_text(f"{int((time.time() - age_s) * 1000)} {b'k'.hex()} {b'v'.hex()}\n")
@@ -224,7 +225,7 @@ def count_left(bus, topic):
 
 
 def deletions(bus):
-    """The first compaction that sees a deletion only notes how long it stays."""
+    """The first compaction that sees a tombstone only records its delete horizon."""
     for name, retention, then in (("brief", "0", ["b"]), ("lasting", "1h", ["b", "a"])):
         bus.busctl("topic", "create", name, *COMPACT, "-c", f"delete.retention.ms={retention}")
         bus.busctl("produce", "-k", ":", "-Z", name, stdin="a:1\nb:1\na:\n")
@@ -234,7 +235,7 @@ def deletions(bus):
 
 
 def ends_in_nothing(bus):
-    """consume -e ends at a last batch without records, though another partition goes on."""
+    """consume -e exits at a final empty batch, although another partition keeps growing."""
     bus.busctl("topic", "create", "hollow", "-p", "2", *COMPACT, "-c", "delete.retention.ms=0")
     for line in "a:1\n", "b:\n":
         bus.busctl("produce", "-k", ":", "-Z", "-p", "0", "hollow", stdin=line)
@@ -261,9 +262,10 @@ def young_records(bus):
 
 
 def overdue_records(bus):
-    """Nobody asks, and by its ratio of dirty bytes the topic would never be compacted."""
+    """No compaction is requested, and the dirty ratio alone would never trigger one."""
     settings = ("-c", "min.cleanable.dirty.ratio=1", "-c", "segment.ms=1")
-    for name, lag in (("overdue", "1h"), ("patient", "3h")):  # the cleaner would take the last one first
+    # the cleaner would pick the last one first
+    for name, lag in (("overdue", "1h"), ("patient", "3h")):
         bus.busctl("topic", "create", name, *COMPACT, *settings, "-c", f"max.compaction.lag.ms={lag}")
         send_aged(bus, name, 7300, 7200)
     harness.until(lambda: count_left(bus, "overdue") == 1, "an overdue compaction")
@@ -271,8 +273,8 @@ def overdue_records(bus):
 
 
 def silent_producers():
-    """Of a producer that has written within producer.id.expiration.ms its last batch stays, though without
-    records: it tells where the producer is. What times the records have does not matter."""
+    """The last batch of a producer that wrote within producer.id.expiration.ms is kept, even if
+    empty, because it holds the producer's sequence number. Record timestamps do not matter."""
 
     def left():
         bus.busctl("topic", "compact", "silent")
@@ -287,7 +289,7 @@ def silent_producers():
         assert bus.stop() == 0
         bus.start("--set", "producer.id.expiration.ms=1")
         send_aged(bus, "silent", 0)
-        rows = left()  # what was written to the same segment is as young as that
+        rows = left()  # batches in the same segment count as equally recent
         assert rows[0][0] >= 2 and rows[-1] == (3, 1), rows
 
 
@@ -309,18 +311,18 @@ def by_size():
         bus.busctl("topic", "create", "t")
         send(bus, feed, 15000)
         assert start_offset(bus) == 0
-        old = bus.worker("consume", "t", 1, 10)  # holds the first segment
+        old = bus.worker("consume", "t", 1, 10)  # maps the first segment
         assert old.wait() == 0
-        # Of 3.2 segments, two can go so that more than one is left. The start moves before they do.
-        harness.until(lambda: len(bases(bus)) == 4, "all segments have their names", detail=lambda: bases(bus))
+        # Of 3.2 segments, two can be deleted within the limit. The log start advances first.
+        harness.until(lambda: len(bases(bus)) == 4, "all segments to be named", detail=lambda: bases(bus))
         left = bases(bus)[2:]
         bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1100000")
-        harness.until(lambda: bases(bus) == left, "the oldest segments go", detail=lambda: bases(bus))
+        harness.until(lambda: bases(bus) == left, "the oldest segments to be deleted", detail=lambda: bases(bus))
         start = start_offset(bus)
         assert start == left[0], (start, left)
         rows = records(bus)
         assert rows[0][0] == start and rows[-1][0] == 14999
-        # Below the start the policy of the consumer counts.
+        # Below the log start, auto.offset.reset applies.
         earliest = bus.worker("consume", "t", 2, 1, "worker.from=5", "auto.offset.reset=earliest")
         assert earliest.wait() == 0 and f"torn 0 {start}\n" in earliest.out(), earliest.tail()
         none = bus.worker(
@@ -336,7 +338,7 @@ def by_size():
 
 
 def both_policies():
-    """What is old goes, though it is the last of its key; what is not old is compacted."""
+    """Old records are deleted even if they are the last of their key. Newer ones are compacted."""
     feed = Feed()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -345,25 +347,25 @@ def both_policies():
         bus.busctl("topic", "compact", "t")
         assert start_offset(bus) == 0 and len(check(bus, feed)) < 1000
         bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
-        harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
+        harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
 
 def by_timestamp(bus):
-    """The files are all new: the newest record of a segment says how old it is, wherever it stands. Where
-    only compaction is asked for, age does not count."""
+    """A segment's age is that of its newest record at any position, not that of the file. Age is
+    ignored if the policy is only compact."""
     topics = {"kept": (7300, 7200), "mixed": (7300, 0, 7200), "aged": (7300, 7200)}
     for name, ages_s in topics.items():
         bus.busctl("topic", "create", name, *(COMPACT if name == "kept" else ()))
         send_aged(bus, name, *ages_s)
         bus.busctl("topic", "alter", name, "-c", "retention.ms=1h", "-c", "segment.ms=1")
-    for end in (2, 3):  # so that the keeper has been all the way round
-        harness.until(lambda end=end: bus.partitions("aged")[0]["start_offset"] == end, "old records go")
+    for end in (2, 3):  # twice, so that maintenance has visited every log
+        harness.until(lambda end=end: bus.partitions("aged")[0]["start_offset"] == end, "the old records to be deleted")
         send_aged(bus, "aged", 7200)
     assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "mixed")] == [0, 0]
 
 
 def held_space():
-    """The disk space of what retention removes is free again, though its writer goes on."""
+    """The disk space of deleted segments is released although the producer keeps running."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-c", "retention.bytes=1")
@@ -380,16 +382,16 @@ def held_space():
             maps = pathlib.Path(f"/proc/{writer.pid}/maps").read_text()
             return set(re.findall(r"/t-0/(\d+)\.log", maps))
 
-        harness.until(lambda: write(1) and held(), "the writer has mapped the log")
+        harness.until(lambda: write(1) and held(), "the producer to map the log")
         first = held()
-        harness.until(lambda: write(200) and start_offset(bus) > 0, "retention removes the first segment")
-        harness.until(lambda: write(1) and not held() & first, "the writer lets go of it", detail=held)
+        harness.until(lambda: write(200) and start_offset(bus) > 0, "retention to delete the first segment")
+        harness.until(lambda: write(1) and not held() & first, "the producer to unmap the segment", detail=held)
         writer.popen.stdin.close()
         assert writer.wait() == 0, writer.tail()
 
 
 def closed_partitions():
-    """What nobody uses ages as well."""
+    """Retention also applies to partitions that are not open."""
     feed = Feed()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start("--set", "log.retention.check.interval.ms=3600000")
@@ -401,11 +403,11 @@ def closed_partitions():
         assert len(list(folder.glob("0*.log"))) > 1
         bus.start()
         bus.busd.line("retention removed")
-        harness.until(lambda: len(list(folder.glob("0*.log"))) == 1, "the last segment is closed and removed, too")
+        harness.until(lambda: len(list(folder.glob("0*.log"))) == 1, "the last segment to be rolled and deleted")
 
 
 def first_look():
-    """Retention begins log.initial.task.delay.ms after the start, not an interval later."""
+    """Retention first runs log.initial.task.delay.ms after startup, not a full interval later."""
     feed = Feed()
     with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
         bus.start()
@@ -413,19 +415,19 @@ def first_look():
         send(bus, feed, 15000)
         assert bus.stop() == 0
         bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
-        harness.until(lambda: start_offset(bus) == 15000, "all of it is removed")
+        harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
 
 def from_the_future(bus):
-    """One such record does not keep the segment that is written, and all else in it, until segment.ms."""
+    """A record with a future timestamp does not keep the active segment alive until segment.ms."""
     bus.busctl("topic", "create", "future")
     send_aged(bus, "future", 0, -365 * 86400)
     bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
-    harness.until(lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records go")
+    harness.until(lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records to be deleted")
 
 
 def old_partitions(wanted, *settings):
-    """The segment that a partition was written to last is closed by its age, also when nobody comes."""
+    """The active segment is rolled by age even if no client uses the partition."""
     feed = Feed()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -433,31 +435,31 @@ def old_partitions(wanted, *settings):
         send(bus, feed, 10)
         assert bus.stop() == 0
         bus.start(*(word for setting in settings for word in ("--set", setting)))
-        harness.until(lambda: bases(bus) == wanted, "another segment", detail=lambda: (bases(bus), bus.busd.tail()))
+        harness.until(lambda: bases(bus) == wanted, "a new segment", detail=lambda: (bases(bus), bus.busd.tail()))
 
 
-tap.run("compaction beside readers and writers", beside_readers)
-tap.run("segments are exchanged under a reader", under_a_reader)
+tap.run("compaction with concurrent producers and consumers", beside_readers)
+tap.run("segments are swapped during a read", under_a_reader)
 tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
-tap.run("a check of the files beside a compaction", checked_meanwhile)
-tap.run("a compaction is seen while it works", under_way)
-tap.run("a record without key is refused", without_key)
-tap.run("a full disk leaves the old segments", disk_full)
-tap.run("a damaged segment is left alone and reported", damage)
+tap.run("log verify during a compaction", checked_meanwhile)
+tap.run("--status shows a running compaction", under_way)
+tap.run("a record without a key is rejected", without_key)
+tap.run("the old segments are kept if the disk is full", disk_full)
+tap.run("a corrupt segment is left unchanged and reported", damage)
 with harness.Bus(settings=SETTINGS) as shared:
     shared.start()
     tap.run("delete.retention.ms", deletions, shared)
-    tap.run("a partition that ends in a deletion that is gone", ends_in_nothing, shared)
+    tap.run("a partition that ends with a removed tombstone", ends_in_nothing, shared)
     tap.run("min.compaction.lag.ms", young_records, shared)
     tap.run("max.compaction.lag.ms", overdue_records, shared)
-    tap.run("retention.ms goes by the largest timestamp, and by cleanup.policy", by_timestamp, shared)
-    tap.run("records from the future are as old as their file", from_the_future, shared)
+    tap.run("retention.ms uses the largest timestamp and respects cleanup.policy", by_timestamp, shared)
+    tap.run("records with future timestamps expire by the file's age", from_the_future, shared)
 tap.run("producer.id.expiration.ms", silent_producers)
-tap.run("retention by size, and consumers below the start", by_size)
+tap.run("retention by size, and consumers below the log start", by_size)
 tap.run("cleanup.policy=compact,delete does both", both_policies)
-tap.run("a writer holds nothing that retention has removed", held_space)
-tap.run("the first look after a start", first_look)
-tap.run("partitions that nobody uses", closed_partitions)
-tap.run("and their last segment: retention.ms", old_partitions, [10], "log.retention.ms=1")
-tap.run("and their last segment: segment.ms", old_partitions, [0, 10], "log.roll.ms=1")
+tap.run("a producer releases segments that retention deleted", held_space)
+tap.run("the first retention check after startup", first_look)
+tap.run("retention of unused partitions", closed_partitions)
+tap.run("the active segment of an unused partition: retention.ms", old_partitions, [10], "log.retention.ms=1")
+tap.run("the active segment of an unused partition: segment.ms", old_partitions, [0, 10], "log.roll.ms=1")
 tap.done()

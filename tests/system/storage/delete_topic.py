@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Deleted topics: gone at once, their space comes back, and busd goes on meanwhile.
+"""Tests topic deletion: the topic disappears at once, and its space is freed in the background.
 
-Also when busd dies in the middle: a topic that is made anew under the same name starts empty, and
-what the old one had on disk and in shared memory goes at the next start.
-"""
+If busd dies during a deletion, a new topic with the same name still starts empty, and the old
+topic's files and shared memory are removed at the next startup."""
 
 import re
 
@@ -13,12 +12,12 @@ import tap
 
 SETTINGS = {**harness.SMALL, "flush.interval.ms": 100}
 SEGMENTS = 6
-# Each removal of a file takes so long that whoever waits for all of them is seen to wait.
+# Slows down each unlink, so that waiting for all of them would be noticeable.
 SLOW = "before:unlink@.log:1+:delay:400"
 
 
 def fill(bus, topic, segments=SEGMENTS):
-    """A topic with several segments; the worker."""
+    """Creates a topic with several segments. Returns the producer."""
     bus.busctl("topic", "create", topic, "-p", "1")
     worker = bus.worker("produce", topic, 1, 110 * segments, "worker.size=20000", "acks=1")
     assert worker.wait() == 0, worker.tail()
@@ -28,24 +27,24 @@ def fill(bus, topic, segments=SEGMENTS):
 
 
 def left(bus, topic):
-    """What is on disk of the topic, or waits to be removed."""
+    """Returns the topic's directories and all pending deletions."""
     deleted = bus.data / "deleted"
     found = list((bus.data / "topics").glob(f"{topic}-*"))
     return found + list(deleted.iterdir())
 
 
 def is_gone(bus, topic, but=()):
-    """Waits until nothing is left of it on disk, in shared memory and in the table of topics."""
+    """Waits until the topic's files are deleted, and asserts that it is no longer listed."""
     harness.until(
         lambda: not [path for path in left(bus, topic) if path not in but],
-        f"the files of {topic} to go",
+        f"the files of {topic} to be deleted",
         detail=lambda: f"{left(bus, topic)}\n{bus.busd.tail()}",
     )
     assert topic not in bus.busctl("topic", "list").stdout.split()
 
 
 def starts_empty(bus, topic):
-    """The name is free, and nothing of the old topic is seen under it."""
+    """Recreates the topic and asserts that none of the old records are visible."""
     bus.busctl("topic", "create", topic, "-p", "1")
     (partition,) = bus.partitions(topic)
     assert (partition["start_offset"], partition["end_offset"]) == (0, 0), partition
@@ -55,7 +54,8 @@ def starts_empty(bus, topic):
 
 
 def in_the_background():
-    """busd answers others, also to make the topic anew, while the files go one by one."""
+    """busd serves other requests, including recreating the topic, while the files are being
+    deleted."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault=SLOW))
         fill(bus, "t")
@@ -64,7 +64,7 @@ def in_the_background():
         bus.busctl("topic", "create", "another", "-p", "1")
         a_few = bus.worker("produce", "another", 3, 20)
         assert a_few.wait() == 0, a_few.tail()
-        assert left(bus, "t"), "the files went before busd answered"
+        assert left(bus, "t"), "the files were deleted before busd responded"
         starts_empty(bus, "t")
         is_gone(bus, "t-none")
         assert len(bus.generations()) == 2, bus.generations()
@@ -72,7 +72,7 @@ def in_the_background():
 
 
 def its_clients_are_told():
-    """Those who have it attached hear of it, and others are not disturbed."""
+    """Clients attached to the topic get an error, and other clients are unaffected."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault=SLOW))
         bus.busctl("topic", "create", "other", "-p", "1")
@@ -92,7 +92,7 @@ def its_clients_are_told():
 
 
 def no_trouble():
-    """That a topic goes while busd looks after it is no error."""
+    """Deleting a topic during its maintenance is not an error."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         for i in range(20):
@@ -105,7 +105,7 @@ def no_trouble():
 
 
 def killed(rule, recreate_first):
-    """busd dies at a call of the removal; the next one finishes it."""
+    """busd is killed at one step of the deletion, and completes it after the restart."""
     with harness.Bus(settings=SETTINGS) as bus:
         switch = bus.folder / "on"
         bus.start(env=bus.environment(fault=rule, when=switch))
@@ -127,7 +127,7 @@ def killed(rule, recreate_first):
 
 
 def tried_again(rule):
-    """What fails is tried again; meanwhile nobody gets the name."""
+    """A failed deletion is retried, and the name cannot be reused until then."""
     with harness.Bus(settings=SETTINGS) as bus:
         switch = bus.folder / "on"
         bus.start(env=bus.environment(fault=rule, when=switch))
@@ -142,15 +142,15 @@ def tried_again(rule):
         assert bus.stop() == 0, bus.busd.tail()
 
 
-tap.run("files are removed in the background", in_the_background)
-tap.run("twenty topics, one after the other", no_trouble)
-tap.run("clients of the topic are told, those of others go on", its_clients_are_told)
+tap.run("files are deleted in the background", in_the_background)
+tap.run("twenty topics are deleted in a row", no_trouble)
+tap.run("the topic's clients are notified, and other clients continue", its_clients_are_told)
 for name, rule in (
-    ("before its folder is renamed", "before:rename@/deleted/:1:kill"),
-    ("after its folder was renamed", "after:rename@/deleted/:1:kill"),
-    ("while its files are removed", "before:unlink@.log:3:kill"),
+    ("before the directory is renamed", "before:rename@/deleted/:1:kill"),
+    ("after the directory is renamed", "after:rename@/deleted/:1:kill"),
+    ("while the files are deleted", "before:unlink@.log:3:kill"),
 ):
     tap.run(f"busd is killed {name}", killed, rule, False)
-    tap.run(f"busd is killed {name}, and the name is used again", killed, rule, True)
-tap.run("its folder cannot be renamed for a while", tried_again, "before:rename@/deleted/:1+:EIO")
+    tap.run(f"busd is killed {name}, and the name is reused", killed, rule, True)
+tap.run("renaming the directory fails temporarily", tried_again, "before:rename@/deleted/:1+:EIO")
 tap.done()

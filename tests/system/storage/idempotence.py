@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Batches that are sent again are in the log once, and in their order.
+"""Retried batches appear in the log exactly once and in order.
 
-Producers without the right to append in place send batches through the socket, several at a time,
-while busd is killed: many answers are lost, and the producers cannot know what is in the log. With
-idempotence nothing is doubled and nothing changes its place. One producer appends in place, and
-goes through busd when the log has no room.
-"""
+Producers that write via the broker have several batches in flight while busd is killed. Many
+responses are lost, so the producers cannot know what was appended. With idempotence, nothing is
+duplicated or reordered. One producer writes directly, and falls back to the broker when the log
+has no preallocated space."""
 
 import random
 
@@ -36,7 +35,7 @@ def start_producers(bus):
 def finish(bus, producers):
     for worker in producers:
         before = worker.count("ack")
-        worker.until(lambda w: w.count("ack") > before + 20, "it to go on")
+        worker.until(lambda w: w.count("ack") > before + 20, "more acknowledgements")
         assert worker.stop() == 0, worker.tail()
         assert worker.count("fail") == 0, worker.tail()
         assert worker.count("ack") == worker.count("send"), worker.tail()
@@ -58,7 +57,7 @@ def killed_at_random(seed, settings):
 
 
 def killed_between_append_and_answer(seed):
-    """The worst moment: the batch is in the log, and its producer does not hear of it."""
+    """The worst case: the batch is in the log, but its producer gets no response."""
     source = random.Random(seed)
     with harness.Bus(settings={}) as bus:
         bus.start()
@@ -75,8 +74,8 @@ def killed_between_append_and_answer(seed):
 
 
 def rules_come_and_go():
-    """While a topic has a rule that only busd can keep, those who append in place go through busd; what
-    they have in the log already counts, and is flushed."""
+    """While a topic has a setting that only busd can enforce, direct producers write via the
+    broker. The records they already appended remain valid and are flushed."""
     with harness.Bus(settings={}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 2)
@@ -89,13 +88,13 @@ def rules_come_and_go():
                 for worker in producers[-2:]:
                     worker.told("ack", 20)
                 pages.update(bus.generations())
-        # Each time there were direct writers again, whose pages were taken.
+        # In each round the producers wrote directly again, and their shm generation was fenced.
         assert len(pages) > ROUNDS, pages
         finish(bus, producers)
 
 
-tap.run("killed at random moments, seed 1", killed_at_random, 1, {})
-tap.run("killed at random moments, small segments", killed_at_random, 2, harness.SMALL)
-tap.run("killed between append and answer", killed_between_append_and_answer, 3)
-tap.run("rules for busd alone come and go", rules_come_and_go)
+tap.run("killed at random times, seed 1", killed_at_random, 1, {})
+tap.run("killed at random times, small segments", killed_at_random, 2, harness.SMALL)
+tap.run("killed between append and response", killed_between_append_and_answer, 3)
+tap.run("producers switch between direct writes and the broker", rules_come_and_go)
 tap.done()
