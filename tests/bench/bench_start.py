@@ -19,7 +19,7 @@ TOPICS = 1000
 LINE = "x" * 1000
 
 
-def ms(function):
+def elapsed_ms(function):
     since = time.monotonic()
     function()
     return (time.monotonic() - since) * 1000
@@ -30,19 +30,22 @@ def private_kib(bus):
     return sum(int(kib) for kib in re.findall(r"^Private_\w+: +(\d+) kB$", text, re.M))
 
 
-def starts(bus, what, end):
+def measure_starts(bus, what, end):
     """Starts busd repeatedly, and ends each run with end()."""
     ready, read, memory = [], [], []
     for _ in range(RUNS):
-        ready.append(ms(bus.start))
+        ready.append(elapsed_ms(bus.start))
         memory.append(private_kib(bus))
         if what.startswith("kill"):
-            read.append(ms(lambda: bus.busctl("consume", "-e", "-o", "-1", "t")))
+            read.append(elapsed_ms(lambda: bus.busctl("consume", "-e", "-o", "-1", "t")))
         end()
-    told = f"{what}: ready {statistics.median(ready):.1f} ms, private {statistics.median(memory):.0f} KiB"
+    report = f"{what}: ready {statistics.median(ready):.1f} ms"
+    report += f", private {statistics.median(memory):.0f} KiB"
     if read:
-        told += f", last record read {statistics.median(read):.1f} ms later (including busctl startup)"
-    print(told, flush=True)
+        report += (
+            f", last record read {statistics.median(read):.1f} ms later (including busctl startup)"
+        )
+    print(report, flush=True)
 
 
 def fill(bus, gigabytes):
@@ -60,18 +63,18 @@ def fill(bus, gigabytes):
 def main():
     gigabytes = int(sys.argv[1]) if len(sys.argv) > 1 else 10
     with harness.Bus() as bus:
-        starts(bus, "empty", bus.stop)
+        measure_starts(bus, "empty", bus.stop)
         bus.settings["log.segment.preallocate.bytes"] = 65536
         bus.start()
         bus.busctl("topic", "create", *[f"t{i}" for i in range(TOPICS)])
         bus.stop()
-        starts(bus, f"{TOPICS} partitions", bus.stop)
+        measure_starts(bus, f"{TOPICS} partitions", bus.stop)
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         fill(bus, gigabytes)
         bus.kill()
-        starts(bus, f"kill -9 with {gigabytes} GB", bus.kill)
+        measure_starts(bus, f"kill -9 with {gigabytes} GB", bus.kill)
 
 
 main()

@@ -18,17 +18,17 @@ import tap
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
-class Door:
+class Broker:
     """A bus that serves Kafka clients at `address`. On leaving the context, busd must shut down
     cleanly and, unless `forbid_disconnects` is false, must not have disconnected any client."""
 
-    def __init__(self, harmless=True, **settings):
+    def __init__(self, forbid_disconnects=True, **settings):
         defaults = {
             "listeners": "127.0.0.1:0",
             "group.initial.rebalance.delay.ms": 0,
             "auto.create.topics.enable": "true",
         }
-        self.harmless = harmless
+        self.forbid_disconnects = forbid_disconnects
         self.bus = harness.Bus(settings={**defaults, **settings})
         self.address = None
 
@@ -43,7 +43,9 @@ class Door:
         try:
             if kind is None:
                 assert self.bus.stop() == 0, self.bus.busd.tail()
-                assert not self.harmless or "connection cut" not in self.bus.busd.err(), self.bus.busd.tail()
+                assert (
+                    not self.forbid_disconnects or "connection cut" not in self.bus.busd.err()
+                ), self.bus.busd.tail()
         finally:
             self.bus.__exit__(kind, *rest)
 
@@ -58,14 +60,14 @@ class Door:
         assert done.returncode == 0, done
         return done.stdout
 
-    def local(self, topic, form="%p %o %T %k %s\\n"):
+    def read_locally(self, topic, fmt="%p %o %T %k %s\\n"):
         """Reads the topic through shared memory. Returns one line per record."""
-        return self.bus.busctl("consume", "-e", "-f", form, topic).stdout.splitlines()
+        return self.bus.busctl("consume", "-e", "-f", fmt, topic).stdout.splitlines()
 
     def codecs_of(self, topic, partition=0):
         """Returns the codec numbers of the batches in the partition's segment files."""
         found = set()
-        for path in self.bus.partition_folder(topic, partition).glob("[0-9]*.log"):
+        for path in self.bus.partition_dir(topic, partition).glob("[0-9]*.log"):
             raw, at = path.read_bytes(), 0
             while at + 61 <= len(raw) and (length := struct.unpack_from(">i", raw, at + 8)[0]) > 0:
                 found.add(raw[at + 22] & 7)
@@ -76,7 +78,7 @@ class Door:
 def needs(program):
     """Skips the whole test if `program` is not installed."""
     if shutil.which(program) is None:
-        tap.lacks(f"tests with {program}", program)
+        tap.missing_dependency(f"tests with {program}", program)
         tap.done()
 
 

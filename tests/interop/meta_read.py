@@ -16,17 +16,17 @@ import tap
 import meta_reader
 import reader
 
-CREATE, DELETE, GROW, ALTER, NODE_SETTINGS, REGISTER, PRODUCER_IDS = range(1, 8)
-RULE_ADD, RULE_REMOVE, USER_SET, USER_REMOVE = range(8, 12)
+CREATE, DELETE, ADD_PARTITIONS, ALTER, NODE_SETTINGS, REGISTER, PRODUCER_IDS = range(1, 8)
+ACL_ADD, ACL_REMOVE, USER_SET, USER_REMOVE = range(8, 12)
 PASSWORD = "pencil"
 PARTITIONS = 3
 SENT = 40
 MANY = 60  # topics; enough for the table to span several LMDB pages
 COMMIT, JOIN, SYNC = 8, 11, 14
 SESSION_MS, REBALANCE_MS = 30000, 61000
-COMMITTED, NOTE = 4711, "a note"
+COMMITTED, METADATA = 4711, "a note"
 # Keeps the files of a deleted topic from being removed.
-KEPT = "before:rename@/deleted/:1+:EIO"
+BLOCK_DELETION = "before:rename@/deleted/:1+:EIO"
 
 
 def text(value):
@@ -38,7 +38,7 @@ def blob(value):
     return struct.pack(">i", len(value)) + value
 
 
-class World:
+class Fixture:
     """A bus that runs once, and its decoded metadata."""
 
     def __init__(self):
@@ -46,7 +46,7 @@ class World:
 
     def fill(self):
         bus = self.bus
-        bus.start(env=bus.environment(fault=KEPT))
+        bus.start(env=bus.environment(fault=BLOCK_DELETION))
         bus.busctl("topic", "create", "t", "-p", "1", "-c", "retention.ms=86400000")
         bus.busctl("topic", "alter", "t", "-p", str(PARTITIONS))
         bus.busctl("topic", "alter", "t", "-c", "segment.bytes=1048576")
@@ -57,11 +57,11 @@ class World:
         assert worker.wait() == 0, worker.tail()
         self.commit()
         self.join()
-        self.secure()
+        self.add_acls_and_users()
         assert bus.stop() == 0, bus.busd.tail()
         self.meta = meta_reader.Metadata(bus.data / "meta")
 
-    def secure(self):
+    def add_acls_and_users(self):
         bus = self.bus
         bus.busctl("acl", "add", "anna", "-t", "orders-*", "-o", "read", "-H", "10.0.0.1")
         bus.busctl("acl", "add", "*", "-d", "-g", "g", "-o", "delete")
@@ -70,101 +70,105 @@ class World:
         bus.busctl("user", "add", "gone", "-m", "scram-sha-256", stdin="x\n")
         bus.busctl("user", "delete", "gone")
 
-    def ask(self, key, version, body):
+    def request(self, key, version, body):
         """Sends a request and returns the bytes of the response after the correlation id."""
         frame = struct.pack(">hhi", key, version, 1) + text("me") + body
         with socket.socket(socket.AF_UNIX) as wire:
-            wire.settimeout(harness.PATIENCE_S)
+            wire.settimeout(harness.TIMEOUT_S)
             wire.connect(str(self.bus.socket))
             wire.sendall(blob(frame))
-            answer = wire.makefile("rb")
-            (size,) = struct.unpack(">i", answer.read(4))
-            return answer.read(size)[4:]
+            response = wire.makefile("rb")
+            (size,) = struct.unpack(">i", response.read(4))
+            return response.read(size)[4:]
 
     def commit(self):
         """Commits an offset as a consumer without a generation."""
-        row = struct.pack(">iqi", 1, COMMITTED, -1) + text(NOTE)
+        row = struct.pack(">iqi", 1, COMMITTED, -1) + text(METADATA)
         body = text("g") + struct.pack(">i", -1) + text("") + struct.pack(">hi", -1, 1)
         body += text("t") + struct.pack(">i", 1) + row
-        assert self.ask(COMMIT, 7, body)[-2:] == b"\0\0", "the commit was rejected"
+        assert self.request(COMMIT, 7, body)[-2:] == b"\0\0", "the commit was rejected"
 
     def join(self):
         """Creates a group with one member and its assignment."""
         body = text("h") + struct.pack(">ii", SESSION_MS, REBALANCE_MS) + text("")
-        body += text("consumer") + struct.pack(">i", 1) + text("range") + blob(b"wanted")
-        answer = meta_reader.Fields(self.ask(JOIN, 3, body))
-        assert answer.number("i") == 0 and answer.number("h") == 0, answer.data
-        generation, _, leader = answer.number("i"), answer.text(), answer.text()
-        self.member = answer.text()
+        body += text("consumer") + struct.pack(">i", 1) + text("range") + blob(b"subscription")
+        response = meta_reader.Fields(self.request(JOIN, 3, body))
+        assert response.number("i") == 0 and response.number("h") == 0, response.data
+        generation, _, leader = response.number("i"), response.text(), response.text()
+        self.member = response.text()
         assert self.member == leader, (self.member, leader)
         body = text("h") + struct.pack(">i", generation) + text(self.member)
-        body += struct.pack(">i", 1) + text(self.member) + blob(b"share")
-        assert self.ask(SYNC, 1, body)[4:6] == b"\0\0", "the assignment was rejected"
+        body += struct.pack(">i", 1) + text(self.member) + blob(b"assignment")
+        assert self.request(SYNC, 1, body)[4:6] == b"\0\0", "the assignment was rejected"
 
     def topics(self):
         rows = self.meta.rows.items()
         return {row["name"]: (key[1:], row) for key, row in rows if key[:1] == b"t"}
 
 
-world = World()
+fixture = Fixture()
 
 
 def identity():
-    (row,) = world.meta.identity.values()
-    lines, _ = meta_reader.backup(world.bus.data / "meta/backup")
+    (row,) = fixture.meta.identity.values()
+    lines, _ = meta_reader.backup(fixture.bus.data / "meta/backup")
     assert lines["cluster"] == row["cluster"] and lines["node"] == str(row["node"]), lines
     assert lines["instance"] == row["instance"].hex(), lines
 
 
 def log():
-    indexes = [struct.unpack(">q", key)[0] for key in world.meta.log]
+    indexes = [struct.unpack(">q", key)[0] for key in fixture.meta.log]
     assert indexes == list(range(len(indexes))), indexes
-    told = [(row["type"], row["name"]) for row in world.meta.log.values()]
-    assert (CREATE, "t") in told and (DELETE, None) in told and (REGISTER, "") in told, told
-    assert (PRODUCER_IDS, None) in told, told
-    create = next(row for row in world.meta.log.values() if row["name"] == "t")
+    actual = [(row["type"], row["name"]) for row in fixture.meta.log.values()]
+    assert (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, "") in actual, actual
+    assert (PRODUCER_IDS, None) in actual, actual
+    create = next(row for row in fixture.meta.log.values() if row["name"] == "t")
     assert create["count"] == len(create["replicas"]) == 1, create
-    grow, alter = (row for row in world.meta.log.values() if row["type"] in (GROW, ALTER))
-    assert grow["topic"] == alter["topic"] == create["topic"], (grow, alter)
-    assert grow["count"] == PARTITIONS and grow["replicas"] == create["replicas"], grow
+    add, alter = (
+        row for row in fixture.meta.log.values() if row["type"] in (ADD_PARTITIONS, ALTER)
+    )
+    assert add["topic"] == alter["topic"] == create["topic"], (add, alter)
+    assert add["count"] == PARTITIONS and add["replicas"] == create["replicas"], add
     assert alter["settings"] == [(0, "segment.bytes", "1048576")], alter
     assert create["settings"] == [(0, "retention.ms", "86400000")], create
-    gone = next(row for row in world.meta.log.values() if row["name"] == "gone")
-    deleted = next(row for row in world.meta.log.values() if row["type"] == DELETE)
-    assert deleted["topic"] == gone["topic"], (deleted, gone)
+    deleted_topic = next(row for row in fixture.meta.log.values() if row["name"] == "gone")
+    deleted = next(row for row in fixture.meta.log.values() if row["type"] == DELETE)
+    assert deleted["topic"] == deleted_topic["topic"], (deleted, deleted_topic)
 
 
 def rows():
-    topics = world.topics()
+    topics = fixture.topics()
     names = {"t", "__consumer_offsets", *(f"many-{i}" for i in range(MANY))}
     assert set(topics) == names, sorted(set(topics) ^ names)
     key, topic = topics["t"]
-    create = next(row for row in world.meta.log.values() if row["name"] == "t")
+    create = next(row for row in fixture.meta.log.values() if row["name"] == "t")
     settings = {"retention.ms": "86400000", "segment.bytes": "1048576"}
     assert key == create["topic"] and topic["settings"] == settings, topic
     assert len(topic["partitions"]) == PARTITIONS, topic
-    (node,) = world.meta.identity.values()
+    (node,) = fixture.meta.identity.values()
     for partition in topic["partitions"]:
         assert partition["leader"] == node["node"], partition
         assert partition["replicas"] == partition["in sync"] == [node["node"]], partition
-    assert world.meta.rows[b"n" + struct.pack(">i", node["node"])] == {"host": "", "port": 0}
-    given = sum(row["count"] for row in world.meta.log.values() if row["type"] == PRODUCER_IDS)
-    assert world.meta.rows[b"p"] == given > 0, given
+    assert fixture.meta.rows[b"n" + struct.pack(">i", node["node"])] == {"host": "", "port": 0}
+    allocated = sum(
+        row["count"] for row in fixture.meta.log.values() if row["type"] == PRODUCER_IDS
+    )
+    assert fixture.meta.rows[b"p"] == allocated > 0, allocated
 
 
-def rules():
-    ((key, row),) = ((key, row) for key, row in world.meta.rows.items() if key[:1] == b"a")
-    wanted = {"resource": 2, "pattern": 4, "name": "orders-", "principal": "User:anna"}
-    assert row == {**wanted, "host": "10.0.0.1", "operation": 3, "permission": 3}, row
-    added = [c for c in world.meta.log.values() if c["type"] == RULE_ADD]
-    removed = [c for c in world.meta.log.values() if c["type"] == RULE_REMOVE]
+def acls():
+    ((key, row),) = ((key, row) for key, row in fixture.meta.rows.items() if key[:1] == b"a")
+    expected = {"resource": 2, "pattern": 4, "name": "orders-", "principal": "User:anna"}
+    assert row == {**expected, "host": "10.0.0.1", "operation": 3, "permission": 3}, row
+    added = [c for c in fixture.meta.log.values() if c["type"] == ACL_ADD]
+    removed = [c for c in fixture.meta.log.values() if c["type"] == ACL_REMOVE]
     assert [c["topic"] for c in added] == [key[1:], removed[0]["topic"]] and len(removed) == 1
     assert added[0]["more"] == row and added[1]["more"]["permission"] == 2, added
 
 
 def users():
     """The stored keys verify the password as in RFC 5802. The password itself is not stored."""
-    rows = {key: row for key, row in world.meta.rows.items() if key[:1] == b"u"}
+    rows = {key: row for key, row in fixture.meta.rows.items() if key[:1] == b"u"}
     assert sorted(rows) == [b"u\1anna", b"u\2anna"], rows
     for key, row in rows.items():
         digest = "sha256" if key[1] == 1 else "sha512"
@@ -172,49 +176,64 @@ def users():
         stored = hashlib.new(digest, hmac.digest(salted, b"Client Key", digest)).digest()
         assert row["stored key"] == stored and len(row["salt"]) == 32, row
         assert row["server key"] == hmac.digest(salted, b"Server Key", digest), row
-    told = [(c["type"], c["name"]) for c in world.meta.log.values() if c["type"] in (USER_SET, USER_REMOVE)]
-    assert told == [(USER_SET, "anna")] * 2 + [(USER_SET, "gone"), (USER_REMOVE, "gone")], told
+    actual = [
+        (c["type"], c["name"])
+        for c in fixture.meta.log.values()
+        if c["type"] in (USER_SET, USER_REMOVE)
+    ]
+    assert actual == [(USER_SET, "anna")] * 2 + [(USER_SET, "gone"), (USER_REMOVE, "gone")], actual
 
 
 def backup():
-    _, found = meta_reader.backup(world.bus.data / "meta/backup")
-    assert found == world.meta.raw["rows"] and list(found) == sorted(found), len(found)
+    _, found = meta_reader.backup(fixture.bus.data / "meta/backup")
+    assert found == fixture.meta.raw["rows"] and list(found) == sorted(found), len(found)
 
 
 def checkpoints():
-    topic, _ = world.topics()["t"]
-    sums = 0
-    for key, row in world.meta.checkpoints.items():
+    topic, _ = fixture.topics()["t"]
+    total = 0
+    for key, row in fixture.meta.checkpoints.items():
         assert key == row["topic"] + struct.pack(">i", row["partition"]), key.hex()
         if row["topic"] != topic:
             continue
-        partition = reader.Partition(world.bus.partition_folder("t", row["partition"]))
+        partition = reader.Partition(fixture.bus.partition_dir("t", row["partition"]))
         last = partition.segments[-1]
         size = last.batches[-1].position + last.batches[-1].size if last.batches else 0
-        wanted = {"base": last.base_offset, "position": size, "durable": partition.end, "start": 0}
-        assert {name: row[name] for name in wanted} == wanted, (row, wanted)
-        sums += row["durable"]
-    assert sums == SENT, sums
+        expected = {
+            "base": last.base_offset,
+            "position": size,
+            "durable": partition.end,
+            "start": 0,
+        }
+        assert {name: row[name] for name in expected} == expected, (row, expected)
+        total += row["durable"]
+    assert total == SENT, total
 
 
-def removals():
-    gone = next(row for row in world.meta.log.values() if row["name"] == "gone")
-    wanted = {gone["topic"]: {"name": "gone", "partitions": gone["count"], "memory": 0}}
-    assert world.meta.removals == wanted, world.meta.removals
+def pending_deletions():
+    deleted_topic = next(row for row in fixture.meta.log.values() if row["name"] == "gone")
+    expected = {
+        deleted_topic["topic"]: {"name": "gone", "partitions": deleted_topic["count"], "memory": 0}
+    }
+    assert fixture.meta.removals == expected, fixture.meta.removals
 
 
 def offsets():
-    table = world.meta.offsets
+    table = fixture.meta.offsets
     topics = {key[1:]: row for key, row in table.items() if key[:1] == b"2"}
     groups = {key[1:]: row for key, row in table.items() if key[:1] == b"3"}
     ((key, entry),) = ((key, row) for key, row in table.items() if key[:1] == b"4")
-    assert topics[key[5:9]] == {"topic": world.topics()["t"][0], "name": "t"}, topics
+    assert topics[key[5:9]] == {"topic": fixture.topics()["t"][0], "name": "t"}, topics
     assert groups[key[1:5]]["name"] == "g" and groups[key[1:5]]["metadata"] is None, groups
     assert sorted(row["name"] for row in groups.values()) == ["g", "h"], groups
     assert struct.unpack(">i", key[9:])[0] == 1, key.hex()
-    assert (entry["offset"], entry["metadata"], entry["retention"]) == (COMMITTED, NOTE, -1), entry
+    assert (entry["offset"], entry["metadata"], entry["retention"]) == (
+        COMMITTED,
+        METADATA,
+        -1,
+    ), entry
     assert entry["leader epoch"] == -1 and 0 <= entry["age"] <= table[b"0" + bytes(4)], entry
-    own, row = world.topics()["__consumer_offsets"]
+    own, row = fixture.topics()["__consumer_offsets"]
     ends = {key: row for key, row in table.items() if key[:1] == b"1"}
     assert len(ends) == len(row["partitions"]) and all(e["topic"] == own for e in ends.values())
     # Java's hash of a single letter is its character code.
@@ -223,68 +242,73 @@ def offsets():
 
 
 def group():
-    table = world.meta.offsets
+    table = fixture.meta.offsets
     row = next(r for key, r in table.items() if key[:1] == b"3" and r["name"] == "h")
     metadata = row["metadata"]
     (member,) = metadata.pop("members")
     assert 0 <= row["since"] <= table[b"0" + bytes(4)] and metadata.pop("since") > 0, row
-    wanted = {"type": "consumer", "generation": 1, "protocol": "range", "leader": world.member}
-    assert metadata == wanted, metadata
+    expected = {"type": "consumer", "generation": 1, "protocol": "range", "leader": fixture.member}
+    assert metadata == expected, metadata
     assert member.pop("host") is not None
     assert member == {
-        **{"id": world.member, "instance": None, "client": "me"},
+        **{"id": fixture.member, "instance": None, "client": "me"},
         **{"rebalance": REBALANCE_MS, "session": SESSION_MS},
-        **{"subscription": b"wanted", "assignment": b"share"},
+        **{"subscription": b"subscription", "assignment": b"assignment"},
     }, member
 
 
 def producers():
-    topic, _ = world.topics()["t"]
+    topic, _ = fixture.topics()["t"]
     written = 0
-    for key, row in world.meta.producers.items():
+    for key, row in fixture.meta.producers.items():
         if key[:16] != topic:  # the deleted topic, which was opened but had no producers
             assert row["producers"] == [], row
             continue
-        log = reader.Partition(world.bus.partition_folder("t", struct.unpack(">i", key[16:])[0]))
+        log = reader.Partition(fixture.bus.partition_dir("t", struct.unpack(">i", key[16:])[0]))
         assert row["end"] == log.end and 0 <= row["durable"] <= row["end"], (row, log.end)
         assert 0 < row["saved"] <= time.monotonic() * 1000, row
         batches = [b for b in log.batches() if b.producer_id >= 0]
         for producer in row["producers"]:
             own = [b for b in batches if b.producer_id == producer["id"]]
-            told = [(b["sequence"], b["delta"], b["base"], b["time"]) for b in producer["batches"]]
-            right = [(b.base_sequence, b.last_delta, b.base_offset, -1) for b in own[-5:]]
-            assert told == right and producer["epoch"] == own[-1].producer_epoch, (told, right)
+            actual = [
+                (b["sequence"], b["delta"], b["base"], b["time"]) for b in producer["batches"]
+            ]
+            expected = [(b.base_sequence, b.last_delta, b.base_offset, -1) for b in own[-5:]]
+            assert actual == expected and producer["epoch"] == own[-1].producer_epoch, (
+                actual,
+                expected,
+            )
             assert producer["silent"] >= 0
             written += 1
     assert written > 0, "no producer"
 
 
-def damage():
+def detects_corruption():
     """The reader detects a flipped bit in any value."""
-    for table, pairs in meta_reader.Environment(world.bus.data / "meta/data.mdb").tables.items():
+    for table, pairs in meta_reader.Environment(fixture.bus.data / "meta/data.mdb").tables.items():
         for key, value in pairs.items():
             for position in {0, 4, len(value) - 1}:
                 flipped = bytearray(value)
                 flipped[position] ^= 4
                 try:
                     meta_reader.content(key, bytes(flipped))
-                except reader.Damage:
+                except reader.CorruptError:
                     continue
                 raise AssertionError(f"{table}: a flipped bit was not detected")
 
 
-with world.bus:
-    world.fill()
+with fixture.bus:
+    fixture.fill()
     tap.run("identity", identity)
     tap.run("the metadata log", log)
     tap.run("rows", rows)
-    tap.run("ACLs", rules)
+    tap.run("ACLs", acls)
     tap.run("users", users)
     tap.run("the backup", backup)
     tap.run("checkpoints", checkpoints)
-    tap.run("removals", removals)
+    tap.run("removals", pending_deletions)
     tap.run("committed offsets", offsets)
     tap.run("a group", group)
     tap.run("producers", producers)
-    tap.run("corruption is detected", damage)
+    tap.run("corruption is detected", detects_corruption)
 tap.done()

@@ -7,7 +7,7 @@ little-endian). No process may be writing the file."""
 import struct
 
 import reader
-from reader import Damage, expect
+from reader import CorruptError, expect
 
 PAGE_BYTES, HEAD_BYTES = 4096, 16
 META = struct.Struct("<IIQQ48s48sQQ")
@@ -66,10 +66,12 @@ class Fields:
     def __init__(self, data):
         self.data, self.at = data, 0
 
-    def number(self, form):
-        expect(self.at + struct.calcsize(">" + form) <= len(self.data), "a field extends past the end")
-        (value,) = struct.unpack_from(">" + form, self.data, self.at)
-        self.at += struct.calcsize(">" + form)
+    def number(self, fmt):
+        expect(
+            self.at + struct.calcsize(">" + fmt) <= len(self.data), "a field extends past the end"
+        )
+        (value,) = struct.unpack_from(">" + fmt, self.data, self.at)
+        self.at += struct.calcsize(">" + fmt)
         return value
 
     def take(self, count):
@@ -91,11 +93,11 @@ class Fields:
         length = self.number("h")
         return None if length == -1 else self.take(length).decode()
 
-    def form(self):
-        expect(self.number("b") == 1, "form")
+    def format_version(self):
+        expect(self.number("b") == 1, "unknown format version")
 
-    def times(self, form, each):
-        return [each() for _ in range(self.number(form))]
+    def array(self, fmt, each):
+        return [each() for _ in range(self.number(fmt))]
 
     def node(self):
         return self.number("i")
@@ -107,7 +109,7 @@ class Fields:
         expect(self.at == len(self.data), f"{len(self.data) - self.at} trailing bytes")
 
 
-def whole(data, read):
+def parse_all(data, read):
     fields = Fields(data)
     result = read(fields)
     fields.end()
@@ -118,11 +120,11 @@ def whole(data, read):
 
 
 def identity(f):
-    f.form()
+    f.format_version()
     return {"node": f.node(), "instance": f.uuid(), "cluster": f.take(22).decode()}
 
 
-def rule(f):
+def acl(f):
     row = {name: f.number("b") for name in ("resource", "pattern")}
     row.update({name: f.string() for name in ("name", "principal", "host")})
     return {**row, "operation": f.number("b"), "permission": f.number("b")}
@@ -136,47 +138,47 @@ def credential(f):
     return {**row, "stored key": f.take(size), "server key": f.take(size)}
 
 
-def command(f):
-    row = plain_command(f)
-    more = {8: rule, 10: credential}.get(row["type"])
+def metadata_record(f):
+    row = record_header(f)
+    more = {8: acl, 10: credential}.get(row["type"])
     return {**row, "more": more(f)} if more else row
 
 
-def plain_command(f):
-    f.form()
+def record_header(f):
+    f.format_version()
     return {
         "type": f.number("b"),
         "name": f.string(),
         "topic": f.uuid(),
         "node": f.node(),
         "count": f.number("i"),
-        "replicas": f.times("b", f.node),
-        "settings": f.times("i", lambda: (f.number("b"), *f.setting())),
+        "replicas": f.array("b", f.node),
+        "settings": f.array("i", lambda: (f.number("b"), *f.setting())),
     }
 
 
 def partition(f):
     names = ("leader", "leader epoch", "epoch")
     row = {name: f.number("i") for name in names}
-    return {**row, "replicas": f.times("b", f.node), "in sync": f.times("b", f.node)}
+    return {**row, "replicas": f.array("b", f.node), "in sync": f.array("b", f.node)}
 
 
-def row_of_state(key, f):
-    f.form()
+def state_entry(key, f):
+    f.format_version()
     if key[:1] == b"t" and len(key) == 17:
         return {
             "name": f.string(),
-            "partitions": f.times("i", lambda: partition(f)),
-            "settings": dict(f.times("i", f.setting)),
+            "partitions": f.array("i", lambda: partition(f)),
+            "settings": dict(f.array("i", f.setting)),
         }
     if key[:1] == b"n" and len(key) == 5:
         return {"host": f.string(), "port": f.number("i")}
     if key[:1] == b"r" and len(key) == 5:
         return {"boot": f.uuid(), "boots": f.number("i")}
     if key == b"s":
-        return dict(f.times("i", f.setting))
+        return dict(f.array("i", f.setting))
     if key[:1] == b"a" and len(key) == 17:
-        return rule(f)
+        return acl(f)
     if key[:1] == b"u":
         row = credential(f)
         expect(key[1] == row["mechanism"] and len(key) > 2, f"invalid key {key.hex()}")
@@ -191,8 +193,8 @@ def checkpoint(data):
     return dict(zip(names, struct.unpack("=16siIqqqq", data)))
 
 
-def removal(f):
-    f.form()
+def pending_deletion(f):
+    f.format_version()
     return {"name": f.string(), "partitions": f.number("i"), "memory": f.number("b")}
 
 
@@ -211,11 +213,11 @@ def group_metadata(f):
         "protocol": f.text(),
         "leader": f.text(),
         "since": f.number("q"),
-        "members": f.times("i", lambda: member(f)),
+        "members": f.array("i", lambda: member(f)),
     }
 
 
-def row_of_offsets(key, f):
+def offsets_entry(key, f):
     kind = key[:1]
     expect(len(key) == (13 if kind == b"4" else 5), f"invalid key {key.hex()}")
     if kind == b"0":
@@ -227,7 +229,7 @@ def row_of_offsets(key, f):
     if kind == b"3":
         row = {"since": f.number("q"), "name": f.take(f.number("I")).decode()}
         metadata = f.rest()
-        return {**row, "metadata": whole(metadata, group_metadata) if metadata else None}
+        return {**row, "metadata": parse_all(metadata, group_metadata) if metadata else None}
     expect(kind == b"4", f"invalid key {key.hex()}")
     row = {"offset": f.number("q"), "leader epoch": f.number("i")}
     row.update({name: f.number("q") for name in ("committed", "age", "retention")})
@@ -237,31 +239,36 @@ def row_of_offsets(key, f):
 def producer(f):
     row = {"id": f.number("q"), "epoch": f.number("h"), "silent": f.number("q")}
     names = (("sequence", "i"), ("delta", "i"), ("base", "q"), ("time", "q"))
-    return {**row, "batches": f.times("b", lambda: {name: f.number(form) for name, form in names})}
+    return {**row, "batches": f.array("b", lambda: {name: f.number(fmt) for name, fmt in names})}
 
 
 def producers(f):
     end, durable, saved = f.number("q"), f.number("q"), f.number("q")
-    f.form()
-    return {"end": end, "durable": durable, "saved": saved, "producers": f.times("I", lambda: producer(f))}
+    f.format_version()
+    return {
+        "end": end,
+        "durable": durable,
+        "saved": saved,
+        "producers": f.array("I", lambda: producer(f)),
+    }
 
 
 class Metadata:
     """The decoded metadata, with one attribute per table."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         self.raw = {
             table: {key: content(key, value) for key, value in pairs.items()}
-            for table, pairs in Environment(folder / "data.mdb").tables.items()
+            for table, pairs in Environment(directory / "data.mdb").tables.items()
         }
         decode = {
-            "identity": lambda _, data: whole(data, identity),
-            "log": lambda _, data: whole(data, command),
-            "rows": lambda key, data: whole(data, lambda f: row_of_state(key, f)),
+            "identity": lambda _, data: parse_all(data, identity),
+            "log": lambda _, data: parse_all(data, metadata_record),
+            "rows": lambda key, data: parse_all(data, lambda f: state_entry(key, f)),
             "checkpoints": lambda _, data: checkpoint(data),
-            "removals": lambda _, data: whole(data, removal),
-            "offsets": lambda key, data: whole(data, lambda f: row_of_offsets(key, f)),
-            "producers": lambda _, data: whole(data, producers),
+            "removals": lambda _, data: parse_all(data, pending_deletion),
+            "offsets": lambda key, data: parse_all(data, lambda f: offsets_entry(key, f)),
+            "producers": lambda _, data: parse_all(data, producers),
         }
         expect(set(self.raw) == set(decode), f"unexpected tables {sorted(self.raw)}")
         for table, pairs in self.raw.items():
@@ -272,11 +279,11 @@ class Metadata:
 def backup(path):
     """Parses the backup file. Returns its identity fields and its entries."""
     text = path.read_bytes()
-    cut = text.rindex(b"end ")
-    expect(text[cut:] == b"end %08x\n" % reader.crc32c(text[:cut]), "wrong backup CRC")
-    lines = [line.split(" ") for line in text[:cut].decode().splitlines()]
+    trailer = text.rindex(b"end ")
+    expect(text[trailer:] == b"end %08x\n" % reader.crc32c(text[:trailer]), "wrong backup CRC")
+    lines = [line.split(" ") for line in text[:trailer].decode().splitlines()]
     expect(lines[0] == ["shmbus-metadata", "1"], "wrong first line")
     if any(len(line) != (3 if line[0] == "row" else 2) for line in lines):
-        raise Damage("invalid line in the backup")
+        raise CorruptError("invalid line in the backup")
     rows = {bytes.fromhex(line[1]): bytes.fromhex(line[2]) for line in lines if line[0] == "row"}
     return dict(line for line in lines if line[0] != "row"), rows

@@ -8,29 +8,34 @@ import random
 import struct
 
 from wire_client import batches, fixture
-from wire_client.fixture import NOW, exactly, fetch, produce, with_bus
+from wire_client.fixture import NOW, expect_equal, fetch, produce, with_bus
 
 import tap
 
 CODECS = [number for number in range(5) if batches.available(number)]
 
 
-def some_records(source, count):
+def random_records(rng, count):
     """Returns varied random (timestamp, key, value, headers) tuples."""
     found = []
     for _ in range(count):
-        size = source.choice((0, 1, 63, 64, 127, 1000, 8191))
-        value = (source.randbytes(size // 2) + b"abc " * size)[:size]
+        size = rng.choice((0, 1, 63, 64, 127, 1000, 8191))
+        value = (rng.randbytes(size // 2) + b"abc " * size)[:size]
         headers = [
-            (source.choice(("", "a", "trace-id", "\u00fc")), source.choice((None, b"", b"\0\xff", b"v" * 200)))
-            for _ in range(source.choice((0, 0, 1, 3)))
+            (
+                rng.choice(("", "a", "trace-id", "\u00fc")),
+                rng.choice((None, b"", b"\0\xff", b"v" * 200)),
+            )
+            for _ in range(rng.choice((0, 0, 1, 3)))
         ]
-        key = source.choice((None, b"", b"k", "schl\u00fcssel".encode(), source.randbytes(9)))
-        found.append((NOW + source.randrange(-500, 500), key, source.choice((None, value, value)), headers))
+        key = rng.choice((None, b"", b"k", "schl\u00fcssel".encode(), rng.randbytes(9)))
+        found.append(
+            (NOW + rng.randrange(-500, 500), key, rng.choice((None, value, value)), headers)
+        )
     return found
 
 
-def octets(value):
+def from_json(value):
     """Converts a key or value from busctl's JSON to bytes."""
     if isinstance(value, dict):
         return base64.b64decode(value["base64"])
@@ -41,24 +46,32 @@ def read_by_libbus(bus, topic):
     """Returns the records of a topic as busctl reads them, through libbus and shared memory."""
     found = []
     for row in bus.json("consume", "-e", "-J", topic):
-        headers = [(h["key"], octets(h["value"])) for h in row["headers"]]
-        found.append((row["offset"], row["timestamp"], octets(row["key"]), octets(row["value"]), headers))
+        headers = [(h["key"], from_json(h["value"])) for h in row["headers"]]
+        found.append(
+            (
+                row["offset"],
+                row["timestamp"],
+                from_json(row["key"]),
+                from_json(row["value"]),
+                headers,
+            )
+        )
     return found
 
 
-def word(data):
+def script_word(data):
     """Encodes bytes for a worker script."""
     return "-" if data is None else data.hex() or "."
 
 
 def write_by_libbus(bus, topic, records, *settings):
     """Sends the records as one batch through a worker."""
-    path = bus.folder / "script"
+    path = bus.directory / "script"
     with open(path, "w", encoding="ascii") as text:
         for timestamp, key, value, headers in records:
-            words = [str(timestamp), word(key), word(value)]
+            words = [str(timestamp), script_word(key), script_word(value)]
             for name, content in headers:
-                words += [word(name.encode()), word(content)]
+                words += [script_word(name.encode()), script_word(content)]
             text.write(" ".join(words) + "\n")
         text.write("\n")
     with open(path, encoding="ascii") as text:
@@ -100,20 +113,20 @@ def raw_batches(client, topic, topic_id, end):
 def kafka_to_libbus(bus, client):
     for number in CODECS:
         for pack in [batches.PACK[number]] + [batches.XERIAL_PACK] * (number == batches.SNAPPY):
-            source = random.Random(number)
+            rng = random.Random(number)
             topic = f"t{number}-{pack.__name__.strip('_')}"
             topic_id = fixture.create(client, topic)
-            wanted, sent = [], []
+            expected, sent = [], []
             for count in (1, 2, 40, 300):
-                records = some_records(source, count)
+                records = random_records(rng, count)
                 raw = batches.build(records, number, pack)
                 row = produce(client, topic, raw)
-                exactly((row["ErrorCode"], row["BaseOffset"]), (0, len(wanted)))
-                wanted += [(len(wanted) + i, *record) for i, record in enumerate(records)]
+                expect_equal((row["ErrorCode"], row["BaseOffset"]), (0, len(expected)))
+                expected += [(len(expected) + i, *record) for i, record in enumerate(records)]
                 sent.append(raw[16:])
-            exactly(read_by_libbus(bus, topic), wanted)
-            exactly(read_by_wire(client, topic, topic_id, len(wanted)), wanted)
-            assert raw_batches(client, topic, topic_id, len(wanted)) == sent, "bytes were changed"
+            expect_equal(read_by_libbus(bus, topic), expected)
+            expect_equal(read_by_wire(client, topic, topic_id, len(expected)), expected)
+            assert raw_batches(client, topic, topic_id, len(expected)) == sent, "bytes were changed"
 
 
 # ---- what libbus wrote ---------------------------------------------------------------------------
@@ -125,29 +138,29 @@ def libbus_to_kafka(bus, client):
         for direct in ("auto", "never"):
             topic = f"t{number}-{direct}"
             topic_id = fixture.create(client, topic)
-            records = some_records(random.Random(number), 300)
+            records = random_records(random.Random(number), 300)
             codec = f"compression.type={batches.NAMES[number]}"
             write_by_libbus(bus, topic, records, codec, f"direct={direct}")
-            wanted = [(i, *record) for i, record in enumerate(records)]
-            exactly(read_by_wire(client, topic, topic_id, len(wanted)), wanted)
-            exactly(read_by_libbus(bus, topic), wanted)
+            expected = [(i, *record) for i, record in enumerate(records)]
+            expect_equal(read_by_wire(client, topic, topic_id, len(expected)), expected)
+            expect_equal(read_by_libbus(bus, topic), expected)
 
 
 @with_bus()
-def in_turns(bus, client):
+def alternating_writers(bus, client):
     """Both write to one partition, and all readers see the same sequence of offsets."""
     topic_id = fixture.create(client, "t")
-    source, wanted = random.Random(99), []
-    for turn in range(12):
-        records = some_records(source, 5)
-        if turn % 2:
-            raw = batches.build(records, source.choice(CODECS))
-            exactly(produce(client, "t", raw)["BaseOffset"], len(wanted))
+    rng, expected = random.Random(99), []
+    for iteration in range(12):
+        records = random_records(rng, 5)
+        if iteration % 2:
+            raw = batches.build(records, rng.choice(CODECS))
+            expect_equal(produce(client, "t", raw)["BaseOffset"], len(expected))
         else:
             write_by_libbus(bus, "t", records)
-        wanted += [(len(wanted) + i, *record) for i, record in enumerate(records)]
-    exactly(read_by_libbus(bus, "t"), wanted)
-    exactly(read_by_wire(client, "t", topic_id, len(wanted)), wanted)
+        expected += [(len(expected) + i, *record) for i, record in enumerate(records)]
+    expect_equal(read_by_libbus(bus, "t"), expected)
+    expect_equal(read_by_wire(client, "t", topic_id, len(expected)), expected)
 
 
 @with_bus()
@@ -155,15 +168,15 @@ def append_time(bus, client):
     """With LogAppendTime, all readers see the same append time."""
     topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
     for number in CODECS:
-        row = produce(client, "t", batches.build(some_records(random.Random(1), 4), number))
+        row = produce(client, "t", batches.build(random_records(random.Random(1), 4), number))
         assert row["ErrorCode"] == 0 and row["LogAppendTimeMs"] > NOW
     end = 4 * len(CODECS)
     mine, theirs = read_by_wire(client, "t", topic_id, end), read_by_libbus(bus, "t")
-    exactly(mine, theirs)
+    expect_equal(mine, theirs)
 
 
 fixture.run("libbus reads what a Kafka client writes", kafka_to_libbus)
 fixture.run("a Kafka client reads what libbus writes", libbus_to_kafka)
-fixture.run("both write alternately", in_turns)
+fixture.run("both write alternately", alternating_writers)
 fixture.run("LogAppendTime", append_time)
 tap.done()

@@ -14,17 +14,19 @@ CLIENTS = "tests/interop/clients"
 
 def compare(name, pinned, installed):
     if installed:
-        tap.case(f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"found {installed}")
+        tap.case(
+            f"{name} is {pinned}", fnmatch.fnmatchcase(installed, pinned), f"found {installed}"
+        )
     else:
-        tap.lacks(f"{name} is {pinned}", name)
+        tap.missing_dependency(f"{name} is {pinned}", name)
 
 
-def of_debian(name):
-    asked = ["dpkg-query", "-W", "-f=${Version}", name]
-    return subprocess.run(asked, capture_output=True, text=True, check=False).stdout
+def debian_version(name):
+    command = ["dpkg-query", "-W", "-f=${Version}", name]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
 
-def of_npm(name):
+def npm_version(name):
     path = harness.BUILD / CLIENTS / "node_modules" / name / "package.json"
     return path.exists() and json.loads(path.read_text())["version"].removeprefix("v")
 
@@ -32,9 +34,11 @@ def of_npm(name):
 if platform.freedesktop_os_release().get("VERSION_CODENAME") == "bookworm":
     for line in (harness.SOURCE / CLIENTS / "debian-packages").read_text().split():
         package, version = line.split("=")
-        compare(package, version, of_debian(package))
+        compare(package, version, debian_version(package))
 else:
     tap.skip("Debian packages", "the versions are pinned for Debian 12 only")
-for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())["dependencies"].items():
-    compare(package, version, of_npm(package))
+for package, version in json.loads((harness.SOURCE / CLIENTS / "package.json").read_text())[
+    "dependencies"
+].items():
+    compare(package, version, npm_version(package))
 tap.done()

@@ -18,13 +18,13 @@ LOG_APPEND_TIME = 1 << 3
 Record = collections.namedtuple("Record", "offset timestamp key value headers")
 
 
-class Damage(Exception):
+class CorruptError(Exception):
     """The bytes do not match the manual page."""
 
 
 def expect(condition, what):
     if not condition:
-        raise Damage(what)
+        raise CorruptError(what)
 
 
 # ---- CRC-32C ------------------------------------------------------------------------------------
@@ -74,7 +74,7 @@ class Cursor:
             if byte < 0x80:
                 expect(raw < 1 << bits, "a varint is too large")
                 return raw >> 1 ^ -(raw & 1)
-        raise Damage("a varint is not terminated")
+        raise CorruptError("a varint is not terminated")
 
     def nullable(self):
         length = self.number(32)
@@ -93,9 +93,9 @@ class Batch:
     def __init__(self, data, position):
         expect(position + HEADER_BYTES <= len(data), "a header extends past the end")
         fields = HEADER.unpack_from(data, position)
-        (self.base_offset, length, self.epoch, self.magic, self.crc, self.attributes) = fields[:6]
-        (self.last_delta, self.base_timestamp, self.max_timestamp) = fields[6:9]
-        (self.producer_id, self.producer_epoch, self.base_sequence, self.count) = fields[9:]
+        self.base_offset, length, self.epoch, self.magic, self.crc, self.attributes = fields[:6]
+        self.last_delta, self.base_timestamp, self.max_timestamp = fields[6:9]
+        self.producer_id, self.producer_epoch, self.base_sequence, self.count = fields[9:]
         expect(length >= HEADER_BYTES - 12, f"batchLength {length}")
         expect(self.magic == 2, f"magic {self.magic}")
         self.position, self.size = position, length + 12
@@ -107,12 +107,12 @@ class Batch:
     def last_offset(self):
         return self.base_offset + self.last_delta
 
-    def crc_is_right(self):
+    def crc_is_valid(self):
         return crc32c(self.data[CRC_FROM:]) == self.crc
 
     def check(self):
         """Checks the header against the manual page."""
-        expect(self.crc_is_right(), f"CRC at position {self.position}")
+        expect(self.crc_is_valid(), f"CRC at position {self.position}")
         expect(self.base_offset >= 0 and self.last_delta >= 0, "offsets")
         expect(self.codec is not None, "unknown compression type")
         expect(self.attributes & ~0x7F == 0, "unused attribute bits are set")
@@ -124,7 +124,9 @@ class Batch:
         if self.codec == "gzip":
             stream = zlib.decompressobj(wbits=31)
             body = stream.decompress(body) + stream.flush()
-            expect(stream.eof and not stream.unused_data, "the gzip stream does not end with the batch")
+            expect(
+                stream.eof and not stream.unused_data, "the gzip stream does not end with the batch"
+            )
         elif self.codec != "none":
             return None
         cursor = Cursor(body)
@@ -160,11 +162,11 @@ class Batch:
 # ---- segments and indexes -----------------------------------------------------------------------
 
 
-def entries(path, form):
+def entries(path, fmt):
     """Returns the entries of an index without trailing zeros, or none if the file is missing."""
     data = path.read_bytes() if path.exists() else b""
-    data = data[: len(data) - len(data) % form.size]
-    found = list(form.iter_unpack(data))
+    data = data[: len(data) - len(data) % fmt.size]
+    found = list(fmt.iter_unpack(data))
     while found and not any(found[-1]):
         found.pop()
     return found
@@ -187,10 +189,10 @@ class Segment:
                 batch = Batch(data, position)
                 batch.check()
                 expect(batch.base_offset == offset, f"offset {batch.base_offset}, not {offset}")
-            except Damage as damage:
+            except CorruptError as error:
                 if end_offset is None:
                     break
-                raise Damage(f"{self.path} at {position}: {error}") from None
+                raise CorruptError(f"{self.path} at {position}: {error}") from None
             self.batches.append(batch)
             position += batch.size
             offset = batch.last_offset + 1
@@ -210,12 +212,12 @@ class Segment:
         return max(batch.max_timestamp for batch in self.batches)
 
 
-def _begins_at(path):
+def _spare_base_offset(path):
     """Returns the base offset of a spare segment that is part of the log, otherwise None."""
     try:
         batch = Batch(path.read_bytes(), 0)
         batch.check()
-    except Damage:
+    except CorruptError:
         return None
     return batch.base_offset
 
@@ -223,10 +225,10 @@ def _begins_at(path):
 class Partition:
     """The log in a partition directory that no process has open."""
 
-    def __init__(self, folder):
+    def __init__(self, directory):
         found = {}
-        for path in folder.glob("*.log"):
-            base = _begins_at(path) if path.name.startswith("spare-") else int(path.stem)
+        for path in directory.glob("*.log"):
+            base = _spare_base_offset(path) if path.name.startswith("spare-") else int(path.stem)
             expect(base not in found or base is None, f"two segments at {base}")
             if base is not None:
                 found[base] = Segment(path, base)
@@ -268,7 +270,7 @@ class Partition:
             for record in batch.records() or ():
                 if record.timestamp >= timestamp:
                     return record
-        raise Damage("a segment has no record with its largest timestamp")
+        raise CorruptError("a segment has no record with its largest timestamp")
 
 
 # ---- the control page ---------------------------------------------------------------------------

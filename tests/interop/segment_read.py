@@ -16,13 +16,13 @@ import tap
 
 import reader
 
-PAGE = harness.SOURCE / "man/shmbus-format.7.in"
+MANUAL = harness.SOURCE / "man/shmbus-format.7.in"
 START_MS = 1700000000000
 INTERVAL = 4096  # index.interval.bytes
 # topic name: producer settings
 SCRIPTED = {
     "plain": (),
-    "mediated": ("direct=never",),
+    "via-broker": ("direct=never",),
     "gzip": ("compression.type=gzip",),
     "snappy": ("compression.type=snappy",),
     "lz4": ("compression.type=lz4",),
@@ -33,48 +33,48 @@ SCRIPTED = {
 # ---- input --------------------------------------------------------------------------------------
 
 
-def some_bytes(source, size):
+def some_bytes(rng, size):
     """Returns bytes of which half compress well."""
-    return (source.randbytes(size // 2) + b"abc " * size)[:size]
+    return (rng.randbytes(size // 2) + b"abc " * size)[:size]
 
 
-def make_batches(seed, count, rising):
+def make_batches(seed, count, increasing):
     """Yields batches of (timestamp, key, value, headers) records."""
-    source = random.Random(seed)
+    rng = random.Random(seed)
     now = START_MS
     for _ in range(count):
         batch = []
-        for _ in range(source.choice((1, 1, 2, 5, 40))):
-            now += source.randrange(0, 50) if rising else source.randrange(-100000, 110000)
-            size = source.choice((0, 1, 63, 64, 127, 1000, 8191, 20000))
-            key = source.choice((None, b"", b"k", "schl\u00fcssel".encode(), source.randbytes(9)))
-            value = source.choice((None, *[some_bytes(source, size)] * 7))
+        for _ in range(rng.choice((1, 1, 2, 5, 40))):
+            now += rng.randrange(0, 50) if increasing else rng.randrange(-100000, 110000)
+            size = rng.choice((0, 1, 63, 64, 127, 1000, 8191, 20000))
+            key = rng.choice((None, b"", b"k", "schl\u00fcssel".encode(), rng.randbytes(9)))
+            value = rng.choice((None, *[some_bytes(rng, size)] * 7))
             headers = [
                 (
-                    source.choice(("", "a", "trace-id", "\u00fc")),
-                    source.choice((None, b"", b"\0\xff", b"v" * 200)),
+                    rng.choice(("", "a", "trace-id", "\u00fc")),
+                    rng.choice((None, b"", b"\0\xff", b"v" * 200)),
                 )
-                for _ in range(source.choice((0, 0, 1, 3)))
+                for _ in range(rng.choice((0, 0, 1, 3)))
             ]
             batch.append((now, key, value, headers))
         yield batch
 
 
-def word(data):
+def script_word(data):
     """Encodes bytes for a worker script."""
     return "-" if data is None else data.hex() or "."
 
 
 def line_of(record):
     timestamp, key, value, headers = record
-    words = [str(timestamp), word(key), word(value)]
+    words = [str(timestamp), script_word(key), script_word(value)]
     for name, content in headers:
-        words += [word(name.encode()), word(content)]
+        words += [script_word(name.encode()), script_word(content)]
     return " ".join(words)
 
 
 def send(bus, topic, partition, batches, settings):
-    path = bus.folder / f"{topic}-{partition}.script"
+    path = bus.directory / f"{topic}-{partition}.script"
     path.write_text("".join("".join(line_of(r) + "\n" for r in batch) + "\n" for batch in batches))
     with open(path, encoding="utf-8") as text:
         # With this linger, a batch ends only at a flush or when it is full.
@@ -87,35 +87,35 @@ def send(bus, topic, partition, batches, settings):
 # ---- output -------------------------------------------------------------------------------------
 
 
-def octets(value):
+def from_json(value):
     """Converts a key or value from busctl's JSON to bytes."""
     if isinstance(value, dict):
         return base64.b64decode(value["base64"])
     return None if value is None else value.encode()
 
 
-def told(bus, topic):
+def consume(bus, topic):
     """Returns the records by partition, as busctl reports them."""
     found = {}
     for row in bus.json("consume", "-e", "-J", topic):
-        headers = [(h["key"], octets(h["value"])) for h in row["headers"]]
+        headers = [(h["key"], from_json(h["value"])) for h in row["headers"]]
         record = reader.Record(
-            row["offset"], row["timestamp"], octets(row["key"]), octets(row["value"]), headers
+            row["offset"], row["timestamp"], from_json(row["key"]), from_json(row["value"]), headers
         )
         found.setdefault(row["partition"], []).append(record)
     return found
 
 
 # The records have old timestamps, so retention would delete them.
-SETTINGS = {**harness.SMALL, "log.retention.ms": -1}
+SETTINGS = {**harness.SMALL_SEGMENTS, "log.retention.ms": -1}
 
 
-class World:
+class Fixture:
     """All topics, filled once, with the records sent and those that busctl reported."""
 
     def __init__(self):
         self.bus = harness.Bus(settings=SETTINGS)
-        self.sent, self.told, self.acks = {}, {}, {}
+        self.sent, self.consumed, self.acks = {}, {}, {}
 
     def fill(self):
         bus = self.bus
@@ -132,15 +132,15 @@ class World:
         stamped = list(make_batches(99, 20, False))
         self.sent["stamped", 0] = send(bus, "stamped", 0, stamped, ())
         for topic in [*topics, "stamped"]:
-            for partition, records in told(bus, topic).items():
-                self.told[topic, partition] = records
+            for partition, records in consume(bus, topic).items():
+                self.consumed[topic, partition] = records
         harness.until(self.indexed, "the indexes of closed segments", detail=bus.busd.tail)
         assert bus.stop() == 0, bus.busd.tail()
 
     def indexed(self):
         """Returns true once every closed segment has an index. Its content is checked later."""
-        for folder in (self.bus.data / "topics").iterdir():
-            for path in sorted(folder.glob("0*.log"))[:-1]:
+        for directory in (self.bus.data / "topics").iterdir():
+            for path in sorted(directory.glob("0*.log"))[:-1]:
                 index = path.with_suffix(".index")
                 if not index.exists() or index.stat().st_size == 0:
                     return False
@@ -160,7 +160,9 @@ class World:
             for line in lines:
                 key, colon, value = line.rpartition(":")
                 headers = [("a", b"b"), ("c", b"")]
-                expected.append((None, key.encode() if colon else None, value.encode() or None, headers))
+                expected.append(
+                    (None, key.encode() if colon else None, value.encode() or None, headers)
+                )
         self.sent["lines", 0] = expected
 
     def fill_busy(self):
@@ -178,57 +180,61 @@ class World:
                     self.acks[partition, offset] = (number, seq)
 
     def partition(self, topic, partition=0):
-        return reader.Partition(self.bus.partition_folder(topic, partition))
+        return reader.Partition(self.bus.partition_dir(topic, partition))
 
 
-world = World()
+fixture = Fixture()
 
 
 # ---- cases --------------------------------------------------------------------------------------
 
 
-def the_page():
+def manual_example():
     """The numbers and the example in the manual page are correct."""
-    text = PAGE.read_text(encoding="utf-8")
+    text = MANUAL.read_text(encoding="utf-8")
     assert reader.crc32c(b"123456789") == 0xE3069283
     numbers = {b"\x00": 0, b"\x01": -1, b"\x02": 1, b"\x03": -2, b"\xac\x02": 150}
     assert all(reader.Cursor(data).number(32) == number for data, number in numbers.items())
     example = text[text.index(".Ss An example") :]
     example = example[example.index(".Bd") : example.index(".Ed")]
-    form = re.compile(r"((?:[0-9A-F]{2})+(?: (?:[0-9A-F]{2})+)*)  ?")
-    rows = [form.match(line) for line in example.splitlines()[1:]]
+    fmt = re.compile(r"((?:[0-9A-F]{2})+(?: (?:[0-9A-F]{2})+)*)  ?")
+    rows = [fmt.match(line) for line in example.splitlines()[1:]]
     batch = reader.Batch(b"".join(bytes.fromhex(row.group(1)) for row in rows), 0)
     batch.check()
     assert batch.epoch == 0 and batch.size == 70 and len(rows) == 21, len(rows)
     assert batch.records() == [reader.Record(5, 1000, None, b"hi", [])], batch.records()
 
 
-def the_format():
+def format_file():
     """The format file has the version that the manual page describes."""
-    text = (world.bus.data / "format").read_text()
+    text = (fixture.bus.data / "format").read_text()
     assert re.fullmatch(r"shmbus-data 1\ninstance [0-9a-f]{32}\n", text), text
 
 
 def compare(topic, partition):
     """Asserts that the files, busctl's output and the input agree."""
-    log = world.partition(topic, partition)
-    told_records = world.told[topic, partition]
-    assert log.end == len(told_records), (log.end, len(told_records))
+    log = fixture.partition(topic, partition)
+    consumed_records = fixture.consumed[topic, partition]
+    assert log.end == len(consumed_records), (log.end, len(consumed_records))
     records = []
     for batch in log.batches():
         read = batch.records()
         if read is None:  # Python lacks the codec, so use busctl's records
-            read = told_records[batch.base_offset : batch.last_offset + 1]
+            read = consumed_records[batch.base_offset : batch.last_offset + 1]
         assert batch.count == batch.last_delta + 1 == len(read), (batch.position, batch.count)
         records += read
     assert [record.offset for record in records] == list(range(len(records)))
-    different = [pair for pair in zip(records, told_records) if pair[0] != pair[1]]
+    different = [pair for pair in zip(records, consumed_records) if pair[0] != pair[1]]
     assert not different, str(different[0])[:2000]
-    sent = world.sent.get((topic, partition))
+    sent = fixture.sent.get((topic, partition))
     if sent is not None:
         assert len(sent) == len(records), (len(sent), len(records))
         for record, (timestamp, key, value, headers) in zip(records, sent):
-            assert (record.key, record.value, record.headers) == (key, value, headers), record.offset
+            assert (record.key, record.value, record.headers) == (
+                key,
+                value,
+                headers,
+            ), record.offset
             assert timestamp in (None, record.timestamp) or topic == "stamped", record.offset
     return log
 
@@ -256,8 +262,10 @@ def busy():
     for partition in (0, 1):
         for batch in compare("busy", partition).batches():
             for record in batch.records():
-                seen[partition, record.offset] = tuple(int(w) for w in record.value.split(b" ", 2)[:2])
-    assert seen == world.acks, sorted(set(seen.items()) ^ set(world.acks.items()))[:10]
+                seen[partition, record.offset] = tuple(
+                    int(w) for w in record.value.split(b" ", 2)[:2]
+                )
+    assert seen == fixture.acks, sorted(set(seen.items()) ^ set(fixture.acks.items()))[:10]
 
 
 def stamped():
@@ -292,20 +300,20 @@ def expect_indexes(log):
         assert all(begins.get(position) == offset for offset, position in index), segment.path
         ends = {batch.last_offset: batch.max_timestamp for batch in segment.batches}
         assert all(ends.get(offset) == time for time, offset in times), segment.path
-        wanted_index, wanted_times = expected_indexes(segment)
+        expected_index, expected_times = expected_indexes(segment)
         if segment is not log.segments[-1]:
-            assert index == wanted_index, (segment.path, len(index), len(wanted_index))
-            assert times == wanted_times, (segment.path, times[-3:], wanted_times[-3:])
+            assert index == expected_index, (segment.path, len(index), len(expected_index))
+            assert times == expected_times, (segment.path, times[-3:], expected_times[-3:])
         else:
-            assert index == wanted_index[: len(index)], segment.path
-            assert len(index) + 1 >= len(wanted_index), (len(index), len(wanted_index))
+            assert index == expected_index[: len(index)], segment.path
+            assert len(index) + 1 >= len(expected_index), (len(index), len(expected_index))
 
 
 def lookups(topic):
     """Looks up records by offset and by time through the indexes."""
     for partition in (0, 1):
-        log = world.partition(topic, partition)
-        records = world.told[topic, partition]
+        log = fixture.partition(topic, partition)
+        records = fixture.consumed[topic, partition]
         for offset in range(0, log.end, 7):
             batch, _ = log.find(offset)
             assert batch.base_offset <= offset <= batch.last_offset, offset
@@ -313,30 +321,34 @@ def lookups(topic):
         for batch in log.batches():
             _, headers = log.find(batch.last_offset)
             assert headers <= 2 + (INTERVAL + longest) // reader.HEADER_BYTES, headers
-        for wanted in [record.timestamp for record in records[::11]] + [0, 1 << 60]:
-            right = next((r for r in records if r.timestamp >= wanted), None)
-            found = log.find_time(wanted)
-            assert found == right, (wanted, found and found.offset, right and right.offset)
+        for timestamp in [record.timestamp for record in records[::11]] + [0, 1 << 60]:
+            expected = next((r for r in records if r.timestamp >= timestamp), None)
+            found = log.find_time(timestamp)
+            assert found == expected, (
+                timestamp,
+                found and found.offset,
+                expected and expected.offset,
+            )
 
 
-def damage():
+def detects_corruption():
     """The reader detects any flipped bit in a closed segment."""
-    source = random.Random(5)
-    segment = world.partition("plain").segments[0]
-    whole = segment.path.read_bytes()
+    rng = random.Random(5)
+    segment = fixture.partition("plain").segments[0]
+    original = segment.path.read_bytes()
     end = segment.batches[-1].position + segment.batches[-1].size
     successor = segment.batches[-1].last_offset + 1
     for _ in range(20):
-        position = source.randrange(end)
+        position = rng.randrange(end)
         if any(12 <= position - batch.position < 16 for batch in segment.batches):
             continue  # the CRC does not cover the leader epoch
-        copy = world.bus.folder / "copy.log"
-        flipped = bytearray(whole)
-        flipped[position] ^= 1 << source.randrange(8)
+        copy = fixture.bus.directory / "copy.log"
+        flipped = bytearray(original)
+        flipped[position] ^= 1 << rng.randrange(8)
         copy.write_bytes(flipped)
         try:
             reader.Segment(copy, segment.base_offset).read(successor)
-        except reader.Damage:
+        except reader.CorruptError:
             continue
         raise AssertionError(f"a flipped bit at {position} was not detected")
 
@@ -344,15 +356,17 @@ def damage():
 def control_pages():
     """After busd exits, the control pages still hold the end of each log."""
     ends = []
-    for path in world.bus.objects():
+    for path in fixture.bus.objects():
         if path.suffix == ".ctl":
             control = reader.ControlPage(path.read_bytes())
             base, position, end, sealed = control.slot(control.active)
-            assert control.state == 1 and not sealed and control.durable_offset == end, vars(control)
+            assert control.state == 1 and not sealed and control.durable_offset == end, vars(
+                control
+            )
             ends.append((control.partition, base, position, end))
     expected = []
-    for topic, partition in world.told:
-        log = world.partition(topic, partition)
+    for topic, partition in fixture.consumed:
+        log = fixture.partition(topic, partition)
         last = log.segments[-1]
         position = last.batches[-1].position + last.batches[-1].size if last.batches else 0
         expected.append((partition, last.base_offset, position, log.end))
@@ -361,24 +375,24 @@ def control_pages():
 
 def spare_in_use():
     """If a log rolled while busd was down, its last segment still has the name of the spare."""
-    folder = world.bus.folder / "spare-in-use"
-    shutil.copytree(world.bus.partition_folder("plain"), folder)
-    whole = reader.Partition(folder)
-    last = whole.segments[-1]
-    for path in folder.glob("spare-*"):
+    directory = fixture.bus.directory / "spare-in-use"
+    shutil.copytree(fixture.bus.partition_dir("plain"), directory)
+    original = reader.Partition(directory)
+    last = original.segments[-1]
+    for path in directory.glob("spare-*"):
         path.unlink()
-    last.path.rename(folder / "spare-3.log")
-    (folder / "spare-4.log").write_bytes(bytes(1 << 20))
-    log = reader.Partition(folder)
-    assert [s.base_offset for s in log.segments] == [s.base_offset for s in whole.segments]
-    assert log.segments[-1].path.name == "spare-3.log" and log.end == whole.end
-    assert [b.data for b in log.batches()] == [b.data for b in whole.batches()]
+    last.path.rename(directory / "spare-3.log")
+    (directory / "spare-4.log").write_bytes(bytes(1 << 20))
+    log = reader.Partition(directory)
+    assert [s.base_offset for s in log.segments] == [s.base_offset for s in original.segments]
+    assert log.segments[-1].path.name == "spare-3.log" and log.end == original.end
+    assert [b.data for b in log.batches()] == [b.data for b in original.batches()]
 
 
-with world.bus:
-    tap.run("the example in the manual page", the_page)
-    world.fill()
-    tap.run("the format version of the data directory", the_format)
+with fixture.bus:
+    tap.run("the example in the manual page", manual_example)
+    fixture.fill()
+    tap.run("the format version of the data directory", format_file)
     for name in SCRIPTED:
         tap.run(f"records of topic {name}", scripted, name)
     tap.run("lines produced by busctl", lines)
@@ -387,6 +401,6 @@ with world.bus:
     tap.run("lookups in uncompressed batches", lookups, "plain")
     tap.run("lookups in gzip batches", lookups, "gzip")
     tap.run("control pages", control_pages)
-    tap.run("corruption is detected", damage)
+    tap.run("corruption is detected", detects_corruption)
     tap.run("a spare segment that is in use", spare_in_use)
 tap.done()

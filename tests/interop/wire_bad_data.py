@@ -6,7 +6,7 @@ import os
 import struct
 
 from wire_client import batches, codec, fixture
-from wire_client.fixture import NOW, each, fetch, produce, same, with_bus
+from wire_client.fixture import NOW, each_version, fetch, produce, expect_fields, with_bus
 
 import tap
 
@@ -15,7 +15,7 @@ ONE = [(NOW, b"key", b"value", [("h", b"x")])]
 TWO = ONE + [(NOW + 1, None, b"", [])]
 
 
-def damage(raw, at, value):
+def overwrite(raw, at, value):
     return raw[:at] + value + raw[at + len(value) :]
 
 
@@ -31,11 +31,11 @@ GOOD = batches.build(ONE)
 BAD = {  # defect: (bytes, error code)
     "null": (None, INVALID),
     "nothing": (b"", INVALID),
-    "magic 0": (damage(GOOD, 16, b"\0"), INVALID),
-    "magic 1": (damage(GOOD, 16, b"\1"), INVALID),
-    "magic 3": (damage(GOOD, 16, b"\3"), INVALID),
-    "CRC": (damage(GOOD, 17, b"\0\0\0\0"), CORRUPT),
-    "a changed byte in a record": (damage(GOOD, len(GOOD) - 3, b"?"), CORRUPT),
+    "magic 0": (overwrite(GOOD, 16, b"\0"), INVALID),
+    "magic 1": (overwrite(GOOD, 16, b"\1"), INVALID),
+    "magic 3": (overwrite(GOOD, 16, b"\3"), INVALID),
+    "CRC": (overwrite(GOOD, 17, b"\0\0\0\0"), CORRUPT),
+    "a changed byte in a record": (overwrite(GOOD, len(GOOD) - 3, b"?"), CORRUPT),
     "truncated in the header": (GOOD[:40], INVALID),
     "truncated in the records": (GOOD[:-1], INVALID),
     "a byte too many": (GOOD + b"\0", INVALID),
@@ -50,7 +50,10 @@ BAD = {  # defect: (bytes, error code)
     "a million records": (with_body(body(), Count=1 << 20, LastDelta=(1 << 20) - 1), INVALID),
     "a negative count": (with_body(body(), Count=-1), INVALID),
     "a control batch": (batches.build(ONE, Attributes=0x20), INVALID),
-    "a producer id without a sequence": (batches.build(ONE, ProducerId=4, ProducerEpoch=0), INVALID),
+    "a producer id without a sequence": (
+        batches.build(ONE, ProducerId=4, ProducerEpoch=0),
+        INVALID,
+    ),
     "LogAppendTime": (batches.build(ONE, Attributes=8), BAD_TIME),
     "codec 5": (batches.build(ONE, Attributes=5), NO_CODEC),
     "codec 7": (batches.build(ONE, Attributes=7), NO_CODEC),
@@ -60,7 +63,10 @@ BAD = {  # defect: (bytes, error code)
 }
 BAD.update(
     {
-        f"invalid {batches.NAMES[number]} data": (with_body(b"junk" * 9, Attributes=number), INVALID)
+        f"invalid {batches.NAMES[number]} data": (
+            with_body(b"junk" * 9, Attributes=number),
+            INVALID,
+        )
         for number in range(1, 5)
     }
 )
@@ -85,17 +91,17 @@ def bomb(number):
 # ---- batches ------------------------------------------------------------------------------------
 
 
-def lines(bus):
+def produce_log_lines(bus):
     return [line for line in bus.busd.err().splitlines() if "Produce of" in line]
 
 
 @with_bus()
-def refused(bus, client):
+def invalid_batches(bus, client):
     """Each invalid batch is rejected and logged, and the next batch of the request is appended."""
     topic_id = fixture.create(client, "t", 2)
     end = 0
     for what, (records, error) in BAD.items():
-        answer = client.call(
+        response = client.call(
             "Produce",
             9,
             Acks=1,
@@ -104,24 +110,32 @@ def refused(bus, client):
                 {"Index": 0, "Records": records}, {"Index": 1, "Records": GOOD},
             ]}],
         )  # fmt: skip
-        bad, good = answer["Responses"][0]["PartitionResponses"]
-        assert (bad["ErrorCode"], good["ErrorCode"], good["BaseOffset"]) == (error, 0, end), (what, bad, good)
+        bad, good = response["Responses"][0]["PartitionResponses"]
+        assert (bad["ErrorCode"], good["ErrorCode"], good["BaseOffset"]) == (error, 0, end), (
+            what,
+            bad,
+            good,
+        )
         assert bad["BaseOffset"] == -1 and bad["ErrorMessage"], (what, bad)
         end += 1
-    same(fetch(client, "t", topic_id), {"HighWatermark": 0, "Records": b""})
-    same(fetch(client, "t", topic_id, partition=1), {"HighWatermark": end})
-    told = lines(bus)
-    assert told and "topic t partition 0" in told[0] and client.where() in told[0], bus.busd.tail()
-    assert len(told) < len(BAD) / 2, "the log is flooded"
+    expect_fields(fetch(client, "t", topic_id), {"HighWatermark": 0, "Records": b""})
+    expect_fields(fetch(client, "t", topic_id, partition=1), {"HighWatermark": end})
+    logged = produce_log_lines(bus)
+    assert (
+        logged and "topic t partition 0" in logged[0] and client.where() in logged[0]
+    ), bus.busd.tail()
+    assert len(logged) < len(BAD) / 2, "the log is flooded"
     with fixture.connect(bus) as other:
         produce(client, "t", GOOD + GOOD)
-        told = lines(bus)
+        logged = produce_log_lines(bus)
         produce(other, "t", GOOD + GOOD)
-        assert len(lines(bus)) == len(told) + 1, "one client's errors suppress another's"
+        assert (
+            len(produce_log_lines(bus)) == len(logged) + 1
+        ), "one client's errors suppress another's"
 
 
 @with_bus()
-def told(bus, own):
+def each_error_is_logged(bus, own):
     """Each kind of error is logged with the client's address."""
     fixture.create(own, "t", max_message_bytes=5 << 20)
     for number, (records, error) in enumerate((
@@ -132,9 +146,12 @@ def told(bus, own):
         (batches.build([(NOW, None, bytes(2 << 20), [])]), TOO_LARGE_LIST),
     )):  # fmt: skip
         with fixture.connect(bus) as client:
-            same(produce(client, "t", records), {"ErrorCode": error})
-            assert len(lines(bus)) == number + 1, (error, lines(bus))
-            assert client.where() in lines(bus)[-1] and "topic t partition 0" in lines(bus)[-1]
+            expect_fields(produce(client, "t", records), {"ErrorCode": error})
+            assert len(produce_log_lines(bus)) == number + 1, (error, produce_log_lines(bus))
+            assert (
+                client.where() in produce_log_lines(bus)[-1]
+                and "topic t partition 0" in produce_log_lines(bus)[-1]
+            )
 
 
 @with_bus()
@@ -142,12 +159,15 @@ def sizes(bus, client):
     fixture.create(client, "t", max_message_bytes=200)
     fixture.create(client, "segment", max_message_bytes=5 << 20)
     for count, error in ((100, NONE), (300, TOO_LARGE)):
-        same(produce(client, "t", batches.build([(NOW, None, bytes(count), [])])), {"ErrorCode": error})
+        expect_fields(
+            produce(client, "t", batches.build([(NOW, None, bytes(count), [])])),
+            {"ErrorCode": error},
+        )
     large = batches.build([(NOW, None, bytes(2 << 20), [])])
-    same(produce(client, "segment", large), {"ErrorCode": TOO_LARGE_LIST})
+    expect_fields(produce(client, "segment", large), {"ErrorCode": TOO_LARGE_LIST})
 
 
-def resident(bus):
+def peak_rss(bus):
     """Returns busd's peak resident memory, in bytes."""
     status = open(f"/proc/{bus.busd.pid}/status", encoding="ascii").read()
     return int(status.split("VmHWM:")[1].split()[0]) * 1024
@@ -167,31 +187,31 @@ def bombs(bus, client):
         row = produce(client, "t", raw)
         assert row["ErrorCode"] == TOO_LARGE and "decompress" in row["ErrorMessage"], row
     if os.environ.get("SANITIZED") != "yes":  # a sanitizer keeps freed memory for a while
-        assert resident(bus) < 128 << 20, resident(bus)
+        assert peak_rss(bus) < 128 << 20, peak_rss(bus)
 
 
 @with_bus()
 def zstd_in_old_versions(bus, own):
     fixture.create(own, "t")
-    for version, client in each(bus, "Produce"):
+    for version, client in each_version(bus, "Produce"):
         error = produce(client, "t", batches.build(ONE, batches.ZSTD), version)["ErrorCode"]
         assert error == (NO_CODEC if version < 7 else NONE), (version, error)
 
 
 @with_bus()
-def rules_of_topics(bus, own):
+def topic_constraints(bus, own):
     """A missing key in a compacted topic, or a timestamp out of range, is reported per record."""
     fixture.create(own, "compacted", cleanup_policy="compact")
     fixture.create(own, "timely", message_timestamp_before_max_ms=3600000 * 3)
     old = (NOW - 3600000 * 9, b"k", b"", [])
-    for version, client in each(bus, "Produce"):
+    for version, client in each_version(bus, "Produce"):
         for topic, records, error, index in (
             ("compacted", ONE + [(NOW, None, b"v", [])], INVALID, 1),
             ("timely", [old, *ONE], BAD_TIME, 0),
         ):
             for number in (batches.NONE, batches.GZIP):
                 row = produce(client, topic, batches.build(records, number), version)
-                same(row, {"ErrorCode": error, "BaseOffset": -1})
+                expect_fields(row, {"ErrorCode": error, "BaseOffset": -1})
                 if version >= 8:
                     (found,) = row["RecordErrors"]
                     assert found["BatchIndex"] == index and found["BatchIndexErrorMessage"], found
@@ -201,7 +221,7 @@ def rules_of_topics(bus, own):
 def acks(bus, client):
     fixture.create(client, "t")
     for wrong in (2, -2, 17):
-        same(produce(client, "t", GOOD, acks=wrong), {"ErrorCode": 21, "BaseOffset": -1})
+        expect_fields(produce(client, "t", GOOD, acks=wrong), {"ErrorCode": 21, "BaseOffset": -1})
 
 
 # ---- frames -------------------------------------------------------------------------------------
@@ -212,7 +232,7 @@ def frames(bus, client):
     """A malformed frame is logged and closes only its own connection."""
     api = codec.APIS["Metadata"]
     good = client.header(3, 9, 1, True) + codec.encode(api, 9, {"Topics": [{"Name": "t"}]})
-    lies = {
+    malformed = {
         "an unknown key": client.header(9999, 0, 1, False),
         "a negative key": client.header(-1, 0, 1, False),
         "an unsupported version": client.header(3, 14, 1, True),
@@ -221,16 +241,17 @@ def frames(bus, client):
         "half a header": good[:6],
         "a client id that extends past the end": struct.pack(">hhih", 3, 1, 1, 30000) + b"x",
         "a negative client id length": struct.pack(">hhih", 3, 1, 1, -2) + b"\x7f" * 20,
-        "a count that extends past the end": client.header(3, 9, 1, True) + b"\xff\xff\xff\xff\x07\0\0\0\0",
+        "a count that extends past the end": client.header(3, 9, 1, True)
+        + b"\xff\xff\xff\xff\x07\0\0\0\0",
         "an unterminated varint": client.header(3, 9, 1, True) + b"\xff" * 12,
         "null in a field that is not nullable": client.header(3, 0, 1, False) + b"\xff\xff\xff\xff",
         "tags that are not ascending": good[:-1] + b"\2\5\0\5\0",
         "a tag that extends past the end": good[:-1] + b"\1\5\x7f",
         "ApiVersions with a version below 0": client.header(18, -1, 1, False),
     }
-    for cut in range(11, len(good)):
-        lies[f"truncated at {length}"] = good[:cut]
-    for what, raw in lies.items():
+    for length in range(11, len(good)):
+        malformed[f"truncated at {length}"] = good[:length]
+    for what, raw in malformed.items():
         with fixture.connect(bus) as other:
             other.send_frame(raw)
             assert other.is_closed(), what
@@ -239,23 +260,23 @@ def frames(bus, client):
             other.link.sendall(struct.pack(">i", size))
             assert other.is_closed(), size
     assert client.call("ApiVersions", 0)["ErrorCode"] == 0
-    told = bus.busd.err()
-    assert "connection cut: request with API key 9999, version 0 is not served" in told, told
+    logged = bus.busd.err()
+    assert "connection cut: request with API key 9999, version 0 is not served" in logged, logged
 
 
 @with_bus()
-def half_frames(bus, client):
+def partial_frames(bus, client):
     """A client that stops in the middle of a frame does not block others."""
     waiting = fixture.connect(bus)
     waiting.link.sendall(struct.pack(">i", 5000) + waiting.header(3, 9, 1, True))
-    piecewise = fixture.connect(bus)
-    frame = piecewise.header(18, 0, 5, False)
+    bytewise = fixture.connect(bus)
+    frame = bytewise.header(18, 0, 5, False)
     for byte in struct.pack(">i", len(frame)) + frame:
-        piecewise.link.sendall(bytes([byte]))
+        bytewise.link.sendall(bytes([byte]))
         assert client.call("ApiVersions", 0)["ErrorCode"] == 0
-    assert piecewise.receive_frame()[:4] == b"\0\0\0\5"
+    assert bytewise.receive_frame()[:4] == b"\0\0\0\5"
     waiting.close()
-    piecewise.close()
+    bytewise.close()
 
 
 @with_bus()
@@ -274,14 +295,14 @@ def pipelined(bus, client):
     assert client.is_closed()
 
 
-fixture.run("invalid batches are rejected individually and logged", refused)
-fixture.run("each kind of invalid batch is logged with the address", told)
+fixture.run("invalid batches are rejected individually and logged", invalid_batches)
+fixture.run("each kind of invalid batch is logged with the address", each_error_is_logged)
 fixture.run("batches that are too large", sizes)
 fixture.run("decompression bombs", bombs)
 fixture.run("zstd before Produce v7", zstd_in_old_versions)
-fixture.run("records that violate a topic's constraints are identified", rules_of_topics)
+fixture.run("records that violate a topic's constraints are identified", topic_constraints)
 fixture.run("invalid acks values", acks)
 fixture.run("a malformed frame closes its connection", frames)
-fixture.run("a partial frame does not block other clients", half_frames)
+fixture.run("a partial frame does not block other clients", partial_frames)
 fixture.run("pipelined requests", pipelined)
 tap.done()

@@ -3,7 +3,16 @@
 
 import wire_client
 from wire_client import batches, fixture
-from wire_client.fixture import NO_OPERATIONS, NODE, NOW, each, exactly, produce, since, with_bus
+from wire_client.fixture import (
+    NO_OPERATIONS,
+    NODE,
+    NOW,
+    each_version,
+    expect_equal,
+    produce,
+    since,
+    with_bus,
+)
 
 ONE = [(NOW, b"key", b"value", [])]
 
@@ -12,56 +21,73 @@ ONE = [(NOW, b"key", b"value", [])]
 def describe_cluster(bus, own):
     (node,) = own.call("Metadata", 1, Topics=[])["Brokers"]
     broker = {"BrokerId": NODE, "Host": node["Host"], "Port": node["Port"], "Rack": None}
-    for version, client in each(bus, "DescribeCluster"):
-        for asked in (False, True):
-            answer = client.call("DescribeCluster", version, IncludeClusterAuthorizedOperations=asked)
-            operations = answer.pop("ClusterAuthorizedOperations")
-            assert operations & 1 << 8 if asked else operations == NO_OPERATIONS
-            assert answer.pop("ClusterId")
+    for version, client in each_version(bus, "DescribeCluster"):
+        for include in (False, True):
+            response = client.call(
+                "DescribeCluster", version, IncludeClusterAuthorizedOperations=include
+            )
+            operations = response.pop("ClusterAuthorizedOperations")
+            assert operations & 1 << 8 if include else operations == NO_OPERATIONS
+            assert response.pop("ClusterId")
             head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
             kind = since(version, 1, EndpointType=1)
-            exactly(answer, {**head, **kind, "ControllerId": NODE, "Brokers": [broker]})
+            expect_equal(response, {**head, **kind, "ControllerId": NODE, "Brokers": [broker]})
         for kind, error in ((2, 114), (3, 115)) * (version >= 1):
-            answer = client.call("DescribeCluster", version, EndpointType=kind)
-            assert answer["ErrorCode"] == error and answer["ErrorMessage"] and answer["Brokers"] == []
+            response = client.call("DescribeCluster", version, EndpointType=kind)
+            assert (
+                response["ErrorCode"] == error
+                and response["ErrorMessage"]
+                and response["Brokers"] == []
+            )
 
 
 @with_bus()
 def log_dirs(bus, own):
     fixture.create(own, "t", 2)
     fixture.create(own, "empty")
-    size = sum(len(batches.build(ONE)) for _ in range(3) if not produce(own, "t", batches.build(ONE))["ErrorCode"])
-    for version, client in each(bus, "DescribeLogDirs"):
+    size = sum(
+        len(batches.build(ONE))
+        for _ in range(3)
+        if not produce(own, "t", batches.build(ONE))["ErrorCode"]
+    )
+    for version, client in each_version(bus, "DescribeLogDirs"):
 
         def part(index, size):
-            return {"PartitionIndex": index, "PartitionSize": size, "OffsetLag": 0, "IsFutureKey": False}
+            return {
+                "PartitionIndex": index,
+                "PartitionSize": size,
+                "OffsetLag": 0,
+                "IsFutureKey": False,
+            }
 
-        def ask(topics):
-            answer = client.call("DescribeLogDirs", version, Topics=topics)
-            (folder,) = answer.pop("Results")
-            exactly(answer, {"ThrottleTimeMs": 0, **since(version, 3, ErrorCode=0)})
-            total, usable = folder.pop("TotalBytes", 2), folder.pop("UsableBytes", 1)
+        def request(topics):
+            response = client.call("DescribeLogDirs", version, Topics=topics)
+            (directory,) = response.pop("Results")
+            expect_equal(response, {"ThrottleTimeMs": 0, **since(version, 3, ErrorCode=0)})
+            total, usable = directory.pop("TotalBytes", 2), directory.pop("UsableBytes", 1)
             assert total >= usable > 0, (total, usable)
-            found = folder.pop("Topics")
-            exactly(folder, {"ErrorCode": 0, "LogDir": str(bus.data)})
+            found = directory.pop("Topics")
+            expect_equal(directory, {"ErrorCode": 0, "LogDir": str(bus.data)})
             return sorted(found, key=lambda topic: topic["Name"])
 
         both = {"Name": "t", "Partitions": [part(0, size), part(1, 0)]}
-        exactly(ask(None), [{"Name": "empty", "Partitions": [part(0, 0)]}, both])
-        wanted = [{"Topic": "t", "Partitions": [1, 8, 0]}, {"Topic": "no", "Partitions": [0]}]
-        exactly(ask(wanted), [{"Name": "t", "Partitions": both["Partitions"][::-1]}])
-        exactly(ask([]), [])
+        expect_equal(request(None), [{"Name": "empty", "Partitions": [part(0, 0)]}, both])
+        requested = [{"Topic": "t", "Partitions": [1, 8, 0]}, {"Topic": "no", "Partitions": [0]}]
+        expect_equal(request(requested), [{"Name": "t", "Partitions": both["Partitions"][::-1]}])
+        expect_equal(request([]), [])
 
 
 @with_bus()
 def elections(bus, own):
     fixture.create(own, "t", 2)
-    for version, client in each(bus, "ElectLeaders"):
-        wanted = [{"Topic": "t", "Partitions": [0, 5]}, {"Topic": "no", "Partitions": [0]}]
+    for version, client in each_version(bus, "ElectLeaders"):
+        requested = [{"Topic": "t", "Partitions": [0, 5]}, {"Topic": "no", "Partitions": [0]}]
         for kind in (0, 1)[: 1 + (version >= 1)]:
-            answer = client.call("ElectLeaders", version, ElectionType=kind, TopicPartitions=wanted)
+            response = client.call(
+                "ElectLeaders", version, ElectionType=kind, TopicPartitions=requested
+            )
             head = {"ThrottleTimeMs": 0, **since(version, 1, ErrorCode=0)}
-            rows = answer["ReplicaElectionResults"]
+            rows = response["ReplicaElectionResults"]
             for topic in rows:
                 for row in topic["PartitionResult"]:
                     assert row.pop("ErrorMessage")
@@ -71,120 +97,147 @@ def elections(bus, own):
                 ]},
                 {"Topic": "no", "PartitionResult": [{"PartitionId": 0, "ErrorCode": 3}]},
             ]  # fmt: skip
-            exactly(answer, {**head, "ReplicaElectionResults": found})
-            answer = client.call("ElectLeaders", version, ElectionType=kind, TopicPartitions=None)
-            exactly(answer, {**head, "ReplicaElectionResults": []})
+            expect_equal(response, {**head, "ReplicaElectionResults": found})
+            response = client.call("ElectLeaders", version, ElectionType=kind, TopicPartitions=None)
+            expect_equal(response, {**head, "ReplicaElectionResults": []})
         if version >= 1:
-            answer = client.call("ElectLeaders", version, ElectionType=9, TopicPartitions=wanted)
-            exactly(answer, {"ThrottleTimeMs": 0, "ErrorCode": 42, "ReplicaElectionResults": []})
+            response = client.call(
+                "ElectLeaders", version, ElectionType=9, TopicPartitions=requested
+            )
+            expect_equal(
+                response, {"ThrottleTimeMs": 0, "ErrorCode": 42, "ReplicaElectionResults": []}
+            )
 
 
 @with_bus()
 def reassignments(bus, own):
     fixture.create(own, "t", 2)
     head = {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None}
-    for version, client in each(bus, "AlterPartitionReassignments"):
+    for version, client in each_version(bus, "AlterPartitionReassignments"):
         moves = [(0, [NODE], 0), (1, None, 85), (1, [5], 39), (1, [], 39), (7, [NODE], 3)]
         parts = [{"PartitionIndex": index, "Replicas": nodes} for index, nodes, _ in moves]
-        answer = client.call("AlterPartitionReassignments", version, Topics=[{"Name": "t", "Partitions": parts}])
-        for row in answer["Responses"][0]["Partitions"]:
+        response = client.call(
+            "AlterPartitionReassignments", version, Topics=[{"Name": "t", "Partitions": parts}]
+        )
+        for row in response["Responses"][0]["Partitions"]:
             assert bool(row.pop("ErrorMessage")) == bool(row["ErrorCode"])
         rows = [{"PartitionIndex": index, "ErrorCode": error} for index, _, error in moves]
-        exactly(answer, {**head, "Responses": [{"Name": "t", "Partitions": rows}]})
-    for version, client in each(bus, "ListPartitionReassignments"):
+        expect_equal(response, {**head, "Responses": [{"Name": "t", "Partitions": rows}]})
+    for version, client in each_version(bus, "ListPartitionReassignments"):
         for topics in (None, [{"Name": "t", "PartitionIndexes": [0]}]):
-            exactly(client.call("ListPartitionReassignments", version, Topics=topics), {**head, "Topics": []})
+            expect_equal(
+                client.call("ListPartitionReassignments", version, Topics=topics),
+                {**head, "Topics": []},
+            )
 
 
 @with_bus()
 def quorum(bus, own):
     (node,) = own.call("Metadata", 1, Topics=[])["Brokers"]
     fixture.create(own, "t")
-    for version, client in each(bus, "DescribeQuorum"):
-        wanted = [("__cluster_metadata", 0), ("__cluster_metadata", 4), ("t", 0)]
-        answer = client.call(
+    for version, client in each_version(bus, "DescribeQuorum"):
+        requested = [("__cluster_metadata", 0), ("__cluster_metadata", 4), ("t", 0)]
+        response = client.call(
             "DescribeQuorum",
             version,
-            Topics=[{"TopicName": name, "Partitions": [{"PartitionIndex": p}]} for name, p in wanted],
+            Topics=[
+                {"TopicName": name, "Partitions": [{"PartitionIndex": p}]} for name, p in requested
+            ],
         )
         if version >= 2:
-            (told,) = answer.pop("Nodes")
-            port = [listener["Port"] for listener in told["Listeners"]]
-            assert told["NodeId"] == NODE and port == [node["Port"]] * (node["Port"] > 0)
-        rows = [topic.pop("Partitions") for topic in answer["Topics"]]
-        names = [{"TopicName": name} for name, _ in wanted]
+            (reported,) = response.pop("Nodes")
+            port = [listener["Port"] for listener in reported["Listeners"]]
+            assert reported["NodeId"] == NODE and port == [node["Port"]] * (node["Port"] > 0)
+        rows = [topic.pop("Partitions") for topic in response["Topics"]]
+        names = [{"TopicName": name} for name, _ in requested]
         text = since(version, 2, ErrorMessage=None)
-        exactly(answer, {"ErrorCode": 0, **text, "Topics": names})
-        ((log,), (lost,), (other,)) = rows
+        expect_equal(response, {"ErrorCode": 0, **text, "Topics": names})
+        (log,), (lost,), (other,) = rows
         (voter,) = log.pop("CurrentVoters")
         end = voter["LogEndOffset"]
         assert end > 0 and voter["ReplicaId"] == NODE
         if version >= 1:
             assert min(voter["LastFetchTimestamp"], voter["LastCaughtUpTimestamp"]) > NOW
         head = {"PartitionIndex": 0, "ErrorCode": 0, **text, "LeaderId": NODE, "LeaderEpoch": 1}
-        exactly(log, {**head, "HighWatermark": end, "Observers": []})
+        expect_equal(log, {**head, "HighWatermark": end, "Observers": []})
         assert lost["ErrorCode"] == other["ErrorCode"] == 3 and lost["PartitionIndex"] == 4
 
 
 @with_bus()
 def features(bus, _):
-    for version, client in each(bus, "UpdateFeatures"):
-        wanted = [{"Feature": "metadata.version", "MaxVersionLevel": 20}]
-        answer = client.call("UpdateFeatures", version, FeatureUpdates=wanted)
+    for version, client in each_version(bus, "UpdateFeatures"):
+        requested = [{"Feature": "metadata.version", "MaxVersionLevel": 20}]
+        response = client.call("UpdateFeatures", version, FeatureUpdates=requested)
         if version < 2:
-            assert answer["Results"][0].pop("ErrorMessage")
+            assert response["Results"][0].pop("ErrorMessage")
             rows = [{"Feature": "metadata.version", "ErrorCode": 95}]
-            exactly(answer, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, "Results": rows})
+            expect_equal(
+                response,
+                {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, "Results": rows},
+            )
         else:
-            assert answer.pop("ErrorMessage")
-            exactly(answer, {"ThrottleTimeMs": 0, "ErrorCode": 95})
-        answer = client.call("UpdateFeatures", version, FeatureUpdates=[])
+            assert response.pop("ErrorMessage")
+            expect_equal(response, {"ThrottleTimeMs": 0, "ErrorCode": 95})
+        response = client.call("UpdateFeatures", version, FeatureUpdates=[])
         nothing = {"Results": []} if version < 2 else {}
-        exactly(answer, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, **nothing})
+        expect_equal(
+            response, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ErrorMessage": None, **nothing}
+        )
 
 
 @with_bus()
 def unregister(bus, _):
-    for version, client in each(bus, "UnregisterBroker"):
+    for version, client in each_version(bus, "UnregisterBroker"):
         for node, error in ((55, 102), (NODE, 42)):
-            answer = client.call("UnregisterBroker", version, BrokerId=node)
-            assert answer.pop("ErrorMessage")
-            exactly(answer, {"ThrottleTimeMs": 0, "ErrorCode": error})
+            response = client.call("UnregisterBroker", version, BrokerId=node)
+            assert response.pop("ErrorMessage")
+            expect_equal(response, {"ThrottleTimeMs": 0, "ErrorCode": error})
 
 
 @with_bus()
 def producers(bus, own):
     fixture.create(own, "t", 2)
-    known = own.call("InitProducerId", 5, ProducerId=-1, ProducerEpoch=-1)["ProducerId"]
+    producer_id = own.call("InitProducerId", 5, ProducerId=-1, ProducerEpoch=-1)["ProducerId"]
     for first, count in ((0, 1), (1, 3)):
-        fields = {"ProducerId": known, "ProducerEpoch": 0, "BaseSequence": first}
+        fields = {"ProducerId": producer_id, "ProducerEpoch": 0, "BaseSequence": first}
         assert produce(own, "t", batches.build(ONE * count, **fields))["ErrorCode"] == 0
-    for version, client in each(bus, "DescribeProducers"):
-        wanted = [{"Name": "t", "PartitionIndexes": [0, 1, 6]}, {"Name": "no", "PartitionIndexes": [0]}]
-        answer = client.call("DescribeProducers", version, Topics=wanted)
-        parts = [row for topic in answer["Topics"] for row in topic.pop("Partitions")]
-        exactly(answer, {"ThrottleTimeMs": 0, "Topics": [{"Name": "t"}, {"Name": "no"}]})
+    for version, client in each_version(bus, "DescribeProducers"):
+        requested = [
+            {"Name": "t", "PartitionIndexes": [0, 1, 6]},
+            {"Name": "no", "PartitionIndexes": [0]},
+        ]
+        response = client.call("DescribeProducers", version, Topics=requested)
+        parts = [row for topic in response["Topics"] for row in topic.pop("Partitions")]
+        expect_equal(response, {"ThrottleTimeMs": 0, "Topics": [{"Name": "t"}, {"Name": "no"}]})
         (producer,) = parts[0].pop("ActiveProducers")
         assert producer.pop("LastTimestamp") > NOW
         none = {"CoordinatorEpoch": -1, "CurrentTxnStartOffset": -1}
-        exactly(producer, {"ProducerId": known, "ProducerEpoch": 0, "LastSequence": 3, **none})
+        expect_equal(
+            producer, {"ProducerId": producer_id, "ProducerEpoch": 0, "LastSequence": 3, **none}
+        )
         for row, index, error in zip(parts, (0, 1, 6, 0), (0, 0, 3, 3)):
-            assert bool(row.pop("ErrorMessage")) == bool(error) and not row.pop("ActiveProducers", None)
-            exactly(row, {"PartitionIndex": index, "ErrorCode": error})
+            assert bool(row.pop("ErrorMessage")) == bool(error) and not row.pop(
+                "ActiveProducers", None
+            )
+            expect_equal(row, {"PartitionIndex": index, "ErrorCode": error})
 
 
 @with_bus()
 def transactions(bus, _):
-    for version, client in each(bus, "ListTransactions"):
+    for version, client in each_version(bus, "ListTransactions"):
         filters = {"ProducerIdFilters": [1], "DurationFilter": 5}
-        answer = client.call("ListTransactions", version, StateFilters=["Ongoing", "Odd"], **filters)
+        response = client.call(
+            "ListTransactions", version, StateFilters=["Ongoing", "Odd"], **filters
+        )
         head = {"ThrottleTimeMs": 0, "ErrorCode": 0}
-        exactly(answer, {**head, "UnknownStateFilters": ["Odd"], "TransactionStates": []})
-    for version, client in each(bus, "DescribeTransactions"):
-        answer = client.call("DescribeTransactions", version, TransactionalIds=["x", ""])
-        assert answer.pop("ThrottleTimeMs") == 0
-        found = [(row["TransactionalId"], row["ErrorCode"]) for row in answer["TransactionStates"]]
-        exactly(found, [("x", 105), ("", 42)])
+        expect_equal(response, {**head, "UnknownStateFilters": ["Odd"], "TransactionStates": []})
+    for version, client in each_version(bus, "DescribeTransactions"):
+        response = client.call("DescribeTransactions", version, TransactionalIds=["x", ""])
+        assert response.pop("ThrottleTimeMs") == 0
+        found = [
+            (row["TransactionalId"], row["ErrorCode"]) for row in response["TransactionStates"]
+        ]
+        expect_equal(found, [("x", 105), ("", 42)])
 
 
 fixture.run("DescribeCluster: every version", describe_cluster)

@@ -6,8 +6,17 @@ import uuid
 
 import wire_client
 from wire_client import batches, codec, connection, fixture
-from wire_client.fixture import NO_OPERATIONS, NODE, NOW, each, exactly, produce, same, since, with_bus
-
+from wire_client.fixture import (
+    NO_OPERATIONS,
+    NODE,
+    NOW,
+    each_version,
+    expect_equal,
+    produce,
+    expect_fields,
+    since,
+    with_bus,
+)
 
 PRIVATE = 1000
 TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None, [])]
@@ -17,24 +26,24 @@ TWO = [(NOW, b"key", b"value", [("h", b"1"), ("h", None)]), (NOW + 5, None, None
 
 
 @with_bus()
-def announced(bus, _):
+def api_versions(bus, _):
     """Checks the API table in every version, and that the tests cover every API in it."""
-    wanted = [
+    expected = [
         {"ApiKey": api.key, "MinVersion": api.first, "MaxVersion": api.last}
         for api in codec.APIS.values()
     ]
-    for version, client in each(bus, "ApiVersions"):
-        answer = client.call(
+    for version, client in each_version(bus, "ApiVersions"):
+        response = client.call(
             "ApiVersions", version, ClientSoftwareName="wire", ClientSoftwareVersion="1.0-x"
         )
-        rows = answer.pop("ApiKeys")
-        exactly(answer, {"ErrorCode": 0, **since(version, 1, ThrottleTimeMs=0)})
+        rows = response.pop("ApiKeys")
+        expect_equal(response, {"ErrorCode": 0, **since(version, 1, ThrottleTimeMs=0)})
         keys = [row["ApiKey"] for row in rows]
         assert keys == sorted(set(keys)), keys
         for row in rows:
-            assert row["ApiKey"] >= PRIVATE or row in wanted, row
-        told = [codec.BY_KEY[key].name for key in keys if key < PRIVATE]
-        exactly(sorted(told), sorted(wire_client.DRIVEN))
+            assert row["ApiKey"] >= PRIVATE or row in expected, row
+        names = [codec.BY_KEY[key].name for key in keys if key < PRIVATE]
+        expect_equal(sorted(names), sorted(wire_client.DRIVEN))
 
 
 @with_bus()
@@ -44,16 +53,21 @@ def newer_api_versions(_, client):
         client.send_frame(client.header(18, version, 7, True) + b"an unknown future body")
         frame = client.receive_frame()
         assert frame[:4] == b"\0\0\0\7"
-        answer = codec.decode(codec.APIS["ApiVersions"], 0, frame[4:])
-        exactly(answer, {"ErrorCode": 35, "ApiKeys": [{"ApiKey": 18, "MinVersion": 0, "MaxVersion": 4}]})
+        response = codec.decode(codec.APIS["ApiVersions"], 0, frame[4:])
+        expect_equal(
+            response,
+            {"ErrorCode": 35, "ApiKeys": [{"ApiKey": 18, "MinVersion": 0, "MaxVersion": 4}]},
+        )
 
 
 @with_bus()
 def software_names(_, client):
     for name, version in (("", "1"), ("a", ""), ("-a", "1"), ("a", "1."), ("a b", "1")):
         for wire in (3, 4):
-            answer = client.call("ApiVersions", wire, ClientSoftwareName=name, ClientSoftwareVersion=version)
-            exactly(answer, {"ErrorCode": 42, "ApiKeys": [], "ThrottleTimeMs": 0})
+            response = client.call(
+                "ApiVersions", wire, ClientSoftwareName=name, ClientSoftwareVersion=version
+            )
+            expect_equal(response, {"ErrorCode": 42, "ApiKeys": [], "ThrottleTimeMs": 0})
 
 
 # ---- Metadata -----------------------------------------------------------------------------------
@@ -79,52 +93,54 @@ def topic_row(version, name, topic_id, partitions, **values):
     }
 
 
-def missing_row(version, name, error, topic_id=codec.NOTHING):
+def missing_row(version, name, error, topic_id=codec.ZERO_UUID):
     return topic_row(version, name, topic_id, 0, ErrorCode=error)
 
 
-def check_cluster(version, answer, asked=False):
+def check_cluster(version, response, with_operations=False):
     """Checks all fields except the topics."""
-    brokers = answer.pop("Brokers")
+    brokers = response.pop("Brokers")
     assert [broker["NodeId"] for broker in brokers] == [NODE]
     assert set(brokers[0]) == {"NodeId", "Host", "Port", *since(version, 1, Rack=1)}
     assert brokers[0].get("Rack") is None
-    assert answer.pop("ClusterId", "x") and answer.pop("ControllerId", NODE) == NODE
-    operations = answer.pop("ClusterAuthorizedOperations", None)
+    assert response.pop("ClusterId", "x") and response.pop("ControllerId", NODE) == NODE
+    operations = response.pop("ClusterAuthorizedOperations", None)
     assert (operations is not None) == (8 <= version <= 10)
     if operations is not None:
-        assert (operations > 0) == asked, operations
-    exactly(answer, {**since(version, 3, ThrottleTimeMs=0), **since(version, 13, ErrorCode=0)})
+        assert (operations > 0) == with_operations, operations
+    expect_equal(
+        response, {**since(version, 3, ThrottleTimeMs=0), **since(version, 13, ErrorCode=0)}
+    )
 
 
 @with_bus()
 def metadata(bus, client):
     one, two = fixture.create(client, "one", 1), fixture.create(client, "two", 2)
-    for version, client in each(bus, "Metadata"):
+    for version, client in each_version(bus, "Metadata"):
         rows = [topic_row(version, "one", one, 1), topic_row(version, "two", two, 2)]
 
-        def ask(topics, **values):
-            answer = client.call("Metadata", version, Topics=topics, **values)
-            found = answer.pop("Topics")
-            check_cluster(version, answer, "IncludeClusterAuthorizedOperations" in values)
+        def request(topics, **values):
+            response = client.call("Metadata", version, Topics=topics, **values)
+            found = response.pop("Topics")
+            check_cluster(version, response, "IncludeClusterAuthorizedOperations" in values)
             return found
 
-        exactly(ask([{"Name": "two"}, {"Name": "one"}]), rows[::-1])
-        exactly(ask([] if version == 0 else None), rows)
+        expect_equal(request([{"Name": "two"}, {"Name": "one"}]), rows[::-1])
+        expect_equal(request([] if version == 0 else None), rows)
         if version > 0:
-            exactly(ask([]), [])
-        asked = ask([{"Name": "no"}, {"Name": "one"}], AllowAutoTopicCreation=False)
-        exactly(asked, [missing_row(version, "no", 3), rows[0]])
-        exactly(ask([{"Name": "a/b"}]), [missing_row(version, "a/b", 17)])
-        asked = ask(
+            expect_equal(request([]), [])
+        result = request([{"Name": "no"}, {"Name": "one"}], AllowAutoTopicCreation=False)
+        expect_equal(result, [missing_row(version, "no", 3), rows[0]])
+        expect_equal(request([{"Name": "a/b"}]), [missing_row(version, "a/b", 17)])
+        result = request(
             [{"Name": "one"}],
             IncludeClusterAuthorizedOperations=True,
             IncludeTopicAuthorizedOperations=True,
         )
         if version >= 8:
-            assert asked[0].pop("TopicAuthorizedOperations") & 1 << 3, asked
+            assert result[0].pop("TopicAuthorizedOperations") & 1 << 3, result
             del rows[0]["TopicAuthorizedOperations"]
-        exactly(asked, rows[:1])
+        expect_equal(result, rows[:1])
 
 
 @with_bus()
@@ -132,40 +148,44 @@ def metadata_by_id(bus, client):
     one, other = fixture.create(client, "one", 1), uuid.UUID(int=77)
     for version in range(10, 14):
         with fixture.connect(bus) as client:
-            answer = client.call(
-                "Metadata", version, Topics=[{"TopicId": one, "Name": None}, {"TopicId": other, "Name": None}]
+            response = client.call(
+                "Metadata",
+                version,
+                Topics=[{"TopicId": one, "Name": None}, {"TopicId": other, "Name": None}],
             )
             if version < 12:
                 rows = [missing_row(version, "", 42, one), missing_row(version, "", 42, other)]
             else:
                 rows = [topic_row(version, "one", one, 1), missing_row(version, None, 100, other)]
-            exactly(answer["Topics"], rows)
+            expect_equal(response["Topics"], rows)
 
 
 @with_bus(**{"auto.create.topics.enable": "true", "num.partitions": 3})
 def auto_create(bus, _):
     """From version 4 on the client can opt out. Earlier versions always allow automatic
     creation."""
-    for version, client in each(bus, "Metadata"):
-        name = f"t{version}-{client.strange}"
+    for version, client in each_version(bus, "Metadata"):
+        name = f"t{version}-{client.unknown_tags}"
         if version >= 4:
-            answer = client.call("Metadata", version, Topics=[{"Name": name}], AllowAutoTopicCreation=False)
-            exactly(answer["Topics"], [missing_row(version, name, 3)])
-        answer = client.call("Metadata", version, Topics=[{"Name": name}])
-        (row,) = answer["Topics"]
+            response = client.call(
+                "Metadata", version, Topics=[{"Name": name}], AllowAutoTopicCreation=False
+            )
+            expect_equal(response["Topics"], [missing_row(version, name, 3)])
+        response = client.call("Metadata", version, Topics=[{"Name": name}])
+        (row,) = response["Topics"]
         topic_id = row.get("TopicId")
-        assert topic_id != codec.NOTHING
-        exactly(row, topic_row(version, name, topic_id, 3))
-        answer = client.call("Metadata", version, Topics=[{"Name": "__consumer_offsets"}])
-        assert answer["Topics"][0]["Partitions"] == [] or answer["Topics"][0]["IsInternal"]
+        assert topic_id != codec.ZERO_UUID
+        expect_equal(row, topic_row(version, name, topic_id, 3))
+        response = client.call("Metadata", version, Topics=[{"Name": "__consumer_offsets"}])
+        assert response["Topics"][0]["Partitions"] == [] or response["Topics"][0]["IsInternal"]
 
 
 @with_bus()
 def no_auto_create(bus, _):
     """No topic is created unless busd's setting allows it."""
-    for version, client in each(bus, "Metadata"):
-        answer = client.call("Metadata", version, Topics=[{"Name": "t"}])
-        exactly(answer["Topics"], [missing_row(version, "t", 3)])
+    for version, client in each_version(bus, "Metadata"):
+        response = client.call("Metadata", version, Topics=[{"Name": "t"}])
+        expect_equal(response["Topics"], [missing_row(version, "t", 3)])
 
 
 # ---- Produce ------------------------------------------------------------------------------------
@@ -187,9 +207,9 @@ def produced(version, index, offset, **values):
 def produce_versions(bus, client):
     fixture.create(client, "t", 2)
     next_offset = 0
-    for version, client in each(bus, "Produce"):
+    for version, client in each_version(bus, "Produce"):
         for acks in (1, -1):
-            answer = client.call(
+            response = client.call(
                 "Produce",
                 version,
                 TransactionalId=None,
@@ -205,7 +225,7 @@ def produce_versions(bus, client):
                 ],
             )  # fmt: skip
             unknown = {"ErrorCode": 3, **since(version, 5, LogStartOffset=-1)}
-            for topic in answer["Responses"]:
+            for topic in response["Responses"]:
                 for row in topic["PartitionResponses"]:
                     if row["ErrorCode"] and version >= 8:
                         assert row["ErrorMessage"]
@@ -216,8 +236,8 @@ def produce_versions(bus, client):
                 produced(version, 1, next_offset),
             ]
             lost = [produced(version, 0, -1, **unknown)]
-            exactly(
-                answer,
+            expect_equal(
+                response,
                 {
                     "Responses": [
                         {"Name": "t", "PartitionResponses": rows},
@@ -233,7 +253,7 @@ def produce_versions(bus, client):
 def produce_acks_none(bus, client):
     """With acks=0 there is no response, so the next response belongs to the next request."""
     topic_id = fixture.create(client, "t")
-    for version, client in each(bus, "Produce"):
+    for version, client in each_version(bus, "Produce"):
         part = [{"Index": 0, "Records": batches.build(TWO)}]
         client.send("Produce", version, Acks=0, TopicData=[{"Name": "t", "PartitionData": part}])
         client.sent.pop()
@@ -257,17 +277,19 @@ def old_produce(bus, client):
 @with_bus()
 def append_time(bus, client):
     topic_id = fixture.create(client, "t", message_timestamp_type="LogAppendTime")
-    for version, client in each(bus, "Produce"):
+    for version, client in each_version(bus, "Produce"):
         row = produce(client, "t", batches.build(TWO), version)
         assert row["ErrorCode"] == 0 and row["LogAppendTimeMs"] > NOW, row
-        fetched = batches.read(fixture.fetch(client, "t", topic_id, offset=row["BaseOffset"])["Records"])
+        fetched = batches.read(
+            fixture.fetch(client, "t", topic_id, offset=row["BaseOffset"])["Records"]
+        )
         header, records = fetched[-1]
         assert header["Attributes"] & 8 and header["MaxTimestamp"] == row["LogAppendTimeMs"]
         assert {record[1] for record in records} == {row["LogAppendTimeMs"]}
 
 
 @with_bus()
-def largest_time(_, client):
+def max_timestamp(_, client):
     """busd corrects a wrong maximum timestamp, which some clients send."""
     codecs = [number for number in range(5) if batches.available(number)]
     for number in codecs:
@@ -278,26 +300,32 @@ def largest_time(_, client):
             raw = fixture.fetch(client, f"t{number}", topic_id, offset=row["BaseOffset"])["Records"]
             ((header, records),) = batches.read(raw)
             assert header["MaxTimestamp"] == NOW + 5, (wrong, header)
-            exactly([record[1:] for record in records], TWO)
+            expect_equal([record[1:] for record in records], TWO)
 
 
 @with_bus()
 def produce_idempotent(bus, own):
     topic_id = fixture.create(own, "t")
-    for version, client in each(bus, "Produce"):
-        known = client.call("InitProducerId", 5, TransactionalId=None, ProducerId=-1, ProducerEpoch=-1)
+    for version, client in each_version(bus, "Produce"):
+        identity = client.call(
+            "InitProducerId", 5, TransactionalId=None, ProducerId=-1, ProducerEpoch=-1
+        )
 
         def send(sequence, epoch=0):
-            fields = {"ProducerId": known["ProducerId"], "ProducerEpoch": epoch, "BaseSequence": sequence}
+            fields = {
+                "ProducerId": identity["ProducerId"],
+                "ProducerEpoch": epoch,
+                "BaseSequence": sequence,
+            }
             return produce(client, "t", batches.build(TWO, **fields), version)
 
         first = send(0)
         second = send(2)
         assert second["BaseOffset"] == first["BaseOffset"] + 2
-        same(send(0), {"ErrorCode": 0, "BaseOffset": first["BaseOffset"]})
-        same(send(9), {"ErrorCode": 45, "BaseOffset": -1})
-        same(send(0, 1), {"ErrorCode": 0})
-        same(send(4, 0), {"ErrorCode": 47})
+        expect_fields(send(0), {"ErrorCode": 0, "BaseOffset": first["BaseOffset"]})
+        expect_fields(send(9), {"ErrorCode": 45, "BaseOffset": -1})
+        expect_fields(send(0, 1), {"ErrorCode": 0})
+        expect_fields(send(4, 0), {"ErrorCode": 47})
     header, _ = batches.read(fixture.fetch(own, "t", topic_id)["Records"])[0]
     assert header["ProducerId"] >= 0 and header["BaseSequence"] == 0
 
@@ -308,26 +336,31 @@ def produce_idempotent(bus, own):
 @with_bus()
 def producer_ids(bus, _):
     ids = set()
-    for version, client in each(bus, "InitProducerId"):
-        refused = {"ThrottleTimeMs": 0, "ProducerId": -1, "ProducerEpoch": -1}
+    for version, client in each_version(bus, "InitProducerId"):
+        rejected = {"ThrottleTimeMs": 0, "ProducerId": -1, "ProducerEpoch": -1}
 
-        def ask(**values):
-            told = {"TransactionTimeoutMs": 60000, "ProducerId": -1, "ProducerEpoch": -1, **values}
-            return client.call("InitProducerId", version, **told)
+        def request(**values):
+            fields = {
+                "TransactionTimeoutMs": 60000,
+                "ProducerId": -1,
+                "ProducerEpoch": -1,
+                **values,
+            }
+            return client.call("InitProducerId", version, **fields)
 
         for values in ({}, {"ProducerId": 5, "ProducerEpoch": 2}):
-            answer = ask(**values)
-            ids.add(answer["ProducerId"])
-            same(answer, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ProducerEpoch": 0})
-        exactly(ask(TransactionalId=""), {**refused, "ErrorCode": 42})
-        exactly(ask(TransactionalId="tx"), {**refused, "ErrorCode": 53})
+            response = request(**values)
+            ids.add(response["ProducerId"])
+            expect_fields(response, {"ThrottleTimeMs": 0, "ErrorCode": 0, "ProducerEpoch": 0})
+        expect_equal(request(TransactionalId=""), {**rejected, "ErrorCode": 42})
+        expect_equal(request(TransactionalId="tx"), {**rejected, "ErrorCode": 53})
         if version >= 3:
-            exactly(ask(ProducerId=5), {**refused, "ErrorCode": 42})
-            exactly(ask(ProducerEpoch=5), {**refused, "ErrorCode": 42})
+            expect_equal(request(ProducerId=5), {**rejected, "ErrorCode": 42})
+            expect_equal(request(ProducerEpoch=5), {**rejected, "ErrorCode": 42})
     assert len(ids) == 2 * (6 + 4) and min(ids) >= 0, ids
 
 
-fixture.run("ApiVersions: every version, sorted, and only APIs that are tested", announced)
+fixture.run("ApiVersions: every version, sorted, and only APIs that are tested", api_versions)
 fixture.run("ApiVersions: a newer version gets a v0 response", newer_api_versions)
 fixture.run("ApiVersions: client software names are validated", software_names)
 fixture.run("Metadata: every version", metadata)
@@ -338,7 +371,7 @@ fixture.run("Produce: every version", produce_versions)
 fixture.run("Produce: acks=0", produce_acks_none)
 fixture.run("Produce: versions 0 to 2 close the connection", old_produce)
 fixture.run("Produce: LogAppendTime", append_time)
-fixture.run("Produce: a wrong maximum timestamp is corrected", largest_time)
+fixture.run("Produce: a wrong maximum timestamp is corrected", max_timestamp)
 fixture.run("Produce: idempotence", produce_idempotent)
 fixture.run("InitProducerId: every version", producer_ids)
 fixture.done(wire_client.DATA)

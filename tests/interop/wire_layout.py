@@ -9,7 +9,7 @@ import tap
 
 from wire_client import codec
 
-OURS = 1000  # API keys from here on are private to shmbus
+FIRST_PRIVATE_KEY = 1000  # API keys from here on are private to shmbus
 
 
 def load_generator():
@@ -57,32 +57,34 @@ def same_api(ours, theirs):
     assert ours.name == theirs.name, ours.name
     announced = (ours.announced, ours.versions[1])
     assert announced == (theirs.first, theirs.last), announced
-    flexible = codec.FOREVER if ours.flexible == GEN.NEVER else ours.flexible
+    flexible = codec.NO_MAX_VERSION if ours.flexible == GEN.NEVER else ours.flexible
     assert flexible == theirs.flexible_from, ours.flexible
     for version in theirs.versions():
         for message, layout in ((ours.request, theirs.request), (ours.response, theirs.response)):
-            found, wanted = flat_schema(message.fields, version), flat_layout(layout, version)
-            assert found == wanted, f"v{version}\nours:   {found}\nlayout: {wanted}"
+            found, expected = flat_schema(message.fields, version), flat_layout(layout, version)
+            assert found == expected, f"v{version}\nours:   {found}\nlayout: {expected}"
 
 
 def same_defaults(ours, theirs):
     """Checks that the defaults agree for fields that are absent from some versions."""
     first, last = theirs.versions()[0], theirs.last
 
-    def told(f):
+    def explicit_default(f):
         always = f.versions[0] <= first and last <= f.versions[1]
-        return None if f.default is None or always else int(f.standard(0))
+        return None if f.default is None or always else int(f.default_value(0))
 
     for message, layout in ((ours.request, theirs.request), (ours.response, theirs.response)):
         found = flat_defaults(message.fields, lambda f: f.value)
-        wanted = flat_defaults(layout, told)
-        for name, value in wanted.items():
+        expected = flat_defaults(layout, explicit_default)
+        for name, value in expected.items():
             if value is not None and name in found:
                 assert found[name] == value, (name, found[name], value)
 
 
 def all_known(apis):
-    unknown = [api.name for api in apis if api.key < OURS and api.key not in codec.BY_KEY]
+    unknown = [
+        api.name for api in apis if api.key < FIRST_PRIVATE_KEY and api.key not in codec.BY_KEY
+    ]
     assert not unknown, unknown
 
 
@@ -91,7 +93,12 @@ def main():
     tap.run("every Kafka API in kafka.messages has a layout", all_known, apis)
     for api in apis:
         if api.key in codec.BY_KEY:
-            tap.run(f"{api.name}: the same fields in every version", same_api, api, codec.BY_KEY[api.key])
+            tap.run(
+                f"{api.name}: the same fields in every version",
+                same_api,
+                api,
+                codec.BY_KEY[api.key],
+            )
             tap.run(f"{api.name}: the same defaults", same_defaults, api, codec.BY_KEY[api.key])
     tap.done()
 

@@ -5,7 +5,17 @@ import uuid
 
 import wire_client
 from wire_client import batches, fixture
-from wire_client.fixture import NOW, connect, each, exactly, fetch, produce, same, since, with_bus
+from wire_client.fixture import (
+    NOW,
+    connect,
+    each_version,
+    expect_equal,
+    fetch,
+    produce,
+    expect_fields,
+    since,
+    with_bus,
+)
 
 import harness
 import tap
@@ -42,12 +52,19 @@ def fetched(version, index, end, records, aborted=None, **values):
     }
 
 
-def wanted_part(partition, offset, **values):
-    return {"Partition": partition, "CurrentLeaderEpoch": -1, "FetchOffset": offset, "LastFetchedEpoch": -1,
-            "LogStartOffset": -1, "PartitionMaxBytes": 1 << 20, **values}  # fmt: skip
+def fetch_partition(partition, offset, **values):
+    return {
+        "Partition": partition,
+        "CurrentLeaderEpoch": -1,
+        "FetchOffset": offset,
+        "LastFetchedEpoch": -1,
+        "LogStartOffset": -1,
+        "PartitionMaxBytes": 1 << 20,
+        **values,
+    }
 
 
-def named(version, topic, topic_id, partitions):
+def topic_entry(version, topic, topic_id, partitions):
     """Returns a topic entry that uses the name or the id, depending on the version."""
     if version >= 13:
         return {"TopicId": topic_id, "Partitions": partitions}
@@ -58,10 +75,15 @@ def named(version, topic, topic_id, partitions):
 def fetch_versions(bus, own):
     topic_id, other = fixture.create(own, "t", 2), uuid.UUID(int=9)
     fill(own, "t", 2)
-    for version, client in each(bus, "Fetch"):
+    for version, client in each_version(bus, "Fetch"):
         for isolation, aborted in ((0, None), (1, [])):
-            parts = [wanted_part(0, 2), wanted_part(1, 0), wanted_part(5, 0), wanted_part(0, 99)]
-            answer = client.call(
+            parts = [
+                fetch_partition(0, 2),
+                fetch_partition(1, 0),
+                fetch_partition(5, 0),
+                fetch_partition(0, 99),
+            ]
+            response = client.call(
                 "Fetch",
                 version,
                 **since(version, 12, ClusterId="whichever"),
@@ -74,30 +96,36 @@ def fetch_versions(bus, own):
                 SessionId=0,
                 SessionEpoch=0,
                 Topics=[
-                    named(version, "t", topic_id, parts),
-                    named(version, "no", other, [wanted_part(0, 0)]),
+                    topic_entry(version, "t", topic_id, parts),
+                    topic_entry(version, "no", other, [fetch_partition(0, 0)]),
                 ],
                 ForgottenTopicsData=[
-                    {**since(version, 13, TopicId=other), **({"Topic": "x"} if version < 13 else {}), "Partitions": [1]}
+                    {
+                        **since(version, 13, TopicId=other),
+                        **({"Topic": "x"} if version < 13 else {}),
+                        "Partitions": [1],
+                    }
                 ],
                 RackId="r1",
             )
-            topics = answer.pop("Responses")
-            exactly(answer, {"ThrottleTimeMs": 0, **since(version, 7, ErrorCode=0, SessionId=0)})
+            topics = response.pop("Responses")
+            expect_equal(
+                response, {"ThrottleTimeMs": 0, **since(version, 7, ErrorCode=0, SessionId=0)}
+            )
             lost = {"LastStableOffset": -1, **since(version, 5, LogStartOffset=-1), "ErrorCode": 3}
             raw = topics[0]["Partitions"][0]["Records"]
             (batch,) = batches.read(raw)
-            exactly(batch[1], records_at(2))
+            expect_equal(batch[1], records_at(2))
             rows = [
                 fetched(version, 0, 4, raw, aborted),
                 fetched(version, 1, 0, b"", aborted),
                 fetched(version, 5, -1, b"", aborted, **lost),
                 fetched(version, 0, -1, b"", aborted, **{**lost, "ErrorCode": 1}),
             ]
-            exactly(topics[0], named(version, "t", topic_id, rows))
+            expect_equal(topics[0], topic_entry(version, "t", topic_id, rows))
             error = 100 if version >= 13 else 3
             rows = [fetched(version, 0, -1, b"", aborted, **{**lost, "ErrorCode": error})]
-            exactly(topics[1], named(version, "no", other, rows))
+            expect_equal(topics[1], topic_entry(version, "no", other, rows))
 
 
 @with_bus()
@@ -106,23 +134,30 @@ def fetch_sessions(bus, own):
     error."""
     topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
-    for version, client in each(bus, "Fetch"):
+    for version, client in each_version(bus, "Fetch"):
         if version < 7:
             continue
         for number, epoch in ((0, 0), (0, -1), (7, -1), (7, 0)):
-            same(fetch(client, "t", topic_id, version, SessionId=number, SessionEpoch=epoch), {"ErrorCode": 0})
-        refused = {"ThrottleTimeMs": 0, "ErrorCode": 70, "SessionId": 0, "Responses": []}
-        exactly(fetch(client, "t", topic_id, version, SessionId=7, SessionEpoch=3), refused)
+            expect_fields(
+                fetch(client, "t", topic_id, version, SessionId=number, SessionEpoch=epoch),
+                {"ErrorCode": 0},
+            )
+        rejected = {"ThrottleTimeMs": 0, "ErrorCode": 70, "SessionId": 0, "Responses": []}
+        expect_equal(fetch(client, "t", topic_id, version, SessionId=7, SessionEpoch=3), rejected)
 
 
 @with_bus()
 def fetch_epochs(bus, own):
     topic_id = fixture.create(own, "t")
     fill(own, "t", 1)
-    for version, client in each(bus, "Fetch"):
+    for version, client in each_version(bus, "Fetch"):
         if version >= 9:
-            same(fetch(client, "t", topic_id, version, CurrentLeaderEpoch=0), {"ErrorCode": 0})
-            same(fetch(client, "t", topic_id, version, CurrentLeaderEpoch=8), {"ErrorCode": 75})
+            expect_fields(
+                fetch(client, "t", topic_id, version, CurrentLeaderEpoch=0), {"ErrorCode": 0}
+            )
+            expect_fields(
+                fetch(client, "t", topic_id, version, CurrentLeaderEpoch=8), {"ErrorCode": 75}
+            )
         if version >= 12:
             row = fetch(client, "t", topic_id, version, offset=2, LastFetchedEpoch=0)
             assert row["ErrorCode"] == 0 and "DivergingEpoch" not in row, row
@@ -136,19 +171,25 @@ def fetch_emptied(bus, own):
     batches that compaction has emptied. If the log ends with one, the Fetch waits; otherwise
     that batch is returned, so that clients learn the end offset."""
     fixture.create(own, "t", cleanup_policy="compact", delete_retention_ms=0)
-    deleted, mark, last = ((NOW, b"key", b"value", []), (NOW, b"key", None, []), (NOW, b"last", b"", []))
-    for record in (deleted, mark):
+    deleted, tombstone, last = (
+        (NOW, b"key", b"value", []),
+        (NOW, b"key", None, []),
+        (NOW, b"last", b"", []),
+    )
+    for record in (deleted, tombstone):
         assert produce(own, "t", batches.build([record]))["ErrorCode"] == 0
     for _ in range(2):
         bus.busctl("topic", "compact", "t")
     with connect(bus) as client:
         ((header, records),) = batches.read(fetch(client, "t", version=11)["Records"])
         assert (header["BaseOffset"], records) == (1, []), header
-        told = {"ReplicaId": -1, "MinBytes": 1, "MaxWaitMs": 60000, "SessionEpoch": -1}
-        client.send("Fetch", 11, Topics=[{"Topic": "t", "Partitions": [wanted_part(0, 0)]}], **told)
+        fields = {"ReplicaId": -1, "MinBytes": 1, "MaxWaitMs": 60000, "SessionEpoch": -1}
+        client.send(
+            "Fetch", 11, Topics=[{"Topic": "t", "Partitions": [fetch_partition(0, 0)]}], **fields
+        )
         produce(own, "t", batches.build([last]))
         (part,) = client.receive()["Responses"][0]["Partitions"]
-        exactly([records for _, records in batches.read(part["Records"])], [[(2, *last)]])
+        expect_equal([records for _, records in batches.read(part["Records"])], [[(2, *last)]])
 
 
 @with_bus()
@@ -158,19 +199,21 @@ def fetch_limits(bus, own):
     fill(own, "t", 3)
     fill(own, "t", 3, partition=1)
     size = len(batches.build(TWO))
-    for version, client in each(bus, "Fetch"):
-        for most, part, counts in (
+    for version, client in each_version(bus, "Fetch"):
+        for max_bytes, part, counts in (
             (1, 1 << 20, [1, 0]),
             (1 << 20, 1, [1, 0]),
             (2 * size, 1 << 20, [2, 0]),
             (4 * size, 1 << 20, [3, 1]),
             (1 << 20, 2 * size, [2, 2]),
         ):
-            parts = [wanted_part(i, 0, PartitionMaxBytes=part) for i in (0, 1)]
-            told = {"ReplicaId": -1, "MinBytes": 1, "MaxBytes": most, "SessionEpoch": -1}
-            answer = client.call("Fetch", version, Topics=[named(version, "t", topic_id, parts)], **told)
-            rows = answer["Responses"][0]["Partitions"]
-            exactly([len(batches.read(row["Records"])) for row in rows], counts)
+            parts = [fetch_partition(i, 0, PartitionMaxBytes=part) for i in (0, 1)]
+            fields = {"ReplicaId": -1, "MinBytes": 1, "MaxBytes": max_bytes, "SessionEpoch": -1}
+            response = client.call(
+                "Fetch", version, Topics=[topic_entry(version, "t", topic_id, parts)], **fields
+            )
+            rows = response["Responses"][0]["Partitions"]
+            expect_equal([len(batches.read(row["Records"])) for row in rows], counts)
             assert all(row["ErrorCode"] == 0 for row in rows)
 
 
@@ -179,13 +222,21 @@ def fetch_waits(bus, own):
     """A Fetch at the log end waits for min_bytes, up to max_wait, without blocking other
     clients."""
     topic_id = fixture.create(own, "t")
-    for version, client in each(bus, "Fetch"):
-        row = fetch(client, "t", topic_id, version, offset=end_of(own, "t"), MaxWaitMs=30, MinBytes=1)
+    for version, client in each_version(bus, "Fetch"):
+        row = fetch(
+            client, "t", topic_id, version, offset=end_offset(own, "t"), MaxWaitMs=30, MinBytes=1
+        )
         assert row["Records"] == b""
-        end = end_of(own, "t")
-        part = [wanted_part(0, end)]
-        told = {"ReplicaId": -1, "MaxWaitMs": 60000, "MinBytes": 1, "MaxBytes": 1 << 20, "SessionEpoch": -1}
-        client.send("Fetch", version, Topics=[named(version, "t", topic_id, part)], **told)
+        end = end_offset(own, "t")
+        part = [fetch_partition(0, end)]
+        fields = {
+            "ReplicaId": -1,
+            "MaxWaitMs": 60000,
+            "MinBytes": 1,
+            "MaxBytes": 1 << 20,
+            "SessionEpoch": -1,
+        }
+        client.send("Fetch", version, Topics=[topic_entry(version, "t", topic_id, part)], **fields)
         client.send("Metadata", 1, Topics=[])
         fill(own, "t", 1)
         row = client.receive()["Responses"][0]["Partitions"][0]
@@ -199,34 +250,36 @@ def fetch_zstd(bus, own):
     topic_id = fixture.create(own, "t", 5)
     for number in range(5):
         fill(own, "t", 1, number, partition=number)
-    for version, client in each(bus, "Fetch"):
+    for version, client in each_version(bus, "Fetch"):
         for number in range(5):
             row = fetch(client, "t", topic_id, version, partition=number)
             if number == batches.ZSTD and version < 10:
-                same(row, {"ErrorCode": 76, "Records": b""})
+                expect_fields(row, {"ErrorCode": 76, "Records": b""})
             else:
                 (batch,) = batches.read(row["Records"])
                 assert batch[0]["Attributes"] == number
-                exactly(batch[1], records_at(0))
+                expect_equal(batch[1], records_at(0))
 
 
 # ---- ListOffsets --------------------------------------------------------------------------------
 
 
-def end_of(client, topic, partition=0):
+def end_offset(client, topic, partition=0):
     part = {"PartitionIndex": partition, "Timestamp": LATEST}
-    answer = client.call("ListOffsets", 1, ReplicaId=-1, Topics=[{"Name": topic, "Partitions": [part]}])
-    return answer["Topics"][0]["Partitions"][0]["Offset"]
+    response = client.call(
+        "ListOffsets", 1, ReplicaId=-1, Topics=[{"Name": topic, "Partitions": [part]}]
+    )
+    return response["Topics"][0]["Partitions"][0]["Offset"]
 
 
 @with_bus()
 def list_offsets(bus, own):
     fixture.create(own, "t")
     fill(own, "t", 3)
-    start_at_two(own)
+    delete_first_two(own)
     later = [(NOW + 100, b"k", b"v", []), (NOW + 50, b"k", b"v", [])]
     assert produce(own, "t", batches.build(later))["BaseOffset"] == 6
-    places = (  # requested time, offset, returned time, first version
+    queries = (  # requested time, offset, returned time, first version
         (LATEST, 8, -1, 1),
         (EARLIEST, 2, -1, 1),
         (MAX_TIME, 6, NOW + 100, 7),
@@ -237,45 +290,58 @@ def list_offsets(bus, own):
         (NOW + 6, 6, NOW + 100, 1),
         (NOW + 101, -1, -1, 1),
     )
-    for version, client in each(bus, "ListOffsets"):
+    for version, client in each_version(bus, "ListOffsets"):
         for isolation in (0, 1):
             parts = [
-                {"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": place[0]} for place in places
+                {"PartitionIndex": 0, "CurrentLeaderEpoch": -1, "Timestamp": query[0]}
+                for query in queries
             ] + [{"PartitionIndex": 3, "CurrentLeaderEpoch": -1, "Timestamp": LATEST}]
-            answer = client.call(
+            response = client.call(
                 "ListOffsets",
                 version,
                 ReplicaId=-1,
                 IsolationLevel=isolation,
-                Topics=[{"Name": "t", "Partitions": parts}, {"Name": "no", "Partitions": parts[:1]}],
+                Topics=[
+                    {"Name": "t", "Partitions": parts},
+                    {"Name": "no", "Partitions": parts[:1]},
+                ],
                 TimeoutMs=1000,
             )
             rows = [
                 {
                     "PartitionIndex": 0,
                     "ErrorCode": 0 if version >= first else 35,
-                    "Timestamp": told if version >= first else -1,
+                    "Timestamp": timestamp if version >= first else -1,
                     "Offset": offset if version >= first else -1,
                     **since(version, 4, LeaderEpoch=0 if offset >= 0 and version >= first else -1),
                 }
-                for _, offset, told, first in places
+                for _, offset, timestamp, first in queries
             ]
-            lost = {"ErrorCode": 3, "Timestamp": -1, "Offset": -1, **since(version, 4, LeaderEpoch=-1)}
+            lost = {
+                "ErrorCode": 3,
+                "Timestamp": -1,
+                "Offset": -1,
+                **since(version, 4, LeaderEpoch=-1),
+            }
             topics = [
                 {"Name": "t", "Partitions": [*rows, {"PartitionIndex": 3, **lost}]},
                 {"Name": "no", "Partitions": [{"PartitionIndex": 0, **lost}]},
             ]
-            exactly(answer, {**since(version, 2, ThrottleTimeMs=0), "Topics": topics})
+            expect_equal(response, {**since(version, 2, ThrottleTimeMs=0), "Topics": topics})
         if version >= 4:
             part = {"PartitionIndex": 0, "CurrentLeaderEpoch": 4, "Timestamp": LATEST}
-            answer = client.call("ListOffsets", version, Topics=[{"Name": "t", "Partitions": [part]}])
-            same(answer["Topics"][0]["Partitions"][0], {"ErrorCode": 75, "Offset": -1})
+            response = client.call(
+                "ListOffsets", version, Topics=[{"Name": "t", "Partitions": [part]}]
+            )
+            expect_fields(response["Topics"][0]["Partitions"][0], {"ErrorCode": 75, "Offset": -1})
 
 
-def start_at_two(client):
+def delete_first_two(client):
     part = {"PartitionIndex": 0, "Offset": 2}
-    answer = client.call("DeleteRecords", 2, Topics=[{"Name": "t", "Partitions": [part]}], TimeoutMs=1000)
-    same(answer["Topics"][0]["Partitions"][0], {"LowWatermark": 2, "ErrorCode": 0})
+    response = client.call(
+        "DeleteRecords", 2, Topics=[{"Name": "t", "Partitions": [part]}], TimeoutMs=1000
+    )
+    expect_fields(response["Topics"][0]["Partitions"][0], {"LowWatermark": 2, "ErrorCode": 0})
 
 
 # ---- OffsetForLeaderEpoch -----------------------------------------------------------------------
@@ -285,14 +351,14 @@ def start_at_two(client):
 def epoch_ends(bus, own):
     fixture.create(own, "t")
     fill(own, "t", 2)
-    for version, client in each(bus, "OffsetForLeaderEpoch"):
+    for version, client in each_version(bus, "OffsetForLeaderEpoch"):
         parts = [
             {"Partition": 0, "CurrentLeaderEpoch": -1, "LeaderEpoch": 0},
             {"Partition": 0, "CurrentLeaderEpoch": 0, "LeaderEpoch": 6},
             {"Partition": 0, "CurrentLeaderEpoch": 3, "LeaderEpoch": 0},
             {"Partition": 4, "CurrentLeaderEpoch": -1, "LeaderEpoch": 0},
         ]
-        answer = client.call(
+        response = client.call(
             "OffsetForLeaderEpoch",
             version,
             ReplicaId=-1,
@@ -300,21 +366,26 @@ def epoch_ends(bus, own):
         )
 
         def row(partition, error, epoch=-1, end=-1):
-            return {"ErrorCode": error, "Partition": partition, "LeaderEpoch": epoch, "EndOffset": end}
+            return {
+                "ErrorCode": error,
+                "Partition": partition,
+                "LeaderEpoch": epoch,
+                "EndOffset": end,
+            }
 
         rows = [row(0, 0, 0, 4), row(0, 0), row(0, 75), row(4, 3)]
         topics = [{"Topic": "t", "Partitions": rows}, {"Topic": "no", "Partitions": [row(0, 3)]}]
-        exactly(answer, {"ThrottleTimeMs": 0, "Topics": topics})
+        expect_equal(response, {"ThrottleTimeMs": 0, "Topics": topics})
 
 
 @with_bus()
-def machine_starts(bus, own):
+def epoch_after_reboot(bus, own):
     """A reboot may lose the tails of logs, so the leader epoch increases to let consumers detect
     it."""
     fixture.create(own, "t")
     fill(own, "t", 2)
     bus.kill()
-    bus.start(preexec=harness.other_boot(bus.folder))
+    bus.start(preexec=harness.fake_reboot(bus.directory))
     bus.address = bus.kafka()[0] if bus.transport == "tcp" else bus.socket
     with connect(bus) as client:
         (topic,) = client.call("Metadata", 9, Topics=[{"Name": "t"}])["Topics"]
@@ -322,9 +393,9 @@ def machine_starts(bus, own):
         fill(client, "t", 1)
         old, new = ({"Partition": 0, "CurrentLeaderEpoch": n, "LeaderEpoch": n} for n in (0, 1))
         topics = [{"Topic": "t", "Partitions": [old, {**old, "CurrentLeaderEpoch": 1}, new]}]
-        answer = client.call("OffsetForLeaderEpoch", 3, ReplicaId=-1, Topics=topics)
-        told = [(p["ErrorCode"], p["EndOffset"]) for p in answer["Topics"][0]["Partitions"]]
-        assert told == [(74, -1), (0, 4), (0, 6)], told
+        response = client.call("OffsetForLeaderEpoch", 3, ReplicaId=-1, Topics=topics)
+        results = [(p["ErrorCode"], p["EndOffset"]) for p in response["Topics"][0]["Partitions"]]
+        assert results == [(74, -1), (0, 4), (0, 6)], results
 
 
 fixture.run("Fetch: every version", fetch_versions)
@@ -336,8 +407,8 @@ fixture.run("Fetch: waits for records and keeps the response order", fetch_waits
 fixture.run("Fetch: zstd", fetch_zstd)
 fixture.run("ListOffsets: every version", list_offsets)
 fixture.run("OffsetForLeaderEpoch: every version", epoch_ends)
-if harness.has_mounts():
-    fixture.run("OffsetForLeaderEpoch: after a reboot", machine_starts)
+if harness.has_mount_namespaces():
+    fixture.run("OffsetForLeaderEpoch: after a reboot", epoch_after_reboot)
 else:
     tap.skip("OffsetForLeaderEpoch: after a reboot", "cannot create a mount namespace")
 fixture.done(wire_client.READING)

@@ -7,8 +7,17 @@ import uuid
 import wire_client
 from wire_client import batches, codec, fixture
 from wire_client.fixture import (
-    NO_OPERATIONS, NODE, NOW, each, exactly, produce, same, since, some_text, with_bus,
-)  # fmt: skip
+    NO_OPERATIONS,
+    NODE,
+    NOW,
+    each_version,
+    expect_equal,
+    produce,
+    expect_fields,
+    since,
+    pop_error_message,
+    with_bus,
+)
 
 ONE = [(NOW, b"key", b"value", [])]
 FROM_TOPIC, FROM_STATIC, FROM_DEFAULT = 1, 4, 5
@@ -19,66 +28,94 @@ FROM_TOPIC, FROM_STATIC, FROM_DEFAULT = 1, 4, 5
 
 @with_bus(**{"num.partitions": 3})
 def creates(bus, _):
-    for version, client in each(bus, "CreateTopics"):
-        mark = f"{version}{client.strange}"
+    for version, client in each_version(bus, "CreateTopics"):
+        suffix = f"{version}{client.unknown_tags}"
 
-        def ask(validate=False, **values):
-            topic = {"Name": "t" + mark, "NumPartitions": 2, "ReplicationFactor": 1, **values}
-            answer = client.call(
+        def request(validate=False, **values):
+            topic = {"Name": "t" + suffix, "NumPartitions": 2, "ReplicationFactor": 1, **values}
+            response = client.call(
                 "CreateTopics", version, Topics=[topic], timeoutMs=10000, validateOnly=validate
             )
-            (row,) = answer.pop("Topics")
-            exactly(answer, {"ThrottleTimeMs": 0})
-            some_text(row)
+            (row,) = response.pop("Topics")
+            expect_equal(response, {"ThrottleTimeMs": 0})
+            pop_error_message(row)
             assert row.pop("Name") == topic["Name"]
             return row
 
-        def created(row, partitions, has_id=True, **configs):
-            assert (row.pop("TopicId", codec.NOTHING) != codec.NOTHING) == (version >= 7 and has_id)
+        def expect_created(row, partitions, has_id=True, **configs):
+            assert (row.pop("TopicId", codec.ZERO_UUID) != codec.ZERO_UUID) == (
+                version >= 7 and has_id
+            )
             found = {config["Name"]: config for config in row.pop("Configs", ())}
-            exactly(row, {"ErrorCode": 0, **since(version, 5, NumPartitions=partitions, ReplicationFactor=1)})
+            expect_equal(
+                row,
+                {
+                    "ErrorCode": 0,
+                    **since(version, 5, NumPartitions=partitions, ReplicationFactor=1),
+                },
+            )
             if version < 5:
                 return
-            for name, (value, source) in {"retention.bytes": ("-1", FROM_DEFAULT), **configs}.items():
+            for name, (value, source) in {
+                "retention.bytes": ("-1", FROM_DEFAULT),
+                **configs,
+            }.items():
                 plain = {"ReadOnly": False, "IsSensitive": False}
-                exactly(found[name], {"Name": name, "Value": value, "ConfigSource": source, **plain})
+                expect_equal(
+                    found[name], {"Name": name, "Value": value, "ConfigSource": source, **plain}
+                )
 
-        def refused(row, error):
+        def expect_rejected(row, error):
             none = since(version, 5, NumPartitions=-1, ReplicationFactor=-1, Configs=None)
-            exactly(row, {**since(version, 7, TopicId=codec.NOTHING), "ErrorCode": error, **none})
+            expect_equal(
+                row, {**since(version, 7, TopicId=codec.ZERO_UUID), "ErrorCode": error, **none}
+            )
 
-        config = [{"Name": "retention.ms", "Value": "1000"}, {"Name": "max.message.bytes", "Value": None}]
-        told = {"retention.ms": ("1000", FROM_TOPIC)}
-        created(ask(True, Configs=config), 2, False, **told)
-        created(ask(Configs=config), 2, **told)
-        refused(ask(), 36)
-        created(ask(Name="d" + mark, NumPartitions=-1, ReplicationFactor=-1), 3)
-        placed = [{"PartitionIndex": i, "BrokerIds": [NODE]} for i in range(4)]
-        by_hand = {"NumPartitions": -1, "ReplicationFactor": -1}
-        created(ask(Name="a" + mark, Assignments=placed, **by_hand), 4)
-        refused(ask(Name="x" + mark, Assignments=[{"PartitionIndex": 0, "BrokerIds": [99]}], **by_hand), 39)
-        refused(ask(Name="x" + mark, NumPartitions=0), 37)
-        refused(ask(Name="x" + mark, ReplicationFactor=3), 38)
-        refused(ask(Name="x" + mark, Configs=[{"Name": "no.such", "Value": "1"}]), 40)
-        refused(ask(Name="a/b"), 17)
+        config = [
+            {"Name": "retention.ms", "Value": "1000"},
+            {"Name": "max.message.bytes", "Value": None},
+        ]
+        overrides = {"retention.ms": ("1000", FROM_TOPIC)}
+        expect_created(request(True, Configs=config), 2, False, **overrides)
+        expect_created(request(Configs=config), 2, **overrides)
+        expect_rejected(request(), 36)
+        expect_created(request(Name="d" + suffix, NumPartitions=-1, ReplicationFactor=-1), 3)
+        assignments = [{"PartitionIndex": i, "BrokerIds": [NODE]} for i in range(4)]
+        manual = {"NumPartitions": -1, "ReplicationFactor": -1}
+        expect_created(request(Name="a" + suffix, Assignments=assignments, **manual), 4)
+        expect_rejected(
+            request(
+                Name="x" + suffix, Assignments=[{"PartitionIndex": 0, "BrokerIds": [99]}], **manual
+            ),
+            39,
+        )
+        expect_rejected(request(Name="x" + suffix, NumPartitions=0), 37)
+        expect_rejected(request(Name="x" + suffix, ReplicationFactor=3), 38)
+        expect_rejected(request(Name="x" + suffix, Configs=[{"Name": "no.such", "Value": "1"}]), 40)
+        expect_rejected(request(Name="a/b"), 17)
 
 
 @with_bus()
-def grows(bus, own):
-    for version, client in each(bus, "CreatePartitions"):
-        name = f"t{version}{client.strange}"
+def adds_partitions(bus, own):
+    for version, client in each_version(bus, "CreatePartitions"):
+        name = f"t{version}{client.unknown_tags}"
         fixture.create(own, name)
-        for validate, count, placed, wanted, error in (
+        for validate, count, assignments, topic_name, error in (
             (True, 3, None, name, 0),
             (False, 3, [{"BrokerIds": [NODE]}] * 2, name, 0),
             (False, 3, None, name, 37),
             (False, 4, [{"BrokerIds": [5]}], name, 39),
             (False, 4, None, "no", 3),
         ):
-            topics = [{"Name": wanted, "Count": count, "Assignments": placed}]
-            answer = client.call("CreatePartitions", version, Topics=topics, ValidateOnly=validate)
-            some_text(answer["Results"][0])
-            exactly(answer, {"ThrottleTimeMs": 0, "Results": [{"Name": wanted, "ErrorCode": error}]})
+            topics = [{"Name": topic_name, "Count": count, "Assignments": assignments}]
+            response = client.call(
+                "CreatePartitions", version, Topics=topics, ValidateOnly=validate
+            )
+            pop_error_message(response["Results"][0])
+            expect_equal(
+                response,
+                {"ThrottleTimeMs": 0, "Results": [{"Name": topic_name, "ErrorCode": error}]},
+            )
         (topic,) = own.call("Metadata", 1, Topics=[{"Name": name}])["Topics"]
         assert len(topic["Partitions"]) == 3
 
@@ -88,47 +125,55 @@ def grows(bus, own):
 
 @with_bus()
 def deletes(bus, own):
-    for version, client in each(bus, "DeleteTopics"):
+    for version, client in each_version(bus, "DeleteTopics"):
         topic_id, other = fixture.create(own, "t"), uuid.UUID(int=5)
 
-        def ask(*topics):
+        def request(*topics):
             names = [topic.get("Name") for topic in topics]
-            answer = client.call("DeleteTopics", version, Topics=topics, TopicNames=names, TimeoutMs=1000)
-            for row in answer["Responses"]:
-                some_text(row)
-            assert answer.pop("ThrottleTimeMs", 0) == 0
-            return answer["Responses"]
+            response = client.call(
+                "DeleteTopics", version, Topics=topics, TopicNames=names, TimeoutMs=1000
+            )
+            for row in response["Responses"]:
+                pop_error_message(row)
+            assert response.pop("ThrottleTimeMs", 0) == 0
+            return response["Responses"]
 
-        ids = since(version, 6, TopicId=topic_id), since(version, 6, TopicId=codec.NOTHING)
-        exactly(
-            ask({"Name": "t"}, {"Name": "no"}),
+        ids = since(version, 6, TopicId=topic_id), since(version, 6, TopicId=codec.ZERO_UUID)
+        expect_equal(
+            request({"Name": "t"}, {"Name": "no"}),
             [{"Name": "t", **ids[0], "ErrorCode": 0}, {"Name": "no", **ids[1], "ErrorCode": 3}],
         )
-        exactly(ask({"Name": "t"}), [{"Name": "t", **ids[1], "ErrorCode": 3}])
+        expect_equal(request({"Name": "t"}), [{"Name": "t", **ids[1], "ErrorCode": 3}])
         if version >= 6:
             again = fixture.create(own, "t")
             assert again != topic_id
-            gone = ({"Name": None, "TopicId": topic_id}, {"Name": None, "TopicId": again})
+            by_id = ({"Name": None, "TopicId": topic_id}, {"Name": None, "TopicId": again})
             rows = [(None, topic_id, 100), ("t", again, 0)]
-            exactly(ask(*gone), [{"Name": n, "TopicId": i, "ErrorCode": e} for n, i, e in rows])
-            exactly(
-                ask({"Name": "t", "TopicId": other}), [{"Name": "t", "TopicId": other, "ErrorCode": 42}]
+            expect_equal(
+                request(*by_id), [{"Name": n, "TopicId": i, "ErrorCode": e} for n, i, e in rows]
+            )
+            expect_equal(
+                request({"Name": "t", "TopicId": other}),
+                [{"Name": "t", "TopicId": other, "ErrorCode": 42}],
             )
 
 
 @with_bus()
-def cuts(bus, own):
-    for version, client in each(bus, "DeleteRecords"):
-        name = f"t{version}{client.strange}"
+def deletes_records(bus, own):
+    for version, client in each_version(bus, "DeleteRecords"):
+        name = f"t{version}{client.unknown_tags}"
         fixture.create(own, name)
         for _ in range(4):
             produce(own, name, batches.build(ONE))
         parts = [(0, 2), (0, 1), (0, 9), (3, 1), (0, -1)]
-        answer = client.call(
+        response = client.call(
             "DeleteRecords",
             version,
             Topics=[
-                {"Name": name, "Partitions": [{"PartitionIndex": p, "Offset": o} for p, o in parts]},
+                {
+                    "Name": name,
+                    "Partitions": [{"PartitionIndex": p, "Offset": o} for p, o in parts],
+                },
                 {"Name": "no", "Partitions": [{"PartitionIndex": 0, "Offset": 1}]},
             ],
             TimeoutMs=1000,
@@ -137,7 +182,7 @@ def cuts(bus, own):
         rows = [{"PartitionIndex": p, "LowWatermark": low, "ErrorCode": e} for p, low, e in rows]
         lost = [{"PartitionIndex": 0, "LowWatermark": -1, "ErrorCode": 3}]
         topics = [{"Name": name, "Partitions": rows}, {"Name": "no", "Partitions": lost}]
-        exactly(answer, {"ThrottleTimeMs": 0, "Topics": topics})
+        expect_equal(response, {"ThrottleTimeMs": 0, "Topics": topics})
 
 
 # ---- DescribeTopicPartitions ---------------------------------------------------------------------
@@ -146,51 +191,71 @@ def cuts(bus, own):
 @with_bus()
 def topic_pages(bus, own):
     ids = {name: fixture.create(own, name, 3) for name in ("b", "a", "c")}
-    for version, client in each(bus, "DescribeTopicPartitions"):
+    for version, client in each_version(bus, "DescribeTopicPartitions"):
 
-        def ask(names, limit=2000, cursor=None):
-            answer = client.call(
+        def request(names, limit=2000, cursor=None):
+            response = client.call(
                 "DescribeTopicPartitions",
                 version,
                 Topics=[{"Name": name} for name in names],
                 ResponsePartitionLimit=limit,
                 Cursor=cursor,
             )
-            assert answer.pop("ThrottleTimeMs") == 0
-            for topic in answer["Topics"]:
+            assert response.pop("ThrottleTimeMs") == 0
+            for topic in response["Topics"]:
                 operations = topic.pop("TopicAuthorizedOperations")
                 assert operations == NO_OPERATIONS if topic["ErrorCode"] else operations & 1 << 3
-            return answer["Topics"], answer["NextCursor"]
+            return response["Topics"], response["NextCursor"]
 
         def topic(name, first=0, last=2, **values):
-            part = {"ErrorCode": 0, "LeaderId": NODE, "LeaderEpoch": 0, "ReplicaNodes": [NODE],
-                    "IsrNodes": [NODE], "EligibleLeaderReplicas": [], "LastKnownElr": [],
-                    "OfflineReplicas": []}  # fmt: skip
+            part = {
+                "ErrorCode": 0,
+                "LeaderId": NODE,
+                "LeaderEpoch": 0,
+                "ReplicaNodes": [NODE],
+                "IsrNodes": [NODE],
+                "EligibleLeaderReplicas": [],
+                "LastKnownElr": [],
+                "OfflineReplicas": [],
+            }
             rows = [{**part, "PartitionIndex": i} for i in range(first, last + 1)]
-            head = {"ErrorCode": 0, "Name": name, "TopicId": ids.get(name, codec.NOTHING), "IsInternal": False}
+            head = {
+                "ErrorCode": 0,
+                "Name": name,
+                "TopicId": ids.get(name, codec.ZERO_UUID),
+                "IsInternal": False,
+            }
             return {**head, "Partitions": rows, **values}
 
         lost = topic("no", ErrorCode=3, Partitions=[])
-        exactly(ask([]), ([topic("a"), topic("b"), topic("c")], None))
-        exactly(ask(["no", "c", "a", "c"]), ([topic("a"), topic("c"), lost], None))
+        expect_equal(request([]), ([topic("a"), topic("b"), topic("c")], None))
+        expect_equal(request(["no", "c", "a", "c"]), ([topic("a"), topic("c"), lost], None))
         here = {"TopicName": "b", "PartitionIndex": 1}
-        exactly(ask([], 4), ([topic("a"), topic("b", last=0)], here))
-        exactly(ask([], 5, here), ([topic("b", 1), topic("c")], None))
-        exactly(ask([], 3), ([topic("a")], {"TopicName": "b", "PartitionIndex": 0}))
+        expect_equal(request([], 4), ([topic("a"), topic("b", last=0)], here))
+        expect_equal(request([], 5, here), ([topic("b", 1), topic("c")], None))
+        expect_equal(request([], 3), ([topic("a")], {"TopicName": "b", "PartitionIndex": 0}))
 
 
 # ---- configurations ------------------------------------------------------------------------------
 
 
 def config_of(version, name, value, source, kind, **values):
-    return {"Name": name, "Value": value, "ReadOnly": False, "ConfigSource": source, "IsSensitive": False,
-            "Synonyms": [], **since(version, 3, ConfigType=kind, Documentation=None), **values}  # fmt: skip
+    return {
+        "Name": name,
+        "Value": value,
+        "ReadOnly": False,
+        "ConfigSource": source,
+        "IsSensitive": False,
+        "Synonyms": [],
+        **since(version, 3, ConfigType=kind, Documentation=None),
+        **values,
+    }
 
 
 NEVER = str(2**63 - 1)
 
 # Kafka's topic settings: the default value and the name of the broker setting.
-KAFKAS = {
+KAFKA_SETTINGS = {
     "cleanup.policy": ("delete", "log.cleanup.policy"),
     "retention.ms": ("604800000", "log.retention.ms"),
     "retention.bytes": ("-1", "log.retention.bytes"),
@@ -222,62 +287,73 @@ KAFKAS = {
 }
 
 
-def knows_kafkas_settings(client, set_here):
+def expect_kafka_settings(client, overridden):
     """Tools that copy a topic specify every setting. `overridden` are those that this bus sets."""
     fixture.create(client, "plain")
-    fixture.create(client, "named", **{name: value for name, (value, _) in KAFKAS.items()})
+    fixture.create(client, "named", **{name: value for name, (value, _) in KAFKA_SETTINGS.items()})
     for topic in ("plain", "named"):
-        resource = {"ResourceType": 2, "ResourceName": topic, "ConfigurationKeys": list(KAFKAS)}
-        answer = client.call("DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True)
-        found = {config["Name"]: config for config in answer["Results"][0]["Configs"]}
-        exactly(set(found), set(KAFKAS))
-        for name, (value, server_name) in KAFKAS.items():
-            if name in set_here:
+        resource = {
+            "ResourceType": 2,
+            "ResourceName": topic,
+            "ConfigurationKeys": list(KAFKA_SETTINGS),
+        }
+        response = client.call("DescribeConfigs", 4, Resources=[resource], IncludeSynonyms=True)
+        found = {config["Name"]: config for config in response["Results"][0]["Configs"]}
+        expect_equal(set(found), set(KAFKA_SETTINGS))
+        for name, (value, server_name) in KAFKA_SETTINGS.items():
+            if name in overridden:
                 continue
             own = [(name, value, FROM_TOPIC)] if topic == "named" else []
-            wanted = [*own, (server_name, value, FROM_DEFAULT)]
+            expected = [*own, (server_name, value, FROM_DEFAULT)]
             synonyms = [(s["Name"], s["Value"], s["Source"]) for s in found[name]["Synonyms"]]
-            exactly(synonyms, wanted)
-            same(found[name], {"Value": value, "ConfigSource": wanted[0][2]})
+            expect_equal(synonyms, expected)
+            expect_fields(found[name], {"Value": value, "ConfigSource": expected[0][2]})
 
 
 @with_bus(**{"log.retention.ms": 5000})
 def describes_configs(bus, own):
-    knows_kafkas_settings(own, {"retention.ms", "segment.bytes"})
+    expect_kafka_settings(own, {"retention.ms", "segment.bytes"})
     fixture.create(own, "t", max_message_bytes=5000)
-    for version, client in each(bus, "DescribeConfigs"):
+    for version, client in each_version(bus, "DescribeConfigs"):
 
-        def ask(kind, name, keys, **values):
+        def request(kind, name, keys, **values):
             resource = {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": keys}
-            answer = client.call("DescribeConfigs", version, Resources=[resource], **values)
-            (row,) = answer.pop("Results")
-            exactly(answer, {"ThrottleTimeMs": 0})
-            some_text(row)
-            same(row, {"ResourceType": kind, "ResourceName": name})
+            response = client.call("DescribeConfigs", version, Resources=[resource], **values)
+            (row,) = response.pop("Results")
+            expect_equal(response, {"ThrottleTimeMs": 0})
+            pop_error_message(row)
+            expect_fields(row, {"ResourceType": kind, "ResourceName": name})
             return row
 
         keys = ["max.message.bytes", "retention.ms", "no.such", "flush.ms"]
-        row = ask(2, "t", keys)
+        row = request(2, "t", keys)
         found = {config["Name"]: config for config in row["Configs"]}
         assert row["ErrorCode"] == 0 and set(found) <= set(keys)
-        exactly(
-            found["max.message.bytes"], config_of(version, "max.message.bytes", "5000", FROM_TOPIC, 3)
+        expect_equal(
+            found["max.message.bytes"],
+            config_of(version, "max.message.bytes", "5000", FROM_TOPIC, 3),
         )
-        exactly(found["retention.ms"], config_of(version, "retention.ms", "5000", FROM_STATIC, 5))
-        row = ask(2, "t", ["max.message.bytes"], IncludeSynonyms=True, IncludeDocumentation=True)
+        expect_equal(
+            found["retention.ms"], config_of(version, "retention.ms", "5000", FROM_STATIC, 5)
+        )
+        row = request(
+            2, "t", ["max.message.bytes"], IncludeSynonyms=True, IncludeDocumentation=True
+        )
         (config,) = row["Configs"]
         assert bool(config.pop("Documentation", None)) == (version >= 3)
         synonyms = [(s["Name"], s["Value"], s["Source"]) for s in config["Synonyms"]]
         assert synonyms[0] == ("max.message.bytes", "5000", FROM_TOPIC), synonyms
         assert synonyms[-1] == ("message.max.bytes", "1048588", FROM_DEFAULT), synonyms
-        assert len(ask(2, "t", None)["Configs"]) > 20
-        (config,) = ask(4, str(NODE), ["auto.create.topics.enable"])["Configs"]
-        exactly(config, config_of(version, "auto.create.topics.enable", "false", FROM_DEFAULT, 1))
-        told = len(ask(4, "", None)["Configs"])
+        assert len(request(2, "t", None)["Configs"]) > 20
+        (config,) = request(4, str(NODE), ["auto.create.topics.enable"])["Configs"]
+        expect_equal(
+            config, config_of(version, "auto.create.topics.enable", "false", FROM_DEFAULT, 1)
+        )
+        count = len(request(4, "", None)["Configs"])
         # over TCP: only cluster-wide settings
-        assert told > 50 if bus.transport == "unix" else told == 0, told
+        assert count > 50 if bus.transport == "unix" else count == 0, count
         for kind, name, error in ((2, "no", 3), (4, "77", 42), (99, "x", 42)):
-            same(ask(kind, name, None), {"ErrorCode": error, "Configs": []})
+            expect_fields(request(kind, name, None), {"ErrorCode": error, "Configs": []})
 
 
 def value_of(client, name):
@@ -289,61 +365,70 @@ def value_of(client, name):
 @with_bus()
 def alters_configs(bus, own):
     fixture.create(own, "t", retention_ms=1)
-    for version, client in each(bus, "AlterConfigs"):
+    for version, client in each_version(bus, "AlterConfigs"):
 
-        def ask(name="t", validate=False, kind=2, **configs):
+        def request(name="t", validate=False, kind=2, **configs):
             configs = [{"Name": k.replace("_", "."), "Value": v} for k, v in configs.items()]
             resource = {"ResourceType": kind, "ResourceName": name, "Configs": configs}
-            answer = client.call("AlterConfigs", version, Resources=[resource], ValidateOnly=validate)
-            (row,) = answer["Responses"]
-            some_text(row)
+            response = client.call(
+                "AlterConfigs", version, Resources=[resource], ValidateOnly=validate
+            )
+            (row,) = response["Responses"]
+            pop_error_message(row)
             error = row["ErrorCode"]
             row = {"ErrorCode": error, "ResourceType": kind, "ResourceName": name}
-            exactly(answer, {"ThrottleTimeMs": 0, "Responses": [row]})
+            expect_equal(response, {"ThrottleTimeMs": 0, "Responses": [row]})
             return error
 
-        exactly((ask(retention_ms="77", segment_ms="1000000"), value_of(own, "retention.ms")), (0, "77"))
-        exactly((ask(validate=True, retention_ms="78"), value_of(own, "retention.ms")), (0, "77"))
+        expect_equal(
+            (request(retention_ms="77", segment_ms="1000000"), value_of(own, "retention.ms")),
+            (0, "77"),
+        )
+        expect_equal(
+            (request(validate=True, retention_ms="78"), value_of(own, "retention.ms")), (0, "77")
+        )
         # Settings that are not specified revert to their defaults.
-        exactly((ask(segment_ms="2000000"), value_of(own, "retention.ms")), (0, "604800000"))
-        exactly([ask(no_such="1"), ask(retention_ms="x"), ask("no")], [40, 40, 3])
-        exactly([ask("77", kind=4), ask("x", kind=99)], [42, 42])
+        expect_equal(
+            (request(segment_ms="2000000"), value_of(own, "retention.ms")), (0, "604800000")
+        )
+        expect_equal([request(no_such="1"), request(retention_ms="x"), request("no")], [40, 40, 3])
+        expect_equal([request("77", kind=4), request("x", kind=99)], [42, 42])
 
 
 @with_bus()
 def alters_incrementally(bus, own):
     fixture.create(own, "t")
     put, drop, append, subtract = range(4)
-    for version, client in each(bus, "IncrementalAlterConfigs"):
+    for version, client in each_version(bus, "IncrementalAlterConfigs"):
 
-        def ask(setting, operation, value, name="t", validate=False):
+        def request(setting, operation, value, name="t", validate=False):
             configs = [{"Name": setting, "ConfigOperation": operation, "Value": value}]
             resource = {"ResourceType": 2, "ResourceName": name, "Configs": configs}
-            answer = client.call(
+            response = client.call(
                 "IncrementalAlterConfigs", version, Resources=[resource], ValidateOnly=validate
             )
-            (row,) = answer["Responses"]
-            some_text(row)
+            (row,) = response["Responses"]
+            pop_error_message(row)
             error = row["ErrorCode"]
             row = {"ErrorCode": error, "ResourceType": 2, "ResourceName": name}
-            exactly(answer, {"ThrottleTimeMs": 0, "Responses": [row]})
+            expect_equal(response, {"ThrottleTimeMs": 0, "Responses": [row]})
             return error, value_of(own, setting) if not error else None
 
-        exactly(ask("retention.ms", put, "5"), (0, "5"))
-        exactly(ask("retention.ms", put, "6", validate=True), (0, "5"))
-        exactly(ask("retention.ms", drop, None), (0, "604800000"))
-        exactly(ask("cleanup.policy", append, "compact"), (0, "delete,compact"))
-        exactly(ask("cleanup.policy", subtract, "compact"), (0, "delete"))
-        exactly(ask("retention.ms", append, "7")[0], 40)
-        exactly(ask("retention.ms", put, None)[0], 42)
-        exactly(ask("retention.ms", 9, "1")[0], 42)
-        exactly(ask("retention.ms", put, "1", name="no")[0], 3)
+        expect_equal(request("retention.ms", put, "5"), (0, "5"))
+        expect_equal(request("retention.ms", put, "6", validate=True), (0, "5"))
+        expect_equal(request("retention.ms", drop, None), (0, "604800000"))
+        expect_equal(request("cleanup.policy", append, "compact"), (0, "delete,compact"))
+        expect_equal(request("cleanup.policy", subtract, "compact"), (0, "delete"))
+        expect_equal(request("retention.ms", append, "7")[0], 40)
+        expect_equal(request("retention.ms", put, None)[0], 42)
+        expect_equal(request("retention.ms", 9, "1")[0], 42)
+        expect_equal(request("retention.ms", put, "1", name="no")[0], 3)
 
 
 fixture.run("CreateTopics: every version", creates)
-fixture.run("CreatePartitions: every version", grows)
+fixture.run("CreatePartitions: every version", adds_partitions)
 fixture.run("DeleteTopics: every version", deletes)
-fixture.run("DeleteRecords: every version", cuts)
+fixture.run("DeleteRecords: every version", deletes_records)
 fixture.run("DescribeTopicPartitions: pagination", topic_pages)
 fixture.run("DescribeConfigs: every version", describes_configs)
 fixture.run("AlterConfigs: every version", alters_configs)

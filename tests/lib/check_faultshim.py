@@ -23,20 +23,20 @@ SHIM = os.path.join(BUILD, "tests/lib/.libs/faultshim.so")
 failures = 0
 
 
-def case(name, holds, why=""):
+def case(name, passed, why=""):
     global failures
-    print(f"{'ok' if holds else 'not ok'} - faultshim: {name}", flush=True)
-    if not holds:
+    print(f"{'ok' if passed else 'not ok'} - faultshim: {name}", flush=True)
+    if not passed:
         failures += 1
         print(f"#   {why}", flush=True)
 
 
-def run(program, folder, **variables):
+def run(program, directory, **variables):
     """Runs Python source under the shim in `directory`. Returns the CompletedProcess."""
     environment = dict(os.environ, LD_PRELOAD=os.path.abspath(SHIM), **variables)
     return subprocess.run(
         [sys.executable, "-c", "import os, sys, mmap\n" + program],
-        cwd=folder,
+        cwd=directory,
         env=environment,
         capture_output=True,
         text=True,
@@ -56,40 +56,42 @@ for i in range(4):
         print("error", i, error.errno, flush=True)
 """
 
-READS = WRITES.replace('os.pwrite(fd, b"x", i)', 'os.pread(fd, 1, i)')
+READS = WRITES.replace('os.pwrite(fd, b"x", i)', "os.pread(fd, 1, i)")
 
 
 def lines(finished):
     return finished.stdout.split("\n")[:-1]
 
 
-def check_faults(folder):
+def check_faults(directory):
     good = [f"done {i}" for i in range(4)]
-    finished = run(WRITES, folder)
+    finished = run(WRITES, directory)
     case("does nothing without a rule", lines(finished) == good, finished)
-    finished = run(WRITES, folder, SHMBUS_FAULT="before:fdatasync:3:kill")
+    finished = run(WRITES, directory, SHMBUS_FAULT="before:fdatasync:3:kill")
     case(
         "kills before the third fdatasync",
         finished.returncode == -signal.SIGKILL and lines(finished) == good[:2],
         finished,
     )
-    finished = run(WRITES, folder, SHMBUS_FAULT="after:pwrite:2:EIO")
+    finished = run(WRITES, directory, SHMBUS_FAULT="after:pwrite:2:EIO")
     case(
         "reports an error after the call",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"]
-        and os.path.getsize(os.path.join(folder, "a.log")) == 4,
+        and os.path.getsize(os.path.join(directory, "a.log")) == 4,
         finished,
     )
-    finished = run(READS, folder, SHMBUS_FAULT="before:pread:2:EIO")
+    finished = run(READS, directory, SHMBUS_FAULT="before:pread:2:EIO")
     case(
         "fails a read",
         lines(finished) == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
         finished,
     )
-    finished = run(WRITES, folder, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
+    finished = run(WRITES, directory, SHMBUS_FAULT="before:pwrite:3+:ENOSPC")
     full = [f"error {i} {errno.ENOSPC}" for i in (2, 3)]
     case("keeps failing with n+", lines(finished) == good[:2] + full, finished)
-    finished = run(WRITES, folder, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO")
+    finished = run(
+        WRITES, directory, SHMBUS_FAULT="before:pwrite@b.log:1:EIO;before:fdatasync@a.lo:4:EIO"
+    )
     case(
         "matches the path and accepts several rules",
         lines(finished) == good[:3] + [f"error 3 {errno.EIO}"],
@@ -98,32 +100,41 @@ def check_faults(folder):
     armed = WRITES.replace("os.pwrite", "i == 2 and open('armed', 'w').close(); os.pwrite")
     finished = run(
         armed,
-        folder,
+        directory,
         SHMBUS_FAULT="before:fdatasync:1:EIO",
-        SHMBUS_FAULT_WHEN=os.path.join(folder, "armed"),
-        SHMBUS_FAULT_LOG=os.path.join(folder, "log"),
+        SHMBUS_FAULT_WHEN=os.path.join(directory, "armed"),
+        SHMBUS_FAULT_LOG=os.path.join(directory, "log"),
     )
     case(
         "counts calls only once it is armed",
         lines(finished) == good[:2] + [f"error 2 {errno.EIO}", "done 3"],
         finished,
     )
-    with open(os.path.join(folder, "log"), encoding="utf-8") as log:
+    with open(os.path.join(directory, "log"), encoding="utf-8") as log:
         words = log.read().split()
     case(
         "logs each injected fault",
         words[1:5] == ["before", "fdatasync", "1", "EIO"] and words[5].endswith("/a.log"),
         words,
     )
-    for bad in ("before:fdatasinc:1:EIO", "fdatasync:1:EIO", "before:fsync:0:EIO", "before:fsync:1:EWHAT"):
-        finished = run(WRITES, folder, SHMBUS_FAULT=bad)
-        case(f"rejects the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished)
+    for bad in (
+        "before:fdatasinc:1:EIO",
+        "fdatasync:1:EIO",
+        "before:fsync:0:EIO",
+        "before:fsync:1:EWHAT",
+    ):
+        finished = run(WRITES, directory, SHMBUS_FAULT=bad)
+        case(
+            f"rejects the rule {bad}", finished.returncode == 2 and bad in finished.stderr, finished
+        )
 
 
-def check_stop(folder):
-    environment = dict(os.environ, LD_PRELOAD=os.path.abspath(SHIM), SHMBUS_FAULT="before:fsync:1:stop")
+def check_stop(directory):
+    environment = dict(
+        os.environ, LD_PRELOAD=os.path.abspath(SHIM), SHMBUS_FAULT="before:fsync:1:stop"
+    )
     program = "import os; fd = os.open('s', os.O_RDWR | os.O_CREAT); os.fsync(fd); os._exit(7)"
-    child = subprocess.Popen([sys.executable, "-c", program], cwd=folder, env=environment)
+    child = subprocess.Popen([sys.executable, "-c", program], cwd=directory, env=environment)
     _, status = os.waitpid(child.pid, os.WUNTRACED)
     stopped = os.WIFSTOPPED(status)
     os.kill(child.pid, signal.SIGCONT)
@@ -132,10 +143,10 @@ def check_stop(folder):
     case("stops the process until SIGCONT", stopped and child.returncode == 7, (stopped, status))
 
 
-def check_hold(folder):
+def check_hold(directory):
     """The held call fails once it is released, because of the preceding rule."""
-    armed = os.path.join(folder, "held")
-    log = os.path.join(folder, "holds")
+    armed = os.path.join(directory, "held")
+    log = os.path.join(directory, "holds")
     pathlib.Path(armed).touch()
     environment = dict(
         os.environ,
@@ -146,20 +157,23 @@ def check_hold(folder):
     )
     child = subprocess.Popen(
         [sys.executable, "-c", "import os\n" + WRITES],
-        cwd=folder,
+        cwd=directory,
         env=environment,
         stdout=subprocess.PIPE,
         text=True,
     )
-    told = child.stdout.readline()
-    wait_until(lambda: os.path.exists(log) and " hold " in pathlib.Path(log).read_text(), what="the call to be held")
+    output = child.stdout.readline()
+    wait_until(
+        lambda: os.path.exists(log) and " hold " in pathlib.Path(log).read_text(),
+        what="the call to be held",
+    )
     held = child.poll() is None
     os.unlink(armed)
-    told += child.communicate()[0]
+    output += child.communicate()[0]
     case(
         "holds a call until the file is removed",
-        held and told.splitlines() == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
-        told,
+        held and output.splitlines() == ["done 0", f"error 1 {errno.EIO}", "done 2", "done 3"],
+        output,
     )
 
 
@@ -190,8 +204,8 @@ def only(pages, allowed):
     return all(page in allowed for page in pages)
 
 
-def check_power_loss(folder):
-    live, shadow = os.path.join(folder, "live"), os.path.join(folder, "shadow")
+def check_power_loss(directory):
+    live, shadow = os.path.join(directory, "live"), os.path.join(directory, "shadow")
     os.mkdir(live)
     powerloss.begin(live, shadow)
     finished = run(PAGES, live, SHMBUS_SHADOW=shadow)
@@ -222,7 +236,11 @@ def check_power_loss(folder):
         shutil.rmtree(out)
     case("flushed pages and one name of a renamed file always survive", kept_all)
     case("unflushed pages may or may not survive", len(mixtures) > 20, len(mixtures))
-    case("an unflushed directory entry may or may not survive", names == {"log", "renamed", "late", "once"}, names)
+    case(
+        "an unflushed directory entry may or may not survive",
+        names == {"log", "renamed", "late", "once"},
+        names,
+    )
     case(
         "an unflushed file may be empty, zero-filled or complete",
         {b"", b"late"} <= late_bytes <= {b"", b"late", bytes(4)},
@@ -247,8 +265,8 @@ os.fsync(os.open("d", os.O_RDONLY))
 """
 
 
-def check_memory_and_begin(folder):
-    live, shadow = os.path.join(folder, "live"), os.path.join(folder, "shadow")
+def check_memory_and_begin(directory):
+    live, shadow = os.path.join(directory, "live"), os.path.join(directory, "shadow")
     os.mkdir(live)
     with open(os.path.join(live, "gone"), "w", encoding="utf-8") as file:
         file.write("was flushed before")
@@ -262,7 +280,10 @@ def check_memory_and_begin(folder):
     case("msync flushes only the given pages", firsts == [0, 66, 0, 0], (firsts, counts))
     # The directory was flushed before the file was removed and before d was created.
     case("an unflushed unlink is undone", os.path.exists(os.path.join(out, "gone")))
-    case("a directory is lost if its parent was not flushed", not os.path.exists(os.path.join(out, "d")))
+    case(
+        "a directory is lost if its parent was not flushed",
+        not os.path.exists(os.path.join(out, "d")),
+    )
     with open(os.path.join(out, "gone"), encoding="utf-8") as file:
         text = file.read()
     case("the content recorded by begin is restored", text == "was flushed before", text)
@@ -273,10 +294,10 @@ def check_memory_and_begin(folder):
         text=True,
         check=False,
     )
-    told = json.loads(finished.stdout)
+    output = json.loads(finished.stdout)
     case(
         "seed 1 loses nothing",
-        told["pages_lost"] == 0 and sorted(os.listdir(out + "b")) == ["d", "mapped"],
+        output["pages_lost"] == 0 and sorted(os.listdir(out + "b")) == ["d", "mapped"],
         finished,
     )
 
@@ -285,8 +306,8 @@ def main():
     if not glob.glob(SHIM):
         sys.exit(f"{SHIM} is missing: make check builds it")
     for check in (check_faults, check_stop, check_hold, check_power_loss, check_memory_and_begin):
-        with tempfile.TemporaryDirectory() as folder:
-            check(folder)
+        with tempfile.TemporaryDirectory() as directory:
+            check(directory)
     sys.exit(1 if failures else 0)
 
 

@@ -83,7 +83,7 @@ def copy_sparse(source, target):
                 start += len(part)
 
 
-def list_folder(path):
+def list_dir(path):
     """Returns {name: (key, is_directory)}. Omits entries that are neither files nor directories."""
     entries = {}
     for entry in os.scandir(path):
@@ -97,12 +97,12 @@ def begin(live, shadow):
     shutil.rmtree(shadow, ignore_errors=True)
     os.makedirs(os.path.join(shadow, "files"))
     os.makedirs(os.path.join(shadow, "dirs"))
-    for folder, _, files in os.walk(live):
-        with open(os.path.join(shadow, "dirs", key_of(folder)), "w", encoding="utf-8") as rows:
-            for name, (key, is_folder) in list_folder(folder).items():
-                rows.write(f"{key} {'d' if is_folder else 'f'} {name}\n")
+    for directory, _, files in os.walk(live):
+        with open(os.path.join(shadow, "dirs", key_of(directory)), "w", encoding="utf-8") as rows:
+            for name, (key, is_directory) in list_dir(directory).items():
+                rows.write(f"{key} {'d' if is_directory else 'f'} {name}\n")
         for name in files:
-            path = os.path.join(folder, name)
+            path = os.path.join(directory, name)
             if stat.S_ISREG(os.lstat(path).st_mode):
                 copy_sparse(path, os.path.join(shadow, "files", key_of(path)))
 
@@ -116,10 +116,10 @@ class Loss:
         # The probability that an unflushed change has reached the disk anyway.
         self.chance = {0: 0.0, 1: 1.0}.get(seed % 4, self.random.uniform(0.05, 0.95))
         self.paths = {}
-        for folder, _, files in os.walk(live):
-            self.paths[key_of(folder)] = folder
+        for directory, _, files in os.walk(live):
+            self.paths[key_of(directory)] = directory
             for name in files:
-                path = os.path.join(folder, name)
+                path = os.path.join(directory, name)
                 if stat.S_ISREG(os.lstat(path).st_mode):
                     self.paths[key_of(path)] = path
         self.counts = {
@@ -154,7 +154,7 @@ class Loss:
         """Returns the surviving entries of a directory. Each group of names linked by renames
         has either its flushed or its current state."""
         old = self.flushed_entries(key)
-        new = list_folder(self.paths[key]) if key in self.paths else {}
+        new = list_dir(self.paths[key]) if key in self.paths else {}
         after = {name: entry for name, entry in old.items() if new.get(name) == entry}
         changed = [name for name in sorted(set(old) | set(new)) if old.get(name) != new.get(name)]
         group_of = {name: name for name in changed}
@@ -188,7 +188,9 @@ class Loss:
         if self.chance < 1.0 and self.random.random() < 0.2:
             self.counts["pages_torn"] += 1
             half = PAGE // 2
-            return new[:half] + old[half:] if self.random.random() < 0.5 else old[:half] + new[half:]
+            return (
+                new[:half] + old[half:] if self.random.random() < 0.5 else old[:half] + new[half:]
+            )
         self.count("pages", True)
         return new
 
@@ -226,13 +228,13 @@ class Loss:
             for page in sorted(pages):
                 self.mix_page(live.fileno(), out.fileno(), page * PAGE, size)
 
-    def write_folder(self, key, target):
+    def write_dir(self, key, target):
         os.mkdir(target, 0o700)
         written = {}
-        for name, (inode, is_folder) in sorted(self.entries_after(key).items()):
+        for name, (inode, is_directory) in sorted(self.entries_after(key).items()):
             path = os.path.join(target, name)
-            if is_folder:
-                self.write_folder(inode, path)
+            if is_directory:
+                self.write_dir(inode, path)
             elif inode in written:
                 os.link(written[inode], path)
             else:
@@ -243,7 +245,7 @@ class Loss:
 def cut(live, shadow, out, seed):
     """Writes what would survive of LIVE to OUT, which must not exist. Returns the counters."""
     loss = Loss(live, shadow, seed)
-    loss.write_folder(key_of(live), out)
+    loss.write_dir(key_of(live), out)
     return loss.counts
 
 

@@ -10,8 +10,8 @@ from confluent_kafka import admin
 
 import job
 
-END = confluent_kafka.TopicPartition
-UNDER_WAY, TOLD_EVERY = 1000, 100  # in records, for the stream job
+TopicPartition = confluent_kafka.TopicPartition
+MAX_IN_FLIGHT, REPORT_EVERY = 1000, 100  # in records, for the stream job
 
 
 def settings(work, **more):
@@ -35,21 +35,21 @@ def raise_for(error):
 
 
 def produce(work):
-    told = {}
+    positions = {}
 
     def delivered(number):
-        def note(error, message):
+        def on_delivery(error, message):
             raise_for(error)
-            told[number] = {"partition": message.partition(), "offset": message.offset()}
+            positions[number] = {"partition": message.partition(), "offset": message.offset()}
 
-        return note
+        return on_delivery
 
-    pauses = []
+    throttle_times = []
     producer = confluent_kafka.Producer(
         settings(
             work,
             **{
-                "throttle_cb": lambda event: pauses.append(event.throttle_time),
+                "throttle_cb": lambda event: throttle_times.append(event.throttle_time),
                 "compression.type": work.get("codec", "none"),
                 "acks": work.get("acks", -1),
                 "enable.idempotence": work.get("idempotent", False),
@@ -72,9 +72,9 @@ def produce(work):
     if producer.flush(60) > 0:
         raise TimeoutError("records were not delivered")
     for number in range(len(work["records"])):
-        job.tell(told[number])
-    if pauses:
-        job.tell({"throttled_s": pauses})
+        job.emit(positions[number])
+    if throttle_times:
+        job.emit({"throttled_s": throttle_times})
 
 
 def stream(work):
@@ -82,28 +82,28 @@ def stream(work):
     signal.signal(signal.SIGTERM, lambda *_: ended.append(True))
     # Small batches, so that several are in flight when busd dies, and fast reconnects.
     batches = {"enable.idempotence": True, "batch.num.messages": 50, "linger.ms": 1}
-    again = {"retry.backoff.ms": 10, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 50}
-    producer = confluent_kafka.Producer(settings(work, **batches, **again))
+    retries = {"retry.backoff.ms": 10, "reconnect.backoff.ms": 10, "reconnect.backoff.max.ms": 50}
+    producer = confluent_kafka.Producer(settings(work, **batches, **retries))
     sent = acknowledged = 0
 
     def delivered(error, _):
         nonlocal acknowledged
         raise_for(error)
         acknowledged += 1
-        if acknowledged % TOLD_EVERY == 0:
-            job.tell({"sent": acknowledged})
+        if acknowledged % REPORT_EVERY == 0:
+            job.emit({"sent": acknowledged})
 
     while not ended:
-        if sent - acknowledged < UNDER_WAY:
+        if sent - acknowledged < MAX_IN_FLIGHT:
             producer.produce(work["topic"], str(sent), partition=0, on_delivery=delivered)
             sent += 1
-        producer.poll(0 if sent - acknowledged < UNDER_WAY else 0.01)
+        producer.poll(0 if sent - acknowledged < MAX_IN_FLIGHT else 0.01)
     if producer.flush(60) > 0:
         raise TimeoutError("records were not delivered")
-    job.tell({"sent": acknowledged})
+    job.emit({"sent": acknowledged})
 
 
-def told_record(message):
+def to_record(message):
     return job.record(
         message.partition(),
         message.offset(),
@@ -114,7 +114,7 @@ def told_record(message):
     )
 
 
-def polled(consumer, seconds=60):
+def poll_one(consumer, seconds=60):
     message = consumer.poll(seconds)
     if message is None:
         raise TimeoutError("no record arrived")
@@ -127,16 +127,18 @@ def consume(work):
         settings(work, **{"group.id": "unused", "enable.auto.commit": False, "check.crcs": True})
     )
     start = work.get("from", 0)
-    consumer.assign([END(work["topic"], partition, start) for partition in work["partitions"]])
+    consumer.assign(
+        [TopicPartition(work["topic"], partition, start) for partition in work["partitions"]]
+    )
     for _ in range(work["count"]):
-        job.tell(told_record(polled(consumer)))
+        job.emit(to_record(poll_one(consumer)))
     consumer.close()
 
 
 def time(work):
     consumer = confluent_kafka.Consumer(settings(work, **{"group.id": "unused"}))
-    asked = [END(work["topic"], work["partition"], work["timestamp"])]
-    job.tell({"offset": consumer.offsets_for_times(asked, timeout=30)[0].offset})
+    query = [TopicPartition(work["topic"], work["partition"], work["timestamp"])]
+    job.emit({"offset": consumer.offsets_for_times(query, timeout=30)[0].offset})
     consumer.close()
 
 
@@ -158,10 +160,10 @@ def group(work):
     )
 
     def assigned(_, partitions):
-        job.tell({"event": "assigned", "partitions": sorted(p.partition for p in partitions)})
+        job.emit({"event": "assigned", "partitions": sorted(p.partition for p in partitions)})
 
     def revoked(_, partitions):
-        job.tell({"event": "revoked", "partitions": sorted(p.partition for p in partitions)})
+        job.emit({"event": "revoked", "partitions": sorted(p.partition for p in partitions)})
 
     consumer.subscribe(work["topics"], on_assign=assigned, on_revoke=revoked)
     while not ended:
@@ -169,7 +171,7 @@ def group(work):
         if message is None:
             continue
         raise_for(message.error())
-        job.tell({"event": "record", **told_record(message)})
+        job.emit({"event": "record", **to_record(message)})
         consumer.commit(message, asynchronous=False)
     consumer.close()
 
@@ -194,10 +196,14 @@ def step(client, name, *arguments):
         wait_all(client.alter_configs([admin.ConfigResource("topic", arguments[0], arguments[1])]))
         return True
     if name == "configs":
-        asked = client.describe_configs([admin.ConfigResource("topic", arguments[0])])
-        return {n: entry.value for future in asked.values() for n, entry in future.result(30).items()}
+        query = client.describe_configs([admin.ConfigResource("topic", arguments[0])])
+        return {
+            n: entry.value for future in query.values() for n, entry in future.result(30).items()
+        }
     if name == "topics":
-        return {n: len(topic.partitions) for n, topic in client.list_topics(timeout=30).topics.items()}
+        return {
+            n: len(topic.partitions) for n, topic in client.list_topics(timeout=30).topics.items()
+        }
     if name == "groups":
         return sorted(found.id for found in client.list_groups(timeout=30))
     raise ValueError(name)
@@ -206,7 +212,7 @@ def step(client, name, *arguments):
 def administer(work):
     client = admin.AdminClient(settings(work))
     for name, *arguments in work["steps"]:
-        job.tell({"step": name, "result": step(client, name, *arguments)})
+        job.emit({"step": name, "result": step(client, name, *arguments)})
 
 
 if __name__ == "__main__":

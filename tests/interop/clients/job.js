@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the clients in JavaScript share: a job comes as JSON, what is told goes out as JSON, a line each.
+// Shared code of the JavaScript clients: reads a job as JSON and prints results as JSON lines.
 'use strict';
 
 const fs = require('fs');
 
 const decode = (text) => (text === null || text === undefined ? null : Buffer.from(text, 'base64'));
-const encode = (data) => (data === null || data === undefined ? null : Buffer.from(data).toString('base64'));
-const tell = (line) => fs.writeSync(1, `${JSON.stringify(line)}\n`);
+const encode = (data) =>
+  data === null || data === undefined ? null : Buffer.from(data).toString('base64');
+const emit = (line) => fs.writeSync(1, `${JSON.stringify(line)}\n`);
 
-// Does the job that the file holds.
+// Runs the job in the file named by the first argument.
 async function run(operations) {
   const work = JSON.parse(fs.readFileSync(process.argv[2], 'utf8'));
   try {
@@ -20,4 +21,4 @@ async function run(operations) {
   }
 }
 
-module.exports = { decode, encode, tell, run };
+module.exports = { decode, encode, emit, run };

@@ -16,7 +16,7 @@ def encode(data):
     return None if data is None else base64.b64encode(data).decode()
 
 
-def tell(line):
+def emit(line):
     print(json.dumps(line), flush=True)
 
 

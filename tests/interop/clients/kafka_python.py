@@ -59,26 +59,33 @@ def produce(work):
         for record in work["records"]
     ]
     for future in futures:
-        told = future.get(60)
-        job.tell({"partition": told.partition, "offset": told.offset})
+        result = future.get(60)
+        job.emit({"partition": result.partition, "offset": result.offset})
     producer.close()
 
 
-def told_record(message):
+def to_record(message):
     return job.record(
-        message.partition, message.offset, message.timestamp, message.key, message.value, message.headers
+        message.partition,
+        message.offset,
+        message.timestamp,
+        message.key,
+        message.value,
+        message.headers,
     )
 
 
 def consume(work):
-    consumer = kafka.KafkaConsumer(**settings(work, consumer_timeout_ms=60000, enable_auto_commit=False))
+    consumer = kafka.KafkaConsumer(
+        **settings(work, consumer_timeout_ms=60000, enable_auto_commit=False)
+    )
     assigned = [kafka.TopicPartition(work["topic"], partition) for partition in work["partitions"]]
     consumer.assign(assigned)
     for partition in assigned:
         consumer.seek(partition, work.get("from", 0))
     left = work["count"]
     while left > 0:
-        job.tell(told_record(next(consumer)))
+        job.emit(to_record(next(consumer)))
         left -= 1
     consumer.close()
 
@@ -87,16 +94,16 @@ def time(work):
     consumer = kafka.KafkaConsumer(**settings(work))
     partition = kafka.TopicPartition(work["topic"], work["partition"])
     found = consumer.offsets_for_times({partition: work["timestamp"]})[partition]
-    job.tell({"offset": found.offset if found else -1})
+    job.emit({"offset": found.offset if found else -1})
     consumer.close()
 
 
 class Listener(kafka.ConsumerRebalanceListener):
     def on_partitions_assigned(self, assigned):
-        job.tell({"event": "assigned", "partitions": sorted(p.partition for p in assigned)})
+        job.emit({"event": "assigned", "partitions": sorted(p.partition for p in assigned)})
 
     def on_partitions_revoked(self, revoked):
-        job.tell({"event": "revoked", "partitions": sorted(p.partition for p in revoked)})
+        job.emit({"event": "revoked", "partitions": sorted(p.partition for p in revoked)})
 
 
 def group(work):
@@ -120,7 +127,7 @@ def group(work):
     while not ended:
         for messages in consumer.poll(timeout_ms=200).values():
             for message in messages:
-                job.tell({"event": "record", **told_record(message)})
+                job.emit({"event": "record", **to_record(message)})
         consumer.commit()
     consumer.close()
 
@@ -142,18 +149,18 @@ def step(client, name, *arguments):
         )
         return True
     if name == "configs":
-        asked = admin.ConfigResource(admin.ConfigResourceType.TOPIC, arguments[0])
-        told = client.describe_configs([asked])[0].resources[0]
-        return {entry[0]: entry[1] for entry in told[4]}
+        resource = admin.ConfigResource(admin.ConfigResourceType.TOPIC, arguments[0])
+        result = client.describe_configs([resource])[0].resources[0]
+        return {entry[0]: entry[1] for entry in result[4]}
     if name == "topics":
         return {t["topic"]: len(t["partitions"]) for t in client.describe_topics()}
     if name == "groups":
         return sorted(found[0] for found in client.list_consumer_groups())
     if name == "group":
-        return described(client, *arguments)
+        return describe_group(client, *arguments)
     if name == "forget":
         return sum(raise_for(error) for _, error in client.delete_consumer_groups(list(arguments)))
-    return rule_step(client, name, *arguments)
+    return acl_step(client, name, *arguments)
 
 
 def raise_for(error):
@@ -162,42 +169,46 @@ def raise_for(error):
     return 1
 
 
-def described(client, group_id, topic):
-    (told,) = client.describe_consumer_groups([group_id])
+def describe_group(client, group_id, topic):
+    (result,) = client.describe_consumer_groups([group_id])
     offsets = client.list_consumer_group_offsets(group_id)
     return {
-        "state": told.state,
-        "members": len(told.members),
-        "offsets": {place.partition: at.offset for place, at in offsets.items() if place.topic == topic},
+        "state": result.state,
+        "members": len(result.members),
+        "offsets": {tp.partition: at.offset for tp, at in offsets.items() if tp.topic == topic},
     }
 
 
-def rule_step(client, name, principal, topic=None):
+def acl_step(client, name, principal, topic=None):
     rights = admin.ACLOperation, admin.ACLPermissionType
     if name == "allow":
-        pattern = admin.ResourcePattern(admin.ResourceType.TOPIC, topic, admin.ACLResourcePatternType.PREFIXED)
-        rule = admin.ACL(principal, "*", rights[0].READ, rights[1].ALLOW, pattern)
-        return len(client.create_acls([rule])["succeeded"])
-    anything = admin.ResourcePatternFilter(admin.ResourceType.ANY, None, admin.ACLResourcePatternType.ANY)
-    wanted = admin.ACLFilter(principal, None, rights[0].ANY, rights[1].ANY, anything)
+        pattern = admin.ResourcePattern(
+            admin.ResourceType.TOPIC, topic, admin.ACLResourcePatternType.PREFIXED
+        )
+        acl = admin.ACL(principal, "*", rights[0].READ, rights[1].ALLOW, pattern)
+        return len(client.create_acls([acl])["succeeded"])
+    anything = admin.ResourcePatternFilter(
+        admin.ResourceType.ANY, None, admin.ACLResourcePatternType.ANY
+    )
+    acl_filter = admin.ACLFilter(principal, None, rights[0].ANY, rights[1].ANY, anything)
     if name == "rules":
-        rules, error = client.describe_acls(wanted)
+        acls, error = client.describe_acls(acl_filter)
         raise_for(error)
         return [
-            [rule.operation, rule.resource_pattern.pattern_type, rule.resource_pattern.resource_name]
-            for rule in rules
+            [acl.operation, acl.resource_pattern.pattern_type, acl.resource_pattern.resource_name]
+            for acl in acls
         ]
     if name == "disallow":
-        ((_, gone, error),) = client.delete_acls([wanted])
+        ((_, deleted, error),) = client.delete_acls([acl_filter])
         raise_for(error)
-        return len(gone)
+        return len(deleted)
     raise ValueError(name)
 
 
 def administer(work):
     client = admin.KafkaAdminClient(**settings(work))
     for name, *arguments in work["steps"]:
-        job.tell({"step": name, "result": step(client, name, *arguments)})
+        job.emit({"step": name, "result": step(client, name, *arguments)})
 
 
 if __name__ == "__main__":

@@ -1,16 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
-// kafkajs as one of the clients of kafka_clients.py; JOBS.md says what a job is.
+// Runs a job from kafka_clients.py with kafkajs; see JOBS.md.
 'use strict';
 
 const fs = require('fs');
 const {
-  AclOperationTypes, AclPermissionTypes, AclResourceTypes, AssignerProtocol, CompressionCodecs, CompressionTypes,
-  ConfigResourceTypes, Kafka, logLevel, ResourcePatternTypes,
+  AclOperationTypes,
+  AclPermissionTypes,
+  AclResourceTypes,
+  AssignerProtocol,
+  CompressionCodecs,
+  CompressionTypes,
+  ConfigResourceTypes,
+  Kafka,
+  logLevel,
+  ResourcePatternTypes,
 } = require('kafkajs');
 const lz4 = require('lz4js');
 const snappy = require('kafkajs-snappy');
 const zstd = require('@bokuweb/zstd-wasm');
-const { decode, encode, tell, run } = require('./job');
+const { decode, encode, emit, run } = require('./job');
 
 const CODECS = {
   none: CompressionTypes.None,
@@ -20,7 +28,7 @@ const CODECS = {
   zstd: CompressionTypes.ZSTD,
 };
 
-// kafkajs has gzip only; the others are put in as its documentation says.
+// kafkajs includes only gzip. Register the other codecs as its documentation describes.
 CompressionCodecs[CompressionTypes.Snappy] = snappy;
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
   compress: async (encoder) => Buffer.from(lz4.compress(encoder.buffer)),
@@ -33,7 +41,10 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
 
 function open(work) {
   const options = {
-    clientId: 'interop-kafkajs', brokers: [work.servers], logLevel: logLevel.ERROR, retry: { retries: 8 },
+    clientId: 'interop-kafkajs',
+    brokers: [work.servers],
+    logLevel: logLevel.ERROR,
+    retry: { retries: 8 },
   };
   const { protocol = 'PLAINTEXT', mechanism, user, password, ca } = work.security || {};
   if (protocol.endsWith('SSL')) options.ssl = ca ? { ca: [fs.readFileSync(ca, 'utf8')] } : true;
@@ -42,14 +53,15 @@ function open(work) {
   return new Kafka(options);
 }
 
-// The answer tells the first offset in each partition; the records of a partition follow it in order.
+// The response has only the base offset of each partition; its records follow in order.
 async function produce(work) {
   const producer = open(work).producer({
-    idempotent: work.idempotent || false, maxInFlightRequests: work.idempotent ? 1 : null,
+    idempotent: work.idempotent || false,
+    maxInFlightRequests: work.idempotent ? 1 : null,
   });
   await producer.connect();
   const last = {};
-  const places = [];
+  const positions = [];
   const messages = work.records.map((record) => ({
     partition: record.partition,
     key: decode(record.key),
@@ -57,20 +69,22 @@ async function produce(work) {
     timestamp: record.timestamp === undefined ? undefined : String(record.timestamp),
     headers: headersOf(record),
   }));
-  const told = await producer.send({
-    topic: work.topic, acks: work.acks === undefined ? -1 : work.acks, compression: CODECS[work.codec || 'none'],
+  const result = await producer.send({
+    topic: work.topic,
+    acks: work.acks === undefined ? -1 : work.acks,
+    compression: CODECS[work.codec || 'none'],
     messages,
   });
-  for (const one of told) last[one.partition] = Number(one.baseOffset);
+  for (const one of result) last[one.partition] = Number(one.baseOffset);
   for (const record of work.records) {
-    places.push({ partition: record.partition, offset: last[record.partition] });
+    positions.push({ partition: record.partition, offset: last[record.partition] });
     last[record.partition] += 1;
   }
-  places.forEach(tell);
+  positions.forEach(emit);
   await producer.disconnect();
 }
 
-// A name that comes twice has a list of values.
+// A repeated header name maps to a list of values.
 function headersOf(record) {
   const headers = {};
   for (const [name, value] of record.headers || [])
@@ -78,7 +92,7 @@ function headersOf(record) {
   return headers;
 }
 
-function toldRecord(partition, message) {
+function toRecord(partition, message) {
   const headers = [];
   for (const [name, value] of Object.entries(message.headers || {}))
     for (const one of [].concat(value)) headers.push([name, encode(one)]);
@@ -92,28 +106,33 @@ function toldRecord(partition, message) {
   };
 }
 
-// kafkajs can read with a group only: one of its own, from the beginning or from
-// where it is told to go on.
+// kafkajs can consume only in a group, so use a private one. Starts at work.from, or at the
+// beginning.
 async function consume(work) {
   const kafka = open(work);
   const consumer = kafka.consumer({
-    groupId: `interop-kafkajs-${process.pid}`, sessionTimeout: 6000, heartbeatInterval: 500, maxBytes: 50000000,
+    groupId: `interop-kafkajs-${process.pid}`,
+    sessionTimeout: 6000,
+    heartbeatInterval: 500,
+    maxBytes: 50000000,
   });
   await consumer.connect();
   await consumer.subscribe({ topics: [work.topic], fromBeginning: true });
   let left = work.count;
   await new Promise((resolve, reject) => {
     consumer.on(consumer.events.CRASH, (event) => reject(event.payload.error));
-    consumer.run({
-      autoCommit: false,
-      eachMessage: async ({ partition, message }) => {
-        if (left <= 0 || !work.partitions.includes(partition)) return;
-        if (Number(message.offset) < (work.from || 0)) return;
-        tell(toldRecord(partition, message));
-        left -= 1;
-        if (left === 0) resolve();
-      },
-    }).catch(reject);
+    consumer
+      .run({
+        autoCommit: false,
+        eachMessage: async ({ partition, message }) => {
+          if (left <= 0 || !work.partitions.includes(partition)) return;
+          if (Number(message.offset) < (work.from || 0)) return;
+          emit(toRecord(partition, message));
+          left -= 1;
+          if (left === 0) resolve();
+        },
+      })
+      .catch(reject);
     if (work.from) {
       work.partitions.forEach((partition) => {
         consumer.seek({ topic: work.topic, partition, offset: String(work.from) });
@@ -126,38 +145,44 @@ async function consume(work) {
 async function time(work) {
   const admin = open(work).admin();
   await admin.connect();
-  const told = await admin.fetchTopicOffsetsByTimestamp(work.topic, work.timestamp);
-  const found = told.find((one) => one.partition === work.partition);
-  tell({ offset: Number(found.offset) });
+  const result = await admin.fetchTopicOffsetsByTimestamp(work.topic, work.timestamp);
+  const found = result.find((one) => one.partition === work.partition);
+  emit({ offset: Number(found.offset) });
   await admin.disconnect();
 }
 
 async function group(work) {
   const consumer = open(work).consumer({
-    groupId: work.group, sessionTimeout: work.session_ms || 6000, heartbeatInterval: 500,
+    groupId: work.group,
+    sessionTimeout: work.session_ms || 6000,
+    heartbeatInterval: 500,
     rebalanceTimeout: 10000,
     ...(work.assignor === 'range' ? { partitionAssigners: [rangeAssigner] } : {}),
   });
   consumer.on(consumer.events.GROUP_JOIN, ({ payload }) => {
-    const partitions = Object.values(payload.memberAssignment).flat().sort((a, b) => a - b);
-    tell({ event: 'assigned', partitions });
+    const partitions = Object.values(payload.memberAssignment)
+      .flat()
+      .sort((a, b) => a - b);
+    emit({ event: 'assigned', partitions });
   });
-  consumer.on(consumer.events.REBALANCING, () => tell({ event: 'revoked', partitions: [] }));
+  consumer.on(consumer.events.REBALANCING, () => emit({ event: 'revoked', partitions: [] }));
   await consumer.connect();
   await consumer.subscribe({ topics: work.topics, fromBeginning: true });
   const ended = new Promise((resolve) => process.once('SIGTERM', resolve));
   await consumer.run({
     autoCommit: false,
     eachMessage: async ({ topic, partition, message }) => {
-      tell({ event: 'record', ...toldRecord(partition, message) });
-      await consumer.commitOffsets([{ topic, partition, offset: String(Number(message.offset) + 1) }]);
+      emit({ event: 'record', ...toRecord(partition, message) });
+      await consumer.commitOffsets([
+        { topic, partition, offset: String(Number(message.offset) + 1) },
+      ]);
     },
   });
   await ended;
   await consumer.disconnect();
 }
 
-// Kafka's range, which kafkajs does not have: so that it can be in one group with the others.
+// Kafka's range assignor, which kafkajs lacks. It needs one to join a group with the other clients.
 const rangeAssigner = ({ cluster }) => ({
   name: 'range',
   version: 1,
@@ -165,7 +190,10 @@ const rangeAssigner = ({ cluster }) => ({
     const ids = members.map(({ memberId }) => memberId).sort();
     const plan = Object.fromEntries(ids.map((id) => [id, {}]));
     for (const topic of topics) {
-      const partitions = cluster.findTopicPartitionMetadata(topic).map((p) => p.partitionId).sort((a, b) => a - b);
+      const partitions = cluster
+        .findTopicPartitionMetadata(topic)
+        .map((p) => p.partitionId)
+        .sort((a, b) => a - b);
       const each = Math.floor(partitions.length / ids.length);
       const more = partitions.length % ids.length;
       ids.forEach((id, i) => {
@@ -176,99 +204,139 @@ const rangeAssigner = ({ cluster }) => ({
     return ids.map((id) => ({
       memberId: id,
       memberAssignment: AssignerProtocol.MemberAssignment.encode({
-        version: 0, assignment: plan[id], userData: Buffer.alloc(0),
+        version: 0,
+        assignment: plan[id],
+        userData: Buffer.alloc(0),
       }),
     }));
   },
   protocol({ topics }) {
     return {
       name: 'range',
-      metadata: AssignerProtocol.MemberMetadata.encode({ version: 0, topics, userData: Buffer.alloc(0) }),
+      metadata: AssignerProtocol.MemberMetadata.encode({
+        version: 0,
+        topics,
+        userData: Buffer.alloc(0),
+      }),
     };
   },
 });
 
-async function step(admin, name, ...given) {
-  const entries = (config) => Object.entries(config).map(([n, value]) => ({ name: n, value: String(value) }));
+async function step(admin, name, ...args) {
+  const entries = (config) =>
+    Object.entries(config).map(([n, value]) => ({ name: n, value: String(value) }));
   switch (name) {
     case 'create':
       return admin.createTopics({
-        topics: [{
-          topic: given[0], numPartitions: given[1], replicationFactor: 1, configEntries: entries(given[2]),
-        }],
+        topics: [
+          {
+            topic: args[0],
+            numPartitions: args[1],
+            replicationFactor: 1,
+            configEntries: entries(args[2]),
+          },
+        ],
         waitForLeaders: true,
       });
     case 'grow':
-      return admin.createPartitions({ topicPartitions: [{ topic: given[0], count: given[1] }] });
+      return admin.createPartitions({ topicPartitions: [{ topic: args[0], count: args[1] }] });
     case 'delete':
-      await admin.deleteTopics({ topics: given });
+      await admin.deleteTopics({ topics: args });
       return true;
     case 'alter':
       await admin.alterConfigs({
         validateOnly: false,
-        resources: [{ type: ConfigResourceTypes.TOPIC, name: given[0], configEntries: entries(given[1]) }],
+        resources: [
+          { type: ConfigResourceTypes.TOPIC, name: args[0], configEntries: entries(args[1]) },
+        ],
       });
       return true;
     case 'configs': {
-      const told = await admin.describeConfigs({
-        includeSynonyms: false, resources: [{ type: ConfigResourceTypes.TOPIC, name: given[0] }],
+      const result = await admin.describeConfigs({
+        includeSynonyms: false,
+        resources: [{ type: ConfigResourceTypes.TOPIC, name: args[0] }],
       });
-      return Object.fromEntries(told.resources[0].configEntries.map((e) => [e.configName, e.configValue]));
+      return Object.fromEntries(
+        result.resources[0].configEntries.map((e) => [e.configName, e.configValue]),
+      );
     }
     case 'topics': {
-      const told = await admin.fetchTopicMetadata();
-      return Object.fromEntries(told.topics.map((t) => [t.name, t.partitions.length]));
+      const result = await admin.fetchTopicMetadata();
+      return Object.fromEntries(result.topics.map((t) => [t.name, t.partitions.length]));
     }
     case 'groups':
       return (await admin.listGroups()).groups.map((g) => g.groupId).sort();
     case 'trim':
-      await admin.fetchTopicOffsets(given[0]); // it asks the leader, and does not look for it by itself
-      return admin.deleteTopicRecords({ topic: given[0], partitions: [{ partition: given[1], offset: String(given[2]) }] });
+      await admin.fetchTopicOffsets(args[0]); // deleteTopicRecords() needs the leader cached
+      return admin.deleteTopicRecords({
+        topic: args[0],
+        partitions: [{ partition: args[1], offset: String(args[2]) }],
+      });
     case 'group': {
-      const { groups: [told] } = await admin.describeGroups([given[0]]);
-      const [{ partitions }] = await admin.fetchOffsets({ groupId: given[0], topics: [given[1]] });
-      const committed = partitions.filter((one) => one.offset !== '-1').map((one) => [one.partition, Number(one.offset)]);
-      return { state: told.state, members: told.members.length, offsets: Object.fromEntries(committed) };
+      const {
+        groups: [result],
+      } = await admin.describeGroups([args[0]]);
+      const [{ partitions }] = await admin.fetchOffsets({ groupId: args[0], topics: [args[1]] });
+      const committed = partitions
+        .filter((one) => one.offset !== '-1')
+        .map((one) => [one.partition, Number(one.offset)]);
+      return {
+        state: result.state,
+        members: result.members.length,
+        offsets: Object.fromEntries(committed),
+      };
     }
     case 'move': {
-      const partitions = [{ partition: given[2], offset: String(given[3]) }];
-      return admin.setOffsets({ groupId: given[0], topic: given[1], partitions });
+      const partitions = [{ partition: args[2], offset: String(args[3]) }];
+      return admin.setOffsets({ groupId: args[0], topic: args[1], partitions });
     }
     case 'forget':
-      return admin.deleteGroups(given);
+      return admin.deleteGroups(args);
     default:
-      return ruleStep(admin, name, ...given);
+      return aclStep(admin, name, ...args);
   }
 }
 
-async function ruleStep(admin, name, principal, topic) {
+async function aclStep(admin, name, principal, topic) {
   if (name === 'allow') {
-    const rule = {
-      resourceType: AclResourceTypes.TOPIC, resourceName: topic, resourcePatternType: ResourcePatternTypes.PREFIXED,
-      principal, host: '*', operation: AclOperationTypes.READ, permissionType: AclPermissionTypes.ALLOW,
+    const acl = {
+      resourceType: AclResourceTypes.TOPIC,
+      resourceName: topic,
+      resourcePatternType: ResourcePatternTypes.PREFIXED,
+      principal,
+      host: '*',
+      operation: AclOperationTypes.READ,
+      permissionType: AclPermissionTypes.ALLOW,
     };
-    return admin.createAcls({ acl: [rule] });
+    return admin.createAcls({ acl: [acl] });
   }
-  const wanted = {
-    resourceType: AclResourceTypes.ANY, resourcePatternType: ResourcePatternTypes.ANY, principal,
-    operation: AclOperationTypes.ANY, permissionType: AclPermissionTypes.ANY,
+  const filter = {
+    resourceType: AclResourceTypes.ANY,
+    resourcePatternType: ResourcePatternTypes.ANY,
+    principal,
+    operation: AclOperationTypes.ANY,
+    permissionType: AclPermissionTypes.ANY,
   };
   if (name === 'rules') {
-    const { resources } = await admin.describeAcls(wanted);
-    return resources.flatMap((one) => one.acls.map(
-      (rule) => [rule.operation, one.resourcePatternType, one.resourceName]));
+    const { resources } = await admin.describeAcls(filter);
+    return resources.flatMap((one) =>
+      one.acls.map((acl) => [acl.operation, one.resourcePatternType, one.resourceName]),
+    );
   }
   if (name === 'disallow') {
-    const { filterResponses: [told] } = await admin.deleteAcls({ filters: [wanted] });
-    return told.matchingAcls.length;
+    const {
+      filterResponses: [result],
+    } = await admin.deleteAcls({ filters: [filter] });
+    return result.matchingAcls.length;
   }
-  throw new Error(`no step ${name}`);
+  throw new Error(`unknown step ${name}`);
 }
 
 async function administer(work) {
   const admin = open(work).admin();
   await admin.connect();
-  for (const [name, ...given] of work.steps) tell({ step: name, result: await step(admin, name, ...given) });
+  for (const [name, ...args] of work.steps)
+    emit({ step: name, result: await step(admin, name, ...args) });
   await admin.disconnect();
 }
 

@@ -1,14 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
-// @platformatic/kafka as one of the clients of kafka_clients.py; JOBS.md says what a job is. It knows
-// only the newer, flexible versions of Kafka's requests, which none of the others choose.
+// Runs a job from kafka_clients.py with @platformatic/kafka; see JOBS.md. This client supports only
+// the newer, flexible request versions, which none of the other clients use.
 'use strict';
 
 const fs = require('fs');
 const {
-  AclOperations, AclPermissionTypes, Admin, ConfigResourceTypes, Consumer, IncrementalAlterConfigOperationTypes,
-  Producer, ResourcePatternTypes, ResourceTypes,
+  AclOperations,
+  AclPermissionTypes,
+  Admin,
+  ConfigResourceTypes,
+  Consumer,
+  IncrementalAlterConfigOperationTypes,
+  Producer,
+  ResourcePatternTypes,
+  ResourceTypes,
 } = require('@platformatic/kafka');
-const { decode, encode, tell, run } = require('./job');
+const { decode, encode, emit, run } = require('./job');
 
 function settings(work, more) {
   const options = { clientId: 'interop-platformatic', bootstrapBrokers: [work.servers], ...more };
@@ -18,29 +25,35 @@ function settings(work, more) {
   return options;
 }
 
-// The answer tells the first offset in each partition; the records of a partition follow it in order.
+// The response has only the base offset of each partition; its records follow in order.
 async function produce(work) {
-  const producer = new Producer(settings(work, { idempotent: work.idempotent || false, autocreateTopics: true }));
+  const producer = new Producer(
+    settings(work, { idempotent: work.idempotent || false, autocreateTopics: true }),
+  );
   const messages = work.records.map((record) => ({
     topic: work.topic,
     partition: record.partition,
     key: decode(record.key) ?? undefined,
     value: decode(record.value) ?? undefined,
     timestamp: record.timestamp === undefined ? undefined : BigInt(record.timestamp),
-    headers: new Map((record.headers || []).map(([name, value]) => [Buffer.from(name), decode(value)])),
+    headers: new Map(
+      (record.headers || []).map(([name, value]) => [Buffer.from(name), decode(value)]),
+    ),
   }));
-  const told = await producer.send({
-    messages, acks: work.acks === undefined ? -1 : work.acks, compression: work.codec || 'none',
+  const result = await producer.send({
+    messages,
+    acks: work.acks === undefined ? -1 : work.acks,
+    compression: work.codec || 'none',
   });
-  const next = Object.fromEntries(told.offsets.map((one) => [one.partition, Number(one.offset)]));
+  const next = Object.fromEntries(result.offsets.map((one) => [one.partition, Number(one.offset)]));
   for (const { partition } of work.records) {
-    tell({ partition, offset: next[partition] });
+    emit({ partition, offset: next[partition] });
     next[partition] += 1;
   }
   await producer.close();
 }
 
-function toldRecord(message) {
+function toRecord(message) {
   return {
     partition: message.partition,
     offset: Number(message.offset),
@@ -51,18 +64,28 @@ function toldRecord(message) {
   };
 }
 
-// It reads with a group only: one of its own.
+// This client can consume only in a group, so use a private one.
 async function consume(work) {
-  const consumer = new Consumer(settings(work, {
-    groupId: `interop-platformatic-${process.pid}`, sessionTimeout: 6000, heartbeatInterval: 500, maxWaitTime: 500,
+  const consumer = new Consumer(
+    settings(work, {
+      groupId: `interop-platformatic-${process.pid}`,
+      sessionTimeout: 6000,
+      heartbeatInterval: 500,
+      maxWaitTime: 500,
+    }),
+  );
+  const offsets = work.partitions.map((partition) => ({
+    topic: work.topic,
+    partition,
+    offset: BigInt(work.from || 0),
   }));
-  const offsets = work.partitions.map((partition) => ({ topic: work.topic, partition, offset: BigInt(work.from || 0) }));
   const start = work.from ? { mode: 'manual', offsets } : { mode: 'earliest' };
   const stream = await consumer.consume({ topics: [work.topic], autocommit: false, ...start });
   let left = work.count;
   for await (const message of stream) {
-    if (!work.partitions.includes(message.partition) || Number(message.offset) < (work.from || 0)) continue;
-    tell(toldRecord(message));
+    if (!work.partitions.includes(message.partition) || Number(message.offset) < (work.from || 0))
+      continue;
+    emit(toRecord(message));
     left -= 1;
     if (left === 0) break;
   }
@@ -72,12 +95,12 @@ async function consume(work) {
 async function time(work) {
   const admin = new Admin(settings(work));
   const partitions = [{ partitionIndex: work.partition, timestamp: BigInt(work.timestamp) }];
-  const told = await admin.listOffsets({ topics: [{ name: work.topic, partitions }] });
-  tell({ offset: Number(told[0].partitions[0].offset) });
+  const result = await admin.listOffsets({ topics: [{ name: work.topic, partitions }] });
+  emit({ offset: Number(result[0].partitions[0].offset) });
   await admin.close();
 }
 
-// Kafka's range, which it does not have: so that it can be in one group with the others.
+// Kafka's range assignor, which this client lacks. It needs one to join a group with the others.
 function range(_current, members, topics, metadata) {
   const ids = [...members.keys()].sort();
   const plan = ids.map((memberId) => ({ memberId, assignments: new Map() }));
@@ -94,27 +117,35 @@ function range(_current, members, topics, metadata) {
 }
 
 async function group(work) {
-  const consumer = new Consumer(settings(work, {
-    groupId: work.group,
-    sessionTimeout: work.session_ms || 6000,
-    rebalanceTimeout: 10000,
-    heartbeatInterval: 500,
-    maxWaitTime: 500,
-    protocols: [{ name: work.assignor || 'range', version: 0 }], // of later ones it leaves out a field
-    partitionAssigner: range,
-  }));
-  consumer.on('consumer:group:rebalance', () => tell({ event: 'revoked', partitions: [] }));
+  const consumer = new Consumer(
+    settings(work, {
+      groupId: work.group,
+      sessionTimeout: work.session_ms || 6000,
+      rebalanceTimeout: 10000,
+      heartbeatInterval: 500,
+      maxWaitTime: 500,
+      // The client omits a field in later versions.
+      protocols: [{ name: work.assignor || 'range', version: 0 }],
+      partitionAssigner: range,
+    }),
+  );
+  consumer.on('consumer:group:rebalance', () => emit({ event: 'revoked', partitions: [] }));
   consumer.on('consumer:group:join', ({ assignments }) => {
     const partitions = (assignments || []).flatMap((one) => one.partitions).sort((a, b) => a - b);
-    tell({ event: 'assigned', partitions });
+    emit({ event: 'assigned', partitions });
   });
   const stream = await consumer.consume({
-    topics: work.topics, mode: 'committed', fallbackMode: 'earliest', autocommit: false,
+    topics: work.topics,
+    mode: 'committed',
+    fallbackMode: 'earliest',
+    autocommit: false,
   });
-  const ended = new Promise((resolve) => { process.once('SIGTERM', resolve); });
+  const ended = new Promise((resolve) => {
+    process.once('SIGTERM', resolve);
+  });
   const reading = (async () => {
     for await (const message of stream) {
-      tell({ event: 'record', ...toldRecord(message) });
+      emit({ event: 'record', ...toRecord(message) });
       await message.commit();
     }
   })();
@@ -122,81 +153,111 @@ async function group(work) {
   await consumer.close(true);
 }
 
-async function step(admin, name, ...given) {
-  const resource = { resourceType: ConfigResourceTypes.TOPIC, resourceName: given[0] };
-  const entries = (config) => Object.entries(config).map(([n, value]) => ({ name: n, value: String(value) }));
+async function step(admin, name, ...args) {
+  const resource = { resourceType: ConfigResourceTypes.TOPIC, resourceName: args[0] };
+  const entries = (config) =>
+    Object.entries(config).map(([n, value]) => ({ name: n, value: String(value) }));
   switch (name) {
     case 'create':
-      await admin.createTopics({ topics: [given[0]], partitions: given[1], replicas: 1, configs: entries(given[2]) });
+      await admin.createTopics({
+        topics: [args[0]],
+        partitions: args[1],
+        replicas: 1,
+        configs: entries(args[2]),
+      });
       return true;
     case 'grow':
-      await admin.createPartitions({ topics: [{ name: given[0], count: given[1], assignments: null }] });
+      await admin.createPartitions({
+        topics: [{ name: args[0], count: args[1], assignments: null }],
+      });
       return true;
     case 'delete':
-      await admin.deleteTopics({ topics: given });
+      await admin.deleteTopics({ topics: args });
       return true;
     case 'alter': {
       const configOperation = IncrementalAlterConfigOperationTypes.SET;
-      const configs = entries(given[1]).map((entry) => ({ ...entry, configOperation }));
+      const configs = entries(args[1]).map((entry) => ({ ...entry, configOperation }));
       await admin.incrementalAlterConfigs({ resources: [{ ...resource, configs }] });
       return true;
     }
     case 'configs': {
-      const [told] = await admin.describeConfigs({ resources: [resource] });
-      return Object.fromEntries(told.configs.map((one) => [one.name, one.value]));
+      const [result] = await admin.describeConfigs({ resources: [resource] });
+      return Object.fromEntries(result.configs.map((one) => [one.name, one.value]));
     }
     case 'topics': {
       const { topics } = await admin.metadata({ topics: await admin.listTopics() });
-      return Object.fromEntries([...topics].map(([topic, told]) => [topic, told.partitionsCount]));
+      return Object.fromEntries(
+        [...topics].map(([topic, result]) => [topic, result.partitionsCount]),
+      );
     }
     case 'groups':
       return [...(await admin.listGroups()).keys()].sort();
     case 'trim': {
-      const partitions = [{ partition: given[1], offset: BigInt(given[2]) }];
-      const [told] = await admin.deleteRecords({ topics: [{ name: given[0], partitions }] });
-      return Number(told.partitions[0].lowWatermark);
+      const partitions = [{ partition: args[1], offset: BigInt(args[2]) }];
+      const [result] = await admin.deleteRecords({ topics: [{ name: args[0], partitions }] });
+      return Number(result.partitions[0].lowWatermark);
     }
     case 'group': {
-      const told = (await admin.describeGroups({ groups: [given[0]] })).get(given[0]);
-      const [{ topics }] = await admin.listConsumerGroupOffsets({ groups: [given[0]] });
-      const { partitions } = topics.find((one) => one.name === given[1]);
+      const result = (await admin.describeGroups({ groups: [args[0]] })).get(args[0]);
+      const [{ topics }] = await admin.listConsumerGroupOffsets({ groups: [args[0]] });
+      const { partitions } = topics.find((one) => one.name === args[1]);
       const committed = partitions.map((one) => [one.partitionIndex, Number(one.committedOffset)]);
-      return { state: told.state, members: told.members.size, offsets: Object.fromEntries(committed) };
+      return {
+        state: result.state,
+        members: result.members.size,
+        offsets: Object.fromEntries(committed),
+      };
     }
     case 'move': {
-      const partitionOffsets = [{ partition: given[2], offset: BigInt(given[3]) }];
-      return admin.alterConsumerGroupOffsets({ groupId: given[0], topics: [{ name: given[1], partitionOffsets }] });
+      const partitionOffsets = [{ partition: args[2], offset: BigInt(args[3]) }];
+      return admin.alterConsumerGroupOffsets({
+        groupId: args[0],
+        topics: [{ name: args[1], partitionOffsets }],
+      });
     }
     case 'forget':
-      return admin.deleteGroups({ groups: given });
+      return admin.deleteGroups({ groups: args });
     default:
-      return ruleStep(admin, name, ...given);
+      return aclStep(admin, name, ...args);
   }
 }
 
-async function ruleStep(admin, name, principal, topic) {
+async function aclStep(admin, name, principal, topic) {
   if (name === 'allow') {
-    const rule = {
-      resourceType: ResourceTypes.TOPIC, resourceName: topic, resourcePatternType: ResourcePatternTypes.PREFIXED,
-      principal, host: '*', operation: AclOperations.READ, permissionType: AclPermissionTypes.ALLOW,
+    const acl = {
+      resourceType: ResourceTypes.TOPIC,
+      resourceName: topic,
+      resourcePatternType: ResourcePatternTypes.PREFIXED,
+      principal,
+      host: '*',
+      operation: AclOperations.READ,
+      permissionType: AclPermissionTypes.ALLOW,
     };
-    return admin.createAcls({ creations: [rule] });
+    return admin.createAcls({ creations: [acl] });
   }
-  const wanted = {
-    resourceType: ResourceTypes.ANY, resourceName: null, resourcePatternType: ResourcePatternTypes.ANY, principal,
-    host: null, operation: AclOperations.ANY, permissionType: AclPermissionTypes.ANY,
+  const filter = {
+    resourceType: ResourceTypes.ANY,
+    resourceName: null,
+    resourcePatternType: ResourcePatternTypes.ANY,
+    principal,
+    host: null,
+    operation: AclOperations.ANY,
+    permissionType: AclPermissionTypes.ANY,
   };
   if (name === 'rules') {
-    const told = await admin.describeAcls({ filter: wanted });
-    return told.flatMap((one) => one.acls.map((rule) => [rule.operation, one.resourcePatternType, one.resourceName]));
+    const result = await admin.describeAcls({ filter });
+    return result.flatMap((one) =>
+      one.acls.map((acl) => [acl.operation, one.resourcePatternType, one.resourceName]),
+    );
   }
-  if (name === 'disallow') return (await admin.deleteAcls({ filters: [wanted] })).length;
-  throw new Error(`no step ${name}`);
+  if (name === 'disallow') return (await admin.deleteAcls({ filters: [filter] })).length;
+  throw new Error(`unknown step ${name}`);
 }
 
 async function administer(work) {
   const admin = new Admin(settings(work));
-  for (const [name, ...given] of work.steps) tell({ step: name, result: await step(admin, name, ...given) });
+  for (const [name, ...args] of work.steps)
+    emit({ step: name, result: await step(admin, name, ...args) });
   await admin.close();
 }
 

@@ -43,49 +43,51 @@ def available(codec):
 # ---- codecs -------------------------------------------------------------------------------------
 
 
-def _call(function, room, *arguments):
-    out = ctypes.create_string_buffer(room)
-    done = function(out, ctypes.c_size_t(room), *arguments)
-    assert done <= room, f"the library failed: {done}"
+def _call(function, capacity, *arguments):
+    out = ctypes.create_string_buffer(capacity)
+    done = function(out, ctypes.c_size_t(capacity), *arguments)
+    assert done <= capacity, f"the library failed: {done}"
     return out.raw[:done]
 
 
 def _zstd_pack(raw):
-    room = _zstd.ZSTD_compressBound(ctypes.c_size_t(len(raw)))
-    return _call(_zstd.ZSTD_compress, room, raw, ctypes.c_size_t(len(raw)), 3)
+    capacity = _zstd.ZSTD_compressBound(ctypes.c_size_t(len(raw)))
+    return _call(_zstd.ZSTD_compress, capacity, raw, ctypes.c_size_t(len(raw)), 3)
 
 
 def _zstd_unpack(raw):
     size = _zstd.ZSTD_getFrameContentSize(raw, ctypes.c_size_t(len(raw)))
-    room = size if size < LIMIT else LIMIT
-    return _call(_zstd.ZSTD_decompress, max(room, 1), raw, ctypes.c_size_t(len(raw)))
+    capacity = size if size < LIMIT else LIMIT
+    return _call(_zstd.ZSTD_decompress, max(capacity, 1), raw, ctypes.c_size_t(len(raw)))
 
 
 def _lz4_pack(raw):
-    room = _lz4.LZ4F_compressFrameBound(ctypes.c_size_t(len(raw)), None)
-    return _call(_lz4.LZ4F_compressFrame, room, raw, ctypes.c_size_t(len(raw)), None)
+    capacity = _lz4.LZ4F_compressFrameBound(ctypes.c_size_t(len(raw)), None)
+    return _call(_lz4.LZ4F_compressFrame, capacity, raw, ctypes.c_size_t(len(raw)), None)
 
 
 def _lz4_unpack(raw):
     context = ctypes.c_void_p()
     assert _lz4.LZ4F_createDecompressionContext(ctypes.byref(context), 100) == 0
     out = b""
-    room = ctypes.create_string_buffer(1 << 20)
+    buffer = ctypes.create_string_buffer(1 << 20)
     hint = 1
     while hint and raw:
-        made, used = ctypes.c_size_t(len(room)), ctypes.c_size_t(len(raw))
-        hint = _lz4.LZ4F_decompress(context, room, ctypes.byref(made), raw, ctypes.byref(used), None)
-        assert hint < 1 << 40 and (made.value or used.value), "lz4 failed"
-        out += room.raw[: made.value]
+        produced, used = ctypes.c_size_t(len(buffer)), ctypes.c_size_t(len(raw))
+        hint = _lz4.LZ4F_decompress(
+            context, buffer, ctypes.byref(produced), raw, ctypes.byref(used), None
+        )
+        assert hint < 1 << 40 and (produced.value or used.value), "lz4 failed"
+        out += buffer.raw[: produced.value]
         raw = raw[used.value :]
     _lz4.LZ4F_freeDecompressionContext(context)
     assert not hint and not raw, "the lz4 frame does not end with the batch"
     return out
 
 
-def _snappy_block(function, room, raw):
-    out = ctypes.create_string_buffer(max(room, 1))
-    size = ctypes.c_size_t(room)
+def _snappy_block(function, capacity, raw):
+    out = ctypes.create_string_buffer(max(capacity, 1))
+    size = ctypes.c_size_t(capacity)
     assert function(raw, ctypes.c_size_t(len(raw)), out, ctypes.byref(size)) == 0, "snappy failed"
     return out.raw[: size.value]
 
@@ -106,7 +108,9 @@ def _xerial_pack(raw):
 
 def _snappy_unblock(raw):
     size = ctypes.c_size_t()
-    assert _snappy.snappy_uncompressed_length(raw, ctypes.c_size_t(len(raw)), ctypes.byref(size)) == 0
+    assert (
+        _snappy.snappy_uncompressed_length(raw, ctypes.c_size_t(len(raw)), ctypes.byref(size)) == 0
+    )
     assert size.value <= LIMIT
     return _snappy_block(_snappy.snappy_uncompress, size.value, raw)
 
@@ -135,7 +139,13 @@ def _gzip_unpack(raw):
 
 
 PACK = {NONE: bytes, GZIP: _gzip_pack, SNAPPY: _snappy_pack, LZ4: _lz4_pack, ZSTD: _zstd_pack}
-UNPACK = {NONE: bytes, GZIP: _gzip_unpack, SNAPPY: _snappy_unpack, LZ4: _lz4_unpack, ZSTD: _zstd_unpack}
+UNPACK = {
+    NONE: bytes,
+    GZIP: _gzip_unpack,
+    SNAPPY: _snappy_unpack,
+    LZ4: _lz4_unpack,
+    ZSTD: _zstd_unpack,
+}
 XERIAL_PACK = _xerial_pack
 
 
@@ -227,8 +237,8 @@ def read_record(cursor, header):
 # ---- batches ------------------------------------------------------------------------------------
 
 FIELDS = (
-    "BaseOffset", "Length", "LeaderEpoch", "Magic", "Crc", "Attributes", "LastDelta", "BaseTimestamp",
-    "MaxTimestamp", "ProducerId", "ProducerEpoch", "BaseSequence", "Count",
+    "BaseOffset", "Length", "LeaderEpoch", "Magic", "Crc", "Attributes", "LastDelta",
+    "BaseTimestamp", "MaxTimestamp", "ProducerId", "ProducerEpoch", "BaseSequence", "Count",
 )  # fmt: skip
 
 
@@ -248,14 +258,14 @@ def build(records, codec=NONE, pack=None, **fields):
     """Returns one batch. `fields` override header fields."""
     base = records[0][0]
     body = b"".join(write_record(i, record, base) for i, record in enumerate(records))
-    told = {
+    defaults = {
         "Attributes": codec,
         "LastDelta": len(records) - 1,
         "BaseTimestamp": base,
         "MaxTimestamp": max(record[0] for record in records),
         "Count": len(records),
     }
-    return seal({**told, **fields}, (pack or PACK[codec])(body))
+    return seal({**defaults, **fields}, (pack or PACK[codec])(body))
 
 
 def read(raw):

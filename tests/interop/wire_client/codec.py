@@ -9,9 +9,9 @@ import re
 import struct
 import uuid
 
-FOREVER = 1 << 15
+NO_MAX_VERSION = 1 << 15
 NUMBERS = {"i8": ">b", "i16": ">h", "u16": ">H", "i32": ">i", "i64": ">q", "f64": ">d", "b": ">b"}
-NOTHING = uuid.UUID(int=0)
+ZERO_UUID = uuid.UUID(int=0)
 TOKEN = re.compile(
     r"\s*(?:(?P<name>[A-Za-z]\w*)(?P<kind>:(?:\[\])?\w+|[\[{])|(?P<close>[\]}])"
     r"|<(?P<versions>[\d+-]+)>|(?P<null>\?)(?:\((?P<null_in>[\d+-]+)\))?|#t(?P<tag>\d+)"
@@ -19,13 +19,13 @@ TOKEN = re.compile(
 )
 
 
-class Broken(Exception):
+class DecodeError(Exception):
     """The bytes do not match the layout."""
 
 
 def expect(condition, what):
     if not condition:
-        raise Broken(what)
+        raise DecodeError(what)
 
 
 def span(text):
@@ -33,7 +33,7 @@ def span(text):
     first, last = re.fullmatch(r"(\d+)(\+|-\d+)?", text).groups()
     if last is None:
         return int(first), int(first)
-    return int(first), FOREVER if last == "+" else int(last[1:])
+    return int(first), NO_MAX_VERSION if last == "+" else int(last[1:])
 
 
 class Field:
@@ -41,7 +41,7 @@ class Field:
         self.name = name
         self.array = kind == "[" or kind.startswith(":[]")
         self.type = "struct" if kind in "[{" else kind.lstrip(":[]")
-        self.versions, self.null = (0, FOREVER), None
+        self.versions, self.null = (0, NO_MAX_VERSION), None
         self.tag, self.default, self.fields = None, None, []
 
     def present(self, version):
@@ -50,7 +50,7 @@ class Field:
     def nullable(self, version):
         return self.null is not None and self.null[0] <= version <= self.null[1]
 
-    def standard(self, version):
+    def default_value(self, version):
         """Returns the value to send if a test does not specify the field."""
         if self.default in ("true", "false"):
             return self.default == "true"
@@ -60,7 +60,9 @@ class Field:
             return None
         if self.array:
             return []
-        return {"str": "", "bytes": b"", "RECORDS": b"", "uuid": NOTHING, "struct": None}.get(self.type, 0)
+        return {"str": "", "bytes": b"", "RECORDS": b"", "uuid": ZERO_UUID, "struct": None}.get(
+            self.type, 0
+        )
 
 
 def parse_fields(text):
@@ -95,7 +97,7 @@ class Api:
         key, self.name, announced, flexible = head.split()
         self.key = int(key)
         self.first, self.last = (int(n) for n in announced.split("-"))
-        self.flexible_from = FOREVER if flexible == "flexnone" else span(flexible[4:])[0]
+        self.flexible_from = NO_MAX_VERSION if flexible == "flexnone" else span(flexible[4:])[0]
         self.request, self.response = parse_fields(request), parse_fields(response)
 
     def flexible(self, version):
@@ -137,20 +139,20 @@ def uvarint(value):
 class Writer:
     """With `unknown_tags`, adds unknown tagged fields to every struct of a flexible version."""
 
-    def __init__(self, version, flexible, strange=False):
-        self.version, self.flexible, self.strange = version, flexible, strange
+    def __init__(self, version, flexible, unknown_tags=False):
+        self.version, self.flexible, self.unknown_tags = version, flexible, unknown_tags
         self.out = bytearray()
 
-    def length(self, value, form):
+    def length(self, value, fmt):
         if self.flexible:
             self.out += uvarint(value + 1)
         else:
-            self.out += struct.pack(form, value)
+            self.out += struct.pack(fmt, value)
 
     def value(self, field, value):
-        form = NUMBERS.get(field.type)
-        if form:
-            self.out += struct.pack(form, int(value) if field.type != "f64" else value)
+        fmt = NUMBERS.get(field.type)
+        if fmt:
+            self.out += struct.pack(fmt, int(value) if field.type != "f64" else value)
         elif field.type == "uuid":
             self.out += value.bytes
         elif field.type == "struct":
@@ -167,7 +169,10 @@ class Writer:
 
     def field(self, field, value):
         if value is None:
-            expect(field.nullable(self.version) or field.tag is not None, f"{field.name} cannot be null")
+            expect(
+                field.nullable(self.version) or field.tag is not None,
+                f"{field.name} cannot be null",
+            )
         if not field.array:
             if field.type == "struct" and field.tag is None:
                 self.out += b"\xff" if value is None else b"\x01"
@@ -187,24 +192,24 @@ class Writer:
             if not field.present(self.version):
                 continue
             if field.tag is None:
-                self.field(field, values.get(field.name, field.standard(self.version)))
+                self.field(field, values.get(field.name, field.default_value(self.version)))
             elif field.name in values:
                 tagged.append(field)
         if self.flexible:
             self.tags(tagged, values)
 
     def tags(self, tagged, values):
-        self.out += uvarint(len(tagged) + 2 * self.strange)
+        self.out += uvarint(len(tagged) + 2 * self.unknown_tags)
         for field in sorted(tagged, key=lambda f: f.tag):
-            inner = Writer(self.version, True, self.strange)
+            inner = Writer(self.version, True, self.unknown_tags)
             inner.field(field, values[field.name])
             self.out += uvarint(field.tag) + uvarint(len(inner.out)) + inner.out
-        if self.strange:
+        if self.unknown_tags:
             self.out += uvarint(1000) + uvarint(0) + uvarint(70000) + uvarint(200) + b"\xff" * 200
 
 
-def encode(api, version, values, strange=False):
-    writer = Writer(version, api.flexible(version), strange)
+def encode(api, version, values, unknown_tags=False):
+    writer = Writer(version, api.flexible(version), unknown_tags)
     writer.struct(api.request, values)
     return bytes(writer.out)
 
@@ -218,12 +223,14 @@ class Reader:
         self.version, self.flexible = version, flexible
 
     def take(self, count):
-        expect(0 <= count <= len(self.raw) - self.at, f"{count} bytes at {self.at} of {len(self.raw)}")
+        expect(
+            0 <= count <= len(self.raw) - self.at, f"{count} bytes at {self.at} of {len(self.raw)}"
+        )
         self.at += count
         return self.raw[self.at - count : self.at]
 
-    def number(self, form):
-        return struct.unpack(form, self.take(struct.calcsize(form)))[0]
+    def number(self, fmt):
+        return struct.unpack(fmt, self.take(struct.calcsize(fmt)))[0]
 
     def uvarint(self):
         value = 0
@@ -233,10 +240,10 @@ class Reader:
             if byte < 0x80:
                 expect(shift == 0 or byte, "a varint is not minimally encoded")
                 return value
-        raise Broken("a varint is not terminated")
+        raise DecodeError("a varint is not terminated")
 
-    def length(self, field, form):
-        value = self.uvarint() - 1 if self.flexible else self.number(form)
+    def length(self, field, fmt):
+        value = self.uvarint() - 1 if self.flexible else self.number(fmt)
         expect(value >= -1, f"{field.name} has length {value}")
         expect(value >= 0 or field.nullable(self.version), f"{field.name} is null")
         return value
@@ -296,13 +303,13 @@ class Reader:
             expect(inner.at == size, f"trailing bytes after the tagged field {known[tag].name}")
 
 
-def strange_tags(value):
+def find_unknown_tags(value):
     """Returns the tags in a response that the layouts do not define."""
     if isinstance(value, dict):
         own = list(value.get("?tags", ()))
-        return own + [tag for inner in value.values() for tag in strange_tags(inner)]
+        return own + [tag for inner in value.values() for tag in find_unknown_tags(inner)]
     if isinstance(value, list):
-        return [tag for inner in value for tag in strange_tags(inner)]
+        return [tag for inner in value for tag in find_unknown_tags(inner)]
     return []
 
 
@@ -311,5 +318,5 @@ def decode(api, version, raw):
     reader = Reader(raw, version, api.flexible(version))
     values = reader.struct(api.response)
     expect(reader.at == len(raw), f"{len(raw) - reader.at} bytes after the last field")
-    expect(not strange_tags(values), f"tags {strange_tags(values)}")
+    expect(not find_unknown_tags(values), f"tags {find_unknown_tags(values)}")
     return values

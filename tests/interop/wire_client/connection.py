@@ -6,19 +6,19 @@ import struct
 
 from . import codec
 
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
 class Closed(Exception):
     """The broker closed the connection."""
 
 
-def dial(address):
+def open_socket(address):
     """Connects to `address`, which is the path of a Unix socket or (host, port)."""
     if isinstance(address, tuple):
-        return socket.create_connection(address, PATIENCE_S)
+        return socket.create_connection(address, TIMEOUT_S)
     link = socket.socket(socket.AF_UNIX)
-    link.settimeout(PATIENCE_S)
+    link.settimeout(TIMEOUT_S)
     link.connect(str(address))
     return link
 
@@ -28,10 +28,10 @@ class Client:
 
     def __init__(self, address, name="wire", transport="unix"):
         self.address, self.name, self.transport = address, name, transport
-        self.link = dial(address)
+        self.link = open_socket(address)
         self.sent = []  # (api, version, correlation id) of pending requests
         self.correlation = 1000
-        self.strange = False  # whether to send unknown tagged fields
+        self.unknown_tags = False  # whether to send unknown tagged fields
 
     def __enter__(self):
         return self
@@ -51,27 +51,29 @@ class Client:
     def send_frame(self, raw):
         self.link.sendall(struct.pack(">i", len(raw)) + raw)
 
-    def take(self, count):
+    def read_exactly(self, count):
         raw = b""
         while len(raw) < count:
             try:
-                piece = self.link.recv(count - len(raw))
+                chunk = self.link.recv(count - len(raw))
             except ConnectionError:
-                piece = b""
-            if not piece:
+                chunk = b""
+            if not chunk:
                 raise Closed(f"after {len(raw)} of {count} bytes")
-            raw += piece
+            raw += chunk
         return raw
 
     def receive_frame(self):
-        (count,) = struct.unpack(">i", self.take(4))
+        (count,) = struct.unpack(">i", self.read_exactly(4))
         codec.expect(count >= 4, f"a frame of {count} bytes")
-        return self.take(count)
+        return self.read_exactly(count)
 
     def header(self, key, version, correlation, flexible):
         """Returns request header v1 or v2. The client id is never a compact string."""
-        name = struct.pack(">h", -1) if self.name is None else (
-            struct.pack(">h", len(self.name.encode())) + self.name.encode()
+        name = (
+            struct.pack(">h", -1)
+            if self.name is None
+            else (struct.pack(">h", len(self.name.encode())) + self.name.encode())
         )
         return struct.pack(">hhi", key, version, correlation) + name + (b"\0" if flexible else b"")
 
@@ -80,16 +82,18 @@ class Client:
     def send(self, name, version, **values):
         api = codec.APIS[name]
         self.correlation += 1
-        body = codec.encode(api, version, values, self.strange and api.flexible(version))
-        self.send_frame(self.header(api.key, version, self.correlation, api.flexible(version)) + body)
+        body = codec.encode(api, version, values, self.unknown_tags and api.flexible(version))
+        self.send_frame(
+            self.header(api.key, version, self.correlation, api.flexible(version)) + body
+        )
         self.sent.append((api, version, self.correlation))
 
     def receive(self):
         """Returns the response to the oldest pending request."""
         api, version, correlation = self.sent.pop(0)
         frame = self.receive_frame()
-        (told,) = struct.unpack_from(">i", frame)
-        codec.expect(told == correlation, f"correlation id {told}, not {correlation}")
+        (received,) = struct.unpack_from(">i", frame)
+        codec.expect(received == correlation, f"correlation id {received}, not {correlation}")
         at = 4
         # ApiVersions responses always use header v0, because the client may not know later ones.
         if api.flexible(version) and api.name != "ApiVersions":
@@ -97,8 +101,8 @@ class Client:
             at = 5
         try:
             values = codec.decode(api, version, frame[at:])
-        except codec.Broken as broken:
-            raise codec.Broken(f"{api.name} v{version}: {broken}; {frame.hex()}") from None
+        except codec.DecodeError as error:
+            raise codec.DecodeError(f"{api.name} v{version}: {error}; {frame.hex()}") from None
         Client.driven.add((self.transport, api.key, version))
         return values
 
@@ -109,7 +113,7 @@ class Client:
     def is_closed(self):
         """Waits for the connection to close. Fails if a response arrives instead."""
         try:
-            raw = self.take(1)
+            raw = self.read_exactly(1)
         except Closed:
             return True
         raise AssertionError(f"unexpected response starting with {raw.hex()}")

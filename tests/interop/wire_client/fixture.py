@@ -29,11 +29,17 @@ def with_bus(**settings):
     def decorate(function):
         @functools.wraps(function)
         def case(transport):
-            here = {"listeners": "127.0.0.1:0", "super.users": "User:ANONYMOUS"} if transport == "tcp" else {}
-            with harness.Bus(settings={**harness.SMALL, **here, **settings}) as bus:
+            tcp_settings = (
+                {"listeners": "127.0.0.1:0", "super.users": "User:ANONYMOUS"}
+                if transport == "tcp"
+                else {}
+            )
+            with harness.Bus(
+                settings={**harness.SMALL_SEGMENTS, **tcp_settings, **settings}
+            ) as bus:
                 bus.start()
                 bus.transport = transport
-                bus.address = bus.kafka()[0] if here else bus.socket
+                bus.address = bus.kafka()[0] if tcp_settings else bus.socket
                 with connect(bus) as client:
                     function(bus, client)
                 assert bus.stop() == 0, bus.busd.tail()
@@ -52,14 +58,18 @@ def run(name, case):
 def done(names):
     """Ends a test, after checking that it covered every version of these APIs."""
     for transport in TRANSPORTS:
-        left = connection.missing(names, transport)
-        tap.case(f"every version was tested [{transport}]", not left or len(sys.argv) > 1, left)
+        missing_versions = connection.missing(names, transport)
+        tap.case(
+            f"every version was tested [{transport}]",
+            not missing_versions or len(sys.argv) > 1,
+            missing_versions,
+        )
     tap.done()
 
 
 def create(client, name, partitions=1, **settings):
     """Creates a topic and returns its id."""
-    answer = client.call(
+    response = client.call(
         "CreateTopics",
         7,
         Topics=[
@@ -67,26 +77,28 @@ def create(client, name, partitions=1, **settings):
                 "Name": name,
                 "NumPartitions": partitions,
                 "ReplicationFactor": -1,
-                "Configs": [{"Name": k.replace("_", "."), "Value": str(v)} for k, v in settings.items()],
+                "Configs": [
+                    {"Name": k.replace("_", "."), "Value": str(v)} for k, v in settings.items()
+                ],
             }
         ],
     )
-    (row,) = answer["Topics"]
+    (row,) = response["Topics"]
     assert row["ErrorCode"] == 0, row
-    assert row["TopicId"] != codec.NOTHING
+    assert row["TopicId"] != codec.ZERO_UUID
     return row["TopicId"]
 
 
 def produce(client, topic, records, version=11, partition=0, acks=1):
     """Sends one batch unchanged and returns the partition's response."""
-    answer = client.call(
+    response = client.call(
         "Produce",
         version,
         Acks=acks,
         TimeoutMs=10000,
         TopicData=[{"Name": topic, "PartitionData": [{"Index": partition, "Records": records}]}],
     )
-    (row,) = answer["Responses"]
+    (row,) = response["Responses"]
     assert row["Name"] == topic
     return row["PartitionResponses"][0]
 
@@ -102,25 +114,25 @@ def fetch(client, topic, topic_id=None, version=16, offset=0, partition=0, **val
         "PartitionMaxBytes": 1 << 20,
     }
     part.update({k: values.pop(k) for k in list(values) if k in part})
-    named = {"Topic": topic, "TopicId": topic_id or codec.NOTHING, "Partitions": [part]}
-    told = {"ReplicaId": -1, "MaxWaitMs": 0, "MinBytes": 0, "SessionEpoch": -1, **values}
-    answer = client.call("Fetch", version, Topics=[named], **told)
-    if not answer["Responses"]:
-        return answer
-    return answer["Responses"][0]["Partitions"][0]
+    named = {"Topic": topic, "TopicId": topic_id or codec.ZERO_UUID, "Partitions": [part]}
+    fields = {"ReplicaId": -1, "MaxWaitMs": 0, "MinBytes": 0, "SessionEpoch": -1, **values}
+    response = client.call("Fetch", version, Topics=[named], **fields)
+    if not response["Responses"]:
+        return response
+    return response["Responses"][0]["Partitions"][0]
 
 
-def same(found, wanted):
+def expect_fields(found, expected):
     """Asserts that the fields in `expected` are equal. Other fields are ignored."""
-    got = {name: found.get(name, "absent") for name in wanted}
-    assert got == wanted, f"\nfound    {got}\nexpected {expected}"
+    got = {name: found.get(name, "absent") for name in expected}
+    assert got == expected, f"\nfound    {got}\nexpected {expected}"
 
 
-def exactly(found, wanted):
-    assert found == wanted, f"\nfound    {found}\nexpected {expected}"
+def expect_equal(found, expected):
+    assert found == expected, f"\nfound    {found}\nexpected {expected}"
 
 
-def some_text(row, name="ErrorMessage"):
+def pop_error_message(row, name="ErrorMessage"):
     """Removes the error message, and asserts that it is set exactly if there is an error."""
     if name in row:
         assert bool(row.pop(name)) == (row["ErrorCode"] != 0), row
@@ -131,11 +143,11 @@ def since(version, first, **values):
     return values if version >= first else {}
 
 
-def each(bus, name):
+def each_version(bus, name):
     """Yields (version, client) for every version of an API. Flexible versions are yielded twice,
     the second time with unknown tagged fields."""
     for version in codec.APIS[name].versions():
-        for strange in (False, True)[: 1 + codec.APIS[name].flexible(version)]:
+        for unknown_tags in (False, True)[: 1 + codec.APIS[name].flexible(version)]:
             with connect(bus) as client:
-                client.strange = strange
+                client.unknown_tags = unknown_tags
                 yield version, client

@@ -18,16 +18,16 @@ HELP = "--help"
 bus = harness.Bus()
 
 
-def fails(done, code, *words):
+def expect_failure(done, code, *words):
     """Asserts the exit code, and that the last line of standard error contains all `words`."""
     text = done.stderr.strip().split("\n")[-1]
     missing = [word for word in words if str(word) not in text]
     assert done.returncode == code and not missing, (code, missing, done)
 
 
-def refused(arguments, code, *words, **options):
+def expect_error(arguments, code, *words, **options):
     done = bus.busctl(*arguments, check=False, **options)
-    fails(done, code, *words)
+    expect_failure(done, code, *words)
     assert done.stdout == "", done
 
 
@@ -44,7 +44,7 @@ def create(topic, *arguments):
     return topic
 
 
-def unharmed(function):
+def with_health_check(function):
     """Wraps a case to check afterwards that the same busd still runs and has lost no records."""
 
     def case():
@@ -60,15 +60,17 @@ def unharmed(function):
 # ---- the socket ---------------------------------------------------------------------------------
 
 
-def nobody_listens():
+def no_daemon():
     for arguments in (["topic", "list"], ["produce", "t"], ["consume", "-e", "t"], ["status"]):
-        refused(arguments, FAILURE, bus.socket, "no busd listens", "start it", "--socket")
+        expect_error(arguments, FAILURE, bus.socket, "no busd listens", "start it", "--socket")
     bus.socket.write_text("no socket")
-    refused(["status"], FAILURE, bus.socket, "no busd listens", "start it", "--socket")
+    expect_error(["status"], FAILURE, bus.socket, "no busd listens", "start it", "--socket")
     bus.socket.unlink()
-    long = bus.folder / ("s" * 108)
-    fails(bus.run(bus.program("busctl"), "--socket", long, "status"), FAILURE, long, "107")
-    fails(bus.run(bus.program("busctl"), "--socket", "", "status"), USAGE, "--socket", "empty", HELP)
+    long = bus.directory / ("s" * 108)
+    expect_failure(bus.run(bus.program("busctl"), "--socket", long, "status"), FAILURE, long, "107")
+    expect_failure(
+        bus.run(bus.program("busctl"), "--socket", "", "status"), USAGE, "--socket", "empty", HELP
+    )
 
 
 def without_permission():
@@ -76,9 +78,14 @@ def without_permission():
 
     def attempt(*words):
         done = bus.run(
-            bus.program("busctl"), "--socket", bus.socket, "topic", "list", preexec=harness.drop_root
+            bus.program("busctl"),
+            "--socket",
+            bus.socket,
+            "topic",
+            "list",
+            preexec=harness.drop_root,
         )
-        fails(done, FAILURE, bus.socket, "no permission", *words)
+        expect_failure(done, FAILURE, bus.socket, "no permission", *words)
 
     bus.program("busctl")
     for mode, words in ((0o060, ("group", "usermod")), (0o000, ("owner", "socket.mode"))):
@@ -87,37 +94,43 @@ def without_permission():
             attempt(*words)
         finally:
             os.chmod(bus.socket, 0o666)
-    with closed_folder() as folder:
+    with inaccessible_directory() as directory:
         done = bus.run(
-            bus.program("busctl"), "--socket", folder / "in/bus.sock", "status", preexec=harness.drop_root
+            bus.program("busctl"),
+            "--socket",
+            directory / "in/bus.sock",
+            "status",
+            preexec=harness.drop_root,
         )
-        fails(done, FAILURE, f"the folder {folder} is closed", f"uid {os.geteuid()}", "socket.path")
+        expect_failure(
+            done, FAILURE, f"the folder {directory} is closed", f"uid {os.geteuid()}", "socket.path"
+        )
 
 
 @contextlib.contextmanager
-def closed_folder():
+def inaccessible_directory():
     """Yields a directory that only root can enter."""
-    folder = bus.folder / "closed"
-    folder.mkdir()
-    folder.chmod(0)
+    directory = bus.directory / "closed"
+    directory.mkdir()
+    directory.chmod(0)
     try:
-        yield folder
+        yield directory
     finally:
-        folder.rmdir()
+        directory.rmdir()
 
 
 def unreadable_log():
-    with closed_folder() as folder:
-        done = bus.run(bus.program("busctl"), "log", "verify", folder, preexec=harness.drop_root)
-        fails(done, FAILURE, folder, "Permission denied", f"uid {os.geteuid()}", "root")
+    with inaccessible_directory() as directory:
+        done = bus.run(bus.program("busctl"), "log", "verify", directory, preexec=harness.drop_root)
+        expect_failure(done, FAILURE, directory, "Permission denied", f"uid {os.geteuid()}", "root")
 
 
-class Raw:
+class RawConnection:
     """A connection for sending arbitrary bytes."""
 
     def __init__(self):
         self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(harness.PATIENCE_S)
+        self.socket.settimeout(harness.TIMEOUT_S)
         self.socket.connect(str(bus.socket))
 
     def __enter__(self):
@@ -157,19 +170,19 @@ def attach(topic, layout):
     """Sends an AttachPartition request. Returns the error code and message."""
     name = topic.encode()
     body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, layout) + b"\0"
-    with Raw() as raw:
-        answer = raw.request(1000, body)
+    with RawConnection() as raw:
+        response = raw.request(1000, body)
     # The response: correlation id, no tagged fields, error code, compact string.
-    correlation, tags, code = struct.unpack_from(">ibh", answer)
-    assert (correlation, tags) == (7, 0), answer
-    length = answer[7] & 0x7F
-    text = answer[8 + (answer[7] >> 7) :]
-    if answer[7] & 0x80:
-        length += answer[8] << 7
+    correlation, tags, code = struct.unpack_from(">ibh", response)
+    assert (correlation, tags) == (7, 0), response
+    length = response[7] & 0x7F
+    text = response[8 + (response[7] >> 7) :]
+    if response[7] & 0x80:
+        length += response[8] << 7
     return code, text[: max(length - 1, 0)].decode()
 
 
-def other_layout():
+def layout_mismatch():
     code, text = attach("kept", 1)
     assert (code, text) == (0, ""), (code, text)
     for version in (99, 0, -1, 2**31 - 1):
@@ -181,7 +194,7 @@ def other_layout():
 
 def garbage():
     """busd logs and closes each connection that sends garbage, and keeps serving the others."""
-    other = Raw()
+    other = RawConnection()
     frames = {
         "not a frame": b"GET / HTTP/1.1\r\nHost: bus\r\n\r\n",
         "a negative size": struct.pack(">i", -1),
@@ -195,7 +208,7 @@ def garbage():
         "an unsupported version": struct.pack(">ihhih", 11, 1000, 99, 1, 1) + b"x",
     }
     for what, frame in frames.items():
-        with Raw() as raw:
+        with RawConnection() as raw:
             raw.send(frame)
             rest = raw.receive(1 << 20)
             assert len(rest) < 1000, (what, rest[:100])
@@ -203,17 +216,17 @@ def garbage():
         name = b"kept"
         body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, 1) + b"\0"
         assert other.request(1000, body), "an unrelated connection was closed too"
-    bus.busd.line(r"connection cut: a frame of \d+ bytes; at most 67108864 are accepted")
+    bus.busd.wait_for_line(r"connection cut: a frame of \d+ bytes; at most 67108864 are accepted")
 
 
-def half_a_frame():
+def partial_frames():
     """Clients that announce a large frame but send little use no memory and block no other
     client."""
-    promised = [Raw() for _ in range(50)]
-    for raw in promised:
+    connections = [RawConnection() for _ in range(50)]
+    for raw in connections:
         raw.send(struct.pack(">i", 67108864) + b"x")
     create("meanwhile")
-    for raw in promised:
+    for raw in connections:
         raw.socket.close()
 
 
@@ -222,13 +235,17 @@ def half_a_frame():
 
 def unknown_topic():
     before = topics()
-    for arguments in (["produce", "nope"], ["consume", "-e", "nope"], ["topic", "describe", "nope"]):
-        refused(arguments, FAILURE, "nope", "busctl topic create nope")
-    refused(["topic", "alter", "nope", "-p", "3"], FAILURE, "nope", "busctl topic list")
-    refused(["topic", "delete", "nope"], FAILURE, "nope", "busctl topic list")
-    refused(["config", "list", "--topic", "nope"], FAILURE, "nope", "busctl topic list")
+    for arguments in (
+        ["produce", "nope"],
+        ["consume", "-e", "nope"],
+        ["topic", "describe", "nope"],
+    ):
+        expect_error(arguments, FAILURE, "nope", "busctl topic create nope")
+    expect_error(["topic", "alter", "nope", "-p", "3"], FAILURE, "nope", "busctl topic list")
+    expect_error(["topic", "delete", "nope"], FAILURE, "nope", "busctl topic list")
+    expect_error(["config", "list", "--topic", "nope"], FAILURE, "nope", "busctl topic list")
     done = bus.busctl("produce", "-X", "direct=never", "nope", stdin="lost?\n", check=False)
-    fails(done, FAILURE, "nope", "create")
+    expect_failure(done, FAILURE, "nope", "create")
     assert topics() == before, "a topic was created implicitly"
 
 
@@ -248,31 +265,43 @@ def topic_names():
         ["n" * 5000, "nnn", "5000", "at most 249"],
         ["n" * (NAME_MAX - 1) + "!", "nnn", "allowed are letters"],
     ):
-        refused(["topic", "create", "--", name], FAILURE, *words)
+        expect_error(["topic", "create", "--", name], FAILURE, *words)
     assert topics() == before
     longest = create("n" * NAME_MAX)
-    refused(["topic", "create", longest], FAILURE, longest, "exists already", "another name")
+    expect_error(["topic", "create", longest], FAILURE, longest, "exists already", "another name")
     bus.busctl("produce", longest, stdin="long\n")
     assert values(longest) == ["long"]
     create("every.kind_of-Character09")
-    refused(["topic", "create", "every_kind.of-Character09"], FAILURE, "every.kind_of", "another name")
+    expect_error(
+        ["topic", "create", "every_kind.of-Character09"], FAILURE, "every.kind_of", "another name"
+    )
     bus.busctl("topic", "delete", longest)
 
 
 def topic_exists():
-    refused(["topic", "create", "kept"], FAILURE, "kept", "exists already", "another name")
-    refused(["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "exists already", "another name")
+    expect_error(["topic", "create", "kept"], FAILURE, "kept", "exists already", "another name")
+    expect_error(
+        ["topic", "create", "kept", "-p", "9"], FAILURE, "kept", "exists already", "another name"
+    )
     assert topics()["kept"] == 1
-    refused(["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "exists already")
+    expect_error(
+        ["topic", "create", "beside1", "kept", "beside2"], FAILURE, "kept", "exists already"
+    )
     assert {"beside1", "beside2"} <= set(topics()), "the other topics must be created"
 
 
 def partitions():
     before = topics()
     for count in ("0", "-5", "10001", "99999999999", "9" * 30, "many", "1.5", "", "0x10"):
-        refused(["topic", "create", "p", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP)
-        refused(["topic", "alter", "kept", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP)
-    refused(["topic", "alter", "kept", "-p", "1"], FAILURE, "kept", "1 was asked for", "only grow")
+        expect_error(
+            ["topic", "create", "p", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP
+        )
+        expect_error(
+            ["topic", "alter", "kept", "-p", count], USAGE, f"-p {count}:", "1 to 10000", HELP
+        )
+    expect_error(
+        ["topic", "alter", "kept", "-p", "1"], FAILURE, "kept", "1 was asked for", "only grow"
+    )
     assert topics() == before
 
 
@@ -289,21 +318,32 @@ def configuration():
         ("cleanup.policy=burn", ("burn", "delete", "compact")),
         ("message.timestamp.type=Never", ("Never", "CreateTime")),
     ):
-        refused(["topic", "create", "c", "-c", setting], FAILURE, "topic c", *words)
-        refused(["topic", "alter", "kept", "-c", setting], FAILURE, "topic kept", *words)
-    refused(["topic", "create", "c", "-c", "novalue"], USAGE, "novalue", "name=value", HELP)
+        expect_error(["topic", "create", "c", "-c", setting], FAILURE, "topic c", *words)
+        expect_error(["topic", "alter", "kept", "-c", setting], FAILURE, "topic kept", *words)
+    expect_error(["topic", "create", "c", "-c", "novalue"], USAGE, "novalue", "name=value", HELP)
     assert topics() == before
     assert bus.json("topic", "describe", "kept")[0]["settings"] == []
-    refused(["produce", "-X", "lingerms=1", "kept"], USAGE, "lingerms", "did you mean 'linger.ms'")
-    refused(["produce", "-X", "utter.nonsense=1", "kept"], USAGE, "utter.nonsense", "config list")
-    refused(["produce", "-X", "batch.size=1", "kept"], USAGE, "batch.size", "128", HELP)
-    refused(["produce", "--acks", "2", "kept"], USAGE, "acks", "0|1|all", HELP)
-    refused(["produce", "--linger", "-1", "kept"], USAGE, "linger.ms", "0..900000", HELP)
-    refused(["produce", "--compression", "rar", "kept"], USAGE, "compression.type", "zstd", HELP)
-    refused(["consume", "-X", "isolation.level=none", "-e", "kept"], USAGE, "isolation.level", "read_durable")
+    expect_error(
+        ["produce", "-X", "lingerms=1", "kept"], USAGE, "lingerms", "did you mean 'linger.ms'"
+    )
+    expect_error(
+        ["produce", "-X", "utter.nonsense=1", "kept"], USAGE, "utter.nonsense", "config list"
+    )
+    expect_error(["produce", "-X", "batch.size=1", "kept"], USAGE, "batch.size", "128", HELP)
+    expect_error(["produce", "--acks", "2", "kept"], USAGE, "acks", "0|1|all", HELP)
+    expect_error(["produce", "--linger", "-1", "kept"], USAGE, "linger.ms", "0..900000", HELP)
+    expect_error(
+        ["produce", "--compression", "rar", "kept"], USAGE, "compression.type", "zstd", HELP
+    )
+    expect_error(
+        ["consume", "-X", "isolation.level=none", "-e", "kept"],
+        USAGE,
+        "isolation.level",
+        "read_durable",
+    )
 
 
-def configuration_of_busd():
+def busd_configuration():
     for setting, *words in (
         ["flush.interval.m=50", "flush.interval.m", "did you mean flush.interval.ms"],
         ["nothing.like.it=50", "nothing.like.it", "config list"],
@@ -311,16 +351,26 @@ def configuration_of_busd():
         ["max.connections=0", "max.connections=0", "1 to 100000"],
         ["log.level=loud", "loud", "warning"],
     ):
-        data = bus.folder / "never"
-        command = [harness.BUILD / "busd/busd", "--data", data, "--socket", bus.folder / "never.sock"]
-        fails(bus.run(*command, "--set", setting), CONFIGURATION, *words)
+        data = bus.directory / "never"
+        command = [
+            harness.BUILD / "busd/busd",
+            "--data",
+            data,
+            "--socket",
+            bus.directory / "never.sock",
+        ]
+        expect_failure(bus.run(*command, "--set", setting), CONFIGURATION, *words)
         assert not data.exists(), "busd created the data directory before validating its settings"
 
 
-def no_place_for_data():
+def unusable_data_directory():
     """The system error precedes the hint."""
-    command = [harness.BUILD / "busd/busd", "--socket", bus.folder / "never.sock", "--data"]
-    fails(bus.run(*command, "/proc/nowhere"), FAILURE, "/proc/nowhere: No such file or directory: make it")
+    command = [harness.BUILD / "busd/busd", "--socket", bus.directory / "never.sock", "--data"]
+    expect_failure(
+        bus.run(*command, "/proc/nowhere"),
+        FAILURE,
+        "/proc/nowhere: No such file or directory: make it",
+    )
 
 
 # ---- records ------------------------------------------------------------------------------------
@@ -332,7 +382,7 @@ def large_record():
     for extra in ([], ["-X", "direct=never"], ["--acks", "1"]):
         before = values("small")
         done = bus.busctl("produce", *extra, "small", stdin=f"first\n{large}\nthird\n", check=False)
-        fails(done, FAILURE, "record 2", "small-0", "1000", "raise max.message.bytes")
+        expect_failure(done, FAILURE, "record 2", "small-0", "1000", "raise max.message.bytes")
         assert values("small") == before + ["first"], values("small")
     bus.busctl("topic", "alter", "small", "-c", "max.message.bytes=10000")
     bus.busctl("produce", "small", stdin=large + "\n")
@@ -343,12 +393,12 @@ def missing_key():
     create("keys")
     lines = "a:1\nno key\nb:2\nnone either\n"
     done = bus.busctl("produce", "-k", ":", "keys", stdin=lines)
-    fails(done, 0, "2 records", "record 2", "':'", "--strict")
-    told = bus.json("produce", "-k", ":", "keys", stdin=lines)
-    assert told == [{"records": 4, "without_key": 2, "done": True}], told
+    expect_failure(done, 0, "2 records", "record 2", "':'", "--strict")
+    summary = bus.json("produce", "-k", ":", "keys", stdin=lines)
+    assert summary == [{"records": 4, "without_key": 2, "done": True}], summary
     assert values("keys") == ["1", "no key", "2", "none either"] * 2
     done = bus.busctl("produce", "--strict", "-k", ":", "keys", stdin=lines, check=False)
-    fails(done, FAILURE, "record 2", "':'", "--strict")
+    expect_failure(done, FAILURE, "record 2", "':'", "--strict")
     assert values("keys")[8:] == ["1"], "only the records before the error must be sent"
 
 
@@ -357,25 +407,43 @@ def offsets():
     create("offsets")
     bus.busctl("produce", "offsets", stdin="a\nb\n")
     for extra in ([], ["-X", "auto.offset.reset=none"]):
-        refused(
+        expect_error(
             ["consume", "-e", "-o", "999999", *extra, "offsets"],
             *(FAILURE, "offsets-0", "0 to 2", "999999", "begin at"),
         )
     assert bus.json("consume", "-e", "-o", "2", "offsets") == [], "the end offset must be in range"
-    refused(["consume", "-e", "-p", "7", "offsets"], FAILURE, "partition 7", "partition 0 only")
+    expect_error(
+        ["consume", "-e", "-p", "7", "offsets"], FAILURE, "partition 7", "partition 0 only"
+    )
     done = bus.busctl("produce", "-p", "7", "offsets", stdin="x\n", check=False)
-    fails(done, FAILURE, "offsets", "7")
+    expect_failure(done, FAILURE, "offsets", "7")
     assert values("offsets") == ["a", "b"]
 
 
 def tokens_and_times():
-    for given in ("%q", "abc%", "%1"):
-        refused(["consume", "-e", "-f", given, "kept"], USAGE, "-f", given[-2:].lstrip("c"), "%t %p %o", HELP)
-    refused(["consume", "-e", "-f", r"\q", "kept"], USAGE, "-f", r"\q", HELP)
-    for given in ("@yesterday", "@-1x", "@2026-13-01", "@", "@25:00", "@" + "9" * 30):
-        refused(["consume", "-e", "-o", given, "kept"], USAGE, "-o", f"'{given[1:]}'", "write", HELP)
-    for given in ("first", "1x", "", "9" * 30, "--3", "1.5"):
-        refused(["consume", "-e", "-o", given, "kept"], USAGE, "-o", f"'{given}'", "write", HELP)
+    for argument in ("%q", "abc%", "%1"):
+        expect_error(
+            ["consume", "-e", "-f", argument, "kept"],
+            USAGE,
+            "-f",
+            argument[-2:].lstrip("c"),
+            "%t %p %o",
+            HELP,
+        )
+    expect_error(["consume", "-e", "-f", r"\q", "kept"], USAGE, "-f", r"\q", HELP)
+    for argument in ("@yesterday", "@-1x", "@2026-13-01", "@", "@25:00", "@" + "9" * 30):
+        expect_error(
+            ["consume", "-e", "-o", argument, "kept"],
+            USAGE,
+            "-o",
+            f"'{argument[1:]}'",
+            "write",
+            HELP,
+        )
+    for argument in ("first", "1x", "", "9" * 30, "--3", "1.5"):
+        expect_error(
+            ["consume", "-e", "-o", argument, "kept"], USAGE, "-o", f"'{argument}'", "write", HELP
+        )
 
 
 # ---- the data directory -------------------------------------------------------------------------
@@ -390,7 +458,7 @@ def newer_format():
     number = int(re.search(r"\d+", text).group())
     path.write_text(text.replace(str(number), str(number + 7), 1))
     listing = sorted(str(p) for p in bus.data.rglob("*"))
-    fails(bus.run(*bus.command()), FAILURE, bus.data, number + 7, "newer busd")
+    expect_failure(bus.run(*bus.command()), FAILURE, bus.data, number + 7, "newer busd")
     assert sorted(str(p) for p in bus.data.rglob("*")) == listing, "busd created or removed a file"
     path.write_text(text)
     bus.start()
@@ -398,30 +466,30 @@ def newer_format():
 
 
 with bus:
-    bus.settings.update(harness.SMALL)
-    tap.run("busd is not running", nobody_listens)
+    bus.settings.update(harness.SMALL_SEGMENTS)
+    tap.run("busd is not running", no_daemon)
     bus.start()
     create("kept")
     bus.busctl("produce", "kept", stdin="first\n")
     for name, function in (
         ("no permission for the socket", without_permission),
-        ("a client with a different shared-memory layout", other_layout),
+        ("a client with a different shared-memory layout", layout_mismatch),
         ("garbage on the socket", garbage),
-        ("partial frames on the socket", half_a_frame),
+        ("partial frames on the socket", partial_frames),
         ("an unknown topic", unknown_topic),
         ("invalid topic names", topic_names),
         ("a topic that already exists", topic_exists),
         ("invalid partition counts", partitions),
         ("invalid topic and client settings", configuration),
-        ("invalid busd settings", configuration_of_busd),
-        ("a data directory that cannot be created", no_place_for_data),
+        ("invalid busd settings", busd_configuration),
+        ("a data directory that cannot be created", unusable_data_directory),
         ("an unreadable log", unreadable_log),
         ("a record that is too large", large_record),
         ("a line without a key", missing_key),
         ("nonexistent offsets and partitions", offsets),
         ("invalid format tokens, times and start offsets", tokens_and_times),
     ):
-        tap.run(name, unharmed(function))
+        tap.run(name, with_health_check(function))
     tap.run("a data directory in a newer format", newer_format)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -13,7 +13,7 @@ import time
 
 import harness
 import tap
-from harness import fails
+from harness import expect_failure
 
 LINES = [f"key{i % 7}:value {i}" for i in range(500)]
 TEXT = "".join(line + "\n" for line in LINES)
@@ -35,7 +35,7 @@ def create(topic, *arguments):
 
 def script(topic, lines, *settings):
     """Sends records with exact timestamps, nulls and headers through the worker."""
-    path = bus.folder / f"{topic}.script"
+    path = bus.directory / f"{topic}.script"
     path.write_text("".join(line + "\n" for line in lines))
     with open(path, encoding="utf-8") as text:
         worker = bus.worker("script", topic, 0, 0, *settings, stdin=text)
@@ -50,7 +50,11 @@ def topics():
     assert done.stdout == "" and done.stderr == ""
     bus.busctl("topic", "create", "one", "two")
     listed = bus.json("topic", "list")
-    assert [(row["topic"], row["partitions"]) for row in listed] == [("one", 1), ("orders", 4), ("two", 1)]
+    assert [(row["topic"], row["partitions"]) for row in listed] == [
+        ("one", 1),
+        ("orders", 4),
+        ("two", 1),
+    ]
     assert len({row["id"] for row in listed}) == 3
     text = bus.busctl("topic", "list").stdout
     assert all(name in text for name in ("orders", "one", "two")), text
@@ -68,7 +72,9 @@ def topics():
 
 def topic_alter():
     create("altered")
-    bus.busctl("topic", "alter", "altered", "-c", "segment.ms=60000", "-c", "retention.bytes=1g", "-p", "3")
+    bus.busctl(
+        "topic", "alter", "altered", "-c", "segment.ms=60000", "-c", "retention.bytes=1g", "-p", "3"
+    )
     one = bus.json("topic", "describe", "altered")[0]
     settings = {row["name"]: row["value"] for row in one["settings"]}
     assert one["partition_count"] == 3, one
@@ -78,12 +84,18 @@ def topic_alter():
     assert [row["name"] for row in one["settings"]] == ["retention.bytes"], one
     bus.busctl("produce", "-p", "2", "altered", stdin="to the new partition\n")
     assert consumed("altered")[0]["partition"] == 2
-    fails(bus.busctl("topic", "alter", "altered", check=False), 2, "-c", "-p")
-    fails(bus.busctl("topic", "alter", "altered", "-p", "2", check=False), 1, "altered", "3")
-    done = bus.busctl("topic", "alter", "altered", "-c", "segment.ms=5", "-c", "nonsense=1", check=False)
-    fails(done, 1, "nonsense")
+    expect_failure(bus.busctl("topic", "alter", "altered", check=False), 2, "-c", "-p")
+    expect_failure(
+        bus.busctl("topic", "alter", "altered", "-p", "2", check=False), 1, "altered", "3"
+    )
+    done = bus.busctl(
+        "topic", "alter", "altered", "-c", "segment.ms=5", "-c", "nonsense=1", check=False
+    )
+    expect_failure(done, 1, "nonsense")
     one = bus.json("topic", "describe", "altered")[0]
-    assert [row["name"] for row in one["settings"]] == ["retention.bytes"], "the change must be atomic"
+    assert [row["name"] for row in one["settings"]] == [
+        "retention.bytes"
+    ], "the change must be atomic"
 
 
 def topic_delete():
@@ -93,11 +105,11 @@ def topic_delete():
     bus.busctl("topic", "delete", "goes")
     names = [row["topic"] for row in bus.json("topic", "list")]
     assert "goes" not in names and "stays" in names, names
-    assert not bus.partition_folder("goes").exists()
+    assert not bus.partition_dir("goes").exists()
     create("goes")
     assert consumed("goes") == [], "a recreated topic must be empty"
     done = bus.busctl("topic", "delete", "--yes", "goes", "unknown", "stays", check=False)
-    fails(done, 1, "unknown")
+    expect_failure(done, 1, "unknown")
     names = [row["topic"] for row in bus.json("topic", "list")]
     assert "goes" not in names and "stays" not in names, names
 
@@ -110,27 +122,47 @@ def topic_compact():
     assert [row["partition"] for row in rows] == [0, 1], rows
     first = rows[0]
     assert first["result"] == "compacted" and first["clean_offset"] == 1500, rows
-    assert first["records_removed"] == 1500 - 7 and first["bytes_after"] < first["bytes_before"], rows
+    assert (
+        first["records_removed"] == 1500 - 7 and first["bytes_after"] < first["bytes_before"]
+    ), rows
     assert rows[1]["result"] == "nothing to do" and rows[1]["records_removed"] == 0, rows
     left = {row["key"]: row["value"] for row in consumed("compacted")}
     assert left == dict(line.split(":") for line in LINES), left
     assert len(consumed("compacted")) == 7
     (again,) = bus.json("topic", "compact", "-p", "0", "compacted")
-    assert again["result"] in ("compacted", "nothing to do") and again["records_removed"] == 0, again
+    assert (
+        again["result"] in ("compacted", "nothing to do") and again["records_removed"] == 0
+    ), again
     bus.busctl("produce", "-k", ":", "-p", "1", "compacted", stdin=TEXT)
-    (asked,) = bus.json("topic", "compact", "-p", "1", "--no-wait", "compacted")
-    assert asked["partition"] == 1 and asked["result"] in ("asked", "compacted"), asked
+    (requested,) = bus.json("topic", "compact", "-p", "1", "--no-wait", "compacted")
+    assert requested["partition"] == 1 and requested["result"] in ("asked", "compacted"), requested
     bus.busctl("topic", "compact", "compacted")
     assert len(consumed("compacted", "-p", "1")) == 7
     assert bus.busctl("topic", "compact", "compacted").stdout.count("\n") == 3
     create("kept")
     # Following the hint deletes records, so both the message and the setting's help warn of it.
-    fails(bus.busctl("topic", "compact", "kept", check=False), 1, "kept", "cleanup.policy", "without a key")
+    expect_failure(
+        bus.busctl("topic", "compact", "kept", check=False),
+        1,
+        "kept",
+        "cleanup.policy",
+        "without a key",
+    )
     assert "without a key" in bus.busctl("config", "explain", "cleanup.policy").stdout
-    fails(bus.busctl("topic", "compact", "unknown", check=False), 1, "no topic unknown", "topic create")
-    fails(bus.busctl("topic", "compact", "-p", "2", "compacted", check=False), 1, "compacted", "partition 2")
-    fails(bus.busctl("topic", "compact", "-p", "x", "compacted", check=False), 2, "-p x")
-    fails(bus.busctl("topic", "compact", check=False), 2, "topic")
+    expect_failure(
+        bus.busctl("topic", "compact", "unknown", check=False),
+        1,
+        "no topic unknown",
+        "topic create",
+    )
+    expect_failure(
+        bus.busctl("topic", "compact", "-p", "2", "compacted", check=False),
+        1,
+        "compacted",
+        "partition 2",
+    )
+    expect_failure(bus.busctl("topic", "compact", "-p", "x", "compacted", check=False), 2, "-p x")
+    expect_failure(bus.busctl("topic", "compact", check=False), 2, "topic")
 
 
 # ---- produce and consume ------------------------------------------------------------------------
@@ -143,15 +175,17 @@ def topic_compact_status():
     def states(*topics):
         return bus.json("topic", "compact", "--status", *topics)
 
-    (fresh,) = states("watched")
-    assert (fresh["state"], fresh["ended"], fresh["failure"]) == ("idle", -1, None), fresh
+    (initial,) = states("watched")
+    assert (initial["state"], initial["ended"], initial["failure"]) == ("idle", -1, None), initial
     for _ in range(2):
         bus.busctl("produce", "-k", ":", "watched", stdin=TEXT)
     (done,) = bus.json("topic", "compact", "watched")
     bus.busctl("produce", "-k", ":", "watched", stdin=TEXT)
     (row,) = states("watched")
     same = ("clean_offset", "records_removed", "bytes_before", "bytes_after")
-    assert done["records_removed"] > 0 and [row[key] for key in same] == [done[key] for key in same], row
+    assert done["records_removed"] > 0 and [row[key] for key in same] == [
+        done[key] for key in same
+    ], row
     assert row["state"] == "idle" and row["ended"] > 0 and row["bytes_total"] is None, row
     assert states("watched") == [row], "--status must not start a compaction"
     # Without a topic name, exactly the compacted topics are listed.
@@ -160,17 +194,19 @@ def topic_compact_status():
     assert "watched" in every and "unwatched" not in every, every
     assert [row["topic"] for row in states("unwatched", "watched")] == ["unwatched", "watched"]
     assert "watched" in bus.busctl("topic", "compact", "--status").stdout
-    fails(bus.busctl("topic", "compact", "--status", "unknown", check=False), 1, "no topic unknown")
+    expect_failure(
+        bus.busctl("topic", "compact", "--status", "unknown", check=False), 1, "no topic unknown"
+    )
 
 
-def topic_compact_status_damaged():
+def topic_compact_status_corrupt():
     """A broken partition does not hide the others."""
-    with harness.Bus(settings=harness.SMALL) as other:
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as other:
         other.start()
         for topic, partitions in (("large", "3"), ("small", "1")):
             other.busctl("topic", "create", topic, "-p", partitions, "-c", "cleanup.policy=compact")
         # A partition's directory is created on first use.
-        other.partition_folder("large", 1).write_text("not a directory")
+        other.partition_dir("large", 1).write_text("not a directory")
         rows = other.json("topic", "compact", "--status")
         states = [(row["topic"], row["partition"], row["state"]) for row in rows]
         large = [("large", 0, "idle"), ("large", 1, "unknown"), ("large", 2, "idle")]
@@ -180,8 +216,8 @@ def topic_compact_status_damaged():
         (row,) = other.json("topic", "compact", "--status", "-p", "2")
         assert (row["topic"], row["partition"]) == ("large", 2), row
         done = other.busctl("topic", "compact", "--status", "-p", "2", "small", check=False)
-        fails(done, 1, "small", "partition 2")
-        fails(other.busctl("topic", "compact", "large", check=False), 1, "large-1")
+        expect_failure(done, 1, "small", "partition 2")
+        expect_failure(other.busctl("topic", "compact", "large", check=False), 1, "large-1")
 
 
 def round_trip():
@@ -192,7 +228,9 @@ def round_trip():
     rows = consumed("lines")
     assert [row["offset"] for row in rows] == list(range(500))
     assert [row["value"] for row in rows] == LINES
-    assert all(row["key"] is None and row["topic"] == "lines" and row["headers"] == [] for row in rows)
+    assert all(
+        row["key"] is None and row["topic"] == "lines" and row["headers"] == [] for row in rows
+    )
     now = time.time() * 1000
     assert all(now - HOUR_MS < row["timestamp"] <= now + 1000 for row in rows)
 
@@ -207,14 +245,22 @@ def files():
     create("files")
     paths = []
     for number in range(3):
-        paths.append(bus.folder / f"file{number}")
+        paths.append(bus.directory / f"file{number}")
         paths[-1].write_text(f"first of {number}\nsecond of {number}\n")
     bus.busctl("produce", "files", paths[0], "-", paths[2], stdin="from stdin\n")
     values = [row["value"] for row in consumed("files")]
-    assert values == ["first of 0", "second of 0", "from stdin", "first of 2", "second of 2"], values
-    done = bus.busctl("produce", "files", paths[1], bus.folder / "missing", check=False)
-    fails(done, 1, str(bus.folder / "missing"))
-    fails(bus.busctl("produce", "files", bus.folder, check=False), 1, str(bus.folder), "folder")
+    assert values == [
+        "first of 0",
+        "second of 0",
+        "from stdin",
+        "first of 2",
+        "second of 2",
+    ], values
+    done = bus.busctl("produce", "files", paths[1], bus.directory / "missing", check=False)
+    expect_failure(done, 1, str(bus.directory / "missing"))
+    expect_failure(
+        bus.busctl("produce", "files", bus.directory, check=False), 1, str(bus.directory), "folder"
+    )
     assert len(consumed("files")) == 7, "the input before the error must be sent"
 
 
@@ -223,10 +269,12 @@ def keys():
     bus.busctl("produce", "-k", ":", "keys", stdin=TEXT)
     rows = consumed("keys")
     assert sorted(f"{row['key']}:{row['value']}" for row in rows) == sorted(LINES)
-    places = {}
+    partitions = {}
     for row in rows:
-        assert places.setdefault(row["key"], row["partition"]) == row["partition"], "a key changed its partition"
-    assert len(set(places.values())) > 1, places
+        assert (
+            partitions.setdefault(row["key"], row["partition"]) == row["partition"]
+        ), "a key changed its partition"
+    assert len(set(partitions.values())) > 1, partitions
     for partition in range(4):
         offsets = [row["offset"] for row in rows if row["partition"] == partition]
         assert offsets == list(range(len(offsets)))
@@ -238,34 +286,49 @@ def delimiters():
     rows = consumed("stanzas")
     pairs = [(row["key"], row["value"]) for row in rows]
     assert pairs == [("a", "1\n2"), ("b", "3"), ("c", "\x00")], pairs
-    fails(bus.busctl("produce", "-D", r"\q", "stanzas", check=False), 2, r"\q")
-    fails(bus.busctl("produce", "-D", "", "stanzas", check=False), 2, "delimiter")
+    expect_failure(bus.busctl("produce", "-D", r"\q", "stanzas", check=False), 2, r"\q")
+    expect_failure(bus.busctl("produce", "-D", "", "stanzas", check=False), 2, "delimiter")
 
 
 def headers_and_nulls():
     create("headers")
-    bus.busctl("produce", "-H", "a=1", "-H", "b=x=y", "-H", "empty=", "-Z", "-k", ":", "headers", stdin="k:v\nk:\n")
+    bus.busctl(
+        "produce",
+        "-H",
+        "a=1",
+        "-H",
+        "b=x=y",
+        "-H",
+        "empty=",
+        "-Z",
+        "-k",
+        ":",
+        "headers",
+        stdin="k:v\nk:\n",
+    )
     rows = consumed("headers")
     expected = [{"key": k, "value": v} for k, v in (("a", "1"), ("b", "x=y"), ("empty", ""))]
     assert all(row["headers"] == expected for row in rows), rows
     assert [row["value"] for row in rows] == ["v", None], rows
-    fails(bus.busctl("produce", "-H", "novalue", "headers", check=False), 2, "novalue")
+    expect_failure(bus.busctl("produce", "-H", "novalue", "headers", check=False), 2, "novalue")
 
 
 def partition():
     create("chosen", "-p", "3")
     bus.busctl("produce", "-p", "2", "chosen", stdin="a\nb\n")
     bus.busctl("produce", "-p", "0", "chosen", stdin="c\n")
-    places = [(row["partition"], row["offset"], row["value"]) for row in consumed("chosen")]
-    assert sorted(places) == [(0, 0, "c"), (2, 0, "a"), (2, 1, "b")], places
+    partitions = [(row["partition"], row["offset"], row["value"]) for row in consumed("chosen")]
+    assert sorted(partitions) == [(0, 0, "c"), (2, 0, "a"), (2, 1, "b")], partitions
     assert [row["value"] for row in consumed("chosen", "-p", "0")] == ["c"]
     assert [row["value"] for row in consumed("chosen", "-p", "1-2")] == ["a", "b"]
     assert len(consumed("chosen", "-p", "0,2")) == 3
     done = bus.busctl("produce", "-p", "3", "chosen", stdin="d\n", check=False)
-    fails(done, 1, "chosen", "0 to 2")
-    assert "before" not in done.stderr, "no record precedes the first, so the message must not mention any"
-    fails(bus.busctl("consume", "-p", "3", "-e", "chosen", check=False), 1, "3", "0 to 2")
-    fails(bus.busctl("consume", "-p", "x", "-e", "chosen", check=False), 2, "x")
+    expect_failure(done, 1, "chosen", "0 to 2")
+    assert (
+        "before" not in done.stderr
+    ), "no record precedes the first, so the message must not mention any"
+    expect_failure(bus.busctl("consume", "-p", "3", "-e", "chosen", check=False), 1, "3", "0 to 2")
+    expect_failure(bus.busctl("consume", "-p", "x", "-e", "chosen", check=False), 2, "x")
 
 
 def acks():
@@ -275,30 +338,42 @@ def acks():
     assert [row["value"] for row in consumed("acks")] == ["0", "1", "all"]
     state = bus.partitions("acks")[0]
     assert state["durable_offset"] == 3, state
-    fails(bus.busctl("produce", "--acks", "2", "acks", check=False), 2, "acks", "0|1|all")
+    expect_failure(bus.busctl("produce", "--acks", "2", "acks", check=False), 2, "acks", "0|1|all")
     bus.busctl("produce", "--linger", "5", "-X", "batch.size=1k", "acks", stdin=TEXT)
     assert len(consumed("acks")) == 503
-    fails(bus.busctl("produce", "-X", "batch.sise=1k", "acks", check=False), 2, "batch.sise", "batch.size")
-    fails(bus.busctl("produce", "--linger", "x", "acks", check=False), 2, "linger.ms")
+    expect_failure(
+        bus.busctl("produce", "-X", "batch.sise=1k", "acks", check=False),
+        2,
+        "batch.sise",
+        "batch.size",
+    )
+    expect_failure(bus.busctl("produce", "--linger", "x", "acks", check=False), 2, "linger.ms")
 
 
 def compression():
     for codec in CODECS:
         topic = create(f"codec-{codec}")
-        done = bus.busctl("produce", "--compression", codec, "-k", ":", topic, stdin=TEXT, check=False)
+        done = bus.busctl(
+            "produce", "--compression", codec, "-k", ":", topic, stdin=TEXT, check=False
+        )
         if done.returncode != 0 and codec != "zstd":
             assert codec in done.stderr and "build" in done.stderr, done
             continue
         assert done.returncode == 0, done
         rows = consumed(topic)
         assert [f"{row['key']}:{row['value']}" for row in rows] == LINES, codec
-        batches = bus.json("log", "dump", bus.partition_folder(topic))
+        batches = bus.json("log", "dump", bus.partition_dir(topic))
         assert {row["codec"] for row in batches} == {codec}, batches
         assert all(row["crc_ok"] for row in batches)
-    fails(bus.busctl("produce", "--compression", "rar", "x", check=False), 2, "compression.type", "zstd")
+    expect_failure(
+        bus.busctl("produce", "--compression", "rar", "x", check=False),
+        2,
+        "compression.type",
+        "zstd",
+    )
 
 
-def level_and_bomb():
+def level_and_size_limit():
     """compression.level affects the log size. A batch that decompresses beyond the limit is
     rejected."""
     text = pathlib.Path(__file__).read_text(encoding="utf-8")
@@ -307,25 +382,36 @@ def level_and_bomb():
         topic = create(f"level-{level}")
         settings = ("compression.type=zstd", f"compression.level={level}", "batch.size=1m")
         bus.busctl("produce", *(word for s in settings for word in ("-X", s)), topic, stdin=text)
-        sizes.append(sum(row["bytes"] for row in bus.json("log", "dump", bus.partition_folder(topic))))
+        sizes.append(sum(row["bytes"] for row in bus.json("log", "dump", bus.partition_dir(topic))))
     assert sizes[1] < sizes[0], sizes
     limit = len(text) // 2
-    done = bus.busctl("consume", "-e", "-X", f"max.unpacked.batch.bytes={limit}", topic, check=False)
-    fails(done, 1, topic, f"decompress to more than {limit} bytes")
+    done = bus.busctl(
+        "consume", "-e", "-X", f"max.unpacked.batch.bytes={limit}", topic, check=False
+    )
+    expect_failure(done, 1, topic, f"decompress to more than {limit} bytes")
     assert bus.busctl("consume", "-e", topic).stdout == text
 
 
-def created_by_asking():
+def auto_create_topics():
     """A topic is created automatically only if both busd and the client allow it."""
-    with harness.Bus(settings={**harness.SMALL, "auto.create.topics.enable": "true"}) as other:
+    with harness.Bus(
+        settings={**harness.SMALL_SEGMENTS, "auto.create.topics.enable": "true"}
+    ) as other:
         other.start()
         no = ("-X", "allow.auto.create.topics=false")
-        fails(other.busctl("produce", *no, "new", stdin="x\n", check=False), 1, "new", "create")
+        expect_failure(
+            other.busctl("produce", *no, "new", stdin="x\n", check=False), 1, "new", "create"
+        )
         assert other.json("topic", "list") == []
         other.busctl("produce", "new", stdin="x\n")
         assert other.busctl("consume", "-e", "new").stdout == "x\n"
-        member = other.spawn([other.program("busctl"), "--socket", other.socket, "consume", "-G", "g", "asked"], "member")
-        other.busd.until(lambda _: "asked" in [row["topic"] for row in other.json("topic", "list")], "the topic")
+        member = other.spawn(
+            [other.program("busctl"), "--socket", other.socket, "consume", "-G", "g", "asked"],
+            "member",
+        )
+        other.busd.until(
+            lambda _: "asked" in [row["topic"] for row in other.json("topic", "list")], "the topic"
+        )
         assert member.stop() == 0, member.tail()
 
 
@@ -333,23 +419,25 @@ def strict():
     create("strict")
     text = "a:1\nno key\nb:2\nneither\n"
     done = bus.busctl("produce", "-k", ":", "strict", stdin=text)
-    assert "2 records" in done.stderr and "record 2" in done.stderr and "--strict" in done.stderr, done
+    assert (
+        "2 records" in done.stderr and "record 2" in done.stderr and "--strict" in done.stderr
+    ), done
     create("lenient")
     done = bus.busctl("produce", "-k", ":", "lenient", stdin="no key\n")
     assert "1 record without" in done.stderr, done
     pairs = [(row["key"], row["value"]) for row in consumed("strict")]
     assert pairs == [("a", "1"), (None, "no key"), ("b", "2"), (None, "neither")], pairs
-    told = bus.json("produce", "-k", ":", "strict", stdin=text)
-    assert told == [{"records": 4, "without_key": 2, "done": True}], told
+    summary = bus.json("produce", "-k", ":", "strict", stdin=text)
+    assert summary == [{"records": 4, "without_key": 2, "done": True}], summary
     done = bus.busctl("produce", "--strict", "-k", ":", "strict", stdin=text, check=False)
-    fails(done, 1, "record 2", "':'", "--strict")
+    expect_failure(done, 1, "record 2", "':'", "--strict")
     assert len(consumed("strict")) == 9, "only the record before the error must be sent"
 
 
 # ---- start and end offsets ----------------------------------------------------------------------
 
 
-def starts():
+def start_offsets():
     create("starts")
     now = int(time.time() * 1000)
     times = [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now - HOUR_MS // 2, now]
@@ -376,7 +464,9 @@ def starts():
     assert values("1", "-c", "2") == ["v1", "v2"]
     assert values("beginning", "-c", "0") == []
     for bad in ("@yesterday", "@-1x", "@2026-13-01", "first", "1x"):
-        fails(bus.busctl("consume", "-e", "-o", bad, "starts", check=False), 2, bad.lstrip("@"))
+        expect_failure(
+            bus.busctl("consume", "-e", "-o", bad, "starts", check=False), 2, bad.lstrip("@")
+        )
 
 
 def ranges():
@@ -387,7 +477,10 @@ def ranges():
 
     def values(range_, *arguments):
         # A range needs no -e: consume exits at its end.
-        return [row["value"] for row in bus.json("consume", "-p", "0", "-o", range_, *arguments, "ranges")]
+        return [
+            row["value"]
+            for row in bus.json("consume", "-p", "0", "-o", range_, *arguments, "ranges")
+        ]
 
     assert values("1:3") == ["v1", "v2"]
     assert values("2:2") == [] and values("2:100") == ["v2", "v3"]
@@ -405,21 +498,26 @@ def ranges():
     both = bus.json("consume", "-o", "@-1w:@-1h", "ranges")
     assert [row["value"] for row in both] == ["v0", "v1"], "the other partition is empty"
     both = bus.json("consume", "-o", "1:3", "ranges")
-    assert [row["value"] for row in both] == ["v1", "v2"], "the other partition ends before the range"
-    fails(bus.busctl("consume", "-o", "7:9", "ranges", check=False), 1, "ranges-", "not 7")
+    assert [row["value"] for row in both] == [
+        "v1",
+        "v2",
+    ], "the other partition ends before the range"
+    expect_failure(bus.busctl("consume", "-o", "7:9", "ranges", check=False), 1, "ranges-", "not 7")
     text = bus.busctl("consume", "-p", "0", "-o", "beginning:2", "ranges").stdout
     assert text == "v0\nv1\n", text
     for bad in ("3:1", "-1:-3", "@-1h:@-2h", "end:1"):
         done = bus.busctl("consume", "-o", bad, "ranges", check=False)
-        fails(done, 2, "ends at", "before its start")
+        expect_failure(done, 2, "ends at", "before its start")
     for bad in ("1:", ":1", "1:2:3", "@-1h:@", "@-1h:5"):
-        fails(bus.busctl("consume", "-o", bad, "ranges", check=False), 2, "write")
+        expect_failure(bus.busctl("consume", "-o", bad, "ranges", check=False), 2, "write")
     assert bus.worker("cut", "ranges", 0, 2).wait() == 0
     assert values("1:3") == ["v2"], "the remainder of the range"
-    fails(bus.busctl("consume", "-p", "0", "-o", "0:1", "ranges", check=False), 1, "2 to 4", "not 0")
+    expect_failure(
+        bus.busctl("consume", "-p", "0", "-o", "0:1", "ranges", check=False), 1, "2 to 4", "not 0"
+    )
 
 
-def range_meanwhile():
+def range_with_concurrent_writes():
     """A partition with no records in the range prints nothing, even if records arrive later."""
     create("meanwhile", "-p", "2")
     bus.busctl("produce", "-p", "0", "meanwhile", stdin="short\n")
@@ -430,29 +528,31 @@ def range_meanwhile():
     consumer = bus.spawn(
         [busctl, "--socket", bus.socket, "consume", "-o", "2:4", "meanwhile"], "consume", env=env
     )
-    consumer.stopped()  # partition 0 is assigned, partition 1 not yet
+    consumer.wait_stopped()  # partition 0 is assigned, partition 1 not yet
     bus.busctl("produce", "-p", "0", "meanwhile", stdin="late\n")
     consumer.signal(signal.SIGCONT)
     assert consumer.wait() == 0 and consumer.out() == "c\nd\n", consumer.tail()
 
 
-def range_before_damage():
+def range_before_corruption():
     """Corruption past the range in one partition does not stop the others from being printed."""
     create("flawed", "-p", "2")
     for partition, lines in ("0", "a\n"), ("0", "flaw\n"), ("1", "b\n" * 5000):
         bus.busctl("produce", "-p", partition, "flawed", stdin=lines)
-    with open(bus.partition_folder("flawed") / f"{0:020d}.log", "r+b") as file:
+    with open(bus.partition_dir("flawed") / f"{0:020d}.log", "r+b") as file:
         file.seek(file.read(1 << 20).index(b"flaw"))
         file.write(b"F")
     assert bus.busctl("consume", "-e", "flawed", check=False).returncode == 1
-    assert sorted(bus.busctl("consume", "-o", "0:-1", "flawed").stdout.split()) == ["a"] + ["b"] * 4999
+    assert (
+        sorted(bus.busctl("consume", "-o", "0:-1", "flawed").stdout.split()) == ["a"] + ["b"] * 4999
+    )
 
 
-def outside():
+def offset_out_of_range():
     create("outside")
     bus.busctl("produce", "outside", stdin="a\nb\n")
     done = bus.busctl("consume", "-e", "-o", "7", "outside", check=False)
-    fails(done, 1, "outside-0", "0 to 2", "7", "begin at")
+    expect_failure(done, 1, "outside-0", "0 to 2", "7", "begin at")
     coming = time.strftime("@%Y-%m-%d", time.localtime(time.time() + 48 * HOUR_MS / 1000))
     done = bus.busctl("consume", "-e", "-o", coming, "outside")
     assert done.stdout == "" and "is in the future" in done.stderr, done
@@ -466,9 +566,11 @@ def count_without_exit():
     assert bus.busctl("consume", "-c", "1", "count").stdout == "a\n"
     busctl = harness.BUILD / "tools/busctl/busctl"
     waiting = bus.spawn(
-        [busctl, "--socket", bus.socket, "consume", "-c", "3", "count"], "consume", env=bus.environment()
+        [busctl, "--socket", bus.socket, "consume", "-c", "3", "count"],
+        "consume",
+        env=bus.environment(),
     )
-    waiting.line("^b$")
+    waiting.wait_for_line("^b$")
     bus.busctl("produce", "count", stdin="c\nd\n")
     assert waiting.wait() == 0 and waiting.out() == "a\nb\nc\n", waiting.tail()
 
@@ -478,29 +580,38 @@ def follow_until_interrupted():
     busctl = harness.BUILD / "tools/busctl/busctl"
     command = [busctl, "--socket", bus.socket, "consume", "-o", "end", "-J", "follow"]
     bus.busctl("produce", "follow", stdin="old\n")
-    follower = bus.spawn(command, "consume", env=bus.environment())
+    consumer = bus.spawn(command, "consume", env=bus.environment())
 
-    def told():
+    def produce_and_read():
         bus.busctl("produce", "follow", stdin="new\n")
-        return follower.lines()
+        return consumer.lines()
 
-    rows = [json.loads(line) for line in harness.until(told, "the consumer to print a record")]
+    rows = [
+        json.loads(line)
+        for line in harness.until(produce_and_read, "the consumer to print a record")
+    ]
     assert all(row["value"] == "new" for row in rows), rows
-    follower.signal(2)
-    assert follower.wait() == 0, follower.tail()
+    consumer.signal(2)
+    assert consumer.wait() == 0, consumer.tail()
 
 
 def formats():
     create("formats", "-p", "2")
     script("formats", ["1234 6b31 7631 6831 6131 6832 -", "5678 - -"], "worker.partition=1")
-    text = bus.busctl("consume", "-e", "-f", r"%t|%p|%o|%k|%s|%h|%T|%K|%S|%%|\t|\x41\n", "formats").stdout
+    text = bus.busctl(
+        "consume", "-e", "-f", r"%t|%p|%o|%k|%s|%h|%T|%K|%S|%%|\t|\x41\n", "formats"
+    ).stdout
     expected = "formats|1|0|k1|v1|h1=a1,h2=|1234|2|2|%|\t|A\nformats|1|1||||5678|-1|-1|%|\t|A\n"
     assert text == expected, text
     rows = consumed("formats", "-J")
     assert rows[0]["headers"] == [{"key": "h1", "value": "a1"}, {"key": "h2", "value": None}], rows
-    assert rows[0]["timestamp"] == 1234 and rows[1]["key"] is None and rows[1]["value"] is None, rows
+    assert (
+        rows[0]["timestamp"] == 1234 and rows[1]["key"] is None and rows[1]["value"] is None
+    ), rows
     for bad in ("%q", "abc%", r"\q"):
-        fails(bus.busctl("consume", "-e", "-f", bad, "formats", check=False), 2, bad[-2:].lstrip("c"))
+        expect_failure(
+            bus.busctl("consume", "-e", "-f", bad, "formats", check=False), 2, bad[-2:].lstrip("c")
+        )
 
 
 def binary():
@@ -512,7 +623,14 @@ def binary():
     assert base64.b64decode(row["value"]["base64"]) == value, row
     assert base64.b64decode(row["key"]["base64"]) == b"\xff\x00", row
     done = subprocess.run(
-        [str(harness.BUILD / "tools/busctl/busctl"), "--socket", str(bus.socket), "consume", "-e", "binary"],
+        [
+            str(harness.BUILD / "tools/busctl/busctl"),
+            "--socket",
+            str(bus.socket),
+            "consume",
+            "-e",
+            "binary",
+        ],
         env=bus.environment(),
         capture_output=True,
         check=True,
@@ -525,7 +643,9 @@ def durable_only():
     bus.busctl("produce", "durable", stdin="flushed\n")
     assert [row["value"] for row in consumed("durable", "--durable")] == ["flushed"]
     assert [row["value"] for row in consumed("durable", "-X", "check.crcs=true")] == ["flushed"]
-    fails(bus.busctl("consume", "-X", "check.crc=true", "durable", check=False), 2, "check.crcs")
+    expect_failure(
+        bus.busctl("consume", "-X", "check.crc=true", "durable", check=False), 2, "check.crcs"
+    )
 
 
 # ---- other commands -----------------------------------------------------------------------------
@@ -562,14 +682,18 @@ def config():
     assert not busd["log.segment.bytes"]["default"] and busd["num.partitions"]["default"]
     create("configured", "-c", "segment.ms=1h")
     topic = {row["name"]: row for row in bus.json("config", "list", "--topic", "configured")}
-    assert topic["segment.ms"]["value"] == str(HOUR_MS) and not topic["segment.ms"]["default"], topic
-    assert topic["segment.bytes"]["value"] == str(1 << 20), "busd's setting must be the topic's default"
+    assert (
+        topic["segment.ms"]["value"] == str(HOUR_MS) and not topic["segment.ms"]["default"]
+    ), topic
+    assert topic["segment.bytes"]["value"] == str(
+        1 << 20
+    ), "busd's setting must be the topic's default"
     assert "retention.ms" in bus.busctl("config", "list").stdout
-    fails(bus.busctl("config", "list", "--scope", "x", check=False), 2, "x", "topic")
+    expect_failure(bus.busctl("config", "list", "--scope", "x", check=False), 2, "x", "topic")
     row = bus.json("config", "explain", "retention.ms")[0]
     assert row["scope"] == "topic" and "records" in row["text"], row
     assert "Where" in bus.busctl("config", "explain", "socket.path").stdout
-    fails(bus.busctl("config", "explain", "retention.mss", check=False), 1, "retention.ms")
+    expect_failure(bus.busctl("config", "explain", "retention.mss", check=False), 1, "retention.ms")
     assert len(bus.json("config", "explain")) == len(rows)
     # The list has exactly the settings that busd accepts.
     assert {row["name"] for row in rows if row["scope"] == "busd"} == set(busd)
@@ -583,14 +707,16 @@ def status():
     row = bus.json("status")[0]
     keys = ["version", "data_folder", "cluster_id", "node_id", "uptime_ms"]
     keys += ["partitions", "open_partitions", "connections", "listeners", "memory_bytes"]
-    assert list(row) == keys and row["data_folder"] == str(bus.data) and row["connections"] == 1, row
+    assert (
+        list(row) == keys and row["data_folder"] == str(bus.data) and row["connections"] == 1
+    ), row
     assert 100_000 < row["memory_bytes"] < 1 << 32, row
     assert str(bus.data) in bus.busctl("status").stdout
 
 
-def near_misses():
+def suggestions():
     """An error quotes the input and suggests what may have been meant."""
-    for words, *told in (
+    for words, *expected in (
         ["list", "did you mean 'topic list' or 'group list' or '"],
         ["topics", "did you mean 'topic'?"],
         ["topic creat", "did you mean 'topic create'?"],
@@ -604,10 +730,14 @@ def near_misses():
         ["-V", "no option -V"],
         ["top --" + "a" * 500, "no option --aaaa"],
     ):
-        fails(bus.busctl(*words.split(), check=False), 2, *told)
+        expect_failure(bus.busctl(*words.split(), check=False), 2, *expected)
     create("single")
-    fails(bus.busctl("consume", "-p", "3", "single", check=False), 1, "partition 0 only")
-    fails(bus.busctl("topic", "compact", "single", check=False), 1, "alter -c cleanup.policy=compact single")
+    expect_failure(bus.busctl("consume", "-p", "3", "single", check=False), 1, "partition 0 only")
+    expect_failure(
+        bus.busctl("topic", "compact", "single", check=False),
+        1,
+        "alter -c cleanup.policy=compact single",
+    )
 
 
 COMMANDS = [
@@ -647,7 +777,7 @@ def help_texts():
     assert re.search(r"\d+\.\d+\.\d+", bus.busctl("--version").stdout)
 
 
-def mistakes():
+def usage_errors():
     for arguments, word in (
         (["topik"], "topic"),
         (["topic", "creat"], "topic create"),
@@ -660,7 +790,7 @@ def mistakes():
         (["topic", "create", "t", "-c", "novalue"], "novalue"),
     ):
         done = bus.busctl(*arguments, check=False)
-        fails(done, 2, word)
+        expect_failure(done, 2, word)
         assert done.stdout == "", done
     assert bus.busctl(check=False).returncode == 2
 
@@ -668,13 +798,13 @@ def mistakes():
 def completion():
     """Sources the script in bash and calls it as the shell would."""
     create("complete-me")
-    path = bus.folder / "completion.bash"
+    path = bus.directory / "completion.bash"
     text = (harness.SOURCE / "tools/busctl/completion.bash.in").read_text()
     path.write_text(text.replace("@busctl@", "busctl").replace("@busctl_function@", "busctl"))
-    folder = bus.folder / "path"
-    folder.mkdir()
-    (folder / "busctl").symlink_to(harness.BUILD / "tools/busctl/busctl")
-    env = bus.environment(extra={"PATH": f"{folder}:{os.environ['PATH']}"})
+    directory = bus.directory / "path"
+    directory.mkdir()
+    (directory / "busctl").symlink_to(harness.BUILD / "tools/busctl/busctl")
+    env = bus.environment(extra={"PATH": f"{directory}:{os.environ['PATH']}"})
 
     def candidates(*words):
         line = " ".join(f"'{word}'" for word in words)
@@ -684,7 +814,9 @@ def completion():
         assert done.returncode == 0 and not done.stderr, done
         return done.stdout.split()
 
-    assert {"topic", "produce", "consume", "log", "bench", "config", "status"} <= set(candidates("busctl", ""))
+    assert {"topic", "produce", "consume", "log", "bench", "config", "status"} <= set(
+        candidates("busctl", "")
+    )
     assert candidates("busctl", "pro") == ["produce"]
     assert candidates("busctl", "topic", "cr") == ["create"]
     assert "--compression" in candidates("busctl", "produce", "--")
@@ -700,7 +832,10 @@ def completion():
         (("topic", "create", "-c", "storage.type=m"), ["storage.type=memory"]),
         (("topic", "alter", "-c", "cleanup.policy", "=", "compact,d"), ["compact,delete"]),
         (("topic", "alter", "-c", "flush.on.ack", "=", ""), ["true", "false"]),
-        (("topic", "alter", "-c", "storage.type", "=", "disk", "-c", "retention.b"), ["retention.bytes="]),
+        (
+            ("topic", "alter", "-c", "storage.type", "=", "disk", "-c", "retention.b"),
+            ["retention.bytes="],
+        ),
         (("consume", "-X", "auto.offset.reset", "=", "ear"), ["earliest"]),
         (("consume", "-X", "storage.type", "=", ""), []),
         (("topic", "alter", "-c", "retention.ms", "=", ""), []),
@@ -735,7 +870,7 @@ def broken_pipe():
 
 
 with bus:
-    bus.settings.update(harness.SMALL)
+    bus.settings.update(harness.SMALL_SEGMENTS)
     bus.start()
     for name, function in (
         ("topic create, list, describe", topics),
@@ -743,7 +878,7 @@ with bus:
         ("topic delete", topic_delete),
         ("topic compact", topic_compact),
         ("topic compact --status", topic_compact_status),
-        ("topic compact --status with a broken partition", topic_compact_status_damaged),
+        ("topic compact --status with a broken partition", topic_compact_status_corrupt),
         ("produce and consume", round_trip),
         ("a last line without a newline", last_line),
         ("produce files", files),
@@ -753,14 +888,14 @@ with bus:
         ("produce -p and consume -p", partition),
         ("produce --acks, --linger and -X", acks),
         ("produce --compression", compression),
-        ("compression.level and max.unpacked.batch.bytes", level_and_bomb),
-        ("allow.auto.create.topics", created_by_asking),
+        ("compression.level and max.unpacked.batch.bytes", level_and_size_limit),
+        ("allow.auto.create.topics", auto_create_topics),
         ("produce with and without --strict", strict),
-        ("consume -o", starts),
+        ("consume -o", start_offsets),
         ("consume -o with a range", ranges),
-        ("consume -o with a range while records arrive", range_meanwhile),
-        ("consume -o with a range that ends before corrupt data", range_before_damage),
-        ("consume -o with an offset out of range", outside),
+        ("consume -o with a range while records arrive", range_with_concurrent_writes),
+        ("consume -o with a range that ends before corrupt data", range_before_corruption),
+        ("consume -o with an offset out of range", offset_out_of_range),
         ("consume -c without -e", count_without_exit),
         ("consume waits for new records until it is interrupted", follow_until_interrupted),
         ("consume -f", formats),
@@ -770,8 +905,8 @@ with bus:
         ("config list and explain", config),
         ("status", status),
         ("help and examples", help_texts),
-        ("typos produce suggestions", near_misses),
-        ("usage errors", mistakes),
+        ("typos produce suggestions", suggestions),
+        ("usage errors", usage_errors),
         ("bash completion", completion),
         ("a broken pipe", broken_pipe),
     ):

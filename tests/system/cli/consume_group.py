@@ -13,7 +13,7 @@ QUICK = ("-X", "heartbeat.interval.ms=50", "-X", "metadata.max.age.ms=100")
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 
 
-def started(bus, *topics, partitions=1):
+def start_bus(bus, *topics, partitions=1):
     bus.settings.update(SETTINGS)
     bus.start()
     for name in topics:
@@ -35,16 +35,16 @@ def member(bus, *arguments, group="g"):
     return bus.spawn(command, "consume", env=bus.environment())
 
 
-def fails(bus, code, *arguments, words):
+def expect_failure(bus, code, *arguments, words):
     done = bus.busctl("consume", *arguments, check=False)
     assert done.returncode == code, (arguments, done)
     for word in words:
         assert word in done.stderr, (word, done.stderr)
 
 
-def goes_on():
+def resumes_from_commit():
     with harness.Bus() as bus:
-        started(bus, "t", "u")
+        start_bus(bus, "t", "u")
         send(bus, "t", ["a", "b", "c"])
         send(bus, "u", ["x"])
         assert sorted(consumed(bus, "t", "u")) == ["a", "b", "c", "x"]
@@ -56,31 +56,36 @@ def goes_on():
         assert bus.busctl("consume", "-G", "h", "-o", "end", "-e", *QUICK, "t").stdout == ""
 
 
-def ends_without_a_share():
+def exits_without_assignment():
     """If other members own all partitions, -e has nothing to wait for."""
     with harness.Bus() as bus:
-        started(bus, "t")
+        start_bus(bus, "t")
         send(bus, "t", ["a"])
         one = member(bus, "t")
-        one.line(r"^a$")
+        one.wait_for_line(r"^a$")
         assert consumed(bus, "t") == []
         assert one.stop() == 0, one.tail()
         latest = ["-X", "auto.offset.reset=latest"]
         assert bus.busctl("consume", "-G", "k", "-e", *QUICK, *latest, "t").stdout == ""
-        assert bus.busctl("consume", "-G", "l", "-e", *QUICK, *latest, "-o", "beginning", "t").stdout == "a\n"
+        assert (
+            bus.busctl("consume", "-G", "l", "-e", *QUICK, *latest, "-o", "beginning", "t").stdout
+            == "a\n"
+        )
 
 
-def rebalances_are_told():
+def reports_rebalances():
     with harness.Bus() as bus:
-        started(bus, "t", partitions=2)
+        start_bus(bus, "t", partitions=2)
         one = member(bus, "t")
-        one.line(r"^busctl: consume: group g, generation 1: assigned t-0@0 t-1@0$")
+        one.wait_for_line(r"^busctl: consume: group g, generation 1: assigned t-0@0 t-1@0$")
         two = member(bus, "t")
-        two.line(r"assigned t-[01]@0$")
-        one.line(r"revoked t-0@0 t-1@0$")
+        two.wait_for_line(r"assigned t-[01]@0$")
+        one.wait_for_line(r"revoked t-0@0 t-1@0$")
         assert two.stop() == 0, two.tail()
-        two.line(r"revoked t-[01]@0$")
-        one.until(lambda p: p.err().count("assigned t-0@0 t-1@0") == 2, "both partitions to be reassigned")
+        two.wait_for_line(r"revoked t-[01]@0$")
+        one.until(
+            lambda p: p.err().count("assigned t-0@0 t-1@0") == 2, "both partitions to be reassigned"
+        )
         assert one.stop() == 0 and one.out() == "", one.tail()
 
 
@@ -88,54 +93,68 @@ def crash():
     """One of two members is killed. The other takes over its partition, and every record is
     printed."""
     with harness.Bus() as bus:
-        started(bus, "t", partitions=2)
+        start_bus(bus, "t", partitions=2)
         quick = ("-X", "session.timeout.ms=1000", "-X", "partition.assignment.strategy=range")
         members = [member(bus, *quick, "t") for _ in range(2)]
         for one in members:
-            one.until(lambda p: p.err().rsplit("assigned", 1)[-1].count("t-") == 1, "one partition per member")
+            one.until(
+                lambda p: p.err().rsplit("assigned", 1)[-1].count("t-") == 1,
+                "one partition per member",
+            )
         for partition in (0, 1):
             send(bus, "t", [f"{partition}-{n}" for n in range(100)], partition)
-        harness.until(lambda: sum(one.count("0-99") + one.count("1-99") for one in members) == 2, "all")
+        harness.until(
+            lambda: sum(one.count("0-99") + one.count("1-99") for one in members) == 2, "all"
+        )
         members[0].kill()
         for partition in (0, 1):
             send(bus, "t", [f"{partition}+{n}" for n in range(100)], partition)
-        members[1].until(lambda p: {"0+99", "1+99"} <= set(p.lines()), "the killed member's partition")
+        members[1].until(
+            lambda p: {"0+99", "1+99"} <= set(p.lines()), "the killed member's partition"
+        )
         assert members[1].stop() == 0
         printed = set(members[0].lines()) | set(members[1].lines())
         assert len(printed) == 400
         assert consumed(bus, "t") == []
 
 
-def commits(bus, group):
+def count_commits(bus, group):
     """Counts the group's offset commits: records whose key has version 1 and the group's name."""
     start = f"\0\1\0{chr(len(group))}{group}"
-    return sum((row["key"] or "").startswith(start) for row in bus.json("consume", "-e", "__consumer_offsets"))
+    return sum(
+        (row["key"] or "").startswith(start)
+        for row in bus.json("consume", "-e", "__consumer_offsets")
+    )
 
 
 def idle():
     """Each commit costs a flush, so an idle member commits only its start position."""
     with harness.Bus() as bus:
-        started(bus, "quiet", "busy")
+        start_bus(bus, "quiet", "busy")
         quick = ("-X", "session.timeout.ms=1000")
-        members = [member(bus, *quick, "-o", "end", topic, group=topic) for topic in ("quiet", "busy")]
+        members = [
+            member(bus, *quick, "-o", "end", topic, group=topic) for topic in ("quiet", "busy")
+        ]
 
-        def goes_on():
+        def busy_has_committed():
             send(bus, "busy", ["x"])
-            return commits(bus, "busy") >= 4
+            return count_commits(bus, "busy") >= 4
 
-        harness.until(goes_on, "commits by the busy member")
-        harness.until(lambda: commits(bus, "quiet") > 0, "the idle member's first commit")
-        assert commits(bus, "quiet") == 1
+        harness.until(busy_has_committed, "commits by the busy member")
+        harness.until(lambda: count_commits(bus, "quiet") > 0, "the idle member's first commit")
+        assert count_commits(bus, "quiet") == 1
         # After a crash, no record past the start position is skipped.
         members[0].kill()
         send(bus, "quiet", ["a"])
-        assert bus.busctl("consume", "-G", "quiet", "-o", "end", "-e", *QUICK, "quiet").stdout == "a\n"
+        assert (
+            bus.busctl("consume", "-G", "quiet", "-o", "end", "-e", *QUICK, "quiet").stdout == "a\n"
+        )
         assert members[1].stop() == 0, members[1].tail()
 
 
 def commits_nothing():
     with harness.Bus() as bus:
-        started(bus, "t")
+        start_bus(bus, "t")
         send(bus, "t", ["a", "b"])
         for _ in range(2):
             assert consumed(bus, "-X", "enable.auto.commit=false", "t") == ["a", "b"]
@@ -144,57 +163,69 @@ def commits_nothing():
         assert consumed(bus, "t") == []
 
 
-def nobody_reads():
+def output_fails():
     """Records that could not be printed are not committed."""
     with harness.Bus() as bus:
-        started(bus, "t")
+        start_bus(bus, "t")
         send(bus, "t", range(1000))
         for arguments in (("-e",), ("-c", "5"), ()):
-            command = [BUSCTL, "--socket", bus.socket, "consume", "-G", "g", *QUICK, *arguments, "t"]
-            reading, writing = os.pipe()
-            os.close(reading)
+            command = [
+                BUSCTL,
+                "--socket",
+                bus.socket,
+                "consume",
+                "-G",
+                "g",
+                *QUICK,
+                *arguments,
+                "t",
+            ]
+            read_fd, write_fd = os.pipe()
+            os.close(read_fd)
             with open("/dev/full", "w") as full:
-                for target, code in ((writing, 0), (full, 1)):
+                for target, code in ((write_fd, 0), (full, 1)):
                     done = subprocess.run(
                         command, stdout=target, stderr=subprocess.PIPE, timeout=60, check=False
                     )
                     assert done.returncode == code, (arguments, done)
-            os.close(writing)
+            os.close(write_fd)
         assert consumed(bus, "t") == [str(n) for n in range(1000)]
 
 
-def topics_come_and_go():
+def topics_created_and_deleted():
     with harness.Bus() as bus:
-        started(bus, "t")
+        start_bus(bus, "t")
         # a poll must discover the deletion
         one = member(bus, "-X", "metadata.max.age.ms=3600000", "t", "later")
-        one.line(r"no topic later.*waiting for it")
-        one.line(r"assigned t-0@0$")
+        one.wait_for_line(r"no topic later.*waiting for it")
+        one.wait_for_line(r"assigned t-0@0$")
         started_later = bus.busctl("topic", "create", "later")
         assert started_later.returncode == 0
         send(bus, "later", ["x"])
-        one.line(r"^x$")
+        one.wait_for_line(r"^x$")
         bus.busctl("topic", "delete", "--yes", "later")
-        one.line(r"later.*the group goes on without it")
+        one.wait_for_line(r"later.*the group goes on without it")
         send(bus, "t", ["y"])
-        one.line(r"^y$")
+        one.wait_for_line(r"^y$")
         assert one.stop() == 0, one.tail()
 
 
-def refused():
+def invalid_arguments():
     with harness.Bus() as bus:
-        started(bus, "t")
-        fails(bus, 2, "-G", "g", "-p", "0", "t", words=["-p", "leave out"])
+        start_bus(bus, "t")
+        expect_failure(bus, 2, "-G", "g", "-p", "0", "t", words=["-p", "leave out"])
         for start in ("5", "-5", "@-1h", "1:2"):
-            fails(bus, 2, "-G", "g", "-o", start, "t", words=["-o", "beginning or end", "group reset"])
-        fails(bus, 2, "-G", "", "t", words=["-G"])
-        fails(bus, 2, "-G", "g", words=["topics"])
-        fails(bus, 2, "t", "u", words=["t"])
-        fails(bus, 1, "-G", "g", "-e", "t", "nowhere", words=["nowhere"])
+            expect_failure(
+                bus, 2, "-G", "g", "-o", start, "t", words=["-o", "beginning or end", "group reset"]
+            )
+        expect_failure(bus, 2, "-G", "", "t", words=["-G"])
+        expect_failure(bus, 2, "-G", "g", words=["topics"])
+        expect_failure(bus, 2, "t", "u", words=["t"])
+        expect_failure(bus, 1, "-G", "g", "-e", "t", "nowhere", words=["nowhere"])
         one = member(bus, "-X", "partition.assignment.strategy=sticky", "t")
-        one.line(r"assigned t-0@0$")
-        fails(bus, 1, "-G", "g", "t", words=["group g", "partition.assignment.strategy"])
-        fails(
+        one.wait_for_line(r"assigned t-0@0$")
+        expect_failure(bus, 1, "-G", "g", "t", words=["group g", "partition.assignment.strategy"])
+        expect_failure(
             bus,
             1,
             "-G",
@@ -207,11 +238,11 @@ def refused():
         )
 
 
-def not_allowed():
-    if harness.ordinary_uid() == os.geteuid():
+def unauthorized_topic():
+    if harness.unprivileged_uid() == os.geteuid():
         return
     with harness.Bus() as bus:
-        started(bus, "t")
+        start_bus(bus, "t")
         bus.busctl("topic", "create", "secret", "-c", "access.read=self")
         for topics in (["secret"], ["t", "secret"]):
             command = [bus.program("busctl"), "--socket", bus.socket, "consume", "-G", "g", *topics]
@@ -219,14 +250,16 @@ def not_allowed():
             assert done.returncode == 1 and "secret" in done.stderr, done
 
 
-tap.run("a group resumes where it stopped; -c commits what it printed", goes_on)
-tap.run("a member without partitions exits with -e; auto.offset.reset applies", ends_without_a_share)
-tap.run("rebalances are reported on standard error", rebalances_are_told)
+tap.run("a group resumes where it stopped; -c commits what it printed", resumes_from_commit)
+tap.run(
+    "a member without partitions exits with -e; auto.offset.reset applies", exits_without_assignment
+)
+tap.run("rebalances are reported on standard error", reports_rebalances)
 tap.run("a member takes over from a killed member", crash)
 tap.run("an idle member does not repeat its commit", idle)
 tap.run("enable.auto.commit=false: nothing is committed", commits_nothing)
-tap.run("records that could not be printed are not committed", nobody_reads)
-tap.run("subscribed topics are created and deleted", topics_come_and_go)
-tap.run("invalid arguments are rejected", refused)
-tap.run("a topic without read permission", not_allowed)
+tap.run("records that could not be printed are not committed", output_fails)
+tap.run("subscribed topics are created and deleted", topics_created_and_deleted)
+tap.run("invalid arguments are rejected", invalid_arguments)
+tap.run("a topic without read permission", unauthorized_topic)
 tap.done()

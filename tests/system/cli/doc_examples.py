@@ -45,19 +45,19 @@ QUIET = (
 )  # fmt: skip
 LINES = "".join(f"line {i} of many\n" for i in range(1000))
 
-bus = harness.Bus(settings=harness.SMALL)
+bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
-def stand_ins():
+def make_wrappers():
     """Creates wrappers for the programs that the examples call. Returns an environment that has
     them in PATH."""
-    folder = bus.folder / "path"
-    folder.mkdir()
+    directory = bus.directory / "path"
+    directory.mkdir()
     programs = {"busctl": f'exec "{BUSCTL}" --socket "{bus.socket}" "$@"', "journalctl": "seq 20"}
     for name, line in programs.items():
-        (folder / name).write_text(f"#!/bin/sh\n{line}\n")
-        (folder / name).chmod(0o755)
-    return bus.environment(extra={"PATH": f"{folder}:{os.environ['PATH']}"})
+        (directory / name).write_text(f"#!/bin/sh\n{line}\n")
+        (directory / name).chmod(0o755)
+    return bus.environment(extra={"PATH": f"{directory}:{os.environ['PATH']}"})
 
 
 def examples(command):
@@ -67,55 +67,59 @@ def examples(command):
     return lines
 
 
-def here(line):
+def localize(line):
     """Returns the example with its paths replaced by those of this test."""
-    line = line.replace("/var/lib/shmbus", str(bus.data)).replace("/run/shmbus/bus.sock", str(bus.socket))
+    line = line.replace("/var/lib/shmbus", str(bus.data)).replace(
+        "/run/shmbus/bus.sock", str(bus.socket)
+    )
     status = "/var/lib/dpkg/status"
     return line if os.path.exists(status) else line.replace(status, "/etc/passwd")
 
 
-def follow(line, env):
+def run_until_interrupted(line, env):
     """Runs an example that waits for new records: it must print one, and exit on SIGINT."""
-    follower = bus.spawn(["bash", "-c", f"exec {line}"], "follower", env=env)
+    consumer = bus.spawn(["bash", "-c", f"exec {line}"], "follower", env=env)
 
-    def told():
+    def produce_and_read():
         bus.busctl("produce", "-k", ":", "users", stdin="someone:new\n")
-        return follower.lines()
+        return consumer.lines()
 
-    assert "someone: new" in harness.until(told, "the consumer to print a record")[0]
-    follower.signal(signal.SIGINT)
-    assert follower.wait() == 0, follower.tail()
+    assert "someone: new" in harness.until(produce_and_read, "the consumer to print a record")[0]
+    consumer.signal(signal.SIGINT)
+    assert consumer.wait() == 0, consumer.tail()
 
 
-def follow_group(line, env):
+def run_group_member(line, env):
     """Runs an example that consumes as a group member. It must commit its offsets on exit."""
     member = bus.spawn(["bash", "-c", f"exec {line}"], "member", env=env)
-    member.line("^line 0 of many$")
+    member.wait_for_line("^line 0 of many$")
     member.signal(signal.SIGINT)
     assert member.wait() == 0, member.tail()
     assert "billing" in bus.busctl("group", "list").stdout
 
 
 def run_examples(command, env):
-    for line in map(here, examples(command)):
+    for line in map(localize, examples(command)):
         if "| jq " in line and not shutil.which("jq"):
             continue
         if "consume -o end" in line:
-            follow(line, env)
+            run_until_interrupted(line, env)
             continue
         if "consume -G" in line:
-            follow_group(line, env)
+            run_group_member(line, env)
             continue
         done = bus.run("bash", "-c", f"set -o pipefail; {line}", env=env)
         # A reset warns if it had to adjust an offset. Whether there are records from 14:00 depends
         # on the time of day.
-        told = command == "group reset" or ("--from 14:00" in line and "nothing to replay" in done.stderr)
-        assert done.returncode == 0 and (told or not done.stderr), (line, done)
+        may_warn = command == "group reset" or (
+            "--from 14:00" in line and "nothing to replay" in done.stderr
+        )
+        assert done.returncode == 0 and (may_warn or not done.stderr), (line, done)
         quiet = command in QUIET or "@-1h:@-30m" in line
         assert bool(done.stdout) != quiet, (line, done)
 
 
-def topics_of_examples():
+def create_example_topics():
     """Creates the topics and groups that the examples assume."""
     bus.busctl("topic", "create", "greetings", "users", "packages", "logs", "payments")
     bus.busctl("topic", "create", "old-orders", "older-orders")
@@ -129,25 +133,40 @@ def fill_orders():
     """Produces enough records for the first segment to have an index."""
     for start in range(0, len(LINES), 5000):
         bus.busctl("produce", "-p", "0", "orders", stdin=LINES[start : start + 5000])
-    index = bus.partition_folder("orders") / f"{0:020}.timeindex"
-    harness.until(lambda: index.exists() and index.stat().st_size > 0, "an index of the topic orders")
+    index = bus.partition_dir("orders") / f"{0:020}.timeindex"
+    harness.until(
+        lambda: index.exists() and index.stat().st_size > 0, "an index of the topic orders"
+    )
 
 
 def c_program(text, name, printed):
-    source = bus.folder / f"{name}.c"
+    source = bus.directory / f"{name}.c"
     source.write_text(text)
-    command = os.environ.get("CC", "cc").split() + ["-Wall", "-Wextra", "-Werror", f"-I{harness.SOURCE / 'libbus'}"]
+    command = os.environ.get("CC", "cc").split() + [
+        "-Wall",
+        "-Wextra",
+        "-Werror",
+        f"-I{harness.SOURCE / 'libbus'}",
+    ]
     command += os.environ.get("MODE_CFLAGS", "").split()  # programs must use the library's flags
-    command += [str(source), "-o", str(bus.folder / name), f"-L{harness.BUILD / '.libs'}", "-lbus"]
+    command += [
+        str(source),
+        "-o",
+        str(bus.directory / name),
+        f"-L{harness.BUILD / '.libs'}",
+        "-lbus",
+    ]
     done = subprocess.run(command, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     # An unprivileged user finds the socket in XDG_RUNTIME_DIR; root would try /run first.
-    runtime = bus.folder / "run"
+    runtime = bus.directory / "run"
     (runtime / "shmbus").mkdir(parents=True)
     (runtime / "shmbus/bus.sock").symlink_to(bus.socket)
     extra = {"XDG_RUNTIME_DIR": str(runtime), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
-    os.chmod(bus.folder, 0o755)
-    done = bus.run(bus.folder / name, env=bus.environment(extra=extra), preexec=harness.drop_root)
+    os.chmod(bus.directory, 0o755)
+    done = bus.run(
+        bus.directory / name, env=bus.environment(extra=extra), preexec=harness.drop_root
+    )
     shutil.rmtree(runtime)
     assert done.returncode == 0 and done.stdout == printed and not done.stderr, done
 
@@ -168,13 +187,13 @@ def manual():
     c_program(text, "manual", "hello\n")
 
 
-def private_busd():
+def recording_busd():
     """Creates a busd wrapper for the demo. It records its arguments and, on restart, the
     contents of the data directory."""
-    seen = bus.folder / "seen"
+    seen = bus.directory / "seen"
     seen.mkdir()
     seen.chmod(0o777)
-    script = bus.folder / "noting-busd"
+    script = bus.directory / "noting-busd"
     script.write_text(f"""#!/bin/sh
 echo "$*" >>{seen}/calls
 {bus.program("busctl")} --json log dump -r -c 1000 "$2"/topics/packages-* >{seen}/records
@@ -185,14 +204,14 @@ exec {bus.program("busd")} "$@"
     return script, seen
 
 
-def demonstration():
+def demo():
     """Runs the demo that ./quickstart runs after the build, on a generated file."""
-    path = bus.folder / "stanzas"
+    path = bus.directory / "stanzas"
     path.write_text("".join(f"Package: p{i}\nVersion: {i}\n\n" for i in range(100)))
     # The demo must ignore the settings and the port of the user's own busd.
-    (bus.folder / ".config/shmbus").mkdir(parents=True)
-    (bus.folder / ".config/shmbus/busd.conf").write_text("a mistake\n")
-    busd, seen = private_busd()
+    (bus.directory / ".config/shmbus").mkdir(parents=True)
+    (bus.directory / ".config/shmbus/busd.conf").write_text("a mistake\n")
+    busd, seen = recording_busd()
     done = bus.run(bus.program("demo"), busd, path, preexec=harness.drop_root)
     assert done.returncode == 0 and not done.stderr, done
     assert done.stdout.endswith("What came out is what went in.\n"), done
@@ -203,12 +222,14 @@ def demonstration():
     records = [json.loads(line) for line in (seen / "records").read_text().splitlines()]
     wrong = [r for r in records if not r["value"].startswith(f"Package: {r['key']}\n")]
     assert len(records) == 1000 and not wrong, wrong[:3]
-    assert (seen / "data/format").exists() and harness.Bus(seen).objects() == [], "the demo leaked shared memory"
+    assert (seen / "data/format").exists() and harness.Bus(
+        seen
+    ).objects() == [], "the demo leaked shared memory"
 
 
 def any_file():
     """Runs the demo on the machine's package list and on a file that has no stanzas."""
-    odd = bus.folder / "odd"
+    odd = bus.directory / "odd"
     odd.write_bytes(b"\0" * 300_000 + b"a line\n" * 30_000 + b"\n\n\nand its end")
     for path in (odd, "/var/lib/dpkg/status"):
         done = bus.run(bus.program("demo"), bus.program("busd"), path, preexec=harness.drop_root)
@@ -217,15 +238,15 @@ def any_file():
 
 with bus:
     bus.start()
-    paths = stand_ins()
-    topics_of_examples()
+    paths = make_wrappers()
+    create_example_topics()
     for each in COMMANDS:
         tap.run(f"busctl {each}", run_examples, each, paths)
         if each == "produce":
             fill_orders()
     tap.run("the C example in the README", readme)
     tap.run("the C example in libbus(3)", manual)
-    tap.run("the demo", demonstration)
+    tap.run("the demo", demo)
     tap.run("the demo accepts any file", any_file)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -8,12 +8,12 @@ import time
 import wire_member
 import harness
 import tap
-from harness import fails
+from harness import expect_failure
 
 HOUR_MS = 3600 * 1000
 LONG_SESSION_MS = 60000
 
-bus = harness.Bus(settings={**harness.SMALL, **wire_member.SETTINGS})
+bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, **wire_member.SETTINGS})
 
 
 def create(topic, partitions=2, records=10):
@@ -24,10 +24,10 @@ def create(topic, partitions=2, records=10):
     return topic
 
 
-def timed(topic, times):
+def create_with_timestamps(topic, times):
     """Creates a topic with one partition whose records have these timestamps."""
     bus.busctl("topic", "create", topic)
-    path = bus.folder / f"{topic}.script"
+    path = bus.directory / f"{topic}.script"
     path.write_text("".join(f"{time_ms} - 78\n" for time_ms in times))
     with open(path, encoding="utf-8") as text:
         worker = bus.worker("script", topic, 0, 0, stdin=text)
@@ -45,14 +45,16 @@ def describe(group, *arguments):
 
 
 def committed(group):
-    return {(row["topic"], row["partition"]): row["committed"] for row in describe(group)["partitions"]}
+    return {
+        (row["topic"], row["partition"]): row["committed"] for row in describe(group)["partitions"]
+    }
 
 
 def groups():
     return {row["group"]: row for row in bus.json("group", "list")}
 
 
-def share(topic, *partitions):
+def encode_assignment(topic, *partitions):
     """Returns an assignment in Kafka's consumer protocol, as a string: all its bytes are below
     128."""
     raw = struct.pack(">hi", 0, 1) + wire_member.text(topic)
@@ -66,80 +68,101 @@ def member(group, topic, *partitions):
     one.start_join()
     error, listed = one.read_join()
     assert error == 0 and listed == [one.id], (error, listed)
-    one.send_sync({one.id: share(topic, *partitions) if partitions else "\x01own words"})
+    one.send_sync(
+        {one.id: encode_assignment(topic, *partitions) if partitions else "\x01own words"}
+    )
     assert one.read_sync() == 0
     return one
 
 
-def leaves(one):
+def leave(one):
     body = wire_member.text(one.group) + struct.pack(">i", 1) + wire_member.text(one.id)
-    answer = one.ask(wire_member.LEAVE, 3, body + struct.pack(">h", -1))
-    answer.number("i")
-    assert answer.number("h") == 0
+    response = one.request(wire_member.LEAVE, 3, body + struct.pack(">h", -1))
+    response.number("i")
+    assert response.number("h") == 0
 
 
 # ---- list and describe --------------------------------------------------------------------------
 
 
-def listed():
+def group_list():
     assert groups() == {} and bus.busctl("group", "list").stdout == ""
     create("listed"), create("listed2")
     reset("lister", "listed", "--to", "offset", "4")
     reset("lister", "listed2:1", "--to", "end")
     row = groups()["lister"]
-    expected = {"group": "lister", "state": "Empty", "members": 0, "lag": 12, "topics": "listed,listed2"}
+    expected = {
+        "group": "lister",
+        "state": "Empty",
+        "members": 0,
+        "lag": 12,
+        "topics": "listed,listed2",
+    }
     assert row == expected, row
     one = member("live-lister", "listed", 0, 1)
     row = groups()["live-lister"]
     assert row["state"] == "Stable" and row["members"] == 1 and row["topics"] == "listed", row
     text = bus.busctl("group", "list").stdout
     assert "GROUP" in text and "live-lister" in text and "listed,listed2" in text, text
-    leaves(one)
+    leave(one)
     row = groups()["live-lister"]
     assert row["state"] == "Empty" and row["members"] == 0 and row["topics"] is None, row
 
 
-def described():
+def group_describe():
     create("shown", 3)
     one = member("shower", "shown", 0, 1)
     assert one.commit(7) == 0
-    all_of = describe("shower", "--members")
-    assert all_of["state"] == "Stable" and all_of["assignor"] == "range", all_of
-    assert all_of["protocol"] == "consumer" and all_of["member_count"] == 1 and all_of["lag"] == 3
-    first, second = all_of["partitions"]
+    description = describe("shower", "--members")
+    assert description["state"] == "Stable" and description["assignor"] == "range", description
+    assert (
+        description["protocol"] == "consumer"
+        and description["member_count"] == 1
+        and description["lag"] == 3
+    )
+    first, second = description["partitions"]
     assert first["topic"] == "shown" and first["partition"] == 0, first
-    assert (first["committed"], first["log_start"], first["log_end"], first["lag"]) == (7, 0, 10, 3), first
-    assert first["member"] == one.id and first["client"] == "painter" and first["host"].startswith("unix:")
+    assert (first["committed"], first["log_start"], first["log_end"], first["lag"]) == (
+        7,
+        0,
+        10,
+        3,
+    ), first
+    assert (
+        first["member"] == one.id
+        and first["client"] == "painter"
+        and first["host"].startswith("unix:")
+    )
     # The second partition has no committed offset, so its lag is unknown.
     assert (second["partition"], second["committed"], second["lag"]) == (1, None, None), second
     assert second["log_end"] == 10 and second["member"] == one.id, second
-    (person,) = all_of["members"]
-    assert person["member"] == one.id and person["assignment"] == "shown:0,1", person
-    assert person["partitions"] == 2 and person["lag"] == 3 and person["instance"] is None, person
+    (info,) = description["members"]
+    assert info["member"] == one.id and info["assignment"] == "shown:0,1", info
+    assert info["partitions"] == 2 and info["lag"] == 3 and info["instance"] is None, info
     assert "members" not in describe("shower")
     text = bus.busctl("group", "describe", "--members", "shower").stdout
     assert "COMMITTED" in text and one.id in text and "shown:0,1" in text, text
-    leaves(one)
+    leave(one)
     rows = describe("shower")["partitions"]
     assert [(row["partition"], row["member"], row["lag"]) for row in rows] == [(0, None, 3)], rows
     done = bus.busctl("group", "describe", "no-such", "shower", check=False)
-    fails(done, 1, "no group no-such", "group list")
+    expect_failure(done, 1, "no group no-such", "group list")
     assert "shower" in done.stdout, "the other group must still be shown"
 
 
-def own_words():
+def custom_assignment_format():
     """An assignment in an unknown format cannot be shown, but the rest of the group can."""
     create("foreign")
     one = member("foreigner", "foreign")
-    (person,) = describe("foreigner", "--members")["members"]
-    assert person["partitions"] is None and person["assignment"] is None, person
-    leaves(one)
+    (info,) = describe("foreigner", "--members")["members"]
+    assert info["partitions"] is None and info["assignment"] is None, info
+    leave(one)
 
 
 # ---- reset --------------------------------------------------------------------------------------
 
 
-def reset_places():
+def reset_targets():
     create("placed")
     for target, offset in (
         (("beginning",), 0),
@@ -194,28 +217,36 @@ def dry_run():
     create("dry")
     reset("drier", "dry", "--to", "offset", "5")
     done = bus.busctl("--json", "group", "reset", "drier", "--to", "beginning", "--dry-run")
-    assert '"done":false' in done.stdout and '"new_offset":0' in done.stdout and not done.stderr, done
+    assert (
+        '"done":false' in done.stdout and '"new_offset":0' in done.stdout and not done.stderr
+    ), done
     assert set(committed("drier").values()) == {5}
     done = bus.busctl("group", "reset", "made-up", "dry", "-n", "--to", "end")
     assert "no group made-up yet" in done.stderr and "made-up" not in groups(), done
     reset("drier", "--execute", "--to", "beginning")
     assert set(committed("drier").values()) == {0}
-    fails(bus.busctl("group", "reset", "drier", "-n", "--execute", "--to", "end", check=False), 2, "one of them")
+    expect_failure(
+        bus.busctl("group", "reset", "drier", "-n", "--execute", "--to", "end", check=False),
+        2,
+        "one of them",
+    )
 
 
-def cut(topic, offset):
+def delete_records(topic, offset):
     """Sends DeleteRecords to move the log start of partition 0 to `offset`."""
-    asker = wire_member.Member(bus, "cutter")
-    body = struct.pack(">i", 1) + wire_member.text(topic) + struct.pack(">iiqi", 1, 0, offset, 30000)
-    answer = asker.ask(21, 0, body)
-    answer.number("i"), answer.number("i"), answer.text(), answer.number("i")
-    assert (answer.number("i"), answer.number("q"), answer.number("h")) == (0, offset, 0)
+    client = wire_member.Member(bus, "cutter")
+    body = (
+        struct.pack(">i", 1) + wire_member.text(topic) + struct.pack(">iiqi", 1, 0, offset, 30000)
+    )
+    response = client.request(21, 0, body)
+    response.number("i"), response.number("i"), response.text(), response.number("i")
+    assert (response.number("i"), response.number("q"), response.number("h")) == (0, offset, 0)
 
 
 def below_log_start():
     create("short", 1, 100)
     reset("shorter", "short", "--to", "offset", "20")
-    cut("short", 50)
+    delete_records("short", 50)
     (row,) = describe("shorter")["partitions"]
     assert (row["committed"], row["log_start"], row["lag"]) == (20, 50, 80), row
     for target in (("shift", "0"), ("shift", "-30"), ("offset", "7")):
@@ -227,14 +258,18 @@ def below_log_start():
 
 def future():
     now = int(time.time() * 1000)
-    timed("clock", [now - 2 * HOUR_MS, now - HOUR_MS, now - 1000])
-    done = bus.busctl("--json", "group", "reset", "clocker", "clock", "--to", "time", str(now + HOUR_MS))
+    create_with_timestamps("clock", [now - 2 * HOUR_MS, now - HOUR_MS, now - 1000])
+    done = bus.busctl(
+        "--json", "group", "reset", "clocker", "clock", "--to", "time", str(now + HOUR_MS)
+    )
     assert "is in the future" in done.stderr and "goes to the end" in done.stderr, done
-    assert '"remark":"no record that young"' in done.stdout and committed("clocker") == {("clock", 0): 3}
+    assert '"remark":"no record that young"' in done.stdout and committed("clocker") == {
+        ("clock", 0): 3
+    }
     done = bus.busctl("group", "reset", "clocker", "--to", "time", "-90m")
     assert done.stderr == "" and committed("clocker") == {("clock", 0): 1}, done
     # A record with a future timestamp is found.
-    timed("ahead", [now, now + 3 * HOUR_MS])
+    create_with_timestamps("ahead", [now, now + 3 * HOUR_MS])
     reset("clocker", "ahead", "--to", "time", str(now + HOUR_MS))
     assert committed("clocker")[("ahead", 0)] == 1
 
@@ -246,32 +281,36 @@ def hostile_names():
     one.start_join()
     assert one.read_join()[0] == 0
     done = bus.busctl("group", "reset", "loud", "--to", "end", check=False)
-    fails(done, 1, "e\\x1b[2Jvil\\n", "1 member")
+    expect_failure(done, 1, "e\\x1b[2Jvil\\n", "1 member")
     text = bus.busctl("group", "describe", "-m", "loud").stdout
     assert "\x1b" not in done.stderr + text and "e\\x1b[2Jvil\\n" in text, (done, text)
-    leaves(one)
+    leave(one)
 
 
-def live():
+def active_group():
     """The offsets of a group with active members cannot be changed from outside."""
     create("busy")
     one = member("worker", "busy", 0, 1)
     assert one.commit(3) == 0
-    remedy = (one.id, "painter", "unix:", "stop it")
-    fails(bus.busctl("group", "reset", "worker", "--to", "end", check=False), 1, "1 member:", *remedy)
-    fails(bus.busctl("group", "reset", "worker", "busy", "-n", "--to", "end", check=False), 1, *remedy)
-    fails(bus.busctl("group", "delete", "worker", check=False), 1, "1 member:", *remedy)
+    hint = (one.id, "painter", "unix:", "stop it")
+    expect_failure(
+        bus.busctl("group", "reset", "worker", "--to", "end", check=False), 1, "1 member:", *hint
+    )
+    expect_failure(
+        bus.busctl("group", "reset", "worker", "busy", "-n", "--to", "end", check=False), 1, *hint
+    )
+    expect_failure(bus.busctl("group", "delete", "worker", check=False), 1, "1 member:", *hint)
     done = bus.busctl("group", "delete-offsets", "worker", "busy", check=False)
-    fails(done, 1, "members that read topic busy", "stop them")
+    expect_failure(done, 1, "members that read topic busy", "stop them")
     assert committed("worker")[("busy", 0)] == 3
     # Offsets of topics that no member subscribes to can still be deleted.
     create("left")
-    leaves(one)
+    leave(one)
     reset("worker", "left", "--to", "end")
     one = member("worker", "busy", 0)
     bus.busctl("group", "delete-offsets", "worker", "left")
     assert sorted(topic for topic, _ in committed("worker")) == ["busy"]
-    leaves(one)
+    leave(one)
     reset("worker", "--to", "end")
     assert set(committed("worker").values()) == {10}
     bus.busctl("group", "delete", "worker")
@@ -286,54 +325,78 @@ def static_member():
     (one,) = describe("fixer", "--members")["members"]
     assert one["instance"] == "me" and one["client"] == "busctl", one
     done = bus.busctl("group", "reset", "fixer", "--to", "end", check=False)
-    fails(done, 1, "1 member: me-", "session.timeout.ms", "group remove-member")
+    expect_failure(done, 1, "1 member: me-", "session.timeout.ms", "group remove-member")
     bus.busctl("group", "remove-member", "fixer", "me")
     reset("fixer", "--to", "end")
 
 
-def removed():
+def remove_member():
     """A member that disappeared without leaving can be removed before its session expires."""
     create("parted")
     one = member("parter", "parted", 0, 1)
     one.socket.close()
-    fails(bus.busctl("group", "remove-member", "parter", "you", check=False), 1, "parter has no member you")
-    fails(bus.busctl("group", "remove-member", "no-such", one.id, check=False), 1, "no-such has no member")
-    fails(bus.busctl("group", "remove-member", "parter", check=False), 2, "missing")
+    expect_failure(
+        bus.busctl("group", "remove-member", "parter", "you", check=False),
+        1,
+        "parter has no member you",
+    )
+    expect_failure(
+        bus.busctl("group", "remove-member", "no-such", one.id, check=False),
+        1,
+        "no-such has no member",
+    )
+    expect_failure(bus.busctl("group", "remove-member", "parter", check=False), 2, "missing")
     done = bus.busctl("group", "remove-member", "parter", "you", one.id, check=False)
-    fails(done, 1, "no member you")
+    expect_failure(done, 1, "no member you")
     assert groups()["parter"]["state"] == "Empty", "the valid member must still be removed"
 
 
 # ---- deleting -----------------------------------------------------------------------------------
 
 
-def deleted():
+def delete_groups_and_offsets():
     create("gone"), create("kept")
     reset("doomed", "gone", "kept", "--to", "end")
     reset("doomed2", "gone", "--to", "end")
     done = bus.busctl("group", "delete-offsets", "doomed", "gone:1", "kept")
     assert done.stdout == done.stderr == "" and sorted(committed("doomed")) == [("gone", 0)], done
-    fails(bus.busctl("group", "delete-offsets", "doomed", "kept", check=False), 1, "committed nothing there")
-    fails(bus.busctl("group", "delete-offsets", "no-such", "kept", check=False), 1, "no group no-such")
-    fails(bus.busctl("group", "delete-offsets", "doomed", "no-topic", check=False), 1, "no topic no-topic")
-    fails(bus.busctl("group", "delete-offsets", "doomed", "gone:7", check=False), 1, "partition 7")
-    fails(bus.busctl("group", "delete-offsets", "doomed", check=False), 2, "missing")
+    expect_failure(
+        bus.busctl("group", "delete-offsets", "doomed", "kept", check=False),
+        1,
+        "committed nothing there",
+    )
+    expect_failure(
+        bus.busctl("group", "delete-offsets", "no-such", "kept", check=False), 1, "no group no-such"
+    )
+    expect_failure(
+        bus.busctl("group", "delete-offsets", "doomed", "no-topic", check=False),
+        1,
+        "no topic no-topic",
+    )
+    expect_failure(
+        bus.busctl("group", "delete-offsets", "doomed", "gone:7", check=False), 1, "partition 7"
+    )
+    expect_failure(bus.busctl("group", "delete-offsets", "doomed", check=False), 2, "missing")
     done = bus.busctl("group", "delete", "doomed", "no-such", "doomed2", check=False)
-    fails(done, 1, "no group no-such", "group list")
+    expect_failure(done, 1, "no group no-such", "group list")
     assert "doomed" not in groups() and "doomed2" not in groups()
 
 
-def topic_gone():
+def topic_deleted():
     """Deleting a topic deletes its committed offsets."""
     create("going"), create("staying")
     reset("stayer", "going", "staying", "--to", "end")
     bus.busctl("topic", "delete", "going")
     harness.until(lambda: len(committed("stayer")) == 2, "the offsets to be deleted")
     assert sorted({topic for topic, _ in committed("stayer")}) == ["staying"]
-    fails(bus.busctl("group", "reset", "stayer", "going", "--to", "end", check=False), 1, "no topic going")
+    expect_failure(
+        bus.busctl("group", "reset", "stayer", "going", "--to", "end", check=False),
+        1,
+        "no topic going",
+    )
 
 
-def nameless():
+def empty_group_id():
     """Older Java clients commit under the empty group id by default."""
     old = wire_member.Member(bus, "old", group="", topic=create("unnamed", partitions=1))
     assert old.commit(4) == 0 and committed("") == {("unnamed", 0): 4}
@@ -343,7 +406,7 @@ def nameless():
     assert "" not in groups()
 
 
-def survives():
+def reset_survives_crash():
     """A reset survives a crash."""
     create("durable")
     reset("durables", "durable", "--to", "offset", "6")
@@ -355,14 +418,18 @@ def survives():
 # ---- invalid arguments --------------------------------------------------------------------------
 
 
-def mistakes():
+def invalid_arguments():
     create("wrong")
     reset("wronger", "wrong", "--to", "end")
     for arguments, code, words in (
         (["group", "reset"], 2, ["missing"]),
         (["group", "reset", "wronger"], 2, ["--to is missing"]),
         (["group", "reset", "wronger", "--to"], 2, ["--to"]),
-        (["group", "reset", "wronger", "--to", "middle"], 2, ["'middle'", "beginning, end, offset N"]),
+        (
+            ["group", "reset", "wronger", "--to", "middle"],
+            2,
+            ["'middle'", "beginning, end, offset N"],
+        ),
         (["group", "reset", "wronger", "--to", "offset"], 2, ["offset: a value must follow"]),
         (["group", "reset", "wronger", "--to", "offset", "-5"], 2, ["offset -5"]),
         (["group", "reset", "wronger", "--to", "-5"], 2, ["'-5'", "shift"]),
@@ -382,7 +449,7 @@ def mistakes():
         (["topic", "offsets", "no-topic"], 1, ["no topic no-topic"]),
     ):
         done = bus.busctl(*arguments, check=False)
-        fails(done, code, *words)
+        expect_failure(done, code, *words)
         assert done.stdout == "", done
     assert set(committed("wronger").values()) == {10}
 
@@ -393,7 +460,7 @@ def mistakes():
 def offsets():
     now = int(time.time() * 1000)
     # The newest timestamp is not in the last record. On a tie, the first record wins.
-    timed("mixed", [now - 5000, now - 1000, now - 3000, now - 1000, now - 4000])
+    create_with_timestamps("mixed", [now - 5000, now - 1000, now - 3000, now - 1000, now - 4000])
     (row,) = bus.json("topic", "offsets", "mixed")
     expected = {"topic": "mixed", "partition": 0, "start_offset": 0, "end_offset": 5}
     assert row == {**expected, "newest_offset": 1, "newest_time": now - 1000}, row
@@ -408,31 +475,39 @@ def offsets():
     assert (row["end_offset"], row["newest_offset"]) == (0, None), row
     create("several", 3)
     rows = bus.json("topic", "offsets", "several:0,2", "mixed")
-    assert [(row["topic"], row["partition"]) for row in rows] == [("mixed", 0), ("several", 0), ("several", 2)]
+    assert [(row["topic"], row["partition"]) for row in rows] == [
+        ("mixed", 0),
+        ("several", 0),
+        ("several", 2),
+    ]
     text = bus.busctl("topic", "offsets", "several", "void").stdout
     assert "NEWEST TIME" in text and text.count("\n") == 5, text
 
 
-def starts(topic):
+def start_offsets(topic):
     return [row["start_offset"] for row in bus.json("topic", "offsets", topic)]
 
 
 def records_deleted():
     create("aging", 3)
     (row,) = bus.json("topic", "delete-records", "aging:1", "--before", "offset", "4", "--dry-run")
-    assert (row["old_start"], row["new_start"], row["done"]) == (0, 4, False) and starts("aging") == [0, 0, 0]
+    assert (row["old_start"], row["new_start"], row["done"]) == (0, 4, False) and start_offsets(
+        "aging"
+    ) == [0, 0, 0]
     (row,) = bus.json("topic", "delete-records", "aging:1", "--before", "offset", "4")
-    assert (row["new_start"], row["end_offset"], row["done"]) == (4, 10, True) and starts("aging") == [0, 4, 0]
+    assert (row["new_start"], row["end_offset"], row["done"]) == (4, 10, True) and start_offsets(
+        "aging"
+    ) == [0, 4, 0]
     assert bus.busctl("consume", "-e", "-p", "1", "-f", "%o", "aging").stdout == "456789"
     bus.busctl("topic", "delete-records", "aging", "--before", "2")
-    assert starts("aging") == [2, 4, 2], "a log start offset must not decrease"
+    assert start_offsets("aging") == [2, 4, 2], "a log start offset must not decrease"
     bus.busctl("topic", "delete-records", "aging:0,2", "--before", "end")
-    assert starts("aging") == [10, 4, 10]
+    assert start_offsets("aging") == [10, 4, 10]
     # An old record that follows a newer one is kept.
     now = int(time.time() * 1000)
-    timed("dated", [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now, now - 3 * HOUR_MS])
+    create_with_timestamps("dated", [now - 3 * HOUR_MS, now - 2 * HOUR_MS, now, now - 3 * HOUR_MS])
     bus.busctl("topic", "delete-records", "dated", "--before", "time", "-1h")
-    assert starts("dated") == [2]
+    assert start_offsets("dated") == [2]
 
 
 def records_not_deleted():
@@ -441,42 +516,44 @@ def records_not_deleted():
 
     create("uneven")
     bus.busctl("produce", "-p", "0", "uneven", stdin="x\n")
-    fails(attempt("uneven", "--before", "11"), 1, "nothing was deleted", "uneven-1 ends at offset 10")
-    fails(attempt("uneven", "unknown", "--before", "end"), 1, "no topic unknown")
-    fails(attempt("uneven"), 2, "--before is missing")
-    fails(attempt("uneven", "--before", "time", "soon"), 2, "'soon' is no time")
-    for place in ("-1h", "beginning", "shift 3"):
-        fails(attempt("uneven", "--before", place), 2, "write end, offset N or time T")
-    fails(attempt("uneven", "--before", "time", "99990801140000"), 2, "in the future")
+    expect_failure(
+        attempt("uneven", "--before", "11"), 1, "nothing was deleted", "uneven-1 ends at offset 10"
+    )
+    expect_failure(attempt("uneven", "unknown", "--before", "end"), 1, "no topic unknown")
+    expect_failure(attempt("uneven"), 2, "--before is missing")
+    expect_failure(attempt("uneven", "--before", "time", "soon"), 2, "'soon' is no time")
+    for target in ("-1h", "beginning", "shift 3"):
+        expect_failure(attempt("uneven", "--before", target), 2, "write end, offset N or time T")
+    expect_failure(attempt("uneven", "--before", "time", "99990801140000"), 2, "in the future")
     bus.busctl("topic", "create", "values", "-c", "cleanup.policy=compact")
     for how in ("--yes", "--dry-run"):
         done = attempt("uneven", "values", "--before", "end", how)
-        fails(done, 1, "nothing was deleted", "values-0", "cleanup.policy lacks delete")
-    reset("keeper", "uneven", "--to", "end")
-    fails(attempt("__consumer_offsets", "--before", "end"), 1, "belongs to busd")
-    assert starts("uneven") == [0, 0]
+        expect_failure(done, 1, "nothing was deleted", "values-0", "cleanup.policy lacks delete")
+    reset("retainer", "uneven", "--to", "end")
+    expect_failure(attempt("__consumer_offsets", "--before", "end"), 1, "belongs to busd")
+    assert start_offsets("uneven") == [0, 0]
 
 
 with bus:
     bus.start()
     for name, function in (
-        ("group list", listed),
-        ("group describe", described),
-        ("group describe with an unknown assignment format", own_words),
-        ("group reset --to each kind of target", reset_places),
+        ("group list", group_list),
+        ("group describe", group_describe),
+        ("group describe with an unknown assignment format", custom_assignment_format),
+        ("group reset --to each kind of target", reset_targets),
         ("group reset of partitions, topics or all topics", reset_scope),
         ("group reset --dry-run and --execute", dry_run),
         ("group reset to an offset before the log start", below_log_start),
         ("group reset --to time, including future times", future),
-        ("a group with active members cannot be changed", live),
+        ("a group with active members cannot be changed", active_group),
         ("a stopped static member stays in its group", static_member),
-        ("group remove-member", removed),
+        ("group remove-member", remove_member),
         ("control characters in names are escaped", hostile_names),
-        ("group delete and delete-offsets", deleted),
-        ("a group with an empty id", nameless),
-        ("deleting a topic deletes its offsets", topic_gone),
-        ("a reset survives a crash of busd", survives),
-        ("invalid arguments are reported", mistakes),
+        ("group delete and delete-offsets", delete_groups_and_offsets),
+        ("a group with an empty id", empty_group_id),
+        ("deleting a topic deletes its offsets", topic_deleted),
+        ("a reset survives a crash of busd", reset_survives_crash),
+        ("invalid arguments are reported", invalid_arguments),
         ("topic offsets", offsets),
         ("topic delete-records", records_deleted),
         ("topic delete-records rejects invalid requests", records_not_deleted),

@@ -6,7 +6,7 @@ import subprocess
 
 import harness
 import tap
-from workload import Feed, send
+from workload import Workload, send
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 LINES = 200_000
@@ -17,7 +17,7 @@ def start(bus, *arguments, fault=None, **options):
     return bus.spawn(command, arguments[0], env=bus.environment(fault=fault), **options)
 
 
-def end_there(process):
+def interrupt_when_stopped(process):
     """Sends SIGINT to a command that the fault shim has stopped. Returns its exit status."""
     harness.until(lambda: process.state() in "TZ", "the process to stop", detail=process.tail)
     assert process.alive(), process.tail()
@@ -27,7 +27,7 @@ def end_there(process):
 
 
 def lines(bus):
-    path = bus.folder / "lines"
+    path = bus.directory / "lines"
     path.write_text("".join(f"{i:050d}\n" for i in range(LINES)))
     return path
 
@@ -42,7 +42,9 @@ def failing_producer():
     with harness.Bus() as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
-        process = start(bus, "produce", "t", fault="before:fdatasync@t-0/0:1+:EIO", stdin=subprocess.PIPE)
+        process = start(
+            bus, "produce", "t", fault="before:fdatasync@t-0/0:1+:EIO", stdin=subprocess.PIPE
+        )
 
         def has_ended():
             try:
@@ -63,7 +65,7 @@ def interrupted_producer():
         bus.busctl("topic", "create", "t")
         path = lines(bus)
         process = start(bus, "produce", "t", path, fault="after:pwrite@t-0/0:3:stop")
-        assert end_there(process) == 1, process.tail()
+        assert interrupt_when_stopped(process) == 1, process.tail()
         assert "interrupted" in process.err() and str(path) in process.err(), process.tail()
         assert f'"records":{sent(bus)},' in process.out() and 0 < sent(bus) < LINES, process.tail()
 
@@ -75,44 +77,66 @@ def interrupted_replay():
             bus.busctl("topic", "create", name)
         bus.busctl("produce", "t", lines(bus))
         process = start(
-            bus, "replay", "t", "--into", "copy", "--speed", "max", fault="after:pwrite@copy-0/0:3:stop"
+            bus,
+            "replay",
+            "t",
+            "--into",
+            "copy",
+            "--speed",
+            "max",
+            fault="after:pwrite@copy-0/0:3:stop",
         )
-        assert end_there(process) == 1, process.tail()
-        assert "interrupted after" in process.err() and '"done":false' in process.out(), process.tail()
+        assert interrupt_when_stopped(process) == 1, process.tail()
+        assert (
+            "interrupted after" in process.err() and '"done":false' in process.out()
+        ), process.tail()
         assert 0 < sent(bus, "copy") < LINES
 
 
 def unreadable_segment():
     """An unreadable segment does not stop the other files from being verified."""
-    with harness.Bus(settings=harness.SMALL) as bus:
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         bus.busctl("produce", "t", lines(bus))
         assert bus.stop() == 0
-        folder = bus.partition_folder("t")
-        good = bus.json("log", "verify", folder)[-1]
+        directory = bus.partition_dir("t")
+        good = bus.json("log", "verify", directory)[-1]
         assert good["damages"] == 0 and good["files"] > 3, good
-        process = start(bus, "log", "verify", folder, fault=f"before:pread@{0:020d}.log:1+:EIO")
+        process = start(bus, "log", "verify", directory, fault=f"before:pread@{0:020d}.log:1+:EIO")
         assert process.wait() == 1, process.tail()
         assert '"damages":1' in process.out(), process.tail()
-        assert process.out().count("\n") and good["records"] > records_checked(process) > good["records"] // 2
+        assert (
+            process.out().count("\n")
+            and good["records"] > records_checked(process) > good["records"] // 2
+        )
 
 
 def records_checked(process):
     return int(process.out().split('"records":')[-1].split(",")[0])
 
 
-def compaction_and_a_new_busd():
+def compaction_across_restart():
     """busd forgets compaction requests when it restarts, so busctl sends the request again."""
-    feed = Feed()
-    settings = {**harness.SMALL, "log.cleaner.io.max.bytes.per.second": 65536}
+    workload = Workload()
+    settings = {**harness.SMALL_SEGMENTS, "log.cleaner.io.max.bytes.per.second": 65536}
     with harness.Bus(settings=settings) as bus:
         bus.start()
-        bus.busctl("topic", "create", "t", "-c", "cleanup.policy=compact", "-c", "min.cleanable.dirty.ratio=1")
-        send(bus, feed, 15000)
+        bus.busctl(
+            "topic",
+            "create",
+            "t",
+            "-c",
+            "cleanup.policy=compact",
+            "-c",
+            "min.cleanable.dirty.ratio=1",
+        )
+        send(bus, workload, 15000)
         process = start(bus, "topic", "compact", "t")
         harness.until(
-            lambda: bus.json("topic", "compact", "--status", "t")[0]["bytes_total"], "work", detail=process.tail
+            lambda: bus.json("topic", "compact", "--status", "t")[0]["bytes_total"],
+            "work",
+            detail=process.tail,
         )
         bus.kill()
         del bus.settings["log.cleaner.io.max.bytes.per.second"]
@@ -125,5 +149,5 @@ tap.run("produce exits at the first record that fails", failing_producer)
 tap.run("produce is interrupted in the middle of a file", interrupted_producer)
 tap.run("replay is interrupted at full speed", interrupted_replay)
 tap.run("log verify continues after an unreadable file", unreadable_segment)
-tap.run("topic compact waits across a restart of busd", compaction_and_a_new_busd)
+tap.run("topic compact waits across a restart of busd", compaction_across_restart)
 tap.done()

@@ -7,7 +7,7 @@ import shutil
 
 import harness
 import tap
-from harness import fails
+from harness import expect_failure
 
 LINES = [f"key{i % 7}:value {i}" for i in range(500)]
 TEXT = "".join(line + "\n" for line in LINES)
@@ -20,10 +20,10 @@ def one_segment(topic, *arguments):
     bus.busctl("produce", "-X", "batch.size=2k", "--acks", "all", "-k", ":", topic, stdin=TEXT)
     # busd keeps modifying its directory, so copy only the file that no longer changes.
     name = f"{0:020}.log"
-    folder = bus.folder / f"{topic}.copy"
-    folder.mkdir()
-    path = folder / name
-    shutil.copy(bus.partition_folder(topic) / name, path)
+    directory = bus.directory / f"{topic}.copy"
+    directory.mkdir()
+    path = directory / name
+    shutil.copy(bus.partition_dir(topic) / name, path)
     return path
 
 
@@ -43,11 +43,11 @@ def log_dump():
     few = bus.json("log", "dump", "-r", "-o", "100", "-c", "3", path)
     assert [row["offset"] for row in few] == [100, 101, 102], few
     assert bus.busctl("log", "dump", path.parent).stdout.count("\n") >= len(batches)
-    done = bus.busctl("log", "dump", bus.folder / "nothing", check=False)
-    fails(done, 1, str(bus.folder / "nothing"))
+    done = bus.busctl("log", "dump", bus.directory / "nothing", check=False)
+    expect_failure(done, 1, str(bus.directory / "nothing"))
 
 
-def log_verify_good():
+def log_verify_intact():
     path = one_segment("verified")
     for what in (path, path.parent, bus.data):
         summary = bus.json("log", "verify", what)[-1]
@@ -63,55 +63,60 @@ def log_verify_compacted():
         bus.busctl("produce", "-X", "enable.idempotence=false", "-k", ":", "squeezed", stdin=TEXT)
     bus.busctl("topic", "compact", "squeezed")
     assert len(bus.json("consume", "-e", "squeezed")) == 7
-    bus.busctl("log", "verify", bus.partition_folder("squeezed"))
-    folder = shutil.copytree(bus.partition_folder("squeezed"), bus.folder / "squeezed")
-    checkpoint = folder / "cleaner-checkpoint"
-    first = folder / f"{0:020}.log"
+    bus.busctl("log", "verify", bus.partition_dir("squeezed"))
+    directory = shutil.copytree(bus.partition_dir("squeezed"), bus.directory / "squeezed")
+    checkpoint = directory / "cleaner-checkpoint"
+    first = directory / f"{0:020}.log"
     good = checkpoint.read_text()
     assert good.split() == ["0", "clean", "1500", "rewritten", "1500"], good
 
-    def damages(*arguments):
-        done = bus.busctl("--json", "log", "verify", *arguments, folder, check=False)
+    def verify(*arguments):
+        done = bus.busctl("--json", "log", "verify", *arguments, directory, check=False)
         summary = json.loads(done.stdout.splitlines()[-1])
         assert (done.returncode != 0) == (summary["damages"] > 0), done
         return summary["damages"], done.stderr
 
-    assert damages()[0] == 0
+    assert verify()[0] == 0
     bus.busctl("log", "verify", first)
     # A gap beyond the compacted range means lost records.
     checkpoint.write_text(good.replace("rewritten 1500", "rewritten 10"))
-    count, told = damages()
-    assert count > 0 and "the offsets 0 to 999 are missing" in told, told
-    assert damages("-C") == (0, "")
+    count, stderr = verify()
+    assert count > 0 and "the offsets 0 to 999 are missing" in stderr, stderr
+    assert verify("-C") == (0, "")
     for bad in ("", "nonsense", "1\nclean 1500\nrewritten 1500\n", good + "and more\n"):
         checkpoint.write_text(bad)
-        count, told = damages()
-        assert count == 1 and f"{checkpoint}: " in told and "no cleaner-checkpoint" in told, told
+        count, stderr = verify()
+        assert (
+            count == 1 and f"{checkpoint}: " in stderr and "no cleaner-checkpoint" in stderr
+        ), stderr
     checkpoint.unlink()
-    assert damages()[0] > 0 and damages("-C")[0] == 0
+    assert verify()[0] > 0 and verify("-C")[0] == 0
     # A crash during a segment swap leaves obsolete segments.
-    left = folder / f"{5:020}.log"
+    left = directory / f"{5:020}.log"
     shutil.copy(first, left)
     checkpoint.write_text(good)
-    assert damages()[0] > 0
+    assert verify()[0] > 0
     checkpoint.write_text(f"{good}swap 0 1500 {first.stat().st_size}\n")
-    assert damages() == (0, "")
-    left.rename(folder / f"{1500:020}.log")
-    assert damages()[0] > 0, "only segments within the swap range are obsolete"
+    assert verify() == (0, "")
+    left.rename(directory / f"{1500:020}.log")
+    assert verify()[0] > 0, "only segments within the swap range are obsolete"
 
 
-def log_of_indexes():
+def index_files():
     """An index file is dumped entry by entry, and verified with its segment."""
     path = one_segment("pointed", "-c", "index.interval.bytes=512")
-    folder = bus.partition_folder("pointed")
+    directory = bus.partition_dir("pointed")
     for suffix, size in ((".index", 8), (".timeindex", 12)):
         harness.until(
-            lambda: any(p.stat().st_size >= size for p in folder.glob("*" + suffix)), f"an entry in {suffix}"
+            lambda: any(p.stat().st_size >= size for p in directory.glob("*" + suffix)),
+            f"an entry in {suffix}",
         )
-        shutil.copy(folder / (path.stem + suffix), path.with_suffix(suffix))
+        shutil.copy(directory / (path.stem + suffix), path.with_suffix(suffix))
     batches = {row["position"]: row for row in bus.json("log", "dump", path)}
     rows = bus.json("log", "dump", path.with_suffix(".index"))
-    assert rows and all(batches[row["position"]]["last_offset"] == row["offset"] for row in rows), rows
+    assert rows and all(
+        batches[row["position"]]["last_offset"] == row["offset"] for row in rows
+    ), rows
     rows = bus.json("log", "dump", path.with_suffix(".timeindex"))
     assert rows and all(list(row) == ["timestamp", "offset"] for row in rows), rows
     times = {row["last_offset"]: row["max_timestamp"] for row in batches.values()}
@@ -121,38 +126,59 @@ def log_of_indexes():
     for suffix in (".index", ".timeindex", ".log"):
         summary = bus.json("log", "verify", path.with_suffix(suffix))[-1]
         assert (summary["indexes"], summary["records"], summary["damages"]) == (2, 500, 0), summary
-    fails(bus.busctl("log", "dump", "-r", path.with_suffix(".index"), check=False), 1, "-r", str(path)[:-4])
+    expect_failure(
+        bus.busctl("log", "dump", "-r", path.with_suffix(".index"), check=False),
+        1,
+        "-r",
+        str(path)[:-4],
+    )
     with open(path.with_suffix(".timeindex"), "ab") as file:
         file.write(b"\1\2\3")
     for command in ("dump", "verify"):
         done = bus.busctl("log", command, path.with_suffix(".timeindex"), check=False)
-        fails(done, 1, str(path.with_suffix(".timeindex")), "cut off", "remove the file")
-    fails(bus.busctl("log", "dump", bus.folder / "no.index", check=False), 1, str(bus.folder / "no.index"))
+        expect_failure(done, 1, str(path.with_suffix(".timeindex")), "cut off", "remove the file")
+    expect_failure(
+        bus.busctl("log", "dump", bus.directory / "no.index", check=False),
+        1,
+        str(bus.directory / "no.index"),
+    )
 
 
-def log_of_other_files():
+def non_segment_files():
     """A file that contains no batch is not reported as valid."""
-    other = bus.folder / "other"
+    other = bus.directory / "other"
     other.write_text("no segment\n" * 1000)
     bus.busctl("topic", "create", "others")
-    folder = bus.partition_folder("others")
+    directory = bus.partition_dir("others")
     bus.busctl("produce", "others", stdin="x\n")
-    for path in (other, bus.data / "format", bus.data / "meta/data.mdb", folder / "writers.lock"):
+    for path in (
+        other,
+        bus.data / "format",
+        bus.data / "meta/data.mdb",
+        directory / "writers.lock",
+    ):
         for command in ("dump", "verify"):
             done = bus.busctl("log", command, path, check=False)
-            fails(done, 1, str(path), "no batch", "name a segment")
-    (bus.folder / "none").mkdir()
+            expect_failure(done, 1, str(path), "no batch", "name a segment")
+    (bus.directory / "none").mkdir()
     for command in ("dump", "verify"):
-        done = bus.busctl("log", command, bus.folder / "none", check=False)
-        fails(done, 1, str(bus.folder / "none"), "no segment file")
-        fails(bus.busctl("log", command, bus.folder / "gone", check=False), 1, "gone", "name a file")
+        done = bus.busctl("log", command, bus.directory / "none", check=False)
+        expect_failure(done, 1, str(bus.directory / "none"), "no segment file")
+        expect_failure(
+            bus.busctl("log", command, bus.directory / "gone", check=False),
+            1,
+            "gone",
+            "name a file",
+        )
     # A spare segment is a valid, empty segment.
-    harness.until(lambda: list(folder.glob("spare-*.log")), "a spare segment")
-    spare = next(folder.glob("spare-*.log"))
-    assert bus.json("log", "verify", spare)[-1]["files"] == 1 and bus.json("log", "dump", spare) == []
+    harness.until(lambda: list(directory.glob("spare-*.log")), "a spare segment")
+    spare = next(directory.glob("spare-*.log"))
+    assert (
+        bus.json("log", "verify", spare)[-1]["files"] == 1 and bus.json("log", "dump", spare) == []
+    )
     # A copy of a segment is recognized under any name.
-    shutil.copy(one_segment("renamed"), bus.folder / "any-name")
-    assert bus.json("log", "verify", bus.folder / "any-name")[-1]["records"] == 500
+    shutil.copy(one_segment("renamed"), bus.directory / "any-name")
+    assert bus.json("log", "verify", bus.directory / "any-name")[-1]["records"] == 500
 
 
 def flip(path, at):
@@ -163,14 +189,16 @@ def flip(path, at):
         file.write(bytes([byte ^ 1]))
 
 
-def log_verify_damaged():
-    path = one_segment("damaged")
+def log_verify_corrupt():
+    path = one_segment("corrupt")
     batches = bus.json("log", "dump", path)
     second = batches[1]
     flip(path, second["position"] + 100)
     done = bus.busctl("--json", "log", "verify", path, check=False)
     rows = [json.loads(line) for line in done.stdout.splitlines()]
-    fails(done, 1, str(path), f"position {second['position']}", f"offset {second['base_offset']}")
+    expect_failure(
+        done, 1, str(path), f"position {second['position']}", f"offset {second['base_offset']}"
+    )
     assert rows[-1]["damages"] == 1 and rows[0]["offset"] == second["base_offset"], rows
     assert rows[-1]["records"] == 500 - second["records"], rows
     done = bus.busctl("--json", "log", "dump", path, check=False)
@@ -181,53 +209,60 @@ def log_verify_damaged():
     flip(path, second["position"] + 16)
     done = bus.busctl("--json", "log", "dump", "-r", path, check=False)
     offsets = [json.loads(line)["offset"] for line in done.stdout.splitlines()]
-    gone = set(range(second["base_offset"], second["last_offset"] + 1))
-    fails(done, 1, f"position {second['position']}")
-    assert offsets == [offset for offset in range(500) if offset not in gone], offsets
-    fails(bus.busctl("log", "verify", path, check=False), 1, f"position {second['position']}")
+    missing = set(range(second["base_offset"], second["last_offset"] + 1))
+    expect_failure(done, 1, f"position {second['position']}")
+    assert offsets == [offset for offset in range(500) if offset not in missing], offsets
+    expect_failure(
+        bus.busctl("log", "verify", path, check=False), 1, f"position {second['position']}"
+    )
 
 
-def log_verify_cut():
+def log_verify_truncated():
     """A zeroed batch in the middle of a file, and a file that ends within a batch."""
-    path = one_segment("cut")
+    path = one_segment("zeroed")
     batches = bus.json("log", "dump", path)
     with open(path, "r+b") as file:
         file.seek(batches[1]["position"])
         file.write(bytes(batches[1]["bytes"]))
-    fails(bus.busctl("log", "verify", path, check=False), 1, f"position {batches[1]['position']}")
+    expect_failure(
+        bus.busctl("log", "verify", path, check=False), 1, f"position {batches[1]['position']}"
+    )
     path = one_segment("short")
     batches = bus.json("log", "dump", path)
     os.truncate(path, batches[-1]["position"] + batches[-1]["bytes"] - 1)
-    fails(bus.busctl("log", "verify", path, check=False), 1, f"position {batches[-1]['position']}")
+    expect_failure(
+        bus.busctl("log", "verify", path, check=False), 1, f"position {batches[-1]['position']}"
+    )
 
 
 def log_verify_index():
     path = one_segment("indexed", "-c", "index.interval.bytes=512")
-    folder = bus.partition_folder("indexed")
+    directory = bus.partition_dir("indexed")
     harness.until(
-        lambda: any(p.stat().st_size >= 16 for p in folder.glob("*.index")), "an index with two entries"
+        lambda: any(p.stat().st_size >= 16 for p in directory.glob("*.index")),
+        "an index with two entries",
     )
-    copy = next(folder.glob("*.index"))
+    copy = next(directory.glob("*.index"))
     index = path.with_suffix(".index")
     shutil.copy(copy, index)
     bus.busctl("log", "verify", path)
     flip(index, 15)
-    fails(bus.busctl("log", "verify", path, check=False), 1, str(index), "remove")
+    expect_failure(bus.busctl("log", "verify", path, check=False), 1, str(index), "remove")
     os.unlink(index)
     bus.busctl("log", "verify", path)
 
 
 with bus:
-    bus.settings.update(harness.SMALL)
+    bus.settings.update(harness.SMALL_SEGMENTS)
     bus.start()
     for name, function in (
         ("log dump", log_dump),
-        ("log verify of an intact log", log_verify_good),
+        ("log verify of an intact log", log_verify_intact),
         ("log verify of a compacted log", log_verify_compacted),
-        ("log dump and verify of indexes", log_of_indexes),
-        ("log dump and verify of other files", log_of_other_files),
-        ("log dump and verify of flipped bits", log_verify_damaged),
-        ("log verify of a zeroed batch and a truncated file", log_verify_cut),
+        ("log dump and verify of indexes", index_files),
+        ("log dump and verify of other files", non_segment_files),
+        ("log dump and verify of flipped bits", log_verify_corrupt),
+        ("log verify of a zeroed batch and a truncated file", log_verify_truncated),
         ("log verify of a corrupt index", log_verify_index),
     ):
         tap.run(name, function)

@@ -18,12 +18,12 @@ import tap
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 OLD_MS = 1_700_000_000_000
 
-bus = harness.Bus(settings=harness.SMALL)
+bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
 def script(topic, lines, *settings):
     """Sends records with exact timestamps, nulls and headers through the worker."""
-    path = bus.folder / f"{topic}.script"
+    path = bus.directory / f"{topic}.script"
     path.write_text("".join(line + "\n" for line in lines))
     with open(path, encoding="utf-8") as text:
         worker = bus.worker("script", topic, 0, 0, *settings, stdin=text)
@@ -34,7 +34,7 @@ def hexed(text):
     return text.encode().hex() or '""'
 
 
-def source(topic, partitions=3, count=60):
+def create_source(topic, partitions=3, count=60):
     """Creates a topic with one record every 100 s across its partitions, with keys, headers and
     nulls."""
     bus.busctl("topic", "create", topic, "-p", str(partitions), "-c", "segment.bytes=1m")
@@ -62,7 +62,7 @@ def replay(*arguments, **options):
     return bus.json("replay", *arguments, **options)[0]
 
 
-def refused(code, words, *arguments):
+def expect_error(code, words, *arguments):
     done = bus.busctl("replay", *arguments, check=False)
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (missing, done)
@@ -71,16 +71,20 @@ def refused(code, words, *arguments):
 def copies():
     """A full-speed replay with the original timestamps copies the records and the topic
     settings."""
-    source("src")
-    told = replay("src", "--into", "copy", "--create", "--speed", "max", "--keep-timestamps")
-    assert told["records"] == 60 and told["done"] is True and told["into"] == "copy", told
-    assert (told["first"], told["last"]) == (OLD_MS, OLD_MS + 59 * 100_000), told
-    assert told["span_ms"] == 59 * 100_000 and told["bytes"] > 60 * 10, told
+    create_source("src")
+    summary = replay("src", "--into", "copy", "--create", "--speed", "max", "--keep-timestamps")
+    assert (
+        summary["records"] == 60 and summary["done"] is True and summary["into"] == "copy"
+    ), summary
+    assert (summary["first"], summary["last"]) == (OLD_MS, OLD_MS + 59 * 100_000), summary
+    assert summary["span_ms"] == 59 * 100_000 and summary["bytes"] > 60 * 10, summary
     fields = ("offset", "key", "value", "headers", "timestamp")
     assert len(by_partition("src", *fields)) == 3
     assert by_partition("copy", *fields) == by_partition("src", *fields)
     described = bus.json("topic", "describe", "copy")[0]
-    assert described["settings"] == [{"name": "segment.bytes", "value": str(1 << 20), "default": False}]
+    assert described["settings"] == [
+        {"name": "segment.bytes", "value": str(1 << 20), "default": False}
+    ]
     # A second replay appends to the existing topic, which may have more partitions.
     bus.busctl("topic", "alter", "copy", "-p", "5")
     assert replay("src", "--into", "copy", "--create", "-s", "max", "--acks", "1")["records"] == 60
@@ -92,14 +96,14 @@ def order():
     bus.busctl("topic", "create", "ordered", "-p", "3")
     # Pacing gives each record a distinct timestamp, which reveals the order.
     before = int(time.time() * 1000)
-    told = replay("src", "--into", "ordered", "--speed", "100000", "--linger", "0")
+    summary = replay("src", "--into", "ordered", "--speed", "100000", "--linger", "0")
     after = int(time.time() * 1000)
     rows = sorted(consumed("ordered"), key=lambda row: row["timestamp"])
     assert [row["key"] for row in rows] == [f"key {i}" for i in range(60)], rows
     # At this speed 100 s become 1 ms, so the new timestamps are 1 ms apart and start now.
     first = rows[0]["timestamp"]
     assert [row["timestamp"] - first for row in rows] == list(range(60)), rows
-    assert before <= first <= after and told["took_ms"] >= 59, (before, first, after, told)
+    assert before <= first <= after and summary["took_ms"] >= 59, (before, first, after, summary)
 
 
 def ranges():
@@ -108,9 +112,9 @@ def ranges():
 
     def keys(*arguments):
         bus.busctl("topic", "delete", "-y", "part")
-        told = replay("src", "--into", "part", "--create", "-s", "max", *arguments)
+        summary = replay("src", "--into", "part", "--create", "-s", "max", *arguments)
         rows = consumed("part")
-        assert told["records"] == len(rows), (told, len(rows))
+        assert summary["records"] == len(rows), (summary, len(rows))
         return sorted(int(row["key"].split()[1]) for row in rows)
 
     def at(i):
@@ -128,11 +132,11 @@ def ranges():
     for partition, count in enumerate((5, 3, 1)):
         lines = [f"{OLD_MS + i} {hexed(f'{partition}.{i}')} -" for i in range(count)]
         script("uneven", lines, f"worker.partition={partition}")
-    told = replay("uneven", "--into", "uneven2", "--create", "-s", "max", "-o", "2:4")
-    assert told["records"] == 3, told
+    summary = replay("uneven", "--into", "uneven2", "--create", "-s", "max", "-o", "2:4")
+    assert summary["records"] == 3, summary
     assert sorted(row["key"] for row in consumed("uneven2")) == ["0.2", "0.3", "1.2"]
-    refused(1, ["uneven-0", "0 to 5", "not 7"], "uneven", "--into", "uneven2", "-o", "7:9")
-    refused(1, ["uneven-2", "0 to 1", "not 2"], "uneven", "--into", "uneven2", "-o", "2")
+    expect_error(1, ["uneven-0", "0 to 5", "not 7"], "uneven", "--into", "uneven2", "-o", "7:9")
+    expect_error(1, ["uneven-2", "0 to 1", "not 2"], "uneven", "--into", "uneven2", "-o", "2")
     tail = keys("-o", "-1")
     assert tail == sorted(int(every[p][-1][0].split()[1]) for p in range(3)), tail
     # Records produced after the command starts are excluded, and an empty range is reported.
@@ -140,25 +144,29 @@ def ranges():
     assert "nothing to replay" in done.stderr and '"records":0' in done.stdout, done
 
 
-def going_back():
+def decreasing_timestamps():
     """Timestamps that decrease or are missing do not delay the replay."""
     bus.busctl("topic", "create", "back")
     stamps = [OLD_MS + 500_000, OLD_MS, OLD_MS + 600_000, OLD_MS + 100, 0]
     script("back", [f"{stamp} - {hexed(str(i))}" for i, stamp in enumerate(stamps)])
-    told = replay("back", "--into", "back2", "--create", "--speed", "1000000")
+    summary = replay("back", "--into", "back2", "--create", "--speed", "1000000")
     rows = consumed("back2")
     assert [row["value"] for row in rows] == ["0", "1", "2", "3", "4"], rows
     first = rows[0]["timestamp"]
     differences = [row["timestamp"] - first for row in rows[:4]]
     assert differences == [0, 0, 0, 0], differences
-    assert told["first"] == 0 and told["last"] == OLD_MS + 600_000, told
+    assert summary["first"] == 0 and summary["last"] == OLD_MS + 600_000, summary
 
 
 def codecs():
     """Replays between compressed topics, with large values and many segments."""
     bus.busctl("topic", "create", "packed", "-p", "2", "-c", "segment.bytes=1m")
     value = "ab" * 30_000
-    script("packed", [f"{OLD_MS + i} {hexed(str(i))} {value}" for i in range(100)], "compression.type=zstd")
+    script(
+        "packed",
+        [f"{OLD_MS + i} {hexed(str(i))} {value}" for i in range(100)],
+        "compression.type=zstd",
+    )
     replay("packed", "--into", "packed2", "--create", "-s", "max", "--compression", "lz4")
     replay("packed", "--into", "packed3", "--create", "-s", "1000", "-X", "batch.size=100k")
     fields = ("offset", "key", "value")
@@ -167,38 +175,56 @@ def codecs():
 
 
 def dry_run():
-    told = replay("src", "--into", "nowhere", "--create", "--dry-run", "--speed", "100")
-    assert told["records"] == 60 and told["span_ms"] == 5_900_000 and told["takes_ms"] == 59_000, told
-    assert told["done"] is False, "a dry run must not report completion"
+    summary = replay("src", "--into", "nowhere", "--create", "--dry-run", "--speed", "100")
+    assert (
+        summary["records"] == 60
+        and summary["span_ms"] == 5_900_000
+        and summary["takes_ms"] == 59_000
+    ), summary
+    assert summary["done"] is False, "a dry run must not report completion"
     assert "nowhere" not in [row["topic"] for row in bus.json("topic", "list")]
     text = bus.busctl("replay", "src", "--into", "copy", "-n").stdout
     assert "records:" in text and "takes ms: 5900000" in text, text
-    refused(1, ["nowhere", "--create"], "src", "--into", "nowhere", "-n")
+    expect_error(1, ["nowhere", "--create"], "src", "--into", "nowhere", "-n")
 
 
 def bad_input():
-    refused(2, ["src", "into itself"], "src", "--into", "src")
-    refused(2, ["--into is missing"], "src")
-    refused(2, ["name of a topic is missing"], "--into", "copy")
-    refused(1, ["none-such"], "none-such", "--into", "copy")
-    refused(1, ["none-such", "--create"], "src", "--into", "none-such")
+    expect_error(2, ["src", "into itself"], "src", "--into", "src")
+    expect_error(2, ["--into is missing"], "src")
+    expect_error(2, ["name of a topic is missing"], "--into", "copy")
+    expect_error(1, ["none-such"], "none-such", "--into", "copy")
+    expect_error(1, ["none-such", "--create"], "src", "--into", "none-such")
     for speed in ("0", "-1", "nan", "fast", "1e9", ""):
-        refused(2, ["--speed", "is no speed", "max"], "src", "--into", "copy", "--speed", speed)
-    refused(2, ["ends at -2h, before its start -1h"], "src", "--into", "copy", "--from", "-1h", "--to", "-2h")
-    refused(2, ["ends at 5, before its start 10"], "src", "--into", "copy", "-o", "10:5")
-    refused(2, ["leave out"], "src", "--into", "copy", "-o", "1:5", "--from", "-1h")
-    refused(2, ["a time is wanted", "-o FROM:TO"], "src", "--into", "copy", "--from", "10")
-    refused(2, ["is no time"], "src", "--into", "copy", "--to", "teatime")
-    refused(2, ["acks"], "src", "--into", "copy", "--acks", "2")
+        expect_error(
+            2, ["--speed", "is no speed", "max"], "src", "--into", "copy", "--speed", speed
+        )
+    expect_error(
+        2,
+        ["ends at -2h, before its start -1h"],
+        "src",
+        "--into",
+        "copy",
+        "--from",
+        "-1h",
+        "--to",
+        "-2h",
+    )
+    expect_error(2, ["ends at 5, before its start 10"], "src", "--into", "copy", "-o", "10:5")
+    expect_error(2, ["leave out"], "src", "--into", "copy", "-o", "1:5", "--from", "-1h")
+    expect_error(2, ["a time is wanted", "-o FROM:TO"], "src", "--into", "copy", "--from", "10")
+    expect_error(2, ["is no time"], "src", "--into", "copy", "--to", "teatime")
+    expect_error(2, ["acks"], "src", "--into", "copy", "--acks", "2")
     bus.busctl("topic", "create", "narrow", "-p", "2")
-    refused(1, ["narrow has 2 partitions", "partition 2 of src", "-p 3"], "src", "--into", "narrow")
+    expect_error(
+        1, ["narrow has 2 partitions", "partition 2 of src", "-p 3"], "src", "--into", "narrow"
+    )
     assert replay("src", "-p", "0-1", "--into", "narrow", "-s", "max")["records"] > 0
-    refused(1, ["0 to 2"], "src", "-p", "7", "--into", "copy")
+    expect_error(1, ["0 to 2"], "src", "-p", "7", "--into", "copy")
     # Offsets out of range are an error; the range is not adjusted.
-    refused(1, ["offset"], "src", "-o", "900000", "--into", "copy")
+    expect_error(1, ["offset"], "src", "-o", "900000", "--into", "copy")
 
 
-def target_refuses():
+def target_rejects():
     """If the target rejects a record, the replay stops and identifies the record."""
     bus.busctl("topic", "create", "mixed")
     script("mixed", [f"{OLD_MS} {hexed('k')} {hexed('a')}", f"{OLD_MS + 1} - {hexed('b')}"])
@@ -222,14 +248,18 @@ def interrupted():
         arguments = [BUSCTL, "--socket", bus.socket, "--json", "replay", "slow", "--into", "slow2"]
         have = len(consumed("slow2"))
         process = bus.spawn(arguments, "replay", env=bus.environment())
-        harness.until(lambda h=have: len(consumed("slow2")) == h + 5, "five records", detail=process.tail)
+        harness.until(
+            lambda h=have: len(consumed("slow2")) == h + 5, "five records", detail=process.tail
+        )
         assert process.alive(), process.tail()
         process.signal(number)
         assert process.wait() == 1, process.tail()
         assert "interrupted after 5 records of slow" in process.err(), process.tail()
-        told = json.loads(process.out())
-        assert told["records"] == 5 and not told["done"], told
-        assert told["goes_on"] == [{"partition": p, "offset": o} for p, o in enumerate((1, 2, 2))], told
+        summary = json.loads(process.out())
+        assert summary["records"] == 5 and not summary["done"], summary
+        assert summary["goes_on"] == [
+            {"partition": p, "offset": o} for p, o in enumerate((1, 2, 2))
+        ], summary
 
 
 def progress():
@@ -241,25 +271,36 @@ def progress():
     )
     os.close(other)
     shown = b""
-    deadline = time.monotonic() + harness.PATIENCE_S
+    deadline = time.monotonic() + harness.TIMEOUT_S
     while b"next in 364d 23h" not in shown:
         assert time.monotonic() < deadline and popen.poll() is None, shown
         if select.select([end], [], [], 1)[0]:
             shown += os.read(end, 65536)
     assert b"replayed 5 records" in shown and b"62 %" in shown and b"at 2023-11-1" in shown, shown
     popen.send_signal(signal.SIGINT)
-    assert popen.wait(harness.PATIENCE_S) == 1
+    assert popen.wait(harness.TIMEOUT_S) == 1
     os.close(end)
 
 
-def busd_goes_away():
+def busd_restarts():
     """busd is killed and restarted while the replay waits for its next record."""
     bus.busctl("topic", "create", "gap", "-p", "2")
     lines = [f"{OLD_MS + i} {hexed(str(i))} {hexed('v')}" for i in range(20)]
     # All records are in one partition, and must stay there regardless of their keys.
     script("gap", lines + [f"{OLD_MS + 86_400_000} - -"], "worker.partition=1")
     bus.busctl("topic", "create", "gap2", "-p", "2")
-    arguments = [BUSCTL, "--socket", bus.socket, "--json", "replay", "gap", "--into", "gap2", "-s", "20000"]
+    arguments = [
+        BUSCTL,
+        "--socket",
+        bus.socket,
+        "--json",
+        "replay",
+        "gap",
+        "--into",
+        "gap2",
+        "-s",
+        "20000",
+    ]
     process = bus.spawn(arguments, "replay", env=bus.environment())
     harness.until(lambda: len(consumed("gap2")) >= 20, "twenty records", detail=process.tail)
     bus.kill()
@@ -274,13 +315,13 @@ with bus:
     tap.run("a replay at full speed makes an exact copy", copies)
     tap.run("records arrive in timestamp order with their original spacing", order)
     tap.run("time, offset and partition ranges", ranges)
-    tap.run("decreasing timestamps cause no delay", going_back)
+    tap.run("decreasing timestamps cause no delay", decreasing_timestamps)
     tap.run("compressed and large records", codecs)
     tap.run("a dry run counts and changes nothing", dry_run)
     tap.run("invalid arguments are rejected", bad_input)
-    tap.run("a rejected record stops the replay and is identified", target_refuses)
+    tap.run("a rejected record stops the replay and is identified", target_rejects)
     tap.run("a signal stops the replay, which reports its count", interrupted)
     tap.run("the progress line", progress)
-    tap.run("busd restarts during a replay", busd_goes_away)
+    tap.run("busd restarts during a replay", busd_restarts)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -16,7 +16,7 @@ BUSCTL = harness.BUILD / "tools/busctl/busctl"
 
 RATE = 2 << 20  # the cleaner's I/O limit, in bytes per second
 
-bus = harness.Bus(settings={**harness.SMALL, "log.cleaner.io.max.bytes.per.second": RATE})
+bus = harness.Bus(settings={**harness.SMALL_SEGMENTS, "log.cleaner.io.max.bytes.per.second": RATE})
 
 
 class Terminal:
@@ -37,7 +37,7 @@ class Terminal:
 
     def until(self, word):
         """Reads until `word` appears in the output."""
-        deadline = time.monotonic() + harness.PATIENCE_S
+        deadline = time.monotonic() + harness.TIMEOUT_S
         while word not in self.shown:
             left = deadline - time.monotonic()
             assert left > 0 and self.read(left), (word, self.shown)
@@ -57,7 +57,7 @@ class Terminal:
 
     def wait(self):
         """Returns the exit code and all output."""
-        code = self.popen.wait(harness.PATIENCE_S)
+        code = self.popen.wait(harness.TIMEOUT_S)
         while self.read(0):
             pass
         os.close(self.end)
@@ -86,7 +86,7 @@ def progress_of_verify():
     """Simulates a slow disk by delaying every read."""
     bus.busctl("topic", "create", "large", "-c", "segment.bytes=4m")
     bus.busctl("produce", "large", stdin="a record of some length\n" * 120000)
-    path = bus.partition_folder("large") / f"{0:020}.log"
+    path = bus.partition_dir("large") / f"{0:020}.log"
     terminal = Terminal("log", "verify", path, fault="before:pread@.log:1+:delay:400")
     terminal.until(b"%")
     code, shown = terminal.wait()
@@ -106,17 +106,17 @@ def progress_of_compact():
     assert len(set(steps)) >= 5 and steps == sorted(steps, key=float), steps
 
 
-def question():
+def confirm_topic_delete():
     """Deletion prompts for confirmation, and only "yes" deletes."""
     bus.busctl("topic", "create", "asked")
 
     def names():
         return [row["topic"] for row in bus.json("topic", "list")]
 
-    for answer in (b"n\n", b"\n", b"no\n", b"\x04"):
+    for reply in (b"n\n", b"\n", b"no\n", b"\x04"):
         terminal = Terminal("topic", "delete", "asked")
         terminal.until(b"asked? [y/N]")
-        terminal.type(answer)
+        terminal.type(reply)
         code, shown = terminal.wait()
         assert code == 1 and b"nothing was deleted" in shown and b"--yes" in shown, shown
         assert "asked" in names()
@@ -133,21 +133,21 @@ def question():
     assert done.stderr == "" and "asked" not in names(), done
 
 
-def question_about_records():
+def confirm_records_delete():
     bus.busctl("topic", "create", "shortened")
     bus.busctl("produce", "shortened", stdin="a\nb\nc\n")
     command = ("topic", "delete-records", "shortened", "--before")
-    for answer, code, start in ((b"n\n", 1, 0), (b"y\n", 0, 2)):
+    for reply, code, start in ((b"n\n", 1, 0), (b"y\n", 0, 2)):
         terminal = Terminal(*command, "2")
         terminal.until(b"shortened-0: offsets 0 to 1\r\nDelete these records? [y/N]")
-        terminal.type(answer)
+        terminal.type(reply)
         assert terminal.wait()[0] == code
         assert bus.json("topic", "offsets", "shortened")[0]["start_offset"] == start
-    for unasked in (("2",), ("end", "--dry-run"), ("end", "--yes")):
-        assert Terminal(*command, *unasked).wait() == (0, b""), unasked
+    for arguments in (("2",), ("end", "--dry-run"), ("end", "--yes")):
+        assert Terminal(*command, *arguments).wait() == (0, b""), arguments
 
 
-def reset_is_shown_first():
+def reset_previews_first():
     """On a terminal, a reset is only previewed by default. Otherwise it is executed at once."""
     bus.busctl("topic", "create", "moved")
     bus.busctl("produce", "moved", stdin="a\nb\nc\n")
@@ -161,16 +161,16 @@ def reset_is_shown_first():
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning").wait()
     assert code == 0 and b"nothing was changed: give --execute" in shown and committed() == 3, shown
     # As with "2>&1 | less", and under xargs.
-    for elsewhere in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
-        code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **elsewhere).wait()
-        assert code == 0 and committed() == 3, elsewhere
+    for redirection in ({"stderr": subprocess.DEVNULL}, {"stdin": subprocess.DEVNULL}):
+        code, _ = Terminal("group", "reset", "mover", "--to", "beginning", **redirection).wait()
+        assert code == 0 and committed() == 3, redirection
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--dry-run").wait()
     assert (code, shown) == (0, b"") and committed() == 3, shown
     code, shown = Terminal("group", "reset", "mover", "--to", "beginning", "--execute").wait()
     assert (code, shown) == (0, b"") and committed() == 0, shown
 
 
-def question_about_groups():
+def confirm_group_delete():
     """Deleting groups or their offsets also prompts for confirmation."""
     bus.busctl("topic", "create", "read")
     bus.busctl("group", "reset", "reader", "read", "--to", "end")
@@ -179,7 +179,10 @@ def question_about_groups():
         return [row["group"] for row in bus.json("group", "list")]
 
     for arguments, question in (
-        (("group", "delete-offsets", "reader", "read"), b"group reader has committed for read-0? [y/N]"),
+        (
+            ("group", "delete-offsets", "reader", "read"),
+            b"group reader has committed for read-0? [y/N]",
+        ),
         (("group", "delete", "reader"), b"committed: reader? [y/N]"),
     ):
         terminal = Terminal(*arguments)
@@ -203,9 +206,9 @@ with bus:
     tap.run("progress of produce", progress_of_produce)
     tap.run("progress of log verify", progress_of_verify)
     tap.run("progress of topic compact", progress_of_compact)
-    tap.run("confirmation before deleting a topic", question)
-    tap.run("confirmation before deleting records", question_about_records)
-    tap.run("confirmation before deleting groups and offsets", question_about_groups)
-    tap.run("group reset shows a preview first", reset_is_shown_first)
+    tap.run("confirmation before deleting a topic", confirm_topic_delete)
+    tap.run("confirmation before deleting records", confirm_records_delete)
+    tap.run("confirmation before deleting groups and offsets", confirm_group_delete)
+    tap.run("group reset shows a preview first", reset_previews_first)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

@@ -19,7 +19,7 @@ import tap
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
 SEQUENCE = re.compile(rb"\x1b\[(\?)?([0-9;]*)([A-Za-z])|\x1b[()].|\x1b[=>78]|\x1bM")
 
-bus = harness.Bus(settings=harness.SMALL)
+bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 
 
 class Screen:
@@ -38,14 +38,14 @@ class Screen:
     def text(self):
         return "\n".join("".join(row).rstrip() for row in self.rows)
 
-    def feed(self, data):
+    def process(self, data):
         data = self.rest + data
         self.rest = b""
         at = 0
         while at < len(data):
             found = SEQUENCE.match(data, at)
             if found:
-                self.obey(found)
+                self.apply_sequence(found)
                 at = found.end()
             elif data[at] == 0x1B and len(data) - at < 16:
                 self.rest = data[at:]
@@ -68,7 +68,7 @@ class Screen:
                 self.rows[self.row][self.column] = chr(byte)
             self.column += 1
 
-    def obey(self, found):
+    def apply_sequence(self, found):
         numbers = [int(n or 0) for n in (found.group(2) or b"").split(b";")]
         first = max(numbers[0], 1)
         action = found.group(3)
@@ -95,9 +95,9 @@ class Screen:
         elif action == b"D":
             self.column = max(self.column - first, 0)
 
-    def scroll(self, gone, new):
+    def scroll(self, removed, new):
         """Removes a row from the scrolling region and inserts an empty one."""
-        del self.rows[gone]
+        del self.rows[removed]
         self.rows.insert(new, [" "] * self.width)
 
     def erase(self, how, below):
@@ -125,7 +125,11 @@ class Top:
             env.pop(name, None)
         self.popen = subprocess.Popen(
             [str(BUSCTL), "--socket", str(bus.socket), "top", *map(str, arguments)],
-            stdin=other, stdout=other, stderr=other, env=env, start_new_session=True,
+            stdin=other,
+            stdout=other,
+            stderr=other,
+            env=env,
+            start_new_session=True,
         )
         self.other = other
 
@@ -143,11 +147,11 @@ class Top:
         if select.select([self.end], [], [], seconds)[0]:
             data = os.read(self.end, 65536)
             self.shown += data
-            self.screen.feed(data)
+            self.screen.process(data)
 
     def until(self, *patterns):
         """Waits until the screen matches all patterns. Returns the screen's text."""
-        deadline = time.monotonic() + harness.PATIENCE_S
+        deadline = time.monotonic() + harness.TIMEOUT_S
         while not all(re.search(pattern, self.screen.text(), re.M) for pattern in patterns):
             assert time.monotonic() < deadline, (patterns, self.screen.text())
             assert self.popen.poll() is None, self.shown
@@ -164,7 +168,7 @@ class Top:
 
     def wait(self):
         """Returns the exit code, after checking that the terminal settings were restored."""
-        deadline = time.monotonic() + harness.PATIENCE_S
+        deadline = time.monotonic() + harness.TIMEOUT_S
         while self.popen.poll() is None:
             assert time.monotonic() < deadline, self.screen.text()
             self.read(0.1)
@@ -181,7 +185,7 @@ def row(frame, topic):
     return [row for row in frame["topics"] if row["topic"] == topic][0]
 
 
-def filled():
+def create_test_data():
     """Creates two topics, and a group with a lag of 30 on one of them."""
     bus.busctl("topic", "create", "logs", "-p", "3")
     bus.busctl("topic", "create", "orders")
@@ -195,7 +199,7 @@ def batch():
     orders = row(frame, "orders")
     assert orders["partitions"] == 1 and orders["records"] == 100, orders
     assert row(frame, "logs")["records"] == 0 and row(frame, "logs")["partitions"] == 3, frame
-    size = sum(path.stat().st_size for path in bus.partition_folder("orders").glob("0*.log"))
+    size = sum(path.stat().st_size for path in bus.partition_dir("orders").glob("0*.log"))
     assert 100 * len("a record of some length") < orders["bytes"] <= size, (orders, size)
     assert orders["records_per_s"] == 0 and orders["bytes_per_s"] == 0, orders
     assert frame["away"] is False and frame["connections"] >= 1, frame
@@ -207,13 +211,15 @@ def batch():
     text = bus.busctl("top", "-b", "-n", "2", "-d", "0.1").stdout
     assert text.count("TOPIC ") == 2 and text.count("GROUP ") == 2, text
     assert re.search(r"^billing +Empty +0 +1 +30 ", text, re.M), text
-    assert [t["topic"] for t in frames("-n", "1", "-d", "0.1", "-s", "size")[0]["topics"]][0] != "logs"
+    assert [t["topic"] for t in frames("-n", "1", "-d", "0.1", "-s", "size")[0]["topics"]][
+        0
+    ] != "logs"
 
 
 def rates():
     """With a steady producer, the reported rates add up to the records produced."""
     worker = bus.worker("produce", "logs", 1, 0, "worker.pause_us=1000", "worker.partition=1")
-    worker.told("ack", 10)
+    worker.wait_for_lines("ack", 10)
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.3"]
     top = bus.spawn(command, "top", env=bus.environment())
     rated = lambda line: row(json.loads(line), "logs")["records_per_s"] > 0  # noqa: E731
@@ -221,18 +227,21 @@ def rates():
     top.signal(signal.SIGINT)
     assert top.wait() == 0, top.tail()
     assert worker.stop() == 0, worker.tail()
-    told = [json.loads(line) for line in top.lines()]
-    rows = [row(frame, "logs") for frame in told]
+    samples = [json.loads(line) for line in top.lines()]
+    rows = [row(frame, "logs") for frame in samples]
     assert all(r["bytes_per_s"] > 0 for r in rows if r["records_per_s"] > 0), rows
-    assert all(f["records_per_s"] >= r["records_per_s"] for f, r in zip(told, rows)), told
+    assert all(f["records_per_s"] >= r["records_per_s"] for f, r in zip(samples, rows)), samples
     # Rate times interval equals the record count, within the 1 ms resolution of frame times.
-    for one, next_one, r in zip(told, told[1:], rows[1:]):
+    for one, next_one, r in zip(samples, samples[1:], rows[1:]):
         seconds = (next_one["time"] - one["time"]) / 1000
-        came = r["records"] - row(one, "logs")["records"]
-        assert abs(r["records_per_s"] * seconds - came) <= 0.002 * r["records_per_s"] + 1, (r, one)
+        produced = r["records"] - row(one, "logs")["records"]
+        assert abs(r["records_per_s"] * seconds - produced) <= 0.002 * r["records_per_s"] + 1, (
+            r,
+            one,
+        )
 
 
-def after_a_stop():
+def after_sigstop():
     """Missed frames are not made up for, because their rates would cover only an instant."""
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.1"]
     top = bus.spawn(command, "top", env=bus.environment())
@@ -248,30 +257,41 @@ def after_a_stop():
     assert all(later - time_ms >= 49 for time_ms, later in zip(times, times[1:])), times
 
 
-def refusals():
-    def fails(code, words, *arguments, **options):
+def usage_errors():
+    def expect_failure(code, words, *arguments, **options):
         done = bus.busctl("top", *arguments, check=False, **options)
         assert done.returncode == code and all(w in done.stderr for w in words), done
 
-    fails(2, ["no terminal", "-b"])
-    fails(2, ["add -b"], "--json")
-    fails(2, ["add -b"], "-n", "3")
-    fails(2, ["--delay 0", "0.1 to 3600"], "-d", "0")
-    fails(2, ["--delay nan"], "-b", "-d", "nan")
-    fails(2, ["--count 0"], "-b", "-n", "0")
-    fails(2, ["--sort size!", "partitions"], "-b", "-s", "size!")
-    fails(2, ["one argument too many"], "-b", "orders")
-    types = (("no-such-type", b"'no-such-type'"), ("dumb", b"move its cursor"), ("", b"TERM is not set"))
+    expect_failure(2, ["no terminal", "-b"])
+    expect_failure(2, ["add -b"], "--json")
+    expect_failure(2, ["add -b"], "-n", "3")
+    expect_failure(2, ["--delay 0", "0.1 to 3600"], "-d", "0")
+    expect_failure(2, ["--delay nan"], "-b", "-d", "nan")
+    expect_failure(2, ["--count 0"], "-b", "-n", "0")
+    expect_failure(2, ["--sort size!", "partitions"], "-b", "-s", "size!")
+    expect_failure(2, ["one argument too many"], "-b", "orders")
+    types = (
+        ("no-such-type", b"'no-such-type'"),
+        ("dumb", b"move its cursor"),
+        ("", b"TERM is not set"),
+    )
     for term, words in types:
         with Top(term=term) as top:
             assert top.wait() == 1
-            assert words in top.shown and b"-b" in top.shown and b"\x1b[" not in top.shown, top.shown
+            assert (
+                words in top.shown and b"-b" in top.shown and b"\x1b[" not in top.shown
+            ), top.shown
 
 
-def reader_goes_away():
+def broken_pipe():
     done = subprocess.run(
-        f"'{BUSCTL}' --socket '{bus.socket}' top -b -d 0.1 | head -n 1", shell=True, check=True,
-        capture_output=True, text=True, timeout=harness.PATIENCE_S, env=bus.environment(),
+        f"'{BUSCTL}' --socket '{bus.socket}' top -b -d 0.1 | head -n 1",
+        shell=True,
+        check=True,
+        capture_output=True,
+        text=True,
+        timeout=harness.TIMEOUT_S,
+        env=bus.environment(),
     )
     assert done.stdout.startswith("time:") and done.stderr == "", done
 
@@ -282,7 +302,9 @@ def screen():
         top.until(r"busd \d+\.\d+\.\d+, up ", r"^TOPIC .* RECORDS/S +BYTES/S", r"^orders +1 +100 ")
         text = top.until(r"^billing +Empty +0 +1 +30 +0", r"^logs +3 .* 0 +0 B$", "^q quit")
         assert text.index("\nlogs") < text.index("\norders"), text
-        assert re.search(r"topics 3, partitions \d+ .*groups 1, connections \d+, memory [\d.]+ [KM]iB", text)
+        assert re.search(
+            r"topics 3, partitions \d+ .*groups 1, connections \d+, memory [\d.]+ [KM]iB", text
+        )
         bus.busctl("produce", "-p", "0", "orders", stdin="x\n" * 50)
         top.until(r"^orders +1 +150 ", r"^billing +Empty +0 +1 +80 ", "lag 80")
         top.type(b"p")
@@ -317,7 +339,7 @@ def windows():
         assert top.wait() == 0
 
 
-def away_and_back():
+def busd_unavailable():
     """busd is killed, restarted, stopped and continued. top reports each and keeps the last
     values."""
     with Top("-d", "0.2", "-s", "size") as top:
@@ -334,12 +356,12 @@ def away_and_back():
         assert top.wait() == 0
 
 
-def away_in_batches():
+def busd_unavailable_in_batch_mode():
     command = [BUSCTL, "--socket", bus.socket, "--json", "top", "-b", "-d", "0.2"]
     top = bus.spawn(command, "top", env=bus.environment())
-    top.line('"away":false')
+    top.wait_for_line('"away":false')
     bus.kill()
-    top.line('"away":true,"reason":"')
+    top.wait_for_line('"away":true,"reason":"')
     bus.start()
     have = len(top.lines())
     top.until(lambda p: '"away":false' in "".join(p.lines()[have:]), "busd to be available again")
@@ -351,27 +373,27 @@ def away_in_batches():
     bus.start()
 
 
-def terminal_goes_away():
+def terminal_closed():
     """The process exits when its terminal is closed."""
     top = Top("-d", "0.2")
     top.until("^q quit")
     os.close(top.other)
     os.close(top.end)
-    top.popen.wait(harness.PATIENCE_S)
+    top.popen.wait(harness.TIMEOUT_S)
 
 
 with bus:
     bus.start()
-    tap.run("create the test data", filled)
+    tap.run("create the test data", create_test_data)
     tap.run("batch mode", batch)
     tap.run("rates match the records produced", rates)
-    tap.run("no burst of frames after SIGSTOP", after_a_stop)
-    tap.run("invalid usage is rejected", refusals)
-    tap.run("a broken pipe", reader_goes_away)
+    tap.run("no burst of frames after SIGSTOP", after_sigstop)
+    tap.run("invalid usage is rejected", usage_errors)
+    tap.run("a broken pipe", broken_pipe)
     tap.run("the screen and its keys", screen)
     tap.run("windows of any size", windows)
-    tap.run("busd becomes unavailable and recovers", away_and_back)
-    tap.run("busd becomes unavailable and recovers in batch mode", away_in_batches)
-    tap.run("the terminal is closed", terminal_goes_away)
+    tap.run("busd becomes unavailable and recovers", busd_unavailable)
+    tap.run("busd becomes unavailable and recovers in batch mode", busd_unavailable_in_batch_mode)
+    tap.run("the terminal is closed", terminal_closed)
     tap.case("busd shuts down cleanly", bus.stop() == 0, bus.busd.tail())
 tap.done()

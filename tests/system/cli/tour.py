@@ -11,21 +11,21 @@ import harness
 import tap
 
 PROMPT = b"tour> "
-BENCH_PATIENCE_S = 300.0
+BENCH_TIMEOUT_S = 300.0
 NOTES = "busctl: (consume: group billing, generation|group reset: nothing was changed)"
 
 
 class Shell:
     """An interactive bash on its own pseudo-terminal."""
 
-    def __init__(self, folder, env):
+    def __init__(self, directory, env):
         self.shown = b""
         self.prompts = 0
         self.pid, self.end = pty.fork()
         if self.pid == 0:
             try:
                 harness.drop_root()
-                os.chdir(folder)
+                os.chdir(directory)
                 os.execvpe("bash", ["bash", "--norc", "--noediting", "-i"], env)
             finally:
                 os._exit(127)
@@ -38,9 +38,11 @@ class Shell:
         return self.shown
 
     def until(self, word):
-        harness.until(lambda: word in self.read(), word, detail=lambda: self.shown.decode(errors="replace"))
+        harness.until(
+            lambda: word in self.read(), word, detail=lambda: self.shown.decode(errors="replace")
+        )
 
-    def ready(self, seconds=harness.PATIENCE_S):
+    def ready(self, seconds=harness.TIMEOUT_S):
         """Waits for the next prompt."""
         self.prompts += 1
         harness.until(
@@ -50,7 +52,7 @@ class Shell:
             detail=lambda: self.shown.decode(errors="replace"),
         )
 
-    def type(self, line, seconds=harness.PATIENCE_S):
+    def type(self, line, seconds=harness.TIMEOUT_S):
         """Types a line and returns the output up to the next prompt."""
         before = len(self.shown)
         os.write(self.end, line.encode() + b"\n")
@@ -59,14 +61,16 @@ class Shell:
 
     def close(self):
         """Kills the shell and its children."""
-        for line in open(f"/proc/{self.pid}/task/{self.pid}/children", encoding="ascii").read().split():
+        for line in (
+            open(f"/proc/{self.pid}/task/{self.pid}/children", encoding="ascii").read().split()
+        ):
             os.kill(int(line), signal.SIGKILL)
         os.kill(self.pid, signal.SIGKILL)
         os.waitpid(self.pid, 0)
         os.close(self.end)
 
 
-def lines():
+def tour_commands():
     """Returns the commands of the tour that follow the one that sets PATH."""
     text = (harness.SOURCE / "README.md").read_text()
     section = re.search(r"## A tour of 60 seconds\n(.*?)\n## ", text, re.S)[1]
@@ -76,10 +80,10 @@ def lines():
 
 
 def tour(bus):
-    home = bus.folder / "home"
-    for folder in (home, home / "run", home / "config", home / "config/shmbus"):
-        folder.mkdir()
-        os.chown(folder, harness.ordinary_uid(), -1)
+    home = bus.directory / "home"
+    for directory in (home, home / "run", home / "config", home / "config/shmbus"):
+        directory.mkdir()
+        os.chown(directory, harness.unprivileged_uid(), -1)
     # Port 9092 may be in use.
     (home / "config/shmbus/busd.conf").write_text("listeners =\n")
     programs = bus.program("busd").parent
@@ -94,12 +98,16 @@ def tour(bus):
     }
     shell = Shell(home, bus.environment(extra=extra))
     try:
-        for line in lines():
+        for line in tour_commands():
             # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
-            short = line.replace("busctl bench latency", "busctl bench latency --runs 1 --count 1000")
-            said = shell.type(short, harness.PATIENCE_S if short == line else BENCH_PATIENCE_S)
-            said = re.sub(NOTES, "", said)
-            assert "busctl: " not in said and "busd: " not in said and "bash: " not in said, said
+            short = line.replace(
+                "busctl bench latency", "busctl bench latency --runs 1 --count 1000"
+            )
+            output = shell.type(short, harness.TIMEOUT_S if short == line else BENCH_TIMEOUT_S)
+            output = re.sub(NOTES, "", output)
+            assert (
+                "busctl: " not in output and "busd: " not in output and "bash: " not in output
+            ), output
             if line.startswith("busctl consume -o end"):
                 # Unlike a person, the test could outrun the background consumer, so wait for it.
                 while b"early -> bird" not in shell.shown:
@@ -108,10 +116,12 @@ def tour(bus):
         shell.until(b" ended")
         assert b"nobody -> again" in shell.shown, shell.shown
         assert re.search(rb"\nlag: +1\r", shell.shown), shell.shown
-        assert b"\ncake costs 4\r\ntea costs 3\r" in shell.shown and b"tea costs 2" not in shell.shown
+        assert (
+            b"\ncake costs 4\r\ntea costs 3\r" in shell.shown and b"tea costs 2" not in shell.shown
+        )
     finally:
         shell.close()
-        bus.forget_shared_memory()
+        bus.remove_shared_memory()
 
 
 with harness.Bus() as one_bus:

@@ -11,7 +11,7 @@ import harness
 import tap
 
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "flush.interval.ms": 50,
     "log.retention.check.interval.ms": 100,
 }
@@ -23,8 +23,8 @@ def fill(bus, topic, *settings):
     bus.busctl("produce", "-k", ":", topic, stdin=f"k:{0:1000}\n" * RECORDS)
 
 
-def retain(bus):
-    if shutil.disk_usage(bus.folder).free < 4 << 30:
+def trigger_retention(bus):
+    if shutil.disk_usage(bus.directory).free < 4 << 30:
         raise tap.Skip("the disk is so full that segments are deleted synchronously")
     fill(bus, "old", "-c", "retention.bytes=1")
 
@@ -41,15 +41,15 @@ def trash(bus):
 def start_slow_disk(bus):
     """Starts busd and blocks its deleter thread in unlink(). Removing the returned file releases
     it."""
-    when, faults = bus.folder / "now", bus.folder / "faults"
+    when, faults = bus.directory / "now", bus.directory / "faults"
     when.touch()
     bus.start(env=bus.environment(fault="before:unlink@/trash:1:hold", when=when))
-    retain(bus)
+    trigger_retention(bus)
     harness.until(lambda: faults.exists() and faults.read_text(), "a segment deletion to start")
     return when
 
 
-def nobody_waits():
+def deletion_does_not_block():
     with harness.Bus(settings=SETTINGS) as bus:
         when = start_slow_disk(bus)
         compact(bus)
@@ -70,8 +70,10 @@ def after_a_kill():
 
 
 def slice_ns(thread):
-    about = thread / "sched"
-    found = about.exists() and re.search(r"^se\.slice\s*:\s*(\d+)", about.read_text(), re.M)
+    sched_path = thread / "sched"
+    found = sched_path.exists() and re.search(
+        r"^se\.slice\s*:\s*(\d+)", sched_path.read_text(), re.M
+    )
     if not found or [int(n) for n in re.findall(r"\d+", os.uname().release)[:2]] < [6, 12]:
         raise tap.Skip("this kernel has no per-thread time slices")
     return int(found[1])
@@ -86,12 +88,18 @@ def priorities():
         cleaner = int(threads["busd-cleaner"].name)
         assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
         assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
-        usual = slice_ns(tasks / str(bus.busd.pid))
+        default_slice = slice_ns(tasks / str(bus.busd.pid))
         for name in ("busd-keeper", "busd-remover", "busd-cleaner"):
-            harness.until(lambda name=name: slice_ns(threads[name]) > usual, f"{name} to get a longer time slice")
+            harness.until(
+                lambda name=name: slice_ns(threads[name]) > default_slice,
+                f"{name} to get a longer time slice",
+            )
 
 
-tap.run("producers, consumers and compaction continue while a segment is deleted", nobody_waits)
+tap.run(
+    "producers, consumers and compaction continue while a segment is deleted",
+    deletion_does_not_block,
+)
 tap.run("a restarted busd completes pending deletions", after_a_kill)
 tap.run("the cleaner, maintenance and deleter threads run at low priority", priorities)
 tap.done()

@@ -22,7 +22,7 @@ def is_socket(path):
     return path.exists() and stat.S_ISSOCK(path.lstat().st_mode)
 
 
-def refused(done, code, *words):
+def expect_error(done, code, *words):
     """Asserts the exit code, and that standard error contains all `words`."""
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (code, missing, done)
@@ -43,22 +43,24 @@ def version_and_help(bus):
 def usage(bus):
     for arguments in (["--nonsense"], ["extra"], ["--set", "no-equals"], ["--data"]):
         done = bus.run(BUSD, *arguments)
-        assert done.returncode == 2 and arguments[-1] in done.stderr and "--help" in done.stderr, done
+        assert (
+            done.returncode == 2 and arguments[-1] in done.stderr and "--help" in done.stderr
+        ), done
     # An unset variable in a script must not select the default paths.
     for flag in ("--data", "--socket", "--config"):
-        refused(bus.run(BUSD, flag, "", "--check-config"), 2, flag, "empty")
+        expect_error(bus.run(BUSD, flag, "", "--check-config"), 2, flag, "empty")
 
 
 def check_config(bus):
-    path = bus.folder / "good.conf"
+    path = bus.directory / "good.conf"
     path.write_text("# a comment\nflush.interval.ms = 500\n[busd]\nlog.retention.ms = 7d\n")
     done = bus.run(BUSD, "--data", bus.data, "--config", path, "--check-config")
     assert done.returncode == 0 and str(bus.data) in done.stdout, done
     assert not bus.data.exists(), "--check-config must not create anything"
 
 
-def check_config_refuses(bus):
-    path = bus.folder / "bad.conf"
+def invalid_config_file(bus):
+    path = bus.directory / "bad.conf"
     for text, words in (
         ("\nflush.intervall.ms = 5\n", (":2:", "flush.intervall.ms", "flush.interval.ms")),
         ("flush.interval.ms = 5\n", (":1:", "flush.interval.ms", "10", "3600000")),
@@ -68,12 +70,16 @@ def check_config_refuses(bus):
         ("num.partitions = 1\nnum.partitions = 2\n", (":2:", "num.partitions")),
     ):
         path.write_text(text)
-        refused(bus.run(BUSD, "--config", path, "--check-config"), 78, str(path), *words)
-        refused(bus.run(*bus.command("--config", path)), 78, str(path), *words)
-    refused(bus.run(BUSD, "--config", bus.folder / "none", "--check-config"), 78, str(bus.folder / "none"))
+        expect_error(bus.run(BUSD, "--config", path, "--check-config"), 78, str(path), *words)
+        expect_error(bus.run(*bus.command("--config", path)), 78, str(path), *words)
+    expect_error(
+        bus.run(BUSD, "--config", bus.directory / "none", "--check-config"),
+        78,
+        str(bus.directory / "none"),
+    )
 
 
-def set_refuses(bus):
+def invalid_set_option(bus):
     for setting, words in (
         ("flush.interval.m=50", ("flush.interval.m", "flush.interval.ms")),
         ("log.segment.byte=1m", ("log.segment.byte", "log.segment.bytes")),
@@ -82,17 +88,17 @@ def set_refuses(bus):
         ("delete.topic.enable=perhaps", ("delete.topic.enable", "perhaps")),
         ("access.direct.x=1", ("access.direct.x",)),
     ):
-        refused(bus.run(BUSD, "--set", setting, "--check-config"), 78, *words)
-        refused(bus.run(*bus.command("--set", setting)), 78, *words)
+        expect_error(bus.run(BUSD, "--set", setting, "--check-config"), 78, *words)
+        expect_error(bus.run(*bus.command("--set", setting)), 78, *words)
 
 
 # ---- paths --------------------------------------------------------------------------------------
 
 
-def usual_places(bus):
+def default_paths(bus):
     """--check-config prints the paths without creating them, so root's defaults can be tested
     too."""
-    own = f"/tmp/shmbus-{harness.ordinary_uid()}/bus.sock"
+    own = f"/tmp/shmbus-{harness.unprivileged_uid()}/bus.sock"
     xdg = {"XDG_STATE_HOME": "/anna/state", "XDG_RUNTIME_DIR": "/anna/run"}
     relative = {"XDG_STATE_HOME": "state", "XDG_RUNTIME_DIR": "run"}
     cases = [
@@ -111,10 +117,10 @@ def usual_places(bus):
     assert f"\ndata: {os.getcwd()}/here\n" in done.stdout, done
 
 
-def ordinary_environment(bus, **variables):
-    home = bus.folder / "home"
+def unprivileged_environment(bus, **variables):
+    home = bus.directory / "home"
     home.mkdir(exist_ok=True)
-    os.chmod(bus.folder, 0o755)
+    os.chmod(bus.directory, 0o755)
     if os.geteuid() == 0:
         os.chown(home, harness.NOBODY, harness.NOBODY)
     return bus.environment(extra={"HOME": str(home), **variables}), home
@@ -122,14 +128,14 @@ def ordinary_environment(bus, **variables):
 
 def run_to_ready(bus, env):
     """Starts busd without arguments as an unprivileged user."""
-    with harness.Notify(bus.folder / "notify") as notify:
+    with harness.Notify(bus.directory / "notify") as notify:
         env = dict(env, NOTIFY_SOCKET=str(notify.path))
         bus.busd = bus.spawn([bus.program("busd")], "busd", env=env, preexec=harness.drop_root)
         notify.wait("READY=1", bus.busd)
 
 
-def places_of_xdg(bus):
-    env, home = ordinary_environment(bus)
+def xdg_paths(bus):
+    env, home = unprivileged_environment(bus)
     env["XDG_STATE_HOME"] = str(home / "state")
     env["XDG_RUNTIME_DIR"] = str(home / "run")
     for name in ("state", "run"):
@@ -143,45 +149,47 @@ def places_of_xdg(bus):
     done = bus.run(bus.program("busctl"), "status", env=env, preexec=harness.drop_root)
     assert done.returncode == 0 and str(bus.data) in done.stdout, done
     assert bus.stop() == 0, bus.busd.tail()
-    bus.forget_shared_memory()
+    bus.remove_shared_memory()
 
 
-def own_folder_in_tmp():
+def tmp_socket_directory():
     """Returns /tmp/shmbus-UID. Skips the case if a busd of that user already created it."""
-    folder = pathlib.Path(f"/tmp/shmbus-{harness.ordinary_uid()}")
-    if folder.exists():
+    directory = pathlib.Path(f"/tmp/shmbus-{harness.unprivileged_uid()}")
+    if directory.exists():
         raise tap.Skip(f"{directory} already exists")
-    return folder
+    return directory
 
 
-def places_without_xdg(bus):
-    folder = own_folder_in_tmp()
-    env, home = ordinary_environment(bus)
+def paths_without_xdg(bus):
+    directory = tmp_socket_directory()
+    env, home = unprivileged_environment(bus)
     try:
         run_to_ready(bus, env)
         bus.data = home / ".local/state/shmbus"
-        assert bus.data.is_dir() and is_socket(folder / "bus.sock")
-        about = folder.stat()
-        assert stat.S_IMODE(about.st_mode) == 0o700 and about.st_uid == harness.ordinary_uid(), about
+        assert bus.data.is_dir() and is_socket(directory / "bus.sock")
+        info = directory.stat()
+        assert (
+            stat.S_IMODE(info.st_mode) == 0o700 and info.st_uid == harness.unprivileged_uid()
+        ), info
         done = bus.run(bus.program("busctl"), "status", env=env, preexec=harness.drop_root)
         assert done.returncode == 0, done
         assert bus.stop() == 0, bus.busd.tail()
     finally:
         bus.busd.kill()
-        bus.forget_shared_memory()
-        shutil.rmtree(folder, ignore_errors=True)
+        bus.remove_shared_memory()
+        shutil.rmtree(directory, ignore_errors=True)
 
 
-def not_fooled(bus, env, folder):
+def expect_no_connect(bus, env, directory):
     """A client does not connect to a socket in a directory that another user owns."""
-    os.chown(folder, harness.NOBODY - 1, -1)
+    os.chown(directory, harness.NOBODY - 1, -1)
     with socket.socket(socket.AF_UNIX) as trap:
-        trap.bind(str(folder / "bus.sock"))
-        os.chmod(folder / "bus.sock", 0o777)
+        trap.bind(str(directory / "bus.sock"))
+        os.chmod(directory / "bus.sock", 0o777)
         trap.listen()
         trap.setblocking(False)
         done = bus.run(bus.program("busctl"), "status", env=env, preexec=harness.drop_root)
-        assert str(folder) not in done.stdout + done.stderr, done
+        assert str(directory) not in done.stdout + done.stderr, done
         try:
             trap.accept()
         except BlockingIOError:
@@ -189,28 +197,28 @@ def not_fooled(bus, env, folder):
         raise AssertionError("busctl connected to another user's socket")
 
 
-def socket_folder_of_a_stranger(bus):
+def foreign_socket_directory(bus):
     """An attacker may have created a world-writable /tmp/shmbus-UID in order to listen there."""
-    folder = own_folder_in_tmp()
-    env, _ = ordinary_environment(bus)
+    directory = tmp_socket_directory()
+    env, _ = unprivileged_environment(bus)
     try:
-        folder.mkdir()
-        os.chmod(folder, 0o777)
+        directory.mkdir()
+        os.chmod(directory, 0o777)
         done = bus.run(bus.program("busd"), env=env, preexec=harness.drop_root)
-        refused(done, 1, str(folder), "0700")
-        assert not (folder / "bus.sock").exists()
+        expect_error(done, 1, str(directory), "0700")
+        assert not (directory / "bus.sock").exists()
         if os.geteuid() == 0:
-            not_fooled(bus, env, folder)
+            expect_no_connect(bus, env, directory)
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 def data_without_permission(bus):
     bus.data.mkdir()
     os.chmod(bus.data, 0o000)
-    os.chmod(bus.folder, 0o777)
+    os.chmod(bus.directory, 0o777)
     command = [bus.program("busd")] + bus.command()[1:]
-    refused(bus.run(*command, preexec=harness.drop_root), 1, str(bus.data))
+    expect_error(bus.run(*command, preexec=harness.drop_root), 1, str(bus.data))
     os.chmod(bus.data, 0o700)
 
 
@@ -220,26 +228,26 @@ def data_without_permission(bus):
 def second_busd(bus):
     bus.start()
     bus.busctl("topic", "create", "t")
-    other = [BUSD, "--data", bus.data, "--socket", bus.folder / "other.sock"]
-    refused(bus.run(*other), 1, str(bus.data))
-    assert not (bus.folder / "other.sock").exists()
-    other = [BUSD, "--data", bus.folder / "other", "--socket", bus.socket]
-    refused(bus.run(*other), 1, str(bus.socket))
+    other = [BUSD, "--data", bus.data, "--socket", bus.directory / "other.sock"]
+    expect_error(bus.run(*other), 1, str(bus.data))
+    assert not (bus.directory / "other.sock").exists()
+    other = [BUSD, "--data", bus.directory / "other", "--socket", bus.socket]
+    expect_error(bus.run(*other), 1, str(bus.socket))
     bus.busctl("produce", "t", stdin="a\n")
     assert bus.busctl("consume", "-e", "t").stdout == "a\n"
 
 
-def just_started(bus):
+def busctl_waits_for_startup(bus):
     """busctl retries until busd listens, so a script can run it right after "busd &"."""
     env = bus.environment(fault="before:socket:2:stop")
     status = bus.spawn([BUSCTL, "--socket", bus.socket, "status"], "status", env=env)
-    status.stopped()
+    status.wait_stopped()
     bus.start()
     status.signal(signal.SIGCONT)
     assert status.wait() == 0 and str(bus.data) in status.out(), status.tail()
 
 
-def killed_a_moment_ago(bus):
+def immediate_restart(bus):
     """busd restarts right after kill -9, although the dying process may still hold the lock."""
     bus.start()
     for _ in range(10):
@@ -257,22 +265,26 @@ def stale_socket(bus):
     assert bus.stop() == 0 and not bus.socket.exists()
 
 
-def mode_from_the_first(bus):
+def initial_socket_mode(bus):
     """The socket has the configured mode from its creation, even before busd is ready."""
     for mode in ("0666", "0600"):
         bus.settings["socket.mode"] = mode
         busd = bus.launch(env=bus.environment(fault="before:chmod@bus.sock:1:stop"))
-        busd.stopped()
-        assert stat.S_IMODE(bus.socket.stat().st_mode) == int(mode, 8), oct(bus.socket.stat().st_mode)
+        busd.wait_stopped()
+        assert stat.S_IMODE(bus.socket.stat().st_mode) == int(mode, 8), oct(
+            bus.socket.stat().st_mode
+        )
         busd.signal(signal.SIGCONT)
-        busd.line("ready")
-        assert stat.S_IMODE(bus.socket.stat().st_mode) == int(mode, 8), oct(bus.socket.stat().st_mode)
+        busd.wait_for_line("ready")
+        assert stat.S_IMODE(bus.socket.stat().st_mode) == int(mode, 8), oct(
+            bus.socket.stat().st_mode
+        )
         assert bus.stop() == 0, busd.tail()
 
 
-def no_socket_in_its_place(bus):
+def regular_file_at_socket_path(bus):
     bus.socket.write_text("precious")
-    refused(bus.run(*bus.command()), 1, str(bus.socket))
+    expect_error(bus.run(*bus.command()), 1, str(bus.socket))
     assert bus.socket.read_text() == "precious"
 
 
@@ -285,7 +297,7 @@ def newer_format(bus):
     text = path.read_text()
     number = re.search(r"\d+", text).group()
     path.write_text(text.replace(number, str(int(number) + 1)))
-    refused(bus.run(*bus.command()), 1, str(bus.data), str(int(number) + 1), "newer busd")
+    expect_error(bus.run(*bus.command()), 1, str(bus.data), str(int(number) + 1), "newer busd")
     path.write_text(text)
     bus.start()
     assert bus.busctl("consume", "-e", "t").stdout == "kept\n"
@@ -295,7 +307,7 @@ def newer_format(bus):
 
 
 def service_manager(bus):
-    with harness.Notify(bus.folder / "manager") as notify:
+    with harness.Notify(bus.directory / "manager") as notify:
         busd = bus.launch(env=bus.environment(extra={"NOTIFY_SOCKET": str(notify.path)}))
         notify.wait("READY=1", busd)
         bus.busctl("status")
@@ -308,7 +320,7 @@ def service_manager(bus):
     assert not bus.socket.exists()
 
 
-def clean_end(bus):
+def clean_shutdown(bus):
     bus.start()
     bus.busctl("topic", "create", "t")
     lines = "".join(f"{i}\n" for i in range(100))
@@ -321,7 +333,7 @@ def clean_end(bus):
     assert bus.busctl("consume", "-e", "t").stdout == lines
 
 
-def priorities(bus):
+def log_priorities(bus):
     """If standard error is not a terminal, log lines have journald's priority prefixes."""
     bus.start("--set", "log.level=debug")
     assert bus.stop() == 0
@@ -333,8 +345,8 @@ def setting(bus, name):
     return {row["name"]: row["value"] for row in bus.json("config", "list", "--busd")}[name]
 
 
-def reread(bus):
-    path = bus.folder / "busd.conf"
+def reload_settings(bus):
+    path = bus.directory / "busd.conf"
     path.write_text("num.partitions = 2\nmax.open.partitions = 100\n")
     bus.start("--config", path)
     bus.busctl("topic", "create", "before")
@@ -344,10 +356,10 @@ def reread(bus):
     bus.busctl("topic", "create", "after")
     counts = {row["topic"]: row["partitions"] for row in bus.json("topic", "list")}
     assert counts == {"before": 2, "after": 5}, counts
-    bus.busd.line("max.open.partitions=200 takes effect at the next start")
+    bus.busd.wait_for_line("max.open.partitions=200 takes effect at the next start")
     path.write_text("num.partitions = many\n")
     bus.busd.signal(signal.SIGHUP)
-    bus.busd.line(f"{path}:1:")
+    bus.busd.wait_for_line(f"{path}:1:")
     assert setting(bus, "num.partitions") == "5"
     assert bus.stop() == 0
 
@@ -383,7 +395,7 @@ def thousand_topics(bus):
     assert bus.busctl("consume", "-e", names[0]).stdout == "first\n"
 
 
-def hangs_up_on_nobody(bus):
+def idle_connections(bus):
     """Idle connections and connections that send garbage block neither clients nor shutdown."""
     bus.start()
     silent = [socket.socket(socket.AF_UNIX) for _ in range(20)]
@@ -401,27 +413,27 @@ for name, function in (
     ("--version and --help", version_and_help),
     ("usage errors", usage),
     ("--check-config with valid settings", check_config),
-    ("an invalid settings file is rejected with a line number", check_config_refuses),
-    ("an invalid --set is rejected with a hint", set_refuses),
-    ("default paths", usual_places),
-    ("paths from the XDG variables", places_of_xdg),
-    ("paths without the XDG variables", places_without_xdg),
-    ("a socket directory owned by another user", socket_folder_of_a_stranger),
+    ("an invalid settings file is rejected with a line number", invalid_config_file),
+    ("an invalid --set is rejected with a hint", invalid_set_option),
+    ("default paths", default_paths),
+    ("paths from the XDG variables", xdg_paths),
+    ("paths without the XDG variables", paths_without_xdg),
+    ("a socket directory owned by another user", foreign_socket_directory),
     ("an inaccessible data directory", data_without_permission),
     ("a second busd does not start", second_busd),
-    ("busctl waits for busd to start", just_started),
-    ("busd restarts immediately after a kill", killed_a_moment_ago),
+    ("busctl waits for busd to start", busctl_waits_for_startup),
+    ("busd restarts immediately after a kill", immediate_restart),
     ("a stale socket is replaced", stale_socket),
-    ("the socket is created with its final mode", mode_from_the_first),
-    ("a regular file at the socket path is not replaced", no_socket_in_its_place),
+    ("the socket is created with its final mode", initial_socket_mode),
+    ("a regular file at the socket path is not replaced", regular_file_at_socket_path),
     ("a data directory in a newer format is rejected", newer_format),
     ("the service manager is notified", service_manager),
-    ("SIGINT shuts down without losing records", clean_end),
-    ("log lines have priorities", priorities),
-    ("SIGHUP reloads the settings", reread),
+    ("SIGINT shuts down without losing records", clean_shutdown),
+    ("log lines have priorities", log_priorities),
+    ("SIGHUP reloads the settings", reload_settings),
     ("an idle busd uses little memory", idle_memory),
     ("a thousand topics", thousand_topics),
-    ("idle connections", hangs_up_on_nobody),
+    ("idle connections", idle_connections),
 ):
     with harness.Bus() as one_bus:
         tap.run(name, function, one_bus)

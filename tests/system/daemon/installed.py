@@ -20,12 +20,19 @@ if not shutil.which("pkg-config"):
     sys.exit(77)
 
 RENAME = "s/^busctl$/shmbusctl/"
-PAGES = ("man1/busctl.1", "man3/libbus.3", "man5/busd.conf.5", "man7/shmbus-format.7", "man7/shmbus-kafka.7", "man8/busd.8")
+PAGES = (
+    "man1/busctl.1",
+    "man3/libbus.3",
+    "man5/busd.conf.5",
+    "man7/shmbus-format.7",
+    "man7/shmbus-kafka.7",
+    "man8/busd.8",
+)
 WARNINGS = ("-Wall", "-Wextra", "-Werror", "-pedantic")
 
-folder = harness.pathlib.Path(tempfile.mkdtemp(prefix="shmbus-installed-"))
-build = folder / "1/2/3/build"
-root = folder / "root"
+directory = harness.pathlib.Path(tempfile.mkdtemp(prefix="shmbus-installed-"))
+build = directory / "1/2/3/build"
+root = directory / "root"
 
 
 def without_tests(path, names):
@@ -40,27 +47,32 @@ def without_tests(path, names):
     return [name for name in names if name != ".deps" and not (here / name).is_dir()]
 
 
-def copy():
+def copy_build_directory():
     """Copies the build directory, which other tests are using, and keeps its path to the sources
     valid."""
     shutil.copytree(harness.BUILD, build, symlinks=True, ignore=without_tests)
     makefile = (build / "Makefile").read_text()
     where = re.search(r"(?m)^srcdir = (.*)$", makefile)[1]
-    there = harness.pathlib.Path(os.path.normpath(build / where))
-    if there == build or os.path.isabs(where):
+    srcdir = harness.pathlib.Path(os.path.normpath(build / where))
+    if srcdir == build or os.path.isabs(where):
         return
-    if not there.exists():
-        there.parent.mkdir(parents=True, exist_ok=True)
-        there.symlink_to(harness.SOURCE)
+    if not srcdir.exists():
+        srcdir.parent.mkdir(parents=True, exist_ok=True)
+        srcdir.symlink_to(harness.SOURCE)
         return
     for path in harness.SOURCE.iterdir():
-        if not (there / path.name).exists():
-            (there / path.name).symlink_to(path)
+        if not (srcdir / path.name).exists():
+            (srcdir / path.name).symlink_to(path)
 
 
 def run(*arguments, env=None):
     done = subprocess.run(
-        [str(a) for a in arguments], capture_output=True, text=True, env=env, timeout=10 * harness.PATIENCE_S, check=False
+        [str(a) for a in arguments],
+        capture_output=True,
+        text=True,
+        env=env,
+        timeout=10 * harness.TIMEOUT_S,
+        check=False,
     )
     assert done.returncode == 0, done
     return done.stdout
@@ -72,7 +84,7 @@ def make(target):
     run("make", "-C", build, target, f"DESTDIR={root}", env=env)
 
 
-def one(name):
+def installed_file(name):
     """Returns the installed file with this name."""
     found = [path for path in root.rglob(name) if not path.is_dir()]
     assert len(found) == 1, (name, found)
@@ -85,24 +97,24 @@ def files():
 
 def environment():
     env = dict(os.environ)
-    env["PKG_CONFIG_PATH"] = str(one("libbus.pc").parent)
+    env["PKG_CONFIG_PATH"] = str(installed_file("libbus.pc").parent)
     env["PKG_CONFIG_SYSROOT_DIR"] = str(root)
-    env["LD_LIBRARY_PATH"] = str(one("libbus.so").parent)
+    env["LD_LIBRARY_PATH"] = str(installed_file("libbus.so").parent)
     return env
 
 
-def complete():
+def installs_everything():
     make("install")
     for page in PAGES:
-        assert one(page.split("/")[1]).match(f"man/{page}"), files()
+        assert installed_file(page.split("/")[1]).match(f"man/{page}"), files()
     for name in ("bin/busctl", "sbin/busd", "lib/libbus.so"):
         assert any(path.endswith(name) for path in files()), (name, files())
     headers = {path.name for path in (harness.SOURCE / "libbus/bus").iterdir()}
-    assert {path.name for path in one("bus.h").parent.iterdir()} == headers
+    assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers
 
 
 def unit_and_completion():
-    unit = one("shmbus.service").read_text()
+    unit = installed_file("shmbus.service").read_text()
     assert re.search(r"ExecStart=\S*/sbin/busd\b", unit), unit
     for when in "Wants", "After":  # a service without capabilities cannot autoload the module
         assert re.search(rf"^{when}=.*\bmodprobe@tls\.service", unit, re.M), unit
@@ -113,35 +125,53 @@ def unit_and_completion():
     run("bash", "-n", next(completion))
 
 
-def exported():
-    text = run("nm", "-D", "--defined-only", one("libbus.so").resolve())
+def exported_symbols():
+    text = run("nm", "-D", "--defined-only", installed_file("libbus.so").resolve())
     names = [line.split()[2].split("@")[0] for line in text.splitlines() if line.split()[1] != "A"]
     assert names and all(name.startswith("bus_") for name in names), names
 
 
-def outside(compiler, standard, language):
+def external_program(compiler, default_value, language):
     env = environment()
     flags = run("pkg-config", "--cflags", "--libs", "libbus", env=env).split()
-    program = folder / f"outside-{language}"
+    program = directory / f"outside-{language}"
     source = harness.SOURCE / "tests/system/daemon/outside.c"
-    run(*compiler, f"-std={standard}", *WARNINGS, "-x", language, source, "-x", "none", "-o", program,
-        *flags, env=env)
+    run(
+        *compiler,
+        f"-std={default_value}",
+        *WARNINGS,
+        "-x",
+        language,
+        source,
+        "-x",
+        "none",
+        "-o",
+        program,
+        *flags,
+        env=env,
+    )
     with harness.Bus() as bus:
         bus.start()
-        said = run(program, bus.socket, "orders", env=env)
-    lines = dict(line.split(" ", 1) for line in said.splitlines())
-    assert lines["read"] == "hello", said
-    assert lines["large"].startswith("MESSAGE_TOO_LARGE: ") and lines["large"].count("orders") == 1, said
-    assert lines["grow"].startswith("INVALID_PARTITIONS: ") and lines["grow"].count("orders") == 1, said
-    assert lines["delete"].startswith("OFFSET_OUT_OF_RANGE: "), said
-    assert "offsets 0 to 1, not 9" in lines["delete"] and "BUS_OFFSET_END" in lines["delete"], said
+        output = run(program, bus.socket, "orders", env=env)
+    lines = dict(line.split(" ", 1) for line in output.splitlines())
+    assert lines["read"] == "hello", output
+    assert (
+        lines["large"].startswith("MESSAGE_TOO_LARGE: ") and lines["large"].count("orders") == 1
+    ), output
+    assert (
+        lines["grow"].startswith("INVALID_PARTITIONS: ") and lines["grow"].count("orders") == 1
+    ), output
+    assert lines["delete"].startswith("OFFSET_OUT_OF_RANGE: "), output
+    assert (
+        "offsets 0 to 1, not 9" in lines["delete"] and "BUS_OFFSET_END" in lines["delete"]
+    ), output
 
 
-def in_cxx():
+def external_program_in_cxx():
     compiler = next(filter(shutil.which, ("c++", "g++", "clang++")), None)
     if not compiler:
         raise tap.Skip("no C++ compiler")
-    outside([compiler], "c++11", "c++")
+    external_program([compiler], "c++11", "c++")
 
 
 def uninstalled():
@@ -154,21 +184,23 @@ def renamed():
     makefile = build / "Makefile"
     doubled = RENAME.replace("$", "$$")
     text, count = re.subn(
-        r"(?m)^program_transform_name = .*$", lambda _: f"program_transform_name = {doubled}",
-        makefile.read_text())
+        r"(?m)^program_transform_name = .*$",
+        lambda _: f"program_transform_name = {doubled}",
+        makefile.read_text(),
+    )
     assert count == 1, count
     makefile.write_text(text)
     make("install")
     assert not [path for path in files() if re.search(r"/busctl(\.1)?$", path)], files()
-    page = one("shmbusctl.1").read_text()
+    page = installed_file("shmbusctl.1").read_text()
     assert "shmbusctl" in page and not re.search(r"(?<!shm)busctl topic", page), page
     completion = next(root.rglob("completions/shmbusctl")).read_text()
     assert "complete -F _shmbusctl shmbusctl" in completion, completion
     tool = next(root.rglob("bin/shmbusctl"))
-    said = run(tool, "--help", env=environment())
-    assert "shmbusctl" in said and not re.search(r"(?<!shm)busctl", said), said
-    said = run(one("busd"), "--help")
-    assert "shmbusctl config explain" in said and not re.search(r"(?<!shm)busctl", said), said
+    output = run(tool, "--help", env=environment())
+    assert "shmbusctl" in output and not re.search(r"(?<!shm)busctl", output), output
+    output = run(installed_file("busd"), "--help")
+    assert "shmbusctl config explain" in output and not re.search(r"(?<!shm)busctl", output), output
     with harness.Bus() as bus:
         bus.start()
         done = bus.run(tool, "--socket", bus.socket, "consume", "-e", "nope")
@@ -176,15 +208,21 @@ def renamed():
 
 
 try:
-    copy()
-    tap.run("install: programs, library, headers and manual pages", complete)
+    copy_build_directory()
+    tap.run("install: programs, library, headers and manual pages", installs_everything)
     tap.run("install: systemd unit and bash completion", unit_and_completion)
-    tap.run("libbus.so exports only bus_ symbols", exported)
-    tap.run("a C program uses the installed libbus", outside, os.environ["CC"].split(), "c11", "c")
-    tap.run("a C++ program uses the installed libbus", in_cxx)
+    tap.run("libbus.so exports only bus_ symbols", exported_symbols)
+    tap.run(
+        "a C program uses the installed libbus",
+        external_program,
+        os.environ["CC"].split(),
+        "c11",
+        "c",
+    )
+    tap.run("a C++ program uses the installed libbus", external_program_in_cxx)
     tap.run("uninstall removes everything", uninstalled)
     tap.run("a renamed busctl uses its new name everywhere", renamed)
     tap.run("uninstall removes the renamed files", uninstalled)
 finally:
-    shutil.rmtree(folder, ignore_errors=True)
+    shutil.rmtree(directory, ignore_errors=True)
 tap.done()

@@ -11,16 +11,18 @@ import harness
 import history
 import tap
 
-ELSEWHERE = ["unshare", "--pid", "--fork", "--kill-child"]
+IN_NEW_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]
 
 
-def why_not():
+def skip_reason():
     """Returns the reason why a PID namespace cannot be created, or None."""
     try:
-        can = subprocess.run(ELSEWHERE + ["true"], check=False, capture_output=True, text=True)
+        probe = subprocess.run(
+            IN_NEW_NAMESPACE + ["true"], check=False, capture_output=True, text=True
+        )
     except FileNotFoundError:
         return "unshare is not installed"
-    return None if can.returncode == 0 else can.stderr.strip()
+    return None if probe.returncode == 0 else probe.stderr.strip()
 
 
 def maps_for_writing(pid):
@@ -35,33 +37,33 @@ def child_of(process):
     return int(harness.until(path.read_text, "the child").split()[0])
 
 
-def writer_elsewhere():
-    with harness.Bus(settings=harness.SMALL) as bus:
+def writer_in_other_namespace():
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
-        here = bus.worker("produce", "t", 1, 0, "worker.pause_us=500")
+        local = bus.worker("produce", "t", 1, 0, "worker.pause_us=500")
         command = [harness.BUILD / "tests/system/lib/worker", "produce", bus.socket, "t", 2, 0]
-        there = bus.spawn(
-            ELSEWHERE + [*command, "worker.pause_us=500"], "produce", env=bus.environment()
+        isolated = bus.spawn(
+            IN_NEW_NAMESPACE + [*command, "worker.pause_us=500"], "produce", env=bus.environment()
         )
-        here.told("ack", 20)
-        there.told("ack", 20)
-        assert maps_for_writing(here.pid), "the test cannot detect writable mappings"
-        pid = child_of(there)
+        local.wait_for_lines("ack", 20)
+        isolated.wait_for_lines("ack", 20)
+        assert maps_for_writing(local.pid), "the test cannot detect writable mappings"
+        pid = child_of(isolated)
         assert not maps_for_writing(pid)
-        assert here.stop() == 0, here.tail()
+        assert local.stop() == 0, local.tail()
         harness.os.kill(pid, harness.signal.SIGTERM)
-        assert there.wait() == 0, there.tail()
+        assert isolated.wait() == 0, isolated.tail()
         command = [harness.BUILD / "tests/system/lib/worker", "consume", bus.socket, "t", 3, 20]
-        reader = bus.spawn(ELSEWHERE + command, "consume", env=bus.environment())
+        reader = bus.spawn(IN_NEW_NAMESPACE + command, "consume", env=bus.environment())
         assert reader.wait() == 0 and reader.count("read") == 20, reader.tail()
-        history.expect_good([here, there], bus.read_all("t"), least=40)
+        history.expect_valid([local, isolated], bus.read_all("t"), min_acked=40)
         assert bus.stop() == 0, bus.busd.tail()
 
 
-reason = why_not()
+reason = skip_reason()
 if reason:
     tap.skip("a writer in another PID namespace", reason)
 else:
-    tap.run("a writer in another PID namespace", writer_elsewhere)
+    tap.run("a writer in another PID namespace", writer_in_other_namespace)
 tap.done()

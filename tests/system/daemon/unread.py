@@ -14,7 +14,9 @@ ATTACH, READ = 1000, 1
 LIMIT = 64
 REQUESTS = 150
 LAYOUT = int(
-    re.search(r"SHM_LAYOUT_VERSION = (\d+)", (harness.SOURCE / "libbus/shm/control.h").read_text()).group(1)
+    re.search(
+        r"SHM_LAYOUT_VERSION = (\d+)", (harness.SOURCE / "libbus/shm/control.h").read_text()
+    ).group(1)
 )
 
 
@@ -29,12 +31,12 @@ def attach(topic, correlation):
 class Client:
     def __init__(self, bus):
         self.socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.socket.settimeout(harness.PATIENCE_S)
+        self.socket.settimeout(harness.TIMEOUT_S)
         self.socket.connect(str(bus.socket))
         self.bytes = b""
-        self.fds = self.answers = 0
+        self.fds = self.responses = 0
 
-    def take(self):
+    def receive(self):
         """Reads once from the socket and closes the descriptors that arrive."""
         data, control, _, _ = self.socket.recvmsg(65536, socket.CMSG_SPACE(64 * 4))
         for level, kind, payload in control:
@@ -44,17 +46,19 @@ class Client:
                 self.fds += 1
         assert data, "busd has closed the connection"
         self.bytes += data
-        while len(self.bytes) >= 4 and len(self.bytes) - 4 >= struct.unpack(">i", self.bytes[:4])[0]:
+        while (
+            len(self.bytes) >= 4 and len(self.bytes) - 4 >= struct.unpack(">i", self.bytes[:4])[0]
+        ):
             self.bytes = self.bytes[4 + struct.unpack(">i", self.bytes[:4])[0] :]
-            self.answers += 1
+            self.responses += 1
 
-    def take_what_is_there(self):
+    def drain(self):
         self.socket.settimeout(0)
         try:
             while True:
-                self.take()
+                self.receive()
         except BlockingIOError:
-            self.socket.settimeout(harness.PATIENCE_S)
+            self.socket.settimeout(harness.TIMEOUT_S)
 
 
 def unread():
@@ -69,12 +73,12 @@ def unread():
         other = bus.worker("produce", "t", 1, 100)
         assert other.wait() == 0, other.tail()
         bus.busd.signal(harness.signal.SIGSTOP)
-        bus.busd.stopped()
-        client.take_what_is_there()
+        bus.busd.wait_stopped()
+        client.drain()
         assert 0 < client.fds <= LIMIT, client.fds
         bus.busd.signal(harness.signal.SIGCONT)
-        while client.answers < REQUESTS:
-            client.take()
+        while client.responses < REQUESTS:
+            client.receive()
         assert client.fds >= 3 * REQUESTS, client.fds
         client.socket.close()
         assert bus.stop() == 0, bus.busd.tail()

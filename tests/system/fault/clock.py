@@ -7,10 +7,10 @@ import struct
 
 import harness
 import tap
-from workload import Feed, send
+from workload import Workload, send
 
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "flush.interval.ms": 50,
     "log.retention.check.interval.ms": 100,
 }
@@ -31,31 +31,36 @@ def set_clock(path, days):
 
 
 def nothing_expires():
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
-        clock = bus.folder / "clock"
+        clock = bus.directory / "clock"
         set_clock(clock, 0)
-        bus.start(env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}))
+        bus.start(
+            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+        )
         bus.busctl("topic", "create", "t", "-c", f"retention.ms={DAY_S * 500}")
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         bus.busctl("topic", "create", "open", "-c", f"segment.ms={DAY_S * 500}")
         bus.busctl("produce", "open", stdin="young\n")
         for days in JUMPS:
-            told = len(re.findall("wall clock has jumped", bus.busd.err()))
+            seen = len(re.findall("wall clock has jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > told, "the jump to be detected"
+                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen,
+                "the jump to be detected",
             )
         # Wait for a complete retention check at the new time.
         bus.busctl("topic", "create", "u", "-c", "retention.bytes=0")
         bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
         harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 0, "a retention check")
         assert start_offset(bus) == 0, bus.busd.tail()
-        segments = sorted(path.name for path in bus.partition_folder("open").glob("0*.log"))
+        segments = sorted(path.name for path in bus.partition_dir("open").glob("0*.log"))
         assert segments == [f"{0:020d}.log"], "a segment was rolled early"
         # The jump is remembered across a restart.
         assert bus.stop() == 0
-        bus.start(env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}))
+        bus.start(
+            env=bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
+        )
         bus.busctl("produce", "u", stdin="x" * 900000 + "\n" + "y" * 900000 + "\n")
         harness.until(lambda: bus.partitions("u")[0]["start_offset"] > 1, "a retention check")
         assert start_offset(bus) == 0, bus.busd.tail()
@@ -64,7 +69,7 @@ def nothing_expires():
         harness.until(lambda: start_offset(bus) > 0, "the log start to advance")
 
 
-def told(members, *words):
+def events(members, *words):
     lines = [line for member in members for line in member.lines()]
     return [line for line in lines if line.split(" ")[0] in words]
 
@@ -77,7 +82,7 @@ def nothing_rebalances():
         "offsets.retention.check.interval.ms": 10,
     }
     with harness.Bus(settings=settings) as bus:
-        clock = bus.folder / "clock"
+        clock = bus.directory / "clock"
         set_clock(clock, 0)
         env = bus.environment(extra={"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)})
         bus.start(env=env)
@@ -88,28 +93,37 @@ def nothing_rebalances():
         bus.busctl("group", "reset", "idle", "old", "--to", "end")
         members = [
             bus.worker(
-                "group", "t", number, 0, "group.id=g", "session.timeout.ms=10000",
-                "heartbeat.interval.ms=100", "auto.commit.interval.ms=100",
-                "auto.offset.reset=earliest", env=env,
+                "group",
+                "t",
+                number,
+                0,
+                "group.id=g",
+                "session.timeout.ms=10000",
+                "heartbeat.interval.ms=100",
+                "auto.commit.interval.ms=100",
+                "auto.offset.reset=earliest",
+                env=env,
             )
             for number in range(2)
         ]
-        harness.until(lambda: len(told(members, "assigned")) >= 4, "the assignment")
+        harness.until(lambda: len(events(members, "assigned")) >= 4, "the assignment")
         producer = bus.worker("produce", "t", 7, 0, "worker.pause_us=1000", env=env)
         harness.until(lambda: all(m.count("read") > 10 for m in members), "records")
-        before = told(members, "assigned", "revoked", "lost")
+        before = events(members, "assigned", "revoked", "lost")
         for days in JUMPS:
             seen = len(re.findall("wall clock has jumped", bus.busd.err()))
             set_clock(clock, days)
             bus.busd.until(
-                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen, "the jump to be detected"
+                lambda p: len(re.findall("wall clock has jumped", p.err())) > seen,
+                "the jump to be detected",
             )
             counts = [m.count("read") for m in members]
             # After several heartbeats and commits, the assignment is unchanged.
             harness.until(
-                lambda: all(m.count("read") > n + 300 for m, n in zip(members, counts)), "more records"
+                lambda: all(m.count("read") > n + 300 for m, n in zip(members, counts)),
+                "more records",
             )
-            assert told(members, "assigned", "revoked", "lost", "error") == before
+            assert events(members, "assigned", "revoked", "lost", "error") == before
         (idle,) = bus.json("group", "describe", "idle")
         assert [row["committed"] for row in idle["partitions"]] == [3], idle
         assert producer.stop() == 0

@@ -11,18 +11,18 @@ import re
 import harness
 import tap
 from disk import Disk
-from workload import Feed, check, send
+from workload import Workload, check, send
 
 # The path filter for each call. After a crash, busd flushes all indexes even without a compaction.
 CALLS = {"fsync": "t-0", "fdatasync": ".clean", "rename": "t-0", "unlink": "t-0"}
 POINTS_MAX = 40
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "flush.interval.ms": 50,
     "log.cleaner.backoff.ms": 20,
 }
 # Some seeds lose all unflushed data, one loses none, and most lose a part; see powerloss.py.
-LOSSES = (0, 2, 3, 4, 6, 7, 1)
+LOSS_SEEDS = (0, 2, 3, 4, 6, 7, 1)
 
 
 def compactions(bus):
@@ -34,24 +34,24 @@ def compact(bus):
     stopped."""
     before = compactions(bus)
     busctl = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket]
-    asking = bus.spawn(busctl + ["topic", "compact", "t"], "busctl", env=bus.environment())
+    command = bus.spawn(busctl + ["topic", "compact", "t"], "busctl", env=bus.environment())
     state = f"/proc/{bus.busd.pid}/stat"
 
-    def over():
+    def finished():
         if not bus.busd.alive() or compactions(bus) > before:
             return True
         with open(state, encoding="ascii") as stat:
             return stat.read().rsplit(")", 1)[1].split()[0] == "T"
 
-    harness.until(over, "the compaction to complete or busd to die", detail=bus.busd.tail)
-    asking.kill()
+    harness.until(finished, "the compaction to complete or busd to die", detail=bus.busd.tail)
+    command.kill()
     return compactions(bus) > before
 
 
-def leaves_nothing(bus):
-    names = [path.name for path in bus.partition_folder("t").iterdir()]
+def expect_no_temporary_files(bus):
+    names = [path.name for path in bus.partition_dir("t").iterdir()]
     assert not [name for name in names if ".clean" in name], names
-    checkpoint = bus.partition_folder("t") / "cleaner-checkpoint"
+    checkpoint = bus.partition_dir("t") / "cleaner-checkpoint"
     if checkpoint.exists():
         assert "swap" not in checkpoint.read_text(), checkpoint.read_text()
 
@@ -64,70 +64,70 @@ def create(bus):
 
 def killed_at(call, reboot):
     """Crashes busd at each occurrence of `call`. Returns the number of crashes."""
-    feed, strikes = Feed(), 0
+    workload, injected = Workload(), 0
     with harness.Bus(settings=SETTINGS) as bus:
-        when = bus.folder / "now"
+        when = bus.directory / "now"
         bus.start()
         create(bus)
         bus.kill()
         for n in range(1, POINTS_MAX):
             bus.start(env=bus.environment(fault=f"before:{call}@{CALLS[call]}:{n}:kill", when=when))
-            send(bus, feed, 5000)
+            send(bus, workload, 5000)
             when.touch()
             ended = compact(bus)
             when.unlink()
-            strikes += not ended
+            injected += not ended
             bus.kill()
             if reboot:
-                bus.forget_shared_memory()
+                bus.remove_shared_memory()
             bus.start()
-            check(bus, feed)
-            leaves_nothing(bus)
+            check(bus, workload)
+            expect_no_temporary_files(bus)
             bus.kill()
             if ended:
-                return strikes
+                return injected
         raise AssertionError(f"{call}: more than {POINTS_MAX} steps")
 
 
 def killed():
     """Also checks that faults were injected, since the test would otherwise pass trivially."""
-    strikes = {call: killed_at(call, i % 2 == 0) for i, call in enumerate(list(CALLS)[1:])}
+    injected = {call: killed_at(call, i % 2 == 0) for i, call in enumerate(list(CALLS)[1:])}
     print(f"# crashes: {injected}", flush=True)
-    assert all(strikes[call] >= 1 for call in strikes), strikes
+    assert all(injected[call] >= 1 for call in injected), injected
 
 
 def power_lost_at(call):
-    feed, strikes = Feed(), 0
+    workload, injected = Workload(), 0
     with harness.Bus(settings=SETTINGS) as bus:
         disk = Disk(bus)
-        when = bus.folder / "now"
+        when = bus.directory / "now"
         disk.start()
         create(bus)
         assert bus.stop() == 0
         for n in range(1, POINTS_MAX):
             disk.start(f"before:{call}@{CALLS[call]}:{n}:stop", when)
             # Produce via the broker, so that all flushes happen under the shim.
-            send(bus, feed, 4000, "-X", "direct=never", "-X", "acks=all")
+            send(bus, workload, 4000, "-X", "direct=never", "-X", "acks=all")
             when.touch()
             ended = compact(bus)
             when.unlink()
-            strikes += not ended
-            disk.lose_power(LOSSES[n % len(LOSSES)])
+            injected += not ended
+            disk.lose_power(LOSS_SEEDS[n % len(LOSS_SEEDS)])
             disk.start()
-            check(bus, feed)
-            leaves_nothing(bus)
+            check(bus, workload)
+            expect_no_temporary_files(bus)
             assert bus.stop() == 0, bus.busd.tail()
             if ended:
                 done = bus.busctl("log", "verify", bus.data, check=False)
                 assert done.returncode == 0, done
-                return strikes
+                return injected
         raise AssertionError(f"{call}: more than {POINTS_MAX} steps")
 
 
 def power_lost():
-    strikes = {call: power_lost_at(call) for call in CALLS}
+    injected = {call: power_lost_at(call) for call in CALLS}
     print(f"# power losses: {injected}", flush=True)
-    assert all(strikes[call] >= 1 for call in ("fsync", "rename", "unlink")), strikes
+    assert all(injected[call] >= 1 for call in ("fsync", "rename", "unlink")), injected
 
 
 if not harness.SHIM.exists():

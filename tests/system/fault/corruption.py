@@ -17,7 +17,7 @@ import tap
 
 SEED = int(os.environ.get("SHMBUS_SEED", "9"))
 RECORDS = 4000
-SETTINGS = {**harness.SMALL, "flush.interval.ms": 50}
+SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 50}
 
 
 # ---- the log to corrupt -------------------------------------------------------------------------
@@ -35,7 +35,7 @@ class Template:
         assert self.writer.wait() == 0, self.writer.tail()
         assert self.bus.stop() == 0, self.bus.busd.tail()
         self.spares = self._spares()
-        self.bus.forget_shared_memory()
+        self.bus.remove_shared_memory()
         self.values = {}
         for line in self.writer.lines():
             if line.startswith("ack"):
@@ -44,7 +44,7 @@ class Template:
         assert len(self.values) == RECORDS
 
     def _spares(self):
-        return [path.name for path in self.bus.partition_folder("t").glob("spare-*")]
+        return [path.name for path in self.bus.partition_dir("t").glob("spare-*")]
 
     def copy(self):
         """Returns a bus, not yet started, on a copy of the directory."""
@@ -56,9 +56,9 @@ class Template:
         self.bus.__exit__()
 
 
-def logs(bus):
+def segments(bus):
     """Returns the segment files of t-0. The last one is the active segment."""
-    return sorted(bus.partition_folder("t").glob("0*.log"))
+    return sorted(bus.partition_dir("t").glob("0*.log"))
 
 
 def batches(path):
@@ -89,7 +89,7 @@ def flip(path, position, bit):
         file.write(bytes([byte ^ 1 << bit]))
 
 
-def read_around(bus, expected, *settings):
+def read_skipping_corruption(bus, expected, *settings):
     """Reads the whole log, skipping corrupt batches. Returns the values by offset, and the
     errors."""
     worker = bus.worker(
@@ -119,15 +119,20 @@ def expect_values(bus, template, withheld, *settings):
     """Asserts that exactly the records not in `withheld` are readable and intact. Returns the
     errors."""
     expected = {o: v for o, v in template.values.items() if o not in withheld}
-    values, errors = read_around(bus, expected, *settings)
+    values, errors = read_skipping_corruption(bus, expected, *settings)
     wrong = {o: v for o, v in values.items() if template.values.get(o) != v}
     assert not wrong, sorted(wrong.items())[:10]
-    missing, surplus = sorted(set(expected) - set(values)), sorted(set(values) - set(expected))
-    assert not missing and not surplus, ("missing", missing[:10], "not withheld", surplus[:10])
+    missing, unexpected = sorted(set(expected) - set(values)), sorted(set(values) - set(expected))
+    assert not missing and not unexpected, (
+        "missing",
+        missing[:10],
+        "not withheld",
+        unexpected[:10],
+    )
     return errors
 
 
-def goes_on(bus, number=7, count=20):
+def expect_appendable(bus, number=7, count=20):
     """Asserts that a producer can append records and a consumer can read them."""
     writer = bus.worker("produce", "t", number, count)
     assert writer.wait() == 0 and writer.count("ack") == count, writer.tail()
@@ -135,7 +140,11 @@ def goes_on(bus, number=7, count=20):
     reader = bus.worker("consume", "t", 0, count, f"worker.from={first}")
     assert reader.wait() == 0, reader.tail()
     seen = [line.split()[1:] for line in reader.lines() if line.startswith("read")]
-    assert [words[3] for words in seen] == [str(i) for i in range(count)], (reader.tail(), writer.tail(), bus.busd.tail())
+    assert [words[3] for words in seen] == [str(i) for i in range(count)], (
+        reader.tail(),
+        writer.tail(),
+        bus.busd.tail(),
+    )
     return first
 
 
@@ -144,11 +153,11 @@ def goes_on(bus, number=7, count=20):
 
 def overlapping(path, position, size):
     """Returns the offsets of the batches that overlap the byte range."""
-    hurt = set()
-    for at, length, first, behind in batches(path):
+    affected = set()
+    for at, length, first, next_offset in batches(path):
         if at < position + size and at + length > position:
-            hurt.update(range(first, behind))
-    return hurt
+            affected.update(range(first, next_offset))
+    return affected
 
 
 # name → (byte position in the batch, bit)
@@ -167,7 +176,7 @@ FLIPS = {
 }
 
 
-def verify_tells(bus, path, position):
+def expect_verify_reports(bus, path, position):
     """Asserts that `busctl log verify` fails and names the file and the position."""
     done = bus.busctl("log", "verify", path, check=False)
     text = done.stdout + done.stderr
@@ -178,128 +187,139 @@ def verify_tells(bus, path, position):
 def flipped(template, segment, field):
     rng = random.Random(f"{SEED} {segment} {field}")
     with template.copy() as bus:
-        path = logs(bus)[segment]
+        path = segments(bus)[segment]
         all_batches = batches(path)
-        at, size, first, behind = all_batches[rng.randrange(1, len(all_batches) - 1)]
+        at, size, first, next_offset = all_batches[rng.randrange(1, len(all_batches) - 1)]
         byte, bit = FLIPS[field]
         flip(path, at + byte, bit)
         print(f"# {path.name}, batch at {at}, offset {first}", flush=True)
-        verify_tells(bus, path, at)
+        expect_verify_reports(bus, path, at)
         bus.start()
-        errors = expect_values(bus, template, set(range(first, behind)))
+        errors = expect_values(bus, template, set(range(first, next_offset)))
         assert errors and all("t-0" in e and str(first) in e for e in errors), errors
-        goes_on(bus)
+        expect_appendable(bus)
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
-        expect_values(bus, template, set(range(first, behind)))
+        expect_values(bus, template, set(range(first, next_offset)))
 
 
-def busctl_tells(template):
+def busctl_reports_corruption(template):
     """busctl prints the records before the corrupt batch, then its location and a hint."""
     with template.copy() as bus:
-        path = logs(bus)[0]
-        at, _, first, behind = batches(path)[20]
+        path = segments(bus)[0]
+        at, _, first, next_offset = batches(path)[20]
         flip(path, at + 120, 7)
         bus.start()
         done = bus.busctl("consume", "-e", "-f", "%o\n", "t", check=False)
         assert done.returncode == 1 and done.stdout.split() == [str(i) for i in range(first)], done
-        for word in ("t-0", str(first), "'log verify' shows the extent", "what is behind it can be read"):
+        for word in (
+            "t-0",
+            str(first),
+            "'log verify' shows the extent",
+            "what is behind it can be read",
+        ):
             assert word in done.stderr, (word, done.stderr)
-        shown = bus.busctl("log", "verify", bus.partition_folder("t"), check=False)
+        shown = bus.busctl("log", "verify", bus.partition_dir("t"), check=False)
         assert shown.returncode == 1 and str(first) in shown.stdout + shown.stderr, shown
-        rest = bus.busctl("consume", "-e", "-o", behind, "-f", "%o\n", "t").stdout.split()
-        assert rest == [str(i) for i in range(behind, RECORDS)], (behind, rest[:3], len(rest))
+        rest = bus.busctl("consume", "-e", "-o", next_offset, "-f", "%o\n", "t").stdout.split()
+        assert rest == [str(i) for i in range(next_offset, RECORDS)], (
+            next_offset,
+            rest[:3],
+            len(rest),
+        )
 
 
 def several_flips(template):
     """Corrupts several batches in every segment."""
     rng = random.Random(SEED)
     with template.copy() as bus:
-        hurt = set()
-        for path in logs(bus):
+        affected = set()
+        for path in segments(bus):
             chosen = rng.sample(batches(path)[1:-1], 5)
-            for at, size, first, behind in chosen:
+            for at, size, first, next_offset in chosen:
                 flip(path, at + rng.randrange(21, size), rng.randrange(8))
-                hurt.update(range(first, behind))
+                affected.update(range(first, next_offset))
         bus.start()
-        expect_values(bus, template, hurt)
-        goes_on(bus)
+        expect_values(bus, template, affected)
+        expect_appendable(bus)
 
 
 def zeroed(template, segment, where):
     """Zeroes a range in the middle or at the end of a segment."""
     with template.copy() as bus:
-        path = logs(bus)[segment]
+        path = segments(bus)[segment]
         end = sum(batches(path)[-1][:2])
         position = end // 2 // 512 * 512 if where == "middle" else end - 20000
         size = 8192 if where == "middle" else 20000
-        hurt = overlapping(path, position, size)
+        affected = overlapping(path, position, size)
         patch(path, position, bytes(size))
         bus.start()
-        errors = expect_values(bus, template, hurt)
+        errors = expect_values(bus, template, affected)
         # Consumers stop at the log end, so they never notice a missing tail of the active segment.
         assert errors or (where == "tail" and segment == -1), errors
-        first = goes_on(bus)
+        first = expect_appendable(bus)
         assert first >= RECORDS, f"offset {first} was assigned twice"
         if segment == -1 and where == "tail":
-            bus.busd.line(r"t-0: .*(offsets \d+ to \d+ .*missing|damaged on disk at position)")
+            bus.busd.wait_for_line(
+                r"t-0: .*(offsets \d+ to \d+ .*missing|damaged on disk at position)"
+            )
 
 
-def cut(template, segment, share):
+def truncated(template, segment, fraction):
     """Truncates a segment file."""
     with template.copy() as bus:
-        path = logs(bus)[segment]
+        path = segments(bus)[segment]
         end = sum(batches(path)[-1][:2])
-        size = int(end * share) + 7
-        hurt = overlapping(path, size, end)
+        size = int(end * fraction) + 7
+        affected = overlapping(path, size, end)
         os.truncate(path, size)
         bus.start()
-        expect_values(bus, template, hurt)
-        first = goes_on(bus)
+        expect_values(bus, template, affected)
+        first = expect_appendable(bus)
         assert first >= RECORDS, f"offset {first} was assigned twice"
 
 
 def lost_segment(template):
     """If a segment file is missing, the other segments are still served."""
     with template.copy() as bus:
-        path = logs(bus)[1]
-        hurt = overlapping(path, 0, path.stat().st_size)
+        path = segments(bus)[1]
+        affected = overlapping(path, 0, path.stat().st_size)
         path.unlink()
         bus.start()
-        expect_values(bus, template, hurt)
-        goes_on(bus)
+        expect_values(bus, template, affected)
+        expect_appendable(bus)
 
 
-def damage_behind_checkpoint(template):
+def corruption_after_checkpoint(template):
     """Recovery truncates the unchecked tail at the corrupt batch and quarantines the removed
     data."""
     with template.copy() as bus:
         bus.start()
-        keeper_stopped = bus.worker("produce", "t", 5, 200, "worker.size=1000")
-        assert keeper_stopped.wait() == 0, keeper_stopped.tail()
+        producer = bus.worker("produce", "t", 5, 200, "worker.size=1000")
+        assert producer.wait() == 0, producer.tail()
         bus.kill()
-        bus.forget_shared_memory()
-        path = logs(bus)[-1]
-        at, size, first, behind = batches(path)[-3]
+        bus.remove_shared_memory()
+        path = segments(bus)[-1]
+        at, size, first, next_offset = batches(path)[-3]
         later = path.read_bytes()[at + size : sum(batches(path)[-1][:2])]
         flip(path, at + 80, 3)
         bus.start()
         reader = bus.worker("consume", "t", 0, first, "worker.partition=0")
         assert reader.wait() == 0, reader.tail()
-        goes_on(bus)
-        kept = [p for p in bus.partition_folder("t").iterdir() if later in p.read_bytes()]
-        assert kept, [p.name for p in bus.partition_folder("t").iterdir()]
+        expect_appendable(bus)
+        kept = [p for p in bus.partition_dir("t").iterdir() if later in p.read_bytes()]
+        assert kept, [p.name for p in bus.partition_dir("t").iterdir()]
 
 
 # ---- derived files ------------------------------------------------------------------------------
 
 
-def hurt_index(path, how, rng):
+def corrupt_index(path, how, rng):
     data = bytearray(path.read_bytes())
     if how == "flips":
         for _ in range(6):
             data[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
-    elif how == "cut":
+    elif how == "truncated":
         del data[rng.randrange(1, len(data)) :]
     elif how == "zeroed":
         data[len(data) // 2 :] = bytes(len(data) - len(data) // 2)
@@ -315,11 +335,11 @@ def hurt_index(path, how, rng):
 def indexes(template, suffix, how):
     rng = random.Random(f"{SEED} {suffix} {how}")
     with template.copy() as bus:
-        found = sorted(bus.partition_folder("t").glob(f"0*.{suffix}"))
-        whole = {path.name: path.read_bytes() for path in found if path.stat().st_size > 0}
-        assert len(whole) >= 2, found
-        for name in whole:
-            hurt_index(bus.partition_folder("t") / name, how, rng)
+        found = sorted(bus.partition_dir("t").glob(f"0*.{suffix}"))
+        originals = {path.name: path.read_bytes() for path in found if path.stat().st_size > 0}
+        assert len(originals) >= 2, found
+        for name in originals:
+            corrupt_index(bus.partition_dir("t") / name, how, rng)
         bus.start()
         for _ in range(20):
             at = rng.randrange(RECORDS)
@@ -332,15 +352,15 @@ def indexes(template, suffix, how):
             got = bus.json("consume", "t", "-o", f"@{record['timestamp']}", "-c", "1")[0]
             assert got["offset"] == first["offset"], (record, got)
         expect_values(bus, template, set())
-        goes_on(bus)
+        expect_appendable(bus)
         if how == "garbage":
-            bus.busd.line(r"t-0/.*\.index.* written again")
+            bus.busd.wait_for_line(r"t-0/.*\.index.* written again")
         # The indexes of closed segments are rebuilt byte for byte, unless a flip left them
         # plausible.
-        for name in sorted(whole)[:-1] if how != "flips" else ():
-            path = bus.partition_folder("t") / name
+        for name in sorted(originals)[:-1] if how != "flips" else ():
+            path = bus.partition_dir("t") / name
             harness.until(
-                lambda: path.exists() and path.read_bytes() == whole[name],
+                lambda: path.exists() and path.read_bytes() == originals[name],
                 f"{name} to be rebuilt",
                 detail=bus.busd.tail,
             )
@@ -349,10 +369,10 @@ def indexes(template, suffix, how):
 def epochs(template):
     for content in (b"", b"garbage\xff\x00", b"0\n1\n", b"0\n999999999\n", b"7\n1\n0 0\n"):
         with template.copy() as bus:
-            (bus.partition_folder("t") / "leader-epoch-checkpoint").write_bytes(content)
+            (bus.partition_dir("t") / "leader-epoch-checkpoint").write_bytes(content)
             bus.start()
             expect_values(bus, template, set())
-            goes_on(bus)
+            expect_appendable(bus)
 
 
 def spares(template):
@@ -360,25 +380,28 @@ def spares(template):
     rng = random.Random(SEED)
     for content in (b"", rng.randbytes(100000), bytes(100000)):
         with template.copy() as bus:
-            folder = bus.partition_folder("t")
-            names = {path.name for path in folder.glob("spare-*")} | {"spare-3.log", "spare-77.log"}
+            directory = bus.partition_dir("t")
+            names = {path.name for path in directory.glob("spare-*")} | {
+                "spare-3.log",
+                "spare-77.log",
+            }
             for name in names:
-                (folder / name).write_bytes(content)
+                (directory / name).write_bytes(content)
             bus.start()
             expect_values(bus, template, set())
-            goes_on(bus)
+            expect_appendable(bus)
 
 
 # ---- shared memory ------------------------------------------------------------------------------
 
 
-def page_of(bus, suffix):
+def newest_page(bus, suffix):
     topic = sorted(path for path in bus.objects() if path.name.endswith(suffix))
     pages = [path for path in topic if path.stat().st_size >= 4096]
     return max(pages, key=lambda path: path.stat().st_mtime_ns)
 
 
-def hurt_page(path, how, rng):
+def corrupt_page(path, how, rng):
     data = bytearray(path.read_bytes())
     if how == "flips":
         for _ in range(4):
@@ -391,7 +414,7 @@ def hurt_page(path, how, rng):
         data[8:12] = struct.pack("<I", 2)
     elif how == "an older layout":
         data[8:12] = struct.pack("<I", 0)
-    elif how == "cut":
+    elif how == "truncated":
         del data[100:]
     elif how == "empty":
         data = bytearray()
@@ -412,19 +435,21 @@ def pages(suffix, how, crash):
         else:
             assert bus.stop() == 0, bus.busd.tail()
         before = bus.generations()
-        hurt_page(page_of(bus, suffix), how, rng)
+        corrupt_page(newest_page(bus, suffix), how, rng)
         bus.start()
-        goes_on(bus)
+        expect_appendable(bus)
         late = bus.read_all("t")
-        wrong = history.judge([writer], [x for x in late if not re.match(r"read \d+ \d+ 7 ", x)])
-        assert not wrong, wrong[:10]
+        violations = history.check(
+            [writer], [x for x in late if not re.match(r"read \d+ \d+ 7 ", x)]
+        )
+        assert not violations, violations[:10]
         # A doorbell page is repaired in place.
         if how != "flips" and suffix == ".ctl":
-            bus.busd.line("t-0.*generation")
+            bus.busd.wait_for_line("t-0.*generation")
             assert bus.generations() != before, before
 
 
-def pages_live(how):
+def page_corrupt_in_use(how):
     """Corrupts the control page while it is in use. Both clients continue in a new shm
     generation."""
     rng = random.Random(f"{SEED} live {how}")
@@ -433,21 +458,21 @@ def pages_live(how):
         bus.busctl("topic", "create", "t", "-p", "1")
         writer = bus.worker("produce", "t", 1, 0, "worker.pause_us=500")
         reader = bus.worker("consume", "t", 0, 0, "worker.on_damage=1")
-        writer.told("ack", 50)
+        writer.wait_for_lines("ack", 50)
         before = bus.generations()
-        path = page_of(bus, ".ctl")
-        fresh = bytearray(path.read_bytes())
+        path = newest_page(bus, ".ctl")
+        data = bytearray(path.read_bytes())
         if how == "zeroed":
-            fresh[:] = bytes(len(fresh))
+            data[:] = bytes(len(data))
         else:
-            fresh[:] = rng.randbytes(len(fresh))
-        patch(path, 0, bytes(fresh))
+            data[:] = rng.randbytes(len(data))
+        patch(path, 0, bytes(data))
         harness.until(lambda: bus.generations() not in ([], before), "a new shm generation")
-        writer.told("ack", 100)
-        reader.told("read", 100)
+        writer.wait_for_lines("ack", 100)
+        reader.wait_for_lines("read", 100)
         assert writer.stop() == 0 and reader.stop() == 0, writer.tail() + reader.tail()
-        wrong = history.judge([writer], bus.read_all("t"))
-        assert not wrong, wrong[:10]
+        violations = history.check([writer], bus.read_all("t"))
+        assert not violations, violations[:10]
 
 
 def page_lost_in_append(repaired):
@@ -458,21 +483,21 @@ def page_lost_in_append(repaired):
         bus.busctl("topic", "create", "t")
         env = bus.environment(fault="after:pwrite@t-0/0:20:stop")
         writer = bus.worker("produce", "t", 1, 100, env=env)
-        writer.stopped()
+        writer.wait_stopped()
         before = bus.generations()
-        patch(page_of(bus, ".ctl"), 0, bytes(4096))
+        patch(newest_page(bus, ".ctl"), 0, bytes(4096))
         if repaired:
             harness.until(lambda: bus.generations() not in ([], before), "a new shm generation")
         writer.signal(signal.SIGCONT)
         assert writer.wait() == 0 and writer.count("ack") == 100, writer.tail()
-        wrong = history.judge([writer], bus.read_all("t"))
-        assert not wrong, wrong[:10]
+        violations = history.check([writer], bus.read_all("t"))
+        assert not violations, violations[:10]
 
 
 # ---- files needed at startup --------------------------------------------------------------------
 
 
-def refuses(bus, *words):
+def expect_startup_error(bus, *words):
     """Asserts that busd exits with 1 and an error that contains all `words`. Returns the error."""
     done = bus.run(*bus.command(), seconds=30)
     missing = [word for word in words if word not in done.stderr]
@@ -495,9 +520,9 @@ def formats(template):
         good = path.read_bytes()
         for content, words in cases:
             path.write_bytes(content)
-            told = refuses(bus, str(bus.data), *words)
+            message = expect_startup_error(bus, str(bus.data), *words)
             assert path.read_bytes() == content, "a failed startup must not change the file"
-        restore_as_told(bus, told)
+        run_restore_hint(bus, message)
         bus.start()
         expect_values(bus, template, set())
         assert bus.stop() == 0 and path.read_bytes() != good, bus.busd.tail()
@@ -507,14 +532,14 @@ def formats(template):
         expect_values(bus, template, set())
 
 
-def restore_as_told(bus, text):
+def run_restore_hint(bus, text):
     """Runs the command from the error message that moves the corrupt file away."""
-    remedy = re.search(r"cd \S+ && mv \S+ \S+?\.damaged", text)
-    assert remedy, text
-    bus.run("sh", "-ec", remedy[0])
+    hint = re.search(r"cd \S+ && mv \S+ \S+?\.damaged", text)
+    assert hint, text
+    bus.run("sh", "-ec", hint[0])
 
 
-def whole(bus, template):
+def expect_all_data(bus, template):
     """Asserts that all topics exist with their settings and records."""
     names = {topic["topic"] for topic in bus.json("topic", "list")}
     assert {"t", "second"} <= names, names
@@ -534,7 +559,7 @@ def lmdb(template, how):
             data[:] = bytes(len(data))
         elif how == "garbage":
             data[:] = rng.randbytes(len(data))
-        elif how == "cut":
+        elif how == "truncated":
             del data[4096 * 3 :]
         elif how == "truncated in the first page":
             del data[100:]
@@ -542,50 +567,52 @@ def lmdb(template, how):
             data[16:20] = data[4112:4116] = bytes(4)
         elif how == "a root beyond the end":
             for page in (0, 4096):
-                data[page + 16 + 24 + 48 + 40 : page + 16 + 24 + 48 + 48] = struct.pack("<Q", 1 << 40)
+                data[page + 16 + 24 + 48 + 40 : page + 16 + 24 + 48 + 48] = struct.pack(
+                    "<Q", 1 << 40
+                )
         elif how == "pages swapped":
             data[8192:12288], data[12288:16384] = data[12288:16384], data[8192:12288]
         path.write_bytes(data)
-        text = refuses(bus, "data.mdb", "damaged", "backup")
+        text = expect_startup_error(bus, "data.mdb", "damaged", "backup")
         assert path.read_bytes() == bytes(data), "a failed startup must not change the file"
-        restore_as_told(bus, text)
+        run_restore_hint(bus, text)
         bus.start()
-        bus.busd.line("made again from")
-        whole(bus, template)
-        goes_on(bus)
+        bus.busd.wait_for_line("made again from")
+        expect_all_data(bus, template)
+        expect_appendable(bus)
 
 
-def begin_as_told(bus, text):
+def run_reset_hint(bus, text):
     """Runs the command that busd suggests when all metadata is lost. It moves the logs aside."""
-    remedy = re.search(r"(cd \S+ && mkdir \w+ && mv .*?), and start busd again", text)
-    assert remedy and "data.mdb.damaged" not in text, text
-    bus.run("sh", "-ec", remedy[1])
+    hint = re.search(r"(cd \S+ && mkdir \w+ && mv .*?), and start busd again", text)
+    assert hint and "data.mdb.damaged" not in text, text
+    bus.run("sh", "-ec", hint[1])
 
 
-def lmdb_alone(template, rest):
+def lmdb_without_backup(template, backup_state):
     """Without a valid backup, busd never starts with empty metadata next to existing logs, so no
     topic disappears silently. An older copy of the metadata restores everything, and the
     suggested command preserves the records if there is no copy."""
     with template.copy() as bus:
         meta = bus.data / "meta"
-        shutil.copytree(meta, bus.folder / "copy")
+        shutil.copytree(meta, bus.directory / "copy")
         (meta / "data.mdb").write_bytes(random.Random(SEED).randbytes(65536))
-        if rest == "a corrupt backup":
+        if backup_state == "a corrupt backup":
             flip(meta / "backup", 100, 1)
         else:
             (meta / "backup").unlink()
-        begin = refuses(bus, "data.mdb is damaged", "No good backup")
+        begin = expect_startup_error(bus, "data.mdb is damaged", "No good backup")
         (meta / "data.mdb").unlink()
         for _ in range(2):
-            assert "No good backup" in refuses(bus, str(bus.data))
-        meta.rename(bus.folder / "away")
-        shutil.copytree(bus.folder / "copy", meta)
+            assert "No good backup" in expect_startup_error(bus, str(bus.data))
+        meta.rename(bus.directory / "away")
+        shutil.copytree(bus.directory / "copy", meta)
         bus.start()
-        whole(bus, template)
+        expect_all_data(bus, template)
         assert bus.stop() == 0, bus.busd.tail()
         shutil.rmtree(meta)
-        (bus.folder / "away").rename(meta)
-        begin_as_told(bus, begin)
+        (bus.directory / "away").rename(meta)
+        run_reset_hint(bus, begin)
         bus.start()
         assert bus.json("topic", "list") == []
         dumped = bus.json("log", "dump", "-r", bus.data / "lost/topics/t-0")
@@ -597,14 +624,14 @@ def lmdb_version(template):
         path = bus.data / "meta/data.mdb"
         for page in (0, 4096):
             patch(path, page + 20, struct.pack("<I", 99))
-        refuses(bus, "data.mdb", "version", "start the busd that wrote it")
+        expect_startup_error(bus, "data.mdb", "version", "start the busd that wrote it")
 
 
 def lmdb_flips(template):
     """A flipped bit anywhere is either harmless or makes busd exit with an error. It never
     crashes."""
     rng = random.Random(SEED)
-    refusals = 0
+    rejections = 0
     with template.copy() as bus:
         path = bus.data / "meta/data.mdb"
         good = path.read_bytes()
@@ -619,15 +646,18 @@ def lmdb_flips(template):
                 bus.start()
             except RuntimeError:
                 assert bus.busd.wait() == 1, (at, bus.busd.tail())
-                assert "data.mdb" in bus.busd.err() or "meta" in bus.busd.err(), (at, bus.busd.tail())
-                refusals += 1
+                assert "data.mdb" in bus.busd.err() or "meta" in bus.busd.err(), (
+                    at,
+                    bus.busd.tail(),
+                )
+                rejections += 1
                 continue
             names = {topic["topic"] for topic in bus.json("topic", "list")}
             assert {"t", "second"} <= names, (at, names)
             assert bus.stop() == 0, (at, bus.busd.tail())
-            bus.forget_shared_memory()
+            bus.remove_shared_memory()
         print(f"# {rejections} of 40 flips were rejected", flush=True)
-        assert 0 < refusals < 40, refusals
+        assert 0 < rejections < 40, rejections
 
 
 def backups(template):
@@ -647,18 +677,18 @@ def backups(template):
             (newer, ("backup", "newer busd")),
         ):
             backup.write_bytes(content)
-            refuses(bus, *words)
+            expect_startup_error(bus, *words)
             assert backup.read_bytes() == content, "a failed startup must not change the file"
             data.unlink(missing_ok=True)
         data.with_suffix(".away").rename(data)
         bus.start()
-        whole(bus, template)
+        expect_all_data(bus, template)
         bus.busctl("topic", "create", "third")
         harness.until(lambda: backup.read_bytes().startswith(b"shmbus-metadata 1"), "a new backup")
         assert bus.stop() == 0, bus.busd.tail()
         data.unlink()
         bus.start()
-        whole(bus, template)
+        expect_all_data(bus, template)
 
 
 def main():
@@ -669,38 +699,52 @@ def main():
             tap.run(f"{name}: a bit flip in {field}", flipped, template, segment, field)
         for where in ("middle", "tail"):
             tap.run(f"{name}: zeros in the {where}", zeroed, template, segment, where)
-        for share in (0.4, 0.95):
-            tap.run(f"{name}: truncated to {fraction}", cut, template, segment, share)
-    tap.run("busctl reports a bit flip", busctl_tells, template)
+        for fraction in (0.4, 0.95):
+            tap.run(f"{name}: truncated to {fraction}", truncated, template, segment, fraction)
+    tap.run("busctl reports a bit flip", busctl_reports_corruption, template)
     tap.run("bit flips in every segment", several_flips, template)
     tap.run("a segment is missing", lost_segment, template)
-    tap.run("corruption after the checkpoint", damage_behind_checkpoint, template)
+    tap.run("corruption after the checkpoint", corruption_after_checkpoint, template)
     for suffix in ("index", "timeindex"):
-        for how in ("flips", "cut", "zeroed", "garbage", "longer", "empty"):
+        for how in ("flips", "truncated", "zeroed", "garbage", "longer", "empty"):
             tap.run(f"{suffix}: {how}", indexes, template, suffix, how)
     tap.run("leader epochs", epochs, template)
     tap.run("spares", spares, template)
     for suffix in (".ctl", ".bell"):
-        for how in ("zeroed", "garbage", "a newer layout", "an older layout", "cut", "empty", "flips"):
-            if suffix == ".ctl" or how in ("zeroed", "garbage", "cut", "empty"):
+        for how in (
+            "zeroed",
+            "garbage",
+            "a newer layout",
+            "an older layout",
+            "truncated",
+            "empty",
+            "flips",
+        ):
+            if suffix == ".ctl" or how in ("zeroed", "garbage", "truncated", "empty"):
                 tap.run(f"{suffix}: {how}", pages, suffix, how, how in ("zeroed", "flips", "empty"))
     for how in ("zeroed", "garbage"):
-        tap.run(f"the control page, while in use: {how}", pages_live, how)
+        tap.run(f"the control page, while in use: {how}", page_corrupt_in_use, how)
     for repaired in (True, False):
-        tap.run(f"the control page, during an append, repaired: {repaired}", page_lost_in_append, repaired)
+        tap.run(
+            f"the control page, during an append, repaired: {repaired}",
+            page_lost_in_append,
+            repaired,
+        )
     tap.run("the format and lock files", formats, template)
     for how in (
         "zeroed",
         "garbage",
-        "cut",
+        "truncated",
         "truncated in the first page",
         "no magic",
         "a root beyond the end",
         "pages swapped",
     ):
         tap.run(f"data.mdb: {how}", lmdb, template, how)
-    for rest in ("no backup", "a corrupt backup"):
-        tap.run(f"data.mdb: garbage, with {rest}", lmdb_alone, template, rest)
+    for backup_state in ("no backup", "a corrupt backup"):
+        tap.run(
+            f"data.mdb: garbage, with {backup_state}", lmdb_without_backup, template, backup_state
+        )
     tap.run("data.mdb of another version", lmdb_version, template)
     tap.run("data.mdb with a flipped bit", lmdb_flips, template)
     tap.run("the metadata backup", backups, template)

@@ -19,13 +19,13 @@ import tap
 DISK_BYTES = 16 << 20
 PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "log.segment.preallocate.bytes": 65536,
     "flush.interval.ms": 100,
 }
 # Settings that make a producer report a full disk quickly.
-IMPATIENT = ("max.block.ms=2000", "delivery.timeout.ms=3000", "worker.size=4000")
-MEDIATED = IMPATIENT + ("direct=never",)
+SHORT_TIMEOUTS = ("max.block.ms=2000", "delivery.timeout.ms=3000", "worker.size=4000")
+VIA_BROKER = SHORT_TIMEOUTS + ("direct=never",)
 META_PAGE = "pwrite@data.mdb+dsync"
 
 
@@ -35,13 +35,13 @@ META_PAGE = "pwrite@data.mdb+dsync"
 class Disk:
     """A small file system, mounted for the test."""
 
-    def __init__(self, folder, kind, size=DISK_BYTES):
-        self.path = folder / kind
+    def __init__(self, directory, kind, size=DISK_BYTES):
+        self.path = directory / kind
         self.path.mkdir()
         if kind == "tmpfs":
             self._run("mount", "-t", "tmpfs", "-o", f"size={size}", "shmbus-test", self.path)
         else:
-            image = folder / "image"
+            image = directory / "image"
             with open(image, "wb") as file:
                 file.truncate(size)
             self._run("mkfs.ext4", "-q", "-F", "-m", "0", image)
@@ -70,33 +70,35 @@ class Disk:
         subprocess.run(["umount", "-l", str(self.path)], check=False, capture_output=True)
 
 
-def why_no_disk(kind):
+def skip_reason(kind):
     """Returns the reason why this kind of file system cannot be mounted, or None."""
     if os.geteuid() != 0:
         return "mounting requires root"
     if kind == "ext4" and not (shutil.which("mkfs.ext4") and os.path.exists("/dev/loop-control")):
         return "no mkfs.ext4 or no loop devices"
     probe = pathlib.Path(tempfile.mkdtemp(prefix="shmbus-mount-probe-"))
-    can = subprocess.run(
+    result = subprocess.run(
         ["mount", "-t", "tmpfs", "shmbus-test", str(probe)], check=False, capture_output=True
     )
     subprocess.run(["umount", str(probe)], check=False, capture_output=True)
     probe.rmdir()
-    return None if can.returncode == 0 else "mounting is not permitted here"
+    return None if result.returncode == 0 else "mounting is not permitted here"
 
 
-def tells_full(worker, partition):
+def expect_disk_full(worker, partition):
     """Asserts that a producer's errors name the partition and give a hint."""
-    worker.told("fail", 3)
+    worker.wait_for_lines("fail", 3)
     failed = [line for line in worker.lines() if line.startswith("fail")]
     for line in failed:
         name, text = line.split(" ", 4)[3:]
         assert name in ("DISK_FULL", "KAFKA_STORAGE_ERROR"), failed[:5]
-        assert partition in text and ("is full" in text or "No space" in text or "quota" in text), line
+        assert partition in text and (
+            "is full" in text or "No space" in text or "quota" in text
+        ), line
         assert "make space" in text, line
 
 
-def busctl_tells_full(bus, topic):
+def expect_busctl_disk_full(bus, topic):
     """Asserts that busctl reports a full disk. Its record exceeds any remaining preallocated
     space."""
     for direct in ("auto", "never"):
@@ -106,13 +108,13 @@ def busctl_tells_full(bus, topic):
         assert f"{topic}-0" in done.stderr and "make space" in done.stderr, done
 
 
-def end_well(*workers):
+def stop_cleanly(*workers):
     """Stops the workers and checks their exit status, which would reveal a SIGBUS."""
     for worker in workers:
         assert worker.stop() == 0, worker.tail()
 
 
-def a_few(bus, topic, number, *settings, count=50):
+def produce_without_errors(bus, topic, number, *settings, count=50):
     """Runs a producer that must not get any error."""
     worker = bus.worker("produce", topic, number, count, *settings)
     assert worker.wait() == 0 and worker.count("ack") == count, worker.tail()
@@ -121,63 +123,67 @@ def a_few(bus, topic, number, *settings, count=50):
 
 def real_disk(kind):
     with harness.Bus(settings=SETTINGS) as bus:
-        disk = Disk(bus.folder, kind)
+        disk = Disk(bus.directory, kind)
         try:
             bus.data = disk.path / "data"
             fill_and_free(bus, disk)
         finally:
             bus.busd.kill()
-            bus.forget_shared_memory()
+            bus.remove_shared_memory()
             disk.close()
 
 
 def fill_and_free(bus, disk):
     bus.start()
-    for topic in ("direct", "mediated", "other"):
+    for topic in ("direct", "via-broker", "other"):
         bus.busctl("topic", "create", topic, "-p", "1")
     bus.busctl("topic", "create", "memory", "-p", "1", "-c", "storage.type=memory")
-    before = a_few(bus, "other", 9)
+    before = produce_without_errors(bus, "other", 9)
     # Throttled, so that one producer cannot refill the disk before the other has recovered.
-    direct = bus.worker("produce", "direct", 1, 0, *IMPATIENT, "worker.pause_us=1000")
-    mediated = bus.worker("produce", "mediated", 2, 0, *MEDIATED, "worker.pause_us=1000")
-    direct.told("ack", 50)
-    mediated.told("ack", 50)
+    direct = bus.worker("produce", "direct", 1, 0, *SHORT_TIMEOUTS, "worker.pause_us=1000")
+    via_broker = bus.worker("produce", "via-broker", 2, 0, *VIA_BROKER, "worker.pause_us=1000")
+    direct.wait_for_lines("ack", 50)
+    via_broker.wait_for_lines("ack", 50)
     disk.fill()
-    tells_full(direct, "direct-0")
-    tells_full(mediated, "mediated-0")
-    others = [a_few(bus, "other", 10), a_few(bus, "memory", 11), before]
+    expect_disk_full(direct, "direct-0")
+    expect_disk_full(via_broker, "via-broker-0")
+    others = [
+        produce_without_errors(bus, "other", 10),
+        produce_without_errors(bus, "memory", 11),
+        before,
+    ]
     disk.fill()  # busd may have released some space
     created = bus.busctl("topic", "create", "late", check=False)
     if created.returncode == 0:
-        refused = bus.worker("produce", "late", 12, 1, *IMPATIENT)
-        assert refused.wait() in (0, 1), refused.tail()
-        assert refused.count("ack") == 0 and "make space" in refused.out(), refused.tail()
+        rejected = bus.worker("produce", "late", 12, 1, *SHORT_TIMEOUTS)
+        assert rejected.wait() in (0, 1), rejected.tail()
+        assert rejected.count("ack") == 0 and "make space" in rejected.out(), rejected.tail()
     else:
         assert "make space" in created.stderr, created
     disk.empty()
-    for worker in (direct, mediated):
-        worker.told("ack", 50)
-    end_well(direct, mediated)
+    for worker in (direct, via_broker):
+        worker.wait_for_lines("ack", 50)
+    stop_cleanly(direct, via_broker)
     for topic, workers in (
         ("direct", [direct]),
-        ("mediated", [mediated]),
+        ("via-broker", [via_broker]),
         ("other", [others[0], others[2]]),
         ("memory", [others[1]]),
     ):
-        wrong = history.judge(workers, bus.read_all(topic))
-        assert not wrong, (topic, wrong[:20])
+        violations = history.check(workers, bus.read_all(topic))
+        assert not violations, (topic, violations[:20])
     bus.busctl("topic", "create", "late", check=False)
-    a_few(bus, "late", 13)
+    produce_without_errors(bus, "late", 13)
     assert bus.stop() == 0, bus.busd.tail()
     bus.start()
-    wrong = history.judge([direct], bus.read_all("direct"))
-    assert not wrong, wrong[:20]
+    violations = history.check([direct], bus.read_all("direct"))
+    assert not violations, violations[:20]
 
 
 def many_partitions(kind):
     """With default settings, nearly empty partitions use little space, even after a restart."""
     with harness.Bus() as bus:
-        disk = Disk(bus.folder, kind, 16 * DISK_BYTES)
+        disk = Disk(bus.directory, kind, 16 * DISK_BYTES)
         try:
             bus.data = disk.path / "data"
             bus.start()
@@ -186,15 +192,15 @@ def many_partitions(kind):
                 for partition in range(PARTITIONS):
                     bus.busctl("produce", "-p", str(partition), topic, stdin="x\n")
             bus.busctl("topic", "create", "other", "-p", "1")
-            first = a_few(bus, "other", 1, "worker.size=100000", count=200)
+            first = produce_without_errors(bus, "other", 1, "worker.size=100000", count=200)
             assert bus.stop() == 0, bus.busd.tail()
             bus.start()
-            second = a_few(bus, "other", 2, "worker.size=100000", count=200)
-            history.expect_good([first, second], bus.read_all("other"), least=400)
+            second = produce_without_errors(bus, "other", 2, "worker.size=100000", count=200)
+            history.expect_valid([first, second], bus.read_all("other"), min_acked=400)
             assert "is full" not in bus.busd.err(), bus.busd.tail()
         finally:
             bus.busd.kill()
-            bus.forget_shared_memory()
+            bus.remove_shared_memory()
             disk.close()
 
 
@@ -205,8 +211,8 @@ class Fault:
     """Starts busd under the shim, with rules that apply while the fault is switched on."""
 
     def __init__(self, bus, rules):
-        self.switch = bus.folder / "on"
-        self.told = bus.folder / "faults"
+        self.switch = bus.directory / "on"
+        self.fault_log = bus.directory / "faults"
         bus.start(env=bus.environment(fault=rules, when=self.switch))
 
     def on(self):
@@ -215,12 +221,12 @@ class Fault:
     def off(self):
         self.switch.unlink()
 
-    def struck(self):
+    def wait_injected(self):
         """Waits until the fault has been injected at least once."""
-        harness.until(lambda: self.told.exists() and self.told.read_text(), "the fault")
+        harness.until(lambda: self.fault_log.exists() and self.fault_log.read_text(), "the fault")
 
 
-def reservation(rules, early, *settings):
+def preallocation(rules, early, *settings):
     """Producers get errors while preallocation fails, and then recover.
 
     An `early` fault starts before the first record. Started later, it would also prevent opening
@@ -233,20 +239,20 @@ def reservation(rules, early, *settings):
             fault.on()
         worker = bus.worker("produce", "full", 1, 0, *settings)
         other = bus.worker("produce", "other", 2, 0, *settings)
-        worker.told("ack", 20)
-        other.told("ack", 20)
+        worker.wait_for_lines("ack", 20)
+        other.wait_for_lines("ack", 20)
         if not early:
             fault.on()
-        tells_full(worker, "full-0")
-        busctl_tells_full(bus, "full")
-        fault.struck()
-        other.told("ack", 500)
+        expect_disk_full(worker, "full-0")
+        expect_busctl_disk_full(bus, "full")
+        fault.wait_injected()
+        other.wait_for_lines("ack", 500)
         fault.off()
-        worker.told("ack", 500)
-        end_well(worker, other)
-        wrong = history.judge([worker], bus.read_all("full"))
-        wrong += history.judge([other], bus.read_all("other"))
-        assert not wrong, wrong[:20]
+        worker.wait_for_lines("ack", 500)
+        stop_cleanly(worker, other)
+        violations = history.check([worker], bus.read_all("full"))
+        violations += history.check([other], bus.read_all("other"))
+        assert not violations, violations[:20]
         assert other.count("fail") == 0, other.tail()
         assert bus.stop() == 0, bus.busd.tail()
 
@@ -255,31 +261,34 @@ def indexes():
     """A failure to write indexes is only logged. They are written once there is space."""
     with harness.Bus(settings=SETTINGS) as bus:
         fault = Fault(
-            bus, "before:pwrite@index:1+:ENOSPC;before:write@index:1+:ENOSPC;before:open@index:1+:ENOSPC"
+            bus,
+            "before:pwrite@index:1+:ENOSPC;before:write@index:1+:ENOSPC;"
+            "before:open@index:1+:ENOSPC",
         )
         bus.busctl("topic", "create", "t", "-p", "1")
         fault.on()
         first = bus.worker("produce", "t", 1, 2000, "worker.size=1000")
         assert first.wait() == 0, first.tail()
-        fault.struck()
-        bus.busd.line("t-0.*(no space|disk|space left)")
-        history.expect_good([first], bus.read_all("t"), least=2000)
+        fault.wait_injected()
+        bus.busd.wait_for_line("t-0.*(no space|disk|space left)")
+        history.expect_valid([first], bus.read_all("t"), min_acked=2000)
         seek = bus.worker("consume", "t", 0, 100, "worker.from=1500")
         assert seek.wait() == 0 and seek.lines()[0].startswith("read 0 1500 "), seek.tail()
         fault.off()
         second = bus.worker("produce", "t", 2, 2000, "worker.size=1000")
         assert second.wait() == 0, second.tail()
-        folder = bus.partition_folder("t")
+        directory = bus.partition_dir("t")
         harness.until(
             lambda: all(
-                path.with_suffix(".index").exists() and path.with_suffix(".index").stat().st_size > 0
-                for path in sorted(folder.glob("0*.log"))
-                if path.stat().st_size > 0 and path != sorted(folder.glob("0*.log"))[-1]
+                path.with_suffix(".index").exists()
+                and path.with_suffix(".index").stat().st_size > 0
+                for path in sorted(directory.glob("0*.log"))
+                if path.stat().st_size > 0 and path != sorted(directory.glob("0*.log"))[-1]
             ),
             "indexes of every closed segment",
             detail=bus.busd.tail,
         )
-        history.expect_good([first, second], bus.read_all("t"), least=4000)
+        history.expect_valid([first, second], bus.read_all("t"), min_acked=4000)
         assert bus.stop() == 0, bus.busd.tail()
 
 
@@ -289,30 +298,30 @@ def retention():
     with harness.Bus(settings=settings) as bus:
         fault = Fault(bus, "before:pwrite@index:1+:ENOSPC;before:open@index:1+:ENOSPC")
         bus.busctl("topic", "create", "t", "-p", "1")
-        a_few(bus, "t", 1, "worker.size=1000", count=4000)
-        folder = bus.partition_folder("t")
-        segments = sorted(folder.glob("0*.log"))
+        produce_without_errors(bus, "t", 1, "worker.size=1000", count=4000)
+        directory = bus.partition_dir("t")
+        segments = sorted(directory.glob("0*.log"))
         assert len(segments) > 2, segments
         harness.until(
             lambda: all(path.with_suffix(".index").exists() for path in segments[:-1]), "indexes"
         )
         fault.on()
-        a_few(bus, "t", 2, "worker.size=1000", count=100)
-        fault.struck()
+        produce_without_errors(bus, "t", 2, "worker.size=1000", count=100)
+        fault.wait_injected()
         bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1000")
         harness.until(lambda: not segments[0].exists(), "space", detail=bus.busd.tail)
         fault.off()
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def refused_without_space(bus, fault, worker):
+def expect_metadata_rejected(bus, fault, worker):
     """While the fault is on, metadata changes fail but producing continues."""
     fault.on()
-    refused = bus.busctl("topic", "create", "late", check=False)
-    assert refused.returncode == 1 and "space" in refused.stderr, refused
-    assert "meta" in refused.stderr, refused
-    fault.struck()
-    worker.told("ack", 1000)
+    rejected = bus.busctl("topic", "create", "late", check=False)
+    assert rejected.returncode == 1 and "space" in rejected.stderr, rejected
+    assert "meta" in rejected.stderr, rejected
+    fault.wait_injected()
+    worker.wait_for_lines("ack", 1000)
     listed = bus.busctl("topic", "list").stdout
     assert "late" not in listed.split() and "t" in listed.split(), listed
     fault.off()
@@ -324,21 +333,21 @@ def metadata(*writes):
         fault = Fault(bus, ";".join(f"before:{write}:1+:ENOSPC" for write in writes))
         bus.busctl("topic", "create", "t", "-p", "1")
         worker = bus.worker("produce", "t", 1, 0, "worker.size=1000")
-        worker.told("ack", 20)
-        refused_without_space(bus, fault, worker)
+        worker.wait_for_lines("ack", 20)
+        expect_metadata_rejected(bus, fault, worker)
         bus.busctl("topic", "create", "late")
         assert ("opened anew" in bus.busd.err()) == (META_PAGE in writes), bus.busd.tail()
-        a_few(bus, "late", 3)
-        worker.told("ack", 100)
-        end_well(worker)
-        history.expect_good([worker], bus.read_all("t"))
+        produce_without_errors(bus, "late", 3)
+        worker.wait_for_lines("ack", 100)
+        stop_cleanly(worker)
+        history.expect_valid([worker], bus.read_all("t"))
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
-        history.expect_good([worker], bus.read_all("t"))
+        history.expect_valid([worker], bus.read_all("t"))
 
 
 for kind in ("tmpfs", "ext4"):
-    reason = why_no_disk(kind)
+    reason = skip_reason(kind)
     if reason:
         tap.skip(f"a full {kind}", reason)
         tap.skip(f"many partitions on a small {kind}", reason)
@@ -351,8 +360,10 @@ for name, rules, early in (
     ("the quota", "before:fallocate@full-0:1+:EDQUOT", False),
     ("spare segments", "before:open@full-0/spare:1+:ENOSPC", True),
 ):
-    tap.run(f"no space for {name}, direct producer", reservation, rules, early, *IMPATIENT)
-    tap.run(f"no space for {name}, producer via the broker", reservation, rules, early, *MEDIATED)
+    tap.run(f"no space for {name}, direct producer", preallocation, rules, early, *SHORT_TIMEOUTS)
+    tap.run(
+        f"no space for {name}, producer via the broker", preallocation, rules, early, *VIA_BROKER
+    )
 tap.run("no space for indexes", indexes)
 tap.run("retention runs although there is no space for indexes", retention)
 tap.run("no space for LMDB", metadata, "write@data.mdb", "pwrite@data.mdb")

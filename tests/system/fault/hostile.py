@@ -21,7 +21,7 @@ RSS_MARGIN_KIB = 24 << 10
 
 # Both the test's user and the attacker, who runs as "nobody", have direct access.
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "log.segment.preallocate.bytes": 65536,
     "flush.interval.ms": 50,
     "topic.access.direct": f"self,user:{harness.NOBODY}",
@@ -37,7 +37,7 @@ def rss_kib(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", status)[1])
 
 
-class Scene:
+class Fixture:
     """busd and well-behaved clients, on the attacked partition and on another one."""
 
     def __init__(self, bus):
@@ -45,20 +45,20 @@ class Scene:
         bus.start()
         for topic in ("victim", "other"):
             bus.busctl("topic", "create", topic, "-p", "1")
-        os.chmod(bus.folder, 0o755)
+        os.chmod(bus.directory, 0o755)
         self.writer = bus.worker("produce", "other", 1, 0, "worker.pause_us=1000")
         self.reader = bus.worker("consume", "other", 0, 0)
-        self.witness = bus.worker("consume", "victim", 0, 0, "worker.on_damage=1")
-        self.beside = bus.worker("produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1")
-        for worker in (self.writer, self.beside):
-            worker.told("ack", 50)
-        for worker in (self.reader, self.witness):
-            worker.told("read", 50)
+        self.victim_reader = bus.worker("consume", "victim", 0, 0, "worker.on_damage=1")
+        self.victim_writer = bus.worker("produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1")
+        for worker in (self.writer, self.victim_writer):
+            worker.wait_for_lines("ack", 50)
+        for worker in (self.reader, self.victim_reader):
+            worker.wait_for_lines("read", 50)
         self.fds, self.rss = open_fds(bus.busd.pid), rss_kib(bus.busd.pid)
         self.generations = bus.generations()
 
     def attack(self, mode, rounds):
-        program = self.bus.folder / "hostile"
+        program = self.bus.directory / "hostile"
         if not program.exists():
             program.write_bytes((harness.BUILD / "tests/system/fault/hostile").read_bytes())
             program.chmod(0o755)
@@ -68,12 +68,20 @@ class Scene:
             preexec=harness.drop_root,
         )
 
-    def expect_life(self):
+    def expect_alive(self):
         """Asserts that all processes are alive and that the other partition makes progress."""
-        for process in (self.bus.busd, self.writer, self.reader, self.witness, self.beside):
-            assert process.alive(), f"{process.name} exited: {process.popen.returncode}\n{process.tail()}"
-        self.writer.told("ack", 50)
-        self.reader.told("read", 50)
+        for process in (
+            self.bus.busd,
+            self.writer,
+            self.reader,
+            self.victim_reader,
+            self.victim_writer,
+        ):
+            assert (
+                process.alive()
+            ), f"{process.name} exited: {process.popen.returncode}\n{process.tail()}"
+        self.writer.wait_for_lines("ack", 50)
+        self.reader.wait_for_lines("read", 50)
 
     def is_offline(self):
         return re.search("^<3>victim-0: offline", self.bus.busd.err(), re.M)
@@ -84,21 +92,23 @@ class Scene:
 
         A client with direct access can claim that a flush failed, which busd cannot verify. In
         that case the partition needs the restart that busd asks for."""
-        fresh = self.bus.worker("produce", "victim", 3, 0, "worker.pause_us=1000")
-        fresh.until(
+        producer = self.bus.worker("produce", "victim", 3, 0, "worker.pause_us=1000")
+        producer.until(
             lambda p: p.count("ack") >= 60 or (p.count("fail") and self.is_offline()),
             "60 records, or the partition to be offline",
         )
-        if fresh.count("ack") < 60:
+        if producer.count("ack") < 60:
             assert self.bus.stop() == 0, self.bus.busd.tail()
             self.bus.start()
-            fresh.told("ack", 60)
-        assert fresh.stop() == 0, fresh.tail()
-        first = int([line for line in fresh.lines() if line.startswith("ack")][-30].split()[4])
-        late = self.bus.worker("consume", "victim", 0, 30, f"worker.from={first}", "worker.on_damage=1")
+            producer.wait_for_lines("ack", 60)
+        assert producer.stop() == 0, producer.tail()
+        first = int([line for line in producer.lines() if line.startswith("ack")][-30].split()[4])
+        late = self.bus.worker(
+            "consume", "victim", 0, 30, f"worker.from={first}", "worker.on_damage=1"
+        )
         assert late.wait() == 0, late.tail()
-        self.beside.told("ack", 30)
-        return fresh
+        self.victim_writer.wait_for_lines("ack", 30)
+        return producer
 
     def expect_no_leak(self):
         pid = self.bus.busd.pid
@@ -112,90 +122,90 @@ class Scene:
             assert now <= self.rss + RSS_MARGIN_KIB, (self.rss, now)
 
     def end(self):
-        for worker in (self.writer, self.reader, self.witness, self.beside):
+        for worker in (self.writer, self.reader, self.victim_reader, self.victim_writer):
             status = worker.stop()
             assert status == 0, f"{worker.name} exited with {status}\n{worker.tail()}"
-        history.expect_good([self.writer], self.bus.read_all("other"), readers=[self.reader])
+        history.expect_valid([self.writer], self.bus.read_all("other"), readers=[self.reader])
         assert self.bus.stop() == 0, self.bus.busd.tail()
         errors = self.bus.busd.err()
         assert "ERROR: " not in errors and "runtime error" not in errors, errors[-4000:]
 
 
-def attack(mode, rounds, damaging):
+def attack(mode, rounds, corrupting):
     with harness.Bus(settings=SETTINGS) as bus:
-        scene = Scene(bus)
-        offender = scene.attack(mode, rounds)
-        assert offender.wait() == 0 and f"done {mode}" in offender.out(), (
-            offender.tail() + bus.busd.tail()
+        fixture = Fixture(bus)
+        attacker = fixture.attack(mode, rounds)
+        assert attacker.wait() == 0 and f"done {mode}" in attacker.out(), (
+            attacker.tail() + bus.busd.tail()
         )
-        scene.expect_life()
-        scene.expect_repair()
-        if damaging:
-            assert bus.generations() != scene.generations, "nothing was repaired"
-        scene.expect_no_leak()
-        scene.end()
+        fixture.expect_alive()
+        fixture.expect_repair()
+        if corrupting:
+            assert bus.generations() != fixture.generations, "nothing was repaired"
+        fixture.expect_no_leak()
+        fixture.end()
         # The other partition's records are also intact on disk.
         bus.start()
-        history.expect_good([scene.writer], bus.read_all("other"))
+        history.expect_valid([fixture.writer], bus.read_all("other"))
 
 
-def called_offline():
+def marked_offline():
     """A partition marked offline rejects writes until busd restarts, and keeps all flushed
     records."""
     with harness.Bus(settings=SETTINGS) as bus:
-        scene = Scene(bus)
+        fixture = Fixture(bus)
         strict = bus.worker("produce", "victim", 4, 0, "acks=all", "worker.pause_us=1000")
-        strict.told("ack", 20)
-        offender = scene.attack("offline", 1)
-        assert offender.wait() == 0, offender.tail()
-        strict.told("fail", 3)
+        strict.wait_for_lines("ack", 20)
+        attacker = fixture.attack("offline", 1)
+        assert attacker.wait() == 0, attacker.tail()
+        strict.wait_for_lines("fail", 3)
         assert "victim-0: the partition is offline" in strict.out(), strict.tail()
-        bus.busd.line("victim-0: offline.*until busd is started again")
-        scene.expect_life()
-        producers = [strict, scene.beside, scene.expect_repair()]
-        strict.told("ack", 20)
+        bus.busd.wait_for_line("victim-0: offline.*until busd is started again")
+        fixture.expect_alive()
+        producers = [strict, fixture.victim_writer, fixture.expect_repair()]
+        strict.wait_for_lines("ack", 20)
         for producer in producers:
             assert producer.stop() == 0, producer.tail()
-        wrong = history.judge(producers, bus.read_all("victim"))
-        assert not wrong, wrong[:20]
-        scene.end()
+        violations = history.check(producers, bus.read_all("victim"))
+        assert not violations, violations[:20]
+        fixture.end()
 
 
-def killed_in_the_act():
+def killed_during_attack():
     """The attacker is repeatedly killed in the middle of an attack."""
     with harness.Bus(settings=SETTINGS) as bus:
-        scene = Scene(bus)
+        fixture = Fixture(bus)
         for mode in ("everything", "locks", "silent", "frames", "sizes"):
-            offender = scene.attack(mode, 1000000)
-            scene.writer.told("ack", 30)
-            offender.kill()
-        scene.expect_life()
-        scene.expect_repair()
-        scene.expect_no_leak()
-        scene.end()
+            attacker = fixture.attack(mode, 1000000)
+            fixture.writer.wait_for_lines("ack", 30)
+            attacker.kill()
+        fixture.expect_alive()
+        fixture.expect_repair()
+        fixture.expect_no_leak()
+        fixture.end()
 
 
-def restart_meanwhile():
+def restart_during_attack():
     """busd is killed and restarted during an attack, and must not trust the state it finds."""
     with harness.Bus(settings=SETTINGS) as bus:
-        scene = Scene(bus)
+        fixture = Fixture(bus)
         for mode in ("everything", "sizes"):
-            offender = scene.attack(mode, 1000000)
-            scene.writer.told("ack", 30)
+            attacker = fixture.attack(mode, 1000000)
+            fixture.writer.wait_for_lines("ack", 30)
             bus.kill()
             bus.start()
-            scene.writer.told("ack", 30)
-            offender.kill()
-        scene.expect_life()
-        scene.expect_repair()
-        scene.end()
+            fixture.writer.wait_for_lines("ack", 30)
+            attacker.kill()
+        fixture.expect_alive()
+        fixture.expect_repair()
+        fixture.end()
 
 
-def reader_may_not_write():
+def reader_cannot_write():
     """The kernel enforces that a consumer's descriptors are read-only."""
     with harness.Bus(settings=SETTINGS) as bus:
-        scene = Scene(bus)
-        reader = scene.attack("reader", 1)
+        fixture = Fixture(bus)
+        reader = fixture.attack("reader", 1)
         assert reader.wait() == 0, reader.tail()
         tries = {}
         for line in reader.lines():
@@ -212,14 +222,14 @@ def reader_may_not_write():
             assert got["pwrite"] == errno.EBADF, (fd, got)
             if os.geteuid() == 0:  # otherwise the client is busd's own user and owns the files
                 assert got["reopen"] == errno.EACCES, (fd, got)
-        scene.expect_life()
-        scene.end()
+        fixture.expect_alive()
+        fixture.end()
 
 
 def main():
     print(f"# seed {SEED}", flush=True)
-    tap.run("a consumer cannot write", reader_may_not_write)
-    for mode, rounds, damaging in (
+    tap.run("a consumer cannot write", reader_cannot_write)
+    for mode, rounds, corrupting in (
         ("control", 40, True),
         ("words", 60, True),
         ("bell", 15, False),
@@ -233,10 +243,10 @@ def main():
         ("leave", 4, False),
         ("rights", 20, False),
     ):
-        tap.run(f"{mode}", attack, mode, rounds, damaging)
-    tap.run("offline", called_offline)
-    tap.run("the attacker is killed during an attack", killed_in_the_act)
-    tap.run("busd restarts during an attack", restart_meanwhile)
+        tap.run(f"{mode}", attack, mode, rounds, corrupting)
+    tap.run("offline", marked_offline)
+    tap.run("the attacker is killed during an attack", killed_during_attack)
+    tap.run("busd restarts during an attack", restart_during_attack)
     tap.done()
 
 

@@ -12,30 +12,30 @@ import harness
 import history
 import tap
 
-SETTINGS = {**harness.SMALL, "flush.interval.ms": 50}
-PACE = "worker.pause_us=200"  # keeps the test from filling the disk
+SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 50}
+THROTTLE = "worker.pause_us=200"  # keeps the test from filling the disk
 # Settings that make a producer report errors quickly.
-IMPATIENT = ("delivery.timeout.ms=1000", "max.block.ms=500", PACE)
+SHORT_TIMEOUTS = ("delivery.timeout.ms=1000", "max.block.ms=500", THROTTLE)
 
 
-class Rig:
+class Fixture:
     """A bus with one failing and one healthy partition, and a producer on each."""
 
     def __init__(self, bus, rules, *settings, producer_too=False):
         self.bus = bus
-        self.switch = bus.folder / "on"
+        self.switch = bus.directory / "on"
         self.shim = bus.environment(fault=rules, when=self.switch)
         bus.start(env=self.shim)
         for topic in ("bad", "other"):
             bus.busctl("topic", "create", topic, "-p", "1")
         env = self.shim if producer_too else bus.environment()
-        self.producer = bus.worker("produce", "bad", 1, 0, *IMPATIENT, *settings, env=env)
+        self.producer = bus.worker("produce", "bad", 1, 0, *SHORT_TIMEOUTS, *settings, env=env)
         # No short timeouts here: a restart of busd may exceed them, and must not cause a failure.
-        self.other = bus.worker("produce", "other", 2, 0, PACE, *settings)
+        self.other = bus.worker("produce", "other", 2, 0, THROTTLE, *settings)
         self.reader = bus.worker("consume", "bad", 0, 0)
         for worker in (self.producer, self.other):
-            worker.told("ack", 50)
-        self.reader.told("read", 20)
+            worker.wait_for_lines("ack", 50)
+        self.reader.wait_for_lines("read", 20)
 
     def on(self):
         self.switch.touch()
@@ -48,7 +48,7 @@ def failures(worker):
     return [line for line in worker.lines() if line.startswith("fail")]
 
 
-def acks_behind_failure(worker):
+def acks_after_failure(worker):
     """Returns the records acknowledged after the first failure."""
     lines = worker.lines()
     first = next(i for i, line in enumerate(lines) if line.startswith("fail"))
@@ -57,7 +57,7 @@ def acks_behind_failure(worker):
 
 def expect_offline(worker):
     """Asserts that every failure names the partition, and that the last one says it is offline."""
-    worker.told("fail", 3)
+    worker.wait_for_lines("fail", 3)
     for line in failures(worker):
         assert "bad-0" in line, line
         assert re.search("KAFKA_STORAGE_ERROR|PARTITION_OFFLINE|REQUEST_TIMED_OUT", line), line
@@ -70,41 +70,41 @@ def expect_kept(bus, fixture):
     duplicated."""
     ends = [worker.stop() for worker in (fixture.producer, fixture.other, fixture.reader)]
     assert ends == [0, 0, 0], ends
-    wrong = history.judge(
+    violations = history.check(
         [fixture.producer], bus.read_all("bad"), readers=[fixture.reader], duplicates_allowed=True
     )
-    assert not wrong, wrong[:20]
+    assert not violations, violations[:20]
     assert not failures(fixture.other), failures(fixture.other)
-    history.expect_good([fixture.other], bus.read_all("other"), duplicates_allowed=True)
+    history.expect_valid([fixture.other], bus.read_all("other"), duplicates_allowed=True)
 
 
 def failed_flush(rules, *settings, producer_too=False, crash=False):
     with harness.Bus(settings=SETTINGS) as bus:
-        fixture = Rig(bus, rules, *settings, producer_too=producer_too)
+        fixture = Fixture(bus, rules, *settings, producer_too=producer_too)
         fixture.on()
         expect_offline(fixture.producer)
-        bus.busd.line("bad-0.*offline")
+        bus.busd.wait_for_line("bad-0.*offline")
         # The disk appears to work again, but that proves nothing about earlier writes.
         fixture.off()
-        fixture.producer.told("fail", 3)
-        late = bus.worker("produce", "bad", 3, 1, *IMPATIENT, "acks=1", *settings)
+        fixture.producer.wait_for_lines("fail", 3)
+        late = bus.worker("produce", "bad", 3, 1, *SHORT_TIMEOUTS, "acks=1", *settings)
         assert late.wait() in (0, 1), late.tail()
         assert late.count("ack") == 0 and "offline" in late.out(), late.tail()
-        assert acks_behind_failure(fixture.producer) == [], fixture.producer.tail()
-        fixture.other.told("ack", 100)
-        wrong = history.judge([fixture.producer], bus.read_all("bad"), duplicates_allowed=True)
-        assert not wrong, wrong[:20]
+        assert acks_after_failure(fixture.producer) == [], fixture.producer.tail()
+        fixture.other.wait_for_lines("ack", 100)
+        violations = history.check([fixture.producer], bus.read_all("bad"), duplicates_allowed=True)
+        assert not violations, violations[:20]
         if crash:
             bus.kill()
         else:
             assert bus.stop() == 0, bus.busd.tail()
         bus.start()
-        fixture.producer.told("ack", 50)
-        fixture.other.told("ack", 50)
+        fixture.producer.wait_for_lines("ack", 50)
+        fixture.other.wait_for_lines("ack", 50)
         expect_kept(bus, fixture)
 
 
-def failed_flush_of_the_past():
+def failed_flush_in_old_generation():
     """A new shm generation starts during a flush that then fails. It must go offline as well."""
     if os.geteuid() != 0:
         raise tap.Skip("switching users requires root")
@@ -114,19 +114,19 @@ def failed_flush_of_the_past():
         command = [bus.program("busctl"), "--socket", bus.socket, "consume", "bad"]
         guest = bus.spawn(command, "guest", preexec=harness.drop_root)
         rules = "before:fdatasync@bad-0:1:EIO;before:fdatasync@bad-0:1:hold"
-        held = bus.folder / "held"
+        held = bus.directory / "held"
         env = bus.environment(fault=rules, when=held)
-        producer = bus.worker("produce", "bad", 1, 0, *IMPATIENT, env=env)
+        producer = bus.worker("produce", "bad", 1, 0, *SHORT_TIMEOUTS, env=env)
         harness.until(guest.lines, "the consumer to attach")
         held.touch()
-        harness.until((bus.folder / "faults").exists, "a flush to start")
+        harness.until((bus.directory / "faults").exists, "a flush to start")
         before = bus.generations()
         bus.busctl("acl", "add", "nobody", "-d", "-t", "bad", "-o", "read")
         harness.until(lambda: bus.generations() != before, "a new shm generation")
         held.unlink()
-        producer.told("fail", 1)
-        bus.busd.line("bad-0.*offline")
-        late = bus.worker("produce", "bad", 2, 1, *IMPATIENT, "acks=1")
+        producer.wait_for_lines("fail", 1)
+        bus.busd.wait_for_line("bad-0.*offline")
+        late = bus.worker("produce", "bad", 2, 1, *SHORT_TIMEOUTS, "acks=1")
         assert late.wait() in (0, 1), late.tail()
         assert late.count("ack") == 0 and "offline" in late.out(), late.tail()
 
@@ -139,33 +139,33 @@ def failed_flush_at_start():
         worker = bus.worker("produce", "bad", 1, 100)
         assert worker.wait() == 0, worker.tail()
         bus.kill()
-        bus.forget_shared_memory()
+        bus.remove_shared_memory()
         bus.start(env=bus.environment(fault="before:fdatasync@bad-0:1+:EIO"))
-        late = bus.worker("produce", "bad", 2, 3, *IMPATIENT)
+        late = bus.worker("produce", "bad", 2, 3, *SHORT_TIMEOUTS)
         assert late.wait() in (0, 1) and late.count("ack") == 0, late.tail()
         assert "bad-0" in late.out() and "offline" in late.out(), late.tail()
-        history.expect_good([worker], bus.read_all("bad"), least=100)
+        history.expect_valid([worker], bus.read_all("bad"), min_acked=100)
         assert bus.stop() == 0, bus.busd.tail()
         bus.start()
         late = bus.worker("produce", "bad", 3, 50)
         assert late.wait() == 0, late.tail()
-        history.expect_good([worker, late], bus.read_all("bad"), least=150)
+        history.expect_valid([worker, late], bus.read_all("bad"), min_acked=150)
 
 
 def unreadable():
     """A segment read error is reported to the affected client, which succeeds once the error
     clears."""
     with harness.Bus(settings=SETTINGS) as bus:
-        fixture = Rig(bus, "before:pread@bad-0/0:1+:EIO", "worker.size=2000")
-        fixture.producer.told("ack", 1000)
+        fixture = Fixture(bus, "before:pread@bad-0/0:1+:EIO", "worker.size=2000")
+        fixture.producer.wait_for_lines("ack", 1000)
         fixture.on()
-        blind = bus.busctl("consume", "bad", "-o", "@1000", "-c", "1", check=False)
-        assert blind.returncode == 1 and "bad" in blind.stderr, blind
-        assert "storage failed" in blind.stderr, blind
-        bus.busd.line("bad-0.*Input/output error")
+        lookup = bus.busctl("consume", "bad", "-o", "@1000", "-c", "1", check=False)
+        assert lookup.returncode == 1 and "bad" in lookup.stderr, lookup
+        assert "storage failed" in lookup.stderr, lookup
+        bus.busd.wait_for_line("bad-0.*Input/output error")
         assert bus.busctl("consume", "other", "-o", "@1000", "-c", "1").stdout
-        fixture.other.told("ack", 50)
-        fixture.producer.told("ack", 50)
+        fixture.other.wait_for_lines("ack", 50)
+        fixture.producer.wait_for_lines("ack", 50)
         fixture.off()
         assert bus.busctl("consume", "bad", "-o", "@1000", "-c", "1").stdout
         expect_kept(bus, fixture)
@@ -181,11 +181,11 @@ def unreadable_at_start():
         before = [bus.worker("produce", topic, 1, 100) for topic in ("bad", "other")]
         assert [worker.wait() for worker in before] == [0, 0]
         bus.kill()
-        bus.forget_shared_memory()
-        switch = bus.folder / "on"
+        bus.remove_shared_memory()
+        switch = bus.directory / "on"
         switch.touch()
         bus.start(env=bus.environment(fault="before:pread@bad-0:1+:EIO", when=switch))
-        late = bus.worker("produce", "bad", 2, 1, *IMPATIENT)
+        late = bus.worker("produce", "bad", 2, 1, *SHORT_TIMEOUTS)
         assert late.wait() in (0, 1) and late.count("ack") == 0, late.tail()
         assert "bad-0" in late.out() and "Input/output error" in late.out(), late.tail()
         other = bus.worker("produce", "other", 3, 50)
@@ -193,22 +193,22 @@ def unreadable_at_start():
         switch.unlink()
         late = bus.worker("produce", "bad", 4, 50)
         assert late.wait() == 0 and late.count("ack") == 50, late.tail()
-        history.expect_good([before[0], late], bus.read_all("bad"), least=150)
-        history.expect_good([before[1], other], bus.read_all("other"), least=150)
+        history.expect_valid([before[0], late], bus.read_all("bad"), min_acked=150)
+        history.expect_valid([before[1], other], bus.read_all("other"), min_acked=150)
 
 
 def metadata(call):
     """If LMDB cannot write, metadata changes fail, producing continues, and a restart recovers."""
     with harness.Bus(settings=SETTINGS) as bus:
-        patient = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is restarted
-        fixture = Rig(bus, f"before:{call}@data.mdb:1+:EIO", *patient)
+        long_timeouts = ("delivery.timeout.ms=120000", "max.block.ms=60000")  # busd is restarted
+        fixture = Fixture(bus, f"before:{call}@data.mdb:1+:EIO", *long_timeouts)
         bus.busctl("topic", "create", "before")
         fixture.on()
         for _ in range(3):
-            refused = bus.busctl("topic", "create", "late", check=False)
-            assert refused.returncode == 1, refused
-            assert "data.mdb" in refused.stderr or "meta" in refused.stderr, refused
-        fixture.producer.told("ack", 500)
+            rejected = bus.busctl("topic", "create", "late", check=False)
+            assert rejected.returncode == 1, rejected
+            assert "data.mdb" in rejected.stderr or "meta" in rejected.stderr, rejected
+        fixture.producer.wait_for_lines("ack", 500)
         fixture.off()
         assert "late" not in bus.busctl("topic", "list").stdout.split()
         assert bus.stop() == 0, bus.busd.tail()
@@ -216,7 +216,7 @@ def metadata(call):
         listed = bus.busctl("topic", "list").stdout.split()
         assert "before" in listed and "bad" in listed and "late" not in listed, listed
         bus.busctl("topic", "create", "late")
-        fixture.producer.told("ack", 50)
+        fixture.producer.wait_for_lines("ack", 50)
         assert not failures(fixture.producer), failures(fixture.producer)
         expect_kept(bus, fixture)
 
@@ -230,7 +230,7 @@ tap.run(
     "a single flush by a direct producer fails",
     lambda: failed_flush("after:fdatasync@bad-0:1:EIO", producer_too=True, crash=True),
 )
-tap.run("a flush fails after its shm generation was replaced", failed_flush_of_the_past)
+tap.run("a flush fails after its shm generation was replaced", failed_flush_in_old_generation)
 tap.run("recovery cannot flush", failed_flush_at_start)
 tap.run("a segment cannot be read", unreadable)
 tap.run("recovery cannot read", unreadable_at_start)

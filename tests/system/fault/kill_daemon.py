@@ -18,7 +18,7 @@ ROUNDS = 12
 PARTITIONS = 4
 
 # Enough preallocated space for everything that the producers write while busd is down.
-ROOMY = {"log.segment.bytes": 1 << 26, "log.segment.preallocate.bytes": 1 << 24}
+LARGE_SEGMENTS = {"log.segment.bytes": 1 << 26, "log.segment.preallocate.bytes": 1 << 24}
 
 
 def start_load(bus, topic, pause_us=300):
@@ -32,36 +32,38 @@ def start_load(bus, topic, pause_us=300):
     ]
     reader = bus.worker("consume", topic, 9, 0)
     for worker in producers:
-        worker.told("ack", 40)  # enough keys to attach every partition
-    reader.told("read", 1)
+        worker.wait_for_lines("ack", 40)  # enough keys to attach every partition
+    reader.wait_for_lines("read", 1)
     return producers, reader
 
 
-def end_load(bus, topic, producers, reader, least):
+def end_load(bus, topic, producers, reader, min_acked):
     for worker in producers:
         assert worker.stop() == 0, worker.tail()
     late = bus.read_all(topic)
     total = sum(1 for line in late if line.startswith("read"))
-    reader.until(lambda r: r.count("read") + r.count("torn") >= total, "the consumer to see everything")
+    reader.until(
+        lambda r: r.count("read") + r.count("torn") >= total, "the consumer to see everything"
+    )
     assert reader.stop() == 0, reader.tail()
-    history.expect_good(producers, late, [reader], least)
+    history.expect_valid(producers, late, [reader], min_acked)
 
 
 def killed_at_random(seed, settings):
     """With small segments, producers may use up the preallocated space and block until the
     restart."""
-    source = random.Random(seed)
+    rng = random.Random(seed)
     with harness.Bus(settings=settings) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
         producers, reader = start_load(bus, "t")
         for _ in range(ROUNDS):
-            source.choice(producers).told("ack", source.randrange(1, 300))
+            rng.choice(producers).wait_for_lines("ack", rng.randrange(1, 300))
             bus.kill()
-            if settings is ROOMY:
+            if settings is LARGE_SEGMENTS:
                 for worker in producers:
-                    worker.told("ack", source.randrange(1, 20))
-                reader.told("read", 1)
+                    worker.wait_for_lines("ack", rng.randrange(1, 20))
+                reader.wait_for_lines("read", 1)
             bus.start()
         end_load(bus, "t", producers, reader, 1000)
         assert bus.stop() == 0, bus.busd.tail()
@@ -69,43 +71,46 @@ def killed_at_random(seed, settings):
 
 def killed_while_it_starts(seed):
     """Kills busd at a random point of its startup, measured in system calls."""
-    source = random.Random(seed)
-    with harness.Bus(settings=harness.SMALL) as bus:
+    rng = random.Random(seed)
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
         producers, reader = start_load(bus, "t")
         bus.kill()
         for _ in range(ROUNDS):
-            bus.launch(env=bus.environment(fault=f"before:any:{source.randrange(1, 200)}:kill"))
-            one = source.choice(producers)
+            bus.launch(env=bus.environment(fault=f"before:any:{rng.randrange(1, 200)}:kill"))
+            one = rng.choice(producers)
             goal = one.count("ack") + 1
             # A busd that dies this early does not preallocate, so the producer may block.
-            one.until(lambda p, goal=goal: p.count("ack") >= goal or settled(p), "an acknowledgement, or the producer to block")
+            one.until(
+                lambda p, goal=goal: p.count("ack") >= goal or is_blocked(p),
+                "an acknowledgement, or the producer to block",
+            )
             bus.kill()
         bus.start()
         end_load(bus, "t", producers, reader, 20)
 
 
-def away_until_the_room_is_used_up():
+def down_until_preallocation_is_used():
     """Producers block when the preallocated segments are full, and continue when busd is back."""
-    with harness.Bus(settings=harness.SMALL) as bus:
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         producer = bus.worker("produce", "t", 1, 0, "acks=1", "worker.size=30000")
-        producer.told("ack", 100)
+        producer.wait_for_lines("ack", 100)
         bus.kill()
         # The active and the spare segment hold at most 2 MiB.
         before = producer.count("ack")
         producer.until(lambda p: p.count("send") == p.count("ack") + 1, "a pending send")
-        harness.until(lambda: settled(producer), "the producer to run out of space")
+        harness.until(lambda: is_blocked(producer), "the producer to run out of space")
         assert producer.count("ack") - before < 400, "more was written than was preallocated"
         bus.start()
-        producer.told("ack", 200)
+        producer.wait_for_lines("ack", 200)
         assert producer.stop() == 0, producer.tail()
-        history.expect_good([producer], bus.read_all("t"), least=300)
+        history.expect_valid([producer], bus.read_all("t"), min_acked=300)
 
 
-def settled(producer):
+def is_blocked(producer):
     """Returns true if the producer is asleep in the kernel with one unacknowledged record."""
     sends = producer.count("send")
     with open(f"/proc/{producer.pid}/stat", encoding="ascii") as stat:
@@ -115,7 +120,7 @@ def settled(producer):
 
 def same_generation():
     """With clients attached, a restarted busd adopts the shared memory without scanning the log."""
-    with harness.Bus(settings=ROOMY) as bus:
+    with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
         producers, reader = start_load(bus, "t", pause_us=2000)
@@ -126,7 +131,7 @@ def same_generation():
             end()
             bus.start()
             for worker in producers:
-                worker.told("ack", 5)
+                worker.wait_for_lines("ack", 5)
             assert bus.generations() == pages
             assert [os.stat(f"/dev/shm/{page}").st_ino for page in pages] == inodes
         end_load(bus, "t", producers, reader, 50)
@@ -134,41 +139,41 @@ def same_generation():
 
 def upgrade():
     """Clients keep running through the steps of a package upgrade: SIGTERM, then a new start."""
-    with harness.Bus(settings=ROOMY) as bus:
+    with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", PARTITIONS)
         producers, reader = start_load(bus, "t")
         for _ in range(3):
             assert bus.stop() == 0, bus.busd.tail()
             for worker in producers + [reader]:
-                worker.told("read" if worker is reader else "ack", 10)
+                worker.wait_for_lines("read" if worker is reader else "ack", 10)
             bus.start()
             for worker in producers:
-                worker.told("ack", 50)
+                worker.wait_for_lines("ack", 50)
         end_load(bus, "t", producers, reader, 500)
 
 
-def away_for_new_clients():
+def down_with_attached_clients():
     """While busd is down, new clients fail, but attached ones still produce with acks=all."""
-    with harness.Bus(settings=ROOMY) as bus:
+    with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         producer = bus.worker("produce", "t", 1, 0, "acks=all", "worker.pause_us=1000")
         durable = bus.worker("consume", "t", 9, 0, "isolation.level=read_durable")
-        producer.told("ack", 1)
-        durable.told("read", 1)
+        producer.wait_for_lines("ack", 1)
+        durable.wait_for_lines("read", 1)
         bus.kill()
         done = bus.busctl("topic", "list", check=False)
         assert done.returncode == 1 and str(bus.socket) in done.stderr, done
-        producer.told("ack", 50)
-        durable.told("read", 50)
+        producer.wait_for_lines("ack", 50)
+        durable.wait_for_lines("read", 50)
         bus.start()
         end_load(bus, "t", [producer], durable, 50)
 
 
 def flushed_late():
     """A producer that flushes only on close does not need busd for it, even after many rolls."""
-    with harness.Bus(settings={**harness.SMALL, "flush.interval.ms": 3600000}) as bus:
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, "flush.interval.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
         writer = bus.worker("script", "t", 0, 0, stdin=subprocess.PIPE)
@@ -176,7 +181,7 @@ def flushed_late():
         writer.popen.stdin.flush()
         harness.until(lambda: bus.partitions("t")[0]["end_offset"] == 3500, "the records")
         assert bus.partitions("t")[0]["durable_offset"] == 0
-        assert len(list(bus.partition_folder("t").glob("0*.log"))) > 3
+        assert len(list(bus.partition_dir("t").glob("0*.log"))) > 3
         bus.kill()
         writer.popen.stdin.close()
         assert writer.wait() == 0, writer.tail()
@@ -184,7 +189,7 @@ def flushed_late():
 
 def memory_topic():
     """An in-memory topic survives a restart of busd, but not a reboot."""
-    with harness.Bus(settings=ROOMY) as bus:
+    with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "m", "-c", "storage.type=memory")
         # Little space is preallocated in memory, and it must last while busd is down.
@@ -192,55 +197,65 @@ def memory_topic():
         for _ in range(3):
             bus.kill()
             for worker in producers:
-                worker.told("ack", 10)
+                worker.wait_for_lines("ack", 10)
             bus.start()
             for worker in producers:
-                worker.told("ack", 10)
+                worker.wait_for_lines("ack", 10)
         end_load(bus, "m", producers, reader, 100)
         assert bus.stop() == 0
-        bus.forget_shared_memory()
+        bus.remove_shared_memory()
         bus.start()
         assert bus.busctl("consume", "-e", "m").stdout == ""
         bus.busctl("produce", "m", stdin="after the boot\n")
         assert bus.busctl("consume", "-e", "m").stdout == "after the boot\n"
 
 
-def worker_killed_too():
+def producers_killed_too():
     """Producers are killed too. Their acknowledged records survive, and other producers
     continue."""
-    source = random.Random(7)
-    with harness.Bus(settings=ROOMY) as bus:
+    rng = random.Random(7)
+    with harness.Bus(settings=LARGE_SEGMENTS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 2)
         dead = []
-        living = bus.worker("produce", "t", 1, 0, "acks=1", "worker.pause_us=100")
+        survivor = bus.worker("produce", "t", 1, 0, "acks=1", "worker.pause_us=100")
         reader = bus.worker("consume", "t", 99, 0)
         for number in range(10, 20):
-            victim = bus.worker("produce", "t", number, 0, f"acks={source.choice(('1', 'all'))}")
-            victim.told("ack", source.randrange(1, 200))
+            victim = bus.worker("produce", "t", number, 0, f"acks={rng.choice(('1', 'all'))}")
+            victim.wait_for_lines("ack", rng.randrange(1, 200))
             victim.signal(signal.SIGKILL)
             if number % 3 == 0:
                 bus.kill()
             victim.wait()
-            living.told("ack", 5)
+            survivor.wait_for_lines("ack", 5)
             if number % 3 == 0:
                 bus.start()
             dead.append(victim)
-        assert living.stop() == 0, living.tail()
+        assert survivor.stop() == 0, survivor.tail()
         late = bus.read_all("t")
         reader.until(lambda r: r.count("read") >= len(late) - 2, "the consumer to see everything")
         reader.stop()
-        history.expect_good(dead + [living], late, [reader], 10)
+        history.expect_valid(dead + [survivor], late, [reader], 10)
 
 
-for random_seed, room in ((1, ROOMY), (2, ROOMY), (3, harness.SMALL), (4, harness.SMALL)):
-    tap.run(f"killed at random times, seed {random_seed}", killed_at_random, random_seed, room)
+for random_seed, segment_settings in (
+    (1, LARGE_SEGMENTS),
+    (2, LARGE_SEGMENTS),
+    (3, harness.SMALL_SEGMENTS),
+    (4, harness.SMALL_SEGMENTS),
+):
+    tap.run(
+        f"killed at random times, seed {random_seed}",
+        killed_at_random,
+        random_seed,
+        segment_settings,
+    )
 tap.run("killed during startup", killed_while_it_starts, 3)
-tap.run("down until the preallocated space is used up", away_until_the_room_is_used_up)
+tap.run("down until the preallocated space is used up", down_until_preallocation_is_used)
 tap.run("a restart keeps the shm generation", same_generation)
 tap.run("an upgrade under load", upgrade)
-tap.run("producers with acks=all do not need busd", away_for_new_clients)
+tap.run("producers with acks=all do not need busd", down_with_attached_clients)
 tap.run("a flush after many rolls does not need busd", flushed_late)
 tap.run("an in-memory topic", memory_topic)
-tap.run("producers are killed as well", worker_killed_too)
+tap.run("producers are killed as well", producers_killed_too)
 tap.done()

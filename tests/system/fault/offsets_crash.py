@@ -35,7 +35,7 @@ def text(value):
 class Client:
     def __init__(self, bus):
         self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(harness.PATIENCE_S)
+        self.socket.settimeout(harness.TIMEOUT_S)
         self.socket.connect(str(bus.socket))
 
     def receive(self, n):
@@ -56,19 +56,21 @@ class Client:
 
     def commit(self, group, offset):
         """Commits an offset and returns the error code."""
-        body = text(group) + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("t")
+        body = (
+            text(group) + struct.pack(">i", -1) + text("") + struct.pack(">qi", -1, 1) + text("t")
+        )
         body += struct.pack(">iiq", 1, 0, offset) + text("")
         return struct.unpack(">h", self.call(COMMIT, 2, body)[-2:])[0]
 
     def fetch(self, group):
         body = text(group) + struct.pack(">i", 1) + text("t") + struct.pack(">ii", 1, 0)
-        answer = self.call(FETCH, 1, body)
-        offset, length = struct.unpack_from(">qh", answer, 4 + 2 + 1 + 4 + 4)
-        assert length == 0 and struct.unpack(">h", answer[-2:])[0] == 0, answer
+        response = self.call(FETCH, 1, body)
+        offset, length = struct.unpack_from(">qh", response, 4 + 2 + 1 + 4 + 4)
+        assert length == 0 and struct.unpack(">h", response[-2:])[0] == 0, response
         return offset
 
 
-def listens(bus):
+def is_listening(bus):
     """Tries to connect, because a killed busd leaves its socket file behind."""
     try:
         Client(bus).socket.close()
@@ -77,11 +79,11 @@ def listens(bus):
         return False
 
 
-def commit_some(bus, state, most):
+def commit_some(bus, state, max_commits):
     """Commits up to `max_commits` times, or until busd dies."""
     try:
         client = Client(bus)
-        for number in range(most):
+        for number in range(max_commits):
             group = number % GROUPS
             sent, acked = state[group]
             state[group] = (sent + 1, acked)
@@ -91,7 +93,7 @@ def commit_some(bus, state, most):
         pass
 
 
-def expect_right(bus, state, seen):
+def expect_offsets(bus, state, seen):
     client = Client(bus)
     for group, (sent, acked) in enumerate(state):
         offset = client.fetch(f"group-{group}")
@@ -110,7 +112,7 @@ def compact(bus):
 
 
 def killed_at_calls(seed):
-    source = random.Random(seed)
+    rng = random.Random(seed)
     state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
     with harness.Bus(settings={}) as bus:
         bus.start()
@@ -119,14 +121,16 @@ def killed_at_calls(seed):
         state[0] = (0, 0)
         bus.kill()
         for _ in range(KILLS):
-            when, call = source.choice(("before", "after")), source.choice(CALLS)
-            fault = f"{when}:{call}:{source.randrange(20, 400)}:kill"
+            when, call = rng.choice(("before", "after")), rng.choice(CALLS)
+            fault = f"{when}:{call}:{rng.randrange(20, 400)}:kill"
             bus.launch(env=bus.environment(fault=fault))
-            harness.until(lambda: listens(bus) or not bus.busd.alive(), "busd to listen or die")
-            commit_some(bus, state, source.randrange(50, 400))
+            harness.until(
+                lambda: is_listening(bus) or not bus.busd.alive(), "busd to listen or die"
+            )
+            commit_some(bus, state, rng.randrange(50, 400))
             bus.kill()
             bus.start()
-            expect_right(bus, state, seen)
+            expect_offsets(bus, state, seen)
             bus.kill()
         bus.start()
         compact(bus)
@@ -134,16 +138,16 @@ def killed_at_calls(seed):
         assert sum(acked > 0 for _, acked in state) == GROUPS, state
         (bus.data / "meta" / "data.mdb").unlink()
         bus.start()
-        expect_right(bus, state, seen)
+        expect_offsets(bus, state, seen)
         assert Client(bus).fetch("deleted") == -1
 
 
-def ends_in_save(loses_power):
+def crash_during_save(loses_power):
     """Keeps committing until busd saves the offsets to LMDB, and during the save."""
     state, seen = [(-1, -1)] * GROUPS, [-1] * GROUPS
     # Disable log checkpoints, so that only offsets are written to LMDB.
     with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
-        disk, when = Disk(bus), bus.folder / "now"
+        disk, when = Disk(bus), bus.directory / "now"
         disk.start()
         bus.busctl("topic", "create", "t")
         for seed, step in enumerate(SAVE_STEPS):
@@ -153,15 +157,15 @@ def ends_in_save(loses_power):
             when.touch()
             harness.until(lambda: commit_some(bus, state, 60) or not bus.busd.alive(), step)
             when.unlink()
-            assert len((bus.folder / "faults").read_text().splitlines()) == seed + 1
+            assert len((bus.directory / "faults").read_text().splitlines()) == seed + 1
             if loses_power:
                 disk.lose_power(seed)
             disk.start()
-            expect_right(bus, state, seen)
+            expect_offsets(bus, state, seen)
 
 
-tap.run("killed at each step of a save", ends_in_save, False)
-tap.run("power is lost at each step of a save", ends_in_save, True)
+tap.run("killed at each step of a save", crash_during_save, False)
+tap.run("power is lost at each step of a save", crash_during_save, True)
 tap.run("killed at random system calls, seed 1", killed_at_calls, 1)
 tap.run("killed at random system calls, seed 2", killed_at_calls, 2)
 tap.done()

@@ -24,27 +24,27 @@ PARTITIONS = 3
 # One topic whose producers wait for flushes, and one that is never flushed. The value is the number
 # of the topic's first partition in the history.
 TOPICS = {"t": 0, "lazy": PARTITIONS}
-SETTINGS = {**harness.SMALL, "flush.interval.ms": 3600000}
+SETTINGS = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 3600000}
 ACKS = 150
 
 
-class Life:
+class Scenario:
     """A data directory across several power losses, and the records that it must retain."""
 
     def __init__(self, bus, seed):
         self.bus = bus
         self.seed = seed
         self.random = random.Random(seed)
-        self.disk = bus.folder / "disk"
+        self.disk = bus.directory / "disk"
         self.disk.mkdir()
         bus.data = self.disk / "data"  # created by busd: its entry must survive too
-        self.cuts = 0
+        self.losses = 0
         self.producer_id = 0
         self.sent = {}  # (id, seq), across all power losses
-        self.promised = {}  # (id, seq) → (partition, offset), acknowledged with acks=all
-        self.weak = {}  # like durable_acks, but with acks=1, since the last power loss
+        self.durable_acks = {}  # (id, seq) → (partition, offset), acknowledged with acks=all
+        self.weak_acks = {}  # like durable_acks, but with acks=1, since the last power loss
         self.durable = []  # (partition, offset, id, seq) seen by a read_durable consumer
-        self.fresh = []  # likewise for read_uncommitted, since the last power loss
+        self.uncommitted = []  # likewise for read_uncommitted, since the last power loss
         self.workers = []
         self.readers = []
 
@@ -64,7 +64,7 @@ class Life:
     def begin(self):
         """Starts busd. Everything already on the disk counts as flushed."""
         bus = self.bus
-        self.shadow = bus.folder / f"shadow-{self.cuts}"
+        self.shadow = bus.directory / f"shadow-{self.losses}"
         powerloss.begin(str(self.disk), str(self.shadow))
         self.env = bus.environment(shadow=self.shadow)
         bus.start(env=self.env)
@@ -91,95 +91,110 @@ class Life:
             )
         ]
         for worker in self.workers:
-            worker.told("ack", 1)
+            worker.wait_for_lines("ack", 1)
         # The power loss happens after one producer has sent a random number of records.
-        self.random.choice(self.workers).told("ack", self.random.randrange(ACKS, 2 * ACKS))
+        self.random.choice(self.workers).wait_for_lines(
+            "ack", self.random.randrange(ACKS, 2 * ACKS)
+        )
 
     def without_busd(self):
         """Kills busd and lets the direct producers continue for a while."""
         self.bus.kill()
-        alone = self.random.choice((self.workers[0], self.workers[1]))
-        acks = alone.count("ack")
+        direct = self.random.choice((self.workers[0], self.workers[1]))
+        acks = direct.count("ack")
         more = self.random.randrange(1, 40)
         # They may use up the preallocated space first, and then block until busd is back.
-        alone.until(lambda p: p.count("ack") >= acks + more or asleep(p), "more acknowledgements")
+        direct.until(lambda p: p.count("ack") >= acks + more or asleep(p), "more acknowledgements")
 
     # ---- the power loss
 
     def cut(self):
         """Stops all processes at once, computes what the disk retains, then kills them."""
-        everybody = [p for p in self.workers + self.readers + [self.bus.busd] if p.alive()]
-        for process in everybody:
+        processes = [p for p in self.workers + self.readers + [self.bus.busd] if p.alive()]
+        for process in processes:
             process.signal(signal.SIGSTOP)
-        for process in everybody:
-            process.stopped()
-        self.remember()
-        after = self.bus.folder / f"disk-{self.cuts}"
-        self.cuts += 1
+        for process in processes:
+            process.wait_stopped()
+        self.record_history()
+        after = self.bus.directory / f"disk-{self.losses}"
+        self.losses += 1
         lost = powerloss.cut(str(self.disk), str(self.shadow), str(after), self.seed)
-        for process in everybody:
+        for process in processes:
             process.kill()
-        self.bus.forget_shared_memory()
+        self.bus.remove_shared_memory()
         shutil.rmtree(self.disk)
         shutil.rmtree(self.shadow)
         after.rename(self.disk)
         return lost
 
-    def remember(self):
+    def record_history(self):
         """Records what the workers have reported so far."""
-        self.weak = {}
+        self.weak_acks = {}
         for worker in self.workers:
             history = checker.History()
-            history.add_producer(placed(worker.lines(), worker.topic))
+            history.add_producer(renumber_partitions(worker.lines(), worker.topic))
             failed = [line for line in worker.lines() if line.startswith(("fail", "error"))]
             assert not failed, failed[:5]
             self.sent.update(history.sent)
-            (self.promised if worker.strong else self.weak).update(history.acked)
+            (self.durable_acks if worker.strong else self.weak_acks).update(history.acked)
         for reader in self.readers:
             seen = checker.History()
-            seen.add_consumer(reader.name, placed(reader.lines(), reader.topic))
-            assert not seen.wrong, seen.wrong
+            seen.add_consumer(reader.name, renumber_partitions(reader.lines(), reader.topic))
+            assert not seen.violations, seen.violations
             if reader.durable:
                 self.durable += seen.reads[reader.name]
             else:
-                self.fresh += seen.reads[reader.name]
+                self.uncommitted += seen.reads[reader.name]
 
     # ---- after the power loss
 
-    def judge(self):
+    def check(self):
         """Asserts that each partition is a prefix of its former content, with all durable
         records."""
-        late = [line for topic in TOPICS for line in placed(self.bus.read_all(topic), topic)]
+        late = [
+            line
+            for topic in TOPICS
+            for line in renumber_partitions(self.bus.read_all(topic), topic)
+        ]
         history = checker.History()
         history.sent = self.sent
-        history.acked = self.promised
+        history.acked = self.durable_acks
         history.add_consumer("late", late)
-        wrong = checker.judge(history, complete=["late"])
-        wrong += [line for line in late if line.startswith("error")]
-        there = {(p, offset): (number, seq) for p, offset, number, seq in history.reads["late"]}
-        for name, reads, needed in (("durable", self.durable, True), ("fresh", self.fresh, False)):
+        violations = checker.check(history, complete=["late"])
+        violations += [line for line in late if line.startswith("error")]
+        surviving = {(p, offset): (number, seq) for p, offset, number, seq in history.reads["late"]}
+        for name, reads, needed in (
+            ("durable", self.durable, True),
+            ("uncommitted", self.uncommitted, False),
+        ):
             for partition, offset, number, seq in reads:
-                found = there.get((partition, offset))
+                found = surviving.get((partition, offset))
                 if found != (number, seq) and (needed or found):
-                    wrong.append(f"{name} reader saw {number, seq} at {partition, offset}, not {found}")
-        for value, place in self.weak.items():
-            if there.get(place, value) != value:
-                wrong.append(f"{value} was acknowledged at {position}, which holds {surviving[position]}")
+                    violations.append(
+                        f"{name} reader saw {number, seq} at {partition, offset}, not {found}"
+                    )
+        for value, position in self.weak_acks.items():
+            if surviving.get(position, value) != value:
+                violations.append(
+                    f"{value} was acknowledged at {position}, which holds {surviving[position]}"
+                )
         for partition in range(PARTITIONS * len(TOPICS)):
-            offsets = sorted(offset for p, offset in there if p == partition)
+            offsets = sorted(offset for p, offset in surviving if p == partition)
             if offsets != list(range(len(offsets))):
-                wrong.append(f"partition {partition} does not start at 0 or has gaps: {offsets[:3]}")
-        assert not wrong, (len(wrong), wrong[:20])
+                violations.append(
+                    f"partition {partition} does not start at 0 or has gaps: {offsets[:3]}"
+                )
+        assert not violations, (len(violations), violations[:20])
         # Lost records are no longer expected, and the surviving ones are durable from now on.
-        self.promised.update({value: place for place, value in there.items()})
-        self.durable, self.fresh, self.weak = [], [], {}
+        self.durable_acks.update({value: position for position, value in surviving.items()})
+        self.durable, self.uncommitted, self.weak_acks = [], [], {}
 
     def verify(self):
         done = self.bus.busctl("log", "verify", self.bus.data, check=False)
         assert done.returncode == 0, done
 
 
-def placed(lines, topic):
+def renumber_partitions(lines, topic):
     """Returns a worker's lines with the topic's partitions numbered as in the history."""
     column = {"ack": 3, "read": 1, "torn": 1}
     result = []
@@ -198,43 +213,43 @@ def asleep(process):
     return state == "S" and process.count("send") == process.count("ack") + 1
 
 
-def goes_on(life):
+def expect_appendable(scenario):
     """Appends new records and checks them together with the old ones."""
-    writers = [life.produce(topic, 50, "worker.size=4000") for topic in TOPICS]
+    writers = [scenario.produce(topic, 50, "worker.size=4000") for topic in TOPICS]
     for writer in writers:
         assert writer.wait() == 0 and writer.count("ack") == 50, writer.tail()
         history = checker.History()
-        history.add_producer(placed(writer.lines(), writer.topic))
-        life.sent.update(history.sent)
-        life.promised.update(history.acked)
-    life.judge()
+        history.add_producer(renumber_partitions(writer.lines(), writer.topic))
+        scenario.sent.update(history.sent)
+        scenario.durable_acks.update(history.acked)
+    scenario.check()
 
 
 def one_seed(seed):
     """Loses power under load, after busd was killed, and right after a recovery."""
     with harness.Bus(settings=SETTINGS) as bus:
-        life = Life(bus, seed)
-        life.begin()
+        scenario = Scenario(bus, seed)
+        scenario.begin()
         bus.busctl("topic", "create", *TOPICS, "-p", PARTITIONS)
         for death in ("none", "busd", "none"):
-            life.load()
+            scenario.load()
             if death == "busd":
-                life.without_busd()
-            lost = life.cut()
+                scenario.without_busd()
+            lost = scenario.cut()
             print(f"# power loss {scenario.losses} with {death} dead: {lost}", flush=True)
-            life.begin()
-            life.judge()
-            goes_on(life)
-        life.workers, life.readers = [], []
+            scenario.begin()
+            scenario.check()
+            expect_appendable(scenario)
+        scenario.workers, scenario.readers = [], []
         # Recovery is durable: truncated data does not reappear.
-        life.cut()
-        life.begin()
-        life.judge()
+        scenario.cut()
+        scenario.begin()
+        scenario.check()
         assert bus.stop() == 0, bus.busd.tail()
-        life.verify()
-        bus.forget_shared_memory()
-        life.begin()
-        life.judge()
+        scenario.verify()
+        bus.remove_shared_memory()
+        scenario.begin()
+        scenario.check()
 
 
 for each in SEEDS:

@@ -17,32 +17,32 @@ STOPS_MAX = 1500
 EVICTIONS = 2  # the number of stops that must occur while the lock is held
 
 DIRECT = ("acks=1", "worker.pause_us=2000")
-MEDIATED = ("acks=1", "direct=never", "worker.pause_us=2000")
+VIA_BROKER = ("acks=1", "direct=never", "worker.pause_us=2000")
 
 
 def start(bus, lock_timeout_ms):
-    bus.settings.update(harness.SMALL)
+    bus.settings.update(harness.SMALL_SEGMENTS)
     bus.settings["append.lock.timeout.ms"] = lock_timeout_ms
     bus.start()
     bus.busctl("topic", "create", "t")
 
 
-def everybody(bus, direct=2):
+def start_clients(bus, direct=2):
     """Starts direct producers, one that writes via the broker, and a consumer."""
     producers = [bus.worker("produce", "t", i + 1, 0, *DIRECT) for i in range(direct)]
-    producers.append(bus.worker("produce", "t", direct + 1, 0, *MEDIATED))
+    producers.append(bus.worker("produce", "t", direct + 1, 0, *VIA_BROKER))
     for producer in producers:
-        producer.told("ack", 3)
+        producer.wait_for_lines("ack", 3)
     reader = bus.worker("consume", "t", 0, 0)
-    reader.told("read", 3)
+    reader.wait_for_lines("read", 3)
     return producers, reader
 
 
-def goes_on(producers, reader, more=30):
+def expect_progress(producers, reader, more=30):
     """Asserts that all clients still make progress."""
     for producer in producers:
-        producer.told("ack", more)
-    reader.told("read", more)
+        producer.wait_for_lines("ack", more)
+    reader.wait_for_lines("read", more)
 
 
 def finish(bus, producers, reader):
@@ -50,11 +50,13 @@ def finish(bus, producers, reader):
     for producer in producers:
         assert producer.stop() == 0, producer.tail()
     acked = sum(producer.count("ack") for producer in producers)
-    reader.until(lambda r: r.count("read") >= acked, "the consumer to read every acknowledged record")
+    reader.until(
+        lambda r: r.count("read") >= acked, "the consumer to read every acknowledged record"
+    )
     assert reader.stop() == 0, reader.tail()
-    history.expect_good(producers, bus.read_all("t"), [reader], least=100)
+    history.expect_valid(producers, bus.read_all("t"), [reader], min_acked=100)
     assert bus.stop() == 0, bus.busd.tail()
-    summary = bus.json("log", "verify", bus.partition_folder("t"))[-1]
+    summary = bus.json("log", "verify", bus.partition_dir("t"))[-1]
     assert summary["damages"] == 0 and summary["records"] == acked, (summary, acked)
 
 
@@ -62,18 +64,18 @@ def evictions(bus):
     return bus.busd.err().count("was evicted: generation")
 
 
-def lend(bus, *settings):
+def stop_with_loan(bus, *settings):
     """Returns a worker that is stopped while it holds the append lock."""
     loan = bus.worker(
         "loan", "t", 9, 1, f"worker.size={LOAN_BYTES}", *settings, stdin=subprocess.PIPE
     )
-    loan.line("^lent$")
+    loan.wait_for_line("^lent$")
     loan.signal(signal.SIGSTOP)
-    loan.stopped()
+    loan.wait_stopped()
     return loan
 
 
-def wake(loan):
+def resume_and_commit(loan):
     """Resumes the worker, which writes to its loan again and commits. Returns its last line."""
     loan.signal(signal.SIGCONT)
     loan.popen.stdin.write(b"go\n")
@@ -84,49 +86,51 @@ def wake(loan):
 
 def stopped_with_a_loan(bus):
     start(bus, 2000)  # longer than any other producer waits for a CPU
-    producers, reader = everybody(bus)
+    producers, reader = start_clients(bus)
     before = bus.generations()
-    loan = lend(bus)
-    goes_on(producers, reader)
-    bus.busd.line("was evicted: generation")
+    loan = stop_with_loan(bus)
+    expect_progress(producers, reader)
+    bus.busd.wait_for_line("was evicted: generation")
     after = bus.generations()
     assert len(after) == 1 and after != before, (before, after)
-    goes_on(producers, reader)
-    told = wake(loan)
-    assert told.startswith("commit EVICTED") and "append.lock.timeout.ms" in told, told
-    goes_on(producers, reader)
-    assert bus.generations() == after and evictions(bus) == 1, "only the stopped producer must be evicted"
+    expect_progress(producers, reader)
+    result = resume_and_commit(loan)
+    assert result.startswith("commit EVICTED") and "append.lock.timeout.ms" in result, result
+    expect_progress(producers, reader)
+    assert (
+        bus.generations() == after and evictions(bus) == 1
+    ), "only the stopped producer must be evicted"
     finish(bus, producers, reader)
 
 
-def stopped_alone(bus):
+def stopped_briefly(bus):
     """No other producer waits for the lock, and the commit comes before the lock timeout."""
     start(bus, 60000)
-    producers, reader = everybody(bus, direct=1)
+    producers, reader = start_clients(bus, direct=1)
     for producer in producers:
         assert producer.stop() == 0, producer.tail()
-    loan = lend(bus)
-    told = wake(loan)
-    assert told.startswith("commit NONE"), told
-    reader.line("^torn 0 ")  # proves that a consumer would report the loan's bytes
+    loan = stop_with_loan(bus)
+    result = resume_and_commit(loan)
+    assert result.startswith("commit NONE"), result
+    reader.wait_for_line("^torn 0 ")  # proves that a consumer would report the loan's bytes
     assert evictions(bus) == 0, bus.busd.tail()
 
 
 def stopped_at_random(bus):
-    draw = random.Random(SEED)
+    rng = random.Random(SEED)
     start(bus, 10)
-    producers, reader = everybody(bus, direct=1)
+    producers, reader = start_clients(bus, direct=1)
     victim = bus.worker("produce", "t", 9, 0, "acks=1", "worker.size=300000", "worker.pause_us=200")
-    victim.told("ack", 1)
+    victim.wait_for_lines("ack", 1)
     stops = 0
     while stops < STOPS or (evictions(bus) < EVICTIONS and stops < STOPS_MAX):
-        for _ in range(draw.randrange(20000)):
+        for _ in range(rng.randrange(20000)):
             pass  # a random delay
         victim.signal(signal.SIGSTOP)
-        victim.stopped()
-        goes_on(producers, reader, more=4)
+        victim.wait_stopped()
+        expect_progress(producers, reader, more=4)
         victim.signal(signal.SIGCONT)
-        victim.told("ack", draw.randrange(1, 4))
+        victim.wait_for_lines("ack", rng.randrange(1, 4))
         stops += 1
     print(f"# {stops} stops, {evictions(bus)} evictions", flush=True)
     assert evictions(bus) >= EVICTIONS, f"too few of {stops} stops occurred while the lock was held"
@@ -136,19 +140,19 @@ def stopped_at_random(bus):
 def killed_with_a_loan(bus):
     """The kernel releases the lock of a dead owner, so busd does not need to evict it."""
     start(bus, 60000)
-    producers, reader = everybody(bus)
+    producers, reader = start_clients(bus)
     before = bus.generations()
     for _ in range(5):
-        loan = lend(bus)
+        loan = stop_with_loan(bus)
         loan.kill()
-        goes_on(producers, reader)
+        expect_progress(producers, reader)
     assert bus.generations() == before and evictions(bus) == 0, bus.busd.tail()
     finish(bus, producers, reader)
 
 
 for name, function in (
     ("a writer stopped while it holds the lock", stopped_with_a_loan),
-    ("a briefly stopped writer keeps its loan", stopped_alone),
+    ("a briefly stopped writer keeps its loan", stopped_briefly),
     ("a writer stopped at random times", stopped_at_random),
     ("a writer killed while it holds the lock", killed_with_a_loan),
 ):

@@ -45,7 +45,7 @@ class Group:
         self.all.append(member)
         return member
 
-    def part(self, member, how):
+    def remove(self, member, how):
         self.live.remove(member)
         if how == "leave":
             assert member.stop() == 0, member.tail()
@@ -53,43 +53,45 @@ class Group:
             member.kill()
         else:
             member.signal(signal.SIGSTOP)
-            member.stopped()
+            member.wait_stopped()
 
     def is_stable(self):
-        """Returns true once all live members have joined. Their output cannot tell that from
-        being idle."""
+        """Returns true once all live members have joined. In its own output, a joining member
+        looks like an idle one."""
         rows = [row for row in self.bus.json("group", "list") if row["group"] == self.name]
         return [(row["state"], row["members"]) for row in rows] == [("Stable", len(self.live))]
 
-    def balanced(self):
+    def wait_balanced(self):
         """Waits until the partitions are assigned evenly to the live members."""
 
         def even():
-            shares = [owned(member) for member in self.live]
-            least, rest = divmod(PARTITIONS, len(shares))
-            sizes = sorted(len(share) for share in shares)
-            want = sorted([least + 1] * rest + [least] * (len(shares) - rest))
-            return sizes == want and set().union(*shares) == set(range(PARTITIONS))
+            assignments = [owned(member) for member in self.live]
+            minimum, rest = divmod(PARTITIONS, len(assignments))
+            sizes = sorted(len(assignment) for assignment in assignments)
+            expected = sorted([minimum + 1] * rest + [minimum] * (len(assignments) - rest))
+            return sizes == expected and set().union(*assignments) == set(range(PARTITIONS))
 
-        harness.until(even, "an even assignment", detail=lambda: [sorted(owned(m)) for m in self.live])
+        harness.until(
+            even, "an even assignment", detail=lambda: [sorted(owned(m)) for m in self.live]
+        )
 
     def finish(self):
         """Waits until everything is read, then checks for errors and for overlapping ownership."""
         acked = {tuple(map(int, line.split()[3:5])) for line in lines(self.producer, "ack")}
 
         def read():
-            seen = {place for member in self.all for place in reads(member)}
+            seen = {key for member in self.all for key in reads(member)}
             return acked <= seen
 
         harness.until(read, "every record to be processed")
         for member in list(self.live):
-            self.part(member, "leave")
+            self.remove(member, "leave")
         for member in self.all:
             assert not lines(member, "torn") and not lines(member, "error"), member.tail()
-            spans(member)
-        one_reader_a_generation(self.all)
-        wrong = checker.judge(history(self), complete=["the group"])
-        assert not wrong, wrong[:9]
+            expect_consecutive_reads(member)
+        expect_one_reader_per_generation(self.all)
+        violations = checker.check(history(self), complete=["the group"])
+        assert not violations, violations[:9]
 
 
 def lines(worker, word):
@@ -112,14 +114,14 @@ def owned(member):
     return mine
 
 
-def once(group):
+def expect_no_duplicates(group):
     """Asserts that no record was read twice. Members that leave cleanly commit before a
     revocation."""
-    seen = [place for member in group.all for place in reads(member)]
+    seen = [key for member in group.all for key in reads(member)]
     assert len(seen) == len(set(seen)), "a record was processed twice"
 
 
-def spans(member):
+def expect_consecutive_reads(member):
     """Asserts that a member read consecutive offsets from each assignment to its revocation."""
     at = {}
     for line in member.lines():
@@ -137,23 +139,26 @@ def spans(member):
 def history(group):
     """Returns the history of the producer, of each single assignment, and of the group as a
     whole."""
-    told = checker.History()
-    told.add_producer(group.producer.lines())
+    result = checker.History()
+    result.add_producer(group.producer.lines())
     everything = set()
     for member in group.all:
-        turns = collections.Counter()
+        assignment_counts = collections.Counter()
         for line in member.lines():
             word, *rest = line.split()
             if word == "assigned":
-                turns[rest[0]] += 1
+                assignment_counts[rest[0]] += 1
             elif word == "read":
-                told.add_consumer(f"{member.name}, partition {rest[0]}, assignment {assignment_counts[rest[0]]}", [line])
+                result.add_consumer(
+                    f"{member.name}, partition {rest[0]}, assignment {assignment_counts[rest[0]]}",
+                    [line],
+                )
                 everything.add(tuple(map(int, rest)))
-    told.reads["the group"] = sorted(everything)
-    return told
+    result.reads["the group"] = sorted(everything)
+    return result
 
 
-def one_reader_a_generation(members):
+def expect_one_reader_per_generation(members):
     """Asserts that a partition has at most one reader in each generation."""
     readers = collections.defaultdict(set)
     for member in members:
@@ -165,11 +170,11 @@ def one_reader_a_generation(members):
             elif word == "read":
                 readers[generation, int(rest[0])].add(member.name)
     assert None not in [generation for generation, _ in readers] and readers
-    doubled = {place: names for place, names in readers.items() if len(names) > 1}
+    doubled = {key: names for key, names in readers.items() if len(names) > 1}
     assert not doubled, doubled
 
 
-class Undisturbed:
+class ExpectMinimalRevocation:
     """Wraps a rebalance and asserts that no member had to revoke a partition that it keeps."""
 
     def __init__(self, group):
@@ -185,10 +190,14 @@ class Undisturbed:
         for member, (partitions, seen) in self.before.items():
             if member not in self.group.live:
                 continue
-            gone = {int(line.split()[1]) for line in member.lines()[seen:] if line.startswith(("revoked", "lost"))}
+            revoked = {
+                int(line.split()[1])
+                for line in member.lines()[seen:]
+                if line.startswith(("revoked", "lost"))
+            }
             stays = partitions & owned(member)
-            assert not gone & stays, (member.name, partitions, owned(member), gone)
-            moved, kept = moved + len(gone), kept + len(stays)
+            assert not revoked & stays, (member.name, partitions, owned(member), revoked)
+            moved, kept = moved + len(revoked), kept + len(stays)
         self.group.moved += moved
         self.group.kept += kept
 
@@ -208,57 +217,60 @@ def finish(bus, producer, *groups):
     assert bus.stop() == 0, bus.busd.tail()
 
 
-def up_and_down(group):
+def grow_and_shrink(group):
     for _ in range(6):
         group.join()
-        group.balanced()
+        group.wait_balanced()
     while len(group.live) > 1:
-        group.part(group.live[0], "leave")
-        group.balanced()
+        group.remove(group.live[0], "leave")
+        group.wait_balanced()
 
 
 def one_to_six_and_back(strategy):
     with harness.Bus() as bus:
         producer = start(bus)
         group = Group(bus, producer, strategy)
-        up_and_down(group)
+        grow_and_shrink(group)
         finish(bus, producer, group)
-        once(group)
+        expect_no_duplicates(group)
 
 
-def only_what_moves_stops():
+def cooperative_revokes_only_moved():
     with harness.Bus() as bus:
         producer = start(bus)
         group = Group(bus, producer, "cooperative-sticky")
         group.moved = group.kept = 0
         for _ in range(5):
-            with Undisturbed(group):
+            with ExpectMinimalRevocation(group):
                 group.join()
-                group.balanced()
+                group.wait_balanced()
         for _ in range(3):
-            with Undisturbed(group):
-                group.part(group.live[0], "leave")
-                group.balanced()
-        with Undisturbed(group):
-            group.part(group.live[0], "kill")
-            group.balanced()
+            with ExpectMinimalRevocation(group):
+                group.remove(group.live[0], "leave")
+                group.wait_balanced()
+        with ExpectMinimalRevocation(group):
+            group.remove(group.live[0], "kill")
+            group.wait_balanced()
         assert group.moved and group.kept, (group.moved, group.kept)
         finish(bus, producer, group)
 
 
-def side_by_side():
+def two_groups():
     with harness.Bus() as bus:
         producer = start(bus)
-        groups = [Group(bus, producer, "range", "g"), Group(bus, producer, "cooperative-sticky", "h")]
+        groups = [
+            Group(bus, producer, "range", "g"),
+            Group(bus, producer, "cooperative-sticky", "h"),
+        ]
         for _ in range(3):
             for group in groups:
                 group.join()
         for group in groups:
-            group.balanced()
-        groups[0].part(groups[0].live[0], "kill")
-        calm = owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked"))
-        groups[0].balanced()
-        assert calm == (owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked")))
+            group.wait_balanced()
+        groups[0].remove(groups[0].live[0], "kill")
+        state_before = owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked"))
+        groups[0].wait_balanced()
+        assert state_before == (owned(groups[1].live[0]), len(lines(groups[1].live[0], "revoked")))
         finish(bus, producer, *groups)
 
 
@@ -271,20 +283,20 @@ def killed_and_stopped(strategy):
         for _ in range(6):
             group.join()
         harness.until(group.is_stable, "all members to join")
-        group.balanced()
+        group.wait_balanced()
         stopped = next(member for member in group.live if owned(member))
-        group.part(stopped, "stop")
-        group.part(group.live[-1], "kill")
-        group.balanced()
-        group.part(group.live[0], "kill")
-        group.part(group.live[0], "kill")
-        group.balanced()
-        group.part(group.live[0], "leave")
-        group.balanced()
+        group.remove(stopped, "stop")
+        group.remove(group.live[-1], "kill")
+        group.wait_balanced()
+        group.remove(group.live[0], "kill")
+        group.remove(group.live[0], "kill")
+        group.wait_balanced()
+        group.remove(group.live[0], "leave")
+        group.wait_balanced()
         stopped.signal(signal.SIGCONT)
         group.live.append(stopped)
         harness.until(lambda: lines(stopped, "lost"), "the member to notice its lost partitions")
-        group.balanced()
+        group.wait_balanced()
         finish(bus, producer, group)
 
 
@@ -294,23 +306,25 @@ def busd_restarts():
         group = Group(bus, producer, "range")
         for _ in range(2):
             group.join()
-        group.balanced()
+        group.wait_balanced()
         before = [len(lines(member, "assigned")) for member in group.live]
         bus.kill()
         bus.start()
         for member in group.live:
-            member.told("read", 300)
+            member.wait_for_lines("read", 300)
         assert before == [len(lines(member, "assigned")) for member in group.live]
-        producer.told("ack", 10)
+        producer.wait_for_lines("ack", 10)
         group.join()
-        group.balanced()
+        group.wait_balanced()
         finish(bus, producer, group)
 
 
 for name in ("range", "roundrobin", "sticky", "cooperative-sticky"):
     tap.run(f"{name}: 1 to 6 and back to 1, every record once", one_to_six_and_back, name)
     tap.run(f"{name}: from 6 to 1 by kills and stops", killed_and_stopped, name)
-tap.run("a cooperative rebalance revokes only the partitions that move", only_what_moves_stops)
-tap.run("two groups are independent", side_by_side)
+tap.run(
+    "a cooperative rebalance revokes only the partitions that move", cooperative_revokes_only_moved
+)
+tap.run("two groups are independent", two_groups)
 tap.run("members keep their partitions when busd is killed", busd_restarts)
 tap.done()

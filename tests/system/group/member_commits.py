@@ -8,95 +8,104 @@ import time
 import wire_member
 import harness
 import tap
-from group_member import Member, send, settle, started, subscribed, topic, until_refused, until_told
+from group_member import (
+    Member,
+    send,
+    poll_until,
+    start_bus,
+    subscribed,
+    create_topic,
+    poll_until_error,
+    poll_until_event,
+)
 
 LONG_MS = 30000
 
 
 def commits():
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=10)
+        start_bus(bus)
+        create_topic(bus, records=10)
         one = subscribed(bus)
-        settle(lambda: len(one.read) == 10, one)
+        poll_until(lambda: len(one.read) == 10, one)
         assert one.offset("committed t 0") == -1
         one.do("commit t 0 3")
         assert one.offset("committed t 0") == 3
         one.do("async t 0 4")
         one.do("async t 0 5")
         one.do("async")
-        until_told(one, "stored 1")
-        settle(lambda: len([t for t in one.told if t.startswith("stored")]) == 3, one)
+        poll_until_event(one, "stored 1")
+        poll_until(lambda: len([t for t in one.events if t.startswith("stored")]) == 3, one)
         assert one.offset("committed t 0") == 10
         one.do("async")  # unchanged offsets are committed too, so that they do not expire
-        settle(lambda: len([t for t in one.told if t == "stored 1 NONE"]) == 4, one)
+        poll_until(lambda: len([t for t in one.events if t == "stored 1 NONE"]) == 4, one)
         one.do("commit")
         one.do("commit t 0 7")
         one.end()
         two = subscribed(bus)
-        settle(lambda: len(two.read) == 3, two)
-        assert two.told == ["assigned t 0 7"], two.told
+        poll_until(lambda: len(two.read) == 3, two)
+        assert two.events == ["assigned t 0 7"], two.events
         assert [offset for _, _, offset in two.read] == [7, 8, 9]
         two.do("unsubscribe")
-        assert two.told == ["assigned t 0 7", "revoked t 0 10"]
+        assert two.events == ["assigned t 0 7", "revoked t 0 10"]
         assert two.offset("committed t 0") == 7
         two.end()
 
 
-def commits_of_no_offset():
+def negative_offset_commit():
     """Some other clients commit -2 to mean "from the beginning". It reads as no committed
     offset."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=3)
+        start_bus(bus)
+        create_topic(bus, records=3)
         assert wire_member.Member(bus, "other").commit(-2) == 0
         one = subscribed(bus)
         assert one.offset("committed t 0") == -1
-        settle(lambda: len(one.read) == 3, one)
+        poll_until(lambda: len(one.read) == 3, one)
         one.end()
 
 
-def commits_overtake():
+def later_commit_wins():
     """A completed asynchronous commit is not mistaken for the current offset after a later
     commit."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
+        start_bus(bus)
+        create_topic(bus, records=5)
         one = Member(bus)
         one.do("assign t 0 0")
-        settle(lambda: len(one.read) == 5, one)
+        poll_until(lambda: len(one.read) == 5, one)
         one.do("async")
         one.do("seek t 0 2")
         one.do("commit")
-        settle(lambda: len(one.read) == 8, one)
+        poll_until(lambda: len(one.read) == 8, one)
         assert one.offset("committed t 0") == 2
         one.do("commit")
         assert one.offset("committed t 0") == 5
 
 
-def commits_go_back():
+def commit_of_lower_offset():
     """A position is committed again after an asynchronous commit has overwritten it in busd."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, partitions=2, records=5)
+        start_bus(bus)
+        create_topic(bus, partitions=2, records=5)
         one = Member(bus)
         one.do("assign t 0 2")
         one.do("commit")
         one.do("async t 0 5")
         one.do("commit t 1 0")
-        until_told(one, "stored 1")
+        poll_until_event(one, "stored 1")
         one.do("seek t 0 2")
         one.do("commit")
         assert one.offset("committed t 0") == 2
 
 
-def automatic_commits_go_back():
+def automatic_commit_of_lower_offset():
     """The response to one commit arrives while a later commit is still in flight."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
+        start_bus(bus)
+        create_topic(bus, records=5)
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
-        settle(lambda: len(one.read) == 5, one)
+        poll_until(lambda: len(one.read) == 5, one)
         watcher = Member(bus)
         one.do("async t 0 2")
         harness.until(lambda: watcher.offset("committed t 0") == 2, "the first commit")
@@ -104,35 +113,35 @@ def automatic_commits_go_back():
         one.do("async t 0 5")
         one.do("poll 0")
         one.do("seek t 0 2")
-        one.tell("close")
+        one.send("close")
         bus.busd.signal(signal.SIGCONT)
-        one.answer()
+        one.receive()
         assert watcher.offset("committed t 0") == 2
 
 
 def polls_after_unsubscribe_wait():
     """A commit response that arrives during unsubscribe does not make later polls return early."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
+        start_bus(bus)
+        create_topic(bus, records=5)
         one = subscribed(bus)
-        settle(lambda: len(one.read) == 5, one)
+        poll_until(lambda: len(one.read) == 5, one)
         one.do("async")
         one.do("unsubscribe")
         one.do("assign t 0 5")
-        began = time.monotonic()
+        start = time.monotonic()
         one.do("poll 200")
-        assert time.monotonic() - began >= 0.2
+        assert time.monotonic() - start >= 0.2
 
 
-def commits_are_told_at_the_end():
+def close_completes_commits():
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
+        start_bus(bus)
+        create_topic(bus, records=5)
         one = subscribed(bus)
-        settle(lambda: len(one.read) == 5, one)
+        poll_until(lambda: len(one.read) == 5, one)
         bus.busd.signal(signal.SIGSTOP)
-        bus.busd.stopped()
+        bus.busd.wait_stopped()
         for offset in range(1, 4):
             one.do(f"async t 0 {offset}")
         bus.busd.signal(signal.SIGCONT)
@@ -142,171 +151,178 @@ def commits_are_told_at_the_end():
 
 def automatic_commits():
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
+        start_bus(bus)
+        create_topic(bus, records=5)
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
-        settle(lambda: one.offset("committed t 0") == 5, one)
+        poll_until(lambda: one.offset("committed t 0") == 5, one)
         one.process.kill()
         # Only the commit timer can wake this poll: the session timeout is far away.
-        waits = subscribed(
+        blocked = subscribed(
             bus, "enable.auto.commit=true", "auto.commit.interval.ms=3000", "group.id=w",
             "session.timeout.ms=1800000",
         )  # fmt: skip
-        settle(lambda: len(waits.read) == 5, waits)
-        waits.tell("poll 100000")
+        poll_until(lambda: len(blocked.read) == 5, blocked)
+        blocked.send("poll 100000")
         watcher = Member(bus, "group.id=w")
-        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll")
-        waits.process.kill()
-        rarely = "enable.auto.commit=true", "auto.commit.interval.ms=1000000", "group.id=h"
-        two, watcher = subscribed(bus, *rarely), Member(bus, "group.id=h")
-        settle(lambda: len(two.read) == 5, two)
+        harness.until(
+            lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll"
+        )
+        blocked.process.kill()
+        infrequent = "enable.auto.commit=true", "auto.commit.interval.ms=1000000", "group.id=h"
+        two, watcher = subscribed(bus, *infrequent), Member(bus, "group.id=h")
+        poll_until(lambda: len(two.read) == 5, two)
         assert watcher.offset("committed t 0") == -1
         two.end()
         assert watcher.offset("committed t 0") == 5
 
 
-def woken():
+def wakeup():
     """bus_wakeup() ends a poll even if the poll is about to commit automatically."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus)
+        start_bus(bus)
+        create_topic(bus)
         one = subscribed(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1")
-        settle(lambda: one.owned, one)
+        poll_until(lambda: one.owned, one)
         for _ in range(50):  # short rounds, so that only a hang exceeds the timeout
             one.do("wake 1000")
 
 
 def commits_without_a_subscription():
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=5)
-        lone = Member(bus)
-        lone.do("assign t 0 2")
-        lone.do("poll 1000")
-        lone.do("commit")
-        assert lone.offset("committed t 0") == 5
-        lone.do("async t 0 3")
-        settle(lambda: lone.told == ["stored 1 NONE"], lone)
-        assert lone.offset("committed t 0") == 3
+        start_bus(bus)
+        create_topic(bus, records=5)
+        standalone = Member(bus)
+        standalone.do("assign t 0 2")
+        standalone.do("poll 1000")
+        standalone.do("commit")
+        assert standalone.offset("committed t 0") == 5
+        standalone.do("async t 0 3")
+        poll_until(lambda: standalone.events == ["stored 1 NONE"], standalone)
+        assert standalone.offset("committed t 0") == 3
         member = subscribed(bus)
-        settle(lambda: member.owned, member)
-        lone.refused("commit t 0 4", "UNKNOWN_MEMBER_ID", "group g")
-        lone.do("async t 0 4")
-        settle(lambda: len(lone.told) == 2, lone)
-        assert lone.told[1].startswith("stored 1 UNKNOWN_MEMBER_ID "), lone.told
+        poll_until(lambda: member.owned, member)
+        standalone.expect_error("commit t 0 4", "UNKNOWN_MEMBER_ID", "group g")
+        standalone.do("async t 0 4")
+        poll_until(lambda: len(standalone.events) == 2, standalone)
+        assert standalone.events[1].startswith("stored 1 UNKNOWN_MEMBER_ID "), standalone.events
         assert member.offset("committed t 0") == 3
-        lone.do("async")
-        lines = lone.do("close")
+        standalone.do("async")
+        lines = standalone.do("close")
         assert lines and lines[-1].startswith("stored 1 UNKNOWN_MEMBER_ID "), lines
-        nobody = Member(bus, "group.id=")
+        groupless = Member(bus, "group.id=")
         for command in ("commit", "async", "commit t 0 1", "committed t 0", "subscribe t"):
-            nobody.refused(command, "INVALID_GROUP_ID", "group.id")
+            groupless.expect_error(command, "INVALID_GROUP_ID", "group.id")
 
 
 def automatic_commits_without_a_subscription():
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, partitions=2, records=5)
+        start_bus(bus)
+        create_topic(bus, partitions=2, records=5)
         send(bus, "t", 3, partition=1)
-        waits = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
+        blocked = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
         watcher = Member(bus)
-        waits.do("assign t 0 2")
-        settle(lambda: len(waits.read) == 3, waits)
-        waits.tell("poll 100000")
-        harness.until(lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll")
-        waits.process.kill()
-        rarely = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
-        rarely.do("assign t 1 0")
-        settle(lambda: len(rarely.read) == 3, rarely)
+        blocked.do("assign t 0 2")
+        poll_until(lambda: len(blocked.read) == 3, blocked)
+        blocked.send("poll 100000")
+        harness.until(
+            lambda: watcher.offset("committed t 0") == 5, "a commit during a blocked poll"
+        )
+        blocked.process.kill()
+        infrequent = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000000")
+        infrequent.do("assign t 1 0")
+        poll_until(lambda: len(infrequent.read) == 3, infrequent)
         assert watcher.offset("committed t 1") == -1
-        rarely.do("assign t 0 1")
+        infrequent.do("assign t 0 1")
         assert watcher.offset("committed t 1") == 3
-        rarely.end()
+        infrequent.end()
         assert watcher.offset("committed t 0") == 1
 
 
-def automatic_commits_of_what_stands_still():
+def automatic_commits_of_unchanged_offsets():
     """In a group without members each offset expires separately, so unchanged ones are
     recommitted."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=3)
+        start_bus(bus)
+        create_topic(bus, records=3)
         one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
         one.do("assign t 0 0")
         for _ in range(2):
-            harness.until(lambda: one.do("poll 60") is not None and one.offset("committed t 0") == 3, "a commit")
+            harness.until(
+                lambda: one.do("poll 60") is not None and one.offset("committed t 0") == 3,
+                "a commit",
+            )
             bus.busctl("group", "delete-offsets", "--yes", "g", "t")
         one.do("close")
         assert Member(bus).offset("committed t 0") == 3
 
 
-def paused_over_a_restart(bus):
+def pause_across_restart(bus):
     """Returns a consumer that read 3 records and was then paused across a restart of busd."""
-    started(bus)
-    topic(bus, records=3)
+    start_bus(bus)
+    create_topic(bus, records=3)
     one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=50")
     one.do("assign t 0 0")
-    settle(lambda: one.offset("committed t 0") == 3, one)
+    poll_until(lambda: one.offset("committed t 0") == 3, one)
     one.do("pause t 0")
     assert bus.stop() == 0
-    bus.forget_shared_memory()
-    started(bus)
+    bus.remove_shared_memory()
+    start_bus(bus)
     return one
 
 
-def automatic_commits_of_what_is_paused():
+def automatic_commits_while_paused():
     with harness.Bus() as bus:
-        one = paused_over_a_restart(bus)
+        one = pause_across_restart(bus)
         send(bus, "t", 2)
         bus.busctl("group", "delete-offsets", "--yes", "g", "t")
-        settle(lambda: one.offset("committed t 0") == 3, one)
+        poll_until(lambda: one.offset("committed t 0") == 3, one)
         assert len(one.read) == 3
         one.do("resume t 0")
-        settle(lambda: len(one.read) == 5, one)
+        poll_until(lambda: len(one.read) == 5, one)
         assert [offset for _, _, offset in one.read] == [0, 1, 2, 3, 4]
 
 
-def paused_topic_is_another():
+def paused_topic_recreated():
     with harness.Bus() as bus:
-        one = paused_over_a_restart(bus)
+        one = pause_across_restart(bus)
         bus.busctl("topic", "delete", "--yes", "t")
-        topic(bus, records=4)
+        create_topic(bus, records=4)
         # This commit always fails. Its error shows when the consumer has noticed the deletion.
-        settle(lambda: "was deleted" in one.ask("commit t 0 -5")[-1], one)
+        poll_until(lambda: "was deleted" in one.request("commit t 0 -5")[-1], one)
         one.do("commit")
         assert one.offset("committed t 0") == -1
         one.do("resume t 0")
-        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
 
 
-def assigned_topic_is_another():
+def assigned_topic_recreated():
     """The deletion is marked on a newer control page than the one that the consumer has mapped."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=3)
+        start_bus(bus)
+        create_topic(bus, records=3)
         one = Member(bus)
         one.do("assign t 0 0")
         idle = Member(bus, "enable.auto.commit=true")
         idle.do("assign t 0 3")
         idle.do("commit")
-        settle(lambda: len(one.read) == 3, one)
+        poll_until(lambda: len(one.read) == 3, one)
         assert bus.stop() == 0
-        bus.forget_shared_memory()
-        started(bus)
+        bus.remove_shared_memory()
+        start_bus(bus)
         bus.busctl("topic", "delete", "--yes", "t")
-        topic(bus, records=4)
-        until_refused(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
+        create_topic(bus, records=4)
+        poll_until_error(one, "UNKNOWN_TOPIC_OR_PARTITION", "created anew")
         one.do("commit")
         idle.end()
         assert one.offset("committed t 0") == -1
 
 
-def automatic_commits_of_an_event_loop():
+def automatic_commits_with_event_loop():
     """Without a subscription there is no member thread, but the fd must still signal a due
     commit."""
     with harness.Bus() as bus:
-        started(bus)
-        topic(bus, records=3)
+        start_bus(bus)
+        create_topic(bus, records=3)
         one = Member(bus, "enable.auto.commit=true", "auto.commit.interval.ms=1000")
         one.do("assign t 0 0")
         while one.offset("committed t 0") != 3:
@@ -316,19 +332,21 @@ def automatic_commits_of_an_event_loop():
 
 
 tap.run("sync, async and explicit commits; the next member resumes there", commits)
-tap.run("a negative offset counts as no commit", commits_of_no_offset)
-tap.run("an earlier commit is not mistaken for a later one", commits_overtake)
-tap.run("a commit of a lower offset is stored", commits_go_back)
-tap.run("an automatic commit of a lower offset is stored", automatic_commits_go_back)
+tap.run("a negative offset counts as no commit", negative_offset_commit)
+tap.run("an earlier commit is not mistaken for a later one", later_commit_wins)
+tap.run("a commit of a lower offset is stored", commit_of_lower_offset)
+tap.run("an automatic commit of a lower offset is stored", automatic_commit_of_lower_offset)
 tap.run("poll blocks again after unsubscribe", polls_after_unsubscribe_wait)
-tap.run("close reports the commits in flight", commits_are_told_at_the_end)
+tap.run("close reports the commits in flight", close_completes_commits)
 tap.run("automatic commits happen between polls, during a poll and on close", automatic_commits)
-tap.run("bus_wakeup() always ends a member's poll", woken)
+tap.run("bus_wakeup() always ends a member's poll", wakeup)
 tap.run("commits with manual assignment", commits_without_a_subscription)
 tap.run("automatic commits with manual assignment", automatic_commits_without_a_subscription)
-tap.run("automatic commits include unchanged offsets", automatic_commits_of_what_stands_still)
-tap.run("nothing is committed for a recreated topic", assigned_topic_is_another)
-tap.run("automatic commits include a partition paused across a restart", automatic_commits_of_what_is_paused)
-tap.run("nothing is committed for a paused topic that was recreated", paused_topic_is_another)
-tap.run("automatic commits with an event loop", automatic_commits_of_an_event_loop)
+tap.run("automatic commits include unchanged offsets", automatic_commits_of_unchanged_offsets)
+tap.run("nothing is committed for a recreated topic", assigned_topic_recreated)
+tap.run(
+    "automatic commits include a partition paused across a restart", automatic_commits_while_paused
+)
+tap.run("nothing is committed for a paused topic that was recreated", paused_topic_recreated)
+tap.run("automatic commits with an event loop", automatic_commits_with_event_loop)
 tap.done()

@@ -9,45 +9,54 @@ import tempfile
 
 import kafka_wire as wire
 
-
 # EC keys are fast to generate, even on an emulated machine.
 KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
 
 
-def openssl(folder, *arguments):
-    subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True)
+def openssl(directory, *arguments):
+    subprocess.run(["openssl", *arguments], cwd=directory, check=True, capture_output=True)
 
 
-def certificate(folder, name, subject):
-    (folder / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
-    openssl(folder, "req", *KEY, "-keyout", f"{name}.key", "-out", "csr", "-subj", subject)
-    signed = ["-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "2", "-extfile", "ext"]
-    openssl(folder, "x509", "-req", "-in", "csr", "-out", f"{name}.pem", *signed)
+def certificate(directory, name, subject):
+    (directory / "ext").write_text("subjectAltName=DNS:localhost,IP:127.0.0.1\n")
+    openssl(directory, "req", *KEY, "-keyout", f"{name}.key", "-out", "csr", "-subj", subject)
+    signed = [
+        "-CA",
+        "ca.pem",
+        "-CAkey",
+        "ca.key",
+        "-CAcreateserial",
+        "-days",
+        "2",
+        "-extfile",
+        "ext",
+    ]
+    openssl(directory, "x509", "-req", "-in", "csr", "-out", f"{name}.pem", *signed)
 
 
-class Certified:
+class Authority:
     """A directory with a CA and certificates, and the busd settings that use them."""
 
-    def __init__(self, folder):
-        self.folder = folder
+    def __init__(self, directory):
+        self.directory = directory
         openssl(
-            folder,
+            directory,
             *("req", "-x509", *KEY, "-keyout", "ca.key"),
             *("-out", "ca.pem", "-subj", "/CN=test CA", "-days", "2"),
         )
-        certificate(folder, "server", "/CN=localhost")
-        certificate(folder, "anna", "/O=there/CN=anna")
+        certificate(directory, "server", "/CN=localhost")
+        certificate(directory, "anna", "/O=there/CN=anna")
 
     def settings(self, **more):
         names = {"certificate": "server.pem", "key": "server.key", "ca": "ca.pem"}
-        return {**{f"ssl.{n}.location": self.folder / p for n, p in names.items()}, **more}
+        return {**{f"ssl.{n}.location": self.directory / p for n, p in names.items()}, **more}
 
     def client(self, address, name=None, version=None, suite=None, receive_bytes=None):
         """Returns a TLS connection. `name` selects the client certificate, `suite` a TLS 1.2
         cipher suite."""
-        context = ssl.create_default_context(cafile=self.folder / "ca.pem")
+        context = ssl.create_default_context(cafile=self.directory / "ca.pem")
         if name:
-            context.load_cert_chain(self.folder / f"{name}.pem", self.folder / f"{name}.key")
+            context.load_cert_chain(self.directory / f"{name}.pem", self.directory / f"{name}.key")
         if version:
             context.minimum_version = context.maximum_version = version
         if suite:
@@ -58,7 +67,7 @@ class Certified:
 
 
 @contextlib.contextmanager
-def folder():
+def temporary_directory():
     """Yields a temporary directory for certificates."""
     with tempfile.TemporaryDirectory(prefix="shmbus-tls-") as name:
         yield pathlib.Path(name)

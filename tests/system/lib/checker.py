@@ -14,7 +14,7 @@ class History:
         self.acked = {}  # (id, seq) → (partition, offset)
         self.failed = {}  # (id, seq) → error name
         self.reads = {}  # consumer → [(partition, offset, id, seq)]
-        self.wrong = []
+        self.violations = []
 
     def add_producer(self, lines):
         for line in lines:
@@ -33,10 +33,12 @@ class History:
             if word == "read":
                 reads.append(tuple(int(x) for x in rest))
             elif word == "torn":
-                self.wrong.append(f"{name}: torn record at partition {rest[0]} offset {rest[1]}")
+                self.violations.append(
+                    f"{name}: torn record at partition {rest[0]} offset {rest[1]}"
+                )
 
 
-def _single_values(history):
+def _conflicting_values(history):
     """Reports offsets at which two different values were read or acknowledged."""
     at = {}
     for name, reads in history.reads.items():
@@ -47,9 +49,9 @@ def _single_values(history):
                     f"two values at partition {partition} offset {offset}: {known} and"
                     f" {(producer, seq)} (read by {name})"
                 )
-    for value, place in history.acked.items():
-        if place in at and at[place] != value:
-            yield f"acknowledged {value} at {place}, but {at[place]} is there"
+    for value, position in history.acked.items():
+        if position in at and at[position] != value:
+            yield f"acknowledged {value} at {position}, but {at[position]} is there"
 
 
 def _polls(history):
@@ -93,15 +95,15 @@ def _order(history):
             last[partition, producer] = max(seq, before)
 
 
-def judge(history, complete=(), duplicates_allowed=False):
+def check(history, complete=(), duplicates_allowed=False):
     """Returns a description of each violation, or [] for a valid history.
 
     `complete` names the consumers that read the whole log; one of them is used to detect lost
     writes. Set `duplicates_allowed` if a producer retried via the broker without idempotence."""
-    wrong = list(history.wrong)
-    wrong += _single_values(history)
-    wrong += _polls(history)
-    wrong += _order(history)
+    violations = list(history.violations)
+    violations += _conflicting_values(history)
+    violations += _polls(history)
+    violations += _order(history)
     if complete:
-        wrong += _values(history, complete, duplicates_allowed)
-    return wrong
+        violations += _values(history, complete, duplicates_allowed)
+    return violations

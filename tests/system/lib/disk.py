@@ -12,7 +12,7 @@ class Disk:
 
     def __init__(self, bus):
         self.bus = bus
-        self.live, self.shadow = bus.folder / "disk", bus.folder / "shadow"
+        self.live, self.shadow = bus.directory / "disk", bus.directory / "shadow"
         self.live.mkdir()
         bus.data = self.live / "data"
 
@@ -23,13 +23,13 @@ class Disk:
 
     def lose_power(self, seed):
         """Stops busd, computes what the disk retains, then kills busd and drops shared memory."""
-        bus, after = self.bus, self.bus.folder / "after"
+        bus, after = self.bus, self.bus.directory / "after"
         if bus.busd.alive():
             bus.busd.signal(signal.SIGSTOP)
-            bus.busd.stopped()
+            bus.busd.wait_stopped()
         lost = powerloss.cut(str(self.live), str(self.shadow), str(after), seed)
         bus.kill()
-        bus.forget_shared_memory()
+        bus.remove_shared_memory()
         shutil.rmtree(self.live)
         after.rename(self.live)
         return lost

@@ -23,49 +23,49 @@ class Member:
         self.process = bus.spawn(
             command, "member", env=env or bus.environment(), stdin=subprocess.PIPE, preexec=preexec
         )
-        self.owned, self.read, self.told = {}, [], []
+        self.owned, self.read, self.events = {}, [], []
         self.commands, self.seen = 0, 0
 
-    def tell(self, command):
+    def send(self, command):
         """Sends a command without waiting for the result."""
         self.process.popen.stdin.write(f"{command}\n".encode())
         self.process.popen.stdin.flush()
         self.commands += 1
 
-    def answer(self):
+    def receive(self):
         """Returns the output of the commands sent so far. The last line is the status."""
         self.process.until(lambda p: p.count("=") >= self.commands, "a response")
         lines = self.process.lines()[self.seen :]
         self.seen += len(lines)
-        return self.take(lines)
+        return self.record_events(lines)
 
-    def ask(self, command):
-        self.tell(command)
-        return self.answer()
+    def request(self, command):
+        self.send(command)
+        return self.receive()
 
-    def take(self, lines):
+    def record_events(self, lines):
         for line in lines:
             word, *rest = line.split()
-            place = tuple(rest[:2]) if len(rest) > 1 else None
+            key = tuple(rest[:2]) if len(rest) > 1 else None
             if word == "assigned":
-                self.owned[place] = int(rest[2])
+                self.owned[key] = int(rest[2])
             elif word in ("revoked", "lost"):
-                del self.owned[place]
+                del self.owned[key]
             elif word == "read":
                 self.read.append((rest[0], int(rest[1]), int(rest[2])))
             if word in ("assigned", "revoked", "lost", "stored"):
-                self.told.append(line.strip())
+                self.events.append(line.strip())
         return lines
 
     def do(self, command):
         """Runs a command that must succeed. Returns its output without the status line."""
-        lines = self.ask(command)
+        lines = self.request(command)
         assert lines[-1].strip() == "= NONE", (command, lines)
         return lines[:-1]
 
-    def refused(self, command, error, *words):
+    def expect_error(self, command, error, *words):
         """Runs a command that must fail with `error` and a message that contains all `words`."""
-        last = self.ask(command)[-1]
+        last = self.request(command)[-1]
         assert last.startswith(f"= {error} "), (command, last)
         for word in words:
             assert word in last, (word, last)
@@ -86,7 +86,7 @@ class Member:
         assert self.process.wait() == 0, self.process.tail()
 
 
-def settle(what, *members):
+def poll_until(what, *members):
     """Polls all members until what() is true."""
 
     def step():
@@ -94,23 +94,23 @@ def settle(what, *members):
             member.do("poll 10")
         return what()
 
-    harness.until(step, "settling", detail=lambda: [(m.owned, m.told[-5:]) for m in members])
+    harness.until(step, "settling", detail=lambda: [(m.owned, m.events[-5:]) for m in members])
 
 
-def until_told(member, word):
+def poll_until_event(member, word):
     """Polls until the member reports an event that starts with `word`."""
-    settle(lambda: any(line.startswith(word) for line in member.told), member)
+    poll_until(lambda: any(line.startswith(word) for line in member.events), member)
 
 
-def until_refused(member, error, *words, unless=lambda: False):
+def poll_until_error(member, error, *words, unless=lambda: False):
     """Polls until a poll fails with `error` and `words`, or until unless() is true."""
     lines = []
 
     def step():
-        lines[:] = member.ask("poll 10")
+        lines[:] = member.request("poll 10")
         return not lines[-1].startswith("= NONE") or unless()
 
-    harness.until(step, f"{error} from poll", detail=lambda: (lines, member.told))
+    harness.until(step, f"{error} from poll", detail=lambda: (lines, member.events))
     if lines[-1].startswith("= NONE"):
         return
     assert lines[-1].startswith(f"= {error} "), lines
@@ -118,7 +118,7 @@ def until_refused(member, error, *words, unless=lambda: False):
         assert word in lines[-1], (word, lines)
 
 
-def topic(bus, name="t", partitions=1, records=0):
+def create_topic(bus, name="t", partitions=1, records=0):
     bus.busctl("topic", "create", name, "-p", str(partitions))
     send(bus, name, records)
 
@@ -129,7 +129,7 @@ def send(bus, name, records, partition=0):
         bus.busctl("produce", name, "-p", str(partition), stdin=text)
 
 
-def started(bus, **settings):
+def start_bus(bus, **settings):
     bus.settings.update(SETTINGS)
     bus.settings.update({key.replace("_", "."): value for key, value in settings.items()})
     bus.start()

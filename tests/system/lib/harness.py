@@ -30,19 +30,20 @@ BUILD = pathlib.Path(os.environ["top_builddir"])
 import waiting
 
 SHIM = BUILD / "tests/lib/.libs/faultshim.so"
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 NOBODY = 65534
 
 # Matches the start of a sanitizer report on standard error.
 REPORT = re.compile(
-    r"ERROR: (?:Address|Leak)Sanitizer|WARNING: ThreadSanitizer|: runtime error: |Sanitizer CHECK failed"
+    r"ERROR: (?:Address|Leak)Sanitizer|WARNING: ThreadSanitizer"
+    r"|: runtime error: |Sanitizer CHECK failed"
 )
 
 # The minimum segment size, so that tests roll segments without filling the disk.
-SMALL = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
+SMALL_SEGMENTS = {"log.segment.bytes": 1 << 20, "log.segment.preallocate.bytes": 1 << 20}
 
 
-def until(predicate, what, seconds=PATIENCE_S, detail=lambda: ""):
+def until(predicate, what, seconds=TIMEOUT_S, detail=lambda: ""):
     """Waits until the predicate is true and returns its value. Raises TimeoutError on timeout."""
     try:
         return waiting.wait_until(predicate, seconds, what)
@@ -50,7 +51,7 @@ def until(predicate, what, seconds=PATIENCE_S, detail=lambda: ""):
         raise TimeoutError(f"{error}\n{detail()}") from None
 
 
-def fails(done, code, *words):
+def expect_failure(done, code, *words):
     """Asserts that a command exited with `code` and printed all `words` on standard error."""
     missing = [word for word in words if word not in done.stderr]
     assert done.returncode == code and not missing, (code, missing, done)
@@ -68,30 +69,32 @@ BOOT_ID = b"/proc/sys/kernel/random/boot_id"
 CLONE_NEWNS, MS_BIND, MS_REC, MS_PRIVATE = 0x20000, 0x1000, 0x4000, 0x40000
 
 
-def other_boot(folder):
+def fake_reboot(directory):
     """Returns a preexec_fn that gives the child a new boot id, as after a reboot."""
-    path = pathlib.Path(folder) / "boot_id"
+    path = pathlib.Path(directory) / "boot_id"
     path.write_text(f"{uuid.uuid4()}\n")
 
     def enter():
         libc = ctypes.CDLL(None)
         mounts = ((b"none", b"/", MS_REC | MS_PRIVATE), (bytes(path), BOOT_ID, MS_BIND))
-        if libc.unshare(CLONE_NEWNS) or any(libc.mount(a, b, None, flags, None) for a, b, flags in mounts):
+        if libc.unshare(CLONE_NEWNS) or any(
+            libc.mount(a, b, None, flags, None) for a, b, flags in mounts
+        ):
             raise PermissionError("cannot create a mount namespace")
 
     return enter
 
 
-def has_mounts():
+def has_mount_namespaces():
     """Returns a true value if fake_reboot() works on this machine."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         try:
-            return subprocess.run(["true"], preexec_fn=other_boot(folder), check=True)
+            return subprocess.run(["true"], preexec_fn=fake_reboot(directory), check=True)
         except subprocess.SubprocessError:
             return None
 
 
-def ordinary_uid():
+def unprivileged_uid():
     """Returns the uid of a child after drop_root()."""
     return NOBODY if os.geteuid() == 0 else os.geteuid()
 
@@ -101,7 +104,7 @@ def sanitizer_reports(text):
     return [text[found.start() : found.start() + 6000] for found in REPORT.finditer(text)][:1]
 
 
-def regardless_of_leaks(env):
+def without_leak_check(env):
     """Disables leak detection, which doubles the run time of the many short-lived programs.
     busd, group members and the unit tests keep it, so libbus is still covered."""
     return {**env, "ASAN_OPTIONS": env.get("ASAN_OPTIONS", "") + ":detect_leaks=0"}
@@ -110,10 +113,10 @@ def regardless_of_leaks(env):
 class Process:
     """A child process whose output goes to files. Killed when the Bus exits, at the latest."""
 
-    def __init__(self, arguments, folder, name, env=None, stdin=None, preexec=None):
+    def __init__(self, arguments, directory, name, env=None, stdin=None, preexec=None):
         self.name = name
-        self.out_path = folder / f"{name}.out"
-        self.err_path = folder / f"{name}.err"
+        self.out_path = directory / f"{name}.out"
+        self.err_path = directory / f"{name}.err"
         with open(self.out_path, "ab") as out, open(self.err_path, "ab") as err:
             self.popen = subprocess.Popen(
                 [str(a) for a in arguments],
@@ -141,10 +144,10 @@ class Process:
         """Returns how many complete lines start with `word`. Reads only new output."""
         with open(self.out_path, "rb") as out:
             out.seek(self._read_to)
-            fresh = out.read()
-        end = fresh.rfind(b"\n") + 1
+            new_data = out.read()
+        end = new_data.rfind(b"\n") + 1
         self._read_to += end
-        for line in fresh[:end].splitlines():
+        for line in new_data[:end].splitlines():
             self._words[line.split(b" ", 1)[0].decode(errors="replace")] += 1
         return self._words[word]
 
@@ -159,13 +162,13 @@ class Process:
             self.popen.kill()
         self.popen.wait()
 
-    def wait(self, seconds=PATIENCE_S):
+    def wait(self, seconds=TIMEOUT_S):
         try:
             return self.popen.wait(seconds)
         except subprocess.TimeoutExpired:
             raise TimeoutError(f"{self.name} did not exit; its output:\n{self.tail()}") from None
 
-    def stop(self, seconds=PATIENCE_S):
+    def stop(self, seconds=TIMEOUT_S):
         """Sends SIGTERM and returns the exit status."""
         if self.alive():
             self.popen.terminate()
@@ -174,33 +177,40 @@ class Process:
     def tail(self):
         return self.out()[-2000:] + self.err()[-4000:]
 
-    def until(self, predicate, what, seconds=PATIENCE_S):
+    def until(self, predicate, what, seconds=TIMEOUT_S):
         """Waits until predicate(process) is true. Fails if the process exits first."""
         return until(
-            lambda: predicate(self) or self._must_live(what), f"{self.name}: {what}", seconds, self.tail
+            lambda: predicate(self) or self._must_live(what),
+            f"{self.name}: {what}",
+            seconds,
+            self.tail,
         )
 
     def _must_live(self, what):
         if not self.alive():
-            raise RuntimeError(f"{self.name} exited ({self.popen.returncode}) before {what}:\n{self.tail()}")
+            raise RuntimeError(
+                f"{self.name} exited ({self.popen.returncode}) before {what}:\n{self.tail()}"
+            )
         return False
 
-    def line(self, pattern, seconds=PATIENCE_S):
+    def wait_for_line(self, pattern, seconds=TIMEOUT_S):
         """Waits for a line on standard output or standard error that matches `pattern`."""
         return self.until(
-            lambda p: re.search(pattern, p.out() + p.err(), re.M), f"a line matching {pattern}", seconds
+            lambda p: re.search(pattern, p.out() + p.err(), re.M),
+            f"a line matching {pattern}",
+            seconds,
         )
 
-    def told(self, word, more, seconds=PATIENCE_S):
+    def wait_for_lines(self, word, more, seconds=TIMEOUT_S):
         """Waits for `more` additional lines that start with `word`."""
-        wanted = self.count(word) + more
-        self.until(lambda p: p.count(word) >= wanted, f"{more} more '{word}' lines", seconds)
+        target = self.count(word) + more
+        self.until(lambda p: p.count(word) >= target, f"{more} more '{word}' lines", seconds)
 
     def state(self):
         """Returns the state letter from /proc: T is stopped, Z is a zombie."""
         return pathlib.Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()[0]
 
-    def stopped(self):
+    def wait_stopped(self):
         """Waits until the kernel reports the process as stopped."""
         self.until(lambda p: p.state() == "T", "the stopped state")
 
@@ -222,7 +232,7 @@ class Notify:
         self.socket.close()
         self.path.unlink(missing_ok=True)
 
-    def wait(self, word, process, seconds=PATIENCE_S):
+    def wait(self, word, process, seconds=TIMEOUT_S):
         """Waits for a message that contains `word`. Fails if the process exits without sending
         it."""
         deadline = time.monotonic() + seconds
@@ -237,10 +247,10 @@ class Notify:
 
 
 class Bus:
-    def __init__(self, folder=None, **settings):
-        self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="shmbus-system-"))
-        self.data = self.folder / "data"
-        self.socket = self.folder / "bus.sock"
+    def __init__(self, directory=None, **settings):
+        self.directory = pathlib.Path(directory or tempfile.mkdtemp(prefix="shmbus-system-"))
+        self.data = self.directory / "data"
+        self.socket = self.directory / "bus.sock"
         self.settings = dict(settings.pop("settings", {}))
         self.busd = None
         self.processes = []
@@ -255,9 +265,11 @@ class Bus:
             if process.alive():
                 process.signal(signal.SIGCONT)
             process.kill()
-        reports = [report for process in self.processes for report in sanitizer_reports(process.err())]
-        self.forget_shared_memory()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        reports = [
+            report for process in self.processes for report in sanitizer_reports(process.err())
+        ]
+        self.remove_shared_memory()
+        shutil.rmtree(self.directory, ignore_errors=True)
         if reports:
             raise AssertionError("\n".join(reports))
 
@@ -266,13 +278,13 @@ class Bus:
         env = dict(os.environ)
         for name in ("XDG_RUNTIME_DIR", "XDG_STATE_HOME", "XDG_CONFIG_HOME", "NOTIFY_SOCKET"):
             env.pop(name, None)
-        env["HOME"] = str(self.folder)
+        env["HOME"] = str(self.directory)
         if fault or shadow:
             env["LD_PRELOAD"] = str(SHIM)
             env["ASAN_OPTIONS"] = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
         if fault:
             env["SHMBUS_FAULT"] = fault
-            env["SHMBUS_FAULT_LOG"] = str(self.folder / "faults")
+            env["SHMBUS_FAULT_LOG"] = str(self.directory / "faults")
         if when:
             env["SHMBUS_FAULT_WHEN"] = str(when)
         if shadow:
@@ -283,19 +295,19 @@ class Bus:
     def program(self, name):
         """Returns a copy of busd, busctl or demo that an unprivileged user can run, even if the
         build directory is not accessible."""
-        copy = self.folder / "bin" / name
+        copy = self.directory / "bin" / name
         if not copy.exists():
             copy.parent.mkdir(exist_ok=True)
             built = {"busd": "busd", "busctl": "tools/busctl", "demo": "tools/demo"}[name]
             shutil.copy(BUILD / built / name, copy)
             copy.chmod(0o755)
             os.chmod(copy.parent, 0o755)
-            os.chmod(self.folder, 0o755)
+            os.chmod(self.directory, 0o755)
         return copy
 
     def spawn(self, arguments, name, **options):
         self.names += 1
-        process = Process(arguments, self.folder, f"{name}-{self.names}", **options)
+        process = Process(arguments, self.directory, f"{name}-{self.names}", **options)
         self.processes.append(process)
         return process
 
@@ -315,7 +327,7 @@ class Bus:
 
     def start(self, *arguments, env=None, preexec=None):
         """Starts busd and waits for READY=1."""
-        with Notify(self.folder / "notify") as notify:
+        with Notify(self.directory / "notify") as notify:
             env = dict(env or self.environment())
             env["NOTIFY_SOCKET"] = str(notify.path)
             busd = self.launch(*arguments, env=env, preexec=preexec)
@@ -329,7 +341,7 @@ class Bus:
     def stop(self):
         return self.busd.stop()
 
-    def run(self, *arguments, seconds=PATIENCE_S * 2, env=None, stdin=None, preexec=None):
+    def run(self, *arguments, seconds=TIMEOUT_S * 2, env=None, stdin=None, preexec=None):
         """Runs a program to completion. Returns a CompletedProcess with text output."""
         done = subprocess.run(
             [str(a) for a in arguments],
@@ -348,7 +360,7 @@ class Bus:
     def busctl(self, *arguments, check=True, stdin=None, env=None, preexec=None):
         """Runs busctl. Returns a CompletedProcess with text output."""
         program = BUILD / "tools/busctl/busctl"
-        env = regardless_of_leaks(env or self.environment())
+        env = without_leak_check(env or self.environment())
         done = self.run(
             program, "--socket", self.socket, *arguments, stdin=stdin, env=env, preexec=preexec
         )
@@ -358,16 +370,21 @@ class Bus:
 
     def json(self, *arguments, **options):
         """Runs busctl with --json and returns the objects it prints, one per line."""
-        return [json.loads(line) for line in self.busctl("--json", *arguments, **options).stdout.splitlines()]
+        return [
+            json.loads(line)
+            for line in self.busctl("--json", *arguments, **options).stdout.splitlines()
+        ]
 
     def worker(self, kind, topic, number, count, *settings, env=None, stdin=None, preexec=None):
         arguments = [BUILD / "tests/system/lib/worker", kind, self.socket, topic, number, count]
-        env = regardless_of_leaks(env or self.environment())
+        env = without_leak_check(env or self.environment())
         return self.spawn(arguments + list(settings), kind, env=env, stdin=stdin, preexec=preexec)
 
-    def reader(self, topic, name=0, count=0, *settings, give_up_ms=1500):
+    def reader(self, topic, name=0, count=0, *settings, idle_timeout_ms=1500):
         """Starts a consumer that reads from the beginning and exits when it becomes idle."""
-        return self.worker("consume", topic, name, count, f"worker.give_up_ms={give_up_ms}", *settings)
+        return self.worker(
+            "consume", topic, name, count, f"worker.give_up_ms={idle_timeout_ms}", *settings
+        )
 
     def read_all(self, topic, *settings):
         """Reads the whole topic with a new consumer and returns its history lines."""
@@ -386,27 +403,27 @@ class Bus:
             self._listening = self.busd, [(host.strip("[]"), int(port)) for host, port in pairs]
         return self._listening[1]
 
-    def moved(self, action):
+    def trace_io(self, action):
         """Runs action() while tracing busd's event loop thread. Returns the result of action()
         and the name and byte count of each I/O system call."""
-        trace = self.folder / "strace"
-        calls = ["strace", "-f", "-o", trace, "-e", "trace=desc,network", "-p", self.busd.pid]
+        strace_path = self.directory / "strace"
+        calls = ["strace", "-f", "-o", strace_path, "-e", "trace=desc,network", "-p", self.busd.pid]
         tracer = self.spawn(calls, "strace")
-        tracer.line("attached")
+        tracer.wait_for_line("attached")
         result = action()
         tracer.stop()
         # strace splits a call that another thread interrupts into two lines; the second says
         # "resumed".
         line = rf"^{self.busd.pid} +(?:<\.\.\. )?(\w+)(?:\(| resumed>).* = (\d+)$"
-        told = re.findall(line, trace.read_text(), re.M)
+        calls_made = re.findall(line, strace_path.read_text(), re.M)
         moves = re.compile("read|write|send|recv")
-        return result, [(name, int(n)) for name, n in told if moves.search(name)]
+        return result, [(name, int(n)) for name, n in calls_made if moves.search(name)]
 
     def partitions(self, topic):
         """Returns the partitions listed by `busctl topic describe`."""
         return self.json("topic", "describe", topic)[0]["partitions"]
 
-    def partition_folder(self, topic, partition=0):
+    def partition_dir(self, topic, partition=0):
         return self.data / "topics" / f"{topic}-{partition}"
 
     def objects(self):
@@ -420,7 +437,7 @@ class Bus:
         """Returns the names of this bus's control pages. Each shm generation has its own."""
         return [path.name for path in self.objects() if path.suffix == ".ctl"]
 
-    def forget_shared_memory(self):
+    def remove_shared_memory(self):
         """Removes the shared-memory objects, as a reboot does."""
         for path in self.objects():
             if path.is_dir():
@@ -431,5 +448,9 @@ class Bus:
     def _instance(self):
         """Returns the data directory's random instance id, which is part of its object names."""
         path = self.data / "format"
-        found = re.search(r"^instance ([0-9a-f]{32})$", path.read_text(), re.M) if path.exists() else None
+        found = (
+            re.search(r"^instance ([0-9a-f]{32})$", path.read_text(), re.M)
+            if path.exists()
+            else None
+        )
         return found.group(1) if found else None

@@ -9,7 +9,15 @@ import struct
 
 import harness
 
-PRODUCE, FETCH, METADATA, FIND_COORDINATOR, API_VERSIONS, DELETE_TOPICS, DESCRIBE_CLUSTER = 0, 1, 3, 10, 18, 20, 60
+PRODUCE, FETCH, METADATA, FIND_COORDINATOR, API_VERSIONS, DELETE_TOPICS, DESCRIBE_CLUSTER = (
+    0,
+    1,
+    3,
+    10,
+    18,
+    20,
+    60,
+)
 
 
 def text(value):
@@ -52,8 +60,8 @@ def batch(values):
         record = b"\0\0" + varint(i) + varint(-1) + varint(len(value)) + value + varint(0)
         records += varint(len(record)) + record
     n = len(values)
-    rest = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, -1, -1, -1, n) + records
-    return struct.pack(">qiibI", 0, 9 + len(rest), -1, 2, crc32c(rest)) + rest
+    tail = struct.pack(">hiqqqhii", 0, n - 1, 1000, 1000, -1, -1, -1, n) + records
+    return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, crc32c(tail)) + tail
 
 
 def produce(topic, records, acks=-1, partition=0):
@@ -62,26 +70,26 @@ def produce(topic, records, acks=-1, partition=0):
     return body + struct.pack(">iii", 1, partition, len(records)) + records
 
 
-def fetch(topic, offset, wait_ms, most=1 << 20, partition=0, least=1):
+def fetch(topic, offset, wait_ms, max_bytes=1 << 20, partition=0, min_bytes=1):
     """Returns the body of a Fetch v4 request."""
-    body = struct.pack(">iiiibi", -1, wait_ms, least, most, 0, 1) + text(topic)
-    return body + struct.pack(">iiqi", 1, partition, offset, most)
+    body = struct.pack(">iiiibi", -1, wait_ms, min_bytes, max_bytes, 0, 1) + text(topic)
+    return body + struct.pack(">iiqi", 1, partition, offset, max_bytes)
 
 
-class Answer:
+class Response:
     """Reads the fields of a response in order."""
 
     def __init__(self, raw):
         self.raw, self.at = raw, 0
         self.correlation = self.number("i")
 
-    def number(self, form):
-        (value,) = struct.unpack_from(">" + form, self.raw, self.at)
-        self.at += struct.calcsize(">" + form)
+    def number(self, fmt):
+        (value,) = struct.unpack_from(">" + fmt, self.raw, self.at)
+        self.at += struct.calcsize(">" + fmt)
         return value
 
-    def bytes(self, form="h"):
-        n = max(self.number(form), 0)
+    def bytes(self, fmt="h"):
+        n = max(self.number(fmt), 0)
         self.at += n
         return self.raw[self.at - n : self.at]
 
@@ -98,7 +106,7 @@ class Client:
     def __init__(self, address, receive_bytes=None, segment_bytes=None, source=None):
         host, _ = address
         self.socket = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
-        self.socket.settimeout(harness.PATIENCE_S)
+        self.socket.settimeout(harness.TIMEOUT_S)
         if receive_bytes:
             self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_bytes)
         if segment_bytes:
@@ -134,20 +142,20 @@ class Client:
     def send(self, key, version, body, correlation=1):
         self.socket.sendall(self.frame(key, version, body, correlation))
 
-    def take(self, n):
+    def read_exactly(self, n):
         raw = bytearray()
         while len(raw) < n:
-            piece = self.socket.recv(n - len(raw))
-            if not piece:
+            chunk = self.socket.recv(n - len(raw))
+            if not chunk:
                 raise ConnectionError("busd closed the connection")
-            raw += piece
+            raw += chunk
         return bytes(raw)
 
     def receive(self):
-        (n,) = struct.unpack(">i", self.take(4))
-        return Answer(self.take(n))
+        (n,) = struct.unpack(">i", self.read_exactly(4))
+        return Response(self.read_exactly(n))
 
-    def ask(self, key, version, body):
+    def request(self, key, version, body):
         self.send(key, version, body)
         return self.receive()
 
@@ -159,12 +167,12 @@ class Client:
         except ConnectionResetError:
             return True
 
-    def rest(self):
+    def read_to_end(self):
         """Reads until busd closes the connection and returns the number of bytes received."""
         n = 0
         with contextlib.suppress(ConnectionResetError):
-            while piece := self.socket.recv(1 << 16):
-                n += len(piece)
+            while chunk := self.socket.recv(1 << 16):
+                n += len(chunk)
         return n
 
     # ---- requests ----
@@ -172,48 +180,51 @@ class Client:
     def api_versions(self, name="test"):
         """Returns the supported API keys."""
         self.socket.sendall(self.frame(API_VERSIONS, 0, b"", name=name))
-        answer = self.receive()
-        assert answer.number("h") == 0
-        return [(answer.number("h"), answer.at, answer.number("i"))[0] for _ in range(answer.number("i"))]
+        response = self.receive()
+        assert response.number("h") == 0
+        return [
+            (response.number("h"), response.at, response.number("i"))[0]
+            for _ in range(response.number("i"))
+        ]
 
     def brokers(self):
         """Returns the node id, host and port of each broker, from Metadata."""
-        answer = self.ask(METADATA, 1, struct.pack(">i", 0))
+        response = self.request(METADATA, 1, struct.pack(">i", 0))
         brokers = []
-        for _ in range(answer.number("i")):
-            brokers.append((answer.number("i"), answer.text(), answer.number("i")))
-            answer.text()  # rack
+        for _ in range(response.number("i")):
+            brokers.append((response.number("i"), response.text(), response.number("i")))
+            response.text()  # rack
         return brokers
 
     def coordinator(self, group):
-        answer = self.ask(FIND_COORDINATOR, 0, text(group))
-        assert answer.number("h") == 0
-        return answer.number("i"), answer.text(), answer.number("i")
+        response = self.request(FIND_COORDINATOR, 0, text(group))
+        assert response.number("h") == 0
+        return response.number("i"), response.text(), response.number("i")
 
     def described_brokers(self):
         """Returns the node id, host and port of each broker, from DescribeCluster."""
-        answer = self.ask(DESCRIBE_CLUSTER, 0, b"\0" + b"\0" + b"\0")
-        answer.number("b")  # tagged fields of the header
-        answer.number("i")  # throttle time
-        assert answer.number("h") == 0
-        answer.compact_text()  # error
-        answer.compact_text()  # cluster
-        answer.number("i")  # controller
+        response = self.request(DESCRIBE_CLUSTER, 0, b"\0" + b"\0" + b"\0")
+        response.number("b")  # tagged fields of the header
+        response.number("i")  # throttle time
+        assert response.number("h") == 0
+        response.compact_text()  # error
+        response.compact_text()  # cluster
+        response.number("i")  # controller
         brokers = []
-        for _ in range(answer.number("B") - 1):
-            brokers.append((answer.number("i"), answer.compact_text(), answer.number("i")))
-            answer.compact_text()  # rack
-            answer.number("b")  # tagged fields
+        for _ in range(response.number("B") - 1):
+            brokers.append((response.number("i"), response.compact_text(), response.number("i")))
+            response.compact_text()  # rack
+            response.number("b")  # tagged fields
         return brokers
 
     def produce(self, topic, records):
         """Appends a batch with acks=1 and returns its offset."""
-        answer = self.ask(PRODUCE, 3, produce(topic, records, acks=1))
-        assert answer.number("i") == 1 and answer.text() == topic and answer.number("i") == 1
-        partition, error, offset = (answer.number(form) for form in "ihq")
+        response = self.request(PRODUCE, 3, produce(topic, records, acks=1))
+        assert response.number("i") == 1 and response.text() == topic and response.number("i") == 1
+        partition, error, offset = (response.number(fmt) for fmt in "ihq")
         assert (partition, error) == (0, 0), error
         return offset
 
     def fetch(self, topic, offset):
         """Sends a Fetch that does not wait and returns the unparsed response."""
-        return self.ask(FETCH, 4, fetch(topic, offset, 0, most=1 << 30))
+        return self.request(FETCH, 4, fetch(topic, offset, 0, max_bytes=1 << 30))

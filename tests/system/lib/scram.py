@@ -20,7 +20,7 @@ class Login:
         self.password, self.digest = password, digest
         self.nonce = base64.b64encode(os.urandom(12)).decode()
         self.bare = f"n={user},r={self.nonce}"
-        self.said = self.key = None
+        self.auth_message = self.key = None
 
     def first(self):
         return f"n,,{self.bare}".encode()
@@ -31,16 +31,22 @@ class Login:
     def last(self, challenge):
         """Returns the client-final message for the server-first message `challenge`."""
         fields = dict(word.split("=", 1) for word in challenge.decode().split(","))
-        assert fields["r"].startswith(self.nonce) and len(fields["r"]) >= len(self.nonce) + 20, fields
-        self.key = salted(self.password, base64.b64decode(fields["s"]), int(fields["i"]), self.digest)
+        assert (
+            fields["r"].startswith(self.nonce) and len(fields["r"]) >= len(self.nonce) + 20
+        ), fields
+        self.key = salted(
+            self.password, base64.b64decode(fields["s"]), int(fields["i"]), self.digest
+        )
         plain = f"c=biws,r={fields['r']}"
-        self.said = f"{self.bare},{challenge.decode()},{plain}".encode()
+        self.auth_message = f"{self.bare},{challenge.decode()},{plain}".encode()
         client = self.sign(self.key, b"Client Key")
-        signature = self.sign(hashlib.new(self.digest, client).digest(), self.said)
+        signature = self.sign(hashlib.new(self.digest, client).digest(), self.auth_message)
         proof = bytes(a ^ b for a, b in zip(client, signature))
         return f"{plain},p={base64.b64encode(proof).decode()}".encode()
 
     def server(self):
         """Returns the expected server-final message, which proves that the server has the
         credential."""
-        return b"v=" + base64.b64encode(self.sign(self.sign(self.key, b"Server Key"), self.said))
+        return b"v=" + base64.b64encode(
+            self.sign(self.sign(self.key, b"Server Key"), self.auth_message)
+        )

@@ -30,7 +30,7 @@ def skip(name, why):
     print(f"ok - {name} # SKIP {why}", flush=True)
 
 
-def lacks(name, what):
+def missing_dependency(name, what):
     """Skips a case that needs something `./quickstart check` installs. With SHMBUS_CHECK=whole,
     as in CI, the case fails instead, so that third-party clients cannot go untested unnoticed."""
     why = f"{what} is not installed; run ./quickstart check to install it"
@@ -47,7 +47,7 @@ def run(name, function, *arguments, needs=()):
         return
     missing = [program for program in needs if not shutil.which(program)]
     if missing:
-        lacks(name, " and ".join(missing))
+        missing_dependency(name, " and ".join(missing))
         return
     try:
         function(*arguments)

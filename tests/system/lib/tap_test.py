@@ -7,7 +7,7 @@ import sys
 
 import tap
 
-LACKING = """
+SCRIPT = """
 import tap
 tap.run("there", lambda: None, needs=["sh"])
 tap.run("not there", lambda: None, needs=["sh", "no-such-program"])
@@ -15,21 +15,21 @@ tap.done()
 """
 
 
-def told(check):
+def run_with_check(check):
     env = {**os.environ, "PYTHONPATH": os.path.dirname(tap.__file__), "SHMBUS_CHECK": check}
-    done = subprocess.run([sys.executable, "-c", LACKING], env=env, capture_output=True, text=True)
-    there, lacking, *_ = done.stdout.splitlines()
-    assert there == "ok - there" and "no-such-program" in done.stdout, done
-    return done.returncode, lacking
+    done = subprocess.run([sys.executable, "-c", SCRIPT], env=env, capture_output=True, text=True)
+    first, second, *_ = done.stdout.splitlines()
+    assert first == "ok - there" and "no-such-program" in done.stdout, done
+    return done.returncode, second
 
 
 def skipped():
-    status, line = told("")
+    status, line = run_with_check("")
     assert status == 0 and line.startswith("ok - not there # SKIP"), (status, line)
 
 
 def failed():
-    assert told("whole") == (1, "not ok - not there")
+    assert run_with_check("whole") == (1, "not ok - not there")
 
 
 tap.run("a case that needs a missing program is skipped", skipped)

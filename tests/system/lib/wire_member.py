@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A minimal group member that speaks the Kafka protocol on the Unix socket, one request at a time."""
+"""A minimal group member that uses the Kafka protocol on the Unix socket, step by step."""
 
 import socket
 import struct
@@ -33,13 +33,13 @@ class Reader:
     def __init__(self, raw):
         self.raw, self.at = raw, 0
 
-    def number(self, form):
-        (value,) = struct.unpack_from(">" + form, self.raw, self.at)
-        self.at += struct.calcsize(">" + form)
+    def number(self, fmt):
+        (value,) = struct.unpack_from(">" + fmt, self.raw, self.at)
+        self.at += struct.calcsize(">" + fmt)
         return value
 
-    def bytes(self, form="h"):
-        n = max(self.number(form), 0)
+    def bytes(self, fmt="h"):
+        n = max(self.number(fmt), 0)
         self.at += n
         return self.raw[self.at - n : self.at]
 
@@ -51,13 +51,13 @@ class Member:
     def __init__(self, bus, name, group="g", topic="t", session_ms=SESSION_MS):
         self.bus, self.name = bus, name
         self.group, self.topic, self.session_ms = group, topic, session_ms
-        self.id, self.generation, self.share, self.note = "", -1, None, None
+        self.id, self.generation, self.assignment, self.metadata = "", -1, None, None
         self.subscription = subscription([topic])
         self.connect()
 
     def connect(self):
         self.socket = socket.socket(socket.AF_UNIX)
-        self.socket.settimeout(harness.PATIENCE_S)
+        self.socket.settimeout(harness.TIMEOUT_S)
         self.socket.connect(str(self.bus.socket))
 
     def send(self, key, version, body):
@@ -65,21 +65,21 @@ class Member:
         self.socket.sendall(blob(header + body))
 
     def receive(self):
-        def take(n):
+        def read_exactly(n):
             raw = b""
             while len(raw) < n:
-                piece = self.socket.recv(n - len(raw))
-                if not piece:
+                chunk = self.socket.recv(n - len(raw))
+                if not chunk:
                     raise ConnectionError(f"{self.name}: busd closed the connection")
-                raw += piece
+                raw += chunk
             return raw
 
-        (n,) = struct.unpack(">i", take(4))
-        answer = Reader(take(n))
-        answer.number("i")  # correlation id
-        return answer
+        (n,) = struct.unpack(">i", read_exactly(4))
+        response = Reader(read_exactly(n))
+        response.number("i")  # correlation id
+        return response
 
-    def ask(self, key, version, body):
+    def request(self, key, version, body):
         self.send(key, version, body)
         return self.receive()
 
@@ -99,17 +99,17 @@ class Member:
 
     def read_join(self):
         """Returns the error code and, if this member is the leader, the member ids."""
-        answer = self.receive()
-        answer.number("i")  # throttle time
-        error, self.generation = answer.number("h"), answer.number("i")
-        answer.text()  # protocol
-        answer.text()  # leader
-        self.id = answer.text() or self.id
+        response = self.receive()
+        response.number("i")  # throttle time
+        error, self.generation = response.number("h"), response.number("i")
+        response.text()  # protocol
+        response.text()  # leader
+        self.id = response.text() or self.id
         members = []
-        for _ in range(answer.number("i")):
-            members.append(answer.text())
-            answer.bytes()
-            answer.bytes("i")
+        for _ in range(response.number("i")):
+            members.append(response.text())
+            response.bytes()
+            response.bytes("i")
         return error, members
 
     def start_join(self):
@@ -120,40 +120,40 @@ class Member:
             assert self.read_join()[0] == MEMBER_ID_REQUIRED
             self.send_join()
 
-    def send_sync(self, shares):
-        body = self.claim()
-        body += struct.pack(">h", -1) + struct.pack(">i", len(shares))
-        for member, share in shares.items():
-            body += text(member) + blob(share.encode())
+    def send_sync(self, assignments):
+        body = self.member_ref()
+        body += struct.pack(">h", -1) + struct.pack(">i", len(assignments))
+        for member, assignment in assignments.items():
+            body += text(member) + blob(assignment.encode())
         self.send(SYNC, 3, body)
 
     def read_sync(self):
-        answer = self.receive()
-        answer.number("i")
-        error = answer.number("h")
-        self.share = answer.bytes("i").decode()
+        response = self.receive()
+        response.number("i")
+        error = response.number("h")
+        self.assignment = response.bytes("i").decode()
         return error
 
-    def claim(self):
+    def member_ref(self):
         return text(self.group) + struct.pack(">i", self.generation) + text(self.id)
 
-    def beat(self):
-        answer = self.ask(HEARTBEAT, 3, self.claim() + struct.pack(">h", -1))
-        answer.number("i")
-        return answer.number("h")
+    def heartbeat(self):
+        response = self.request(HEARTBEAT, 3, self.member_ref() + struct.pack(">h", -1))
+        response.number("i")
+        return response.number("h")
 
-    def commit(self, offset, note="note"):
-        row = struct.pack(">iqi", 0, offset, -1) + text(note)
-        body = self.claim() + struct.pack(">h", -1) + struct.pack(">i", 1) + text(self.topic)
-        answer = self.ask(COMMIT, 7, body + struct.pack(">i", 1) + row)
-        answer.number("i"), answer.number("i"), answer.text(), answer.number("i")
-        answer.number("i")
-        return answer.number("h")
+    def commit(self, offset, metadata="note"):
+        partition = struct.pack(">iqi", 0, offset, -1) + text(metadata)
+        body = self.member_ref() + struct.pack(">h", -1) + struct.pack(">i", 1) + text(self.topic)
+        response = self.request(COMMIT, 7, body + struct.pack(">i", 1) + partition)
+        response.number("i"), response.number("i"), response.text(), response.number("i")
+        response.number("i")
+        return response.number("h")
 
     def committed(self):
         body = text(self.group) + struct.pack(">i", 1) + text(self.topic) + struct.pack(">ii", 1, 0)
-        answer = self.ask(FETCH, 5, body)
-        answer.number("i"), answer.number("i"), answer.text(), answer.number("i")
-        answer.number("i")
-        offset, _, self.note = answer.number("q"), answer.number("i"), answer.text()
+        response = self.request(FETCH, 5, body)
+        response.number("i"), response.number("i"), response.text(), response.number("i")
+        response.number("i")
+        offset, _, self.metadata = response.number("q"), response.number("i"), response.text()
         return offset

@@ -7,7 +7,7 @@ import json
 KEYS = 50
 
 
-class Feed:
+class Workload:
     """Generates keyed lines for `busctl produce` and remembers the last value of each key."""
 
     def __init__(self):
@@ -23,8 +23,8 @@ class Feed:
         return "".join(text)
 
 
-def send(bus, feed, count, *options):
-    bus.busctl("produce", "-k", ":", *options, "t", stdin=feed.lines(count))
+def send(bus, workload, count, *options):
+    bus.busctl("produce", "-k", ":", *options, "t", stdin=workload.lines(count))
 
 
 def records(bus, *options):
@@ -34,12 +34,14 @@ def records(bus, *options):
     return [(row["offset"], row["key"], int(row["value"][:9])) for row in rows]
 
 
-def check(bus, feed, rows=None):
+def check(bus, workload, rows=None):
     """Asserts that the records are in order and include the last value of each key."""
     rows = records(bus) if rows is None else rows
     assert [r[0] for r in rows] == sorted({r[0] for r in rows}), "offsets are not increasing"
     assert [r[2] for r in rows] == sorted(r[2] for r in rows), "records were reordered"
     assert all(offset == number for offset, _, number in rows), "a record is at the wrong offset"
     last = {key: number for _, key, number in rows}
-    assert last == feed.last, f"{len(last)} keys; {set(last.items()) ^ set(feed.last.items())}"
+    assert (
+        last == workload.last
+    ), f"{len(last)} keys; {set(last.items()) ^ set(workload.last.items())}"
     return rows

@@ -18,82 +18,93 @@ import harness
 import kafka_wire as wire
 import tap
 
-LOOKS = 20
-HEAP = 20
+IDLE_SAMPLES = 20
+BACKLOG = 20
 TOPICS = 3000  # more than one event loop iteration creates
 
 
 @contextlib.contextmanager
-def started(**settings):
-    with harness.Bus(settings={**harness.SMALL, "listeners": "127.0.0.1:0", **settings}) as bus:
+def running_bus(**settings):
+    with harness.Bus(
+        settings={**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0", **settings}
+    ) as bus:
         bus.start()
         yield bus
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def comes_to_rest(bus):
+def wait_until_idle(bus):
     """Waits until the event loop thread is asleep in IDLE_SAMPLES consecutive samples."""
     state = pathlib.Path(f"/proc/{bus.busd.pid}/task/{bus.busd.pid}/stat")
     asleep = 0
 
-    def look():
+    def sample():
         nonlocal asleep
         asleep = asleep + 1 if state.read_text().rsplit(")", 1)[1].split()[0] == "S" else 0
-        return asleep >= LOOKS
+        return asleep >= IDLE_SAMPLES
 
-    harness.until(look, "busd to become idle")
+    harness.until(sample, "busd to become idle")
 
 
 @contextlib.contextmanager
 def stopped(bus):
     """Stops busd, so that everything sent in the block is pending at once when it resumes."""
     bus.busd.signal(signal.SIGSTOP)
-    bus.busd.stopped()
+    bus.busd.wait_stopped()
     yield
     bus.busd.signal(signal.SIGCONT)
 
 
-def packed(zeros):
+def compressed_batch(zeros):
     """Returns a small batch with a large decompressed size, which is slow to validate."""
     value = bytes(zeros)
-    record = b"\0\0" + wire.varint(0) + wire.varint(-1) + wire.varint(len(value)) + value + wire.varint(0)
+    record = (
+        b"\0\0"
+        + wire.varint(0)
+        + wire.varint(-1)
+        + wire.varint(len(value))
+        + value
+        + wire.varint(0)
+    )
     records = gzip.compress(wire.varint(len(record)) + record)
-    rest = struct.pack(">hiqqqhii", 1, 0, 1000, 1000, -1, -1, -1, 1) + records
-    return struct.pack(">qiibI", 0, 9 + len(rest), -1, 2, wire.crc32c(rest)) + rest
+    tail = struct.pack(">hiqqqhii", 1, 0, 1000, 1000, -1, -1, -1, 1) + records
+    return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, wire.crc32c(tail)) + tail
 
 
-def in_turns():
+def connections_alternate():
     """Two clients each send a backlog of requests at once."""
-    with started() as bus, wire.Client(bus.kafka()[0]) as one, wire.Client(bus.kafka()[0]) as other:
+    with running_bus() as bus, wire.Client(bus.kafka()[0]) as one, wire.Client(
+        bus.kafka()[0]
+    ) as other:
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
-        body = wire.produce("t", packed(16 << 20), acks=1)
+        body = wire.produce("t", compressed_batch(16 << 20), acks=1)
         clients = {one.socket: one, other.socket: other}
         for client in clients.values():
             client.produce("t", wire.batch([bytes(900000)]))  # grows the connection's buffer
         with stopped(bus):
             for client in clients.values():
-                client.socket.sendall(client.frame(wire.PRODUCE, 3, body) * HEAP)
+                client.socket.sendall(client.frame(wire.PRODUCE, 3, body) * BACKLOG)
         done = dict.fromkeys(clients, 0)
-        while max(done.values()) < HEAP:
+        while max(done.values()) < BACKLOG:
             for ready in select.select(list(clients), [], [])[0]:
                 clients[ready].receive()
                 done[ready] += 1
-        assert min(done.values()) > HEAP // 2, done.values()
+        assert min(done.values()) > BACKLOG // 2, done.values()
 
 
-def none_forgotten():
+def no_starvation():
     """Clients from one address always have a request pending, and together exceed their time
     budget."""
-    with started() as bus, contextlib.ExitStack() as stack:
+    with running_bus() as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
-        body = wire.produce("t", packed(1900 << 10), acks=1)
+        body = wire.produce("t", compressed_batch(1900 << 10), acks=1)
         clients = {}
-        for _ in range(HEAP):
+        for _ in range(BACKLOG):
             client = stack.enter_context(wire.Client(bus.kafka()[0]))
             clients[client.socket] = client
             client.send(wire.PRODUCE, 3, body)
         done = dict.fromkeys(clients, 0)
-        while sum(done.values()) < 10 * HEAP:
+        while sum(done.values()) < 10 * BACKLOG:
             for ready in select.select(list(clients), [], [])[0]:
                 clients[ready].receive()
                 clients[ready].send(wire.PRODUCE, 3, body)
@@ -101,23 +112,23 @@ def none_forgotten():
         assert min(done.values()) >= 5, done.values()
 
 
-def checked_in_turns():
+def validation_is_fair():
     """A client with one slow batch waits for only a few of another address's many slow batches."""
-    with started(listeners="127.0.0.1:0,[::1]:0") as bus, contextlib.ExitStack() as stack:
-        here, there = bus.kafka()
+    with running_bus(listeners="127.0.0.1:0,[::1]:0") as bus, contextlib.ExitStack() as stack:
+        ipv4, ipv6 = bus.kafka()
         bus.busctl("topic", "create", "t", "-c", "max.message.bytes=1m")
-        body = wire.produce("t", packed(60 << 20), acks=1)
-        many = [stack.enter_context(wire.Client(here)) for _ in range(HEAP)]
-        one = stack.enter_context(wire.Client(there))
+        body = wire.produce("t", compressed_batch(60 << 20), acks=1)
+        many = [stack.enter_context(wire.Client(ipv4)) for _ in range(BACKLOG)]
+        one = stack.enter_context(wire.Client(ipv6))
         with stopped(bus):
             for client in [*many, one]:
                 client.send(wire.PRODUCE, 3, body)
         one.receive()
-        answered = select.select([client.socket for client in many], [], [], 0)[0]
-        assert len(answered) < HEAP // 2, len(answered)
-        for client in many[HEAP // 2 :]:
+        responded = select.select([client.socket for client in many], [], [], 0)[0]
+        assert len(responded) < BACKLOG // 2, len(responded)
+        for client in many[BACKLOG // 2 :]:
             client.close()  # a batch that awaits validation must not leak
-        for client in many[: HEAP // 2]:
+        for client in many[: BACKLOG // 2]:
             client.receive()
 
 
@@ -129,25 +140,25 @@ def arrived_ms_ago(client):
     return struct.unpack_from("=I", info, last_data_recv)[0]
 
 
-def topics_by_the_way():
+def auto_creation_is_fair():
     """Automatic topic creation does not block other clients."""
-    with started(**{"auto.create.topics.enable": "true"}) as bus:
-        with wire.Client(bus.kafka()[0]) as maker, wire.Client(bus.kafka()[0]) as other:
+    with running_bus(**{"auto.create.topics.enable": "true"}) as bus:
+        with wire.Client(bus.kafka()[0]) as creator, wire.Client(bus.kafka()[0]) as other:
             names = [f"t{i}" for i in range(TOPICS)]
             body = struct.pack(">i", TOPICS) + b"".join(map(wire.text, names)) + b"\1"
             with stopped(bus):
-                maker.send(wire.METADATA, 4, body)
+                creator.send(wire.METADATA, 4, body)
                 other.send(wire.API_VERSIONS, 0, b"")
-            maker_answer = maker.receive().raw
+            creator_response = creator.receive().raw
             other.receive()
-            ages = arrived_ms_ago(other), arrived_ms_ago(maker)
+            ages = arrived_ms_ago(other), arrived_ms_ago(creator)
             assert ages[0] > ages[1], ages
-            assert all(wire.text(name) in maker_answer for name in names)
+            assert all(wire.text(name) in creator_response for name in names)
         assert len(bus.json("topic", "list")) == TOPICS
 
 
-def room_for_local_programs():
-    with started(**{"max.connections": 16}) as bus:
+def local_connections_reserved():
+    with running_bus(**{"max.connections": 16}) as bus:
         address = bus.kafka()[0]
         with contextlib.ExitStack() as stack:
             for i in range(16):
@@ -158,9 +169,9 @@ def room_for_local_programs():
             bus.busctl("topic", "create", "t")
 
 
-def any_may_wait():
+def parked_requests_unlimited():
     """Kafka's queued.max.requests limits unprocessed requests, so it does not limit parked ones."""
-    with started(**{"queued.max.requests": 1}) as bus, contextlib.ExitStack() as stack:
+    with running_bus(**{"queued.max.requests": 1}) as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
         waiting = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(5)]
         waiting[0].fetch("t", 0)
@@ -168,55 +179,59 @@ def any_may_wait():
         before = len(list(threads.iterdir()))
         for client in waiting:
             client.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
-        comes_to_rest(bus)
+        wait_until_idle(bus)
         assert len(list(threads.iterdir())) == before, "a parked request uses a thread"
         with wire.Client(bus.kafka()[0]) as other:
             other.produce("t", wire.batch([b"news"]))
         assert all(b"news" in client.receive().raw for client in waiting)
 
 
-def few_at_a_time():
+def in_flight_limit():
     """In-flight requests are limited per user. Waiting connections are served in arrival order,
     even if an earlier one disconnects, and other users are not affected."""
     limit = {"max.in.flight.requests.per.user": 2}
-    with started(**limit) as bus, contextlib.ExitStack() as stack:
+    with running_bus(**limit) as bus, contextlib.ExitStack() as stack:
         bus.busctl("topic", "create", "t")
         clients = [stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(6)]
         for client in clients[:2]:
             client.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
-            comes_to_rest(bus)
+            wait_until_idle(bus)
         for client in clients[2:]:
             client.send(wire.API_VERSIONS, 0, b"")
-            comes_to_rest(bus)
+            wait_until_idle(bus)
         assert not select.select([client.socket for client in clients], [], [], 0)[0]
-        (told,) = [line for line in bus.busd.err().splitlines() if "max.in.flight.requests.per.user" in line]
-        assert clients[2].name() in told, told
+        (warning,) = [
+            line
+            for line in bus.busd.err().splitlines()
+            if "max.in.flight.requests.per.user" in line
+        ]
+        assert clients[2].name() in warning, warning
         clients.pop(2).close()
-        with wire.Client(bus.kafka()[0], source=("127.0.0.2", 0)) as stranger:
-            stranger.api_versions()
+        with wire.Client(bus.kafka()[0], source=("127.0.0.2", 0)) as other:
+            other.api_versions()
         bus.busctl("produce", "t", stdin="news\n")
-        answers = [client.receive().raw for client in clients]
-        assert all(b"news" in raw for raw in answers[:2])
+        responses = [client.receive().raw for client in clients]
+        assert all(b"news" in raw for raw in responses[:2])
         ages = [arrived_ms_ago(client) for client in clients[2:]]
         assert ages == sorted(ages, reverse=True), ages
         clients[0].send(wire.FETCH, 4, wire.fetch("t", 1, 60000))
         clients[1].send(wire.FETCH, 4, wire.fetch("t", 1, 60000))
         clients[2].send(wire.API_VERSIONS, 0, b"")
-        comes_to_rest(bus)
+        wait_until_idle(bus)
         assert not select.select([clients[2].socket], [], [], 0)[0]
         clients[0].close()  # its slot goes to the next connection without a response
         assert clients[2].receive().raw
 
 
-class Tls:
+class ManualTls:
     """A TLS client that exposes its ciphertext, so that a test can send any part of it."""
 
-    def __init__(self, address, folder, receive_bytes=None):
-        context = ssl.create_default_context(cafile=folder / "ca.pem")
+    def __init__(self, address, directory, receive_bytes=None):
+        context = ssl.create_default_context(cafile=directory / "ca.pem")
         self.client = wire.Client(address, receive_bytes)
-        self.coming, self.going = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self.ssl = context.wrap_bio(self.coming, self.going, server_hostname="localhost")
-        self._turn(self.ssl.do_handshake)
+        self.incoming, self.outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.ssl = context.wrap_bio(self.incoming, self.outgoing, server_hostname="localhost")
+        self._drive(self.ssl.do_handshake)
 
     def __enter__(self):
         return self
@@ -224,80 +239,85 @@ class Tls:
     def __exit__(self, *_):
         self.client.close()
 
-    def _turn(self, step):
+    def _drive(self, step):
         while True:
             try:
                 return step()
             except ssl.SSLWantReadError:
-                self.client.socket.sendall(self.going.read())
-                self.coming.write(self.client.socket.recv(1 << 16))
+                self.client.socket.sendall(self.outgoing.read())
+                self.incoming.write(self.client.socket.recv(1 << 16))
 
     def encrypted(self, raw):
         self.ssl.write(raw)
-        return self.going.read()
+        return self.outgoing.read()
 
-    def take(self, n):
+    def read_exactly(self, n):
         raw = b""
         while len(raw) < n:
-            raw += self._turn(lambda: self.ssl.read(n - len(raw)))
+            raw += self._drive(lambda: self.ssl.read(n - len(raw)))
         return raw
 
     def receive(self):
-        (n,) = struct.unpack(">i", self.take(4))
-        return wire.Answer(self.take(n))
+        (n,) = struct.unpack(">i", self.read_exactly(4))
+        return wire.Response(self.read_exactly(n))
 
 
 @contextlib.contextmanager
 def with_tls(**more):
-    with certificates.folder() as folder:
-        settings = certificates.Certified(folder).settings(**more)
-        with started(listeners="SSL://127.0.0.1:0", **settings) as bus:
-            yield bus, folder
+    with certificates.temporary_directory() as directory:
+        settings = certificates.Authority(directory).settings(**more)
+        with running_bus(listeners="SSL://127.0.0.1:0", **settings) as bus:
+            yield bus, directory
 
 
-def half_a_greeting():
+def partial_handshake():
     with with_tls() as (bus, _), wire.Client(bus.kafka()[0]) as client:
         client.socket.sendall(b"\x16\x03\x01\x02\x00\x01")
-        comes_to_rest(bus)
+        wait_until_idle(bus)
 
 
-def half_a_record():
-    with with_tls() as (bus, folder), Tls(bus.kafka()[0], folder) as tls:
+def partial_tls_record():
+    with with_tls() as (bus, directory), ManualTls(bus.kafka()[0], directory) as tls:
         record = tls.encrypted(wire.Client.frame(wire.API_VERSIONS, 0, b"", 7))
         tls.client.socket.sendall(record[:-1])
-        comes_to_rest(bus)
+        wait_until_idle(bus)
         tls.client.socket.sendall(record[-1:])
         assert tls.receive().correlation == 7
 
 
-def read_late():
+def slowly_read_response():
     """busd goes idle once a slowly read response is sent and the next request is parked."""
-    with with_tls(**{"log.segment.bytes": 64 << 20}) as (bus, folder):
+    with with_tls(**{"log.segment.bytes": 64 << 20}) as (bus, directory):
         bus.busctl("topic", "create", "t")
-        with Tls(bus.kafka()[0], folder) as tls:
+        with ManualTls(bus.kafka()[0], directory) as tls:
             batch = wire.batch([os.urandom(1000) for _ in range(900)])
-            frames = [wire.Client.frame(wire.PRODUCE, 3, wire.produce("t", batch, acks=1), i) for i in range(9)]
+            frames = [
+                wire.Client.frame(wire.PRODUCE, 3, wire.produce("t", batch, acks=1), i)
+                for i in range(9)
+            ]
             for frame in frames:
                 tls.client.socket.sendall(tls.encrypted(frame))
                 tls.receive()
-        with Tls(bus.kafka()[0], folder, receive_bytes=1 << 12) as tls:
-            bodies = [wire.fetch("t", 0, 0, most=1 << 30), wire.fetch("t", 9 * 900, 300000)]
-            frames = [wire.Client.frame(wire.FETCH, 4, body, i + 1) for i, body in enumerate(bodies)]
+        with ManualTls(bus.kafka()[0], directory, receive_bytes=1 << 12) as tls:
+            bodies = [wire.fetch("t", 0, 0, max_bytes=1 << 30), wire.fetch("t", 9 * 900, 300000)]
+            frames = [
+                wire.Client.frame(wire.FETCH, 4, body, i + 1) for i, body in enumerate(bodies)
+            ]
             tls.client.socket.sendall(tls.encrypted(b"".join(frames)))
             assert tls.receive().correlation == 1
-            comes_to_rest(bus)
+            wait_until_idle(bus)
             bus.busctl("produce", "t", stdin="one\n")
             assert b"one" in tls.receive().raw
 
 
-tap.run("busy connections are served alternately", in_turns)
-tap.run("no connection is starved", none_forgotten)
-tap.run("large batches from one address do not delay those from another", checked_in_turns)
-tap.run("automatic topic creation does not block other clients", topics_by_the_way)
-tap.run("any number of requests may wait for records", any_may_wait)
-tap.run("in-flight requests are limited per user", few_at_a_time)
-tap.run("Kafka clients cannot use up the connections of local programs", room_for_local_programs)
-tap.run("a partial TLS handshake does not make busd spin", half_a_greeting, needs=["openssl"])
-tap.run("a partial TLS record does not make busd spin", half_a_record, needs=["openssl"])
-tap.run("a slowly read response does not make busd spin", read_late, needs=["openssl"])
+tap.run("busy connections are served alternately", connections_alternate)
+tap.run("no connection is starved", no_starvation)
+tap.run("large batches from one address do not delay those from another", validation_is_fair)
+tap.run("automatic topic creation does not block other clients", auto_creation_is_fair)
+tap.run("any number of requests may wait for records", parked_requests_unlimited)
+tap.run("in-flight requests are limited per user", in_flight_limit)
+tap.run("Kafka clients cannot use up the connections of local programs", local_connections_reserved)
+tap.run("a partial TLS handshake does not make busd spin", partial_handshake, needs=["openssl"])
+tap.run("a partial TLS record does not make busd spin", partial_tls_record, needs=["openssl"])
+tap.run("a slowly read response does not make busd spin", slowly_read_response, needs=["openssl"])
 tap.done()

@@ -11,15 +11,15 @@ import harness
 import kafka_wire as wire
 import tap
 
-SETTINGS = {**harness.SMALL, "listeners": "127.0.0.1:0"}
+SETTINGS = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0"}
 HELD = "before:fdatasync@t-0:1:hold"
 
 
 @contextlib.contextmanager
-def held(**settings):
+def bus_with_held_flush(**settings):
     """Yields a bus, a client and a file. The next flush of t blocks until the file is removed."""
     with harness.Bus(settings={**SETTINGS, **settings}) as bus:
-        switch = bus.folder / "held"
+        switch = bus.directory / "held"
         bus.start(env=bus.environment(fault=HELD, when=switch))
         bus.busctl("topic", "create", "t")
         with wire.Client(bus.kafka()[0]) as client:
@@ -38,80 +38,82 @@ def until_written(bus, count):
     harness.until(lambda: ends() == [count], f"{count} records", detail=lambda: str(ends()))
 
 
-def expect_answers(client, count):
+def expect_responses(client, count):
     """Expects one response per batch, with consecutive offsets."""
     for i in range(count):
-        answer = client.receive()
-        assert answer.correlation == i, (answer.correlation, i)
-        assert answer.number("i") == 1 and answer.text() == "t" and answer.number("i") == 1
-        partition, error, offset = (answer.number(form) for form in "ihq")
+        response = client.receive()
+        assert response.correlation == i, (response.correlation, i)
+        assert response.number("i") == 1 and response.text() == "t" and response.number("i") == 1
+        partition, error, offset = (response.number(fmt) for fmt in "ihq")
         assert (partition, error, offset) == (0, 0, i), (partition, error, offset)
 
 
-def writes_meanwhile():
-    with held() as (bus, client, switch):
+def writes_during_flush():
+    with bus_with_held_flush() as (bus, client, switch):
         send(client, 5)
         until_written(bus, 5)
         switch.unlink()
-        expect_answers(client, 5)
+        expect_responses(client, 5)
 
 
-def keeps_others_in_order():
+def other_requests_wait():
     """Other requests run only after the preceding batches, which therefore still find their
     topic."""
-    with held() as (bus, client, switch):
+    with bus_with_held_flush() as (bus, client, switch):
         send(client, 2)
-        client.send(wire.DELETE_TOPICS, 1, struct.pack(">i", 1) + wire.text("t") + b"\0\0\x75\x30", 2)
+        client.send(
+            wire.DELETE_TOPICS, 1, struct.pack(">i", 1) + wire.text("t") + b"\0\0\x75\x30", 2
+        )
         client.send(wire.METADATA, 1, b"\0\0\0\0", correlation=3)
         until_written(bus, 2)
         switch.unlink()
-        expect_answers(client, 2)
-        answer = client.receive()
-        assert answer.correlation == 2 and answer.number("i") == 0 and answer.number("i") == 1
-        assert answer.text() == "t" and answer.number("h") == 0
+        expect_responses(client, 2)
+        response = client.receive()
+        assert response.correlation == 2 and response.number("i") == 0 and response.number("i") == 1
+        assert response.text() == "t" and response.number("h") == 0
         assert client.receive().correlation == 3
 
 
-def answers_before_it_ends():
+def responds_before_shutdown():
     """On shutdown, busd acknowledges appended batches, so that the client does not send them
     again."""
-    with held() as (bus, client, switch):
+    with bus_with_held_flush() as (bus, client, switch):
         send(client, 5)
         until_written(bus, 5)
         bus.busd.signal(signal.SIGTERM)
-        bus.busd.line("ending")
+        bus.busd.wait_for_line("ending")
         switch.unlink()
-        expect_answers(client, 5)
+        expect_responses(client, 5)
         assert client.closed()
         assert bus.busd.wait() == 0, bus.busd.tail()
         bus.start()
 
 
-def answers_who_is_done():
+def responds_after_half_close():
     """A client that shuts down its sending side still gets its responses, then end of file."""
-    with held() as (bus, client, switch):
+    with bus_with_held_flush() as (bus, client, switch):
         send(client, 3)
         client.socket.shutdown(socket.SHUT_WR)
         until_written(bus, 3)
         switch.unlink()
-        expect_answers(client, 3)
+        expect_responses(client, 3)
         assert client.closed()
 
 
-def counts_each():
+def each_counts_as_in_flight():
     """Each pipelined request takes an in-flight slot. Requests beyond the limit wait for a
     response."""
-    with held(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
+    with bus_with_held_flush(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
         send(client, 4)
-        bus.busd.line("max.in.flight.requests.per.user")
+        bus.busd.wait_for_line("max.in.flight.requests.per.user")
         until_written(bus, 2)
         switch.unlink()
-        expect_answers(client, 4)
+        expect_responses(client, 4)
 
 
-def forgets_who_goes():
+def disconnect_frees_slots():
     """After a disconnect, the appended batches are kept and the in-flight slots are released."""
-    with held(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
+    with bus_with_held_flush(**{"max.in.flight.requests.per.user": 2}) as (bus, client, switch):
         send(client, 2)
         until_written(bus, 2)
         client.reset()
@@ -122,10 +124,10 @@ def forgets_who_goes():
             assert [other.receive().correlation for _ in range(2)] == [0, 1]
 
 
-tap.run("a batch is appended while earlier ones wait for their flush", writes_meanwhile)
-tap.run("other requests wait for earlier batches", keeps_others_in_order)
-tap.run("busd responds to every appended batch before it shuts down", answers_before_it_ends)
-tap.run("a half-closed connection gets all its responses", answers_who_is_done)
-tap.run("each pipelined request counts as in flight", counts_each)
-tap.run("a disconnect releases the in-flight slots", forgets_who_goes)
+tap.run("a batch is appended while earlier ones wait for their flush", writes_during_flush)
+tap.run("other requests wait for earlier batches", other_requests_wait)
+tap.run("busd responds to every appended batch before it shuts down", responds_before_shutdown)
+tap.run("a half-closed connection gets all its responses", responds_after_half_close)
+tap.run("each pipelined request counts as in flight", each_counts_as_in_flight)
+tap.run("a disconnect releases the in-flight slots", disconnect_frees_slots)
 tap.done()

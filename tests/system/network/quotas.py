@@ -17,8 +17,8 @@ TICK_S = 0.001
 
 
 @contextlib.contextmanager
-def started(**settings):
-    settings = {**harness.SMALL, "listeners": "127.0.0.1:0", **settings}
+def running_bus(**settings):
+    settings = {**harness.SMALL_SEGMENTS, "listeners": "127.0.0.1:0", **settings}
     with harness.Bus(settings=settings) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
@@ -31,31 +31,42 @@ def batch_of(size):
     return wire.batch([os.urandom(size)])
 
 
-def produced(answer):
+def throttle_time_ms(response):
     """Returns throttle_time_ms from a Produce v3 response."""
-    assert answer.number("i") == 1 and answer.text() == "t" and answer.number("i") == 1
-    partition, error, _, _ = (answer.number(form) for form in "ihqq")
+    assert response.number("i") == 1 and response.text() == "t" and response.number("i") == 1
+    partition, error, _, _ = (response.number(fmt) for fmt in "ihqq")
     assert (partition, error) == (0, 0)
-    return answer.number("i")
+    return response.number("i")
 
 
-def mutes_a_producer():
+def throttles_a_producer():
     """Requests already sent are handled after the throttle time. Throttling is logged once."""
-    with started(**{"quota.producer.default": RATE}) as bus, wire.Client(bus.kafka()[0]) as client:
+    with running_bus(**{"quota.producer.default": RATE}) as bus, wire.Client(
+        bus.kafka()[0]
+    ) as client:
         before = time.monotonic()
         client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(3 * RATE)))
         client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(2 * RATE)), correlation=2)
-        pause_s = produced(client.receive()) / 1000
+        pause_s = throttle_time_ms(client.receive()) / 1000
         assert 1.9 < pause_s <= 2.1, pause_s  # the first second is free
-        assert produced(client.receive()) > 0
+        assert throttle_time_ms(client.receive()) > 0
         assert time.monotonic() - before >= pause_s - TICK_S
-        told = [line for line in bus.busd.err().splitlines() if "held back" in line]
-        assert len(told) == 1 and client.name() in told[0] and "quota.producer.default" in told[0], told
+        logged = [line for line in bus.busd.err().splitlines() if "held back" in line]
+        assert (
+            len(logged) == 1
+            and client.name() in logged[0]
+            and "quota.producer.default" in logged[0]
+        ), logged
 
 
-def mutes_a_consumer():
-    with started(**{"quota.consumer.default": RATE}) as bus, wire.Client(bus.kafka()[0]) as client:
-        assert produced(client.ask(wire.PRODUCE, 3, wire.produce("t", batch_of(3 * RATE)))) == 0
+def throttles_a_consumer():
+    with running_bus(**{"quota.consumer.default": RATE}) as bus, wire.Client(
+        bus.kafka()[0]
+    ) as client:
+        assert (
+            throttle_time_ms(client.request(wire.PRODUCE, 3, wire.produce("t", batch_of(3 * RATE))))
+            == 0
+        )
         before = time.monotonic()
         client.send(wire.FETCH, 4, wire.fetch("t", 0, 0))
         client.send(wire.FETCH, 4, wire.fetch("t", 1, 0), correlation=2)
@@ -67,16 +78,18 @@ def mutes_a_consumer():
 
 def keeps_what_was_sent():
     """A client sends with acks=0 and disconnects. No request queued during throttling is lost."""
-    with started(**{"quota.producer.default": RATE}) as bus:
+    with running_bus(**{"quota.producer.default": RATE}) as bus:
         with wire.Client(bus.kafka()[0]) as client:
             assert client.api_versions()  # busd must identify the client before it disconnects
             for _ in range(6):
                 client.send(wire.PRODUCE, 3, wire.produce("t", batch_of(RATE // 2), acks=0))
-        ends = lambda: [row["end_offset"] for row in bus.json("topic", "offsets", "t")]  # noqa: E731
+        ends = lambda: [
+            row["end_offset"] for row in bus.json("topic", "offsets", "t")
+        ]  # noqa: E731
         harness.until(lambda: ends() == [6], "all six records", detail=lambda: str(ends()))
 
 
-tap.run("a producer above its quota is throttled", mutes_a_producer)
-tap.run("a consumer above its quota is throttled", mutes_a_consumer)
+tap.run("a producer above its quota is throttled", throttles_a_producer)
+tap.run("a consumer above its quota is throttled", throttles_a_consumer)
 tap.run("throttling loses no records of a disconnected client", keeps_what_was_sent)
 tap.done()

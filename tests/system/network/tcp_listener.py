@@ -25,23 +25,23 @@ import harness
 import kafka_wire as wire
 import tap
 
-LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL}
+LOCAL = {"listeners": "127.0.0.1:0,[::1]:0", **harness.SMALL_SEGMENTS}
 FRAME_MAX = 64 << 20
 CONFIGURATION = 78
 HEARTBEAT = 12
 CLONE_NEWNET, SIOCSIFFLAGS, SIOCDIFADDR, IFF_UP = 0x40000000, 0x8914, 0x8936, 1
 IDLE_CLIENTS = 1000
 IDLE_BYTES_MAX = 32 << 10
-SENT_AT_ONCE, CHECKED_AT_ONCE = 1 << 20, 2 << 20
+SEND_CHUNK_BYTES, VERIFY_CHUNK_BYTES = 1 << 20, 2 << 20
 BATCHES, BATCH_RECORDS = 32, 1000
 VALUE = b"any bytes" * 88
-SIP_BYTES_PER_S = 5000
+SLOW_BYTES_PER_S = 5000
 # A segment size that exceeds the socket buffers.
 LARGE = {"log.segment.bytes": 64 << 20}
 
 
 @contextlib.contextmanager
-def started(**settings):
+def running_bus(**settings):
     with harness.Bus(settings={**LOCAL, **settings}) as bus:
         bus.start()
         yield bus
@@ -52,12 +52,12 @@ def client(bus, index=0):
     return wire.Client(bus.kafka()[index])
 
 
-def serves(bus, index=0):
+def expect_served(bus, index=0):
     with client(bus, index) as c:
         assert 18 in c.api_versions()
 
 
-def refuses(*words, **settings):
+def expect_startup_error(*words, **settings):
     """Asserts that busd does not start with these settings, and that its error contains all
     `words`."""
     with harness.Bus(settings=settings) as bus:
@@ -67,7 +67,7 @@ def refuses(*words, **settings):
         assert not missing, (missing, busd.err())
 
 
-def told(bus, *words):
+def wait_for_log(bus, *words):
     """Waits for a line in the busd log that contains all `words`."""
     bus.busd.until(
         lambda p: any(all(word in line for word in words) for line in p.err().splitlines()),
@@ -79,33 +79,36 @@ def told(bus, *words):
 
 
 def listens():
-    with started() as bus:
+    with running_bus() as bus:
         (v4, p4), (v6, p6) = bus.kafka()
         assert (v4, v6) == ("127.0.0.1", "::1") and p4 > 0 and p6 > 0
-        told(bus, "Kafka clients are served at", f"127.0.0.1:{p4}", f"[::1]:{p6}")
-        serves(bus, 0)
-        serves(bus, 1)
+        wait_for_log(bus, "Kafka clients are served at", f"127.0.0.1:{p4}", f"[::1]:{p6}")
+        expect_served(bus, 0)
+        expect_served(bus, 1)
 
 
-def own_network():
+def private_network():
     """A preexec_fn that gives the child its own network namespace, with only the loopback
     interface."""
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET) != 0:
         raise OSError(ctypes.get_errno(), "unshare")
-    with socket.socket() as any_one:
-        fcntl.ioctl(any_one, SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", IFF_UP))
+    with socket.socket() as control:
+        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", IFF_UP))
 
 
-def own_network_v4():
+def private_network_v4():
     """Like private_network(), but without the IPv6 loopback address."""
-    own_network()
-    with socket.socket(socket.AF_INET6) as any_one:
+    private_network()
+    with socket.socket(socket.AF_INET6) as control:
         loopback = struct.pack("16sIi", socket.inet_pton(socket.AF_INET6, "::1"), 128, 1)
-        fcntl.ioctl(any_one, SIOCDIFADDR, loopback)
+        fcntl.ioctl(control, SIOCDIFADDR, loopback)
 
 
 def needs_network():
-    if subprocess.run(["unshare", "--net", "true"], check=False, capture_output=True).returncode != 0:
+    if (
+        subprocess.run(["unshare", "--net", "true"], check=False, capture_output=True).returncode
+        != 0
+    ):
         raise tap.Skip("cannot create a network namespace")
 
 
@@ -113,7 +116,7 @@ def listens_by_default():
     """By default, busd listens on Kafka's port on the loopback addresses only."""
     needs_network()
     with harness.Bus(settings={"listeners": None}) as bus:
-        bus.start(preexec=own_network)
+        bus.start(preexec=private_network)
         assert bus.kafka() == [("127.0.0.1", 9092), ("::1", 9092)], bus.busd.tail()
         assert bus.stop() == 0, bus.busd.tail()
 
@@ -121,11 +124,11 @@ def listens_by_default():
 def listens_without_v6():
     """A missing address is logged only if it was configured explicitly."""
     needs_network()
-    for listeners, told in (None, 0), ("127.0.0.1:9092,[::1]:9092", 1):
+    for listeners, warnings in (None, 0), ("127.0.0.1:9092,[::1]:9092", 1):
         with harness.Bus(settings={"listeners": listeners}) as bus:
-            bus.start(preexec=own_network_v4)
+            bus.start(preexec=private_network_v4)
             assert bus.kafka() == [("127.0.0.1", 9092)], bus.busd.tail()
-            assert bus.busd.err().count("not served") == told, bus.busd.tail()
+            assert bus.busd.err().count("not served") == warnings, bus.busd.tail()
             assert bus.stop() == 0, bus.busd.tail()
 
 
@@ -134,39 +137,41 @@ def port_taken():
         other.bind(("127.0.0.1", 0))
         other.listen()
         port = other.getsockname()[1]
-        with started(listeners=f"127.0.0.1:{port},[::1]:0") as bus:
-            told(bus, "<4>", f"127.0.0.1:{port}", "set listeners")
+        with running_bus(listeners=f"127.0.0.1:{port},[::1]:0") as bus:
+            wait_for_log(bus, "<4>", f"127.0.0.1:{port}", "set listeners")
             bus.busctl("topic", "create", "t")
             assert [host for host, _ in bus.kafka()] == ["::1"]
-            serves(bus)
+            expect_served(bus)
 
 
-def listens_nowhere():
-    with started(listeners="") as bus:
+def no_listeners():
+    with running_bus(listeners="") as bus:
         assert bus.kafka() == []
         assert not re.search("Kafka clients", bus.busd.err())
         bus.busctl("topic", "create", "t")
 
 
-def keeps_strangers_out():
-    refuses("0.0.0.0:0", "authentication", "allow.anonymous.remote=true", listeners="0.0.0.0:0")
-    refuses("authentication", listeners=":0")
-    refuses("TLS", listeners="SSL://127.0.0.1:0")
-    with started(**{"listeners": "0.0.0.0:0", "allow.anonymous.remote": "true"}) as bus:
+def requires_authentication():
+    expect_startup_error(
+        "0.0.0.0:0", "authentication", "allow.anonymous.remote=true", listeners="0.0.0.0:0"
+    )
+    expect_startup_error("authentication", listeners=":0")
+    expect_startup_error("TLS", listeners="SSL://127.0.0.1:0")
+    with running_bus(**{"listeners": "0.0.0.0:0", "allow.anonymous.remote": "true"}) as bus:
         with wire.Client(("127.0.0.1", bus.kafka()[0][1])) as c:
             assert c.brokers() == [(1, "127.0.0.1", bus.kafka()[0][1])]
-    with started(listeners="SASL_PLAINTEXT://0.0.0.0:0") as bus:
+    with running_bus(listeners="SASL_PLAINTEXT://0.0.0.0:0") as bus:
         with wire.Client(("127.0.0.1", bus.kafka()[0][1])) as c:
             assert 18 in c.api_versions()
             c.send(wire.METADATA, 1, struct.pack(">i", -1))
             assert c.closed()
-            told(bus, c.name(), "Metadata before authentication")
+            wait_for_log(bus, c.name(), "Metadata before authentication")
 
 
-def knows_local_users():
+def identifies_local_users():
     """The kernel identifies a local TCP client, so it has the same principal as on the Unix
     socket."""
-    with started() as bus:
+    with running_bus() as bus:
         bus.busctl("topic", "create", "closed", "-c", "access.read=self", "-c", "access.write=self")
         batch = wire.batch([b"one"])
         with client(bus) as c:
@@ -174,7 +179,7 @@ def knows_local_users():
             assert b"one" in c.fetch("closed", 0).raw
             c.send(999, 0, b"")
             assert c.closed()
-            told(bus, f"{c.name()}, uid {os.geteuid()}")
+            wait_for_log(bus, f"{c.name()}, uid {os.geteuid()}")
         if os.geteuid() != 0:
             return
         group = grp.getgrgid(pwd.getpwnam("nobody").pw_gid).gr_name
@@ -185,18 +190,18 @@ def knows_local_users():
             with contextlib.suppress(BaseException):
                 harness.drop_root()
                 with wire.Client(address) as c:
-                    answer = c.ask(wire.PRODUCE, 3, wire.produce("closed", batch, acks=1))
-                    refused = struct.pack(">ih", 0, 29) in answer.raw
-                    os._exit(29 if refused and c.produce("shared", batch) == 0 else 1)
+                    response = c.request(wire.PRODUCE, 3, wire.produce("closed", batch, acks=1))
+                    rejected = struct.pack(">ih", 0, 29) in response.raw
+                    os._exit(29 if rejected and c.produce("shared", batch) == 0 else 1)
             os._exit(2)
         assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 29
         assert bus.partitions("closed")[0]["end_offset"] == 1
 
 
-def hears_nobody_who_has_gone():
+def ignores_closed_local_client():
     """A client that has already closed cannot be identified, so its requests cannot be
     authorized."""
-    with started() as bus:
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         address = bus.kafka()[0]
         bus.busd.signal(signal.SIGSTOP)
@@ -205,38 +210,38 @@ def hears_nobody_who_has_gone():
         with wire.Client(address):
             pass  # sent no request, so it is not logged
         bus.busd.signal(signal.SIGCONT)
-        told(bus, "turned away", "has sent requests and closed")
-        serves(bus)
+        wait_for_log(bus, "turned away", "has sent requests and closed")
+        expect_served(bus)
         assert bus.partitions("t")[0]["end_offset"] == 0
         assert bus.busd.err().count("turned away") == 1, bus.busd.err()
 
 
-def tells_that_it_knows_nobody():
+def logs_missing_netlink():
     with harness.Bus(settings=LOCAL) as bus:
-        armed = bus.folder / "armed"
+        armed = bus.directory / "armed"
         bus.start(env=bus.environment(fault="before:socket:1+:EACCES", when=armed))
         armed.touch()
         for _ in range(3):
-            serves(bus)
-        told(bus, "User:ANONYMOUS", "AF_NETLINK")
+            expect_served(bus)
+        wait_for_log(bus, "User:ANONYMOUS", "AF_NETLINK")
         assert bus.busd.err().count("AF_NETLINK") == 1, bus.busd.err()
 
 
-def refuses_nonsense():
+def rejects_invalid_listeners():
     for listeners, word in (
         ("127.0.0.1", "no port"),
         ("127.0.0.1:70000", "no port"),
         ("HTTP://127.0.0.1:1", "protocol"),
         ("127.0.0.1:0,a b:1", "a b"),
     ):
-        refuses("listeners", word, listeners=listeners)
-    refuses(
+        expect_startup_error("listeners", word, listeners=listeners)
+    expect_startup_error(
         "advertised.listeners", **{"listeners": "127.0.0.1:0", "advertised.listeners": "a:1,b:2"}
     )
 
 
 def advertises():
-    with started(**{"advertised.listeners": "bus.example:1234"}) as bus:
+    with running_bus(**{"advertised.listeners": "bus.example:1234"}) as bus:
         for index, (host, port) in enumerate([("bus.example", 1234), bus.kafka()[1]]):
             with client(bus, index) as c:
                 assert c.brokers() == [(1, host, port)]
@@ -247,9 +252,9 @@ def advertises():
 # ---- frames -------------------------------------------------------------------------------------
 
 
-def answers_in_order():
+def responds_in_order():
     """A parked Fetch delays the requests after it, so responses keep their order."""
-    with started() as bus:
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as c:
             frames = [c.frame(wire.API_VERSIONS, 0, b"", i) for i in range(50)]
@@ -258,37 +263,37 @@ def answers_in_order():
             c.socket.sendall(b"".join(frames))
             assert [c.receive().correlation for _ in range(50)] == list(range(50))
             bus.busctl("produce", "t", stdin="one\n")
-            answers = [c.receive() for _ in range(50)]
-            assert [a.correlation for a in answers] == list(range(50, 100))
-            assert b"one" in answers[0].raw
+            responses = [c.receive() for _ in range(50)]
+            assert [a.correlation for a in responses] == list(range(50, 100))
+            assert b"one" in responses[0].raw
 
 
-def ends_what_it_does_not_serve():
-    with started() as bus:
+def closes_on_unsupported_request():
+    with running_bus() as bus:
         for key, version in ((999, 0), (wire.METADATA, 99), (1004, 0), (-1, 0), (wire.FETCH, 3)):
             with client(bus) as c:
                 before = [c.frame(wire.API_VERSIONS, 0, b"", i) for i in range(5)]
                 c.socket.sendall(b"".join(before) + c.frame(key, version, b"\0" * 8, 9))
                 assert [c.receive().correlation for _ in range(5)] == list(range(5))
                 assert c.closed(), (key, version)
-                told(bus, c.name(), f"API key {key}, version {version}")
+                wait_for_log(bus, c.name(), f"API key {key}, version {version}")
         with client(bus) as c:
             c.send(wire.API_VERSIONS, 99, b"\0")  # a flexible header has tagged fields
-            answer = c.receive()
-            assert answer.number("h") == 35
-            assert answer.number("i") == 1 and answer.number("h") == 18
+            response = c.receive()
+            assert response.number("h") == 35
+            assert response.number("i") == 1 and response.number("h") == 18
             assert 18 in c.api_versions()  # on the same connection
-        serves(bus)
+        expect_served(bus)
 
 
-def refuses_large_frames():
-    with started() as bus:
+def rejects_large_frames():
+    with running_bus() as bus:
         bystander = client(bus)
         for size in (FRAME_MAX + 1, 100_000_000, 100 << 20, 0x7FFFFFFF, -1, -(1 << 31)):
             with client(bus) as c:
                 c.socket.sendall(struct.pack(">i", size))
                 assert c.closed(), size
-                told(bus, c.name(), f"at most {FRAME_MAX}", "socket.request.max.bytes")
+                wait_for_log(bus, c.name(), f"at most {FRAME_MAX}", "socket.request.max.bytes")
         before = rss(bus)
         clients = [client(bus) for _ in range(8)]
         for c in clients:
@@ -299,65 +304,94 @@ def refuses_large_frames():
             c.close()
 
 
-def tells_of_truncated_frames():
-    with started() as bus:
-        serves(bus)
+def logs_truncated_frames():
+    with running_bus() as bus:
+        expect_served(bus)
         for leave in (wire.Client.close, wire.Client.reset):
             c = client(bus)
             name = c.name()
-            c.socket.sendall(c.frame(wire.API_VERSIONS, 0, b"", 1) + struct.pack(">i", 5000) + bytes(100))
+            c.socket.sendall(
+                c.frame(wire.API_VERSIONS, 0, b"", 1) + struct.pack(">i", 5000) + bytes(100)
+            )
             assert c.receive().correlation == 1
             leave(c)
-            told(bus, name, "in the middle of a request")
+            wait_for_log(bus, name, "in the middle of a request")
         assert bus.busd.err().count("in the middle") == 2, bus.busd.err()
 
 
-def tells_what_is_unknown():
+def logs_unknown_names():
     """Many clients retry these errors silently, so busd logs each unknown name once, with the
     client and a hint."""
-    with started() as bus, client(bus) as c:
+    with running_bus() as bus, client(bus) as c:
         for _ in range(3):
-            answer = c.ask(wire.METADATA, 4, struct.pack(">i", 1) + wire.text("newtopic") + b"\1")
-            assert struct.pack(">h", 3) + wire.text("newtopic") in answer.raw
-            answer = c.ask(HEARTBEAT, 0, wire.text("nobody") + struct.pack(">i", 1) + wire.text("me"))
-            assert answer.number("h") == 25
-        told(bus, f"Metadata of {c.name()}", "busctl topic create newtopic", "auto.create.topics.enable")
-        told(bus, f"Heartbeat of {c.name()}", "group nobody does not exist", "busctl group list")
+            response = c.request(
+                wire.METADATA, 4, struct.pack(">i", 1) + wire.text("newtopic") + b"\1"
+            )
+            assert struct.pack(">h", 3) + wire.text("newtopic") in response.raw
+            response = c.request(
+                HEARTBEAT, 0, wire.text("nobody") + struct.pack(">i", 1) + wire.text("me")
+            )
+            assert response.number("h") == 25
+        wait_for_log(
+            bus,
+            f"Metadata of {c.name()}",
+            "busctl topic create newtopic",
+            "auto.create.topics.enable",
+        )
+        wait_for_log(
+            bus, f"Heartbeat of {c.name()}", "group nobody does not exist", "busctl group list"
+        )
         assert bus.busd.err().count("does not exist") == 2, bus.busd.err()
         names = b"".join(wire.text(f"t{i}") for i in range(1000))
-        c.ask(wire.METADATA, 4, struct.pack(">i", 1000) + names + b"\1")
+        c.request(wire.METADATA, 4, struct.pack(">i", 1000) + names + b"\1")
         assert bus.busd.err().count("does not exist") < 500
 
 
-def tells_of_unknown_ids():
+def logs_unknown_ids():
     """Newer clients use topic ids, which their users never see. The topic may have been
     recreated."""
     topic = bytes(range(16))
     partition = struct.pack(">iiqiqi", 0, -1, 0, -1, -1, 1 << 20) + b"\0"
-    fetch = struct.pack(">iiiibii", -1, 0, 1, 1 << 20, 0, 0, -1) + b"\2" + topic + b"\2" + partition + b"\0\1\1\0"
-    with started() as bus, client(bus) as c:
+    fetch = (
+        struct.pack(">iiiibii", -1, 0, 1, 1 << 20, 0, 0, -1)
+        + b"\2"
+        + topic
+        + b"\2"
+        + partition
+        + b"\0\1\1\0"
+    )
+    with running_bus() as bus, client(bus) as c:
         for _ in range(3):
             c.send(wire.FETCH, 13, b"\0" + fetch)
             assert struct.pack(">ih", 0, 100) in c.receive().raw
-        told(bus, f"Fetch of {c.name()}", "no topic has the id 00010203-0405-0607-0809-0a0b0c0d0e0f", "deleted")
+        wait_for_log(
+            bus,
+            f"Fetch of {c.name()}",
+            "no topic has the id 00010203-0405-0607-0809-0a0b0c0d0e0f",
+            "deleted",
+        )
         c.send(wire.METADATA, 12, b"\0\2" + topic[::-1] + b"\0\0\0\0\0")
         assert struct.pack(">h", 100) in c.receive().raw
-        told(bus, f"Metadata of {c.name()}", "no topic has the id 0f0e0d0c-0b0a-0908-0706-050403020100")
+        wait_for_log(
+            bus,
+            f"Metadata of {c.name()}",
+            "no topic has the id 0f0e0d0c-0b0a-0908-0706-050403020100",
+        )
         assert bus.busd.err().count("no topic has the id") == 2, bus.busd.err()
 
 
-def passes_over_the_rest():
+def ignores_trailing_bytes():
     """librdkafka 2.12 requests all topics with a 4-byte array length where the format has one
     byte."""
-    with started() as bus, client(bus) as c:
+    with running_bus() as bus, client(bus) as c:
         bus.busctl("topic", "create", "here")
         c.send(wire.METADATA, 13, b"\0" + b"\0\0\0\0" + b"\1\0\0", 1)
         assert b"\x05here" in c.receive().raw
-        assert c.ask(wire.API_VERSIONS, 0, b"").number("h") == 0
+        assert c.request(wire.API_VERSIONS, 0, b"").number("h") == 0
 
 
-def says_nothing_for_acks_0():
-    with started() as bus:
+def no_response_for_acks_0():
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         batch = wire.batch([b"one", b"two"])
         with client(bus) as c:
@@ -368,26 +402,26 @@ def says_nothing_for_acks_0():
             assert bus.partitions("t")[0]["end_offset"] == 6
             c.send(wire.PRODUCE, 3, wire.produce("nowhere", batch, acks=0), 8)
             assert c.closed()
-            told(bus, c.name(), "acks=0")
+            wait_for_log(bus, c.name(), "acks=0")
         assert bus.partitions("t")[0]["end_offset"] == 6
 
 
 # ---- slow and failing clients -------------------------------------------------------------------
 
 
-def cuts_off_the_slow():
-    with started(**{"request.arrival.timeout.ms": 100}) as bus:
+def incomplete_request_times_out():
+    with running_bus(**{"request.arrival.timeout.ms": 100}) as bus:
         bystander = client(bus)
         with client(bus) as c:
             c.socket.sendall(struct.pack(">i", 100) + b"\0")
             assert c.closed()
-            told(bus, c.name(), "request.arrival.timeout.ms")
+            wait_for_log(bus, c.name(), "request.arrival.timeout.ms")
         assert 18 in bystander.api_versions()
 
 
-def cuts_off_who_drips():
+def slow_request_times_out():
     """Sending a byte at a time does not extend the timeout, which covers the whole request."""
-    with started(**{"request.arrival.timeout.ms": 300}) as bus, client(bus) as c:
+    with running_bus(**{"request.arrival.timeout.ms": 300}) as bus, client(bus) as c:
         c.socket.sendall(struct.pack(">i", 200))
         try:
             for _ in range(200):
@@ -395,50 +429,50 @@ def cuts_off_who_drips():
                 select.select([c.socket], [], [], 0.02)
         except ConnectionError:
             pass
-        told(bus, c.name(), "request.arrival.timeout.ms")
+        wait_for_log(bus, c.name(), "request.arrival.timeout.ms")
 
 
-def cuts_off_the_silent():
-    with started(**{"connections.max.idle.ms": 300}) as bus:
+def idle_connection_times_out():
+    with running_bus(**{"connections.max.idle.ms": 300}) as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as silent, client(bus) as waiting:
             waiting.send(wire.FETCH, 4, wire.fetch("t", 0, 60000))
             assert silent.closed()
-            told(bus, silent.name(), "connections.max.idle.ms")
+            wait_for_log(bus, silent.name(), "connections.max.idle.ms")
             bus.busctl("produce", "t", stdin="one\n")
             assert b"one" in waiting.receive().raw
 
 
-def cuts_off_who_takes_nothing():
-    with started(**LARGE, **{"response.send.timeout.ms": 300}) as bus, client(bus) as bystander:
+def unread_response_times_out():
+    with running_bus(**LARGE, **{"response.send.timeout.ms": 300}) as bus, client(bus) as bystander:
         fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as full:
-            full.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=1 << 30))
-            told(bus, full.name(), "response.send.timeout.ms")
+            full.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
+            wait_for_log(bus, full.name(), "response.send.timeout.ms")
         assert 18 in bystander.api_versions()
 
 
-def cuts_off_who_sips():
+def slowly_read_response_times_out():
     """A client that reads very slowly would otherwise keep the response's files open for days."""
-    with started(**LARGE, **{"response.send.timeout.ms": 5000}) as bus:
+    with running_bus(**LARGE, **{"response.send.timeout.ms": 5000}) as bus:
         fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=4096, segment_bytes=536) as slow:
-            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=1 << 30))
-            began, taken = time.monotonic(), 0
+            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
+            start, received = time.monotonic(), 0
 
-            def sip():
-                nonlocal taken
+            def read_a_little():
+                nonlocal received
                 with contextlib.suppress(ConnectionError):
-                    due = int((time.monotonic() - began) * SIP_BYTES_PER_S) - taken
-                    taken += len(slow.socket.recv(due)) if due > 0 else 0
+                    due = int((time.monotonic() - start) * SLOW_BYTES_PER_S) - received
+                    received += len(slow.socket.recv(due)) if due > 0 else 0
                 return "too slowly" in bus.busd.err()
 
-            harness.until(sip, "the connection to be closed")
-            told(bus, slow.name(), "too slowly", "response.send.timeout.ms")
+            harness.until(read_a_little, "the connection to be closed")
+            wait_for_log(bus, slow.name(), "too slowly", "response.send.timeout.ms")
 
 
-def answers_the_half_closed():
-    with started() as bus:
+def responds_after_half_close():
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         with client(bus) as c:
             c.send(wire.FETCH, 4, wire.fetch("t", 0, 60000), 1)
@@ -447,24 +481,24 @@ def answers_the_half_closed():
             with client(bus) as other:
                 assert 18 in other.api_versions()
             bus.busctl("produce", "t", stdin="one\n")
-            answer = c.receive()
-            assert answer.correlation == 1 and b"one" in answer.raw
+            response = c.receive()
+            assert response.correlation == 1 and b"one" in response.raw
             assert c.receive().correlation == 2
             assert c.closed()
-    with started(**LARGE) as bus:
+    with running_bus(**LARGE) as bus:
         sent = fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
-            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=1 << 30))
+            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
             slow.socket.shutdown(socket.SHUT_WR)
-            assert slow.rest() > sent
+            assert slow.read_to_end() > sent
 
 
-def forgets_the_reset():
+def frees_reset_connections():
     """A reset connection is released, even with a partial or parked request."""
-    with started() as bus:
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         bystander = client(bus)
-        alone = connections(bus)
+        baseline = connections(bus)
         for body in (b"", wire.fetch("t", 0, 60000), b"\0\0"):
             clients = [client(bus) for _ in range(20)]
             for c in clients:
@@ -474,21 +508,23 @@ def forgets_the_reset():
                     c.send(wire.FETCH, 4, body)
                 else:
                     assert c.api_versions()
-            harness.until(lambda: connections(bus) == alone + 20, "all clients to connect")
+            harness.until(lambda: connections(bus) == baseline + 20, "all clients to connect")
             for c in clients:
                 c.reset()
-            harness.until(lambda: connections(bus) == alone, "all connections to be released")
+            harness.until(lambda: connections(bus) == baseline, "all connections to be released")
         assert 18 in bystander.api_versions()
 
 
-def limits_an_address():
-    with started(**{"max.connections.per.ip": 2}) as bus:
+def limits_connections_per_address():
+    with running_bus(**{"max.connections.per.ip": 2}) as bus:
         first, second = client(bus), client(bus)
         assert first.api_versions() and second.api_versions()
         with client(bus) as third:
             assert third.closed()
-            told(bus, "turned away", third.name(), "2 of 2 connections", "max.connections.per.ip")
-        serves(bus, 1)  # another address
+            wait_for_log(
+                bus, "turned away", third.name(), "2 of 2 connections", "max.connections.per.ip"
+            )
+        expect_served(bus, 1)  # another address
         second.close()
         harness.until(lambda: can_connect(bus), "a free connection slot")
 
@@ -496,9 +532,9 @@ def limits_an_address():
 def limits_memory():
     """Memory is limited per connection, per address and for TCP overall. Other clients are
     unaffected."""
-    with started(**{"client.max.bytes": 2 << 20, "clients.max.bytes": 4 << 20}) as bus:
-        alone = connections(bus)
-        for who, listeners, size in (
+    with running_bus(**{"client.max.bytes": 2 << 20, "clients.max.bytes": 4 << 20}) as bus:
+        baseline = connections(bus)
+        for scope, listeners, size in (
             ("the connection", [0], 5 << 19),
             ("the address", [0, 0], 3 << 19),
             ("everybody over TCP", [0, 1], 3 << 19),
@@ -508,28 +544,28 @@ def limits_memory():
                     c = clients.enter_context(client(bus, index))
                     with contextlib.suppress(ConnectionError):  # busd may disconnect mid-send
                         c.socket.sendall(struct.pack(">i", FRAME_MAX) + bytes(size))
-                told(bus, "connection cut", f"{who} has", "bytes in flight")
+                wait_for_log(bus, "connection cut", f"{scope} has", "bytes in flight")
                 bus.busctl("topic", "list")
-            harness.until(lambda: connections(bus) == alone, "all connections to be released")
+            harness.until(lambda: connections(bus) == baseline, "all connections to be released")
 
 
-def limits_its_trace():
-    with started() as bus:
+def rate_limits_the_log():
+    with running_bus() as bus:
         for _ in range(300):
             with client(bus) as c:
                 c.socket.sendall(struct.pack(">i", -1))
                 assert c.closed()
         assert bus.busd.err().count("connection cut") < 300
-        serves(bus)
+        expect_served(bus)
 
 
-def keeps_silent_clients_small(connect=wire.Client, **settings):
+def idle_clients_use_little_memory(connect=wire.Client, **settings):
     """The default settings allow IDLE_CLIENTS connections."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if most < IDLE_CLIENTS * 2:
-        raise tap.Skip(f"ulimit -Hn is {most}")
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with started(**settings) as bus:
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard_limit < IDLE_CLIENTS * 2:
+        raise tap.Skip(f"ulimit -Hn is {hard_limit}")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    with running_bus(**settings) as bus:
         with connect(bus.kafka()[0]) as first:
             assert first.api_versions()
         before = rss(bus)
@@ -537,19 +573,23 @@ def keeps_silent_clients_small(connect=wire.Client, **settings):
         for c in clients:
             c.api_versions(name="n" * 32000)  # grows the connection's buffers
         used = lambda: (rss(bus) - before) / IDLE_CLIENTS  # noqa: E731
-        harness.until(lambda: used() <= IDLE_BYTES_MAX, "memory to be released", detail=lambda: str(used()))
+        harness.until(
+            lambda: used() <= IDLE_BYTES_MAX, "memory to be released", detail=lambda: str(used())
+        )
         assert connections(bus) >= IDLE_CLIENTS
         for c in clients:
             c.close()
 
 
-def keeps_silent_tls_clients_small():
-    with certificates.folder() as folder:
-        certified = certificates.Certified(folder)
-        keeps_silent_clients_small(certified.client, **certified.settings(listeners="SSL://127.0.0.1:0"))
+def idle_tls_clients_use_little_memory():
+    with certificates.temporary_directory() as directory:
+        certified = certificates.Authority(directory)
+        idle_clients_use_little_memory(
+            certified.client, **certified.settings(listeners="SSL://127.0.0.1:0")
+        )
 
 
-def highest(records):
+def next_offset_after(records):
     """Returns the offset after the last complete batch, or None if there is none."""
     at, end = 0, None
     while at + 27 <= len(records):
@@ -562,17 +602,21 @@ def highest(records):
 
 def stays_below_the_watermark():
     """With a concurrent direct producer, a Fetch returns nothing past its own high watermark."""
-    with started() as bus:
+    with running_bus() as bus:
         bus.busctl("topic", "create", "t")
         writer = bus.worker("produce", "t", 1, 0, "acks=1")
         offset = 0
         with client(bus) as c:
             for _ in range(2000):
-                answer = c.ask(wire.FETCH, 4, wire.fetch("t", offset, 10))
-                assert answer.number("i") == 0 and answer.number("i") == 1 and answer.text() == "t"
-                assert [answer.number(form) for form in "iih"] == [1, 0, 0]
-                watermark, _, _ = (answer.number(form) for form in "qqi")
-                end = highest(answer.bytes("i"))
+                response = c.request(wire.FETCH, 4, wire.fetch("t", offset, 10))
+                assert (
+                    response.number("i") == 0
+                    and response.number("i") == 1
+                    and response.text() == "t"
+                )
+                assert [response.number(fmt) for fmt in "iih"] == [1, 0, 0]
+                watermark, _, _ = (response.number(fmt) for fmt in "qqi")
+                end = next_offset_after(response.bytes("i"))
                 assert end is None or offset < end <= watermark, (offset, end, watermark)
                 offset = end or offset
                 if watermark > 1_000_000 and offset > 1000:  # other tests share the disk
@@ -580,67 +624,68 @@ def stays_below_the_watermark():
         assert offset > 1000 and writer.stop() == 0, (offset, writer.tail())
 
 
-def sends_what_was_deleted():
+def sends_deleted_topic():
     """A slow client gets the whole response, although the topic is deleted while it is sent."""
-    with started(**LARGE) as bus:
+    with running_bus(**LARGE) as bus:
         sent = fill(bus)
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
-            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=1 << 30))
-            head = slow.take(1 << 16)
+            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
+            head = slow.read_exactly(1 << 16)
             bus.busctl("topic", "delete", "-y", "t")
-            folder = bus.partition_folder("t")
-            harness.until(lambda: not folder.exists(), "the files to be deleted")
-            raw = head + slow.take(struct.unpack(">i", head[:4])[0] + 4 - len(head))
+            directory = bus.partition_dir("t")
+            harness.until(lambda: not directory.exists(), "the files to be deleted")
+            raw = head + slow.read_exactly(struct.unpack(">i", head[:4])[0] + 4 - len(head))
             assert len(raw) > sent and raw.count(VALUE) == BATCHES * BATCH_RECORDS
 
 
-def survives_a_cut_file():
+def survives_truncated_segment():
     """Truncates a closed segment, because busd would repair the size of the active one at once."""
-    with started(**{"log.segment.bytes": 16 << 20}) as bus:
+    with running_bus(**{"log.segment.bytes": 16 << 20}) as bus:
         fill(bus)
-        closed = min(bus.partition_folder("t").glob("*.log"))
+        closed = min(bus.partition_dir("t").glob("*.log"))
         sent = closed.stat().st_size
         with wire.Client(bus.kafka()[0], receive_bytes=1 << 16) as slow:
-            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, most=1 << 30))
-            slow.take(1 << 16)
+            slow.send(wire.FETCH, 4, wire.fetch("t", 0, 0, max_bytes=1 << 30))
+            slow.read_exactly(1 << 16)
             os.truncate(closed, 4096)
-            assert slow.rest() < sent
-        told(bus, "shorter")
-        serves(bus)
+            assert slow.read_to_end() < sent
+        wait_for_log(bus, "shorter")
+        expect_served(bus)
 
 
 def copies_no_batch(*shape):
     """Fetched batches go from the file to the socket with sendfile(). busd reads only their
     headers."""
-    with started(**LARGE) as bus:
+    with running_bus(**LARGE) as bus:
         sent = fill(bus, *shape)
         with client(bus) as c:
-            answer, moved = bus.moved(lambda: c.fetch("t", 0))
+            response, moved = bus.trace_io(lambda: c.fetch("t", 0))
         by_kernel = [n for name, n in moved if name == "sendfile"]
         copied = sum(n for _, n in moved) - sum(by_kernel)
-        assert sum(by_kernel) >= sent and len(answer.raw) > sent, moved
+        assert sum(by_kernel) >= sent and len(response.raw) > sent, moved
         assert copied < sent // 500, moved
-        assert max(by_kernel) <= SENT_AT_ONCE, max(by_kernel)  # so that other clients get a turn
+        # Small chunks let other clients run in between.
+        assert max(by_kernel) <= SEND_CHUNK_BYTES, max(by_kernel)
 
 
-def holds_nothing_back():
+def sets_nodelay():
     """A small response does not wait for the previous one to be acknowledged."""
-    with started() as bus:
-        bus.moved(lambda: serves(bus))
-        assert "TCP_NODELAY, [1]" in (bus.folder / "strace").read_text()
+    with running_bus() as bus:
+        bus.trace_io(lambda: expect_served(bus))
+        assert "TCP_NODELAY, [1]" in (bus.directory / "strace").read_text()
 
 
-def checks_piece_by_piece():
+def verifies_in_chunks():
     """Directly appended batches are verified before they are sent, in chunks so that other
     clients do not wait."""
-    with started(**LARGE) as bus:
+    with running_bus(**LARGE) as bus:
         bus.busctl("topic", "create", "t")
         bus.busctl("produce", "t", stdin=(999 * "x" + "\n") * 8000)
         with client(bus) as c:
             once = len(c.fetch("t", 0).raw)
-            assert CHECKED_AT_ONCE // 2 < once < CHECKED_AT_ONCE * 3 // 2, once
-            wanted = wire.fetch("t", 0, 60000, most=1 << 30, least=7 << 20)
-            assert len(c.ask(wire.FETCH, 4, wanted).raw) > 7 << 20
+            assert VERIFY_CHUNK_BYTES // 2 < once < VERIFY_CHUNK_BYTES * 3 // 2, once
+            request = wire.fetch("t", 0, 60000, max_bytes=1 << 30, min_bytes=7 << 20)
+            assert len(c.request(wire.FETCH, 4, request).raw) > 7 << 20
 
 
 # ---- helpers ------------------------------------------------------------------------------------
@@ -675,41 +720,50 @@ tap.run("busd listens on IPv4 and IPv6 and logs its ports", listens)
 tap.run("the default is port 9092 on both loopback addresses", listens_by_default)
 tap.run("without IPv6, the default falls back to IPv4 silently", listens_without_v6)
 tap.run("a port in use disables only that listener", port_taken)
-tap.run("an empty listener list disables TCP", listens_nowhere)
-tap.run("remote clients must authenticate", keeps_strangers_out)
-tap.run("a local TCP client has the same principal as on the Unix socket", knows_local_users)
-tap.run("requests from a local client that already closed are ignored", hears_nobody_who_has_gone)
-tap.run("failure to identify local clients is logged", tells_that_it_knows_nobody)
-tap.run("invalid listeners are rejected", refuses_nonsense)
+tap.run("an empty listener list disables TCP", no_listeners)
+tap.run("remote clients must authenticate", requires_authentication)
+tap.run("a local TCP client has the same principal as on the Unix socket", identifies_local_users)
+tap.run("requests from a local client that already closed are ignored", ignores_closed_local_client)
+tap.run("failure to identify local clients is logged", logs_missing_netlink)
+tap.run("invalid listeners are rejected", rejects_invalid_listeners)
 tap.run("clients get the advertised address of their listener", advertises)
-tap.run("responses are sent in request order", answers_in_order)
-tap.run("an unsupported request closes the connection after the earlier responses", ends_what_it_does_not_serve)
-tap.run("oversized frames are rejected before memory is allocated", refuses_large_frames)
-tap.run("a disconnect in the middle of a frame is logged", tells_of_truncated_frames)
-tap.run("unknown topics and groups return errors and are logged once", tells_what_is_unknown)
-tap.run("unknown topic ids return errors and are logged once", tells_of_unknown_ids)
-tap.run("bytes after a request's last field are ignored", passes_over_the_rest)
-tap.run("acks=0 gets no response, and a failure closes the connection", says_nothing_for_acks_0)
-tap.run("an incomplete request times out", cuts_off_the_slow)
-tap.run("a request sent byte by byte times out", cuts_off_who_drips)
-tap.run("an idle connection is closed, but not one with a parked request", cuts_off_the_silent)
-tap.run("a client that does not read its response times out", cuts_off_who_takes_nothing)
-tap.run("a client that reads its response too slowly times out", cuts_off_who_sips)
-tap.run("a half-closed connection gets its pending responses", answers_the_half_closed)
-tap.run("reset connections are released", forgets_the_reset)
-tap.run("connections are limited per address", limits_an_address)
+tap.run("responses are sent in request order", responds_in_order)
+tap.run(
+    "an unsupported request closes the connection after the earlier responses",
+    closes_on_unsupported_request,
+)
+tap.run("oversized frames are rejected before memory is allocated", rejects_large_frames)
+tap.run("a disconnect in the middle of a frame is logged", logs_truncated_frames)
+tap.run("unknown topics and groups return errors and are logged once", logs_unknown_names)
+tap.run("unknown topic ids return errors and are logged once", logs_unknown_ids)
+tap.run("bytes after a request's last field are ignored", ignores_trailing_bytes)
+tap.run("acks=0 gets no response, and a failure closes the connection", no_response_for_acks_0)
+tap.run("an incomplete request times out", incomplete_request_times_out)
+tap.run("a request sent byte by byte times out", slow_request_times_out)
+tap.run(
+    "an idle connection is closed, but not one with a parked request", idle_connection_times_out
+)
+tap.run("a client that does not read its response times out", unread_response_times_out)
+tap.run("a client that reads its response too slowly times out", slowly_read_response_times_out)
+tap.run("a half-closed connection gets its pending responses", responds_after_half_close)
+tap.run("reset connections are released", frees_reset_connections)
+tap.run("connections are limited per address", limits_connections_per_address)
 tap.run("client memory is limited", limits_memory)
-tap.run("bad clients cannot flood the log", limits_its_trace)
+tap.run("bad clients cannot flood the log", rate_limits_the_log)
 if os.environ.get("SANITIZED") == "yes":
     tap.skip("an idle client uses little memory", "a sanitizer uses more memory")
 else:
-    tap.run("an idle client uses little memory", keeps_silent_clients_small)
-    tap.run("an idle TLS client uses little memory", keeps_silent_tls_clients_small, needs=["openssl"])
+    tap.run("an idle client uses little memory", idle_clients_use_little_memory)
+    tap.run(
+        "an idle TLS client uses little memory",
+        idle_tls_clients_use_little_memory,
+        needs=["openssl"],
+    )
 tap.run("a Fetch returns nothing beyond the high watermark", stays_below_the_watermark)
-tap.run("a topic can be deleted while a response is sent", sends_what_was_deleted)
-tap.run("truncating a segment during a response closes the connection", survives_a_cut_file)
-tap.run("a Fetch verifies new batches in chunks", checks_piece_by_piece)
+tap.run("a topic can be deleted while a response is sent", sends_deleted_topic)
+tap.run("truncating a segment during a response closes the connection", survives_truncated_segment)
+tap.run("a Fetch verifies new batches in chunks", verifies_in_chunks)
 tap.run("a Fetch does not copy batches", copies_no_batch, needs=["strace"])
 tap.run("a Fetch does not copy small batches", copies_no_batch, 1000, 4, needs=["strace"])
-tap.run("small responses are sent without delay", holds_nothing_back, needs=["strace"])
+tap.run("small responses are sent without delay", sets_nodelay, needs=["strace"])
 tap.done()

@@ -11,10 +11,10 @@ import time
 
 import harness
 import tap
-from workload import Feed, check, records, send
+from workload import Workload, check, records, send
 
 SETTINGS = {
-    **harness.SMALL,
+    **harness.SMALL_SEGMENTS,
     "flush.interval.ms": 50,
     "log.cleaner.backoff.ms": 100,
     "log.retention.check.interval.ms": 100,
@@ -24,7 +24,8 @@ COMPACT = ("-c", "cleanup.policy=compact")
 
 def wait_compacted(bus, count=1):
     bus.busd.until(
-        lambda p: len(re.findall(r"compacted up to offset", p.err())) >= count, f"{count} compactions"
+        lambda p: len(re.findall(r"compacted up to offset", p.err())) >= count,
+        f"{count} compactions",
     )
 
 
@@ -36,57 +37,73 @@ def start_topic(bus, *settings):
 # ---- compaction ---------------------------------------------------------------------------------
 
 
-def beside_readers():
-    feed = Feed()
+def with_concurrent_clients():
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus)
-        send(bus, feed, 5000)
-        for turn in range(8):
+        send(bus, workload, 5000)
+        for iteration in range(8):
             # A consumer that starts at the beginning meets segments that are being swapped. The
             # worker reports values it did not write as torn; only the offsets matter here.
-            reader = bus.worker("consume", "t", turn, 0)
-            send(bus, feed, 4000)
-            reader.line(r"^torn 0 \d{4}")
-            check(bus, feed)
+            reader = bus.worker("consume", "t", iteration, 0)
+            send(bus, workload, 4000)
+            reader.wait_for_line(r"^torn 0 \d{4}")
+            check(bus, workload)
             assert reader.stop() == 0, reader.tail()
             assert "error" not in reader.out(), reader.tail()
         wait_compacted(bus)
-        rows = check(bus, feed)
-        assert len(rows) < next(feed.numbers) * 0.9, len(rows)
-        leaves_nothing(bus)
-        files = bus.busctl("log", "verify", bus.partition_folder("t"), check=False)
+        rows = check(bus, workload)
+        assert len(rows) < next(workload.numbers) * 0.9, len(rows)
+        expect_no_temporary_files(bus)
+        files = bus.busctl("log", "verify", bus.partition_dir("t"), check=False)
         assert files.returncode == 0, files.stdout + files.stderr
         bus.kill()
         bus.start()
-        check(bus, feed)
+        check(bus, workload)
         assert bus.stop() == 0
-        bus.forget_shared_memory()
+        bus.remove_shared_memory()
         bus.start()
-        check(bus, feed)
+        check(bus, workload)
         assert bus.stop() == 0, bus.busd.tail()
 
 
-def under_a_reader():
+def swap_during_read():
     """A consumer is blocked on its output in the first segment while all segments are swapped.
     It continues with unchanged records, and misses none that survived."""
-    feed = Feed()
-    written = feed.lines(15000).splitlines()
+    workload = Workload()
+    written = workload.lines(15000).splitlines()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
         bus.busctl("produce", "-k", ":", "t", stdin="\n".join(written))
-        command = [harness.BUILD / "tools/busctl/busctl", "--socket", bus.socket, "consume", "-e", "t"]
-        with subprocess.Popen([*command, "-f", r"%o %k:%s\n"], stdout=subprocess.PIPE, text=True) as reader:
+        command = [
+            harness.BUILD / "tools/busctl/busctl",
+            "--socket",
+            bus.socket,
+            "consume",
+            "-e",
+            "t",
+        ]
+        with subprocess.Popen(
+            [*command, "-f", r"%o %k:%s\n"], stdout=subprocess.PIPE, text=True
+        ) as reader:
             lines = [reader.stdout.readline()]
             bus.busctl("topic", "compact", "t")
-            left = {offset for offset, _, _ in check(bus, feed)}
+            left = {offset for offset, _, _ in check(bus, workload)}
             lines += reader.stdout
         offsets = [int(line.split()[0]) for line in lines]
-        assert reader.returncode == 0 and offsets == sorted(set(offsets)), (reader.returncode, offsets)
-        assert lines == [f"{offset} {written[offset]}\n" for offset in offsets], "a record has changed"
-        assert left < set(offsets) < set(range(len(written))), "expected records from both the old and the new segments"
+        assert reader.returncode == 0 and offsets == sorted(set(offsets)), (
+            reader.returncode,
+            offsets,
+        )
+        assert lines == [
+            f"{offset} {written[offset]}\n" for offset in offsets
+        ], "a record has changed"
+        assert (
+            left < set(offsets) < set(range(len(written)))
+        ), "expected records from both the old and the new segments"
 
 
-def passes_with(buffer_bytes):
+def count_passes(buffer_bytes):
     """Returns the number of passes needed to compact 10,000 keys that were written twice."""
     keys = [f"k{i}" for i in range(10000)]
     with harness.Bus(settings={**SETTINGS, "log.cleaner.dedupe.buffer.size": buffer_bytes}) as bus:
@@ -95,62 +112,67 @@ def passes_with(buffer_bytes):
             bus.busctl("produce", "-k", ":", "t", stdin="".join(f"{key}:{value}\n" for key in keys))
         bus.busctl("topic", "compact", "t")
         left = bus.busctl("consume", "-e", "-f", r"%o %k %s\n", "t").stdout.splitlines()
-        assert left == [f"{len(keys) + i} {key} new" for i, key in enumerate(keys)], (len(left), left[:3])
-        bus.busd.line("compacted up to offset 20000")
+        assert left == [f"{len(keys) + i} {key} new" for i, key in enumerate(keys)], (
+            len(left),
+            left[:3],
+        )
+        bus.busd.wait_for_line("compacted up to offset 20000")
         return len(set(re.findall(r"compacted up to offset \d+", bus.busd.err())))
 
 
 def small_buffer():
     """Each key takes 24 bytes of the buffer."""
-    assert passes_with(1 << 20) == 1
-    assert passes_with(1 << 16) >= 20000 * 24 / (1 << 16)
+    assert count_passes(1 << 20) == 1
+    assert count_passes(1 << 16) >= 20000 * 24 / (1 << 16)
 
 
-def leaves_nothing(bus):
+def expect_no_temporary_files(bus):
     """Waits for the temporary files to disappear, since another pass may still be running."""
     harness.until(
-        lambda: not list(bus.partition_folder("t").glob("*.clean")),
+        lambda: not list(bus.partition_dir("t").glob("*.clean")),
         "the temporary segments to be removed",
         detail=bus.busd.tail,
     )
 
 
-def checked_meanwhile():
+def verify_during_compaction():
     """`log verify` is stopped before each file it opens while a compaction swaps the files. It
     must not report corruption."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         start_topic(bus, "-c", "min.cleanable.dirty.ratio=1")
-        folder = bus.partition_folder("t")
-        command = [harness.BUILD / "tools/busctl/busctl", "log", "verify", folder]
+        directory = bus.partition_dir("t")
+        command = [harness.BUILD / "tools/busctl/busctl", "log", "verify", directory]
         stops = 0
         for n in itertools.count(1):
-            send(bus, feed, 15000)
+            send(bus, workload, 15000)
             env = bus.environment(fault=f"before:open@t-0/0:{n}:stop")
-            checking = bus.spawn(command, "verify", env=env)
-            harness.until(lambda c=checking: c.state() in "TZ", "the process to stop or exit")
-            if not checking.alive():
+            verifier = bus.spawn(command, "verify", env=env)
+            harness.until(lambda c=verifier: c.state() in "TZ", "the process to stop or exit")
+            if not verifier.alive():
                 break
             stops += 1
             bus.busctl("topic", "compact", "t")
-            checking.signal(signal.SIGCONT)
-            assert checking.wait() == 0, checking.tail()
-        assert checking.wait() == 0 and stops > 5, (stops, checking.tail())
+            verifier.signal(signal.SIGCONT)
+            assert verifier.wait() == 0, verifier.tail()
+        assert verifier.wait() == 0 and stops > 5, (stops, verifier.tail())
 
 
-def under_way():
+def status_while_running():
     """--status shows the progress of a background compaction."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings={**SETTINGS, "log.cleaner.io.max.bytes.per.second": 65536}) as bus:
         start_topic(bus)
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
 
         def working():
             (row,) = bus.json("topic", "compact", "--status", "t")
             return row["bytes_total"] and row
 
         row = harness.until(working, "a compaction", detail=bus.busd.tail)
-        assert row["state"] in ("reading", "rewriting") and row["bytes_done"] <= row["bytes_total"], row
+        assert (
+            row["state"] in ("reading", "rewriting") and row["bytes_done"] <= row["bytes_total"]
+        ), row
 
 
 def without_key():
@@ -167,42 +189,42 @@ def without_key():
 
 
 def disk_full():
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start(env=bus.environment(fault="before:pwrite@.log.clean:1+:ENOSPC"))
         bus.busctl("topic", "create", "t", *COMPACT)
-        send(bus, feed, 9000)
-        bus.busd.line("compaction failed, the old segments stay.*space")
-        assert len(check(bus, feed)) == 9000
-        leaves_nothing(bus)
-        send(bus, feed, 100)
+        send(bus, workload, 9000)
+        bus.busd.wait_for_line("compaction failed, the old segments stay.*space")
+        assert len(check(bus, workload)) == 9000
+        expect_no_temporary_files(bus)
+        send(bus, workload, 100)
         assert len(re.findall("compaction failed", bus.busd.err())) == 1
         assert bus.stop() == 0
         bus.start()
         wait_compacted(bus)
-        assert len(check(bus, feed)) < 9100
+        assert len(check(bus, workload)) < 9100
 
 
-def damage():
-    feed = Feed()
+def corrupt_segment():
+    workload = Workload()
     with harness.Bus(settings={**SETTINGS, "log.cleaner.threads": 0}) as bus:
         start_topic(bus)
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         assert bus.stop() == 0
-        first = bus.partition_folder("t") / f"{0:020d}.log"
+        first = bus.partition_dir("t") / f"{0:020d}.log"
         with open(first, "r+b") as file:
             file.seek(300000)
             file.write(b"\xa5" * 8)
         before = first.read_bytes()
         bus.settings["log.cleaner.threads"] = 1
         bus.start()
-        bus.busd.line(r"compaction leaves segment 0{20}\.log as it is: .*")
+        bus.busd.wait_for_line(r"compaction leaves segment 0{20}\.log as it is: .*")
         wait_compacted(bus)
         assert first.read_bytes() == before
         # Both --status and an explicit compaction report the failure too.
         (row,) = bus.json("topic", "compact", "--status", "t")
         assert re.match(r"segment 0{20}\.log stays as it is: .+", row["failure"]), row
-        send(bus, feed, 1000)
+        send(bus, workload, 1000)
         done = bus.busctl("topic", "compact", "t", check=False)
         assert done.returncode == 1 and "in part" in done.stdout, done
         assert re.search(r"t-0: segment 0{20}\.log stays as it is: .+", done.stderr), done
@@ -213,7 +235,7 @@ def damage():
 def send_aged(bus, topic, *ages_s):
     """Sends one record per age in seconds, all with the same key, each from a new producer."""
     for age_s in ages_s:
-        path = bus.folder / "script"
+        path = bus.directory / "script"
         path.write_text(f"{int((time.time() - age_s) * 1000)} {b'k'.hex()} {b'v'.hex()}\n")
         with open(path) as script:
             worker = bus.worker("script", topic, 0, 0, "direct=never", stdin=script)
@@ -224,17 +246,17 @@ def count_left(bus, topic):
     return len(bus.json("consume", "-e", topic))
 
 
-def deletions(bus):
+def tombstones(bus):
     """The first compaction that sees a tombstone only records its delete horizon."""
-    for name, retention, then in (("brief", "0", ["b"]), ("lasting", "1h", ["b", "a"])):
+    for name, retention, second_pass in (("brief", "0", ["b"]), ("lasting", "1h", ["b", "a"])):
         bus.busctl("topic", "create", name, *COMPACT, "-c", f"delete.retention.ms={retention}")
         bus.busctl("produce", "-k", ":", "-Z", name, stdin="a:1\nb:1\na:\n")
-        for keys in (["b", "a"], then):
+        for keys in (["b", "a"], second_pass):
             bus.busctl("topic", "compact", name)
             assert [row["key"] for row in bus.json("consume", "-e", name)] == keys, (name, keys)
 
 
-def ends_in_nothing(bus):
+def ends_with_empty_batch(bus):
     """consume -e exits at a final empty batch, although another partition keeps growing."""
     bus.busctl("topic", "create", "hollow", "-p", "2", *COMPACT, "-c", "delete.retention.ms=0")
     for line in "a:1\n", "b:\n":
@@ -243,7 +265,7 @@ def ends_in_nothing(bus):
         bus.busctl("topic", "compact", "hollow")
     bus.busctl("topic", "alter", "hollow", "-c", "cleanup.policy=delete")
     worker = bus.worker("produce", "hollow", 1, 0, "worker.pause_us=1000", "worker.partition=1")
-    worker.told("ack", 10)
+    worker.wait_for_lines("ack", 10)
     assert bus.busctl("consume", "-e", "-f", r"%p\n", "hollow").stdout.split().count("0") == 1
     assert worker.stop() == 0, worker.tail()
 
@@ -265,20 +287,22 @@ def overdue_records(bus):
     """No compaction is requested, and the dirty ratio alone would never trigger one."""
     settings = ("-c", "min.cleanable.dirty.ratio=1", "-c", "segment.ms=1")
     # the cleaner would pick the last one first
-    for name, lag in (("overdue", "1h"), ("patient", "3h")):
-        bus.busctl("topic", "create", name, *COMPACT, *settings, "-c", f"max.compaction.lag.ms={lag}")
+    for name, lag in (("overdue", "1h"), ("not-due", "3h")):
+        bus.busctl(
+            "topic", "create", name, *COMPACT, *settings, "-c", f"max.compaction.lag.ms={lag}"
+        )
         send_aged(bus, name, 7300, 7200)
     harness.until(lambda: count_left(bus, "overdue") == 1, "an overdue compaction")
-    assert count_left(bus, "patient") == 2
+    assert count_left(bus, "not-due") == 2
 
 
-def silent_producers():
+def idle_producers():
     """The last batch of a producer that wrote within producer.id.expiration.ms is kept, even if
     empty, because it holds the producer's sequence number. Record timestamps do not matter."""
 
     def left():
         bus.busctl("topic", "compact", "silent")
-        batches = bus.json("log", "dump", bus.partition_folder("silent"))
+        batches = bus.json("log", "dump", bus.partition_dir("silent"))
         return [(row["base_offset"], row["records"]) for row in batches]
 
     with harness.Bus(settings=SETTINGS) as bus:
@@ -300,24 +324,32 @@ def start_offset(bus):
     return bus.partitions("t")[0]["start_offset"]
 
 
-def bases(bus):
-    return sorted(int(path.stem) for path in bus.partition_folder("t").glob("0*.log"))
+def base_offsets(bus):
+    return sorted(int(path.stem) for path in bus.partition_dir("t").glob("0*.log"))
 
 
 def by_size():
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         assert start_offset(bus) == 0
         old = bus.worker("consume", "t", 1, 10)  # maps the first segment
         assert old.wait() == 0
         # Of 3.2 segments, two can be deleted within the limit. The log start advances first.
-        harness.until(lambda: len(bases(bus)) == 4, "all segments to be named", detail=lambda: bases(bus))
-        left = bases(bus)[2:]
+        harness.until(
+            lambda: len(base_offsets(bus)) == 4,
+            "all segments to be named",
+            detail=lambda: base_offsets(bus),
+        )
+        left = base_offsets(bus)[2:]
         bus.busctl("topic", "alter", "t", "-c", "retention.bytes=1100000")
-        harness.until(lambda: bases(bus) == left, "the oldest segments to be deleted", detail=lambda: bases(bus))
+        harness.until(
+            lambda: base_offsets(bus) == left,
+            "the oldest segments to be deleted",
+            detail=lambda: base_offsets(bus),
+        )
         start = start_offset(bus)
         assert start == left[0], (start, left)
         rows = records(bus)
@@ -326,26 +358,32 @@ def by_size():
         earliest = bus.worker("consume", "t", 2, 1, "worker.from=5", "auto.offset.reset=earliest")
         assert earliest.wait() == 0 and f"torn 0 {start}\n" in earliest.out(), earliest.tail()
         none = bus.worker(
-            "consume", "t", 3, 1, "worker.from=5", "auto.offset.reset=none", "worker.give_up_ms=1000"
+            "consume",
+            "t",
+            3,
+            1,
+            "worker.from=5",
+            "auto.offset.reset=none",
+            "worker.give_up_ms=1000",
         )
         none.wait()
         assert f"has the offsets {start} to 15000" in none.out(), none.tail()
         for _ in range(2):
             bus.kill()
-            bus.forget_shared_memory()
+            bus.remove_shared_memory()
             bus.start()
             assert start_offset(bus) == start
 
 
 def both_policies():
     """Old records are deleted even if they are the last of their key. Newer ones are compacted."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-c", "cleanup.policy=compact,delete")
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         bus.busctl("topic", "compact", "t")
-        assert start_offset(bus) == 0 and len(check(bus, feed)) < 1000
+        assert start_offset(bus) == 0 and len(check(bus, workload)) < 1000
         bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
         harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
@@ -359,12 +397,15 @@ def by_timestamp(bus):
         send_aged(bus, name, *ages_s)
         bus.busctl("topic", "alter", name, "-c", "retention.ms=1h", "-c", "segment.ms=1")
     for end in (2, 3):  # twice, so that maintenance has visited every log
-        harness.until(lambda end=end: bus.partitions("aged")[0]["start_offset"] == end, "the old records to be deleted")
+        harness.until(
+            lambda end=end: bus.partitions("aged")[0]["start_offset"] == end,
+            "the old records to be deleted",
+        )
         send_aged(bus, "aged", 7200)
     assert [bus.partitions(name)[0]["start_offset"] for name in ("kept", "mixed")] == [0, 0]
 
 
-def held_space():
+def space_is_released():
     """The disk space of deleted segments is released although the producer keeps running."""
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
@@ -384,82 +425,109 @@ def held_space():
 
         harness.until(lambda: write(1) and held(), "the producer to map the log")
         first = held()
-        harness.until(lambda: write(200) and start_offset(bus) > 0, "retention to delete the first segment")
-        harness.until(lambda: write(1) and not held() & first, "the producer to unmap the segment", detail=held)
+        harness.until(
+            lambda: write(200) and start_offset(bus) > 0, "retention to delete the first segment"
+        )
+        harness.until(
+            lambda: write(1) and not held() & first,
+            "the producer to unmap the segment",
+            detail=held,
+        )
         writer.popen.stdin.close()
         assert writer.wait() == 0, writer.tail()
 
 
 def closed_partitions():
     """Retention also applies to partitions that are not open."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start("--set", "log.retention.check.interval.ms=3600000")
         bus.busctl("topic", "create", "t")
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         bus.busctl("topic", "alter", "t", "-c", "retention.ms=1")
         assert bus.stop() == 0
-        folder = bus.partition_folder("t")
-        assert len(list(folder.glob("0*.log"))) > 1
+        directory = bus.partition_dir("t")
+        assert len(list(directory.glob("0*.log"))) > 1
         bus.start()
-        bus.busd.line("retention removed")
-        harness.until(lambda: len(list(folder.glob("0*.log"))) == 1, "the last segment to be rolled and deleted")
+        bus.busd.wait_for_line("retention removed")
+        harness.until(
+            lambda: len(list(directory.glob("0*.log"))) == 1,
+            "the last segment to be rolled and deleted",
+        )
 
 
-def first_look():
+def initial_delay():
     """Retention first runs log.initial.task.delay.ms after startup, not a full interval later."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings={**SETTINGS, "log.retention.check.interval.ms": 3600000}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
-        send(bus, feed, 15000)
+        send(bus, workload, 15000)
         assert bus.stop() == 0
         bus.start("--set", "log.retention.ms=1", "--set", "log.initial.task.delay.ms=0")
         harness.until(lambda: start_offset(bus) == 15000, "all records to be deleted")
 
 
-def from_the_future(bus):
+def future_timestamps(bus):
     """A record with a future timestamp does not keep the active segment alive until segment.ms."""
     bus.busctl("topic", "create", "future")
     send_aged(bus, "future", 0, -365 * 86400)
     bus.busctl("topic", "alter", "future", "-c", "retention.ms=1")
-    harness.until(lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records to be deleted")
+    harness.until(
+        lambda: bus.partitions("future")[0]["start_offset"] == 2, "both records to be deleted"
+    )
 
 
-def old_partitions(wanted, *settings):
+def idle_partition_rolls(expected, *settings):
     """The active segment is rolled by age even if no client uses the partition."""
-    feed = Feed()
+    workload = Workload()
     with harness.Bus(settings=SETTINGS) as bus:
         bus.start()
         bus.busctl("topic", "create", "t")
-        send(bus, feed, 10)
+        send(bus, workload, 10)
         assert bus.stop() == 0
         bus.start(*(word for setting in settings for word in ("--set", setting)))
-        harness.until(lambda: bases(bus) == wanted, "a new segment", detail=lambda: (bases(bus), bus.busd.tail()))
+        harness.until(
+            lambda: base_offsets(bus) == expected,
+            "a new segment",
+            detail=lambda: (base_offsets(bus), bus.busd.tail()),
+        )
 
 
-tap.run("compaction with concurrent producers and consumers", beside_readers)
-tap.run("segments are swapped during a read", under_a_reader)
+tap.run("compaction with concurrent producers and consumers", with_concurrent_clients)
+tap.run("segments are swapped during a read", swap_during_read)
 tap.run("more keys than log.cleaner.dedupe.buffer.size holds", small_buffer)
-tap.run("log verify during a compaction", checked_meanwhile)
-tap.run("--status shows a running compaction", under_way)
+tap.run("log verify during a compaction", verify_during_compaction)
+tap.run("--status shows a running compaction", status_while_running)
 tap.run("a record without a key is rejected", without_key)
 tap.run("the old segments are kept if the disk is full", disk_full)
-tap.run("a corrupt segment is left unchanged and reported", damage)
+tap.run("a corrupt segment is left unchanged and reported", corrupt_segment)
 with harness.Bus(settings=SETTINGS) as shared:
     shared.start()
-    tap.run("delete.retention.ms", deletions, shared)
-    tap.run("a partition that ends with a removed tombstone", ends_in_nothing, shared)
+    tap.run("delete.retention.ms", tombstones, shared)
+    tap.run("a partition that ends with a removed tombstone", ends_with_empty_batch, shared)
     tap.run("min.compaction.lag.ms", young_records, shared)
     tap.run("max.compaction.lag.ms", overdue_records, shared)
-    tap.run("retention.ms uses the largest timestamp and respects cleanup.policy", by_timestamp, shared)
-    tap.run("records with future timestamps expire by the file's age", from_the_future, shared)
-tap.run("producer.id.expiration.ms", silent_producers)
+    tap.run(
+        "retention.ms uses the largest timestamp and respects cleanup.policy", by_timestamp, shared
+    )
+    tap.run("records with future timestamps expire by the file's age", future_timestamps, shared)
+tap.run("producer.id.expiration.ms", idle_producers)
 tap.run("retention by size, and consumers below the log start", by_size)
 tap.run("cleanup.policy=compact,delete does both", both_policies)
-tap.run("a producer releases segments that retention deleted", held_space)
-tap.run("the first retention check after startup", first_look)
+tap.run("a producer releases segments that retention deleted", space_is_released)
+tap.run("the first retention check after startup", initial_delay)
 tap.run("retention of unused partitions", closed_partitions)
-tap.run("the active segment of an unused partition: retention.ms", old_partitions, [10], "log.retention.ms=1")
-tap.run("the active segment of an unused partition: segment.ms", old_partitions, [0, 10], "log.roll.ms=1")
+tap.run(
+    "the active segment of an unused partition: retention.ms",
+    idle_partition_rolls,
+    [10],
+    "log.retention.ms=1",
+)
+tap.run(
+    "the active segment of an unused partition: segment.ms",
+    idle_partition_rolls,
+    [0, 10],
+    "log.roll.ms=1",
+)
 tap.done()

@@ -39,41 +39,41 @@ def finish(bus, producers):
         assert worker.stop() == 0, worker.tail()
         assert worker.count("fail") == 0, worker.tail()
         assert worker.count("ack") == worker.count("send"), worker.tail()
-    history.expect_good(producers, bus.read_all("t"), least=500)
+    history.expect_valid(producers, bus.read_all("t"), min_acked=500)
     assert bus.stop() == 0, bus.busd.tail()
 
 
 def killed_at_random(seed, settings):
-    source = random.Random(seed)
+    rng = random.Random(seed)
     with harness.Bus(settings=settings) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 2)
         producers = start_producers(bus)
         for _ in range(ROUNDS):
-            source.choice(producers).told("ack", source.randrange(1, 200))
+            rng.choice(producers).wait_for_lines("ack", rng.randrange(1, 200))
             bus.kill()
             bus.start()
         finish(bus, producers)
 
 
-def killed_between_append_and_answer(seed):
+def killed_between_append_and_response(seed):
     """The worst case: the batch is in the log, but its producer gets no response."""
-    source = random.Random(seed)
+    rng = random.Random(seed)
     with harness.Bus(settings={}) as bus:
         bus.start()
         bus.busctl("topic", "create", "t", "-p", 2)
         producers = start_producers(bus)
-        source.choice(producers).told("ack", source.randrange(1, 50))
+        rng.choice(producers).wait_for_lines("ack", rng.randrange(1, 50))
         for _ in range(ROUNDS):
             bus.kill()
-            fault = f"before:fdatasync:{source.randrange(5, 60)}:kill"
+            fault = f"before:fdatasync:{rng.randrange(5, 60)}:kill"
             bus.launch(env=bus.environment(fault=fault))
             bus.busd.wait()
         bus.start()
         finish(bus, producers)
 
 
-def rules_come_and_go():
+def direct_writes_toggled():
     """While a topic has a setting that only busd can enforce, direct producers write via the
     broker. The records they already appended remain valid and are flushed."""
     with harness.Bus(settings={}) as bus:
@@ -86,7 +86,7 @@ def rules_come_and_go():
             for bound in ("1h", "9223372036854775807"):
                 bus.busctl("topic", "alter", "t", "-c", f"message.timestamp.after.max.ms={bound}")
                 for worker in producers[-2:]:
-                    worker.told("ack", 20)
+                    worker.wait_for_lines("ack", 20)
                 pages.update(bus.generations())
         # In each round the producers wrote directly again, and their shm generation was fenced.
         assert len(pages) > ROUNDS, pages
@@ -94,7 +94,7 @@ def rules_come_and_go():
 
 
 tap.run("killed at random times, seed 1", killed_at_random, 1, {})
-tap.run("killed at random times, small segments", killed_at_random, 2, harness.SMALL)
-tap.run("killed between append and response", killed_between_append_and_answer, 3)
-tap.run("producers switch between direct writes and the broker", rules_come_and_go)
+tap.run("killed at random times, small segments", killed_at_random, 2, harness.SMALL_SEGMENTS)
+tap.run("killed between append and response", killed_between_append_and_response, 3)
+tap.run("producers switch between direct writes and the broker", direct_writes_toggled)
 tap.done()
