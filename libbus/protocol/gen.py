@@ -1,20 +1,19 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Turns kafka.messages into messages.h (structs) and messages.c (schema tables).
+"""Generates messages.h (structs) and messages.c (schema tables) from kafka.messages.
 
-usage: gen.py kafka.messages OUTPUT_FOLDER
+usage: gen.py kafka.messages OUTPUT_DIR
 
-The input's notation is told at its head. Mistakes in it are reported with the
-API's name, exit code 1; nothing is written then.
-"""
+The input's notation is described at the top of that file. On an input error, reports the name of
+the API, writes nothing and exits with status 1."""
 
 import os
 import re
 import sys
 
 NEVER = 32767  # SCHEMA_NEVER
-DOORS = ("unix", "kafka", "peer")
-TYPES = {  # notation: (FIELD_, C type, smallest, largest default)
+LISTENERS = {"unix": "API_DOOR_UNIX", "tcp": "API_DOOR_KAFKA", "peer": "API_DOOR_PEER"}
+TYPES = {  # notation: (FIELD_ suffix, C type, minimum default, maximum default)
     "b": ("BOOL", "bool ", 0, 1),
     "i8": ("I8", "int8_t ", -(2**7), 2**7 - 1),
     "i16": ("I16", "int16_t ", -(2**15), 2**15 - 1),
@@ -34,13 +33,13 @@ TOKEN = re.compile(
 )
 
 
-class Mistake(Exception):
-    """Something in the input that cannot be meant."""
+class SchemaError(Exception):
+    """An error in kafka.messages."""
 
 
-def need(condition, text):
+def require(condition, text):
     if not condition:
-        raise Mistake(text)
+        raise SchemaError(text)
 
 
 def snake(name):
@@ -54,12 +53,12 @@ def singular(name):
 
 
 def parse_range(text):
-    """'3+', '0-7' or '2' as (first, last)."""
+    """Parses '3+', '0-7' or '2' and returns (first, last)."""
     found = re.fullmatch(r"(\d+)(?:(\+)|-(\d+))?", text)
-    need(found, f"versions {text}")
+    require(found, f"invalid version range {text}")
     first = int(found[1])
     last = NEVER if found[2] else int(found[3] or first)
-    need(first <= last, f"versions {text}")
+    require(first <= last, f"empty version range {text}")
     return first, last
 
 
@@ -76,7 +75,7 @@ class Field:
         self.value = 0
         self.fields = []
         self.struct = None  # C name of the struct, once known
-        need(self.type == "struct" or self.type in TYPES, f"type of {name}: {kind}")
+        require(self.type == "struct" or self.type in TYPES, f"unknown type of {name}: {kind}")
 
     def modify(self, token):
         if token["versions"]:
@@ -86,27 +85,27 @@ class Field:
         elif token["tag"]:
             self.tag = int(token["tag"])
         elif token["nul"]:
-            need(self.type == "str", f"{self.name} is no string")
+            require(self.type == "str", f"{self.name} is not a string")
             self.holds_nul = True
         else:
             words = {"true": 1, "false": 0}
             self.value = words[token["value"]] if token["value"] in words else int(token["value"], 0)
 
     def check(self, versions, flexible):
-        """That the field makes sense inside something that exists in `versions`."""
+        """Validates the field within a parent that exists in `versions`."""
         first = max(self.versions[0], versions[0])
         last = min(self.versions[1], versions[1])
-        need(first <= last, f"{self.name} is in no version")
+        require(first <= last, f"{self.name} is not in any version")
         if self.tag >= 0:
-            need(first >= flexible, f"{self.name} is tagged before the flexible versions")
+            require(first >= flexible, f"{self.name} is tagged before the flexible versions")
         if self.type == "struct" and not self.array:
-            need(self.null[0] != NEVER or self.tag >= 0, f"struct {self.name} is never absent")
-            need(self.null[0] == NEVER or self.tag < 0, f"struct {self.name} is tagged and null")
-            need(self.null[0] in (0, NEVER), f"struct {self.name} is null in some versions only")
+            require(self.null[0] != NEVER or self.tag >= 0, f"struct {self.name} must be nullable or tagged")
+            require(self.null[0] == NEVER or self.tag < 0, f"struct {self.name} is tagged and nullable")
+            require(self.null[0] in (0, NEVER), f"struct {self.name} is nullable in only some versions")
         elif self.type != "struct":
-            _, _, least, most = TYPES[self.type]
+            _, _, low, high = TYPES[self.type]
             plain = self.value == 0 or not self.array
-            need(plain and least <= self.value <= most, f"default of {self.name}")
+            require(plain and low <= self.value <= high, f"invalid default for {self.name}")
         check_fields(self.fields, (first, last), flexible)
 
     def c_type(self):
@@ -118,15 +117,15 @@ class Field:
 
 def check_fields(fields, versions, flexible):
     names = [f.name for f in fields] + [f"{f.name}_count" for f in fields if f.array]
-    need(len(names) == len(set(names)), f"a name stands twice among {', '.join(names)}")
+    require(len(names) == len(set(names)), f"duplicate name among {', '.join(names)}")
     tags = [f.tag for f in fields if f.tag >= 0]
-    need(tags == sorted(set(tags)), f"tags {tags} do not ascend")
+    require(tags == sorted(set(tags)), f"tags {tags} are not in ascending order")
     for field in fields:
         field.check(versions, flexible)
 
 
 def parse_fields(text):
-    """The tree of fields that `text` describes."""
+    """Returns the tree of fields that `text` describes."""
     top = []
     open_lists = [(top, None)]
     field = None
@@ -134,7 +133,7 @@ def parse_fields(text):
     text = text.strip()
     while at < len(text):
         token = TOKEN.match(text, at)
-        need(token, f"cannot read: {text[at:at + 40]}")
+        require(token, f"cannot parse: {text[at:at + 40]}")
         at = token.end()
         if token["name"]:
             field = Field(token["name"], token["alias"], token["type"])
@@ -143,18 +142,18 @@ def parse_fields(text):
                 open_lists.append((field.fields, field))
                 field = None
         elif token["close"]:
-            need(len(open_lists) > 1, "a bracket closes nothing")
+            require(len(open_lists) > 1, "unmatched closing bracket")
             field = open_lists.pop()[1]
-            need(token["close"] == ("]" if field.array else "}"), f"bracket of {field.name}")
+            require(token["close"] == ("]" if field.array else "}"), f"mismatched bracket in {field.name}")
         else:
-            need(field, f"{token[0]} follows no field")
+            require(field, f"{token[0]} does not follow a field")
             field.modify(token)
-    need(len(open_lists) == 1, "a bracket is not closed")
+    require(len(open_lists) == 1, "unclosed bracket")
     return top
 
 
 class Message:
-    """A request, a response or a piece of data: the fields and the C names."""
+    """A request, response or data structure, with its fields and C names."""
 
     def __init__(self, api, kind, text):
         self.title = f"{api.name}{kind}"
@@ -175,17 +174,17 @@ class Message:
 
 class Api:
     def __init__(self, words):
-        need(len(words) >= 3 and words[1].isdigit(), "api KEY Name …")
+        require(len(words) >= 3 and words[1].isdigit(), "expected: api KEY Name ...")
         self.key, self.name = int(words[1]), words[2]
         options = dict(word.split("=", 1) for word in words[3:])
         self.versions = parse_range(options.pop("versions"))
-        need(self.versions[1] != NEVER, "versions without an end")
+        require(self.versions[1] != NEVER, "the version range needs an upper bound")
         self.announced = int(options.pop("announced", self.versions[0]))
         flexible = options.pop("flexible")
         self.flexible = NEVER if flexible == "none" else parse_range(flexible)[0]
-        self.doors = options.pop("doors", ",".join(DOORS)).split(",")
-        need(all(door in DOORS for door in self.doors), f"doors {self.doors}")
-        need(not options, f"unknown options {options}")
+        self.listeners = options.pop("listeners", ",".join(LISTENERS)).split(",")
+        require(set(self.listeners) <= set(LISTENERS), f"unknown listeners {self.listeners}")
+        require(not options, f"unknown options {options}")
         self.request = self.response = None
 
     def messages(self):
@@ -193,17 +192,17 @@ class Api:
 
 
 class Data:
-    """What is no request: a key or a value of a record."""
+    """A structure that is not a request or response, such as a record's key or value."""
 
     def __init__(self, words, text):
-        need(len(words) >= 2, "data Name …")
+        require(len(words) >= 2, "expected: data Name ...")
         self.name = words[1]
         options = dict(word.split("=", 1) for word in words[2:])
         self.versions = parse_range(options.pop("versions"))
-        need(self.versions[1] != NEVER, "versions without an end")
+        require(self.versions[1] != NEVER, "the version range needs an upper bound")
         flexible = options.pop("flexible")
         self.flexible = NEVER if flexible == "none" else parse_range(flexible)[0]
-        need(not options, f"unknown options {options}")
+        require(not options, f"unknown options {options}")
         self.content = Message(self, "", text)
 
     def messages(self):
@@ -212,15 +211,15 @@ class Data:
 
 def parse_data(block):
     found = re.fullmatch(r"(data [^\n]*)\n\s+F\b(.*)", block, re.S)
-    need(found, f"a data block needs F: {block[:40]}")
+    require(found, f"a data block needs F: {block[:40]}")
     try:
         return Data(found[1].split(), found[2])
-    except (Mistake, ValueError, KeyError) as mistake:
-        raise Mistake(f"{found[1]}: {mistake}") from mistake
+    except (SchemaError, ValueError, KeyError) as error:
+        raise SchemaError(f"{found[1]}: {error}") from error
 
 
 def parse(path):
-    """The APIs of the file, sorted by key, and its data."""
+    """Returns the file's APIs, sorted by key, and its data structures."""
     with open(path, encoding="utf-8") as file:
         lines = [line for line in file if not re.match(r"\s*#(\s|$)", line)]
     apis = []
@@ -232,22 +231,22 @@ def parse(path):
             data.append(parse_data(block))
             continue
         found = re.fullmatch(r"(api [^\n]*)\n\s+Q\b(.*?)\n\s+R\b(.*)", block, re.S)
-        need(found, f"an api block needs Q and R: {block[:40]}")
+        require(found, f"an api block needs Q and R: {block[:40]}")
         try:
             api = Api(found[1].split())
             api.request = Message(api, "Request", found[2])
             api.response = Message(api, "Response", found[3])
-        except (Mistake, ValueError, KeyError) as mistake:
-            raise Mistake(f"{found[1]}: {mistake}") from mistake
+        except (SchemaError, ValueError, KeyError) as error:
+            raise SchemaError(f"{found[1]}: {error}") from error
         apis.append(api)
     apis.sort(key=lambda api: api.key)
     keys = [api.key for api in apis]
-    need(len(keys) == len(set(keys)), "a key stands twice")
+    require(len(keys) == len(set(keys)), "duplicate API key")
     return apis, data
 
 
 def versions_comment(field):
-    """Which versions have the field, and what else to know of it, as a comment."""
+    """Returns a C comment with the field's versions, nullability, tag and default."""
     first, last = field.versions
     notes = []
     if (first, last) != (0, NEVER):
@@ -294,12 +293,12 @@ def write_structs(out, title, described):
 def header(apis, data):
     out = [
         "/* SPDX-License-Identifier: Apache-2.0",
-        " * The messages as C structs. Made by gen.py from kafka.messages: do not edit.",
+        " * The messages as C structs. Generated by gen.py from kafka.messages: do not edit.",
         " */",
         "#ifndef PROTOCOL_MESSAGES_H",
         "#define PROTOCOL_MESSAGES_H\n",
         '#include "protocol/schema.h"\n',
-        "/** The keys of the APIs. */",
+        "/** The API keys. */",
         "enum api_key {",
     ]
     out += [f"    API_{snake(api.name).upper()} = {api.key}," for api in apis]
@@ -312,7 +311,7 @@ def header(apis, data):
     return "\n".join(out) + "\n"
 
 
-def field_row(struct, field):
+def field_initializer(struct, field):
     kind = "STRUCT" if field.type == "struct" else TYPES[field.type][0]
     count = f"offsetof(struct {struct}, {field.name}_count)" if field.array else "0"
     inner = f"&{field.struct}_schema" if field.struct else "NULL"
@@ -329,7 +328,7 @@ def field_row(struct, field):
 def write_schema(out, message, struct, title, fields):
     if fields:
         out.append(f"static const struct field {struct}_fields[] = {{")
-        out += [field_row(struct, field) for field in fields]
+        out += [field_initializer(struct, field) for field in fields]
         out.append("};\n")
     api = message.api
     out.append(f"const struct schema {struct}_schema = {{")
@@ -343,7 +342,7 @@ def write_schema(out, message, struct, title, fields):
 def source(apis, data):
     out = [
         "/* SPDX-License-Identifier: Apache-2.0",
-        " * The schema tables. Made by gen.py from kafka.messages: do not edit.",
+        " * The schema tables. Generated by gen.py from kafka.messages: do not edit.",
         " */",
         '#include "protocol/apis.h"\n',
     ]
@@ -353,14 +352,14 @@ def source(apis, data):
                 write_schema(out, message, struct, title, fields)
     out.append("const struct api_info api_table[] = {")
     for api in apis:
-        doors = " | ".join(f"API_DOOR_{door.upper()}" for door in api.doors)
+        listeners = " | ".join(LISTENERS[name] for name in api.listeners)
         out.append(
             f'    {{.key = {api.key}, .name = "{api.name}", .min_announced = {api.announced},\n'
             f"        .min = {api.versions[0]}, .max = {api.versions[1]},"
             f" .flexible_from = {api.flexible},\n"
             f"        .request = &{api.request.struct}_schema,"
             f" .response = &{api.response.struct}_schema,\n"
-            f"        .doors = {doors}}},"
+            f"        .doors = {listeners}}},"
         )
     out.append("};\n")
     out.append("const size_t api_table_count = sizeof api_table / sizeof api_table[0];")
@@ -372,8 +371,8 @@ def main(arguments):
         sys.exit(__doc__.strip())
     try:
         apis, data = parse(arguments[1])
-    except (Mistake, OSError) as mistake:
-        sys.exit(f"gen.py: {arguments[1]}: {mistake}")
+    except (SchemaError, OSError) as error:
+        sys.exit(f"gen.py: {arguments[1]}: {error}")
     os.makedirs(arguments[2], exist_ok=True)
     for name, text in (("messages.h", header(apis, data)), ("messages.c", source(apis, data))):
         with open(os.path.join(arguments[2], name), "w", encoding="utf-8") as file:
