@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "record/builder.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "record/codec.h"
 
@@ -20,6 +21,7 @@ builder_empty(struct batch_builder *b)
 static int
 builder_resize(struct batch_builder *b, size_t bytes)
 {
+    MUST(b->count == 0 && bytes > b->capacity_bytes && bytes <= b->max_bytes);
     size_t used = builder_bytes(b);
     uint8_t *data = realloc(b->data, bytes);
     if (!data)
@@ -175,6 +177,7 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
 static void
 builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
 {
+    MUST(b->count > 0 && bytes > BATCH_HEADER_BYTES && bytes <= b->max_bytes);
     const struct batch_header header = {
         .length = (int32_t)(bytes - BATCH_OVERHEAD_BYTES),
         .leader_epoch = -1,
@@ -208,6 +211,7 @@ builder_finish(struct batch_builder *b, const void **batch, size_t *bytes)
 {
     if (b->count == 0)
         return err_set(BUS_ERR_WRONG_STATE, "a batch needs at least one record");
+    MUST(b->at <= b->limit);
     int codec = b->options.codec;
     uint8_t *p = b->data;
     size_t n = builder_bytes(b);
