@@ -1,20 +1,20 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# The tests of TLS under a kernel that can encrypt (kTLS), in a small virtual machine: by hand, with
+# Runs the TLS tests in a small virtual machine whose kernel supports kTLS. Run it manually:
 #
-#     make check TESTS=tests/ktls.sh [VM_KERNEL=FOLDER] [VM_TESTS="tests/system/NAME.py ..."]
+#     make check TESTS=tests/ktls.sh [VM_KERNEL=DIR] [VM_TESTS="tests/system/NAME.py ..."]
 #
-# It needs busybox-static, qemu-system-x86, and a kernel of Debian with its modules, installed or
-# only unpacked in FOLDER:
+# Requires busybox-static, qemu-system-x86, and a Debian kernel with its modules, either installed
+# or unpacked in DIR:
 #
 #     apt-get download linux-image-VERSION-cloud-amd64    # apt-cache depends linux-image-cloud-amd64
-#     dpkg-deb -x linux-image-*.deb FOLDER
+#     dpkg-deb -x linux-image-*.deb DIR
 #
-# The machine has neither disk nor network, and its processor is emulated: it takes some minutes.
-# What it has is what this one has, copied: programs, libraries, tests.
+# The VM has no disk or network and its CPU is emulated, so a run takes several minutes. Programs,
+# libraries and tests are copied from the host.
 set -u
 : "${top_srcdir:?run by make check}" "${top_builddir:?run by make check}"
-top_srcdir=$(realpath "$top_srcdir") # tar cuts off what stands before ".."
+top_srcdir=$(realpath "$top_srcdir") # tar strips everything up to a ".."
 top_builddir=$(realpath "$top_builddir")
 
 tests=${VM_TESTS:-tests/system/network/tls.py}
@@ -26,10 +26,10 @@ skip() {
     exit 77
 }
 
-qemu=$(command -v qemu-system-x86_64) || skip "there is no qemu-system-x86_64 (qemu-system-x86)"
-busybox=$(command -v busybox) || skip "there is no busybox (busybox-static)"
+qemu=$(command -v qemu-system-x86_64) || skip "qemu-system-x86_64 not found (qemu-system-x86)"
+busybox=$(command -v busybox) || skip "busybox not found (busybox-static)"
 modules=$(find "$kernel/lib/modules" -name 'tls.ko*' 2>/dev/null | sort -V | tail -n 1)
-[ -n "$modules" ] || skip "no kernel in ${kernel:-/} has the module tls"
+[ -n "$modules" ] || skip "no kernel in ${kernel:-/} has the tls module"
 modules=${modules%/kernel/*}
 
 work=$(mktemp -d)
@@ -37,20 +37,20 @@ trap 'rm -rf "$work"' EXIT
 root=$work/root
 mkdir -p "$root"/{bin,dev,lib/modules,proc,root,run,sys,tmp}
 
-# take PATH…: copies files and folders to where they are here.
-take() {
+# copy_files PATH…: copies files and directories to the same paths in the VM.
+copy_files() {
     tar -ch --exclude='config-*' --exclude='*.a' "$@" 2>/dev/null |
         tar -x -C "$root"
 }
 
-# program PATH…: with the libraries that it needs.
-program() {
+# copy_program PATH…: copies programs and their shared libraries.
+copy_program() {
     local libraries
     mapfile -t libraries < <(ldd "$@" 2>/dev/null | grep -o '/[^ :]*\.so[^ :]*' | sort -u)
-    take "$@" "${libraries[@]}"
+    copy_files "$@" "${libraries[@]}"
 }
 
-# The machine's first program: the tests, with the crypto of the kernel at hand.
+# Prints the VM's init script, which loads the kernel's crypto modules and runs the tests.
 init() {
     cat <<TEXT
 #!/bin/busybox sh
@@ -75,17 +75,17 @@ TEXT
 }
 
 cd /
-program "$busybox"
+copy_program "$busybox"
 for name in $("$busybox" --list); do
     [ -e "$root/bin/$name" ] || ln -s "$busybox" "$root/bin/$name"
 done
-take /etc/{passwd,group,nsswitch.conf} /usr/lib/ssl/openssl.cnf /usr/lib/python3.*
+copy_files /etc/{passwd,group,nsswitch.conf} /usr/lib/ssl/openssl.cnf /usr/lib/python3.*
 for name in kcat openssl python3 strace; do
-    path=$(PATH=/usr/bin:/bin command -v "$name") && program "$path"
+    path=$(PATH=/usr/bin:/bin command -v "$name") && copy_program "$path"
 done
-program /usr/lib/python3.*/lib-dynload/*.so \
+copy_program /usr/lib/python3.*/lib-dynload/*.so \
     "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/lib/worker,tests/lib/.libs/faultshim.so}
-take "$top_srcdir"/tests/{lib,system}
+copy_files "$top_srcdir"/tests/{lib,system}
 copied=$root/lib/modules/${modules##*/}
 mkdir "$copied"
 (cd "$modules" && cp -r --parents kernel/{arch/x86/crypto,crypto,lib,net/tls} "$copied")
@@ -96,5 +96,5 @@ chmod +x "$root/init"
 
 timeout "$limit_s" "$qemu" -cpu max -m 2G -smp 2 -nographic -no-reboot -nic none \
     -kernel "$kernel/boot/vmlinuz-${modules##*/}" -initrd "$work/initramfs" \
-    -append "console=ttyS0 quiet panic=-1" </dev/null | sed -u 's|\r||g' | tee "$work/told"
-grep -q '^ok - ' "$work/told" && ! grep -q '^not ok\|^# exit status [^0]' "$work/told"
+    -append "console=ttyS0 quiet panic=-1" </dev/null | sed -u 's|\r||g' | tee "$work/output"
+grep -q '^ok - ' "$work/output" && ! grep -q '^not ok\|^# exit status [^0]' "$work/output"

@@ -1,22 +1,22 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# The tests once more, in builds of their own: ASAN_TESTS with the address and undefined behaviour
-# sanitizers (with clang also the fuzz targets, under libFuzzer, and its warnings are errors too),
-# TSAN_TESTS with the thread sanitizer. Of the programs for tests only ASAN_NEEDS and TSAN_NEEDS are
-# built. make check calls it with these variables; a build that is itself one of them skips.
+# Reruns tests in separate sanitizer builds: ASAN_TESTS with AddressSanitizer and UBSan, and
+# TSAN_TESTS with ThreadSanitizer. If clang is installed, the ASan build uses it, treats warnings as
+# errors and runs the fuzz targets under libFuzzer. Only the test programs in ASAN_NEEDS and
+# TSAN_NEEDS are built. make check sets these variables. Skipped inside a sanitizer build.
 set -u
 : "${top_srcdir:?run by make check}" "${top_builddir:?run by make check}"
 
 if [ "${SANITIZED:-no}" = yes ]; then
-    echo "this build has a sanitizer already"
+    echo "this build already uses a sanitizer"
     exit 77
 fi
 jobs=${SHMBUS_JOBS:-2}
-# From within make check: the make in there must not look for the job server of the outer one.
+# We run inside make check; keep the inner make from using the outer job server.
 unset MAKEFLAGS MFLAGS MAKELEVEL TESTS TEST_LOGS
 rc=0
 
-# step NAME COMMAND…: one case, in the folder $work.
+# step NAME COMMAND…: runs COMMAND in $work as one test case.
 step() {
     local name=$1
     shift
@@ -30,8 +30,8 @@ step() {
     fi
 }
 
-# build NAME FLAG…: configures with the flags and builds in the folder $work. Line numbers are all
-# that a report needs of what a debugger could know.
+# build NAME FLAG…: configures with the flags and builds in $work. -g1 is enough, since
+# sanitizer reports need only line numbers.
 build() {
     local name=$1
     shift
@@ -41,8 +41,8 @@ build() {
         step "$name builds" make --quiet -j"$jobs" all-for-check "${programs[@]}"
 }
 
-# inner COMMAND…: make check, whose cases count as one here; when it fails, all is told, and last
-# what failed and where a sanitizer saw it. Tests wait more than they work.
+# inner COMMAND…: runs make check as a single case. On failure, prints the whole log and then
+# the failed tests and sanitizer summaries. Uses twice the jobs because tests mostly wait.
 inner() {
     local status
     "$@" make -j$((2 * jobs)) check TESTS="$tests" "${programs[@]}" >inner.log 2>&1
@@ -74,7 +74,7 @@ fi
 work=$top_builddir/tsan
 programs=(check_PROGRAMS="$TSAN_NEEDS")
 if build tsan --enable-tsan; then
-    # The thread sanitizer of Debian 12 wants addresses where an older kernel would put them.
+    # Debian 12's ThreadSanitizer cannot handle the address randomization of newer kernels.
     fixed_addresses=(setarch "$(uname -m)" --addr-no-randomize)
     "${fixed_addresses[@]}" true 2>/dev/null || fixed_addresses=(env)
     tests=$TSAN_TESTS

@@ -238,7 +238,7 @@ fuzz_world_init(struct fuzz_world *w)
     set(w, "sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN");
     set(w, "connections.max.reauth.ms", "3000");
     init_peer(w, 0, FUZZ_UID, "busd");
-    init_peer(w, 1, FUZZ_STRANGER, "stranger");
+    init_peer(w, 1, FUZZ_STRANGER, "other");
     init_peer(w, 2, (uid_t)-1, "ANONYMOUS");
     init_guest(w);
     start(w);

@@ -1,10 +1,10 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs every fuzz target of FUZZ_TARGETS on its kept corpus: with libFuzzer (configure
-# --enable-fuzz) for FUZZ_SECONDS each, else every kept input once.
+# Runs each target in FUZZ_TARGETS on its corpus. With libFuzzer (configure --enable-fuzz), each
+# target is fuzzed for FUZZ_SECONDS; otherwise each corpus input is replayed once.
 #
-# An input that breaks a target is left in tests/fuzz/broken of the build folder: add it to the
-# corpus together with the fix.
+# An input that crashes a target is saved in tests/fuzz/broken in the build directory. Add it to
+# the corpus together with the fix.
 set -u
 : "${top_srcdir:?run by make check}" "${top_builddir:?run by make check}"
 
@@ -24,7 +24,7 @@ for target in $FUZZ_TARGETS; do
         rc=1
         continue
     fi
-    # New inputs go to the first folder, so the corpus of the source tree stays as it is.
+    # libFuzzer writes new inputs to the first directory, so the source tree is not modified.
     if "$top_builddir/$target" -max_total_time="$seconds" -timeout=10 -rss_limit_mb=2048 \
         -max_len=65536 -print_final_stats=1 -verbosity=0 \
         -artifact_prefix="$top_builddir/tests/fuzz/broken/$name-" "$work/$name" "$corpus"; then

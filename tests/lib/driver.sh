@@ -1,14 +1,14 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# automake's test driver: runs one test under a time limit, keeps what it wrote, and writes the
+# Test driver for automake: runs one test under a time limit, saves its output, and writes the
 # results that `make check` counts.
 #
-# A test may print a line per case, "ok - name" or "not ok - name" (with "# SKIP why" behind an
-# ok); each is a result of its own. A test that prints none of them is one case, judged by its exit
-# status: 0 passed, 77 skipped, anything else failed.
+# A test may print one line per case, "ok - name" (optionally followed by "# SKIP reason") or
+# "not ok - name"; each counts as a separate result. A test that prints no such line is a single
+# case, and its exit status decides: 0 passed, 77 skipped, anything else failed.
 #
-# SHMBUS_TEST_LIMIT_S: seconds a test may take, 2400 unless set: sanitizers.sh builds everything twice
-# and runs most tests again. A test that hangs fails.
+# SHMBUS_TEST_LIMIT_S is the time limit in seconds, after which a test fails. The default is 2400,
+# because sanitizers.sh builds everything twice and reruns most tests.
 set -u
 
 test_name='' log_file='' trs_file='' color=no
@@ -25,16 +25,16 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 if [ -z "$test_name" ] || [ -z "$log_file" ] || [ -z "$trs_file" ] || [ $# -eq 0 ]; then
-    echo "driver.sh: to be called by make check" >&2
+    echo "driver.sh: must be run by make check" >&2
     exit 2
 fi
 
 limit_s=${SHMBUS_TEST_LIMIT_S:-2400}
-began=$(date +%s)
+started=$(date +%s)
 timeout --kill-after=10 "$limit_s" "$@" >"$log_file" 2>&1 </dev/null
 status=$?
 if [ "$status" -eq 124 ] || [ "$status" -eq 137 ]; then
-    echo "# $test_name: ended by a signal, or not done after $limit_s s" >>"$log_file"
+    echo "# $test_name: killed by a signal, or timed out after $limit_s s" >>"$log_file"
 fi
 
 counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file" '
@@ -52,18 +52,18 @@ counts=$(LC_ALL=C awk -v status="$status" -v test="$test_name" -v trs="$trs_file
             result(status == 0 ? "PASS" : status == 77 ? "SKIP" : "FAIL", test)
         else if (status != 0 && (status != 1 || !count["FAIL"]))
             result("FAIL", "exit status " status)
-        verdict = count["FAIL"] ? "FAIL" : count["PASS"] ? "PASS" : "SKIP"
-        printf ":global-test-result: %s\n", verdict >trs
-        printf ":recheck: %s\n", verdict == "FAIL" ? "yes" : "no" >trs
-        printf ":copy-in-global-log: %s\n", verdict == "FAIL" ? "yes" : "no" >trs
-        print verdict, count["PASS"] + 0, count["FAIL"] + 0, count["SKIP"] + 0
+        overall = count["FAIL"] ? "FAIL" : count["PASS"] ? "PASS" : "SKIP"
+        printf ":global-test-result: %s\n", overall >trs
+        printf ":recheck: %s\n", overall == "FAIL" ? "yes" : "no" >trs
+        printf ":copy-in-global-log: %s\n", overall == "FAIL" ? "yes" : "no" >trs
+        print overall, count["PASS"] + 0, count["FAIL"] + 0, count["SKIP"] + 0
     }' "$log_file")
-read -r verdict passed failed skipped <<<"$counts"
+read -r overall passed failed skipped <<<"$counts"
 
 on='' off=''
 if [ "$color" = yes ]; then
     off=$'\e[m'
-    case $verdict in
+    case $overall in
     PASS) on=$'\e[0;32m' ;;
     SKIP) on=$'\e[1;34m' ;;
     *) on=$'\e[0;31m' ;;
@@ -72,4 +72,4 @@ fi
 text="$passed passed"
 [ "$failed" -eq 0 ] || text+=", $failed failed"
 [ "$skipped" -eq 0 ] || text+=", $skipped skipped"
-echo "$on$verdict$off: $test_name: $text in $(($(date +%s) - began)) s"
+echo "$on$overall$off: $test_name: $text in $(($(date +%s) - started)) s"

@@ -1,9 +1,9 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# The end of `make check`: the logs of the tests that failed, then the line "N passed, N failed".
-# A test that has no result (the build broke before it ran) has failed.
+# Prints the summary of `make check`: the logs of the failed tests, then "N passed, N failed".
+# A test without a result (because the build broke before it ran) counts as failed.
 #
-# summary.sh TEST.log…   from the build folder; exit status 1 when anything failed
+# Usage: summary.sh TEST.log...   Run in the build directory. Exits with 1 if anything failed.
 set -u
 
 passed=0 failed=0 skipped=0 bad=()
@@ -26,7 +26,7 @@ for log in "$@"; do
     fi
     sed -n 's/^:test-result: SKIP \(.*\)/skipped: \1/p' "$trs"
 done
-# Once more and in short, for whoever sees only the end of a long output.
+# Repeat the failures briefly, since often only the end of a long output is visible.
 for log in "${bad[@]}"; do
     grep -a '^not ok\|^# failed in ' "$log" | head -n 5 | sed "s|^|failed in ${log%.log}: |" | cut -c 1-240
 done

@@ -140,7 +140,7 @@ scenario_client_direct(void *unused)
 }
 
 int
-scenario_client_mediated(void *unused)
+scenario_client_via_broker(void *unused)
 {
     (void)unused;
     return run(true);

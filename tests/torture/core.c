@@ -98,7 +98,7 @@ change(struct cluster *cluster)
 
 /** Commands, rows and layers of settings under failing allocations. */
 int
-scenario_cluster(void *unused)
+scenario_metadata_image(void *unused)
 {
     (void)unused;
     struct cluster cluster, copy;

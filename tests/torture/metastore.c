@@ -63,7 +63,7 @@ reopen(const struct meta_options *options, bool must_have)
 /** A new environment, a commit, a restart, a restore: what was committed is there, or it is told
  * that it cannot be read. */
 int
-scenario_meta(void *unused)
+scenario_metastore(void *unused)
 {
     (void)unused;
     static const char *const names[] = {"data.mdb", "lock.mdb", "backup", "backup.new"};

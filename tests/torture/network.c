@@ -245,14 +245,14 @@ run_door(bool tcp)
 }
 
 int
-scenario_door(void *unused)
+scenario_unix_listener(void *unused)
 {
     (void)unused;
     return run_door(false);
 }
 
 int
-scenario_door_kafka(void *unused)
+scenario_tcp_listener(void *unused)
 {
     (void)unused;
     return run_door(true);

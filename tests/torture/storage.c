@@ -241,7 +241,7 @@ end(struct world *world)
 /* Fills a log, goes on in it, and recovers it. Whatever failed on the way: what was acknowledged is
  * there when the faults are over. */
 int
-scenario_store(void *unused)
+scenario_storage(void *unused)
 {
     (void)unused;
     struct world world;
@@ -261,7 +261,7 @@ scenario_store(void *unused)
 
 /* Deletes a partition; a second attempt without faults finishes what the first one left. */
 int
-scenario_store_delete(void *unused)
+scenario_storage_delete(void *unused)
 {
     (void)unused;
     struct world world;
