@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "consumer/commit.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -446,6 +447,7 @@ tell_first(struct bus_consumer *consumer)
 {
     struct commits *commits = &consumer->commits;
     struct commit *commit = commits->first;
+    MUST(commits->count > 0 && is_answered(commit));
     DL_DELETE(commits->first, commit);
     commits->count--;
     /* The connection's thread may still be on its way out of on_answer(). */

@@ -62,6 +62,7 @@ check_size(const struct parcel *parcel)
 int
 mediate_start(struct parcel *parcel)
 {
+    MUST(parcel->state == PARCEL_WAITING);
     struct lane *lane = parcel->lane;
     struct bus_producer *producer = lane->topic->producer;
     const struct settings *settings = &producer->settings;

@@ -41,6 +41,7 @@ parcel_set(struct parcel *parcel, enum parcel_state state)
     struct lane *lane = parcel->lane;
     lane->unsent += is_unsent(state) - is_unsent(parcel->state);
     lane->in_flight += (state == PARCEL_IN_FLIGHT) - (parcel->state == PARCEL_IN_FLIGHT);
+    MUST(lane->in_flight >= 0 && lane->in_flight <= lane->unsent);
     parcel->state = state;
 }
 
@@ -56,6 +57,7 @@ static void
 discharge(struct parcel *parcel, size_t bytes)
 {
     struct bus_producer *producer = parcel->lane->topic->producer;
+    MUST(bytes <= parcel->charged);
     parcel->charged -= bytes;
     atomic_fetch_sub_explicit(&producer->queued_bytes, bytes, memory_order_relaxed);
 }
@@ -63,6 +65,7 @@ discharge(struct parcel *parcel, size_t bytes)
 void
 parcel_load(struct parcel *parcel, uint8_t *bytes, size_t size)
 {
+    MUST(!parcel->bytes);
     parcel->bytes = bytes;
     parcel->size = size;
     parcel_charge(parcel, size);
