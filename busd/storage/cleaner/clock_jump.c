@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/cleaner/clock_jump.h"
 
+#include "base/check.h"
+
 #include <stdbool.h>
 
 void
@@ -20,6 +22,7 @@ jump_size(const struct walltime_jump *jump)
 static void
 melt_oldest(struct walltime *time)
 {
+    MUST(time->count >= 2);
     struct walltime_jump *jumps = time->jumps;
     jumps[0] = (struct walltime_jump){
         .before_ms = jumps[1].before_ms, .after_ms = jumps[1].after_ms + jump_size(&jumps[0])};
@@ -31,6 +34,7 @@ melt_oldest(struct walltime *time)
 static void
 add_jump(struct walltime *time, int64_t before_ms, int64_t after_ms)
 {
+    MUST(time->count <= WALLTIME_JUMPS_MAX);
     if (time->count == WALLTIME_JUMPS_MAX)
         melt_oldest(time);
     time->jumps[time->count++] =

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/key_prefetch.h"
 #include "storage/cleaner/reader.h"
@@ -134,6 +135,7 @@ map_source(struct clean_job *job, const struct clean_source *source)
 static int
 fill_map(struct clean_job *job)
 {
+    MUST(!job->map.slots);
     int rc = clean_map_init(&job->map, job->map_bytes, job->dirty_offset - job->clean_offset);
     job->up_to = job->dirty_offset;
     for (size_t i = 0; rc == 0 && i < job->source_count; i++) {
@@ -250,6 +252,7 @@ joins(const struct clean_job *job, int64_t bytes, size_t at)
 static int
 build_group(struct clean_job *job, size_t limit)
 {
+    MUST(job->group.first < limit && limit <= job->source_count);
     struct clean_group *group = &job->group;
     struct clean_writer writer;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
@@ -313,6 +316,7 @@ stays(struct clean_job *job)
 static int
 try_group(struct clean_job *job)
 {
+    MUST(job->at < job->source_count);
     struct clean_group *group = &job->group;
     group->first = job->at;
     if (stays(job)) {
@@ -354,6 +358,7 @@ next_group(struct clean_job *job)
 enum clean_state
 clean_run(struct clean_job *job)
 {
+    MUST(job->state == CLEAN_READING || job->state == CLEAN_REWRITING);
     int rc = 0;
     if (job->state == CLEAN_READING) {
         job->began_ns = clock_mono_ns();

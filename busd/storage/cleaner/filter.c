@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/cleaner/filter.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "record/codec.h"
 #include "storage/cleaner/key_prefetch.h"
@@ -157,6 +158,7 @@ gather_records(struct sieve *sieve)
 static int
 build_empty(struct sieve *sieve)
 {
+    MUST(sieve->kept == 0);
     struct buf *out = &sieve->filter->out;
     struct batch_header header = sieve->batch->header;
     header.length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES;
@@ -180,6 +182,7 @@ seal(struct sieve *sieve)
         return err_no_memory();
     if (out->length > INT32_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch would grow beyond 2 GiB");
+    MUST(out->length >= BATCH_HEADER_BYTES);
     header.length = (int32_t)(out->length - BATCH_OVERHEAD_BYTES);
     header.count = sieve->kept;
     header.base_timestamp = sieve->base_after;
@@ -196,6 +199,7 @@ seal(struct sieve *sieve)
 static int
 build(struct sieve *sieve)
 {
+    MUST(sieve->kept > 0);
     struct clean_filter *filter = sieve->filter;
     int codec = batch_codec(&sieve->batch->header);
     buf_clear(&filter->records);

@@ -62,6 +62,7 @@ keep_pace(struct clean_job *job, size_t bytes)
 static void
 keep_rate(struct clean_job *job, size_t bytes)
 {
+    MUST(job->rate > 0);
     int64_t moved = atomic_fetch_add_explicit(&job->moved, (int64_t)bytes, memory_order_relaxed) +
                     (int64_t)bytes;
     while (!clean_stopped(job)) {
@@ -137,6 +138,7 @@ static int
 need(struct clean_reader *reader, size_t bytes, const uint8_t **p)
 {
     int64_t skip = reader->position - reader->window_position;
+    MUST(skip >= 0);
     if (reader->window_bytes < (size_t)skip + bytes) {
         int rc = make_room(reader, bytes);
         int64_t left = reader->source->bytes - reader->position;
@@ -150,6 +152,7 @@ need(struct clean_reader *reader, size_t bytes, const uint8_t **p)
                 reader->position);
         if (rc < 0)
             return rc;
+        MUST(fill >= bytes);
         clean_throttle(reader->job, fill);
         reader->window_position = reader->position;
         reader->window_bytes = fill;

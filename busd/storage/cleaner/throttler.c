@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/cleaner/throttler.h"
 
+#include "base/check.h"
+
 #include <stdbool.h>
 
 static bool
@@ -31,6 +33,7 @@ measure_appends(struct clean_pace *pace, const struct clean_traffic *traffic, in
 void
 clean_pace_add(struct clean_pace *pace, int64_t bytes)
 {
+    MUST(bytes >= 0);
     pace->committed += (double)bytes;
     pace->peak += (double)bytes;
 }

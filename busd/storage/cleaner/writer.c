@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/cleaner/writer.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "record/batch.h"
 #include "storage/cleaner/reader.h"
@@ -102,6 +103,7 @@ empty_buffer(struct clean_writer *writer)
 static int
 put_bytes(struct clean_writer *writer, const uint8_t *bytes, size_t size)
 {
+    MUST(writer->buffered < BUFFER_BYTES);
     int rc = 0;
     for (size_t at = 0, n; rc == 0 && at < size; at += n) {
         size_t room = BUFFER_BYTES - writer->buffered;
@@ -138,6 +140,7 @@ int
 clean_writer_put(struct clean_writer *writer, const struct batch_header *header,
     const uint8_t *bytes, size_t size)
 {
+    MUST(!writer->index.complete);
     if (writer->position > INT32_MAX - (int64_t)size)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the segment would grow beyond 2 GiB");
     int rc = put_bytes(writer, bytes, size);
@@ -162,6 +165,7 @@ set_age(const struct clean_writer *writer, int64_t closed_ms)
 int
 clean_writer_finish(struct clean_writer *writer, const struct clean_source *last)
 {
+    MUST(writer->written + (int64_t)writer->buffered == writer->position);
     struct index_files files = index_of(writer);
     int rc = empty_buffer(writer);
     index_close(&writer->index, writer->entries);

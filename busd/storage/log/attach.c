@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -103,6 +104,7 @@ static int
 attach_segment(struct log *log, struct segment *segment, enum log_access access,
     struct log_attachment *attachment)
 {
+    MUST(attachment->segment_count < 2);
     struct log_segment *out = &attachment->segments[attachment->segment_count];
     int rc = open_segment(log, segment, access, out);
     if (rc == 0)

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "shm/flush.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -66,6 +67,7 @@ static void
 give_view(struct generation *generation)
 {
     pthread_mutex_lock(&generation->flush_mutex);
+    MUST(generation->flushing);
     generation->flushing = false;
     pthread_cond_broadcast(&generation->flush_done);
     pthread_mutex_unlock(&generation->flush_mutex);

@@ -49,6 +49,7 @@ generation_new(uint32_t number)
 static void
 generation_free(struct generation *generation)
 {
+    MUST(!generation->flushing);
     pthread_cond_destroy(&generation->flush_done);
     pthread_mutex_destroy(&generation->flush_mutex);
     free(generation);
@@ -211,6 +212,7 @@ int
 generation_create(
     struct log *log, const struct generation_options *options, struct generation **generation)
 {
+    MUST(options->first < log->count && log->count - options->first <= SHM_SLOTS);
     struct shm_partition_fds fds;
     int rc = create_objects(log, options, &fds);
     if (rc == 0)
@@ -232,6 +234,7 @@ generation_create(
 void
 generation_end(struct log *log)
 {
+    MUST(log->generation);
     struct shm_partition *view = &log->generation->view;
     uint32_t found = SHM_STATE_OPEN;
     /* A client whose flush fails says so in the same word. Relaxed: the fence orders the rest. */

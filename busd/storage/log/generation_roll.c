@@ -56,6 +56,7 @@ log_drop_old(struct log *log)
     for (size_t i = dropped; i < log->count; i++)
         log->segments[i - dropped] = log->segments[i];
     log->count -= dropped;
+    MUST(log->count > 0);
     log_hints_clear(log);
     trash_tell(log);
     return rc;
@@ -132,6 +133,7 @@ sync_segment(struct log *log, const struct segment *segment)
 static int
 choose_first(struct log *log, int64_t durable_offset, size_t *first)
 {
+    MUST(log->count > 0);
     *first = log->count - 1;
     if (log->memory || durable_offset >= log->end_offset)
         return 0;
@@ -173,6 +175,7 @@ save_number(struct log *log, uint32_t number, int64_t durable_offset)
 static int
 start_generation(struct log *log, int64_t durable_offset)
 {
+    MUST(durable_offset <= log->end_offset);
     struct generation_options options = {
         .number = log->number + 1, .durable_offset = durable_offset};
     int rc = choose_first(log, durable_offset, &options.first);
@@ -200,6 +203,7 @@ start_generation(struct log *log, int64_t durable_offset)
 int
 log_renew(struct log *log, bool reuse, int64_t durable_offset)
 {
+    MUST(!reuse || log->count > 0);
     int rc = 0;
     segment_free(&log->spare);
     if (!reuse)
@@ -223,6 +227,7 @@ log_renew(struct log *log, bool reuse, int64_t durable_offset)
 int
 log_evict(struct log *log)
 {
+    MUST(!log->fencing);
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
     if (rc < 0)

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
@@ -62,6 +63,7 @@ room_first(const struct log_options *options)
 void
 room_found(struct log *log)
 {
+    MUST(log->count > 0);
     int64_t left = segments_active(log)->reserved - log->end_position;
     log->step = most_of(least_of(left, log->options.preallocate_bytes), room_first(&log->options));
 }
@@ -153,6 +155,7 @@ room_wanted(struct log *log, const struct shm_tail *tail)
 void
 room_tell_writers(struct log *log)
 {
+    MUST(log->generation && log->count > 0);
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
     /* On a full disk they need not ask before nothing is left. */
@@ -247,6 +250,7 @@ spare_reservation(const struct log *log)
 int
 room_reserve(struct log *log, int64_t least)
 {
+    MUST(least >= 0);
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
@@ -272,6 +276,7 @@ room_reserve(struct log *log, int64_t least)
 static void
 take_spare(struct log *log, struct segment *spare)
 {
+    MUST(spare->base_offset == -1 && spare->seq == -1);
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0 || !is_open(&tail) || log->spare || tail.seq + 1 != spare->spare) {
         segment_free(&spare);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/log/producer_scan.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -30,6 +31,7 @@ store_set_producers(struct store *store, const struct store_producers *producers
 static void
 tell(struct telling *telling, const struct batch_header *batch, int64_t next_offset)
 {
+    MUST(telling->from >= 0 && telling->from < next_offset);
     const struct store_producers *producers = &telling->log->store->producers;
     struct store_told told = {.from = telling->from, .next_offset = next_offset, .batch = batch};
     producers->tell(producers->context, telling->log, &told);
@@ -102,6 +104,7 @@ begin_rest(struct log *log, int64_t offset, struct rest *rest)
 static int
 tell_segment(struct telling *telling, int64_t offset, int64_t *bytes, int64_t *end_offset)
 {
+    MUST(*bytes > 0 && telling->from < offset);
     struct rest rest = {0};
     int64_t until_ns = clock_mono_ns() + GIVE_WAY_MS * INT64_C(1000000);
     int rc = begin_rest(telling->log, telling->from, &rest);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -112,6 +113,7 @@ is_long_enough(const struct reading *reading)
 static void
 land(struct reading *reading, int64_t position, int64_t offset)
 {
+    MUST(position >= reading->slice->position);
     reading->slice->bytes = (size_t)(position - reading->slice->position);
     reading->slice->next_offset = offset;
     walk_seek(&reading->walk, position, offset);
@@ -150,6 +152,7 @@ is_whole(const struct walk *walk)
 static void
 leap(struct reading *reading)
 {
+    MUST(reading->slice->bytes > 0);
     const struct walk *walk = &reading->walk;
     int64_t end_offset = segment_end_offset(reading->log, reading->segment);
     int64_t reach = spans_reach(&reading->segment->verified, walk->position);
@@ -185,6 +188,7 @@ collect(struct reading *reading)
     }
     if (slice->bytes == 0)
         return rc < 0 ? rc : visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
+    MUST(reading->segment->file);
     slice->file = log_file_ref(reading->segment->file);
     slice->fd = slice->file->fd;
     log_hint(reading->log, reading->segment, slice->next_offset,

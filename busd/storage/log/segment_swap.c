@@ -11,6 +11,7 @@
  * The swap is committed when the file with its line is in place: until then the new segment is
  * ignored and removed, from then on it is finished, whatever happens in between.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
@@ -236,6 +237,7 @@ remove_replaced(struct log *log)
 static int
 forget_swap(struct log *log)
 {
+    MUST(log->cleaning.swap.base_offset >= 0);
     struct clean_swap *swap = &log->cleaning.swap, done = *swap;
     swap->base_offset = -1;
     int rc = clean_save(log);
@@ -301,6 +303,7 @@ unless_full(int rc)
 static int
 redo(struct log *log)
 {
+    MUST(log->cleaning.swap.base_offset >= 0);
     struct clean_swap *swap = &log->cleaning.swap;
     int rc = 0;
     if (size_of(log, swap->base_offset, ".log.clean") == swap->bytes) {
@@ -382,6 +385,7 @@ exchange(struct log *log, const struct clean_job *job, struct segment *fresh)
     memmove(&log->segments[at + 1], &log->segments[at + n],
         (log->count - at - n) * sizeof log->segments[0]);
     log->count -= n - 1;
+    MUST(at + 1 < log->count);
     log_hints_clear(log);
     log_publish_settings(log);
     return 0;
@@ -435,6 +439,7 @@ int
 clean_install(struct log *log, struct clean_job *job)
 {
     const struct clean_group *group = &job->group;
+    MUST(group->first < group->end && group->end <= job->source_count);
     struct clean_swap swap = {.base_offset = job->sources[group->first].base_offset,
         .end_offset = job->sources[group->end - 1].next_offset,
         .bytes = group->position};

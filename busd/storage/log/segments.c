@@ -232,6 +232,7 @@ walk_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
 static int
 find_end(struct segment *segment, int fd)
 {
+    MUST(segment->index.loaded && segment->end < 0);
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "look at a segment");
@@ -312,6 +313,7 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
 int
 segment_create(struct log *log, const struct segment_wanted *wanted, struct segment **segment)
 {
+    MUST(wanted->base_offset < 0 || wanted->spare < 0);
     struct segment *fresh = segment_new(wanted->base_offset, wanted->spare);
     char *path = fresh ? segment_path(log, fresh) : NULL;
     int rc = path ? 0 : err_no_memory();

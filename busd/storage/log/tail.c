@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
@@ -62,6 +63,7 @@ note_roll(struct log *log, const struct shm_tail *tail)
 static int
 check_tail(struct log *log, const struct shm_tail *tail)
 {
+    MUST(log->count > 0);
     struct segment *active = segments_active(log);
     /* Kept, for whatever happens to the page: the next generation must not start as if all were
      * well. */

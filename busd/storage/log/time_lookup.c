@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -81,6 +82,7 @@ search_batch(struct search *search, struct walk *walk)
 static int64_t
 covered_offset(const struct index *index)
 {
+    MUST(index->loaded);
     if (index->offset >= 0)
         return index->offset;
     return index->entries > 0 ? index->last.offset + 1 : -1;

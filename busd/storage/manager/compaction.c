@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -451,6 +452,7 @@ doubt_damaged(struct log *log, const struct clean_job *job)
 static void
 note_left(struct log_cleaning *cleaning, const struct clean_job *job)
 {
+    MUST(job->result == 0);
     int64_t before = cleaning->left_offset, left = -1;
     const struct clean_source *healed = NULL;
     for (size_t i = job->source_count; i > 0; i--) {
@@ -547,6 +549,7 @@ passes_over_removed(struct log *log, struct clean_job *job)
 static int
 go_on(struct log *log, struct clean_job *job)
 {
+    MUST(job->state == CLEAN_INSTALL);
     struct store *store = log->store;
     int rc = passes_over_removed(log, job) ? 0 : clean_install(log, job);
     if (rc < 0) {

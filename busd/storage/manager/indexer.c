@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
@@ -53,6 +54,7 @@ is_due(const struct segment *segment, int64_t now_ns)
 static struct segment *
 choose(const struct log *log)
 {
+    MUST(log->count > 0);
     struct segment *active = segments_active(log);
     int64_t now_ns = clock_mono_ns();
     for (size_t i = log->count - 1; i > 0; i--) {
@@ -105,6 +107,7 @@ prepare(struct follow *follow)
         follow->flushed = INT64_MAX;
     else if (saved.generation > 0 && saved.segment_base == segment->base_offset)
         follow->flushed = saved.position;
+    MUST(segment->index.loaded);
     follow->index = segment->index;
     return 0;
 }

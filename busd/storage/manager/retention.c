@@ -2,6 +2,7 @@
  * Retention, and what it and compaction know of the segments.
  */
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -134,6 +135,7 @@ log_collect_facts(struct log *log, struct log_facts *facts)
 static int
 save_start(struct log *log, int64_t offset)
 {
+    MUST(offset > log->start_offset);
     struct store *store = log->store;
     const struct store_checkpoints *checkpoints = &store->options.checkpoints;
     pthread_mutex_lock(&store->saving);
@@ -175,6 +177,7 @@ take_old(struct log *log, struct segment *gone[REMOVED_AT_ONCE])
 static int
 remove_segments(struct log *log, struct segment **gone, size_t count)
 {
+    MUST(count <= REMOVED_AT_ONCE);
     int rc = 0;
     for (size_t i = 0; i < count; i++) {
         trash_add(log, gone[i]->base_offset);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "base/array.h"
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -13,6 +14,7 @@ static struct log *
 next_log(struct store *store, struct log *previous)
 {
     pthread_mutex_lock(&store->mutex);
+    MUST(!previous || previous->users > 0);
     struct log *next = previous ? previous->next : store->logs;
     if (next)
         next->users++;
@@ -88,6 +90,7 @@ static void
 hold(struct log *log)
 {
     pthread_mutex_lock(&log->store->mutex);
+    MUST(log->users > 0);
     log->users++;
     pthread_mutex_unlock(&log->store->mutex);
 }
@@ -97,6 +100,7 @@ let_go(struct log *log)
 {
     struct store *store = log->store;
     pthread_mutex_lock(&store->mutex);
+    MUST(log->users > 0);
     if (--log->users == 0)
         pthread_cond_broadcast(&store->unused);
     pthread_mutex_unlock(&store->mutex);

@@ -8,6 +8,7 @@
  */
 #include "shm/zero_fill.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "shm/append.h"
 #include "storage/manager/manager_internal.h"
@@ -105,6 +106,7 @@ plan(struct log *log, struct fill_range *range, bool *flushed, char **path)
 static int
 fill_piece(struct log *log, const struct fill_range *all, size_t at, size_t piece)
 {
+    MUST(at >= all->from && at < all->until);
     struct fill_range range = *all;
     size_t end = (at / piece + 1) * piece;
     range.from = at;

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
@@ -83,6 +84,7 @@ static int
 adopt_active(struct log *log, const struct shm_control *control, const struct shm_tail *tail)
 {
     struct segment *active = segments_active(log);
+    MUST(active && active->base_offset == tail->base_offset);
     if (tail->limit > active->reserved)
         return misfit("the active segment is shorter than its reservation");
     if (tail->end_offset < log->saved.durable_offset)
@@ -104,6 +106,7 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
 static void
 adopt_closed(struct log *log, const struct shm_control *control, const struct shm_tail *tail)
 {
+    MUST(log->count > 0);
     int64_t seq = tail->seq;
     for (size_t i = log->count - 1; i > 0 && seq > 0; i--) {
         struct segment *segment = log->segments[i - 1];
@@ -171,6 +174,7 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
 int
 log_adopt(struct log *log, struct generation *generation)
 {
+    MUST(!log->generation);
     struct files_list list;
     int rc = clean_settle(log);
     if (rc == 0)

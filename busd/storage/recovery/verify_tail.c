@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/file.h"
@@ -57,6 +58,7 @@ log_list(struct log *log, const struct files_list *list)
 static void
 find_checkpoint(struct scan *scan)
 {
+    MUST(scan->log->count > 0);
     struct log *log = scan->log;
     const struct store_checkpoint *saved = &scan->saved;
     scan->at = log->count - 1;
@@ -128,6 +130,7 @@ cut_later(struct scan *scan)
         if (rc < 0)
             return rc;
     }
+    MUST(log->count == scan->at + 1);
     log->segments[scan->at]->next_offset = -1;
     log->segments[scan->at]->old = false;
     return 0;
@@ -138,6 +141,7 @@ scan_listed(struct scan *scan)
 {
     struct log *log = scan->log;
     for (;;) {
+        MUST(scan->at < log->count);
         struct segment *segment = log->segments[scan->at];
         int rc = verify_segment(scan, segment);
         if (rc < 0)

@@ -2,6 +2,7 @@
 #include "storage/segment/batch_reader.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "record/crc32c.h"
 
@@ -78,6 +79,7 @@ window_at(const struct walk *walk, int64_t position)
 static int
 window_fill(struct walk *walk, int64_t position, size_t bytes)
 {
+    MUST(position < walk->end);
     walk->window_bytes = 0;
     if (bytes > WALK_WINDOW_BYTES)
         bytes = WALK_WINDOW_BYTES;
@@ -192,6 +194,7 @@ try_batch(struct walk *walk, int64_t position, int64_t end_offset)
 static int64_t
 next_magic(const struct walk *walk, int64_t position)
 {
+    MUST(window_have(walk, position) >= BATCH_HEADER_BYTES);
     size_t places = window_have(walk, position) - BATCH_HEADER_BYTES + 1;
     const uint8_t *from = window_at(walk, position) + BATCH_AT_MAGIC;
     const uint8_t *at = memchr(from, BATCH_MAGIC, places);

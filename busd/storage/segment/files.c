@@ -256,6 +256,7 @@ files_list_fini(struct files_list *list)
 static int64_t
 smaller(const struct files_reservation *want, int64_t bytes)
 {
+    MUST(bytes > 0);
     int64_t half = bytes / 2 & ~INT64_C(4095);
     int64_t least = (want->least - want->have + 4095) & ~INT64_C(4095);
     if (least < FILES_RESERVE_MIN)
@@ -300,6 +301,7 @@ files_reserve(int fd, const struct files_reservation *want, int64_t *reserved, b
 int
 files_punch(int fd, int64_t from, int64_t to)
 {
+    MUST(from >= 0);
     if (to > from && fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) < 0)
         return err_sys(errno, "give %" PRId64 " bytes of disk space back", to - from);
     return 0;

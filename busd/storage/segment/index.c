@@ -265,6 +265,7 @@ index_close(struct index *index, struct index_batch *batch)
 {
     if (index->max_timestamp <= index->indexed_timestamp)
         return;
+    MUST(batch->time_count < INDEX_BATCH_MAX);
     batch->time_entries[batch->time_count++] =
         (struct index_time_entry){.timestamp = index->max_timestamp, .offset = index->max_offset};
     index->indexed_timestamp = index->max_timestamp;
@@ -283,6 +284,7 @@ index_take(struct index *index, struct index_batch *batch, const struct batch_he
     if (position - index->last.position > interval) {
         index_close(index, batch);
         index->last = (struct index_entry){.offset = last_offset, .position = position};
+        MUST(batch->count < INDEX_BATCH_MAX);
         batch->entries[batch->count++] = index->last;
     }
     index->position = position + (int64_t)batch_bytes(header);
@@ -339,6 +341,7 @@ static int
 find(const struct index_files *files, const char *suffix, struct search *search,
     uint8_t p[INDEX_TIME_ENTRY_BYTES], bool *found)
 {
+    MUST(search->entry_bytes <= INDEX_TIME_ENTRY_BYTES);
     int rc;
     *found = false;
     if (search->count == 0)
@@ -361,6 +364,7 @@ int
 index_find_within(const struct index *index, const struct index_files *files,
     struct index_entry most, struct index_entry *entry)
 {
+    MUST(index->loaded);
     uint8_t p[INDEX_TIME_ENTRY_BYTES];
     bool found;
     struct search search = {.entry_bytes = INDEX_ENTRY_BYTES,
@@ -385,6 +389,7 @@ int
 index_find_time(const struct index *index, const struct index_files *files, int64_t timestamp,
     struct index_time_entry *entry)
 {
+    MUST(index->loaded);
     uint8_t p[INDEX_TIME_ENTRY_BYTES];
     bool found;
     struct search search = {.entry_bytes = INDEX_TIME_ENTRY_BYTES,

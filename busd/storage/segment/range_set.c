@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "storage/segment/range_set.h"
 
+#include "base/check.h"
+
 int64_t
 spans_reach(const struct spans *spans, int64_t from)
 {
@@ -19,6 +21,7 @@ spans_have(const struct spans *spans, int64_t from, int64_t to)
 void
 spans_add(struct spans *spans, int64_t from, int64_t to)
 {
+    MUST(from <= to);
     struct span *place = spans->list;
     for (struct span *span = spans->list; span < spans->list + SPANS; span++) {
         if (span->to > span->from && span->from <= to && span->to >= from) {
