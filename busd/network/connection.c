@@ -4,6 +4,7 @@
  */
 #include "network/connection.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
@@ -508,6 +509,7 @@ static void
 unlink_out(struct connection *c)
 {
     struct hall *hall = c->hall;
+    MUST(hall->connection_count > 0);
     if (c->previous)
         c->previous->next = c->next;
     else

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "network/fd_passing.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "network/connection.h"
 
@@ -11,6 +12,7 @@
 void
 passing_put(struct msghdr *message, union passing_space *space, const struct api_answer *answer)
 {
+    MUST(answer->fd_count <= API_FDS_MAX);
     size_t n = (size_t)answer->fd_count * sizeof(int);
     memset(space, 0, sizeof *space);
     message->msg_control = space->bytes;

@@ -21,6 +21,7 @@ wait_for_turn(struct connection *c)
 static void
 take(struct connection *c)
 {
+    MUST(!c->has_turn);
     MUST(quota_charge(&c->quota, QUOTA_REQUESTS, 1) == 0);
     c->has_turn = true;
 }

@@ -2,6 +2,7 @@
  * The answers of a connection on their way: bytes of frames, file descriptors with them, and pieces
  * of segment files, which go from the file to the socket without coming by here.
  */
+#include "base/check.h"
 #include "base/clock.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
@@ -62,10 +63,12 @@ void
 output_drop(struct connection *c)
 {
     struct output *output = c->first;
+    MUST(output);
     c->first = output->next;
     if (!c->first)
         c->last = &c->first;
     c->output_bytes -= (int64_t)bytes_left(output);
+    MUST(c->output_bytes >= 0);
     quota_release(&c->quota, QUOTA_BYTES, output->charged);
     api_answer_fini(&output->answer);
     free(output);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "network/time_slice.h"
 
+#include "base/check.h"
 #include "runtime/loop.h"
 
 int64_t
@@ -64,5 +65,6 @@ share_leave(struct connection *c)
 {
     if (c->late)
         c->party->late--;
+    MUST(c->party->late >= 0);
     c->late = false;
 }
