@@ -328,7 +328,7 @@ libbusd_la_SOURCES += \
 	busd/sd_notify.c \
 	busd/sd_notify.h
 
-# The libraries to link into a program that uses code of busd.
+# The libraries to link into a program that uses busd's code.
 BUSD_LAYERS = libbusd.la libshm.la libprotocol.la librecord.la libbase.la
 
 sbin_PROGRAMS += busd/busd
