@@ -409,7 +409,7 @@ empty_trash(void *context)
 static int
 start_remover(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-remover",
+    struct worker_options options = {.name = "busd-deleter",
         .priority = PRIORITY_PATIENT,
         .tick = empty_trash,
         .context = d,
@@ -429,7 +429,7 @@ stop_remover(struct daemon *d)
 static int
 start_clerk(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-clerk", .jobs_max = LOGINS_MAX};
+    struct worker_options options = {.name = "busd-auth", .jobs_max = LOGINS_MAX};
     return worker_start(&options, &d->clerk);
 }
 
@@ -442,7 +442,7 @@ stop_clerk(struct daemon *d)
 static int
 start_keeper(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-keeper",
+    struct worker_options options = {.name = "busd-log-maint",
         .priority = PRIORITY_PATIENT,
         .tick_ms = KEEPER_TICK_MS,
         .tick = keep,

@@ -89,7 +89,7 @@ def priorities():
         assert os.sched_getscheduler(cleaner) == os.SCHED_BATCH
         assert os.getpriority(os.PRIO_PROCESS, cleaner) == 19
         default_slice = slice_ns(tasks / str(bus.busd.pid))
-        for name in ("busd-keeper", "busd-remover", "busd-cleaner"):
+        for name in ("busd-log-maint", "busd-deleter", "busd-cleaner"):
             harness.until(
                 lambda name=name: slice_ns(threads[name]) > default_slice,
                 f"{name} to get a longer time slice",
