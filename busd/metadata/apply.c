@@ -135,6 +135,8 @@ alter(struct settings *settings, const struct command *command, bool fixed_too)
 static void
 place_replicas(struct cluster_topic *topic, int32_t first, const struct command_replicas *replicas)
 {
+    MUST(first >= 0 && first < topic->partition_count);
+    MUST(replicas->count >= 1 && replicas->count <= CLUSTER_REPLICAS_MAX);
     for (int32_t i = first; i < topic->partition_count; i++) {
         struct cluster_partition *partition = &topic->partitions[i];
         partition->leader = replicas->nodes[0];
@@ -181,6 +183,7 @@ static int
 copy_topic(struct cluster *cluster, struct changes *changes, int32_t partition_count)
 {
     const struct cluster_topic *old = changes->topic;
+    MUST(!changes->next && partition_count >= old->partition_count);
     struct cluster_topic *next = cluster_topic_new(cluster, old->name, partition_count);
     if (!next)
         return err_no_memory();
@@ -336,6 +339,7 @@ commit_grow(struct cluster *cluster, struct changes *changes)
 {
     struct cluster_topic *topic = changes->topic, *next = changes->next;
     struct cluster_partition *partitions = topic->partitions;
+    MUST(next->partition_count > topic->partition_count);
     cluster->partition_total += next->partition_count - topic->partition_count;
     topic->partitions = next->partitions;
     topic->partition_count = next->partition_count;
@@ -369,6 +373,7 @@ cluster_commit(struct cluster *cluster, struct changes *changes)
         cluster_set_node(cluster, &changes->node);
         break;
     case COMMAND_PRODUCER_IDS:
+        MUST(changes->first_producer_id == cluster->next_producer_id);
         cluster->next_producer_id += changes->producer_id_count;
         break;
     case COMMAND_ACL_ADD:

@@ -82,6 +82,7 @@ security_find_user(struct cluster *cluster, const struct command *command, struc
 void
 security_commit(struct cluster *cluster, struct changes *changes)
 {
+    MUST(changes->acl || changes->user);
     switch (changes->type) {
     case COMMAND_ACL_ADD:
         acl_set_add(&cluster->acls, changes->acl);

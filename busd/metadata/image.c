@@ -32,6 +32,7 @@ cluster_fini(struct cluster *cluster)
 struct cluster_topic *
 cluster_topic_new(const struct cluster *cluster, const char *name, int32_t partition_count)
 {
+    MUST(partition_count > 0);
     struct cluster_topic *topic = calloc(1, sizeof *topic);
     if (!topic)
         return NULL;
@@ -142,6 +143,7 @@ remove_at(struct cluster_topic **list, size_t count, size_t at)
 void
 cluster_add_topic(struct cluster *cluster, struct cluster_topic *topic)
 {
+    MUST(!cluster_topic(cluster, topic->name) && !cluster_topic_of_id(cluster, &topic->id));
     size_t count = cluster->topic_count;
     MUST(count < cluster->by_name_capacity && count < cluster->by_id_capacity);
     insert_at(cluster->by_name, count, place_by_name(cluster, topic->name), topic);
@@ -155,10 +157,12 @@ cluster_remove_topic(struct cluster *cluster, struct cluster_topic *topic)
 {
     size_t at_name = place_by_name(cluster, topic->name);
     size_t at_id = place_by_id(cluster, &topic->id);
+    MUST(at_name < cluster->topic_count && at_id < cluster->topic_count);
     MUST(cluster->by_name[at_name] == topic && cluster->by_id[at_id] == topic);
     remove_at(cluster->by_name, cluster->topic_count, at_name);
     remove_at(cluster->by_id, cluster->topic_count, at_id);
     cluster->topic_count--;
+    MUST(cluster->partition_total >= topic->partition_count);
     cluster->partition_total -= topic->partition_count;
 }
 

@@ -43,6 +43,7 @@ put_settings(struct buf *out, const struct settings *settings)
 static void
 put_nodes(struct buf *out, const int32_t *nodes, int32_t count)
 {
+    MUST(count >= 0 && count <= CLUSTER_REPLICAS_MAX);
     pack_u8(out, (unsigned)count);
     for (int32_t i = 0; i < count; i++)
         pack_i32(out, nodes[i]);
@@ -67,6 +68,7 @@ put_topic(struct buf *out, const struct cluster_topic *topic)
 static void
 set_key(struct cluster_row *row, enum row_kind kind, const void *rest, size_t n)
 {
+    MUST(n < sizeof row->key);
     row->key[0] = (uint8_t)kind;
     if (n > 0)
         memcpy(row->key + 1, rest, n);
@@ -139,6 +141,7 @@ cluster_row(const struct changes *changes, struct buf *space, struct cluster_row
     *row = (struct cluster_row){0};
     size_t before = space->length;
     put_value(changes, space, row);
+    MUST(row->key_bytes > 0);
     if (buf_failed(space))
         return err_no_memory();
     if (changes->type == COMMAND_TOPIC_DELETE || changes->type == COMMAND_ACL_REMOVE ||

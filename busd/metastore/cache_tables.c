@@ -1,12 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The tables of what was worked out from logs.
  */
+#include "base/check.h"
 #include "base/trace.h"
 #include "metastore/env.h"
 
 static enum table
 table_of(enum meta_table table)
 {
+    MUST(table == META_OFFSETS || table == META_PRODUCERS);
     return TABLE_OFFSETS + table;
 }
 

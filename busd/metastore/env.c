@@ -2,6 +2,7 @@
 #include "metastore/env.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "record/crc32c.h"
 
 #include <errno.h>
@@ -81,6 +82,7 @@ env_begin(struct meta *meta, bool write, MDB_txn **txn)
 int
 env_commit(struct meta *meta, MDB_txn *txn, int rc)
 {
+    MUST(mdb_txn_env(txn) == meta->env);
     if (rc < 0) {
         mdb_txn_abort(txn);
         return rc;
@@ -100,6 +102,7 @@ env_end(struct meta *meta, MDB_txn *txn, int rc)
 void
 env_drop(struct meta *meta, MDB_txn *txn)
 {
+    MUST(mdb_txn_env(txn) == meta->env);
     mdb_txn_abort(txn);
     pthread_rwlock_unlock(&meta->gate);
 }

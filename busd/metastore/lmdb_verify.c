@@ -5,6 +5,8 @@
  */
 #include "metastore/env.h"
 
+#include "base/check.h"
+
 #include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -238,6 +240,7 @@ static int
 read_node(
     const struct check *check, const struct visit *visit, size_t i, struct node *node, size_t *at)
 {
+    MUST(PAGE_HEAD_BYTES + 2 * i < visit->head.lower);
     uint16_t offset;
     memcpy(&offset, visit->page + PAGE_HEAD_BYTES + 2 * i, sizeof offset);
     *at = offset;
@@ -385,6 +388,7 @@ static int
 check_page(struct check *check, uint64_t number, const struct visit *above, const struct key *low,
     const struct key *high)
 {
+    MUST(above->depth > 1);
     struct visit *visit = calloc(1, sizeof *visit);
     if (!visit)
         return err_no_memory();

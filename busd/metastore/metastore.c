@@ -129,6 +129,7 @@ open_tables(struct meta *meta, MDB_txn *txn, unsigned flags)
 static int
 open_env(struct meta *meta)
 {
+    MUST(!meta->env);
     int rc = mdb_env_create(&meta->env);
     if (rc == 0)
         rc = mdb_env_set_mapsize(meta->env, meta->map_bytes);
@@ -294,6 +295,7 @@ env_reopen(struct meta *meta, uint64_t seen)
 {
     int rc = 0;
     pthread_rwlock_wrlock(&meta->gate);
+    MUST(seen <= meta->opened);
     if (meta->opened == seen) {
         mdb_env_close(meta->env);
         meta->env = NULL;
@@ -315,6 +317,7 @@ env_reopen(struct meta *meta, uint64_t seen)
 static void
 set_folders(struct meta *meta, const char *folder)
 {
+    MUST(strlen(folder) <= FOLDER_BYTES_MAX);
     const char *slash = strrchr(folder, '/');
     snprintf(meta->folder, sizeof meta->folder, "%s", folder);
     if (slash)

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The in-memory cache of groups, topics and committed offsets.
  */
+#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -104,6 +105,7 @@ offsets_group_set(
             return err_no_memory();
         memcpy(copy, value, n);
     }
+    MUST(o->bytes >= group_bytes(group));
     free(group->metadata);
     o->bytes -= group_bytes(group);
     group->metadata = copy;
@@ -120,6 +122,8 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
 {
     if (group->metadata || group->entries)
         return false;
+    MUST(group->entry_count == 0);
+    MUST(o->group_count > 0 && o->bytes >= group_bytes(group));
     HASH_DEL(o->groups, group);
     o->bytes -= group_bytes(group);
     offsets_gone(o, &group->thing);
@@ -279,6 +283,7 @@ offsets_entry_describe(
     char *copy = n > 0 ? strndup(metadata, n) : NULL;
     if (n > 0 && !copy)
         return err_no_memory();
+    MUST(o->bytes >= entry_bytes(entry));
     o->bytes -= entry_bytes(entry);
     free(entry->metadata);
     entry->metadata = copy;
@@ -289,9 +294,11 @@ offsets_entry_describe(
 void
 offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
 {
+    MUST(entry->group->entry_count > 0 && entry->topic->entries > 0);
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     entry->group->entry_count--;
+    MUST(o->entry_count > 0 && o->bytes >= entry_bytes(entry));
     o->bytes -= entry_bytes(entry);
     offsets_gone(o, &entry->thing);
     if (--entry->topic->entries == 0)

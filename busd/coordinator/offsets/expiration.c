@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * What ends offsets without anybody asking: age, and the end of their topics.
  */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -130,6 +131,7 @@ expire_group(const struct age *age, struct offsets_group *group)
 {
     struct offsets *o = age->offsets;
     struct offsets_part *part = &o->parts[group->partition];
+    MUST(part->ready);
     enum offsets_usage usage = look_at(o, group);
     size_t expired = 0;
     for (struct offsets_entry *entry = group->entries; entry; entry = entry->next)
@@ -185,6 +187,7 @@ offsets_expire_run(struct offsets *o)
 static void
 bury_of(struct offsets *o, struct offsets_group *group)
 {
+    MUST(o->parts[group->partition].ready);
     for (struct offsets_entry *entry = group->entries, *next; entry; entry = next) {
         next = entry->next;
         if (!entry->topic->dead)

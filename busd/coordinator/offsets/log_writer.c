@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The partitions of __consumer_offsets: appending, waiting for stable storage, reading back.
  */
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -65,6 +66,7 @@ tell(struct offsets_job *job, int rc)
 static void
 fail_jobs(struct offsets_job **jobs, int rc)
 {
+    MUST(rc < 0);
     for (struct offsets_job *job; (job = jobs_take(jobs));) {
         tell(job, rc);
         offsets_job_free(job);
@@ -223,6 +225,7 @@ close_log(struct offsets_part *part)
 static int
 make_ready(struct offsets_part *part, const struct cluster_topic *topic)
 {
+    MUST(!part->ready && !part->flights);
     const struct offsets_options *given = &part->offsets->given;
     int rc = 0;
     if (!part->log)
@@ -244,6 +247,7 @@ make_ready(struct offsets_part *part, const struct cluster_topic *topic)
 int
 offsets_parts_open(struct offsets *o, const struct cluster_topic *topic)
 {
+    MUST(!o->parts && topic->partition_count > 0);
     o->parts = calloc((size_t)topic->partition_count, sizeof *o->parts);
     if (!o->parts)
         return err_no_memory();
@@ -288,6 +292,7 @@ put_records(struct batch_builder *builder, const struct offsets_job *job, int64_
 static size_t
 choose(const struct offsets_part *part, const struct offsets_job **behind)
 {
+    MUST(part->jobs.first);
     const struct offsets_job *job = part->jobs;
     size_t bytes = BATCH_HEADER_BYTES + job->bytes_max;
     size_t enough = log_options(part->log)->max_message_bytes;
@@ -320,6 +325,7 @@ static void
 take_off(struct offsets_part *part, const struct offsets_job *behind, int64_t end_offset,
     struct offsets_flight *flight)
 {
+    MUST(part->jobs.first != behind);
     *flight = (struct offsets_flight){.end_offset = end_offset};
     while (part->jobs != behind) {
         struct offsets_job *job = jobs_take(&part->jobs);
@@ -374,6 +380,7 @@ group_error(int rc)
 static void
 refuse(struct offsets_part *part, const struct offsets_job *behind, int rc)
 {
+    MUST(rc < 0);
     trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": a change of groups was refused: %s",
         part->index, err_text());
     while (behind && behind->continues)
@@ -402,6 +409,7 @@ tell_all(struct offsets_part *part)
 static void
 append_all(struct offsets_part *part)
 {
+    MUST(part->ready && part->log);
     const struct offsets_options *given = &part->offsets->given;
     bool appended = false;
     while (part->jobs) {
@@ -445,6 +453,7 @@ land(struct offsets_part *part, struct offsets_flight *flight)
 static struct offsets_flight *
 flights_take(struct offsets_part *part)
 {
+    MUST(part->flights);
     struct offsets_flight *flight = part->flights;
     DL_DELETE(part->flights, flight);
     return flight;

@@ -3,6 +3,7 @@
  */
 #include "coordinator/offsets/offsets.h"
 
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -151,6 +152,7 @@ offsets_each(const struct offsets *o, const char *name,
     for (const struct offsets_entry *entry = group->entries; entry; entry = entry->next)
         if (!entry->topic->dead)
             sorted[count++] = entry;
+    MUST(count <= group->entry_count);
     qsort(sorted, count, sizeof(const struct offsets_entry *), compare_entries);
     int rc = 0;
     for (size_t i = 0; rc == 0 && i < count; i++) {

@@ -2,6 +2,7 @@
  * The records of __consumer_offsets: Kafka's keys and values.
  */
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -40,6 +41,7 @@ offsets_job_new(struct offsets_part *part, const struct offsets_waiter *waiter)
 void
 offsets_job_free(struct offsets_job *job)
 {
+    MUST(job->part->offsets->queued_bytes >= job->charged);
     job->part->offsets->queued_bytes -= job->charged;
     buf_fini(&job->records);
     free(job);
@@ -155,6 +157,7 @@ offsets_next_record(const struct offsets_job *job, size_t *at, struct offsets_ra
         return false;
     raw->key = next_part(job, at, &raw->key_bytes);
     raw->value = next_part(job, at, &raw->value_bytes);
+    MUST(raw->key && *at <= job->records.length);
     return true;
 }
 

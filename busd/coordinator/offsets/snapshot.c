@@ -171,6 +171,7 @@ save_soon(struct offsets *o)
 static void
 unlink_dirty(struct offsets *o, struct offsets_thing *thing)
 {
+    MUST(thing->dirty && o->dirty_count > 0);
     DL_DELETE(o->dirtiest, thing);
     thing->dirty = false;
     o->dirty_count--;
@@ -182,6 +183,7 @@ offsets_dirty(struct offsets *o, struct offsets_thing *thing)
     save_soon(o);
     if (thing->dirty)
         return;
+    MUST(!thing->dirtier && !thing->less_dirty);
     thing->dirty = true;
     DL_APPEND(o->dirtiest, thing);
     o->dirty_count++;
@@ -246,6 +248,7 @@ save(void *context)
 static void
 begin_round(struct offsets *o)
 {
+    MUST(o->saving.round_left == 0);
     o->saving.round_left = o->dirty_count;
     for (int32_t i = 0; i < o->part_count; i++)
         o->parts[i].round_applied = o->parts[i].applied;
@@ -257,6 +260,7 @@ collect(struct offsets *o)
 {
     struct offsets_rows *rows = &o->saving.rows;
     struct offsets_thing *thing = o->dirtiest;
+    MUST(!o->saving.running && rows->count == 0);
     if (o->saving.round_left == 0)
         begin_round(o);
     size_t left = o->saving.round_left;
@@ -321,6 +325,7 @@ static void
 start_save(struct offsets *o)
 {
     struct offsets_saving *saving = &o->saving;
+    MUST(!saving->running && !saving->broken);
     saving->due_ms = -1;
     if (saving->rows.count == 0 && collect(o) < 0) {
         atomic_store_explicit(&saving->rc, -BUS_ERR_NO_MEMORY, memory_order_relaxed);
@@ -394,6 +399,7 @@ remember(struct offsets_thing ***list, size_t *count, size_t *room, struct offse
 static uint32_t
 number_of(const struct offsets_thing *thing)
 {
+    MUST(thing->kind != OFFSETS_ENTRY);
     return thing->kind == OFFSETS_GROUP ? ((const struct offsets_group *)thing)->number
                                         : ((const struct offsets_topic *)thing)->number;
 }
