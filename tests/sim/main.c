@@ -171,11 +171,11 @@ static int
 read_options(int argc, char **argv, struct options *options)
 {
     static const struct option names[] = {
-        {"world", required_argument, NULL, 'w'},
+        {"model", required_argument, NULL, 'w'},
         {"seed", required_argument, NULL, 's'},
         {"seeds", required_argument, NULL, 'm'},
         {"steps", required_argument, NULL, 'n'},
-        {"loud", no_argument, NULL, 'l'},
+        {"verbose", no_argument, NULL, 'l'},
         {"help", no_argument, NULL, 'h'},
         {NULL, 0, NULL, 0},
     };
