@@ -135,7 +135,7 @@ def topic_compact():
     ), again
     bus.busctl("produce", "-k", ":", "-p", "1", "compacted", stdin=TEXT)
     (requested,) = bus.json("topic", "compact", "-p", "1", "--no-wait", "compacted")
-    assert requested["partition"] == 1 and requested["result"] in ("asked", "compacted"), requested
+    assert requested["partition"] == 1 and requested["result"] in ("requested", "compacted")
     bus.busctl("topic", "compact", "compacted")
     assert len(consumed("compacted", "-p", "1")) == 7
     assert bus.busctl("topic", "compact", "compacted").stdout.count("\n") == 3

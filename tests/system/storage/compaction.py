@@ -226,7 +226,7 @@ def corrupt_segment():
         assert re.match(r"segment 0{20}\.log stays as it is: .+", row["failure"]), row
         send(bus, workload, 1000)
         done = bus.busctl("topic", "compact", "t", check=False)
-        assert done.returncode == 1 and "in part" in done.stdout, done
+        assert done.returncode == 1 and "partial" in done.stdout, done
         assert re.search(r"t-0: segment 0{20}\.log stays as it is: .+", done.stderr), done
         assert first.read_bytes() == before
         assert bus.stop() == 0

@@ -11,7 +11,7 @@ const struct opt_row acl_options[] = {
     {'g', "group", "NAME", "rules about a consumer group", OPT_GROUP},
     {'C', "cluster", NULL, "rules about the cluster: create topics, change rules and users",
         OPT_NOTHING},
-    {'o', "operation", "WORDS",
+    {'o', "operation", "LIST",
         "what: read, write, create, delete, alter, describe, alter-configs, describe-configs, "
         "idempotent-write, cluster-action, all; several with commas",
         OPT_NOTHING},

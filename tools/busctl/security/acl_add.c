@@ -63,7 +63,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_acl_add = {
     .group = "acl",
     .name = "add",
-    .arguments = "WHO...",
+    .arguments = "PRINCIPAL...",
     .text = "Adds access rules. WHO is a user, or '*' for everybody.",
     .options = acl_options,
     .examples = examples,

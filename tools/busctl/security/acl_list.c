@@ -105,7 +105,7 @@ run_list(struct ctl *ctl, struct opts *opts)
 const struct command command_acl_list = {
     .group = "acl",
     .name = "list",
-    .arguments = "[WHO]",
+    .arguments = "[PRINCIPAL]",
     .text = "Lists the access rules: all, or those that match.",
     .options = acl_options,
     .examples = list_examples,
@@ -147,7 +147,7 @@ run_remove(struct ctl *ctl, struct opts *opts)
 const struct command command_acl_remove = {
     .group = "acl",
     .name = "remove",
-    .arguments = "[WHO]",
+    .arguments = "[PRINCIPAL]",
     .text = "Removes the access rules that match, and lists them.",
     .options = acl_options,
     .examples = remove_examples,

@@ -116,9 +116,9 @@ static const char *
 outcome(const struct bus_compaction *before, const struct bus_compaction *now)
 {
     if (now->phase > BUS_COMPACTION_IDLE)
-        return "asked";
+        return "requested";
     if (has_failed(before, now))
-        return now->runs > before->runs ? "in part" : "failed";
+        return now->runs > before->runs ? "partial" : "failed";
     return now->runs != before->runs ? "compacted" : "nothing to do";
 }
 
@@ -183,7 +183,7 @@ static const char *
 phase_name(enum bus_compaction_phase phase)
 {
     static const char *const names[] = {[BUS_COMPACTION_IDLE] = "idle",
-        [BUS_COMPACTION_ASKED] = "asked",
+        [BUS_COMPACTION_ASKED] = "requested",
         [BUS_COMPACTION_READING] = "reading",
         [BUS_COMPACTION_REWRITING] = "rewriting"};
     return (size_t)phase < sizeof names / sizeof names[0] ? names[phase] : "unknown";
