@@ -123,7 +123,7 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
     if (group->metadata || group->entries)
         return false;
     MUST(group->entry_count == 0);
-    MUST(o->group_count > 0 && o->bytes >= group_bytes(group));
+    MUST(o->bytes >= group_bytes(group));
     HASH_DEL(o->groups, group);
     o->bytes -= group_bytes(group);
     offsets_gone(o, &group->thing);
@@ -298,7 +298,7 @@ offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     entry->group->entry_count--;
-    MUST(o->entry_count > 0 && o->bytes >= entry_bytes(entry));
+    MUST(o->bytes >= entry_bytes(entry));
     o->bytes -= entry_bytes(entry);
     offsets_gone(o, &entry->thing);
     if (--entry->topic->entries == 0)

@@ -292,7 +292,7 @@ put_records(struct batch_builder *builder, const struct offsets_job *job, int64_
 static size_t
 choose(const struct offsets_part *part, const struct offsets_job **behind)
 {
-    MUST(part->jobs.first);
+    MUST(part->jobs);
     const struct offsets_job *job = part->jobs;
     size_t bytes = BATCH_HEADER_BYTES + job->bytes_max;
     size_t enough = log_options(part->log)->max_message_bytes;
@@ -325,7 +325,7 @@ static void
 take_off(struct offsets_part *part, const struct offsets_job *behind, int64_t end_offset,
     struct offsets_flight *flight)
 {
-    MUST(part->jobs.first != behind);
+    MUST(part->jobs != behind);
     *flight = (struct offsets_flight){.end_offset = end_offset};
     while (part->jobs != behind) {
         struct offsets_job *job = jobs_take(&part->jobs);

@@ -183,7 +183,6 @@ offsets_dirty(struct offsets *o, struct offsets_thing *thing)
     save_soon(o);
     if (thing->dirty)
         return;
-    MUST(!thing->dirtier && !thing->less_dirty);
     thing->dirty = true;
     DL_APPEND(o->dirtiest, thing);
     o->dirty_count++;

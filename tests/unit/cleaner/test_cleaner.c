@@ -123,6 +123,7 @@ test_producers_leave_their_last_batch(void)
         log_slice_release(&slice);
     }
     /* Their records may have times of long ago: what counts is when they were written. */
+    world.fixture.store->options.clock.cutoff = NULL; /* the wall clock, which dates the files */
     world.upkeep.producer_ms = 86400000;
     clean_world_roll(&world);
     clean_world_run(&world);

@@ -179,9 +179,10 @@ test_by_age(void)
     clean_world_serve(&world);
     int64_t start = start_of(&world);
     CU_ASSERT(start > 0 && start < world.count);
-    /* The active segment stays, however old it is. */
+    /* One pass rolls the expired active segment, and the next deletes it. */
     world.now_ms += 10000000;
     configure(&world);
+    clean_world_serve(&world);
     clean_world_serve(&world);
     CU_ASSERT(start_of(&world) > start);
     CU_ASSERT_EQUAL(start_of(&world), segments_active(world.fixture.log)->base_offset);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/bench/bench.h"
 
+#include "base/check.h"
 #include "busctl/cli/interrupt.h"
 
 #include <sched.h>
@@ -194,6 +195,7 @@ by_value(const void *a, const void *b)
 double
 bench_median(double *values, size_t count)
 {
+    MUST(count > 0);
     qsort(values, count, sizeof *values, by_value);
     return count % 2 ? values[count / 2] : (values[count / 2 - 1] + values[count / 2]) / 2;
 }

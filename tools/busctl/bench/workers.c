@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/bench/workers.h"
 
+#include "base/check.h"
 #include "base/err.h"
 
 #include <errno.h>
@@ -32,6 +33,7 @@ samples_bytes(const struct team *team)
 static int
 team_init(struct team *team, const struct team_options *options)
 {
+    MUST(options->count > 0 && options->count <= TEAM_MAX);
     *team = (struct team){.count = options->count, .samples_max = options->samples_max};
     team->shared = share(sizeof *team->shared);
     if (team->shared && team->samples_max)

@@ -2,6 +2,7 @@
 #include "busctl/log/index_file.h"
 
 #include "base/bytes.h"
+#include "base/check.h"
 #include "base/err.h"
 
 #include <errno.h>
@@ -97,6 +98,7 @@ indexfile_close(struct indexfile *index)
 bool
 indexfile_entry(const struct indexfile *index, size_t at, struct indexfile_entry *entry)
 {
+    MUST(at < index->used);
     const uint8_t *bytes = index->bytes + at;
     if (index->used - at < index->entry_bytes)
         return false;

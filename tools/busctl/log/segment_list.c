@@ -2,6 +2,7 @@
 #include "busctl/log/segment_list.h"
 
 #include "base/array.h"
+#include "base/check.h"
 #include "base/err.h"
 #include "busctl/log/cleaner_checkpoint.h"
 #include "busctl/log/segment_file.h"
@@ -242,6 +243,7 @@ list_again(const struct logset_file *old, struct logset *fresh, size_t *from)
 int
 logset_renew(struct logset *set, size_t i)
 {
+    MUST(i < set->count);
     struct logset fresh;
     size_t from, end = folder_end(set, i), behind = set->count - end;
     int rc = list_again(&set->files[i], &fresh, &from);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "busctl/records/input.h"
 
+#include "base/check.h"
 #include "base/err.h"
 
 #include <errno.h>
@@ -13,6 +14,7 @@ enum { FIRST_BYTES = 1 << 20 };
 int
 input_init(struct input *input, int fd, const char *separator, size_t separator_size)
 {
+    MUST(separator_size > 0);
     *input = (struct input){.fd = fd,
         .separator = separator,
         .separator_size = separator_size,
