@@ -4,14 +4,16 @@
 #include "daemon.h"
 
 #include "api/api.h"
-#include "base/check.h"
 #include "base/clock.h"
 #include "base/trace.h"
+#include "broker.h"
 #include "controller/controller.h"
 #include "directories.h"
 #include "metastore/metastore.h"
 #include "network/tcp_listener.h"
 #include "network/unix_listener.h"
+#include "partition/idle_scan.h"
+#include "runtime/clock_source.h"
 #include "runtime/loop.h"
 #include "runtime/worker.h"
 #include "sd_notify.h"
@@ -40,6 +42,8 @@ enum {
     SWEEP_STEP_MS = 50,      /* between two partitions that a sweep opens */
 };
 
+enum { CHECKS_MAX = 64 }; /* batches that wait for the checker; each is held as a copy */
+
 struct daemon {
     struct config *config;
     int64_t start_ns;
@@ -51,7 +55,7 @@ struct daemon {
     struct controller controller;
     struct controller_listener listener;
     struct names names;
-    struct api *api;
+    struct broker broker;
     struct hall *hall;
     struct unix_door *unix_door;
     struct kafka_door *kafka_door;
@@ -59,6 +63,7 @@ struct daemon {
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
     struct worker *remover; /* of the files of deleted topics, and of removed segments */
+    struct worker *checker; /* validates large produced batches */
     struct worker *clerk;   /* compares passwords */
     /* Any thread of the store kicks it; null until it runs. Release and acquire: whoever sees the
      * pointer sees the worker behind it. */
@@ -440,6 +445,19 @@ stop_clerk(struct daemon *d)
 }
 
 static int
+start_validator(struct daemon *d)
+{
+    struct worker_options options = {.name = "busd-checker", .jobs_max = CHECKS_MAX};
+    return worker_start(&options, &d->checker);
+}
+
+static void
+stop_validator(struct daemon *d)
+{
+    worker_stop(&d->checker);
+}
+
+static int
 start_keeper(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-log-maint",
@@ -504,7 +522,7 @@ static void
 on_sweep(void *context)
 {
     struct daemon *d = context;
-    bool more = api_sweep(d->api, &d->sweep);
+    bool more = api_sweep(&d->broker.logs, &d->sweep);
     int64_t rest_ms = settings_int(in_force(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS);
     loop_timer_start(d->sweep_timer, more ? SWEEP_STEP_MS : rest_ms, 0);
 }
@@ -526,20 +544,6 @@ stop_sweep(struct daemon *d)
 }
 
 /* ---- api and doors -------------------------------------------------------------------------- */
-
-static int64_t
-mono_ms(void *context)
-{
-    (void)context;
-    return clock_mono_ms();
-}
-
-static int64_t
-wall_ms(void *context)
-{
-    (void)context;
-    return clock_wall_ms();
-}
 
 static void
 arm(void *context, int64_t deadline_ms)
@@ -569,33 +573,34 @@ static void
 on_api_timer(void *context)
 {
     struct daemon *d = context;
-    api_tick(d->api);
+    api_tick(d->broker.api);
 }
 
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {mono_ms, wall_ms, arm, connections, listeners};
+    static const struct api_daemon_ops ops = {arm, connections, listeners};
     struct api_wiring wiring = {
         .ops = &ops,
         .context = d,
         .wake_keeper = wake_keeper,
         .controller = &d->controller,
         .store = d->store,
-        .loop = d->loop,
-        .flusher = d->flusher,
-        .remover = d->remover,
+        .clock = &clock_source_system,
+        .checker = d->checker,
         .clerk = d->clerk,
         .names = &d->names.table,
         .own_uid = geteuid(),
         .version = PACKAGE_VERSION,
         .data_folder = d->data,
     };
+    struct broker_options options = {
+        .api = wiring, .loop = d->loop, .flusher = d->flusher, .remover = d->remover};
     names_init(&d->names);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);
     if (rc < 0)
         return rc;
-    rc = api_new(&wiring, &d->api);
+    rc = broker_open(&d->broker, &options);
     if (rc < 0)
         loop_timer_free(&d->api_timer);
     return rc;
@@ -604,10 +609,10 @@ start_api(struct daemon *d)
 static void
 stop_api(struct daemon *d)
 {
-    /* The logs are closed by the api: what they hold has to be on stable storage before. */
+    /* The logs are closed by the broker: what they hold has to be on stable storage before. */
     if (store_settle(d->store, SETTLE_MS) < 0)
         trace(TRACE_ERROR, "the last flush: %s", err_text());
-    api_free(&d->api);
+    broker_close(&d->broker);
     loop_timer_free(&d->api_timer);
 }
 
@@ -622,7 +627,7 @@ close_doors(struct daemon *d)
 static int
 start_doors(struct daemon *d)
 {
-    struct hall_options options = {.loop = d->loop, .api = d->api, .settings = in_force(d)};
+    struct hall_options options = {.loop = d->loop, .api = d->broker.api, .settings = in_force(d)};
     int rc = hall_open(&options, &d->hall);
     if (rc == 0)
         rc = unix_door_open(d->hall, d->socket, &d->unix_door);
@@ -719,6 +724,7 @@ static const struct part parts[] = {
     {start_flusher, stop_flusher},
     {start_remover, stop_remover},
     {start_clerk, stop_clerk},
+    {start_validator, stop_validator},
     {start_keeper, stop_keeper},
     {start_api, stop_api},
     {start_doors, stop_doors},

@@ -9,6 +9,8 @@ libbusd_la_SOURCES =
 libbusd_la_SOURCES += \
 	busd/runtime/async_job.c \
 	busd/runtime/async_job.h \
+	busd/runtime/clock_source.c \
+	busd/runtime/clock_source.h \
 	busd/runtime/loop.c \
 	busd/runtime/loop.h \
 	busd/runtime/priority.c \
@@ -171,6 +173,7 @@ libbusd_la_SOURCES += \
 	busd/partition/append_watcher.c \
 	busd/partition/append_watcher.h \
 	busd/partition/idle_scan.c \
+	busd/partition/idle_scan.h \
 	busd/partition/log_cache.c \
 	busd/partition/log_cache.h \
 	busd/partition/producer_snapshot.c \
@@ -203,8 +206,6 @@ libbusd_la_SOURCES += \
 	busd/coordinator/group/group_table.c \
 	busd/coordinator/group/join.c \
 	busd/coordinator/group/member_index.c \
-	busd/coordinator/group/offsets_link.c \
-	busd/coordinator/group/offsets_link.h \
 	busd/coordinator/group/protocol_vote.c \
 	busd/coordinator/group/rebalance.c \
 	busd/coordinator/group/restore.c \
@@ -221,6 +222,7 @@ libbusd_la_SOURCES += \
 	busd/api/request/checks.h \
 	busd/api/request/duplicates.c \
 	busd/api/request/duplicates.h \
+	busd/api/request/file_region.h \
 	busd/api/request/handlers.h \
 	busd/api/request/missing_log.c \
 	busd/api/request/missing_log.h \
@@ -230,6 +232,7 @@ libbusd_la_SOURCES += \
 	busd/api/request/placement.h \
 	busd/api/request/request.c \
 	busd/api/request/request.h \
+	busd/api/request/session.h \
 	busd/api/request/throttle.c \
 	busd/api/request/throttle.h
 
@@ -251,6 +254,7 @@ libbusd_la_SOURCES += \
 libbusd_la_SOURCES += \
 	busd/api/group/group_admin.c \
 	busd/api/group/group_authorize.c \
+	busd/api/group/group_authorize.h \
 	busd/api/group/membership.c \
 	busd/api/group/membership.h \
 	busd/api/group/offset_commit.c \
@@ -321,6 +325,8 @@ libbusd_la_SOURCES += \
 	busd/network/unix_listener.h
 
 libbusd_la_SOURCES += \
+	busd/broker.c \
+	busd/broker.h \
 	busd/daemon.c \
 	busd/daemon.h \
 	busd/directories.c \

@@ -2,6 +2,7 @@
  * ApiVersions: what this door serves.
  */
 #include "api/request/handlers.h"
+#include "base/err.h"
 
 /** Kafka's rule for names and versions of client software: a word, dots and dashes inside. */
 static bool

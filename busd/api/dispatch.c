@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * From a frame to its handler, and the parked requests.
  */
+#include "api/api.h"
 #include "api/request/attachments.h"
 #include "api/request/handlers.h"
 #include "api/request/throttle.h"
@@ -8,7 +9,10 @@
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/offsets/offsets.h"
+#include "partition/log_cache.h"
 #include "partition/producer_tracker.h"
+#include "partition/topic_deletion.h"
+#include "runtime/clock_source.h"
 
 #include <stdlib.h>
 
@@ -109,14 +113,14 @@ handle(struct api_request *r, const uint8_t *frame, size_t n)
 static void
 rearm(struct api *api)
 {
-    int64_t deadline = offsets_deadline_ms(api->offsets);
-    int64_t groups_ms = coordinator_deadline_ms(api->coordinator);
+    int64_t deadline = offsets_deadline_ms(api->wiring.offsets);
+    int64_t groups_ms = coordinator_deadline_ms(api->wiring.coordinator);
     if (groups_ms >= 0 && (deadline < 0 || groups_ms < deadline))
         deadline = groups_ms;
-    int64_t producings_ms = producings_deadline_ms(api->producings);
+    int64_t producings_ms = producings_deadline_ms(api->wiring.producings);
     if (producings_ms >= 0 && (deadline < 0 || producings_ms < deadline))
         deadline = producings_ms;
-    int64_t removals_ms = removals_deadline_ms(&api->logs.removals);
+    int64_t removals_ms = removals_deadline_ms(&api->wiring.logs->removals);
     if (removals_ms >= 0 && (deadline < 0 || removals_ms < deadline))
         deadline = removals_ms;
     if (api->review_ms >= 0 && (deadline < 0 || api->review_ms < deadline))
@@ -158,7 +162,7 @@ api_passes(int key)
 static void
 wake_parked(struct api *api, bool flushed)
 {
-    int64_t since_ms = api->wiring.ops->mono_ms(api->wiring.context);
+    int64_t since_ms = clock_source_mono_ms(api->wiring.clock);
     bool all = !api->cursor, enough = false;
     bool some = flushed && all && !api->unseen;
     for (struct api_request *r = all ? api->parked : api->cursor; r && !enough; r = api->cursor) {
@@ -166,7 +170,7 @@ wake_parked(struct api *api, bool flushed)
         if (some && r->has_bell && (r->deadline_ms < 0 || since_ms < r->deadline_ms))
             continue;
         request_wake(r);
-        enough = api->wiring.ops->mono_ms(api->wiring.context) - since_ms >= REQUESTS_TURN_MS;
+        enough = clock_source_mono_ms(api->wiring.clock) - since_ms >= REQUESTS_TURN_MS;
     }
     api->unseen = api->cursor || !all;
 }
@@ -177,10 +181,10 @@ look_around(struct api *api, bool flushed)
     if (api->ticking)
         return;
     api->ticking = true;
-    logs_reap(&api->logs, api->wiring.ops->mono_ms(api->wiring.context));
-    offsets_run(api->offsets);
-    producings_run(api->producings);
-    coordinator_tick(api->coordinator);
+    logs_reap(api->wiring.logs, clock_source_mono_ms(api->wiring.clock));
+    offsets_run(api->wiring.offsets);
+    producings_run(api->wiring.producings);
+    coordinator_tick(api->wiring.coordinator);
     if (api->review_ms >= 0)
         attach_review(api);
     api->armed_ms = ARMED_FIRED;
@@ -206,8 +210,8 @@ api_peer_gone(struct api *api, struct api_peer *peer)
 {
     while (peer->request)
         request_cancel(peer->request);
-    group_forget_given(coordinator_groups(api->coordinator),
-        api->wiring.ops->mono_ms(api->wiring.context), &peer->given);
+    group_forget_given(coordinator_groups(api->wiring.coordinator),
+        clock_source_mono_ms(api->wiring.clock), &peer->given);
     attach_end_all(peer);
     sasl_end(peer);
     throttle_leave(api, peer);

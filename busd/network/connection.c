@@ -4,10 +4,12 @@
  */
 #include "network/connection.h"
 
+#include "api/api.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
+#include "runtime/loop.h"
 
 #include <errno.h>
 #include <linux/sockios.h>

@@ -4,7 +4,7 @@
 #ifndef NETWORK_CONNECTION_H
 #define NETWORK_CONNECTION_H
 
-#include "api/api.h"
+#include "api/request/session.h"
 #include "network/server.h"
 #include "network/socket/stream.h"
 #include "protocol/frame.h"

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "network/connection.h"
+#include "runtime/loop.h"
 
 #include <linux/sockios.h>
 #include <string.h>

@@ -5,7 +5,7 @@
 #ifndef NETWORK_FD_PASSING_H
 #define NETWORK_FD_PASSING_H
 
-#include "api/api.h"
+#include "api/request/session.h"
 
 #include <sys/socket.h>
 

@@ -2,6 +2,7 @@
  * The answers of a connection on their way: bytes of frames, file descriptors with them, and pieces
  * of segment files, which go from the file to the socket without coming by here.
  */
+#include "api/request/file_region.h"
 #include "base/check.h"
 #include "base/clock.h"
 #include "network/connection.h"

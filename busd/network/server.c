@@ -7,6 +7,7 @@
 #include "network/fd_passing.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
+#include "runtime/loop.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -7,11 +7,12 @@
 #ifndef NETWORK_SERVER_H
 #define NETWORK_SERVER_H
 
-#include "config/settings.h"
-#include "runtime/loop.h"
+#include <stdbool.h>
 
 struct api;
 struct hall;
+struct loop;
+struct settings;
 
 /** What the hall needs; all borrowed, and living longer than it. */
 struct hall_options {

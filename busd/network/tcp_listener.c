@@ -8,6 +8,7 @@
 #include "network/socket/address.h"
 #include "network/socket/tcp_peer_uid.h"
 #include "network/socket/tls.h"
+#include "runtime/loop.h"
 
 #include <errno.h>
 #include <linux/sockios.h>

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "network/unix_listener.h"
 
+#include "api/api.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
 #include "network/socket/peer_cred.h"
+#include "runtime/loop.h"
 
 #include <errno.h>
 #include <stdio.h>

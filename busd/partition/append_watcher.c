@@ -5,6 +5,8 @@
  */
 #include "partition/append_watcher.h"
 #include "base/err.h"
+#include "shm/wait.h"
+#include "storage/log/log.h"
 
 #include <pthread.h>
 #include <stdlib.h>

@@ -5,10 +5,11 @@
 #ifndef PARTITION_APPEND_WATCHER_H
 #define PARTITION_APPEND_WATCHER_H
 
-#include "storage/log/log.h"
+#include <stdint.h>
 
-struct watcher;
+struct log;
 struct watch_item;
+struct watcher;
 
 /**
  * Starts the thread. `news` is called on it when a watched log may have records that the caller

@@ -2,9 +2,11 @@
  * Logs that nobody uses are not open, but their records grow old as well. So each partition with
  * something to remove or to close is opened now and then; the store does the rest.
  */
-#include "api/request/request.h"
+#include "partition/idle_scan.h"
+
 #include "base/err.h"
 #include "base/trace.h"
+#include "metadata/image.h"
 #include "partition/log_cache.h"
 
 enum { SWEEP_LOOKS_MAX = 64 }; /* partitions looked at in one step; one of them is opened at most */
@@ -35,9 +37,9 @@ open_old(struct logs *logs, const struct cluster_topic *topic, int32_t partition
 }
 
 bool
-api_sweep(struct api *api, struct api_sweep *sweep)
+api_sweep(struct logs *logs, struct api_sweep *sweep)
 {
-    const struct cluster *cluster = &api->wiring.controller->cluster;
+    const struct cluster *cluster = logs->cluster;
     for (int looks = 0; looks < SWEEP_LOOKS_MAX; looks++) {
         int32_t partition;
         const struct cluster_topic *topic = next_partition(cluster, sweep, &partition);
@@ -45,7 +47,7 @@ api_sweep(struct api *api, struct api_sweep *sweep)
             *sweep = (struct api_sweep){0};
             return false;
         }
-        if (open_old(&api->logs, topic, partition))
+        if (open_old(logs, topic, partition))
             return true;
     }
     return true;

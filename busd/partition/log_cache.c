@@ -4,6 +4,13 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "metadata/image.h"
+#include "metadata/pending_deletion.h"
+#include "partition/append_watcher.h"
+#include "runtime/loop.h"
+#include "runtime/worker.h"
+#include "shm/control.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>

@@ -8,14 +8,19 @@
 #ifndef PARTITION_LOG_CACHE_H
 #define PARTITION_LOG_CACHE_H
 
-#include "metadata/image.h"
-#include "partition/append_watcher.h"
 #include "partition/topic_deletion.h"
-#include "runtime/loop.h"
-#include "runtime/worker.h"
-#include "storage/log/log.h"
+#include "storage/log/data_dir.h"
 
 #include <pthread.h>
+
+struct cluster;
+struct cluster_topic;
+struct log;
+struct loop;
+struct loop_timer;
+struct watch_item;
+struct watcher;
+struct worker;
 
 enum { LOGS_BUCKETS = 4096 };
 

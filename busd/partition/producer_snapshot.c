@@ -8,6 +8,7 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
@@ -22,7 +23,7 @@ enum {
 static struct meta *
 meta_of(const struct producings *p)
 {
-    return p->api->wiring.controller->meta;
+    return p->options.controller->meta;
 }
 
 /* ---- loading -------------------------------------------------------------------------------- */
@@ -251,8 +252,8 @@ producings_save(struct producings *p, bool last)
     struct rows all;
     pthread_mutex_lock(&p->saves);
     int rc = begin_rows(p, &all);
-    if (p->api->wiring.store)
-        store_each(p->api->wiring.store, note_flushed, p);
+    if (p->options.store)
+        store_each(p->options.store, note_flushed, p);
     pthread_mutex_lock(&p->lock);
     for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
         for (struct producing *one = p->buckets[i]; one && rc == 0; one = one->chain)

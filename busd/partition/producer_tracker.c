@@ -4,6 +4,8 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "runtime/loop.h"
 #include "runtime/worker.h"
@@ -28,7 +30,7 @@ set_time(_Atomic int64_t *at, int64_t ms)
 void
 producings_configure(struct producings *p)
 {
-    const struct settings *settings = &p->api->wiring.controller->cluster.settings;
+    const struct settings *settings = &p->options.controller->cluster.settings;
     pthread_mutex_lock(&p->lock);
     p->expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS);
     p->expiration_check_ms =
@@ -92,8 +94,8 @@ producing_changed(struct producings *p, struct producing *one)
         return;
     set_time(&p->due_ms, producings_now_ms(p) + PRODUCING_SAVE_MS);
     /* The loop may not have looked for a deadline since, if this is another thread. */
-    if (p->api->news)
-        loop_post_send(p->api->news);
+    if (p->options.news)
+        loop_post_send(p->options.news);
 }
 
 static int
@@ -450,7 +452,7 @@ save(void *context)
 void
 producings_run(struct producings *p)
 {
-    struct worker *flusher = p->api->wiring.flusher;
+    struct worker *flusher = p->options.flusher;
     int64_t now = producings_now_ms(p);
     int64_t check_ms = producings_time(&p->check_ms), due_ms = producings_time(&p->due_ms);
     bool checks = check_ms >= 0 && now >= check_ms, saves = due_ms >= 0 && now >= due_ms;
@@ -494,20 +496,20 @@ producings_delete(struct producings *p, const struct cluster_topic *topic)
 /* ---- the whole ------------------------------------------------------------------------------ */
 
 int
-producings_new(struct api *api, struct producings **producings)
+producings_new(const struct producer_tracker_options *options, struct producings **producings)
 {
     struct producings *p = calloc(1, sizeof *p);
     if (!p)
         return err_no_memory();
     struct store_producers table = {.known = known, .tell = be_told, .keep = keep, .context = p};
-    p->api = api;
+    p->options = *options;
     set_time(&p->due_ms, -1);
     set_time(&p->check_ms, -1);
     pthread_mutex_init(&p->saves, NULL);
     pthread_mutex_init(&p->lock, NULL);
     producings_configure(p);
-    if (api->wiring.store) /* else there are no logs: a test of the doors */
-        store_set_producers(api->wiring.store, &table);
+    if (options->store) /* else there are no logs: a test of the doors */
+        store_set_producers(options->store, &table);
     *producings = p;
     return 0;
 }
@@ -525,10 +527,10 @@ producings_free(struct producings **producings)
     struct producings *p = *producings;
     if (!p)
         return;
-    if (p->api->wiring.flusher)
-        worker_drain(p->api->wiring.flusher);
-    if (p->api->wiring.store)
-        store_set_producers(p->api->wiring.store, NULL);
+    if (p->options.flusher)
+        worker_drain(p->options.flusher);
+    if (p->options.store)
+        store_set_producers(p->options.store, NULL);
     save_all(p, true);
     for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
         while (p->buckets[i])

@@ -10,13 +10,28 @@
 #ifndef PARTITION_PRODUCER_TRACKER_H
 #define PARTITION_PRODUCER_TRACKER_H
 
-#include "api/request/request.h"
 #include "partition/producer_state.h"
 
+struct clock_source;
+struct cluster_topic;
+struct controller;
+struct loop_post;
+struct open_log;
 struct producings;
+struct store;
+struct worker;
+
+/** What the producer trackers use. Everything is borrowed. */
+struct producer_tracker_options {
+    const struct clock_source *clock;
+    struct loop_post *news; /* schedules producings_run(); NULL without a loop */
+    struct controller *controller;
+    struct store *store;
+    struct worker *flusher; /* writes the snapshots; NULL: in place, blocking (tests) */
+};
 
 /** Nothing known yet. Gives *producings. Before the first log is opened. 0 or NO_MEMORY. */
-int producings_new(struct api *api, struct producings **producings);
+int producings_new(const struct producer_tracker_options *options, struct producings **producings);
 
 /** Saves what has changed, while the logs are still open. NULL does nothing. Blocks: for the disk.
  */

@@ -8,6 +8,7 @@
 #define PARTITION_PRODUCER_TRACKER_INTERNAL_H
 
 #include "partition/producer_tracker.h"
+#include "runtime/clock_source.h"
 #include "storage/log/log.h"
 
 #include <pthread.h>
@@ -44,7 +45,7 @@ struct producing {
 };
 
 struct producings {
-    struct api *api;       /* borrowed */
+    struct producer_tracker_options options;
     pthread_mutex_t saves; /* one at a time, so that no older one comes last */
     pthread_mutex_t lock;  /* guards the rest */
     struct producing *buckets[PRODUCING_BUCKETS];
@@ -62,7 +63,7 @@ struct producings {
 static inline int64_t
 producings_now_ms(const struct producings *p)
 {
-    return p->api->wiring.ops->mono_ms(p->api->wiring.context);
+    return clock_source_mono_ms(p->options.clock);
 }
 
 /** due_ms or check_ms. */

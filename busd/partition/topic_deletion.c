@@ -2,6 +2,10 @@
 #include "partition/topic_deletion.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/pending_deletion.h"
+#include "runtime/worker.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>

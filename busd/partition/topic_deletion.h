@@ -7,13 +7,17 @@
 #ifndef PARTITION_TOPIC_DELETION_H
 #define PARTITION_TOPIC_DELETION_H
 
-#include "controller/controller.h"
-#include "runtime/worker.h"
-#include "storage/log/log.h"
-
 #include <pthread.h>
+#include <stdbool.h>
+#include <stdint.h>
 
+struct cluster_topic;
+struct controller;
+struct log;
 struct removal;
+struct removal_note;
+struct store;
+struct worker;
 
 struct removals {
     struct store *store;           /* borrowed, as the two below */

@@ -15,7 +15,7 @@ static void
 run(void *context)
 {
     struct errand *errand = context;
-    struct api *api = errand->api;
+    struct loop_post *news = errand->news;
     /* Acquire: pairs with errand_end(). Nobody learns anything from what he does not wait for. */
     if (atomic_load_explicit(&errand->progress, memory_order_acquire) != ERRAND_ABANDONED)
         errand->run(errand);
@@ -23,14 +23,14 @@ run(void *context)
     int before = atomic_exchange_explicit(&errand->progress, ERRAND_DONE, memory_order_acq_rel);
     if (before == ERRAND_ABANDONED)
         errand->free(errand);
-    if (api->news)
-        loop_post_send(api->news);
+    if (news)
+        loop_post_send(news);
 }
 
 int
-errand_start(struct errand *errand, struct api *api, struct worker *worker)
+errand_start(struct errand *errand, struct loop_post *news, struct worker *worker)
 {
-    errand->api = api;
+    errand->news = news;
     /* Relaxed: worker_post() hands it over. */
     atomic_store_explicit(&errand->progress, ERRAND_RUNNING, memory_order_relaxed);
     int rc = 0;

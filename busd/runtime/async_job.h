@@ -7,16 +7,18 @@
 #ifndef RUNTIME_ASYNC_JOB_H
 #define RUNTIME_ASYNC_JOB_H
 
-#include "api/request/request.h"
-
 #include <stdatomic.h>
+#include <stdbool.h>
+
+struct loop_post;
+struct worker;
 
 struct errand {
     void (*run)(struct errand *errand);  /* on the worker's thread */
     void (*free)(struct errand *errand); /* on the thread that lets go of it last */
 
     /* Private. */
-    struct api *api;
+    struct loop_post *news;
     _Atomic int progress;
 };
 
@@ -24,7 +26,7 @@ struct errand {
  * Has it run by the worker, or in place when that is NULL; api_tick() is called when it is done.
  * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
  */
-int errand_start(struct errand *errand, struct api *api, struct worker *worker);
+int errand_start(struct errand *errand, struct loop_post *news, struct worker *worker);
 
 /** Whether it is done: what `run` has left behind may be read then. */
 bool errand_is_done(const struct errand *errand);

@@ -6,9 +6,12 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/offsets/offsets.h"
 #include "lib/offsets_count.h"
+#include "partition/log_cache.h"
+#include "runtime/clock_source.h"
 #include "storage/log/data_dir.h"
 #include "storage/manager/manager.h"
 
@@ -36,7 +39,7 @@ struct bench {
     struct meta *meta;
     struct controller controller;
     struct offsets *offsets;
-    struct api api; /* as much of it as the coordinator uses */
+    struct logs logs;
     struct coordinator *coordinator;
     struct settings settings;
     int64_t done; /* commits told to be safe */
@@ -86,88 +89,34 @@ drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t p
     return 0;
 }
 
-static int64_t
-mono_ms(void *context)
-{
-    (void)context;
-    return clock_mono_ms();
-}
-
-static int64_t
-wall_ms(void *context)
-{
-    (void)context;
-    return clock_wall_ms();
-}
-
-static int
-get_log(void *context, const struct cluster_topic *topic, int32_t partition, struct log **log,
-    void **hold)
-{
-    struct bench *b = context;
-    struct log_options options = {.topic = topic->name,
-        .partition = partition,
-        .flags = SHM_FLAG_FLUSH_ON_ACK,
-        .max_message_bytes = 1 << 20,
-        .segment_bytes = 100 << 20,
-        .preallocate_bytes = 1 << 20,
-        .index_interval_bytes = 4096};
-    memcpy(options.topic_id, topic->id.b, sizeof options.topic_id);
-    int rc = log_open(b->store, &options, log);
-    *hold = *log;
-    return rc;
-}
-
-static void
-put_log(void *context, void *hold)
-{
-    struct log *log = hold;
-    (void)context;
-    log_close(&log);
-}
-
-static void
-flush(void *context, void *hold, int64_t offset)
-{
-    (void)context;
-    log_flush(hold, offset, clock_mono_ns() + INT64_C(60000000000));
-}
-
-static void
-soon(void *context)
-{
-    (void)context;
-}
-
 static void
 start(struct bench *b)
 {
-    static const struct offsets_ops ops = {.mono_ms = mono_ms,
-        .wall_ms = wall_ms,
-        .get_log = get_log,
-        .put_log = put_log,
-        .flush = flush,
-        .soon = soon};
+    static const struct offsets_ops ops;
     char path[300];
-    static const struct api_daemon_ops daemon = {.mono_ms = mono_ms};
     int64_t times[5];
     snprintf(path, sizeof path, "%s/meta", b->folder);
     struct meta_options meta = {.folder = path, .map_bytes = MAP_BYTES, .node_id = 1};
     struct store_options store = {.data = b->folder,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, b},
         .append_lock_timeout_ms = 100};
-    struct offsets_options options = {&ops, b, &b->controller, NULL};
+    struct offsets_options options = {
+        .ops = &ops, .clock = &clock_source_system, .controller = &b->controller, .logs = &b->logs};
     times[0] = clock_mono_ns();
     must(store_open(&store, &b->store), "store");
     must(meta_open(&meta, &b->meta), "meta");
     times[1] = clock_mono_ns();
     must(controller_open(&b->controller, b->meta, &b->settings), "controller");
     times[2] = clock_mono_ns();
+    b->logs = (struct logs){.store = b->store,
+        .cluster = &b->controller.cluster,
+        .removals = {.store = b->store, .controller = &b->controller}};
+    must(logs_init(&b->logs), "logs");
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();
-    b->api = (struct api){.wiring = {.ops = &daemon, .context = b, .controller = &b->controller},
-        .offsets = b->offsets};
-    must(coordinator_new(&b->api, &b->coordinator), "coordinator");
+    struct coordinator_options groups = {
+        .clock = &clock_source_system, .cluster = &b->controller.cluster, .offsets = b->offsets};
+    must(coordinator_new(&groups, &b->coordinator), "coordinator");
     times[4] = clock_mono_ns();
     printf("start: files %.1f ms, cluster %.1f ms, offsets %.1f ms, groups %.1f ms, "
            "together %.1f ms; %zu groups in %.1f MB\n",
@@ -183,6 +132,7 @@ stop(struct bench *b)
     int64_t from = clock_mono_ns();
     offsets_close(&b->offsets);
     coordinator_free(&b->coordinator);
+    logs_fini(&b->logs);
     controller_close(&b->controller);
     store_flush(b->store);
     meta_close(&b->meta);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "fuzz/request_fixture.h"
 
+#include "api/request/file_region.h"
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
@@ -52,11 +53,8 @@ listeners(void *context)
     return "127.0.0.1:9092";
 }
 
-static const struct api_daemon_ops daemon_ops = {.mono_ms = mono_ms,
-    .wall_ms = wall_ms,
-    .arm = arm,
-    .connections = connections,
-    .listeners = listeners};
+static const struct api_daemon_ops daemon_ops = {
+    .arm = arm, .connections = connections, .listeners = listeners};
 
 /* Puts the batches where they belong, as a door does on the way. */
 static void
@@ -206,6 +204,7 @@ start(struct fuzz_world *w)
     struct api_wiring wiring = {
         .ops = &daemon_ops,
         .context = w,
+        .clock = &w->clock,
         .controller = &w->controller,
         .names = &w->names,
         .own_uid = FUZZ_UID,
@@ -219,7 +218,9 @@ start(struct fuzz_world *w)
     MUST(controller_open(&w->controller, w->meta, &w->fixed) == 0);
     MUST(controller_propose(&w->controller, &node) == 0);
     wiring.store = w->store;
-    MUST(api_new(&wiring, &w->api) == 0);
+    const struct broker_options options = {.api = wiring};
+    MUST(broker_open(&w->broker, &options) == 0);
+    w->api = w->broker.api;
 }
 
 void
@@ -228,6 +229,7 @@ fuzz_world_init(struct fuzz_world *w)
     *w = (struct fuzz_world){.mono_ms = START_MS, .wall_ms = WALL_MS * INT64_C(1000)};
     snprintf(w->folder, sizeof w->folder, "/dev/shm/shmbus-fuzz-XXXXXX");
     MUST(mkdtemp(w->folder));
+    w->clock = (struct clock_source){mono_ms, wall_ms, w};
     w->names = (struct access_names){.uid_of = nobody, .gid_of = nobody};
     settings_init(&w->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     set(w, "auto.create.topics.enable", "true");
@@ -264,7 +266,7 @@ fuzz_world_fini(struct fuzz_world *w)
             .type = COMMAND_TOPIC_DELETE, .id = cluster_topic_at(cluster, 0)->id};
         MUST(controller_propose(&w->controller, &command) == 0);
     }
-    api_free(&w->api);
+    broker_close(&w->broker);
     controller_close(&w->controller);
     meta_close(&w->meta);
     store_close(&w->store);

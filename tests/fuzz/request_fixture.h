@@ -6,8 +6,11 @@
 #define FUZZ_REQUEST_FIXTURE_H
 
 #include "api/api.h"
+#include "broker.h"
 #include "controller/controller.h"
+#include "protocol/apis.h"
 #include "quota/resource_limit.h"
+#include "runtime/clock_source.h"
 #include "security/topic_access.h"
 
 enum {
@@ -34,7 +37,9 @@ struct fuzz_world {
     struct meta *meta;
     struct controller controller;
     struct store *store;
-    struct api *api;
+    struct clock_source clock;
+    struct broker broker;
+    struct api *api; /* the broker's */
     struct fuzz_peer peers[FUZZ_PEERS];
     int64_t mono_ms, wall_ms;
 };

@@ -6,7 +6,10 @@
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "broker.h"
 #include "controller/controller.h"
+#include "runtime/clock_source.h"
+#include "runtime/loop.h"
 #include "torture/scenarios.h"
 
 #include <errno.h>
@@ -32,7 +35,7 @@ struct scene {
     struct meta *meta;
     struct controller controller;
     struct loop *loop;
-    struct api *api;
+    struct broker broker;
     struct hall *hall;
     struct settings fixed;
     struct unix_door *door;
@@ -40,20 +43,6 @@ struct scene {
     bool tcp; /* the client comes by the Kafka door */
     int client;
 };
-
-static int64_t
-mono_ms(void *context)
-{
-    (void)context;
-    return clock_mono_ms();
-}
-
-static int64_t
-wall_ms(void *context)
-{
-    (void)context;
-    return clock_wall_ms();
-}
 
 static void
 arm(void *context, int64_t deadline_ms)
@@ -76,7 +65,7 @@ listeners(void *context)
     return "";
 }
 
-static const struct api_daemon_ops ops = {mono_ms, wall_ms, arm, connections, listeners};
+static const struct api_daemon_ops ops = {arm, connections, listeners};
 
 /** What lies below the door; not the object of this torture. */
 static bool
@@ -121,14 +110,15 @@ open_door(struct scene *scene)
         .ops = &ops,
         .context = scene,
         .controller = &scene->controller,
-        .loop = scene->loop,
+        .clock = &clock_source_system,
         .version = "0",
         .data_folder = scene->folder,
     };
     struct hall_options options = {
         .loop = scene->loop, .settings = &scene->controller.cluster.settings};
-    int rc = api_new(&wiring, &scene->api);
-    options.api = scene->api;
+    struct broker_options broker = {.api = wiring, .loop = scene->loop};
+    int rc = broker_open(&scene->broker, &broker);
+    options.api = scene->broker.api;
     if (rc == 0)
         rc = hall_open(&options, &scene->hall);
     if (rc < 0)
@@ -236,8 +226,7 @@ run_door(bool tcp)
     unix_door_close(&scene.door);
     kafka_door_close(&scene.kafka);
     hall_close(&scene.hall);
-    if (scene.api)
-        api_free(&scene.api);
+    broker_close(&scene.broker);
     torture_pause();
     clean_up(&scene);
     torture_resume();

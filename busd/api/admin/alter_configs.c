@@ -7,6 +7,10 @@
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "config/settings.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "metadata/record.h"
 
 #include <string.h>
 

@@ -6,6 +6,11 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "config/settings.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "partition/topic_deletion.h"
 
 #include <string.h>
 
@@ -46,7 +51,7 @@ delete_one(struct api_request *r, struct delete_topics_response_topic *out, cons
         struct command command = {.type = COMMAND_TOPIC_DELETE, .id = topic->id};
         out->topic_id = topic->id;
         out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
-        rc = removals_prepare(&r->api->logs.removals, topic);
+        rc = removals_prepare(&r->api->wiring.logs->removals, topic);
         if (rc == 0)
             rc = controller_propose(r->api->wiring.controller, &command);
     }

@@ -6,6 +6,9 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "config/settings.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -5,6 +5,10 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "security/topic_access.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 #include <string.h>

@@ -2,6 +2,8 @@
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
 
 #include <stdio.h>
 #include <string.h>

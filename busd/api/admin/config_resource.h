@@ -4,7 +4,9 @@
 #ifndef API_ADMIN_CONFIG_RESOURCE_H
 #define API_ADMIN_CONFIG_RESOURCE_H
 
-#include "api/request/request.h"
+#include <stdint.h>
+
+struct api_request;
 
 /** Kafka's numbers of resource types. */
 enum {

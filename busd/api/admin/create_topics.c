@@ -8,6 +8,11 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "config/settings.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "partition/topic_deletion.h"
 
 #include <string.h>
 
@@ -17,7 +22,7 @@
 static int
 check_free(const struct api_request *r, const char *name)
 {
-    if (!removals_hold(&r->api->logs.removals, name))
+    if (!removals_hold(&r->api->wiring.logs->removals, name))
         return 0;
     return err_set(BUS_ERR_REQUEST_TIMED_OUT,
         "the files of the deleted topic %s are not removed yet: try again, and see busd's trace",
@@ -29,7 +34,7 @@ has_to_wait(const struct api_request *r)
 {
     const struct create_topics_request *request = r->message;
     for (int32_t i = 0; i < request->topics_count; i++)
-        if (removals_hold(&r->api->logs.removals, request->topics[i].name) &&
+        if (removals_hold(&r->api->wiring.logs->removals, request->topics[i].name) &&
             peer_check_create(r, request->topics[i].name) == 0)
             return true;
     return false;

@@ -4,7 +4,7 @@
 #ifndef API_ADMIN_CREATE_TOPICS_H
 #define API_ADMIN_CREATE_TOPICS_H
 
-#include "api/request/request.h"
+struct api_request;
 
 /** Creates a topic with the defaults of busd. 0 or a failure as controller_propose(). */
 int topics_create_plain(struct api_request *r, const char *name);

@@ -2,6 +2,9 @@
  * DaemonStatus: how busd is.
  */
 #include "api/request/handlers.h"
+#include "controller/controller.h"
+#include "metastore/metastore.h"
+#include "partition/log_cache.h"
 
 #include <fcntl.h>
 #include <stdio.h>
@@ -38,7 +41,7 @@ handle_daemon_status(struct api_request *r)
     out->node_id = controller_node(w->controller);
     out->uptime_ms = request_now_ms(r) - r->api->started_ms;
     out->partitions = (int32_t)request_cluster(r)->partition_total;
-    out->open_partitions = r->api->logs.count;
+    out->open_partitions = r->api->wiring.logs->count;
     out->connections = w->ops->connections(w->context);
     out->listeners = w->ops->listeners(w->context);
     out->memory_bytes = memory_bytes();

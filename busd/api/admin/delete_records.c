@@ -6,6 +6,10 @@
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "security/topic_access.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 /** Who may write in place could erase as well; else it takes an administrator. */

@@ -5,6 +5,9 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "metastore/metastore.h"
 
 enum { ENDPOINT_BROKERS = 1, ENDPOINT_CONTROLLERS = 2 };
 

@@ -5,6 +5,8 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "config/settings.h"
+#include "metadata/image.h"
 
 #include <string.h>
 

@@ -3,7 +3,9 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "storage/log/log.h"
 
 #include <string.h>
 #include <sys/statvfs.h>

@@ -5,6 +5,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "metadata/image.h"
 
 #include <stdlib.h>
 #include <string.h>

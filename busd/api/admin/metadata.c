@@ -7,6 +7,9 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "metastore/metastore.h"
 
 #include <inttypes.h>
 #include <string.h>

@@ -5,6 +5,8 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metastore/metastore.h"
 
 #include <string.h>
 

@@ -7,6 +7,8 @@
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
 
 /** The topic of a partition that exists; NULL: *rc tells why. */
 static const struct cluster_topic *

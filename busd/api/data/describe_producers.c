@@ -6,6 +6,7 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "partition/producer_tracker.h"
+#include "storage/log/log.h"
 
 #include <string.h>
 
@@ -109,7 +110,7 @@ list_producers(struct api_request *r, const char *name, int32_t partition,
     if (rc == 0)
         rc = peer_log(r, topic, partition, &log);
     if (rc == 0)
-        rc = producing_look(r->api->producings, log, add_producers, &listing);
+        rc = producing_look(r->api->wiring.producings, log, add_producers, &listing);
     return rc;
 }
 

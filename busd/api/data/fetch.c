@@ -9,7 +9,10 @@
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
 #include "record/codec.h"
+#include "storage/log/log.h"
 
 enum {
     FETCH_BYTES_MAX = 57671680, /* of records in one answer, as Kafka's fetch.max.bytes */
@@ -262,8 +265,8 @@ begin_waits(struct api_request *r)
         int missing;
         const struct cluster_topic *topic = find_topic(r, &request->topics[i], &missing);
         for (int32_t j = 0; topic && j < request->topics[i].partitions_count; j++) {
-            struct open_log *log =
-                logs_find(&r->api->logs, topic->id.b, request->topics[i].partitions[j].partition);
+            struct open_log *log = logs_find(
+                r->api->wiring.logs, topic->id.b, request->topics[i].partitions[j].partition);
             if (!log)
                 continue;
             logs_wait_begin(log);

@@ -4,7 +4,8 @@
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/record.h"
 
 enum { BLOCK = 1000 };
 

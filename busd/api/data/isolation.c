@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/data/isolation.h"
+#include "api/request/request.h"
 #include "base/err.h"
+#include "storage/log/log.h"
 
 int
 isolation_of(const struct api_request *r, int8_t level)

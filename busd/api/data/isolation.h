@@ -4,7 +4,10 @@
 #ifndef API_DATA_ISOLATION_H
 #define API_DATA_ISOLATION_H
 
-#include "api/request/request.h"
+#include <stdint.h>
+
+struct api_request;
+struct log_bounds;
 
 /** Values of the field: two of Kafka's, and one of ours for the Unix door. */
 enum {

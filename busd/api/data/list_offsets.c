@@ -6,6 +6,8 @@
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
+#include "partition/log_cache.h"
+#include "storage/log/log.h"
 
 /** Times below zero ask for places. */
 enum {

@@ -5,6 +5,8 @@
 #include "api/request/handlers.h"
 #include "api/request/partition_iter.h"
 #include "base/err.h"
+#include "partition/log_cache.h"
+#include "storage/log/log.h"
 
 static int
 find_end(struct api_request *r, const struct cluster_topic *topic,

@@ -9,7 +9,11 @@
 #include "api/request/handlers.h"
 #include "api/request/throttle.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
 #include "partition/producer_tracker.h"
+#include "shm/append.h"
+#include "storage/log/log.h"
 
 #include <string.h>
 
@@ -186,7 +190,7 @@ append_once(struct api_request *r, struct produce_part *part, struct open_log *l
 {
     const struct produce *p = r->state;
     const struct produce_request *request = r->message;
-    struct producings *producings = r->api->producings;
+    struct producings *producings = r->api->wiring.producings;
     struct append_batch batch = {.bytes = part->records.data,
         .size_bytes = (size_t)part->records.len,
         .offsets = part->offsets,

@@ -2,8 +2,10 @@
 #include "api/data/produce_validate.h"
 
 #include "api/data/record_validator.h"
+#include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "metadata/image.h"
 #include "quota/resource_limit.h"
 #include "record/codec.h"
 #include "runtime/async_job.h"
@@ -166,7 +168,7 @@ start(struct api_request *r, struct checking *c)
 {
     if (c->quota && quota_charge(c->quota, QUOTA_CHECKS, 1) < 0)
         return PRODUCE_CHECK_WAITS;
-    int rc = errand_start(&c->errand, r->api, r->api->checker);
+    int rc = errand_start(&c->errand, r->api->wiring.news, r->api->wiring.checker);
     c->started = rc == 0;
     if (!c->started && c->quota)
         quota_release(c->quota, QUOTA_CHECKS, 1);
@@ -217,8 +219,8 @@ produce_check_end(struct checking **checking)
     }
     if (c->quota)
         quota_release(c->quota, QUOTA_CHECKS, 1);
-    if (c->errand.api->news) /* another one may wait for its place */
-        loop_post_send(c->errand.api->news);
+    if (c->errand.news) /* another one may wait for its place */
+        loop_post_send(c->errand.news);
     errand_end(&c->errand);
 }
 
@@ -231,11 +233,11 @@ look_at_records(struct api_request *r, const struct cluster_topic *topic, const 
         return take_findings(r, checking, found);
     struct record_rules rules = rules_of(r, topic);
     /* There are ways to pack nothing into much, which take time all the same. */
-    if (r->api->checker && batch_codec(header) != CODEC_NONE &&
+    if (r->api->wiring.checker && batch_codec(header) != CODEC_NONE &&
         batch->len > PRODUCE_IN_PLACE_PACKED_BYTES_MAX)
         return start_checking(r, batch, header, &rules, checking);
     size_t most = rules.decompressed_max;
-    if (r->api->checker && most > PRODUCE_IN_PLACE_BYTES_MAX)
+    if (r->api->wiring.checker && most > PRODUCE_IN_PLACE_BYTES_MAX)
         rules.decompressed_max = PRODUCE_IN_PLACE_BYTES_MAX;
     int rc = record_rules_check(batch, header, &rules, found);
     if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || rules.decompressed_max == most)

@@ -4,8 +4,12 @@
 #ifndef API_DATA_PRODUCE_VALIDATE_H
 #define API_DATA_PRODUCE_VALIDATE_H
 
-#include "api/request/request.h"
 #include "record/batch.h"
+
+struct api_request;
+struct bytes;
+struct cluster_topic;
+struct produce_response_topic_partition;
 
 enum {
     PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch, unless max.message.bytes is large */

@@ -6,6 +6,11 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "security/topic_access.h"
+#include "shm/control.h"
+#include "storage/log/log.h"
 
 #include <errno.h>
 #include <fcntl.h>

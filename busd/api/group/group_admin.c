@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ListGroups, DescribeGroups, DeleteGroups.
  */
+#include "api/group/group_authorize.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
 #include "coordinator/group/coordinator.h"
 
 #include <stdlib.h>
@@ -99,15 +99,15 @@ handle_list_groups(struct api_request *r)
     read_filters(&l);
     l.sees_all =
         authorize_ask(r->api, r->peer, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME) == ACL_ALLOWED;
-    if (coordinator_is_loading(r->api->coordinator))
+    if (coordinator_is_loading(r->api->wiring.coordinator))
         out->error_code = coordinator_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
-    const struct groups *groups = coordinator_groups(r->api->coordinator);
+    const struct groups *groups = coordinator_groups(r->api->wiring.coordinator);
     int rc = 0;
     for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
          g = groups_next(groups, g))
         rc = list_group(&l, g->id, g->protocol_type ? g->protocol_type : "", g->state);
     if (rc == 0)
-        rc = offsets_each_name(r->api->offsets, list_simple, &l);
+        rc = offsets_each_name(r->api->wiring.offsets, list_simple, &l);
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
@@ -169,7 +169,7 @@ describe_members(
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->coordinator, id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, id);
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
 
@@ -177,7 +177,7 @@ check_describe(const struct api_request *r, const char *id)
 static void
 describe_simple(struct api_request *r, const char *id, struct describe_groups_response_group *out)
 {
-    bool is_known = offsets_known(r->api->offsets, id);
+    bool is_known = offsets_known(r->api->wiring.offsets, id);
     out->group_state = is_known ? "Empty" : "Dead";
     if (is_known)
         return;
@@ -255,13 +255,13 @@ struct deletions {
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->coordinator, id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, id);
     if (!error)
         error = coordinator_check_rules(r, id, ACL_DELETE);
     if (error)
         return error;
     const struct group *group = coordinator_find(r, id);
-    if (!group && !offsets_known(r->api->offsets, id))
+    if (!group && !offsets_known(r->api->wiring.offsets, id))
         return coordinator_missing(r, id);
     if (group && group->state != GROUP_EMPTY)
         return BUS_ERR_NON_EMPTY_GROUP;
@@ -286,7 +286,7 @@ deleted(void *context, int rc)
     row->job = NULL;
     row->result->error_code = coordinator_code(r, coordinator_error(rc));
     if (rc == 0)
-        coordinator_forgotten(r->api->coordinator, row->result->group_id);
+        coordinator_forgotten(r->api->wiring.coordinator, row->result->group_id);
     if (--row->all->left == 0 && r->parked)
         request_wake(r);
 }
@@ -300,7 +300,7 @@ start_deletion(struct deletions *all, struct deletion *row, const char *id)
     int rc = 0;
     row->result->group_id = id;
     if (!error)
-        rc = offsets_delete_group(r->api->offsets, id, &waiter, &row->job);
+        rc = offsets_delete_group(r->api->wiring.offsets, id, &waiter, &row->job);
     if (rc != 0)
         error = coordinator_error(rc);
     row->result->error_code = coordinator_code(r, error);

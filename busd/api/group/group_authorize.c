@@ -2,12 +2,15 @@
  * Who may do what with a group. A group has no owner and no list of its own: what counts is whether
  * the peer may read what the group reads.
  */
+#include "api/group/group_authorize.h"
+
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/missing_log.h"
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "metadata/image.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -18,7 +21,7 @@ enum { JOINING_BYTES_MAX = 1 << 20 };
 struct group *
 coordinator_find(const struct api_request *r, const char *group)
 {
-    return groups_find(coordinator_groups(r->api->coordinator), group);
+    return groups_find(coordinator_groups(r->api->wiring.coordinator), group);
 }
 
 enum bus_err
@@ -95,7 +98,7 @@ coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_
     enum bus_err error = coordinator_check_access(r, id, operation);
     if (error || authorize_ask(r->api, r->peer, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
-    int rc = offsets_each(r->api->offsets, id, check_position, (void *)r);
+    int rc = offsets_each(r->api->wiring.offsets, id, check_position, (void *)r);
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;
 }
 
@@ -103,19 +106,4 @@ int16_t
 coordinator_code(const struct api_request *r, enum bus_err error)
 {
     return peer_error(r, (int)error);
-}
-
-enum bus_err
-coordinator_error(int rc)
-{
-    enum bus_err error = (enum bus_err)abs(rc);
-    switch (error) {
-    case BUS_ERR_NO_MEMORY:
-    case BUS_ERR_LIMIT_REACHED:
-    case BUS_ERR_REQUEST_TIMED_OUT:
-    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION: /* of the topic that the offsets are in */
-        return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
-    default:
-        return error;
-    }
 }

@@ -2,12 +2,13 @@
  * FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
  */
 #include "api/group/membership.h"
-#include "api/request/checks.h"
+#include "api/group/group_authorize.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
-#include "base/err.h"
+#include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "metadata/image.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -27,7 +28,7 @@ enum {
 static struct groups *
 all_groups(const struct api_request *r)
 {
-    return coordinator_groups(r->api->coordinator);
+    return coordinator_groups(r->api->wiring.coordinator);
 }
 
 /* ---- FindCoordinator ------------------------------------------------------------------------ */
@@ -104,7 +105,7 @@ static int16_t
 member_code(const struct api_request *r, const char *group, enum bus_err error)
 {
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID && !coordinator_find(r, group) &&
-        !offsets_known(r->api->offsets, group))
+        !offsets_known(r->api->wiring.offsets, group))
         coordinator_missing(r, group);
     return coordinator_code(r, error);
 }
@@ -260,7 +261,7 @@ check_join(const struct api_request *r)
     const struct join_group_request *request = r->message;
     if (request->group_id[0] == '\0')
         return BUS_ERR_INVALID_GROUP_ID;
-    enum bus_err error = coordinator_ready(r->api->coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (error)
         return error;
     bool reads = request->protocols_count > 0 && request->protocol_type &&
@@ -349,7 +350,7 @@ handle_sync_group(struct api_request *r)
         .shares = shares,
         .share_count = request->assignments_count,
     };
-    enum bus_err error = coordinator_ready(r->api->coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* what clients expect here: they join again */
     if (!error)
@@ -377,7 +378,7 @@ handle_heartbeat(struct api_request *r)
     struct heartbeat_response *out = r->response;
     const struct group_claim claim = {
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
-    enum bus_err error = coordinator_ready(r->api->coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (!error)
         error = coordinator_check_rules(r, request->group_id, ACL_READ);
     if (!error)
@@ -441,7 +442,7 @@ handle_leave_group(struct api_request *r)
     struct leave_group_response *out = r->response;
     enum bus_err error = request->group_id[0] == '\0'
                              ? BUS_ERR_INVALID_GROUP_ID
-                             : coordinator_ready(r->api->coordinator, request->group_id);
+                             : coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (!error)
         error = coordinator_check_rules(r, request->group_id, ACL_READ);
     if (!error && r->header.api_version > ONE_LEAVER_UNTIL_VERSION)

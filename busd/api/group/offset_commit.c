@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
  * OffsetCommit and OffsetDelete: changes of committed offsets.
  */
+#include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
 #include "coordinator/group/coordinator.h"
 #include "coordinator/group/subscription.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
 #include "protocol/wire.h"
+#include "storage/log/log.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -97,7 +100,7 @@ make(struct api_request *r, const char *group, int64_t retention_ms,
         .retention_ms = retention_ms,
     };
     const struct offsets_waiter waiter = {stored, r};
-    int rc = change->count > 0 ? how(r->api->offsets, &commit, &waiter, &change->job) : 0;
+    int rc = change->count > 0 ? how(r->api->wiring.offsets, &commit, &waiter, &change->job) : 0;
     if (rc != 0 || change->count == 0)
         settle(r, coordinator_error(rc));
     r->wake = look;
@@ -124,14 +127,15 @@ check_commit(const struct api_request *r)
     const struct offset_commit_request *request = r->message;
     const struct group_claim claim = {request->group_id, request->member_id,
         request->group_instance_id, request->generation_id_or_member_epoch};
-    enum bus_err error = coordinator_ready(r->api->coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (!error)
         error = coordinator_check_rules(r, request->group_id, ACL_READ);
     if (!error)
-        error = group_commit(coordinator_groups(r->api->coordinator), request_now_ms(r), &claim);
+        error =
+            group_commit(coordinator_groups(r->api->wiring.coordinator), request_now_ms(r), &claim);
     if (error != BUS_ERR_GROUP_ID_NOT_FOUND)
         return error;
-    if (offsets_known(r->api->offsets, request->group_id))
+    if (offsets_known(r->api->wiring.offsets, request->group_id))
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     error = coordinator_missing(r, request->group_id);
     return r->header.api_version < NOT_FOUND_FROM_VERSION ? BUS_ERR_ILLEGAL_GENERATION : error;
@@ -277,13 +281,13 @@ static enum bus_err
 check_delete(const struct api_request *r)
 {
     const struct offset_delete_request *request = r->message;
-    enum bus_err error = coordinator_ready(r->api->coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
     if (!error)
         error = coordinator_check_rules(r, request->group_id, ACL_DELETE);
     if (error)
         return error;
     const struct group *group = coordinator_find(r, request->group_id);
-    if (!group && !offsets_known(r->api->offsets, request->group_id))
+    if (!group && !offsets_known(r->api->wiring.offsets, request->group_id))
         return coordinator_missing(r, request->group_id);
     if (group && group->first && strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return BUS_ERR_NON_EMPTY_GROUP;

@@ -2,10 +2,9 @@
  * OffsetFetch: what groups have committed. Every answer is made in the layout for several groups;
  * older versions get the rows of the one group that they asked for.
  */
-#include "api/request/checks.h"
+#include "api/group/group_authorize.h"
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
 #include "coordinator/group/coordinator.h"
 
 #include <string.h>
@@ -43,8 +42,8 @@ fill_topic(struct api_request *r, const char *group,
         struct offset_fetch_response_group_topic_partition *row =
             &out->partitions[out->partitions_count];
         struct offsets_position position;
-        bool found =
-            !error && offsets_find(r->api->offsets, group, wanted->name, partition, &position);
+        bool found = !error && offsets_find(r->api->wiring.offsets, group, wanted->name, partition,
+                                   &position);
         fill_row(row, partition, found ? &position : NULL);
         row->error_code = coordinator_code(r, error);
     }
@@ -123,14 +122,14 @@ static int
 fill_all(struct api_request *r, const char *group, struct offset_fetch_response_group *out)
 {
     struct walk w = {.r = r, .out = out};
-    int rc = offsets_each(r->api->offsets, group, count_row, &w);
+    int rc = offsets_each(r->api->wiring.offsets, group, count_row, &w);
     if (rc < 0)
         return rc;
     out->topics = wire_array(&offset_fetch_response_group_topic_schema, &r->arena, w.count);
     w.rows = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena, w.count);
     if (!out->topics || !w.rows)
         return -BUS_ERR_NO_MEMORY;
-    return offsets_each(r->api->offsets, group, add_row, &w);
+    return offsets_each(r->api->wiring.offsets, group, add_row, &w);
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
@@ -139,7 +138,7 @@ static int
 fill_group(struct api_request *r, const struct offset_fetch_request_group *wanted,
     struct offset_fetch_response_group *out)
 {
-    enum bus_err error = coordinator_ready(r->api->coordinator, wanted->group_id);
+    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, wanted->group_id);
     if (!error)
         error = coordinator_check_rules(r, wanted->group_id, ACL_DESCRIBE);
     out->group_id = wanted->group_id;

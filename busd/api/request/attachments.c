@@ -1,9 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/request/attachments.h"
 #include "api/request/authorize.h"
+#include "api/request/request.h"
+#include "api/request/session.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
 #include "quota/resource_limit.h"
+#include "runtime/clock_source.h"
+#include "security/topic_access.h"
+#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>
@@ -190,7 +198,7 @@ review_peer(struct api *api, struct api_peer *peer, uint64_t review)
         if (revoke(api, a->log, review))
             a->refused = true;
         else
-            api->review_ms = api->wiring.ops->mono_ms(api->wiring.context) + LOG_RETRY_MS;
+            api->review_ms = clock_source_mono_ms(api->wiring.clock) + LOG_RETRY_MS;
     }
 }
 

@@ -4,7 +4,13 @@
 #ifndef API_REQUEST_ATTACHMENTS_H
 #define API_REQUEST_ATTACHMENTS_H
 
-#include "api/request/request.h"
+#include <stdbool.h>
+#include <stdint.h>
+
+struct api;
+struct api_peer;
+struct api_wiring;
+struct cluster_topic;
 
 /** A log that a peer has mapped; a pin of the log. */
 struct api_attachment {

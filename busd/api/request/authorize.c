@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/request/authorize.h"
+#include "api/request/request.h"
+#include "api/request/session.h"
+#include "controller/controller.h"
+#include "security/topic_access.h"
 
 #include <stdio.h>
 #include <string.h>

@@ -11,8 +11,16 @@
 #ifndef API_REQUEST_AUTHORIZE_H
 #define API_REQUEST_AUTHORIZE_H
 
-#include "api/request/request.h"
-#include "security/topic_access.h"
+#include "security/acl.h"
+
+#include <stdbool.h>
+
+struct access;
+struct access_peer;
+struct api;
+struct api_peer;
+struct api_request;
+struct cluster_topic;
 
 /** The group whose members may administer. */
 #define ADMIN_GROUP "shmbus-admin"

@@ -5,6 +5,10 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "security/topic_access.h"
 
 enum {
     TELL_EVERY_MS = 1000, /* clients try again and again */
@@ -283,7 +287,7 @@ peer_log(struct api_request *r, const struct cluster_topic *topic, int32_t parti
     if (p->leader != controller_node(r->api->wiring.controller))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
             topic->name, partition, p->leader);
-    return logs_get(&r->api->logs, topic, partition, log);
+    return logs_get(r->api->wiring.logs, topic, partition, log);
 }
 
 int

@@ -6,7 +6,10 @@
 
 #include "api/request/request.h"
 #include "security/acl.h"
-#include "security/topic_access.h"
+
+struct access;
+struct cluster_topic;
+struct open_log;
 
 /** What the peer may do with a topic. */
 struct access peer_access(const struct api_request *r, const struct cluster_topic *topic);

@@ -1,11 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/request/missing_log.h"
 
+#include "api/request/request.h"
 #include "base/programs.h"
 #include "base/topic_id.h"
 #include "base/trace.h"
+#include "config/settings.h"
+#include "metadata/image.h"
 #include "record/murmur2.h"
 
+#include <stdbool.h>
 #include <string.h>
 
 enum { LINES_PER_SECOND = 10 };

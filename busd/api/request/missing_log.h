@@ -7,7 +7,8 @@
 #ifndef API_REQUEST_MISSING_LOG_H
 #define API_REQUEST_MISSING_LOG_H
 
-#include "api/request/request.h"
+struct api_request;
+struct uuid;
 
 /** The peer may know, and now does, that there is no such topic. */
 void unknown_topic(const struct api_request *r, const char *name);

@@ -3,6 +3,7 @@
 
 #include "api/request/checks.h"
 #include "base/err.h"
+#include "storage/log/log.h"
 
 void
 walk_again(struct api_request *r)

@@ -5,7 +5,10 @@
 #ifndef API_REQUEST_PARTITION_ITER_H
 #define API_REQUEST_PARTITION_ITER_H
 
-#include "api/request/request.h"
+#include <stdbool.h>
+#include <stdint.h>
+
+struct api_request;
 
 /** What a walk does. `topic` and `partition` are places in the request, not numbers of partitions.
  */

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/request/placement.h"
+#include "api/request/request.h"
 #include "base/err.h"
+#include "controller/controller.h"
+#include "metadata/record.h"
 
 struct command_replicas
 placement_choose(const struct api_request *r)

@@ -4,7 +4,10 @@
 #ifndef API_REQUEST_PLACEMENT_H
 #define API_REQUEST_PLACEMENT_H
 
-#include "api/request/request.h"
+#include <stdint.h>
+
+struct api_request;
+struct cluster_node;
 
 /** The replicas for new partitions: this node, as long as it is alone. */
 struct command_replicas placement_choose(const struct api_request *r);

@@ -2,10 +2,14 @@
  * The life of a request behind its dispatch: parking, waking, answering.
  */
 #include "api/request/request.h"
+#include "api/request/file_region.h"
 #include "api/request/throttle.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "controller/controller.h"
 #include "quota/resource_limit.h"
+#include "runtime/clock_source.h"
+#include "storage/log/log.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -30,7 +34,7 @@ api_answer_fini(struct api_answer *answer)
 int64_t
 request_now_ms(const struct api_request *r)
 {
-    return r->api->wiring.ops->mono_ms(r->api->wiring.context);
+    return clock_source_mono_ms(r->api->wiring.clock);
 }
 
 bool
@@ -46,7 +50,7 @@ request_yields(struct api_request *r, int64_t since_ms)
 int64_t
 request_wall_ms(const struct api_request *r)
 {
-    return r->api->wiring.ops->wall_ms(r->api->wiring.context);
+    return clock_source_wall_ms(r->api->wiring.clock);
 }
 
 const struct cluster *

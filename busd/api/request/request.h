@@ -4,13 +4,13 @@
 #ifndef API_REQUEST_REQUEST_H
 #define API_REQUEST_REQUEST_H
 
-#include "api/api.h"
-#include "controller/controller.h"
-#include "partition/log_cache.h"
+#include "api/request/session.h"
 #include "protocol/arena.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
-#include "security/login_limiter.h"
+
+struct cluster;
+struct suspects;
 
 enum {
     REQUEST_ARENA_BYTES_MAX = 256 << 20,  /* decoded request and response without records */
@@ -19,29 +19,17 @@ enum {
     REQUESTS_TURN_MS = 20,                /* how long one, or all of a tick, keep the loop */
 };
 
-struct coordinator;
-struct offsets;
-struct producings;
-
 struct api {
     struct api_wiring wiring;
-    struct controller_listener listener;
-    struct logs logs;
-    struct producings *producings;        /* owned; what is known of idempotent producers */
     int64_t producer_id, producer_id_end; /* the block that new producers get their ids from */
-    struct offsets *offsets;         /* owned; committed offsets and groups as they are stored */
-    struct coordinator *coordinator; /* owned; the groups */
-    struct watcher *watcher;         /* NULL without a loop */
-    struct loop_post *news;          /* has api_tick() called; NULL without a loop */
-    struct loop_post *flushed;       /* as `news`, for the end of a flush */
-    struct api_request *parked;      /* list of all */
-    struct api_request *cursor;      /* the next one that api_tick() looks at; NULL: the first */
-    bool unseen;                     /* it has not looked at all of them since it last had to */
-    int64_t armed_ms;                /* what arm() was told last; -1 nothing */
+    struct api_request *parked;           /* list of all */
+    struct api_request *cursor; /* the next one that api_tick() looks at; NULL: the first */
+    bool unseen;                /* it has not looked at all of them since it last had to */
+    int64_t armed_ms;           /* what arm() was told last; -1 nothing */
     int64_t started_ms;
     uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
     bool has_sasl_secret;
-    struct suspects suspects;
+    struct suspects *suspects; /* owned */
     struct throttled *quotas;  /* owned; list of users; see api/request/throttle.h */
     struct api_peer *attached; /* list of those with partitions attached */
     uint64_t reviews;          /* how many there were */
@@ -54,7 +42,6 @@ struct api {
     int unknown_lines;
     int64_t told_throttled_ms; /* when a user who is held back was */
     bool ticking;              /* inside api_tick() */
-    struct worker *checker;    /* owned; checks large batches; NULL without a loop: in place */
 };
 
 /** What a handler did. */
@@ -105,9 +92,6 @@ struct api_request {
 
 /** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */
 typedef int request_handler(struct api_request *r);
-
-/** api_tick() after a flush, which not all of those who wait have to hear of. */
-void api_flushed(struct api *api);
 
 /** The monotonic clock, ms. */
 int64_t request_now_ms(const struct api_request *r);

@@ -2,8 +2,13 @@
 #include "api/request/throttle.h"
 
 #include "api/request/authorize.h"
+#include "api/request/request.h"
+#include "api/request/session.h"
 #include "base/trace.h"
+#include "config/settings.h"
+#include "metadata/image.h"
 #include "quota/token_bucket.h"
+#include "runtime/clock_source.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -106,7 +111,7 @@ throttle_leave(struct api *api, struct api_peer *peer)
         return;
     peer->throttled->peers--;
     peer->throttled = NULL;
-    forget_idle(api, api->wiring.ops->mono_ms(api->wiring.context));
+    forget_idle(api, clock_source_mono_ms(api->wiring.clock));
 }
 
 void

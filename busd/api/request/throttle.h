@@ -8,7 +8,11 @@
 #ifndef API_REQUEST_THROTTLE_H
 #define API_REQUEST_THROTTLE_H
 
-#include "api/request/request.h"
+#include <stdbool.h>
+
+struct api;
+struct api_peer;
+struct api_request;
 
 /** A handler is about to look at the request. */
 void throttle_begin(struct api_request *r);

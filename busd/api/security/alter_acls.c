@@ -4,8 +4,9 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
-#include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "metadata/record.h"
 
 #include <string.h>
 

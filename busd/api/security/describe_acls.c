@@ -4,6 +4,7 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "metadata/image.h"
 
 #include <string.h>
 

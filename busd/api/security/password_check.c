@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "api/security/password_check.h"
 
+#include "api/request/request.h"
 #include "base/err.h"
 #include "runtime/async_job.h"
 
@@ -39,7 +40,7 @@ login_start(struct api *api, struct sasl_password **password, struct login **log
     l->errand = (struct errand){.run = compare, .free = login_free};
     l->password = *password;
     *password = NULL;
-    int rc = errand_start(&l->errand, api, api->wiring.clerk);
+    int rc = errand_start(&l->errand, api->wiring.news, api->wiring.clerk);
     if (rc == 0)
         *login = l;
     else

@@ -6,9 +6,9 @@
 #ifndef API_SECURITY_PASSWORD_CHECK_H
 #define API_SECURITY_PASSWORD_CHECK_H
 
-#include "api/request/request.h"
 #include "security/sasl.h"
 
+struct api;
 struct login;
 
 /**

@@ -7,7 +7,10 @@
 #include "api/security/password_check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "metastore/metastore.h"
 #include "security/base64.h"
+#include "security/login_limiter.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -149,8 +152,8 @@ note_failure(const struct api_request *r)
     const struct api_peer *peer = r->peer;
     int64_t free = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
     int64_t now_ms = request_now_ms(r);
-    bool waited = suspects_wait_ms(&r->api->suspects, peer->network, free, now_ms) > 0;
-    if (suspects_note(&r->api->suspects, peer->network, free, now_ms) > 0 && !waited)
+    bool waited = suspects_wait_ms(r->api->suspects, peer->network, free, now_ms) > 0;
+    if (suspects_note(r->api->suspects, peer->network, free, now_ms) > 0 && !waited)
         trace(TRACE_NOTICE,
             "%s: too many logins from there have failed (failed.logins.per.minute): the next ones "
             "have to wait, %d ms at most",
@@ -344,7 +347,7 @@ wait_ms(const struct api_request *r)
     int64_t free = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
     if (r->peer->authenticated)
         return 0;
-    return suspects_wait_ms(&r->api->suspects, r->peer->network, free, request_now_ms(r));
+    return suspects_wait_ms(r->api->suspects, r->peer->network, free, request_now_ms(r));
 }
 
 static int

@@ -4,7 +4,12 @@
 #ifndef API_SECURITY_SASL_H
 #define API_SECURITY_SASL_H
 
-#include "api/request/request.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct api_peer;
+struct api_request;
 
 /** Whether the peer's next frame is a token without a header, after a SaslHandshake 0. */
 bool sasl_takes_raw(const struct api_peer *peer);

@@ -7,6 +7,8 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "controller/controller.h"
+#include "security/credentials.h"
 
 #include <string.h>
 

@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "coordinator/group/coordinator.h"
 
-#include "api/group/membership.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/group/assignment_check.h"
 #include "coordinator/group/subscription.h"
+#include "metadata/image.h"
+#include "metadata/record.h"
+#include "runtime/clock_source.h"
 
 #include <stdlib.h>
 #include <string.h>
 
 struct coordinator {
-    struct api *api;
+    struct coordinator_options options;
     struct groups groups;
     bool is_loading; /* some stored groups could not be read yet */
 };
@@ -19,7 +21,7 @@ struct coordinator {
 static int64_t
 now_ms(const struct coordinator *c)
 {
-    return c->api->wiring.ops->mono_ms(c->api->wiring.context);
+    return clock_source_mono_ms(c->options.clock);
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
@@ -73,7 +75,7 @@ store(struct coordinator *c, const struct group *group, struct saving *saving)
         return err_no_memory();
     for (const struct group_member *m = group->first; m; m = m->next)
         fill_member(&value.members[value.members_count++], m);
-    int rc = offsets_store_group(c->api->offsets, group->id, &value, &waiter, NULL);
+    int rc = offsets_store_group(c->options.offsets, group->id, &value, &waiter, NULL);
     free(value.members);
     return rc;
 }
@@ -106,7 +108,7 @@ partitions_of(void *context, const char *topic, size_t n)
         return 0;
     memcpy(name, topic, n);
     name[n] = '\0';
-    const struct cluster_topic *its = cluster_topic(&c->api->wiring.controller->cluster, name);
+    const struct cluster_topic *its = cluster_topic(c->options.cluster, name);
     return its ? its->partition_count : 0;
 }
 
@@ -148,7 +150,7 @@ static int
 restore_one(void *context, const char *id, const struct group_metadata_value *value)
 {
     struct coordinator *c = context;
-    if (!value || offsets_ready(c->api->offsets, id) != 0 || groups_find(&c->groups, id))
+    if (!value || offsets_ready(c->options.offsets, id) != 0 || groups_find(&c->groups, id))
         return 0;
     int rc = restore(c, id, value);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
@@ -161,8 +163,8 @@ restore_one(void *context, const char *id, const struct group_metadata_value *va
 static int
 restore_all(struct coordinator *c)
 {
-    int rc = offsets_each_group(c->api->offsets, restore_one, c);
-    c->is_loading = rc < 0 || offsets_is_loading(c->api->offsets);
+    int rc = offsets_each_group(c->options.offsets, restore_one, c);
+    c->is_loading = rc < 0 || offsets_is_loading(c->options.offsets);
     return rc;
 }
 
@@ -175,11 +177,26 @@ coordinator_is_loading(struct coordinator *c)
 }
 
 enum bus_err
+coordinator_error(int rc)
+{
+    enum bus_err error = (enum bus_err)abs(rc);
+    switch (error) {
+    case BUS_ERR_NO_MEMORY:
+    case BUS_ERR_LIMIT_REACHED:
+    case BUS_ERR_REQUEST_TIMED_OUT:
+    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION: /* of the topic that the offsets are in */
+        return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    default:
+        return error;
+    }
+}
+
+enum bus_err
 coordinator_ready(struct coordinator *c, const char *group)
 {
-    int rc = offsets_ready(c->api->offsets, group);
+    int rc = offsets_ready(c->options.offsets, group);
     if (rc == 0 && c->is_loading && !groups_find(&c->groups, group))
-        rc = offsets_group(c->api->offsets, group, restore_one, c);
+        rc = offsets_group(c->options.offsets, group, restore_one, c);
     return rc == 0 ? BUS_ERR_NONE : coordinator_error(rc);
 }
 
@@ -188,7 +205,7 @@ coordinator_ready(struct coordinator *c, const char *group)
 static struct group_rules
 rules_in_force(const struct coordinator *c)
 {
-    const struct settings *s = &c->api->wiring.controller->cluster.settings;
+    const struct settings *s = &c->options.cluster->settings;
     return (struct group_rules){
         .initial_delay_ms = settings_int(s, BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS),
         .session_min_ms = settings_int(s, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS),
@@ -200,13 +217,13 @@ rules_in_force(const struct coordinator *c)
 }
 
 int
-coordinator_new(struct api *api, struct coordinator **made)
+coordinator_new(const struct coordinator_options *options, struct coordinator **made)
 {
     struct coordinator *c = calloc(1, sizeof *c);
     if (!c)
         return err_no_memory();
-    c->api = api;
-    const struct group_ops ops = {joining_answered, syncing_answered, save, is_settled, c};
+    c->options = *options;
+    const struct group_ops ops = {options->joined, options->synced, save, is_settled, c};
     const struct group_rules rules = rules_in_force(c);
     groups_init(&c->groups, &ops, &rules);
     int rc = restore_all(c);
@@ -270,7 +287,7 @@ static enum offsets_usage
 stored_usage(const struct coordinator *c, const char *id)
 {
     bool has_members = false;
-    offsets_group(c->api->offsets, id, note_members, &has_members);
+    offsets_group(c->options.offsets, id, note_members, &has_members);
     return has_members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 

@@ -5,15 +5,26 @@
 #ifndef COORDINATOR_GROUP_COORDINATOR_H
 #define COORDINATOR_GROUP_COORDINATOR_H
 
-#include "api/request/request.h"
 #include "coordinator/group/group.h"
 #include "coordinator/offsets/offsets.h"
-#include "security/acl.h"
 
+struct clock_source;
+struct cluster;
 struct coordinator;
 
-/** A coordinator with the groups that api->offsets knows. Gives *coordinator. 0 or a failure. */
-int coordinator_new(struct api *api, struct coordinator **coordinator);
+/** What the coordinator uses. Everything is borrowed. */
+struct coordinator_options {
+    const struct clock_source *clock;
+    const struct cluster *cluster;
+    struct offsets *offsets;
+    /* Complete a waiting JoinGroup or SyncGroup request; see struct group_ops. */
+    void (*joined)(void *context, struct group_waiter *waiter, const struct group_joined *result);
+    void (*synced)(void *context, struct group_waiter *waiter, const struct group_synced *result);
+};
+
+/** A coordinator with the groups that options->offsets knows. Gives *coordinator. 0 or a failure.
+ */
+int coordinator_new(const struct coordinator_options *options, struct coordinator **coordinator);
 
 /** Forgets all groups; after offsets_close(), without parked requests. May be NULL. */
 void coordinator_free(struct coordinator **coordinator);
@@ -42,41 +53,6 @@ bool coordinator_is_loading(struct coordinator *coordinator);
 
 /** Whether requests for a group can be served: NONE, or the error code of the answer. */
 enum bus_err coordinator_ready(struct coordinator *coordinator, const char *group);
-
-/** The group as far as it has, or had, members; NULL otherwise. Borrowed. */
-struct group *coordinator_find(const struct api_request *r, const char *group);
-
-/** The failure for a group that nobody knows: GROUP_ID_NOT_FOUND, with the error text set. The
- * trace tells of it; see api/request/missing_log.h. */
-enum bus_err coordinator_missing(const struct api_request *r, const char *group);
-
-/**
- * Whether the peer may take part in what the group does: an access rule says so, or none is about
- * the group and it may read every topic that the members read, so that it could do the work of each
- * of them. NONE or GROUP_AUTHORIZATION_FAILED.
- */
-enum bus_err coordinator_check_access(
-    const struct api_request *r, const char *group, enum acl_operation operation);
-
-/** The same for who comes to the group to read what `metadata` says: else he would be let in once,
- * and be refused when the others join anew. */
-enum bus_err coordinator_check_joining(
-    const struct api_request *r, const char *group, struct bytes metadata);
-
-/** The same for what the group has committed, too: before that is shown or deleted. */
-enum bus_err coordinator_check_offsets(
-    const struct api_request *r, const char *group, enum acl_operation operation);
-
-/** Whether the access rules alone let the peer do it; for who knows the id of a member already.
- * NONE or GROUP_AUTHORIZATION_FAILED. */
-enum bus_err coordinator_check_rules(
-    const struct api_request *r, const char *group, enum acl_operation operation);
-
-/** Whether the peer may read the topic of this name; true when there is no such topic. */
-bool coordinator_may_read(const struct api_request *r, const char *topic);
-
-/** The error code as the answer has it; see peer_error(). */
-int16_t coordinator_code(const struct api_request *r, enum bus_err error);
 
 /** What the storage said, as an error code of an answer about offsets. */
 enum bus_err coordinator_error(int rc);

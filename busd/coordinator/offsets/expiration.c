@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "runtime/clock_source.h"
 
 #include <string.h>
 
@@ -161,7 +162,7 @@ renew_entry(void *context, const struct offsets_record *record)
 void
 offsets_expire_run(struct offsets *o)
 {
-    int64_t now = o->given.ops->mono_ms(o->given.context);
+    int64_t now = clock_source_mono_ms(o->given.clock);
     if (now < o->check_ms)
         return;
     int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);

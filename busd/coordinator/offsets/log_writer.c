@@ -7,9 +7,13 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "record/batch_iter.h"
 #include "record/builder.h"
+#include "runtime/clock_source.h"
+#include "runtime/loop.h"
+#include "storage/log/log.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -33,7 +37,7 @@ static int64_t
 now_ms(const struct offsets_part *part)
 {
     const struct offsets_options *given = &part->offsets->given;
-    return given->ops->mono_ms(given->context);
+    return clock_source_mono_ms(given->clock);
 }
 
 static void
@@ -98,7 +102,8 @@ offsets_job_queue(struct offsets_job *job)
         DL_APPEND(part->jobs, job);
     else
         DL_APPEND(part->told, job);
-    o->given.ops->soon(o->given.context);
+    if (o->given.news)
+        loop_post_send(o->given.news);
 }
 
 /* ---- reading back --------------------------------------------------------------------------- */
@@ -214,11 +219,21 @@ read_back(struct offsets_part *part)
 static void
 close_log(struct offsets_part *part)
 {
-    const struct offsets_options *given = &part->offsets->given;
     if (part->log)
-        given->ops->put_log(given->context, part->hold);
+        logs_unpin(part->hold);
     part->log = NULL;
     part->hold = NULL;
+}
+
+static int
+pin_log(struct offsets_part *part, const struct cluster_topic *topic)
+{
+    int rc = logs_get(part->offsets->given.logs, topic, part->index, &part->hold);
+    if (rc < 0)
+        return rc;
+    logs_pin(part->hold);
+    part->log = part->hold->log;
+    return 0;
 }
 
 /** Opens the log and reads what is not known yet. */
@@ -226,10 +241,7 @@ static int
 make_ready(struct offsets_part *part, const struct cluster_topic *topic)
 {
     MUST(!part->ready && !part->flights);
-    const struct offsets_options *given = &part->offsets->given;
-    int rc = 0;
-    if (!part->log)
-        rc = given->ops->get_log(given->context, topic, part->index, &part->log, &part->hold);
+    int rc = part->log ? 0 : pin_log(part, topic);
     if (rc == 0)
         rc = read_back(part);
     if (rc < 0) {
@@ -309,7 +321,7 @@ build(const struct offsets_part *part, struct batch_builder *builder, uint32_t *
     const struct offsets_job **behind)
 {
     const struct offsets_options *given = &part->offsets->given;
-    int64_t wall_ms = given->ops->wall_ms(given->context);
+    int64_t wall_ms = clock_source_wall_ms(given->clock);
     size_t bytes = choose(part, behind);
     int rc = builder_init(builder, bytes, bytes);
     *offsets = 0;
@@ -410,7 +422,6 @@ static void
 append_all(struct offsets_part *part)
 {
     MUST(part->ready && part->log);
-    const struct offsets_options *given = &part->offsets->given;
     bool appended = false;
     while (part->jobs) {
         const struct offsets_job *behind;
@@ -427,7 +438,7 @@ append_all(struct offsets_part *part)
         return;
     struct log_bounds bounds;
     if (log_bounds(part->log, &bounds) == 0)
-        given->ops->flush(given->context, part->hold, bounds.end_offset);
+        logs_flush(part->hold, bounds.end_offset);
 }
 
 /* ---- flights -------------------------------------------------------------------------------- */
@@ -480,7 +491,6 @@ go_offline(struct offsets_part *part)
 static void
 land_all(struct offsets_part *part)
 {
-    const struct offsets_options *given = &part->offsets->given;
     struct log_bounds bounds;
     if (!part->flights || log_bounds(part->log, &bounds) < 0)
         return;
@@ -493,7 +503,7 @@ land_all(struct offsets_part *part)
     if (part->flights && bounds.state == SHM_STATE_OFFLINE)
         go_offline(part);
     else if (part->flights)
-        given->ops->flush(given->context, part->hold, bounds.end_offset);
+        logs_flush(part->hold, bounds.end_offset);
     part->look_ms = now_ms(part) + LOOK_AGAIN_MS;
 }
 

@@ -8,6 +8,7 @@
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "protocol/wire.h"
+#include "runtime/clock_source.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -22,7 +23,7 @@ enum {
 int64_t
 offsets_life_ms(const struct offsets *o)
 {
-    return o->life_base_ms + o->given.ops->mono_ms(o->given.context) - o->opened_ms;
+    return o->life_base_ms + clock_source_mono_ms(o->given.clock) - o->opened_ms;
 }
 
 int64_t
@@ -350,7 +351,7 @@ offsets_commit(struct offsets *o, const struct offsets_commit *commit,
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
     made->charged = more;
     o->queued_bytes += more;
-    int64_t wall_ms = o->given.ops->wall_ms(o->given.context);
+    int64_t wall_ms = clock_source_wall_ms(o->given.clock);
     for (size_t i = 0; i < commit->count && rc == 0; i++)
         rc = offsets_put_commit(made, commit, &commit->items[i], wall_ms);
     return submit(made, rc, job);
@@ -436,7 +437,7 @@ offsets_store_group(struct offsets *o, const char *group,
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
     struct group_metadata_value stored = *metadata;
     if (stored.current_state_timestamp < 0)
-        stored.current_state_timestamp = o->given.ops->wall_ms(o->given.context);
+        stored.current_state_timestamp = clock_source_wall_ms(o->given.clock);
     rc = offsets_put_group(made, group, &stored);
     return submit(made, rc, job);
 }
@@ -553,7 +554,7 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
         return err_no_memory();
     o->given = *options;
     o->saving.due_ms = -1;
-    o->opened_ms = options->ops->mono_ms(options->context);
+    o->opened_ms = clock_source_mono_ms(options->clock);
     o->check_ms = o->opened_ms + offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     buf_init(&o->scratch);
     arena_init(&o->arena, OFFSETS_ARENA_BYTES_MAX);

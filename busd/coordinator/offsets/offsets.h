@@ -16,14 +16,17 @@
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
 
-#include "controller/controller.h"
 #include "protocol/messages.h"
-#include "runtime/worker.h"
-#include "storage/log/log.h"
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+struct clock_source;
+struct controller;
+struct logs;
+struct loop_post;
+struct worker;
 
 #define OFFSETS_TOPIC "__consumer_offsets"
 
@@ -42,20 +45,6 @@ typedef bool offsets_topic_read(void *context, const char *topic, size_t n);
 
 /** What the floor above does for the offsets. */
 struct offsets_ops {
-    /** CLOCK_MONOTONIC in milliseconds, and the wall clock; fake in tests. */
-    int64_t (*mono_ms)(void *context);
-    int64_t (*wall_ms)(void *context);
-    /**
-     * The log of a partition, kept open until put_log(); *hold is for the two calls below. *log
-     * may become NULL behind our back only together with the topic. 0 or a failure.
-     */
-    int (*get_log)(void *context, const struct cluster_topic *topic, int32_t partition,
-        struct log **log, void **hold);
-    void (*put_log)(void *context, void *hold);
-    /** Has all below `offset` made durable; offsets_run() is called when that has happened. */
-    void (*flush)(void *context, void *hold, int64_t offset);
-    /** Has offsets_run() called soon, not inside this call. Thread: any. */
-    void (*soon)(void *context);
     /** How the group is used, and to `each` what it reads; NULL without a coordinator. */
     enum offsets_usage (*usage)(
         void *context, const char *group, offsets_topic_read *each, void *each_context);
@@ -67,7 +56,10 @@ struct offsets_ops {
 struct offsets_options {
     const struct offsets_ops *ops; /* borrowed, as all here */
     void *context;
+    const struct clock_source *clock;
+    struct loop_post *news; /* schedules offsets_run(); NULL without a loop */
     struct controller *controller;
+    struct logs *logs;
     struct worker *worker; /* does the LMDB transactions; NULL: in place, blocking (tests) */
 };
 
@@ -83,12 +75,12 @@ int offsets_open(const struct offsets_options *options, struct offsets **offsets
 void offsets_close(struct offsets **offsets);
 
 /**
- * Does what is due: appends, ends of flushes, retries, expiry. After ops->soon and ops->flush, and
+ * Does what is due: appends, ends of flushes, retries, expiry. After `news` and a flush, and
  * when the time of offsets_deadline_ms() has come. Cheap when there is nothing to do.
  */
 void offsets_run(struct offsets *offsets);
 
-/** When offsets_run() wants to be called at the latest, by ops->mono_ms; -1: no need. */
+/** When offsets_run() wants to be called at the latest, by the monotonic clock; -1: no need. */
 int64_t offsets_deadline_ms(const struct offsets *offsets);
 
 /** Which partition of the topic a group belongs to; 0 while there is no topic. */

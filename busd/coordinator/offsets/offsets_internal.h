@@ -7,7 +7,11 @@
 
 #include "base/buf.h"
 #include "base/hash.h"
+#include "controller/controller.h"
 #include "coordinator/offsets/offsets.h"
+
+struct log;
+struct open_log;
 
 enum {
     OFFSETS_PARTITIONS_MAX = 1000,       /* of the topic, as offsets.topic.num.partitions */
@@ -98,10 +102,10 @@ struct offsets_flight {
 struct offsets_part {
     struct offsets *offsets;
     int32_t index;
-    bool ready;      /* its log was read to the end */
-    bool failed;     /* a flush has failed: over until the next start */
-    struct log *log; /* NULL: not open */
-    void *hold;
+    bool ready;               /* its log was read to the end */
+    bool failed;              /* a flush has failed: over until the next start */
+    struct log *log;          /* NULL: not open */
+    struct open_log *hold;    /* pins `log` in the log cache */
     int64_t applied;          /* all below is in memory; -1 unknown: read from the start */
     int64_t round_applied;    /* the same when the round of saves began */
     int64_t retry_ms;         /* when to try again what could not be done; -1 */

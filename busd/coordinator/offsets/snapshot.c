@@ -13,6 +13,9 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "runtime/clock_source.h"
+#include "runtime/loop.h"
+#include "runtime/worker.h"
 
 #include <stdatomic.h>
 #include <stdlib.h>
@@ -165,7 +168,7 @@ static void
 save_soon(struct offsets *o)
 {
     if (o->saving.due_ms < 0)
-        o->saving.due_ms = o->given.ops->mono_ms(o->given.context) + SAVE_MS;
+        o->saving.due_ms = clock_source_mono_ms(o->given.clock) + SAVE_MS;
 }
 
 static void
@@ -240,8 +243,8 @@ save(void *context)
     free(list);
     /* Release: pairs with the load in end_save(). */
     atomic_store_explicit(&saving->rc, rc, memory_order_release);
-    if (o->given.worker)
-        o->given.ops->soon(o->given.context);
+    if (o->given.worker && o->given.news)
+        loop_post_send(o->given.news);
 }
 
 static void
@@ -315,7 +318,7 @@ end_save(struct offsets *o)
         rows_clear(&saving->rows);
     saving->due_ms = -1;
     if (rc == 0 && saving->round_left > 0)
-        saving->due_ms = o->given.ops->mono_ms(o->given.context);
+        saving->due_ms = clock_source_mono_ms(o->given.clock);
     else if (rc < 0 || o->dirtiest || saving->removed.count > 0 || is_behind(o))
         save_soon(o);
 }
@@ -344,7 +347,7 @@ offsets_rows_run(struct offsets *o)
     struct offsets_saving *saving = &o->saving;
     if (saving->running)
         end_save(o);
-    int64_t now = o->given.ops->mono_ms(o->given.context);
+    int64_t now = clock_source_mono_ms(o->given.clock);
     if (saving->running || saving->broken || saving->due_ms < 0 || now < saving->due_ms)
         return;
     start_save(o);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "network/socket/peer_cred.h"
 
+#include "api/request/session.h"
 #include "base/err.h"
 
 #include <errno.h>

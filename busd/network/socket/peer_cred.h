@@ -4,7 +4,7 @@
 #ifndef NETWORK_SOCKET_PEER_CRED_H
 #define NETWORK_SOCKET_PEER_CRED_H
 
-#include "api/api.h"
+struct api_peer;
 
 /** Fills uid, pid, same_pids and groups of a peer, its own group first. 0 or a failure of the
  * system. Blocks: no. */

@@ -76,7 +76,7 @@ test_closed_in_time(void)
         struct open_log *log;
         world_topic(&w, names[i], 1, settings[i]);
         const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, names[i]);
-        CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+        CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
         CU_ASSERT_EQUAL(log->log->options.segment_ms, i == 0 ? 9000 : 5000);
         CU_ASSERT_EQUAL(log->log->options.segment_jitter_ms, i == 0 ? 70 : 0);
     }

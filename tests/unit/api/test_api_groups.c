@@ -616,7 +616,7 @@ hide_offsets(const char *group)
     struct stat status;
     char path[200];
     snprintf(path, sizeof path, "%s/topics/" OFFSETS_TOPIC "-%d/00000000000000000000.log", w.folder,
-        (int)offsets_partition(w.api->offsets, group));
+        (int)offsets_partition(w.broker.offsets, group));
     CU_ASSERT_EQUAL_FATAL(stat(path, &status), 0);
     fixture_disk.bad_inode = status.st_ino;
 }
@@ -627,7 +627,7 @@ test_read_later(void)
 {
     for (int first = 0; first < 2; first++) {
         begin();
-        w.api->offsets->saving.broken = true; /* LMDB knows nothing */
+        w.broker.offsets->saving.broken = true; /* LMDB knows nothing */
         make_stable(1);
         hide_offsets("g");
         world_restart(&w);

@@ -1,4 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
+#include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "partition/producer_tracker.h"
@@ -10,6 +11,17 @@
 
 static struct world w;
 static struct batch_builder builder;
+
+/** Creates the producer trackers again after producings_free(), and hands them to the api. */
+static int
+recreate_trackers(void)
+{
+    const struct producer_tracker_options options = {
+        .clock = &w.clock, .controller = &w.controller, .store = w.store};
+    int rc = producings_new(&options, &w.broker.producings);
+    w.api->wiring.producings = w.broker.producings;
+    return rc;
+}
 
 static void
 set_up(const char *const *settings)
@@ -64,7 +76,7 @@ append(int64_t id, int32_t sequence, int count)
     struct bytes batch = make(id, 0, sequence, count);
     struct append_batch one = {
         .bytes = batch.data, .size_bytes = (size_t)batch.len, .offsets = (uint32_t)count};
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
     CU_ASSERT_EQUAL_FATAL(log_append(log->log, &one, 1000, &result), LOG_APPENDED);
 }
 
@@ -142,9 +154,9 @@ test_restart(void)
     }
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* from the log alone */
     CU_ASSERT_EQUAL(offset, 6);
     CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
@@ -163,7 +175,7 @@ test_records_deleted(void)
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
     world_pass(&w, 6000);
     const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, 3);
     world_restart(&w);
@@ -203,13 +215,13 @@ test_other_history(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(6, 0, 1);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     producers_init(&state);
     CU_ASSERT_EQUAL(producers_note(&state, &lost[0], 0), 0);
     CU_ASSERT_EQUAL(producers_note(&state, &lost[1], 0), 0);
     save_by_hand(&state, 2, 1);
     producers_fini(&state);
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 2);
     CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
@@ -228,12 +240,12 @@ test_read_again(void)
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(5, 1, 1);
     append(6, 0, 1);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     producers_init(&state);
     CU_ASSERT_EQUAL(producers_note(&state, &first, 0), 0);
     save_by_hand(&state, 3, 1);
     producers_fini(&state);
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 1);
     tear_down();
@@ -247,13 +259,13 @@ test_gap(void)
     struct open_log *log;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     append(5, 1, 1);
     append(5, 2, 1);
     const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, NULL), 0);
     tear_down();
 }
@@ -264,7 +276,7 @@ delete_records(void)
     int64_t start;
     struct open_log *log;
     const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.api->logs, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
     CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
     return start;
 }
@@ -299,9 +311,9 @@ test_direct_deleted_later(void)
     append(5, 0, 3);
     append(5, 3, 1);
     CU_ASSERT_EQUAL(store_service(w.store, true), 0);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(delete_records(), 4);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 3);
@@ -363,7 +375,7 @@ test_too_many_to_save(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "metadata.map.bytes", "1048576"), 0);
-    producings_configure(w.api->producings);
+    producings_configure(w.broker.producings);
     for (int64_t id = 1; id <= 12000; id++) {
         append(id, 0, 1);
         if (id % 11900 != 100)
@@ -417,7 +429,7 @@ test_silence(void)
     tear_down();
     set_up(NULL);
     CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "producer.id.expiration.ms", "3600000"), 0);
-    producings_configure(w.api->producings);
+    producings_configure(w.broker.producings);
     be_silent(3600000);
     tear_down();
 }
@@ -446,9 +458,9 @@ test_silence_over_restart(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    producings_free(&w.api->producings);
+    producings_free(&w.broker.producings);
     w.mono_ms += 86400000;
-    CU_ASSERT_EQUAL(producings_new(w.api, &w.api->producings), 0);
+    CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
     tear_down();
 }

@@ -90,7 +90,7 @@ static int64_t
 durable(void)
 {
     struct log_bounds bounds;
-    struct open_log *log = logs_find(&w.api->logs, world_id(&w, "t").b, 0);
+    struct open_log *log = logs_find(&w.broker.logs, world_id(&w, "t").b, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(log);
     CU_ASSERT_EQUAL(log_bounds(log->log, &bounds), 0);
     return bounds.durable_offset;
@@ -494,8 +494,8 @@ test_delete_groups_in_turns(void)
     w.mono_step_ms = REQUESTS_TURN_MS;
     CU_ASSERT_EQUAL_FATAL(world_send(&w, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
     w.mono_step_ms = 0;
-    offsets_run(w.api->offsets);
-    CU_ASSERT_TRUE(offsets_known(w.api->offsets, "h"));
+    offsets_run(w.broker.offsets);
+    CU_ASSERT_TRUE(offsets_known(w.broker.offsets, "h"));
     world_pass(&w, 0);
     world_pass(&w, 0);
     const struct delete_groups_response *answer = world_answer(&w, 1);
@@ -503,7 +503,7 @@ test_delete_groups_in_turns(void)
     CU_ASSERT_EQUAL_FATAL(answer->results_count, 3);
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(answer->results[i].error_code, i < 2 ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND);
-    CU_ASSERT_FALSE(offsets_known(w.api->offsets, "h"));
+    CU_ASSERT_FALSE(offsets_known(w.broker.offsets, "h"));
     world_fini(&w);
 }
 

@@ -118,13 +118,13 @@ test_keeps_what_is_not_flushed(void)
     struct uuid id = world_id(&w, "t");
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
     CU_ASSERT_EQUAL(produce_to(1)->error_code, 0);
-    struct open_log *newer = logs_find(&w.api->logs, id.b, 1);
+    struct open_log *newer = logs_find(&w.broker.logs, id.b, 1);
     CU_ASSERT_EQUAL(log_flush(newer->log, 2, clock_mono_ns() + INT64_C(60000000000)), 0);
     CU_ASSERT_EQUAL(produce_to(2)->error_code, 0);
-    CU_ASSERT_PTR_NOT_NULL(logs_find(&w.api->logs, id.b, 0));
-    CU_ASSERT_PTR_NULL(logs_find(&w.api->logs, id.b, 1));
+    CU_ASSERT_PTR_NOT_NULL(logs_find(&w.broker.logs, id.b, 0));
+    CU_ASSERT_PTR_NULL(logs_find(&w.broker.logs, id.b, 1));
     CU_ASSERT_EQUAL(produce_to(3)->error_code, 0);
-    CU_ASSERT_PTR_NULL(logs_find(&w.api->logs, id.b, 0));
+    CU_ASSERT_PTR_NULL(logs_find(&w.broker.logs, id.b, 0));
     tear_down();
 }
 
@@ -148,7 +148,7 @@ flush_timer(const char *flush_ms)
     const struct alter_configs_response *answer = world_call(&w, 0, API_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL(answer->responses[0].error_code, 0);
     struct uuid id = world_id(&w, "t");
-    return logs_find(&w.api->logs, id.b, 0)->flush.timer;
+    return logs_find(&w.broker.logs, id.b, 0)->flush.timer;
 }
 
 /** Nothing else flushes in this world. */
@@ -162,7 +162,7 @@ test_flush_ms(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
     CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 2, 1, 0), NULL), 0);
     struct uuid id = world_id(&w, "t");
-    const struct open_log *log = logs_find(&w.api->logs, id.b, 0);
+    const struct open_log *log = logs_find(&w.broker.logs, id.b, 0);
     int64_t give_up_ms = clock_mono_ms() + 60000;
     while (log_bounds(log->log, &bounds) == 0 && bounds.durable_offset < 2 &&
            clock_mono_ms() < give_up_ms)

@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The broker: the partition layer, the coordinators and the api, created in dependency order and
+ * connected to each other. The daemon adds threads and listeners; tests run a broker without them.
+ *
+ * Thread: event loop.
+ */
+#ifndef BUSD_BROKER_H
+#define BUSD_BROKER_H
+
+#include "api/request/session.h"
+#include "controller/controller.h"
+#include "partition/log_cache.h"
+
+struct loop;
+
+/** What the broker uses. Everything is borrowed and must outlive the broker. */
+struct broker_options {
+    struct api_wiring api;  /* broker_open() fills in the components that it creates */
+    struct loop *loop;      /* where news of other threads arrive; NULL: looked for by time */
+    struct worker *flusher; /* flushes for acks=all; NULL: in place, blocking (tests) */
+    struct worker *remover; /* removes files of deleted topics; NULL: in place, blocking (tests) */
+};
+
+struct broker {
+    struct loop_post *news;    /* has api_tick() called; NULL without a loop */
+    struct loop_post *flushed; /* as `news`, for the end of a flush */
+    struct watcher *watcher;   /* NULL without a loop */
+    struct logs logs;
+    struct producings *producings;   /* owned; what is known of idempotent producers */
+    struct offsets *offsets;         /* owned; committed offsets and groups as they are stored */
+    struct coordinator *coordinator; /* owned; the groups */
+    struct api *api;                 /* owned */
+    struct controller_listener listener;
+};
+
+/**
+ * Creates the components and subscribes to metadata changes. The broker must not be moved
+ * afterwards. Returns 0, or a negative error code with nothing left to close. Blocks: for the disk.
+ */
+int broker_open(struct broker *broker, const struct broker_options *options);
+
+/**
+ * Saves pending state, waits for the flusher and the deleter, and closes the logs. All sessions
+ * must have ended, and the controller must not commit further changes. Does nothing to a broker
+ * that is zeroed or already closed. Blocks: for the disk.
+ */
+void broker_close(struct broker *broker);
+
+#endif

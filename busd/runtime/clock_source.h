@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * An injectable clock, so that tests can control time.
+ */
+#ifndef RUNTIME_CLOCK_SOURCE_H
+#define RUNTIME_CLOCK_SOURCE_H
+
+#include <stdint.h>
+
+struct clock_source {
+    int64_t (*mono_ms)(void *context);
+    int64_t (*wall_ms)(void *context);
+    void *context;
+};
+
+/** The clocks of the operating system. */
+extern const struct clock_source clock_source_system;
+
+/** Returns the monotonic time in milliseconds. Thread: any. */
+static inline int64_t
+clock_source_mono_ms(const struct clock_source *clock)
+{
+    return clock->mono_ms(clock->context);
+}
+
+/** Returns the wall-clock time in milliseconds since the Unix epoch. Thread: event loop. */
+static inline int64_t
+clock_source_wall_ms(const struct clock_source *clock)
+{
+    return clock->wall_ms(clock->context);
+}
+
+#endif
