@@ -5,7 +5,6 @@
 
 #include "api/api.h"
 #include "api/group/membership.h"
-#include "base/check.h"
 #include "coordinator/group/coordinator.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
@@ -24,7 +23,8 @@ static void
 tell_flushed(void *context)
 {
     struct broker *broker = context;
-    loop_post_send(broker->flushed);
+    if (broker->flushed)
+        loop_post_send(broker->flushed);
 }
 
 static void
@@ -165,7 +165,6 @@ open_api(struct broker *broker, const struct broker_options *options)
 int
 broker_open(struct broker *broker, const struct broker_options *options)
 {
-    MUST(options->loop || (!options->flusher && !options->remover && !options->api.clerk));
     *broker = (struct broker){.listener = {.changed = apply, .context = broker}};
     int rc = 0;
     if (options->loop)

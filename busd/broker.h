@@ -17,8 +17,8 @@ struct loop;
 struct broker_options {
     struct api_wiring api;  /* broker_open() fills in the components that it creates */
     struct loop *loop;      /* where news of other threads arrive; NULL: looked for by time */
-    struct worker *flusher; /* flushes for acks=all; NULL: in place, blocking (tests) */
-    struct worker *remover; /* removes files of deleted topics; NULL: in place, blocking (tests) */
+    struct worker *flusher; /* flushes for acks=all */
+    struct worker *remover; /* removes files of deleted topics */
 };
 
 struct broker {

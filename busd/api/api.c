@@ -38,10 +38,8 @@ api_free(struct api **api)
     if (!*api)
         return;
     MUST(!(*api)->parked);
-    if ((*api)->wiring.checker)
-        worker_drain((*api)->wiring.checker);
-    if ((*api)->wiring.clerk)
-        worker_drain((*api)->wiring.clerk); /* it tells us of abandoned logins too */
+    worker_drain((*api)->wiring.checker);
+    worker_drain((*api)->wiring.clerk); /* it tells us of abandoned logins too */
     throttle_forget_all(*api);
     free((*api)->suspects);
     free(*api);

@@ -291,8 +291,7 @@ logs_fini(struct logs *logs)
 {
     if (!logs->buckets)
         return;
-    if (logs->flusher)
-        worker_drain(logs->flusher);
+    worker_drain(logs->flusher);
     logs_reap(logs, 0);
     removals_fini(&logs->removals);
     while (logs->oldest)
@@ -390,7 +389,8 @@ flush_job(void *context)
     log->flush.next = logs->flushed;
     logs->flushed = log;
     pthread_mutex_unlock(&logs->lock);
-    logs->news(logs->context);
+    if (logs->news)
+        logs->news(logs->context);
 }
 
 static void
@@ -398,33 +398,12 @@ start_flush(struct open_log *log)
 {
     log->flush.offset = log->flush.wanted;
     log->flush.wanted = 0;
-    if (!log->logs->flusher) {
-        run_flush(log);
-        return;
-    }
     if (worker_post(log->logs->flusher, flush_job, log) < 0) {
         log->flush.wanted = log->flush.offset; /* whoever waits asks again at its next look */
         return;
     }
     log->flush.running = true;
     logs_pin(log);
-}
-
-bool
-logs_flushes(const struct open_log *log)
-{
-    uint32_t flags = log_options(log->log)->flags;
-    return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
-}
-
-void
-logs_flush(struct open_log *log, int64_t offset)
-{
-    bool covered = log->flush.running && offset <= log->flush.offset;
-    if (!covered && offset > log->flush.wanted)
-        log->flush.wanted = offset;
-    if (log->flush.wanted > 0 && !log->flush.running)
-        start_flush(log);
 }
 
 static void
@@ -441,8 +420,8 @@ end_flush(struct open_log *log)
     logs_unpin(log);
 }
 
-void
-logs_reap(struct logs *logs, int64_t now_ms)
+static void
+reap_flushes(struct logs *logs)
 {
     pthread_mutex_lock(&logs->lock);
     struct open_log *log = logs->flushed;
@@ -453,6 +432,31 @@ logs_reap(struct logs *logs, int64_t now_ms)
         end_flush(log);
         log = next;
     }
+}
+
+bool
+logs_flushes(const struct open_log *log)
+{
+    uint32_t flags = log_options(log->log)->flags;
+    return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
+}
+
+void
+logs_flush(struct open_log *log, int64_t offset)
+{
+    bool covered = log->flush.running && offset <= log->flush.offset;
+    if (!covered && offset > log->flush.wanted)
+        log->flush.wanted = offset;
+    if (log->flush.wanted == 0 || log->flush.running)
+        return;
+    start_flush(log);
+    reap_flushes(log->logs); /* an inline worker has finished already */
+}
+
+void
+logs_reap(struct logs *logs, int64_t now_ms)
+{
+    reap_flushes(logs);
     removals_reap(&logs->removals, now_ms);
 }
 

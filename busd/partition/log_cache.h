@@ -51,12 +51,12 @@ struct open_log {
 
 struct logs {
     struct store *store;     /* borrowed */
-    struct worker *flusher;  /* borrowed; NULL: flushes happen in place */
+    struct worker *flusher;  /* borrowed */
     struct loop *loop;       /* borrowed; NULL: flush.ms is not looked at */
     struct watcher *watcher; /* borrowed; NULL: none */
     const struct cluster *cluster;
     struct removals removals;
-    void (*news)(void *context); /* any thread: a flush has ended; NULL without flusher */
+    void (*news)(void *context); /* any thread: a flush has ended; may be NULL */
     void *context;
     struct open_log **buckets; /* owned */
     struct open_log *newest, *oldest;

@@ -464,9 +464,7 @@ producings_run(struct producings *p)
     if (saves)
         set_time(&p->due_ms, -1);
     pthread_mutex_unlock(&p->lock);
-    if (saves && !flusher)
-        save(p);
-    else if (saves && worker_post(flusher, save, p) < 0)
+    if (saves && worker_post(flusher, save, p) < 0)
         set_time(&p->due_ms, now + PRODUCING_SAVE_MS);
 }
 
@@ -527,8 +525,7 @@ producings_free(struct producings **producings)
     struct producings *p = *producings;
     if (!p)
         return;
-    if (p->options.flusher)
-        worker_drain(p->options.flusher);
+    worker_drain(p->options.flusher);
     if (p->options.store)
         store_set_producers(p->options.store, NULL);
     save_all(p, true);

@@ -27,7 +27,7 @@ struct producer_tracker_options {
     struct loop_post *news; /* schedules producings_run(); NULL without a loop */
     struct controller *controller;
     struct store *store;
-    struct worker *flusher; /* writes the snapshots; NULL: in place, blocking (tests) */
+    struct worker *flusher; /* writes the snapshots */
 };
 
 /** Nothing known yet. Gives *producings. Before the first log is opened. 0 or NO_MEMORY. */

@@ -150,9 +150,7 @@ removal_start(struct removal *removal)
         return;
     removal->retry_ms = -1;
     removal->running = true;
-    if (!removals->remover)
-        run(removal);
-    else if (worker_post(removals->remover, run, removal) < 0) {
+    if (worker_post(removals->remover, run, removal) < 0) {
         removal->running = false;
         removal->retry_ms = 0;
     }
@@ -180,8 +178,7 @@ removals_fini(struct removals *removals)
 {
     if (!removals->store)
         return;
-    if (removals->remover)
-        worker_drain(removals->remover);
+    worker_drain(removals->remover);
     while (removals->all) {
         struct removal *removal = removals->all;
         removals->all = removal->next;

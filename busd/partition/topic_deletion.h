@@ -22,8 +22,8 @@ struct worker;
 struct removals {
     struct store *store;           /* borrowed, as the two below */
     struct controller *controller; /* told when files are gone */
-    struct worker *remover;        /* NULL: files are removed in place, blocking (tests) */
-    void (*news)(void *context);   /* any thread: a job has ended; NULL without remover */
+    struct worker *remover;        /* deletes the files */
+    void (*news)(void *context);   /* any thread: a job has ended; may be NULL */
     void *context;
     struct removal *all;      /* owned */
     struct removal *prepared; /* owned; not begun */

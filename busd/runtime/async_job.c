@@ -33,11 +33,7 @@ errand_start(struct errand *errand, struct loop_post *news, struct worker *worke
     errand->news = news;
     /* Relaxed: worker_post() hands it over. */
     atomic_store_explicit(&errand->progress, ERRAND_RUNNING, memory_order_relaxed);
-    int rc = 0;
-    if (worker)
-        rc = worker_post(worker, run, errand);
-    else
-        run(errand);
+    int rc = worker_post(worker, run, errand);
     if (rc < 0)
         /* Relaxed: no other thread has seen it. */
         atomic_store_explicit(&errand->progress, ERRAND_DONE, memory_order_relaxed);

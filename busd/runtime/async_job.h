@@ -23,7 +23,7 @@ struct errand {
 };
 
 /**
- * Has it run by the worker, or in place when that is NULL; api_tick() is called when it is done.
+ * Has it run by the worker; api_tick() is called when it is done.
  * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
  */
 int errand_start(struct errand *errand, struct loop_post *news, struct worker *worker);

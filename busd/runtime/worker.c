@@ -172,6 +172,13 @@ worker_start(const struct worker_options *options, struct worker **worker)
     return 0;
 }
 
+struct worker *
+worker_inline(void)
+{
+    static struct worker worker; /* only its address is used */
+    return &worker;
+}
+
 void
 worker_wake(struct worker *worker)
 {
@@ -209,6 +216,10 @@ worker_tick_every(struct worker *worker, int64_t tick_ms)
 int
 worker_post(struct worker *worker, void (*run)(void *context), void *context)
 {
+    if (worker == worker_inline()) {
+        run(context);
+        return 0;
+    }
     struct job *job = malloc(sizeof *job);
     if (!job)
         return err_no_memory();
@@ -234,6 +245,8 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
 void
 worker_drain(struct worker *worker)
 {
+    if (worker == worker_inline())
+        return;
     pthread_mutex_lock(&worker->mutex);
     uint64_t upto = worker->posted;
     while (worker->ended < upto)

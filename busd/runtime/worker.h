@@ -24,6 +24,13 @@ struct worker_options {
 /** Starts the thread. Gives `*worker`. 0 or a failure. */
 int worker_start(const struct worker_options *options, struct worker **worker);
 
+/**
+ * Returns the inline worker, which has no thread: worker_post() runs the job on the calling thread
+ * before it returns, and worker_drain() has nothing to wait for. No other function accepts it.
+ * Tests use it to make background work deterministic.
+ */
+struct worker *worker_inline(void);
+
 /** Has the tick called soon instead of at its time. Thread: any. Blocks: no. */
 void worker_wake(struct worker *worker);
 

@@ -12,6 +12,7 @@
 #include "lib/offsets_count.h"
 #include "partition/log_cache.h"
 #include "runtime/clock_source.h"
+#include "runtime/worker.h"
 #include "storage/log/data_dir.h"
 #include "storage/manager/manager.h"
 
@@ -100,8 +101,11 @@ start(struct bench *b)
     struct store_options store = {.data = b->folder,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, b},
         .append_lock_timeout_ms = 100};
-    struct offsets_options options = {
-        .ops = &ops, .clock = &clock_source_system, .controller = &b->controller, .logs = &b->logs};
+    struct offsets_options options = {.ops = &ops,
+        .clock = &clock_source_system,
+        .controller = &b->controller,
+        .logs = &b->logs,
+        .worker = worker_inline()};
     times[0] = clock_mono_ns();
     must(store_open(&store, &b->store), "store");
     must(meta_open(&meta, &b->meta), "meta");
@@ -109,8 +113,9 @@ start(struct bench *b)
     must(controller_open(&b->controller, b->meta, &b->settings), "controller");
     times[2] = clock_mono_ns();
     b->logs = (struct logs){.store = b->store,
+        .flusher = worker_inline(),
         .cluster = &b->controller.cluster,
-        .removals = {.store = b->store, .controller = &b->controller}};
+        .removals = {.store = b->store, .controller = &b->controller, .remover = worker_inline()}};
     must(logs_init(&b->logs), "logs");
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "protocol/frame.h"
+#include "runtime/worker.h"
 #include "storage/log/data_dir.h"
 
 #include <fcntl.h>
@@ -206,6 +207,8 @@ start(struct fuzz_world *w)
         .context = w,
         .clock = &w->clock,
         .controller = &w->controller,
+        .checker = worker_inline(),
+        .clerk = worker_inline(),
         .names = &w->names,
         .own_uid = FUZZ_UID,
         .version = "1",
@@ -218,7 +221,8 @@ start(struct fuzz_world *w)
     MUST(controller_open(&w->controller, w->meta, &w->fixed) == 0);
     MUST(controller_propose(&w->controller, &node) == 0);
     wiring.store = w->store;
-    const struct broker_options options = {.api = wiring};
+    const struct broker_options options = {
+        .api = wiring, .flusher = worker_inline(), .remover = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
 }

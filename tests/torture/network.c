@@ -10,6 +10,7 @@
 #include "controller/controller.h"
 #include "runtime/clock_source.h"
 #include "runtime/loop.h"
+#include "runtime/worker.h"
 #include "torture/scenarios.h"
 
 #include <errno.h>
@@ -111,12 +112,15 @@ open_door(struct scene *scene)
         .context = scene,
         .controller = &scene->controller,
         .clock = &clock_source_system,
+        .checker = worker_inline(),
+        .clerk = worker_inline(),
         .version = "0",
         .data_folder = scene->folder,
     };
     struct hall_options options = {
         .loop = scene->loop, .settings = &scene->controller.cluster.settings};
-    struct broker_options broker = {.api = wiring, .loop = scene->loop};
+    struct broker_options broker = {
+        .api = wiring, .loop = scene->loop, .flusher = worker_inline(), .remover = worker_inline()};
     int rc = broker_open(&scene->broker, &broker);
     options.api = scene->broker.api;
     if (rc == 0)

@@ -175,9 +175,25 @@ start(struct api_request *r, struct checking *c)
     return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_CHECK_WAITS : rc;
 }
 
+/** The outcome of a check by the other thread, or PRODUCE_CHECK_WAITS. */
+static int
+take_findings(struct api_request *r, struct checking **checking, struct record_findings *found)
+{
+    struct checking *c = *checking;
+    int rc = c->started ? 0 : start(r, c);
+    if (rc < 0)
+        return rc;
+    if (!c->started || !errand_is_done(&c->errand))
+        return PRODUCE_CHECK_WAITS;
+    rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
+    *found = c->found;
+    produce_check_end(checking);
+    return rc;
+}
+
 static int
 start_checking(struct api_request *r, const struct bytes *batch, const struct batch_header *header,
-    const struct record_rules *rules, struct checking **checking)
+    const struct record_rules *rules, struct record_findings *found, struct checking **checking)
 {
     struct checking *c = malloc(sizeof *c + (size_t)batch->len);
     if (!c)
@@ -190,22 +206,7 @@ start_checking(struct api_request *r, const struct bytes *batch, const struct ba
     c->size = batch->len;
     memcpy(c->batch, batch->data, (size_t)batch->len);
     *checking = c;
-    return start(r, c);
-}
-
-/** The outcome of a check by the other thread, or PRODUCE_CHECK_WAITS. */
-static int
-take_findings(struct api_request *r, struct checking **checking, struct record_findings *found)
-{
-    struct checking *c = *checking;
-    if (!c->started)
-        return start(r, c);
-    if (!errand_is_done(&c->errand))
-        return PRODUCE_CHECK_WAITS;
-    int rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
-    *found = c->found;
-    produce_check_end(checking);
-    return rc;
+    return take_findings(r, checking, found);
 }
 
 void
@@ -233,18 +234,17 @@ look_at_records(struct api_request *r, const struct cluster_topic *topic, const 
         return take_findings(r, checking, found);
     struct record_rules rules = rules_of(r, topic);
     /* There are ways to pack nothing into much, which take time all the same. */
-    if (r->api->wiring.checker && batch_codec(header) != CODEC_NONE &&
-        batch->len > PRODUCE_IN_PLACE_PACKED_BYTES_MAX)
-        return start_checking(r, batch, header, &rules, checking);
+    if (batch_codec(header) != CODEC_NONE && batch->len > PRODUCE_IN_PLACE_PACKED_BYTES_MAX)
+        return start_checking(r, batch, header, &rules, found, checking);
     size_t most = rules.decompressed_max;
-    if (r->api->wiring.checker && most > PRODUCE_IN_PLACE_BYTES_MAX)
+    if (most > PRODUCE_IN_PLACE_BYTES_MAX)
         rules.decompressed_max = PRODUCE_IN_PLACE_BYTES_MAX;
     int rc = record_rules_check(batch, header, &rules, found);
     if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || rules.decompressed_max == most)
         return rc;
     rules.decompressed_max = most;
     rules.summed = true; /* only then it was decompressed */
-    return start_checking(r, batch, header, &rules, checking);
+    return start_checking(r, batch, header, &rules, found, checking);
 }
 
 /* ---- all of it ------------------------------------------------------------------------------ */

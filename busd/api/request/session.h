@@ -166,8 +166,8 @@ struct api_wiring {
     struct producings *producings; /* state of idempotent producers */
     struct offsets *offsets;       /* committed offsets and stored group metadata */
     struct coordinator *coordinator;
-    struct worker *checker;           /* checks large batches; NULL: in place */
-    struct worker *clerk;             /* compares passwords; NULL: in place, blocking (tests) */
+    struct worker *checker;           /* checks large batches */
+    struct worker *clerk;             /* compares passwords */
     const struct access_names *names; /* users and groups of access lists */
     uid_t own_uid;                    /* busd's */
     const char *version;

@@ -12,7 +12,7 @@ struct api;
 struct login;
 
 /**
- * Has a password compared by the clerk, or in place when there is none. Takes it, also on failure.
+ * Has a password compared by the clerk. Takes it, also on failure.
  * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. api_tick() is called when it is done.
  */
 int login_start(struct api *api, struct sasl_password **password, struct login **login);

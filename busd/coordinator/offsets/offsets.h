@@ -60,7 +60,7 @@ struct offsets_options {
     struct loop_post *news; /* schedules offsets_run(); NULL without a loop */
     struct controller *controller;
     struct logs *logs;
-    struct worker *worker; /* does the LMDB transactions; NULL: in place, blocking (tests) */
+    struct worker *worker; /* does the LMDB transactions */
 };
 
 /**

@@ -243,7 +243,7 @@ save(void *context)
     free(list);
     /* Release: pairs with the load in end_save(). */
     atomic_store_explicit(&saving->rc, rc, memory_order_release);
-    if (o->given.worker && o->given.news)
+    if (o->given.news)
         loop_post_send(o->given.news);
 }
 
@@ -335,9 +335,7 @@ start_save(struct offsets *o)
     }
     atomic_store_explicit(&saving->rc, SAVING, memory_order_relaxed);
     saving->running = true;
-    if (!o->given.worker)
-        save(o);
-    else if (worker_post(o->given.worker, save, o) < 0)
+    if (worker_post(o->given.worker, save, o) < 0)
         atomic_store_explicit(&saving->rc, -BUS_ERR_QUEUE_FULL, memory_order_relaxed);
 }
 
@@ -362,7 +360,7 @@ offsets_rows_settle(struct offsets *o)
         worker_drain(o->given.worker);
     if (saving->running)
         end_save(o);
-    o->given.worker = NULL;
+    o->given.worker = worker_inline();
     saving->failed = false;
     while (!saving->broken && !saving->failed &&
            (saving->rows.count > 0 || o->dirtiest || saving->removed.count > 0 ||

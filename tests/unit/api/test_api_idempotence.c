@@ -17,7 +17,7 @@ static int
 recreate_trackers(void)
 {
     const struct producer_tracker_options options = {
-        .clock = &w.clock, .controller = &w.controller, .store = w.store};
+        .clock = &w.clock, .controller = &w.controller, .store = w.store, .flusher = w.flusher};
     int rc = producings_new(&options, &w.broker.producings);
     w.api->wiring.producings = w.broker.producings;
     return rc;

@@ -514,6 +514,25 @@ large_inside(void)
     return (struct bytes){batch, (int32_t)bytes};
 }
 
+static void
+wait_at_barrier(void *barrier)
+{
+    pthread_barrier_wait(barrier);
+}
+
+/** Sends the request while the validator is held up, so that it cannot finish first. */
+static int
+post_with_busy_validator(const struct sending *s)
+{
+    static pthread_barrier_t barrier;
+    pthread_barrier_init(&barrier, NULL, 2);
+    CU_ASSERT_EQUAL_FATAL(worker_post(w.validator, wait_at_barrier, &barrier), 0);
+    int status = post(s);
+    pthread_barrier_wait(&barrier);
+    pthread_barrier_destroy(&barrier);
+    return status;
+}
+
 /** Another thread unpacks it, also when nobody waits for it any more. */
 static void
 test_large_inside(void)
@@ -524,14 +543,14 @@ test_large_inside(void)
     struct sending s = plain(large_inside());
     for (int64_t i = 0; i < 2; i++) {
         (void)summed_bytes();
-        CU_ASSERT_EQUAL(post(&s), API_PARKED);
+        CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
         world_await(&w, 0);
         CU_ASSERT_EQUAL(result(0)->error_code, 0);
         CU_ASSERT_EQUAL(result(0)->base_offset, i);
     }
     /* The loop had begun with it, and the CRC is not looked at again. */
     CU_ASSERT_EQUAL(summed_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
-    CU_ASSERT_EQUAL(post(&s), API_PARKED);
+    CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
     tear_down();
 }
 

@@ -130,11 +130,27 @@ test_late_wake(void)
     CU_ASSERT_EQUAL(ticks(&scene), 0);
 }
 
+static void
+increment(void *context)
+{
+    ++*(int *)context;
+}
+
+static void
+test_inline(void)
+{
+    int runs = 0;
+    CU_ASSERT_EQUAL(worker_post(worker_inline(), increment, &runs), 0);
+    CU_ASSERT_EQUAL(runs, 1);
+    worker_drain(worker_inline());
+}
+
 static const struct unit_case cases[] = {
     {"every job runs", test_jobs},
     {"a full queue refuses", test_full_queue},
     {"ticks come by time and by wake", test_ticks},
     {"one that has ended may be woken", test_late_wake},
+    {"the inline worker runs a job before worker_post() returns", test_inline},
     {NULL, NULL},
 };
 
