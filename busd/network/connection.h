@@ -122,12 +122,11 @@ struct hall {
     struct loop_timer *sweep;
     struct loop_timer *hold; /* has those that are held looked at */
     int connection_count;
-    int spare_fd;              /* closed for a moment to turn a client away when fds run out */
-    bool quiet;                /* no new requests */
-    int64_t told_since_ms;     /* the second that `told` counts in */
-    int told;                  /* lines about clients; a hostile one must not fill the trace */
-    int64_t greeting_turn_ms;  /* the turn of the loop that greeting_since_ms is of */
-    int64_t greeting_since_ms; /* when the first client was greeted in it */
+    int spare_fd;               /* closed for a moment to turn a client away when fds run out */
+    bool quiet;                 /* no new requests */
+    struct log_limit log_limit; /* lines about clients; a hostile one must not fill the trace */
+    int64_t greeting_turn_ms;   /* the turn of the loop that greeting_since_ms is of */
+    int64_t greeting_since_ms;  /* when the first client was greeted in it */
 };
 
 /* ---- hall.c --------------------------------------------------------------------------------- */

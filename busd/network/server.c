@@ -28,13 +28,10 @@ void
 hall_tell(struct hall *hall, const char *who, const char *what)
 {
     int64_t now = clock_mono_ms();
-    if (now - hall->told_since_ms >= 1000) {
-        if (hall->told > TOLD_MAX)
-            trace(TRACE_NOTICE, "%d more such lines were left out", hall->told - TOLD_MAX);
-        hall->told_since_ms = now;
-        hall->told = 0;
-    }
-    if (hall->told++ < TOLD_MAX)
+    int64_t suppressed = log_limit_advance(&hall->log_limit, now);
+    if (suppressed > 0)
+        trace(TRACE_NOTICE, "%d more such lines were left out", (int)suppressed);
+    if (log_limit_allow(&hall->log_limit, now, TOLD_MAX))
         trace(TRACE_NOTICE, "%s: %s", who, what);
 }
 

@@ -65,3 +65,25 @@ trace(enum trace_level level, const char *format, ...)
     ssize_t ignored = write(STDERR_FILENO, line, (size_t)used);
     (void)ignored;
 }
+
+int64_t
+log_limit_advance(struct log_limit *limit, int64_t now_ms)
+{
+    if (now_ms - limit->window_start_ms < 1000)
+        return 0;
+    int64_t suppressed = limit->suppressed;
+    *limit = (struct log_limit){.window_start_ms = now_ms};
+    return suppressed;
+}
+
+bool
+log_limit_allow(struct log_limit *limit, int64_t now_ms, int lines_per_second)
+{
+    log_limit_advance(limit, now_ms);
+    if (limit->lines >= lines_per_second) {
+        limit->suppressed++;
+        return false;
+    }
+    limit->lines++;
+    return true;
+}

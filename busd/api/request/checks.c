@@ -11,9 +11,8 @@
 #include "security/topic_access.h"
 
 enum {
-    TELL_EVERY_MS = 1000, /* clients try again and again */
-    TELL_PEERS = 10,      /* in that time */
-    NAMED_FREELY = 1000,  /* partitions of a request, whether they exist or not */
+    TELL_PEERS = 10,     /* log lines per second about bad data, for all clients together */
+    NAMED_FREELY = 1000, /* partitions of a request, whether they exist or not */
 };
 
 struct access
@@ -190,33 +189,22 @@ peer_group_operations(const struct api_request *r, const char *group)
 static void
 tell_operator(const struct api_request *r)
 {
-    int64_t now_ms = request_now_ms(r);
-    if (now_ms - r->api->told_operator_ms < TELL_EVERY_MS)
-        return;
-    r->api->told_operator_ms = now_ms;
-    trace(TRACE_ERROR, "%s of %s: %s", r->info->name, r->peer->name, err_text());
+    if (log_limit_allow(&r->api->server_error_limit, request_now_ms(r), 1))
+        trace(TRACE_ERROR, "%s of %s: %s", r->info->name, r->peer->name, err_text());
 }
 
 void
 peer_tell_bad_data(const struct api_request *r)
 {
-    struct api *api = r->api;
-    int64_t now_ms = request_now_ms(r), told_ms = r->peer->bad_data_told_ms;
-    if (now_ms - api->bad_data_since_ms >= TELL_EVERY_MS) {
-        if (api->bad_data_untold > 0)
-            trace(TRACE_NOTICE, "%lld more refusals of bad data were not told",
-                (long long)api->bad_data_untold);
-        api->bad_data_since_ms = now_ms;
-        api->bad_data_told = 0;
-        api->bad_data_untold = 0;
-    }
-    if ((told_ms > 0 && now_ms - told_ms < TELL_EVERY_MS) || api->bad_data_told >= TELL_PEERS) {
-        api->bad_data_untold++;
-        return;
-    }
-    api->bad_data_told++;
-    r->peer->bad_data_told_ms = now_ms;
-    trace(TRACE_NOTICE, "%s of %s refused: %s", r->info->name, r->peer->name, err_text());
+    struct log_limit *limit = &r->api->bad_data_limit;
+    int64_t now_ms = request_now_ms(r);
+    int64_t suppressed = log_limit_advance(limit, now_ms);
+    if (suppressed > 0)
+        trace(TRACE_NOTICE, "%lld more refusals of bad data were not told", (long long)suppressed);
+    if (!log_limit_allow(&r->peer->bad_data_limit, now_ms, 1))
+        limit->suppressed++;
+    else if (log_limit_allow(limit, now_ms, TELL_PEERS))
+        trace(TRACE_NOTICE, "%s of %s refused: %s", r->info->name, r->peer->name, err_text());
 }
 
 int16_t

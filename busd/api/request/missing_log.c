@@ -14,16 +14,6 @@
 
 enum { LINES_PER_SECOND = 10 };
 
-static bool
-has_room(struct api *api, int64_t now_ms)
-{
-    if (now_ms - api->unknown_since_ms >= 1000) {
-        api->unknown_since_ms = now_ms;
-        api->unknown_lines = 0;
-    }
-    return api->unknown_lines++ < LINES_PER_SECOND;
-}
-
 /** Whether a line about this name is due; then it counts as told. */
 static bool
 is_due(const struct api_request *r, uint32_t hash)
@@ -34,7 +24,7 @@ is_due(const struct api_request *r, uint32_t hash)
     for (unsigned i = 0; i < peer->unknown_count && i < API_UNKNOWN_TOLD; i++)
         if (peer->unknown_told[i] == hash)
             return false;
-    if (!has_room(r->api, request_now_ms(r)))
+    if (!log_limit_allow(&r->api->missing_limit, request_now_ms(r), LINES_PER_SECOND))
         return false;
     peer->unknown_told[peer->unknown_count++ % API_UNKNOWN_TOLD] = hash;
     return true;

@@ -34,14 +34,13 @@ struct api {
     struct api_peer *attached; /* list of those with partitions attached */
     uint64_t reviews;          /* how many there were */
     int64_t review_ms;         /* when to look again whether they may still; -1: no need */
-    int64_t told_operator_ms;  /* when a failure that he has to mend was traced last */
-    int64_t bad_data_since_ms; /* refusals of bad data are counted from then on, for a second */
-    int bad_data_told;         /* so many were told */
-    int64_t bad_data_untold;   /* and so many were not, in all */
-    int64_t unknown_since_ms;  /* since when lines of api/request/missing_log.h are counted */
-    int unknown_lines;
-    int64_t told_throttled_ms; /* when a user who is held back was */
     bool ticking;              /* inside api_tick() */
+
+    /* Rate limits for log lines. */
+    struct log_limit server_error_limit; /* errors that the operator has to fix */
+    struct log_limit bad_data_limit;     /* rejected record batches */
+    struct log_limit missing_limit;      /* see api/request/missing_log.h */
+    struct log_limit throttled_limit;    /* users that exceed a quota */
 };
 
 /** What a handler did. */

@@ -6,6 +6,7 @@
 #define API_REQUEST_SESSION_H
 
 #include "base/buf.h"
+#include "base/trace.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -129,7 +130,7 @@ struct api_peer {
     struct group_pending *given; /* member ids that it has to join with; list */
     struct throttled *throttled; /* what its user has used; NULL: nothing that is limited */
 
-    int64_t bad_data_told_ms; /* the last time that the trace told of its bad data; 0 never */
+    struct log_limit bad_data_limit; /* log lines about its rejected record batches */
 
     /* Hashes of the names that the trace has told of, a ring; see api/request/missing_log.h. */
     uint32_t unknown_told[API_UNKNOWN_TOLD];

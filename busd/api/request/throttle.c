@@ -21,7 +21,6 @@ enum {
     BUSY_PAUSE_MS_MAX = 1000, /* the same as Kafka's: this one also holds up heartbeats */
     NAME_BYTES = API_PRINCIPAL_BYTES + 64,
     /* Lines in the trace: one a second, and of a user none before he was left alone for so long. */
-    TELL_EVERY_MS = 1000,
     TELL_ANEW_MS = 60000,
 };
 
@@ -134,9 +133,8 @@ note_pause(const struct api_request *r, struct throttled *who, enum usage usage)
     struct api *api = r->api;
     int64_t now_ms = request_now_ms(r);
     if (now_ms - who->held_ms >= TELL_ANEW_MS) {
-        if (now_ms - api->told_throttled_ms < TELL_EVERY_MS)
+        if (!log_limit_allow(&api->throttled_limit, now_ms, 1))
             return;
-        api->told_throttled_ms = now_ms;
         trace(TRACE_NOTICE, "%s (%s) is held back: it uses more than %s", r->peer->name,
             authorize_principal(api, r->peer), setting_table_broker.rows[setting_rows[usage]].name);
     }

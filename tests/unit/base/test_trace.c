@@ -117,11 +117,26 @@ test_terminal(void)
     close(reader);
 }
 
+static void
+test_log_limit(void)
+{
+    struct log_limit limit = {0};
+    CU_ASSERT_TRUE(log_limit_allow(&limit, 5000, 2));
+    CU_ASSERT_TRUE(log_limit_allow(&limit, 5001, 2));
+    CU_ASSERT_FALSE(log_limit_allow(&limit, 5002, 2));
+    CU_ASSERT_FALSE(log_limit_allow(&limit, 5999, 2));
+    CU_ASSERT_EQUAL(log_limit_advance(&limit, 5999), 0);
+    CU_ASSERT_EQUAL(log_limit_advance(&limit, 6000), 2);
+    CU_ASSERT_TRUE(log_limit_allow(&limit, 6000, 2));
+    CU_ASSERT_EQUAL(log_limit_advance(&limit, 7000), 0);
+}
+
 static const struct unit_case cases[] = {
     {"lines above the level are not written", test_levels},
     {"a line that is too long is cut and ends", test_long_lines},
     {"a line stays one whatever is in it", test_one_line},
     {"a terminal gets the time instead of priorities", test_terminal},
+    {"a log limit allows a number of lines per second and counts the others", test_log_limit},
     {NULL, NULL},
 };
 
