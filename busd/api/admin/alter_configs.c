@@ -86,6 +86,14 @@ name_of(struct api_request *r, int8_t type, const char *name)
     return arena_format(&r->arena, "%d:%s", type, name);
 }
 
+/** Makes r->state an empty duplicate detector for `count` resources. Returns 0 or NO_MEMORY. */
+static int
+start_duplicate_check(struct api_request *r, int32_t count)
+{
+    r->state = arena_alloc(&r->arena, sizeof(struct twice));
+    return r->state ? twice_init(r->state, &r->arena, (size_t)count) : -BUS_ERR_NO_MEMORY;
+}
+
 static int
 check_once(struct api_request *r, int8_t type, const char *name)
 {
@@ -95,6 +103,24 @@ check_once(struct api_request *r, int8_t type, const char *name)
     if (!twice_has(r->state, full))
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST, "the request names \"%s\" twice", name);
+}
+
+static int
+check_change(const struct api_request *r, int8_t type, const char *name)
+{
+    return type == RESOURCE_TOPIC
+               ? peer_check_topic(r, ACL_ALTER_CONFIGS, name, "change settings of", false)
+               : peer_check_cluster(r, ACL_ALTER_CONFIGS, "change settings", false);
+}
+
+/** Authorizes a change of a resource, rejects duplicates and looks the resource up. */
+static int
+resolve_resource(struct api_request *r, int8_t type, const char *name, struct resource *resource)
+{
+    int rc = check_change(r, type, name);
+    if (rc == 0)
+        rc = check_once(r, type, name);
+    return rc < 0 ? rc : resource_find(r, type, name, resource);
 }
 
 /* ---- IncrementalAlterConfigs ---------------------------------------------------------------- */
@@ -137,25 +163,13 @@ list_increments(struct api_request *r, const struct setting_table *table,
 }
 
 static int
-check_change(const struct api_request *r, int8_t type, const char *name)
-{
-    return type == RESOURCE_TOPIC
-               ? peer_check_topic(r, ACL_ALTER_CONFIGS, name, "change settings of", false)
-               : peer_check_cluster(r, ACL_ALTER_CONFIGS, "change settings", false);
-}
-
-static int
 alter_by_increments(
     struct api_request *r, const struct incremental_alter_configs_request_resource *wanted)
 {
     const struct incremental_alter_configs_request *request = r->message;
     struct resource resource;
     struct change_list changes;
-    int rc = check_change(r, wanted->resource_type, wanted->resource_name);
-    if (rc == 0)
-        rc = check_once(r, wanted->resource_type, wanted->resource_name);
-    if (rc == 0)
-        rc = resource_find(r, wanted->resource_type, wanted->resource_name, &resource);
+    int rc = resolve_resource(r, wanted->resource_type, wanted->resource_name, &resource);
     if (rc == 0)
         rc = list_increments(r, resource.settings->table, wanted, &changes);
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
@@ -191,15 +205,12 @@ handle_incremental_alter_configs(struct api_request *r)
     struct incremental_alter_configs_response *out = r->response;
     out->responses = wire_array(&incremental_alter_configs_response_response_schema, &r->arena,
         (size_t)request->resources_count);
-    struct twice *twice = arena_alloc(&r->arena, sizeof *twice);
-    if (!twice || !out->responses ||
-        twice_init(twice, &r->arena, (size_t)request->resources_count) < 0)
+    if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        twice_add(twice,
+        twice_add(r->state,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    twice_sort(twice);
-    r->state = twice;
+    twice_sort(r->state);
     return alter_on(r);
 }
 
@@ -263,11 +274,7 @@ replace(struct api_request *r, const struct alter_configs_request_resource *want
     const struct alter_configs_request *request = r->message;
     struct resource resource;
     struct change_list changes;
-    int rc = check_change(r, wanted->resource_type, wanted->resource_name);
-    if (rc == 0)
-        rc = check_once(r, wanted->resource_type, wanted->resource_name);
-    if (rc == 0)
-        rc = resource_find(r, wanted->resource_type, wanted->resource_name, &resource);
+    int rc = resolve_resource(r, wanted->resource_type, wanted->resource_name, &resource);
     if (rc == 0)
         rc = list_replacement(r, resource.settings, wanted, &changes);
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
@@ -303,14 +310,11 @@ handle_alter_configs(struct api_request *r)
     struct alter_configs_response *out = r->response;
     out->responses = wire_array(
         &alter_configs_response_response_schema, &r->arena, (size_t)request->resources_count);
-    struct twice *twice = arena_alloc(&r->arena, sizeof *twice);
-    if (!twice || !out->responses ||
-        twice_init(twice, &r->arena, (size_t)request->resources_count) < 0)
+    if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        twice_add(twice,
+        twice_add(r->state,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    twice_sort(twice);
-    r->state = twice;
+    twice_sort(r->state);
     return replace_on(r);
 }

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * DescribeTopicPartitions: topics and their partitions by name, page by page.
  */
+#include "api/admin/partition_info.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -57,20 +58,6 @@ list_named(struct api_request *r, struct page *page)
 
 /* ---- one topic ------------------------------------------------------------------------------ */
 
-static void
-fill_partition(struct describe_topic_partitions_response_topic_partition *out, int32_t index,
-    const struct cluster_partition *p, const struct cluster *cluster)
-{
-    out->error_code = p->leader < 0 ? BUS_ERR_LEADER_NOT_AVAILABLE : BUS_ERR_NONE;
-    out->partition_index = index;
-    out->leader_id = p->leader;
-    out->leader_epoch = cluster_leader_epoch(cluster, p);
-    out->replica_nodes = (int32_t *)p->replicas;
-    out->replica_nodes_count = p->replica_count;
-    out->isr_nodes = (int32_t *)p->isr;
-    out->isr_nodes_count = p->isr_count;
-}
-
 static int
 end_page(struct api_request *r, const char *name, int32_t partition)
 {
@@ -97,9 +84,9 @@ fill_topic(struct api_request *r, struct page *page, const struct cluster_topic 
         &describe_topic_partitions_response_topic_partition_schema, &r->arena, (size_t)count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    for (; out->partitions_count < count; out->partitions_count++)
-        fill_partition(&out->partitions[out->partitions_count], first + out->partitions_count,
-            &topic->partitions[first + out->partitions_count], request_cluster(r));
+    out->partitions_count = count;
+    for (int32_t i = 0; i < count; i++)
+        FILL_PARTITION_INFO(&out->partitions[i], request_cluster(r), topic, first + i);
     page->left -= count;
     return count < more ? end_page(r, out->name, first + count) : 0;
 }

@@ -2,6 +2,7 @@
  * Metadata: nodes, topics, partitions and who leads them.
  */
 #include "api/admin/create_topics.h"
+#include "api/admin/partition_info.h"
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -42,20 +43,6 @@ add_brokers(struct api_request *r, struct metadata_response *out)
     return 0;
 }
 
-static void
-fill_partition(struct metadata_response_topic_partition *out, int32_t index,
-    const struct cluster_partition *p, const struct cluster *cluster)
-{
-    out->error_code = p->leader < 0 ? BUS_ERR_LEADER_NOT_AVAILABLE : BUS_ERR_NONE;
-    out->partition_index = index;
-    out->leader_id = p->leader;
-    out->leader_epoch = cluster_leader_epoch(cluster, p);
-    out->replica_nodes = (int32_t *)p->replicas;
-    out->replica_nodes_count = p->replica_count;
-    out->isr_nodes = (int32_t *)p->isr;
-    out->isr_nodes_count = p->isr_count;
-}
-
 static int
 fill_topic(
     struct api_request *r, struct metadata_response_topic *out, const struct cluster_topic *topic)
@@ -68,9 +55,9 @@ fill_topic(
         &metadata_response_topic_partition_schema, &r->arena, (size_t)topic->partition_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    for (; out->partitions_count < topic->partition_count; out->partitions_count++)
-        fill_partition(&out->partitions[out->partitions_count], out->partitions_count,
-            &topic->partitions[out->partitions_count], request_cluster(r));
+    out->partitions_count = topic->partition_count;
+    for (int32_t i = 0; i < topic->partition_count; i++)
+        FILL_PARTITION_INFO(&out->partitions[i], request_cluster(r), topic, i);
     if (request->include_topic_authorized_operations)
         out->topic_authorized_operations = peer_topic_operations(r, topic);
     return 0;

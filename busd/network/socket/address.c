@@ -65,15 +65,6 @@ address_is_loopback(const struct address *address)
     return IN6_IS_ADDR_LOOPBACK(&address->v6.sin6_addr);
 }
 
-bool
-address_is_any(const struct address *address)
-{
-    uint32_t v4;
-    if (take_v4(address, &v4))
-        return v4 == INADDR_ANY;
-    return IN6_IS_ADDR_UNSPECIFIED(&address->v6.sin6_addr);
-}
-
 void
 address_host(const struct address *address, char text[ADDRESS_TEXT_BYTES])
 {

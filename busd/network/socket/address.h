@@ -27,9 +27,6 @@ int address_of(const struct listener_spec *spec, struct address *address);
 /** Whether only this machine reaches it. */
 bool address_is_loopback(const struct address *address);
 
-/** Whether it stands for all addresses. */
-bool address_is_any(const struct address *address);
-
 /** The host alone: "192.0.2.1", "::1"; an IPv4 address inside IPv6 is written as IPv4. */
 void address_host(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 
