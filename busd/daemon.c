@@ -447,7 +447,7 @@ stop_clerk(struct daemon *d)
 static int
 start_validator(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-checker", .jobs_max = CHECKS_MAX};
+    struct worker_options options = {.name = "busd-validator", .jobs_max = CHECKS_MAX};
     return worker_start(&options, &d->checker);
 }
 

@@ -126,7 +126,7 @@ watcher_start(void (*news)(void *context), void *context, struct watcher **watch
         free(w);
         return err_sys(errnum, "start of the watcher's thread");
     }
-    pthread_setname_np(w->thread, "busd-watch");
+    pthread_setname_np(w->thread, "busd-watcher");
     *watcher = w;
     return 0;
 }
