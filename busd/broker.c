@@ -5,41 +5,10 @@
 
 #include "api/api.h"
 #include "api/group/membership.h"
+#include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
 #include "partition/append_watcher.h"
 #include "partition/producer_tracker.h"
-#include "runtime/loop.h"
-
-/** Any thread: a watched log has moved, or files are gone. */
-static void
-tell_loop(void *context)
-{
-    struct broker *broker = context;
-    loop_post_send(broker->news);
-}
-
-/** Any thread. */
-static void
-tell_flushed(void *context)
-{
-    struct broker *broker = context;
-    if (broker->flushed)
-        loop_post_send(broker->flushed);
-}
-
-static void
-tick(void *context)
-{
-    struct broker *broker = context;
-    api_tick(broker->api);
-}
-
-static void
-after_flush(void *context)
-{
-    struct broker *broker = context;
-    api_flushed(broker->api);
-}
 
 static void
 apply(void *context, const struct changes *changes)
@@ -49,8 +18,6 @@ apply(void *context, const struct changes *changes)
     case COMMAND_TOPIC_DELETE:
         logs_delete(&broker->logs, changes->topic);
         producings_delete(broker->producings, changes->topic);
-        if (broker->news)
-            tell_loop(broker); /* those who wait on the topic are told */
         return;
     case COMMAND_TOPIC_ALTER:
         logs_configure(&broker->logs, changes->topic);
@@ -92,7 +59,7 @@ static int
 open_partitions(struct broker *broker, const struct broker_options *options)
 {
     const struct api_wiring *deps = &options->api;
-    int rc = options->loop ? watcher_start(tell_loop, broker, &broker->watcher) : 0;
+    int rc = options->loop ? watcher_start(broker->tasks, &broker->watcher) : 0;
     if (rc < 0)
         return rc;
     broker->logs = (struct logs){
@@ -106,15 +73,13 @@ open_partitions(struct broker *broker, const struct broker_options *options)
                 .store = deps->store,
                 .controller = deps->controller,
                 .remover = options->remover,
-                .news = broker->news ? tell_loop : NULL,
-                .context = broker,
+                .clock = deps->clock,
             },
-        .news = tell_flushed,
-        .context = broker,
+        .tasks = broker->tasks,
     };
     const struct producer_tracker_options trackers = {
         .clock = deps->clock,
-        .news = broker->news,
+        .tasks = broker->tasks,
         .controller = deps->controller,
         .store = deps->store,
         .flusher = options->flusher,
@@ -132,7 +97,7 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
         .ops = &ops,
         .context = broker,
         .clock = deps->clock,
-        .news = broker->news,
+        .tasks = broker->tasks,
         .controller = deps->controller,
         .logs = &broker->logs,
         .worker = options->flusher,
@@ -142,6 +107,7 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
         return rc;
     const struct coordinator_options groups = {
         .clock = deps->clock,
+        .tasks = broker->tasks,
         .cluster = &deps->controller->cluster,
         .offsets = broker->offsets,
         .joined = joining_answered,
@@ -154,7 +120,7 @@ static int
 open_api(struct broker *broker, const struct broker_options *options)
 {
     struct api_wiring deps = options->api;
-    deps.news = broker->news;
+    deps.tasks = broker->tasks;
     deps.logs = &broker->logs;
     deps.producings = broker->producings;
     deps.offsets = broker->offsets;
@@ -166,11 +132,14 @@ int
 broker_open(struct broker *broker, const struct broker_options *options)
 {
     *broker = (struct broker){.listener = {.changed = apply, .context = broker}};
-    int rc = 0;
-    if (options->loop)
-        rc = loop_post_new(options->loop, tick, broker, &broker->news);
-    if (rc == 0 && options->loop)
-        rc = loop_post_new(options->loop, after_flush, broker, &broker->flushed);
+    const struct task_queue_options tasks = {
+        .clock = options->api.clock,
+        .loop = options->loop,
+        .arm = options->arm,
+        .context = options->api.context,
+        .time_slice_ms = REQUESTS_TURN_MS,
+    };
+    int rc = task_queue_new(&tasks, &broker->tasks);
     if (rc == 0)
         rc = open_partitions(broker, options);
     if (rc == 0)
@@ -195,6 +164,5 @@ broker_close(struct broker *broker)
     logs_fini(&broker->logs);
     producings_free(&broker->producings);
     watcher_stop(&broker->watcher);
-    loop_post_free(&broker->news);
-    loop_post_free(&broker->flushed);
+    task_queue_free(&broker->tasks);
 }

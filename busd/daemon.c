@@ -3,7 +3,6 @@
 
 #include "daemon.h"
 
-#include "api/api.h"
 #include "base/clock.h"
 #include "base/trace.h"
 #include "broker.h"
@@ -573,13 +572,13 @@ static void
 on_api_timer(void *context)
 {
     struct daemon *d = context;
-    api_tick(d->broker.api);
+    task_queue_run(d->broker.tasks);
 }
 
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {arm, connections, listeners};
+    static const struct api_daemon_ops ops = {connections, listeners};
     struct api_wiring wiring = {
         .ops = &ops,
         .context = d,
@@ -595,7 +594,7 @@ start_api(struct daemon *d)
         .data_folder = d->data,
     };
     struct broker_options options = {
-        .api = wiring, .loop = d->loop, .flusher = d->flusher, .remover = d->remover};
+        .api = wiring, .arm = arm, .loop = d->loop, .flusher = d->flusher, .remover = d->remover};
     names_init(&d->names);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);
     if (rc < 0)

@@ -15,6 +15,8 @@ libbusd_la_SOURCES += \
 	busd/runtime/loop.h \
 	busd/runtime/priority.c \
 	busd/runtime/priority.h \
+	busd/runtime/task.c \
+	busd/runtime/task.h \
 	busd/runtime/worker.c \
 	busd/runtime/worker.h
 

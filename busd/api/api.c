@@ -5,28 +5,31 @@
 #include "api/request/attachments.h"
 #include "api/request/request.h"
 #include "api/request/throttle.h"
-#include "base/check.h"
 #include "base/err.h"
 #include "runtime/clock_source.h"
-#include "runtime/worker.h"
 #include "security/login_limiter.h"
 
 #include <stdlib.h>
+
+static void
+retry_reauthorize(void *context)
+{
+    attach_review(context);
+}
 
 int
 api_new(const struct api_wiring *wiring, struct api **made)
 {
     struct api *api = calloc(1, sizeof *api);
     struct suspects *suspects = calloc(1, sizeof *suspects);
-    if (!api || !suspects) {
+    if (!api || !suspects ||
+        task_init(&api->reauthorize_task, wiring->tasks, TASK_SYSTEM, retry_reauthorize, api) < 0) {
         free(api);
         free(suspects);
         return err_no_memory();
     }
     api->wiring = *wiring;
     api->suspects = suspects;
-    api->armed_ms = -1;
-    api->review_ms = -1;
     api->started_ms = clock_source_mono_ms(wiring->clock);
     *made = api;
     return 0;
@@ -37,9 +40,7 @@ api_free(struct api **api)
 {
     if (!*api)
         return;
-    MUST(!(*api)->parked);
-    worker_drain((*api)->wiring.checker);
-    worker_drain((*api)->wiring.clerk); /* it tells us of abandoned logins too */
+    task_fini(&(*api)->reauthorize_task);
     throttle_forget_all(*api);
     free((*api)->suspects);
     free(*api);

@@ -2,8 +2,8 @@
  * The requests: what a door needs to have them answered, and what the daemon gives for that.
  *
  * One thread, the loop's, for everything here; the callbacks run on it too. Nothing here blocks
- * longer than a few milliseconds: a request that must wait is parked, and api_tick() looks at the
- * parked ones again when something may have changed.
+ * longer than a few milliseconds: a request that must wait is parked, and runs again as a task
+ * (runtime/task.h) when the event that it waits for occurs or its deadline passes.
  */
 #ifndef API_API_H
 #define API_API_H
@@ -41,15 +41,5 @@ void api_free(struct api **api);
 
 /** Revokes the attachments that are no longer authorized. Call after an ACL or config change. */
 void api_reauthorize(struct api *api);
-
-/**
- * Looks again at what is parked: when the deadline of arm() came. (News of records and flushes
- * come by a thread of the api's own and by the flusher, through the loop.) Cheap when there is
- * nothing to do.
- */
-void api_tick(struct api *api);
-
-/** api_tick() after a flush, which not all of those who wait have to hear of. */
-void api_flushed(struct api *api);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * From a frame to its handler, and the parked requests.
+ * From a frame to its handler.
  */
 #include "api/api.h"
 #include "api/request/attachments.h"
@@ -8,15 +8,9 @@
 #include "api/security/sasl.h"
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
-#include "coordinator/offsets/offsets.h"
-#include "partition/log_cache.h"
-#include "partition/producer_tracker.h"
-#include "partition/topic_deletion.h"
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>
-
-enum { ARMED_FIRED = -2 }; /* whatever was asked for has come: ask again in any case */
 
 static int
 refuse(const struct api_request *r)
@@ -110,32 +104,6 @@ handle(struct api_request *r, const uint8_t *frame, size_t n)
     return handler(r);
 }
 
-static void
-rearm(struct api *api)
-{
-    int64_t deadline = offsets_deadline_ms(api->wiring.offsets);
-    int64_t groups_ms = coordinator_deadline_ms(api->wiring.coordinator);
-    if (groups_ms >= 0 && (deadline < 0 || groups_ms < deadline))
-        deadline = groups_ms;
-    int64_t producings_ms = producings_deadline_ms(api->wiring.producings);
-    if (producings_ms >= 0 && (deadline < 0 || producings_ms < deadline))
-        deadline = producings_ms;
-    int64_t removals_ms = removals_deadline_ms(&api->wiring.logs->removals);
-    if (removals_ms >= 0 && (deadline < 0 || removals_ms < deadline))
-        deadline = removals_ms;
-    if (api->review_ms >= 0 && (deadline < 0 || api->review_ms < deadline))
-        deadline = api->review_ms;
-    if (api->unseen)
-        deadline = 0;
-    for (const struct api_request *r = api->parked; r; r = r->next)
-        if (r->deadline_ms >= 0 && (deadline < 0 || r->deadline_ms < deadline))
-            deadline = r->deadline_ms;
-    if (deadline == api->armed_ms)
-        return;
-    api->armed_ms = deadline;
-    api->wiring.ops->arm(api->wiring.context, deadline);
-}
-
 int
 api_dispatch(struct api *api, struct api_peer *peer, const uint8_t *frame, size_t n)
 {
@@ -146,7 +114,7 @@ api_dispatch(struct api *api, struct api_peer *peer, const uint8_t *frame, size_
     throttle_begin(r);
     int outcome =
         request_settle(r, sasl_takes_raw(peer) ? sasl_raw(r, frame, n) : handle(r, frame, n));
-    rearm(api);
+    coordinator_schedule(api->wiring.coordinator);
     return outcome;
 }
 
@@ -154,55 +122,6 @@ bool
 api_passes(int key)
 {
     return key == API_PRODUCE;
-}
-
-/** Has them look again, for so long that others need not wait; then the next tick goes on with
- * those that are left, and one more looks at all of them. A thousand readers that wait for records
- * are passed over after a flush: producers wait for that, one after the other. */
-static void
-wake_parked(struct api *api, bool flushed)
-{
-    int64_t since_ms = clock_source_mono_ms(api->wiring.clock);
-    bool all = !api->cursor, enough = false;
-    bool some = flushed && all && !api->unseen;
-    for (struct api_request *r = all ? api->parked : api->cursor; r && !enough; r = api->cursor) {
-        api->cursor = r->next;
-        if (some && r->has_bell && (r->deadline_ms < 0 || since_ms < r->deadline_ms))
-            continue;
-        request_wake(r);
-        enough = clock_source_mono_ms(api->wiring.clock) - since_ms >= REQUESTS_TURN_MS;
-    }
-    api->unseen = api->cursor || !all;
-}
-
-static void
-look_around(struct api *api, bool flushed)
-{
-    if (api->ticking)
-        return;
-    api->ticking = true;
-    logs_reap(api->wiring.logs, clock_source_mono_ms(api->wiring.clock));
-    offsets_run(api->wiring.offsets);
-    producings_run(api->wiring.producings);
-    coordinator_tick(api->wiring.coordinator);
-    if (api->review_ms >= 0)
-        attach_review(api);
-    api->armed_ms = ARMED_FIRED;
-    wake_parked(api, flushed);
-    api->ticking = false;
-    rearm(api);
-}
-
-void
-api_tick(struct api *api)
-{
-    look_around(api, false);
-}
-
-void
-api_flushed(struct api *api)
-{
-    look_around(api, true);
 }
 
 void
@@ -215,5 +134,5 @@ api_peer_gone(struct api *api, struct api_peer *peer)
     attach_end_all(peer);
     sasl_end(peer);
     throttle_leave(api, peer);
-    rearm(api);
+    coordinator_schedule(api->wiring.coordinator);
 }

@@ -5,6 +5,7 @@
  */
 #include "partition/append_watcher.h"
 #include "base/err.h"
+#include "runtime/task.h"
 #include "shm/wait.h"
 #include "storage/log/log.h"
 
@@ -16,13 +17,16 @@ struct watch_item {
     struct wait_set set; /* one entry: the words of the log */
     struct log_watch *hold;
     uint32_t generation;
-    bool ended; /* off the list as soon as the thread comes by */
+    struct task task; /* wakes `waiters` on the loop; the thread may use it until `ended` */
+    struct wait_list *waiters;
+    bool has_sequence; /* `sequence` is valid; both belong to the thread */
+    uint32_t sequence; /* the log's wake word when the thread last woke `task` */
+    bool ended;        /* off the list as soon as the thread comes by */
     struct watch_item *next;
 };
 
 struct watcher {
-    void (*news)(void *context);
-    void *context;
+    struct task_queue *tasks;
     pthread_t thread;
     pthread_mutex_t lock; /* guards what follows */
     pthread_cond_t first; /* there is an item, or an end */
@@ -31,6 +35,9 @@ struct watcher {
     bool changed;
     bool stop;
     _Atomic uint32_t own; /* bumped with every change, to end a sleep */
+
+    /* For the thread only: the item of each entry of its wait set. */
+    struct watch_item *watched[WAIT_WORDS_MAX + 1];
 };
 
 /* ---- the thread ----------------------------------------------------------------------------- */
@@ -55,6 +62,7 @@ copy_words(struct watcher *w, struct wait_set *set)
             let_go(item);
             continue;
         }
+        w->watched[set->count] = item;
         set->entries[set->count++] = item->set.entries[0];
         at = &item->next;
     }
@@ -63,31 +71,40 @@ copy_words(struct watcher *w, struct wait_set *set)
 
 /** Waits until there is something to watch. False: the thread ends. */
 static bool
-next_words(struct watcher *w, struct wait_set *set, bool *changed)
+next_words(struct watcher *w, struct wait_set *set)
 {
     pthread_mutex_lock(&w->lock);
-    *changed = w->changed;
     if (w->changed || w->stop)
         copy_words(w, set);
     while (!w->items && !w->stop) {
         pthread_cond_wait(&w->first, &w->lock);
         copy_words(w, set);
-        *changed = true;
     }
     bool go_on = !w->stop;
     pthread_mutex_unlock(&w->lock);
     return go_on;
 }
 
+/**
+ * Wakes the task of each item that is new or whose wake word has changed since the last call.
+ * Returns false if the list of items has changed, in which case the thread must not sleep:
+ * wait_begin() may have recorded the thread's own word after the change had bumped it.
+ */
 static bool
-has_moved(const struct wait_set *set)
+report_appends(struct watcher *w, const struct wait_set *set)
 {
-    for (int i = 1; i < set->count; i++) /* entry 0 is our own */
-        /* Acquire: pairs with wait_word_wake() of the publisher. */
-        if (atomic_load_explicit(set->entries[i].word, memory_order_acquire) !=
-            set->entries[i].seen)
-            return true;
-    return false;
+    pthread_mutex_lock(&w->lock);
+    for (int i = 1; i < set->count; i++) { /* entry 0 is our own */
+        struct watch_item *item = w->watched[i];
+        if (item->ended || (item->has_sequence && item->sequence == set->entries[i].seen))
+            continue;
+        item->has_sequence = true;
+        item->sequence = set->entries[i].seen;
+        task_wake(&item->task);
+    }
+    bool unchanged = !w->changed;
+    pthread_mutex_unlock(&w->lock);
+    return unchanged;
 }
 
 static void *
@@ -96,15 +113,11 @@ run(void *context)
     struct watcher *w = context;
     struct wait_set set;
     wait_init(&set);
-    bool changed;
-    bool moved = false;
-    while (next_words(w, &set, &changed)) {
+    while (next_words(w, &set)) {
         wait_begin(&set);
         /* Told now and not before wait_begin(): what came until then rang no bell. */
-        if (changed || moved)
-            w->news(w->context);
-        wait_sleep(&set, INT64_MAX);
-        moved = has_moved(&set);
+        if (report_appends(w, &set))
+            wait_sleep(&set, INT64_MAX);
     }
     return NULL;
 }
@@ -112,13 +125,12 @@ run(void *context)
 /* ---- the loop ------------------------------------------------------------------------------- */
 
 int
-watcher_start(void (*news)(void *context), void *context, struct watcher **watcher)
+watcher_start(struct task_queue *tasks, struct watcher **watcher)
 {
     struct watcher *w = calloc(1, sizeof *w);
     if (!w)
         return err_no_memory();
-    w->news = news;
-    w->context = context;
+    w->tasks = tasks;
     pthread_mutex_init(&w->lock, NULL);
     pthread_cond_init(&w->first, NULL);
     int errnum = pthread_create(&w->thread, NULL, run, w);
@@ -162,9 +174,16 @@ watcher_stop(struct watcher **watcher)
     *watcher = NULL;
 }
 
+static void
+wake_waiters(void *context)
+{
+    struct watch_item *item = context;
+    wait_list_wake(item->waiters);
+}
+
 int
-watch_item_new(
-    struct watcher *watcher, struct log *log, uint32_t generation, struct watch_item **made)
+watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
+    struct wait_list *waiters, struct watch_item **made)
 {
     if (watcher->count == WAIT_WORDS_MAX)
         return err_set(BUS_ERR_LIMIT_REACHED, "%d partitions are watched", watcher->count);
@@ -173,8 +192,12 @@ watch_item_new(
         return err_no_memory();
     item->watcher = watcher;
     item->generation = generation;
-    int rc = log_watch(log, &item->set, &item->hold);
+    item->waiters = waiters;
+    int rc = task_init(&item->task, watcher->tasks, TASK_SYSTEM, wake_waiters, item);
+    if (rc == 0)
+        rc = log_watch(log, &item->set, &item->hold);
     if (rc < 0) {
+        task_fini(&item->task);
         free(item);
         return rc;
     }
@@ -201,6 +224,7 @@ watch_item_free(struct watch_item **item)
     struct watcher *w = (*item)->watcher;
     pthread_mutex_lock(&w->lock);
     (*item)->ended = true;
+    task_fini(&(*item)->task);
     w->count--;
     tell_thread(w);
     *item = NULL;

@@ -8,25 +8,25 @@
 #include <stdint.h>
 
 struct log;
+struct task_queue;
+struct wait_list;
 struct watch_item;
 struct watcher;
 
-/**
- * Starts the thread. `news` is called on it when a watched log may have records that the caller
- * has not seen; it must be quick and may not call back. Gives *watcher. 0 or a failure.
- */
-int watcher_start(void (*news)(void *context), void *context, struct watcher **watcher);
+/** Starts the thread and returns it in `*watcher`. Returns 0 or a negative error code. */
+int watcher_start(struct task_queue *tasks, struct watcher **watcher);
 
 /** Ends the thread and frees; its items were freed. Blocks: briefly. */
 void watcher_stop(struct watcher **watcher);
 
 /**
- * Watches a log in its present generation, until the item is freed; `news` follows at least once,
- * since records may have come before the watch began. Gives *item. 0, -BUS_ERR_LIMIT_REACHED or
- * -BUS_ERR_NO_MEMORY. Thread: the loop. Blocks: no.
+ * Watches the current shm generation of a log until the item is freed, and returns the item in
+ * `*item`. Wakes `waiters` on the event loop whenever the log may have new records, and once when
+ * the watch has begun, because records may have arrived before. Returns 0, -BUS_ERR_LIMIT_REACHED
+ * or -BUS_ERR_NO_MEMORY. Thread: event loop. Blocks: no.
  */
-int watch_item_new(
-    struct watcher *watcher, struct log *log, uint32_t generation, struct watch_item **item);
+int watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
+    struct wait_list *waiters, struct watch_item **item);
 
 /** The generation that the item watches. */
 uint32_t watch_item_generation(const struct watch_item *item);

@@ -16,14 +16,30 @@
 #include <stdlib.h>
 #include <string.h>
 
+static bool reap_flushes(struct logs *logs);
+
+static void
+on_flushed(void *context)
+{
+    reap_flushes(context);
+}
+
 int
 logs_init(struct logs *logs)
 {
     logs->buckets = calloc(LOGS_BUCKETS, sizeof(struct open_log *));
     if (!logs->buckets)
         return err_no_memory();
+    int rc = task_init(&logs->flush_task, logs->tasks, TASK_SYSTEM, on_flushed, logs);
+    if (rc == 0)
+        rc = removals_init(&logs->removals, logs->tasks);
+    if (rc < 0) {
+        task_fini(&logs->flush_task);
+        free(logs->buckets);
+        logs->buckets = NULL;
+        return rc;
+    }
     pthread_mutex_init(&logs->lock, NULL);
-    removals_init(&logs->removals);
     return 0;
 }
 
@@ -71,6 +87,8 @@ remove_from_table(struct open_log *log)
         at = &(*at)->chain;
     *at = log->chain;
     loop_timer_free(&log->flush.timer);
+    wait_list_wake(&log->append_waiters);
+    wait_list_wake(&log->flush_waiters);
     unlink_used(log);
     log->logs->count--;
 }
@@ -291,8 +309,10 @@ logs_fini(struct logs *logs)
 {
     if (!logs->buckets)
         return;
-    worker_drain(logs->flusher);
-    logs_reap(logs, 0);
+    do /* the end of a flush may start the next one */
+        worker_drain(logs->flusher);
+    while (reap_flushes(logs));
+    task_fini(&logs->flush_task);
     removals_fini(&logs->removals);
     while (logs->oldest)
         close_log(logs->oldest);
@@ -389,8 +409,7 @@ flush_job(void *context)
     log->flush.next = logs->flushed;
     logs->flushed = log;
     pthread_mutex_unlock(&logs->lock);
-    if (logs->news)
-        logs->news(logs->context);
+    task_wake(&logs->flush_task);
 }
 
 static void
@@ -410,6 +429,7 @@ static void
 end_flush(struct open_log *log)
 {
     log->flush.running = false;
+    wait_list_wake(&log->flush_waiters);
     if (log->removal) {
         give_up(log);
         removal_expect(log->removal, -1);
@@ -420,18 +440,21 @@ end_flush(struct open_log *log)
     logs_unpin(log);
 }
 
-static void
+/** Completes the flushes that the flusher has finished. Returns true if there were any. */
+static bool
 reap_flushes(struct logs *logs)
 {
     pthread_mutex_lock(&logs->lock);
     struct open_log *log = logs->flushed;
     logs->flushed = NULL;
     pthread_mutex_unlock(&logs->lock);
+    bool any = log != NULL;
     while (log) {
         struct open_log *next = log->flush.next;
         end_flush(log);
         log = next;
     }
+    return any;
 }
 
 bool
@@ -453,13 +476,6 @@ logs_flush(struct open_log *log, int64_t offset)
     reap_flushes(log->logs); /* an inline worker has finished already */
 }
 
-void
-logs_reap(struct logs *logs, int64_t now_ms)
-{
-    reap_flushes(logs);
-    removals_reap(&logs->removals, now_ms);
-}
-
 /* ---- waiting readers ------------------------------------------------------------------------ */
 
 void
@@ -477,8 +493,12 @@ logs_wait_watched(struct open_log *log)
         return false;
     if (log->watch && watch_item_generation(log->watch) == bounds.generation)
         return true;
+    /* The other waiters rely on the old watch, and creating the new one may fail. */
+    if (log->watch)
+        wait_list_wake(&log->append_waiters);
     watch_item_free(&log->watch);
-    return watch_item_new(log->logs->watcher, log->log, bounds.generation, &log->watch) == 0;
+    return watch_item_new(log->logs->watcher, log->log, bounds.generation, &log->append_waiters,
+               &log->watch) == 0;
 }
 
 void

@@ -9,6 +9,7 @@
 #define PARTITION_LOG_CACHE_H
 
 #include "partition/topic_deletion.h"
+#include "runtime/task.h"
 #include "storage/log/data_dir.h"
 
 #include <pthread.h>
@@ -42,11 +43,14 @@ struct open_log {
     struct removal *removal; /* the topic is gone; the log goes as soon as no flush is out */
     struct log_flushing flush;
     struct logs *logs;
-    uint64_t review;                /* the last one that revoked it */
-    int readers;                    /* requests that wait for its records; each is a pin */
-    struct watch_item *watch;       /* NULL: nobody waits, or it cannot be watched */
-    struct open_log *chain;         /* of the bucket */
-    struct open_log *newer, *older; /* by last use */
+    uint64_t review;          /* the last one that revoked it */
+    int readers;              /* requests that wait for its records; each is a pin */
+    struct watch_item *watch; /* NULL: nobody waits, or it cannot be watched */
+    /* Both lists are also woken when the log is closed or its topic is deleted. */
+    struct wait_list append_waiters; /* woken when the log may have new records */
+    struct wait_list flush_waiters;  /* woken when a flush started by logs_flush() has ended */
+    struct open_log *chain;          /* of the bucket */
+    struct open_log *newer, *older;  /* by last use */
 };
 
 struct logs {
@@ -56,8 +60,8 @@ struct logs {
     struct watcher *watcher; /* borrowed; NULL: none */
     const struct cluster *cluster;
     struct removals removals;
-    void (*news)(void *context); /* any thread: a flush has ended; may be NULL */
-    void *context;
+    struct task_queue *tasks;  /* borrowed */
+    struct task flush_task;    /* woken by the flusher; processes `flushed` */
     struct open_log **buckets; /* owned */
     struct open_log *newest, *oldest;
     int count;
@@ -103,12 +107,8 @@ void logs_delete(struct logs *logs, const struct cluster_topic *topic);
 /** Whether records of the log have to be on stable storage to count as acknowledged by all. */
 bool logs_flushes(const struct open_log *log);
 
-/** Has all below `offset` made durable; logs.news tells when to look at the log again. */
+/** Has all below `offset` made durable; log->flush_waiters is woken when a flush has ended. */
 void logs_flush(struct open_log *log, int64_t offset);
-
-/** Takes back the logs whose flush has ended, and looks after deleted ones. After logs.news, and
- * when removals_deadline_ms() asks for it. */
-void logs_reap(struct logs *logs, int64_t now_ms);
 
 /** Somebody waits for records of the log: pins it until logs_wait_end(). */
 void logs_wait_begin(struct open_log *log);

@@ -7,7 +7,6 @@
 #include "controller/controller.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
-#include "runtime/loop.h"
 #include "runtime/worker.h"
 #include "storage/log/producer_scan.h"
 
@@ -94,8 +93,7 @@ producing_changed(struct producings *p, struct producing *one)
         return;
     set_time(&p->due_ms, producings_now_ms(p) + PRODUCING_SAVE_MS);
     /* The loop may not have looked for a deadline since, if this is another thread. */
-    if (p->options.news)
-        loop_post_send(p->options.news);
+    task_wake(&p->task);
 }
 
 static int
@@ -122,8 +120,10 @@ get(struct producings *p, const struct log *log, struct producing **found)
     *found = one;
     if (shrinks)
         producing_changed(p, one);
-    if (producings_time(&p->check_ms) < 0)
+    if (producings_time(&p->check_ms) < 0) {
         set_time(&p->check_ms, producings_now_ms(p) + p->expiration_check_ms);
+        task_wake(&p->task);
+    }
     return 0;
 }
 
@@ -449,7 +449,8 @@ save(void *context)
     save_all(context, false);
 }
 
-void
+/** Saves what has changed and forgets silent producers, when it is time. */
+static void
 producings_run(struct producings *p)
 {
     struct worker *flusher = p->options.flusher;
@@ -468,11 +469,15 @@ producings_run(struct producings *p)
         set_time(&p->due_ms, now + PRODUCING_SAVE_MS);
 }
 
-int64_t
-producings_deadline_ms(const struct producings *p)
+/** Does the work that is due and schedules the next run. */
+static void
+run_task(void *context)
 {
+    struct producings *p = context;
+    producings_run(p);
     int64_t due_ms = producings_time(&p->due_ms), check_ms = producings_time(&p->check_ms);
-    return due_ms < 0 || (check_ms >= 0 && check_ms < due_ms) ? check_ms : due_ms;
+    task_set_deadline(
+        &p->task, due_ms < 0 || (check_ms >= 0 && check_ms < due_ms) ? check_ms : due_ms);
 }
 
 void
@@ -499,6 +504,11 @@ producings_new(const struct producer_tracker_options *options, struct producings
     struct producings *p = calloc(1, sizeof *p);
     if (!p)
         return err_no_memory();
+    int rc = task_init(&p->task, options->tasks, TASK_SYSTEM, run_task, p);
+    if (rc < 0) {
+        free(p);
+        return rc;
+    }
     struct store_producers table = {.known = known, .tell = be_told, .keep = keep, .context = p};
     p->options = *options;
     set_time(&p->due_ms, -1);
@@ -532,6 +542,7 @@ producings_free(struct producings **producings)
     for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
         while (p->buckets[i])
             drop(p, p->buckets[i]);
+    task_fini(&p->task);
     pthread_mutex_destroy(&p->saves);
     pthread_mutex_destroy(&p->lock);
     free(p);

@@ -15,16 +15,16 @@
 struct clock_source;
 struct cluster_topic;
 struct controller;
-struct loop_post;
 struct open_log;
 struct producings;
 struct store;
+struct task_queue;
 struct worker;
 
 /** What the producer trackers use. Everything is borrowed. */
 struct producer_tracker_options {
     const struct clock_source *clock;
-    struct loop_post *news; /* schedules producings_run(); NULL without a loop */
+    struct task_queue *tasks;
     struct controller *controller;
     struct store *store;
     struct worker *flusher; /* writes the snapshots */
@@ -64,12 +64,6 @@ int producing_look(struct producings *producings, struct open_log *log,
 
 /** Takes changed settings into use. */
 void producings_configure(struct producings *producings);
-
-/** Saves what has changed and forgets silent producers, when it is time. */
-void producings_run(struct producings *producings);
-
-/** When producings_run() wants to be called by the monotonic clock; -1 never. */
-int64_t producings_deadline_ms(const struct producings *producings);
 
 /** A topic was deleted, and its logs know it: nothing is known of it any more. Blocks: for the
  * disk. */

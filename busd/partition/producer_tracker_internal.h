@@ -9,6 +9,7 @@
 
 #include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
+#include "runtime/task.h"
 #include "storage/log/log.h"
 
 #include <pthread.h>
@@ -46,6 +47,7 @@ struct producing {
 
 struct producings {
     struct producer_tracker_options options;
+    struct task task;      /* runs at due_ms and check_ms; woken when one of them is set */
     pthread_mutex_t saves; /* one at a time, so that no older one comes last */
     pthread_mutex_t lock;  /* guards the rest */
     struct producing *buckets[PRODUCING_BUCKETS];

@@ -4,6 +4,7 @@
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/pending_deletion.h"
+#include "runtime/clock_source.h"
 #include "runtime/worker.h"
 #include "storage/log/log.h"
 #include "storage/manager/manager.h"
@@ -71,8 +72,7 @@ run(void *context)
     removal->rc = rc;
     removal->ended = true;
     pthread_mutex_unlock(&removals->lock);
-    if (removals->news)
-        removals->news(removals->context);
+    task_wake(&removals->task);
 }
 
 /* ---- the loop ------------------------------------------------------------------------------- */
@@ -153,6 +153,7 @@ removal_start(struct removal *removal)
     if (worker_post(removals->remover, run, removal) < 0) {
         removal->running = false;
         removal->retry_ms = 0;
+        task_set_deadline(&removals->task, 0);
     }
 }
 
@@ -163,21 +164,30 @@ resume(void *context, const struct removal_note *note)
     return removal_new(removals, note) ? 0 : err_no_memory();
 }
 
-void
-removals_init(struct removals *removals)
+static void
+run_task(void *context)
 {
+    struct removals *removals = context;
+    removals_reap(removals, clock_source_mono_ms(removals->clock));
+}
+
+int
+removals_init(struct removals *removals, struct task_queue *tasks)
+{
+    int rc = task_init(&removals->task, tasks, TASK_SYSTEM, run_task, removals);
+    if (rc < 0)
+        return rc;
     pthread_mutex_init(&removals->lock, NULL);
     if (controller_removals(removals->controller, resume, removals) < 0)
         trace(TRACE_ERROR, "files of deleted topics stay: %s", err_text());
     for (struct removal *removal = removals->all; removal; removal = removal->next)
         removal_start(removal);
+    return 0;
 }
 
 void
 removals_fini(struct removals *removals)
 {
-    if (!removals->store)
-        return;
     worker_drain(removals->remover);
     while (removals->all) {
         struct removal *removal = removals->all;
@@ -185,6 +195,7 @@ removals_fini(struct removals *removals)
         removal_free(removal);
     }
     removal_free(removals->prepared);
+    task_fini(&removals->task);
     pthread_mutex_destroy(&removals->lock);
     *removals = (struct removals){0};
 }
@@ -214,6 +225,17 @@ settle(struct removal *removal, int64_t now_ms)
     return rc == 0;
 }
 
+/** Returns the time of the earliest retry, or -1 if there is none. */
+static int64_t
+removals_deadline_ms(const struct removals *removals)
+{
+    int64_t deadline_ms = -1;
+    for (const struct removal *removal = removals->all; removal; removal = removal->next)
+        if (removal->retry_ms >= 0 && (deadline_ms < 0 || removal->retry_ms < deadline_ms))
+            deadline_ms = removal->retry_ms;
+    return deadline_ms;
+}
+
 void
 removals_reap(struct removals *removals, int64_t now_ms)
 {
@@ -222,20 +244,12 @@ removals_reap(struct removals *removals, int64_t now_ms)
         if (settle(removal, now_ms)) {
             *at = removal->next;
             removal_free(removal);
+            wait_list_wake(&removals->waiters);
             continue;
         }
         if (removal->retry_ms >= 0 && removal->retry_ms <= now_ms)
             removal_start(removal);
         at = &removal->next;
     }
-}
-
-int64_t
-removals_deadline_ms(const struct removals *removals)
-{
-    int64_t deadline_ms = -1;
-    for (const struct removal *removal = removals->all; removal; removal = removal->next)
-        if (removal->retry_ms >= 0 && (deadline_ms < 0 || removal->retry_ms < deadline_ms))
-            deadline_ms = removal->retry_ms;
-    return deadline_ms;
+    task_set_deadline(&removals->task, removals_deadline_ms(removals));
 }

@@ -7,10 +7,13 @@
 #ifndef PARTITION_TOPIC_DELETION_H
 #define PARTITION_TOPIC_DELETION_H
 
+#include "runtime/task.h"
+
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
 
+struct clock_source;
 struct cluster_topic;
 struct controller;
 struct log;
@@ -20,19 +23,20 @@ struct store;
 struct worker;
 
 struct removals {
-    struct store *store;           /* borrowed, as the two below */
-    struct controller *controller; /* told when files are gone */
-    struct worker *remover;        /* deletes the files */
-    void (*news)(void *context);   /* any thread: a job has ended; may be NULL */
-    void *context;
-    struct removal *all;      /* owned */
-    struct removal *prepared; /* owned; not begun */
-    pthread_mutex_t lock;     /* guards what jobs leave behind in their removals */
+    struct store *store;              /* borrowed, as the two below */
+    struct controller *controller;    /* told when files are gone */
+    struct worker *remover;           /* deletes the files */
+    const struct clock_source *clock; /* borrowed */
+    struct task task;                 /* runs when a job has ended or a retry is due */
+    struct wait_list waiters;         /* woken when the files of a topic have been deleted */
+    struct removal *all;              /* owned */
+    struct removal *prepared;         /* owned; not begun */
+    pthread_mutex_t lock;             /* guards what jobs leave behind in their removals */
 };
 
 /** Goes on with the removals that are noted; the caller has filled the borrowed members. What
- * cannot be read is traced. */
-void removals_init(struct removals *removals);
+ * cannot be read is traced. Returns 0 or -BUS_ERR_NO_MEMORY. */
+int removals_init(struct removals *removals, struct task_queue *tasks);
 
 /** Waits for the thread, and lets go; the next start goes on with what is left. */
 void removals_fini(struct removals *removals);
@@ -55,10 +59,7 @@ void removal_start(struct removal *removal);
 /** Whether files of a deleted topic of this name may be there. */
 bool removals_hold(const struct removals *removals, const char *topic);
 
-/** Ends those that are done and has others tried again. After `news`, and at the deadline. */
+/** Ends those that are done and has others tried again. */
 void removals_reap(struct removals *removals, int64_t now_ms);
-
-/** When removals_reap() has something to do without news; -1: never. */
-int64_t removals_deadline_ms(const struct removals *removals);
 
 #endif

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "runtime/async_job.h"
 
-#include "runtime/loop.h"
+#include "runtime/task.h"
 #include "runtime/worker.h"
+
+#include <pthread.h>
 
 enum progress {
     ERRAND_RUNNING,
@@ -10,48 +12,63 @@ enum progress {
     ERRAND_ABANDONED, /* the loop has: the worker frees it */
 };
 
+/* Guards `progress` of all jobs. It is held while a job wakes its task, so that the task cannot end
+ * in between. Lock order: before the lock of the task queue. */
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
+static enum progress
+get_progress(const struct errand *errand)
+{
+    pthread_mutex_lock(&lock);
+    enum progress progress = errand->progress;
+    pthread_mutex_unlock(&lock);
+    return progress;
+}
+
 /** The worker's thread. */
 static void
 run(void *context)
 {
     struct errand *errand = context;
-    struct loop_post *news = errand->news;
-    /* Acquire: pairs with errand_end(). Nobody learns anything from what he does not wait for. */
-    if (atomic_load_explicit(&errand->progress, memory_order_acquire) != ERRAND_ABANDONED)
+    if (get_progress(errand) != ERRAND_ABANDONED)
         errand->run(errand);
-    /* Acquire and release: pairs with errand_end() and errand_is_done(); the last one frees. */
-    int before = atomic_exchange_explicit(&errand->progress, ERRAND_DONE, memory_order_acq_rel);
-    if (before == ERRAND_ABANDONED)
+    pthread_mutex_lock(&lock);
+    bool abandoned = errand->progress == ERRAND_ABANDONED;
+    errand->progress = ERRAND_DONE;
+    if (!abandoned)
+        task_wake(errand->task);
+    pthread_mutex_unlock(&lock);
+    if (abandoned)
         errand->free(errand);
-    if (news)
-        loop_post_send(news);
 }
 
 int
-errand_start(struct errand *errand, struct loop_post *news, struct worker *worker)
+errand_start(struct errand *errand, struct task *task, struct worker *worker)
 {
-    errand->news = news;
-    /* Relaxed: worker_post() hands it over. */
-    atomic_store_explicit(&errand->progress, ERRAND_RUNNING, memory_order_relaxed);
+    /* No lock is needed while no other thread has the job. */
+    errand->task = task;
+    errand->progress = ERRAND_RUNNING;
     int rc = worker_post(worker, run, errand);
     if (rc < 0)
-        /* Relaxed: no other thread has seen it. */
-        atomic_store_explicit(&errand->progress, ERRAND_DONE, memory_order_relaxed);
+        errand->progress = ERRAND_DONE;
     return rc;
 }
 
 bool
 errand_is_done(const struct errand *errand)
 {
-    /* Acquire: pairs with the exchange in run(), behind which the outcome is valid. */
-    return atomic_load_explicit(&errand->progress, memory_order_acquire) == ERRAND_DONE;
+    return get_progress(errand) == ERRAND_DONE;
 }
 
 void
 errand_end(struct errand *errand)
 {
-    /* Acquire and release: pairs with the exchange in run(). */
-    if (errand && atomic_exchange_explicit(
-                      &errand->progress, ERRAND_ABANDONED, memory_order_acq_rel) == ERRAND_DONE)
+    if (!errand)
+        return;
+    pthread_mutex_lock(&lock);
+    bool done = errand->progress == ERRAND_DONE;
+    errand->progress = ERRAND_ABANDONED;
+    pthread_mutex_unlock(&lock);
+    if (done)
         errand->free(errand);
 }

@@ -7,10 +7,9 @@
 #ifndef RUNTIME_ASYNC_JOB_H
 #define RUNTIME_ASYNC_JOB_H
 
-#include <stdatomic.h>
 #include <stdbool.h>
 
-struct loop_post;
+struct task;
 struct worker;
 
 struct errand {
@@ -18,15 +17,15 @@ struct errand {
     void (*free)(struct errand *errand); /* on the thread that lets go of it last */
 
     /* Private. */
-    struct loop_post *news;
-    _Atomic int progress;
+    struct task *task; /* woken when the job is done */
+    int progress;
 };
 
 /**
- * Has it run by the worker; api_tick() is called when it is done.
+ * Has it run by the worker; `task` is woken when it is done, unless errand_end() came first.
  * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
  */
-int errand_start(struct errand *errand, struct loop_post *news, struct worker *worker);
+int errand_start(struct errand *errand, struct task *task, struct worker *worker);
 
 /** Whether it is done: what `run` has left behind may be read then. */
 bool errand_is_done(const struct errand *errand);

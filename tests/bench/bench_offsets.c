@@ -40,6 +40,7 @@ struct bench {
     struct meta *meta;
     struct controller controller;
     struct offsets *offsets;
+    struct task_queue *tasks; /* never run: the benchmark calls offsets_run() itself */
     struct logs logs;
     struct coordinator *coordinator;
     struct settings settings;
@@ -91,6 +92,13 @@ drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t p
 }
 
 static void
+ignore_deadline(void *context, int64_t deadline_ms)
+{
+    (void)context;
+    (void)deadline_ms;
+}
+
+static void
 start(struct bench *b)
 {
     static const struct offsets_ops ops;
@@ -101,9 +109,12 @@ start(struct bench *b)
     struct store_options store = {.data = b->folder,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, b},
         .append_lock_timeout_ms = 100};
+    struct task_queue_options tasks = {.clock = &clock_source_system, .arm = ignore_deadline};
+    must(task_queue_new(&tasks, &b->tasks), "task queue");
     struct offsets_options options = {.ops = &ops,
         .clock = &clock_source_system,
         .controller = &b->controller,
+        .tasks = b->tasks,
         .logs = &b->logs,
         .worker = worker_inline()};
     times[0] = clock_mono_ns();
@@ -112,15 +123,21 @@ start(struct bench *b)
     times[1] = clock_mono_ns();
     must(controller_open(&b->controller, b->meta, &b->settings), "controller");
     times[2] = clock_mono_ns();
-    b->logs = (struct logs){.store = b->store,
+    b->logs = (struct logs){.tasks = b->tasks,
+        .store = b->store,
         .flusher = worker_inline(),
         .cluster = &b->controller.cluster,
-        .removals = {.store = b->store, .controller = &b->controller, .remover = worker_inline()}};
+        .removals = {.clock = &clock_source_system,
+            .store = b->store,
+            .controller = &b->controller,
+            .remover = worker_inline()}};
     must(logs_init(&b->logs), "logs");
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();
-    struct coordinator_options groups = {
-        .clock = &clock_source_system, .cluster = &b->controller.cluster, .offsets = b->offsets};
+    struct coordinator_options groups = {.clock = &clock_source_system,
+        .cluster = &b->controller.cluster,
+        .tasks = b->tasks,
+        .offsets = b->offsets};
     must(coordinator_new(&groups, &b->coordinator), "coordinator");
     times[4] = clock_mono_ns();
     printf("start: files %.1f ms, cluster %.1f ms, offsets %.1f ms, groups %.1f ms, "
@@ -138,6 +155,7 @@ stop(struct bench *b)
     offsets_close(&b->offsets);
     coordinator_free(&b->coordinator);
     logs_fini(&b->logs);
+    task_queue_free(&b->tasks);
     controller_close(&b->controller);
     store_flush(b->store);
     meta_close(&b->meta);

@@ -55,7 +55,7 @@ listeners(void *context)
 }
 
 static const struct api_daemon_ops daemon_ops = {
-    .arm = arm, .connections = connections, .listeners = listeners};
+    .connections = connections, .listeners = listeners};
 
 /* Puts the batches where they belong, as a door does on the way. */
 static void
@@ -222,7 +222,7 @@ start(struct fuzz_world *w)
     MUST(controller_propose(&w->controller, &node) == 0);
     wiring.store = w->store;
     const struct broker_options options = {
-        .api = wiring, .flusher = worker_inline(), .remover = worker_inline()};
+        .api = wiring, .arm = arm, .flusher = worker_inline(), .remover = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
 }
@@ -288,7 +288,7 @@ fuzz_world_pass(struct fuzz_world *w, int64_t ms)
 {
     w->mono_ms += ms;
     w->wall_ms += ms;
-    api_tick(w->api);
+    task_queue_run(w->broker.tasks);
 }
 
 const uint8_t *

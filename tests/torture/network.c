@@ -66,7 +66,7 @@ listeners(void *context)
     return "";
 }
 
-static const struct api_daemon_ops ops = {arm, connections, listeners};
+static const struct api_daemon_ops ops = {connections, listeners};
 
 /** What lies below the door; not the object of this torture. */
 static bool
@@ -119,8 +119,11 @@ open_door(struct scene *scene)
     };
     struct hall_options options = {
         .loop = scene->loop, .settings = &scene->controller.cluster.settings};
-    struct broker_options broker = {
-        .api = wiring, .loop = scene->loop, .flusher = worker_inline(), .remover = worker_inline()};
+    struct broker_options broker = {.api = wiring,
+        .arm = arm,
+        .loop = scene->loop,
+        .flusher = worker_inline(),
+        .remover = worker_inline()};
     int rc = broker_open(&scene->broker, &broker);
     options.api = scene->broker.api;
     if (rc == 0)

@@ -153,6 +153,7 @@ tests_unit_unit_SOURCES += \
 
 tests_unit_unit_SOURCES += \
 	tests/unit/runtime/test_loop.c \
+	tests/unit/runtime/test_task.c \
 	tests/unit/runtime/test_worker.c
 
 tests_unit_unit_SOURCES += \

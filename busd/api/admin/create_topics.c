@@ -47,6 +47,7 @@ wait_for_names(struct api_request *r)
     const struct create_topics_request *request = r->message;
     if (!has_to_wait(r))
         return false;
+    request_wait(r, &r->api->wiring.logs->removals.waiters);
     if (r->wake)
         return request_now_ms(r) < r->deadline_ms;
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);

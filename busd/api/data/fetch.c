@@ -27,12 +27,18 @@ enum {
     SESSION_NONE = -1,
 };
 
+/** A partition that a parked fetch waits on. */
+struct fetch_wait {
+    struct open_log *log; /* pinned */
+    struct waiter waiter; /* in log->append_waiters */
+};
+
 struct fetch {
     struct walk walk;         /* opens the logs, in turns */
     struct log_slice *slices; /* partition → its records; released before each look */
     size_t part_count;        /* of all topics */
     size_t bytes;             /* of all slices with records */
-    struct open_log **waits;
+    struct fetch_wait *waits;
     size_t wait_count;
     int64_t give_up_ms;
     int64_t began_ms;   /* the first look */
@@ -250,8 +256,10 @@ static void
 end_fetch(struct api_request *r)
 {
     struct fetch *f = r->state;
-    for (size_t i = 0; i < f->wait_count; i++)
-        logs_wait_end(f->waits[i]);
+    for (size_t i = 0; i < f->wait_count; i++) {
+        wait_list_remove(&f->waits[i].waiter);
+        logs_wait_end(f->waits[i].log);
+    }
     if (f->slices)
         release_slices(f);
 }
@@ -270,7 +278,7 @@ begin_waits(struct api_request *r)
             if (!log)
                 continue;
             logs_wait_begin(log);
-            f->waits[f->wait_count++] = log;
+            f->waits[f->wait_count++].log = log;
         }
     }
 }
@@ -281,7 +289,7 @@ is_told_of_all(const struct fetch *f)
     /* A flush rings no bell, so those who read what is durable have to look. */
     bool told = f->isolation != LOG_READ_DURABLE;
     for (size_t i = 0; i < f->wait_count; i++)
-        told = logs_wait_watched(f->waits[i]) && told;
+        told = logs_wait_watched(f->waits[i].log) && told;
     return told;
 }
 
@@ -300,7 +308,7 @@ look_or_wait(struct api_request *r)
     r->bytes = f->bytes;
     int64_t now_ms = request_now_ms(r);
     /* Most looks take less than a ms, and seem to take none or a whole one: the sum is right. But
-     * news of other logs wake it as well, and to find nothing then is not its doing. */
+     * it is also woken without new records, and to find nothing then is not its doing. */
     bool in_vain = f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && now_ms - began_ms <= 1;
     f->began_ms = f->began_ms ? f->began_ms : began_ms;
     f->looked_ms += in_vain ? 0 : now_ms - began_ms;
@@ -320,9 +328,10 @@ look_or_wait(struct api_request *r)
         begin_waits(r);
     /* With more to check, others come first, and then it goes on where it has stopped. */
     bool told = f->check_bytes > 0 && is_told_of_all(f);
+    for (size_t i = 0; i < f->wait_count; i++)
+        wait_list_add(&f->waits[i].log->append_waiters, &f->waits[i].waiter, &r->task);
     int64_t pause_ms = told ? FETCH_LOOK_MS : FETCH_POLL_MS;
     r->wake = look_or_wait;
-    r->has_bell = told;
     r->deadline_ms = f->give_up_ms - now_ms < pause_ms ? f->give_up_ms : now_ms + pause_ms;
     return HANDLED_PARKED;
 }
@@ -370,7 +379,7 @@ first_look(struct api_request *r)
 {
     struct fetch *f = r->state;
     f->slices = arena_array(&r->arena, f->part_count, sizeof *f->slices);
-    f->waits = arena_array(&r->arena, f->part_count, sizeof(struct open_log *));
+    f->waits = arena_array(&r->arena, f->part_count, sizeof *f->waits);
     return f->slices && f->waits ? look_or_wait(r) : -BUS_ERR_NO_MEMORY;
 }
 

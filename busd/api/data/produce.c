@@ -35,6 +35,7 @@ struct produce_part {
     int64_t flush_messages;         /* so many records are not left off stable storage */
     struct producer_batch producer; /* producer_id -1: nobody asks for idempotence */
     enum part_step step;
+    struct waiter flush_waiter; /* in the flush_waiters of its log, in step PART_FLUSH */
     struct produce_response_topic_partition *out;
 };
 
@@ -228,6 +229,8 @@ append(struct api_request *r, struct produce_part *part)
     p->busy = p->busy || rc == LOG_APPEND_BUSY;
     if (rc < 0 || rc == LOG_APPEND_BUSY)
         return rc < 0 ? rc : 0;
+    /* The append watcher would report this append too, but later, and not for every log. */
+    wait_list_wake(&log->append_waiters);
     part->out->base_offset = result.base_offset;
     part->out->log_append_time_ms = result.log_append_time_ms;
     part->end_offset = result.base_offset + part->offsets;
@@ -255,6 +258,8 @@ flush(struct api_request *r, struct produce_part *part)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "topic %s partition %d could not be flushed and is offline: see busd's trace",
             log_options(log->log)->topic, log->partition);
+    else
+        wait_list_add(&log->flush_waiters, &part->flush_waiter, &r->task);
     return 0;
 }
 
@@ -343,6 +348,8 @@ static void
 end(struct api_request *r)
 {
     struct produce *p = r->state;
+    for (size_t i = 0; i < p->count; i++)
+        wait_list_remove(&p->parts[i].flush_waiter);
     produce_check_end(&p->checking);
 }
 

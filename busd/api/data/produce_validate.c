@@ -9,7 +9,6 @@
 #include "quota/resource_limit.h"
 #include "record/codec.h"
 #include "runtime/async_job.h"
-#include "runtime/loop.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -137,7 +136,8 @@ rules_of(const struct api_request *r, const struct cluster_topic *topic)
 struct checking {
     struct errand errand; /* first */
     struct quota *quota;  /* charged while it is started; NULL: nobody's */
-    bool started;         /* else the worker's queue was full, or the peer has others there */
+    struct api *api;
+    bool started; /* else the worker's queue was full, or the peer has others there */
     struct record_rules rules;
     struct batch_header header;
     int rc; /* this and those below: valid once the errand is done */
@@ -168,7 +168,7 @@ start(struct api_request *r, struct checking *c)
 {
     if (c->quota && quota_charge(c->quota, QUOTA_CHECKS, 1) < 0)
         return PRODUCE_CHECK_WAITS;
-    int rc = errand_start(&c->errand, r->api->wiring.news, r->api->wiring.checker);
+    int rc = errand_start(&c->errand, &r->task, r->api->wiring.checker);
     c->started = rc == 0;
     if (!c->started && c->quota)
         quota_release(c->quota, QUOTA_CHECKS, 1);
@@ -183,6 +183,8 @@ take_findings(struct api_request *r, struct checking **checking, struct record_f
     int rc = c->started ? 0 : start(r, c);
     if (rc < 0)
         return rc;
+    if (!c->started)
+        request_wait(r, &r->api->validator_waiters);
     if (!c->started || !errand_is_done(&c->errand))
         return PRODUCE_CHECK_WAITS;
     rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
@@ -200,6 +202,7 @@ start_checking(struct api_request *r, const struct bytes *batch, const struct ba
         return err_no_memory();
     c->errand = (struct errand){.run = run_checking, .free = free_checking};
     c->quota = r->peer->quota;
+    c->api = r->api;
     c->started = false;
     c->rules = *rules;
     c->header = *header;
@@ -220,8 +223,7 @@ produce_check_end(struct checking **checking)
     }
     if (c->quota)
         quota_release(c->quota, QUOTA_CHECKS, 1);
-    if (c->errand.news) /* another one may wait for its place */
-        loop_post_send(c->errand.news);
+    wait_list_wake(&c->api->validator_waiters); /* another one may wait for its place */
     errand_end(&c->errand);
 }
 

@@ -31,7 +31,7 @@ struct checking;
  * INVALID_TXN_STATE.
  *
  * PRODUCE_CHECK_WAITS: it takes long, and another thread does it. The caller asks again with the
- * same `*checking` (NULL at first) when api_tick() wakes the request, and ends it in any case.
+ * same `*checking` (NULL at first) when the request is woken, and ends it in any case.
  */
 int produce_check(struct api_request *r, const struct cluster_topic *topic, struct bytes *records,
     struct batch_header *header, struct produce_response_topic_partition *out,

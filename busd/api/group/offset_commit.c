@@ -223,8 +223,11 @@ waits_for_records(struct api_request *r, const struct offsets_item *item)
     if (bounds.state == SHM_STATE_OFFLINE || bounds.durable_offset >= end)
         return false;
     logs_flush(log, end);
-    return log_bounds(log->log, &bounds) == 0 && bounds.state != SHM_STATE_OFFLINE &&
-           bounds.durable_offset < end;
+    if (log_bounds(log->log, &bounds) < 0 || bounds.state == SHM_STATE_OFFLINE ||
+        bounds.durable_offset >= end)
+        return false;
+    request_wait(r, &log->flush_waiters);
+    return true;
 }
 
 /** An offset that outlives the records below it would have the group pass over others that take
@@ -244,6 +247,8 @@ commit(struct api_request *r)
             }
             change->waited = true;
             r->deadline_ms = since_ms + LOOK_AGAIN_MS;
+            if (r->deadline_ms > change->give_up_ms)
+                r->deadline_ms = change->give_up_ms;
             return HANDLED_PARKED;
         }
         change->ready++;

@@ -198,7 +198,8 @@ review_peer(struct api *api, struct api_peer *peer, uint64_t review)
         if (revoke(api, a->log, review))
             a->refused = true;
         else
-            api->review_ms = clock_source_mono_ms(api->wiring.clock) + LOG_RETRY_MS;
+            task_set_deadline(
+                &api->reauthorize_task, clock_source_mono_ms(api->wiring.clock) + LOG_RETRY_MS);
     }
 }
 
@@ -206,7 +207,7 @@ void
 attach_review(struct api *api)
 {
     uint64_t review = ++api->reviews;
-    api->review_ms = -1;
+    task_set_deadline(&api->reauthorize_task, -1);
     for (struct api_peer *peer = api->attached; peer; peer = peer->attached_next)
         review_peer(api, peer, review);
 }

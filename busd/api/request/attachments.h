@@ -23,7 +23,7 @@ struct api_attachment {
 /**
  * Looks whether all who have logs mapped may still, and starts new pages for a log that somebody
  * has and may not: what is appended later goes where it cannot look, and its own appends reach
- * nobody. What cannot be done now is done at api.review_ms.
+ * nobody. What cannot be done now is done by api.reauthorize_task.
  */
 void attach_review(struct api *api);
 

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "controller/controller.h"
+#include "coordinator/group/coordinator.h"
 #include "quota/resource_limit.h"
 #include "runtime/clock_source.h"
 #include "storage/log/log.h"
@@ -59,12 +60,31 @@ request_cluster(const struct api_request *r)
     return &r->api->wiring.controller->cluster;
 }
 
+void
+request_wait(struct api_request *r, struct wait_list *list)
+{
+    wait_list_add(list, &r->waiter, &r->task);
+}
+
+static void
+run_task(void *context)
+{
+    struct api_request *r = context;
+    /* A completed request may still be woken while its response waits for earlier ones. */
+    if (r->parked)
+        request_wake(r);
+}
+
 struct api_request *
 request_new(struct api *api, struct api_peer *peer)
 {
     struct api_request *r = calloc(1, sizeof *r);
     if (!r) {
         err_no_memory();
+        return NULL;
+    }
+    if (task_init(&r->task, api->wiring.tasks, TASK_REQUEST, run_task, r) < 0) {
+        free(r);
         return NULL;
     }
     r->api = api;
@@ -107,6 +127,8 @@ request_free(struct api_request *r)
         quota_release(r->peer->quota, QUOTA_BYTES, r->charged);
     if (r->end)
         r->end(r);
+    wait_list_remove(&r->waiter);
+    task_fini(&r->task);
     api_answer_fini(&r->answer);
     arena_fini(&r->arena);
     free(r);
@@ -130,7 +152,6 @@ charge(struct api_request *r)
 static int
 park(struct api_request *r)
 {
-    struct api *api = r->api;
     int rc = charge(r);
     /* Who was passed has little, and its end would leave a gap in front of other answers. */
     if (r->passed)
@@ -139,29 +160,7 @@ park(struct api_request *r)
         return rc;
     line_up(r);
     r->parked = true;
-    r->previous = NULL;
-    r->next = api->parked;
-    if (r->next)
-        r->next->previous = r;
-    api->parked = r;
     return 0;
-}
-
-static void
-unpark(struct api_request *r)
-{
-    struct api *api = r->api;
-    if (!r->parked)
-        return;
-    r->parked = false;
-    if (api->cursor == r)
-        api->cursor = r->next;
-    if (r->previous)
-        r->previous->next = r->next;
-    else
-        api->parked = r->next;
-    if (r->next)
-        r->next->previous = r->previous;
 }
 
 /** Moves the slices that records of the response stand for into the answer. */
@@ -277,13 +276,14 @@ request_settle(struct api_request *r, int rc)
     if (rc == HANDLED_PARKED && park(r) < 0)
         rc = -BUS_ERR_LIMIT_REACHED;
     if (rc == HANDLED_PARKED) {
+        task_set_deadline(&r->task, r->deadline_ms);
         let_pass(r->peer);
         return API_PARKED;
     }
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
         rc = encode(r);
-    unpark(r);
+    r->parked = false;
     if (rc < 0 && !r->in_line) {
         request_free(r);
         return rc;
@@ -295,14 +295,16 @@ request_settle(struct api_request *r, int rc)
 void
 request_wake(struct api_request *r)
 {
+    struct coordinator *coordinator = r->api->wiring.coordinator;
     throttle_begin(r);
     request_settle(r, r->wake(r));
+    coordinator_schedule(coordinator);
 }
 
 void
 request_cancel(struct api_request *r)
 {
-    unpark(r);
+    r->parked = false;
     request_free(r);
 }
 

@@ -8,6 +8,7 @@
 #include "protocol/arena.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
+#include "runtime/task.h"
 
 struct cluster;
 struct suspects;
@@ -22,19 +23,15 @@ enum {
 struct api {
     struct api_wiring wiring;
     int64_t producer_id, producer_id_end; /* the block that new producers get their ids from */
-    struct api_request *parked;           /* list of all */
-    struct api_request *cursor; /* the next one that api_tick() looks at; NULL: the first */
-    bool unseen;                /* it has not looked at all of them since it last had to */
-    int64_t armed_ms;           /* what arm() was told last; -1 nothing */
     int64_t started_ms;
     uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
     bool has_sasl_secret;
-    struct suspects *suspects; /* owned */
-    struct throttled *quotas;  /* owned; list of users; see api/request/throttle.h */
-    struct api_peer *attached; /* list of those with partitions attached */
-    uint64_t reviews;          /* how many there were */
-    int64_t review_ms;         /* when to look again whether they may still; -1: no need */
-    bool ticking;              /* inside api_tick() */
+    struct suspects *suspects;          /* owned */
+    struct throttled *quotas;           /* owned; list of users; see api/request/throttle.h */
+    struct api_peer *attached;          /* list of those with partitions attached */
+    uint64_t reviews;                   /* how many there were */
+    struct task reauthorize_task;       /* retries revocations that had to be postponed */
+    struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
 
     /* Rate limits for log lines. */
     struct log_limit server_error_limit; /* errors that the operator has to fix */
@@ -73,11 +70,11 @@ struct api_request {
     void (*end)(struct api_request *r); /* releases what `state` holds; may be NULL */
     void *state;                        /* the handler's */
     int64_t deadline_ms;                /* when to wake at the latest; -1 never */
-    bool has_bell;                      /* `news` tell all that it waits for: a flush is nothing */
     bool parked;
-    bool raw;        /* a SASL token without a header; the frame of the answer is complete */
-    int64_t charged; /* bytes of QUOTA_BYTES while it waits */
-    struct api_request *previous, *next;
+    bool raw;             /* a SASL token without a header; the frame of the answer is complete */
+    int64_t charged;      /* bytes of QUOTA_BYTES while it waits */
+    struct task task;     /* calls `wake` while the request is parked */
+    struct waiter waiter; /* for request_wait() */
 
     /* Its place among those of its peer: answers leave in the order of the requests. */
     bool lets_pass;             /* the handler's: others may be handled while this one waits */
@@ -91,6 +88,13 @@ struct api_request {
 
 /** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */
 typedef int request_handler(struct api_request *r);
+
+/**
+ * Makes the request wake when `list` is woken, instead of any list of an earlier call. The wait
+ * ends with the wake-up, so a handler calls this each time it parks the request. A handler that
+ * waits for several events at once adds waiters of its own for r->task.
+ */
+void request_wait(struct api_request *r, struct wait_list *list);
 
 /** The monotonic clock, ms. */
 int64_t request_now_ms(const struct api_request *r);

@@ -24,11 +24,11 @@ struct controller;
 struct coordinator;
 struct group_pending;
 struct logs;
-struct loop_post;
 struct offsets;
 struct producings;
 struct quota;
 struct store;
+struct task_queue;
 struct throttled;
 struct worker;
 
@@ -146,8 +146,6 @@ enum api_outcome {
 
 /** What the daemon does for the api. */
 struct api_daemon_ops {
-    /** Asks for an api_tick() not later than this; a later call replaces it. -1: no need. */
-    void (*arm)(void *context, int64_t deadline_mono_ms);
     /** For DaemonStatus: how many clients, and where Kafka clients are served ("" nowhere). */
     int (*connections)(void *context);
     const char *(*listeners)(void *context);
@@ -162,7 +160,7 @@ struct api_wiring {
     struct controller *controller; /* the cluster's state, and where it is changed */
     struct store *store;
     const struct clock_source *clock;
-    struct loop_post *news; /* has api_tick() called; NULL without a loop */
+    struct task_queue *tasks;
     struct logs *logs;
     struct producings *producings; /* state of idempotent producers */
     struct offsets *offsets;       /* committed offsets and stored group metadata */

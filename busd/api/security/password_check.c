@@ -30,7 +30,7 @@ compare(struct errand *errand)
 }
 
 int
-login_start(struct api *api, struct sasl_password **password, struct login **login)
+login_start(struct api_request *r, struct sasl_password **password, struct login **login)
 {
     struct login *l = calloc(1, sizeof *l);
     if (!l) {
@@ -40,7 +40,7 @@ login_start(struct api *api, struct sasl_password **password, struct login **log
     l->errand = (struct errand){.run = compare, .free = login_free};
     l->password = *password;
     *password = NULL;
-    int rc = errand_start(&l->errand, api->wiring.news, api->wiring.clerk);
+    int rc = errand_start(&l->errand, &r->task, r->api->wiring.clerk);
     if (rc == 0)
         *login = l;
     else

@@ -8,14 +8,14 @@
 
 #include "security/sasl.h"
 
-struct api;
+struct api_request;
 struct login;
 
 /**
  * Has a password compared by the clerk. Takes it, also on failure.
- * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. api_tick() is called when it is done.
+ * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. The request is woken when it is done.
  */
-int login_start(struct api *api, struct sasl_password **password, struct login **login);
+int login_start(struct api_request *r, struct sasl_password **password, struct login **login);
 
 /** Whether it is done; `*rc` is then the outcome of sasl_compare(). */
 bool login_is_done(const struct login *login, int *rc);

@@ -250,7 +250,7 @@ begin_login(struct api_request *r)
 {
     struct login *login;
     const struct buf nothing = {0};
-    int rc = login_start(r->api, &r->peer->sasl->machine.password, &login);
+    int rc = login_start(r, &r->peer->sasl->machine.password, &login);
     if (rc < 0)
         return conclude(r, rc, &nothing);
     r->state = login;

@@ -8,6 +8,7 @@
 #include "metadata/image.h"
 #include "metadata/record.h"
 #include "runtime/clock_source.h"
+#include "runtime/task.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +16,8 @@
 struct coordinator {
     struct coordinator_options options;
     struct groups groups;
-    bool is_loading; /* some stored groups could not be read yet */
+    struct task task; /* handles the time-outs of the groups */
+    bool is_loading;  /* some stored groups could not be read yet */
 };
 
 static int64_t
@@ -41,6 +43,7 @@ saved(void *context, int rc)
         trace(TRACE_WARNING, "group %s is not stored: %s", s->group, err_text());
     groups_saved(
         &s->coordinator->groups, now_ms(s->coordinator), s->group, s->number, rc > 0 ? -rc : rc);
+    coordinator_schedule(s->coordinator);
     free(s);
 }
 
@@ -216,6 +219,14 @@ rules_in_force(const struct coordinator *c)
     };
 }
 
+static void
+coordinator_tick(void *context)
+{
+    struct coordinator *c = context;
+    groups_tick(&c->groups, now_ms(c));
+    coordinator_schedule(c);
+}
+
 int
 coordinator_new(const struct coordinator_options *options, struct coordinator **made)
 {
@@ -226,11 +237,14 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
     const struct group_ops ops = {options->joined, options->synced, save, is_settled, c};
     const struct group_rules rules = rules_in_force(c);
     groups_init(&c->groups, &ops, &rules);
-    int rc = restore_all(c);
+    int rc = task_init(&c->task, options->tasks, TASK_SYSTEM, coordinator_tick, c);
+    if (rc == 0)
+        rc = restore_all(c);
     if (rc < 0) {
         coordinator_free(&c);
         return err_prefix(rc, "loading groups");
     }
+    coordinator_schedule(c);
     *made = c;
     return 0;
 }
@@ -241,6 +255,7 @@ coordinator_free(struct coordinator **c)
     if (!*c)
         return;
     groups_fini(&(*c)->groups);
+    task_fini(&(*c)->task);
     free(*c);
     *c = NULL;
 }
@@ -256,19 +271,14 @@ coordinator_configure(struct coordinator *c)
 {
     const struct group_rules rules = rules_in_force(c);
     groups_configure(&c->groups, &rules);
-}
-
-int64_t
-coordinator_deadline_ms(const struct coordinator *c)
-{
-    int64_t ms = groups_deadline_ms(&c->groups);
-    return ms == INT64_MAX ? -1 : ms;
+    coordinator_schedule(c);
 }
 
 void
-coordinator_tick(struct coordinator *c)
+coordinator_schedule(struct coordinator *c)
 {
-    groups_tick(&c->groups, now_ms(c));
+    int64_t ms = groups_deadline_ms(&c->groups);
+    task_set_deadline(&c->task, ms == INT64_MAX ? -1 : ms);
 }
 
 /* ---- what the offsets ask ------------------------------------------------------------------- */
@@ -308,4 +318,5 @@ void
 coordinator_forgotten(struct coordinator *c, const char *group)
 {
     groups_forget(&c->groups, group);
+    coordinator_schedule(c);
 }

@@ -11,10 +11,12 @@
 struct clock_source;
 struct cluster;
 struct coordinator;
+struct task_queue;
 
 /** What the coordinator uses. Everything is borrowed. */
 struct coordinator_options {
     const struct clock_source *clock;
+    struct task_queue *tasks;
     const struct cluster *cluster;
     struct offsets *offsets;
     /* Complete a waiting JoinGroup or SyncGroup request; see struct group_ops. */
@@ -35,11 +37,11 @@ struct groups *coordinator_groups(struct coordinator *coordinator);
 /** Takes changed settings into use. */
 void coordinator_configure(struct coordinator *coordinator);
 
-/** When coordinator_tick() has something to do, by the monotonic clock; -1: never. */
-int64_t coordinator_deadline_ms(const struct coordinator *coordinator);
-
-/** Time has passed. */
-void coordinator_tick(struct coordinator *coordinator);
+/**
+ * Schedules the coordinator's task for the earliest time-out of any group. Call after changing a
+ * group through coordinator_groups(). Takes constant time if that time-out has not changed.
+ */
+void coordinator_schedule(struct coordinator *coordinator);
 
 /** For offsets_ops: how a group is used, and what it reads. */
 enum offsets_usage coordinator_usage(

@@ -12,7 +12,6 @@
 #include "record/batch_iter.h"
 #include "record/builder.h"
 #include "runtime/clock_source.h"
-#include "runtime/loop.h"
 #include "storage/log/log.h"
 
 #include <inttypes.h>
@@ -102,8 +101,7 @@ offsets_job_queue(struct offsets_job *job)
         DL_APPEND(part->jobs, job);
     else
         DL_APPEND(part->told, job);
-    if (o->given.news)
-        loop_post_send(o->given.news);
+    task_wake(&o->task);
 }
 
 /* ---- reading back --------------------------------------------------------------------------- */
@@ -219,6 +217,7 @@ read_back(struct offsets_part *part)
 static void
 close_log(struct offsets_part *part)
 {
+    wait_list_remove(&part->flush_waiter);
     if (part->log)
         logs_unpin(part->hold);
     part->log = NULL;
@@ -418,6 +417,15 @@ tell_all(struct offsets_part *part)
     }
 }
 
+/** Requests a flush of all records below `offset`; offsets_run() is called when it has ended. */
+static void
+request_flush(struct offsets_part *part, int64_t offset)
+{
+    /* Wait first, because the flush may end inside logs_flush(). */
+    wait_list_add(&part->hold->flush_waiters, &part->flush_waiter, &part->offsets->task);
+    logs_flush(part->hold, offset);
+}
+
 static void
 append_all(struct offsets_part *part)
 {
@@ -438,7 +446,7 @@ append_all(struct offsets_part *part)
         return;
     struct log_bounds bounds;
     if (log_bounds(part->log, &bounds) == 0)
-        logs_flush(part->hold, bounds.end_offset);
+        request_flush(part, bounds.end_offset);
 }
 
 /* ---- flights -------------------------------------------------------------------------------- */
@@ -503,7 +511,7 @@ land_all(struct offsets_part *part)
     if (part->flights && bounds.state == SHM_STATE_OFFLINE)
         go_offline(part);
     else if (part->flights)
-        logs_flush(part->hold, bounds.end_offset);
+        request_flush(part, bounds.end_offset);
     part->look_ms = now_ms(part) + LOOK_AGAIN_MS;
 }
 

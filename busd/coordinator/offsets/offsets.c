@@ -491,6 +491,7 @@ changed(void *context, const struct changes *changes)
         lose_topic(o);
     else if (changes->type == COMMAND_TOPIC_DELETE)
         offsets_topic_deleted(o, changes->topic);
+    task_set_deadline(&o->task, offsets_deadline_ms(o));
 }
 
 void
@@ -503,6 +504,13 @@ offsets_run(struct offsets *o)
     offsets_expire_run(o);
     offsets_rows_run(o);
     o->running = false;
+    task_set_deadline(&o->task, offsets_deadline_ms(o));
+}
+
+static void
+run_task(void *context)
+{
+    offsets_run(context);
 }
 
 static void
@@ -541,6 +549,7 @@ release(struct offsets *o)
     offsets_parts_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     offsets_state_clear(o);
     offsets_rows_fini(o);
+    task_fini(&o->task);
     arena_fini(&o->arena);
     buf_fini(&o->scratch);
     free(o);
@@ -558,12 +567,15 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
     o->check_ms = o->opened_ms + offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     buf_init(&o->scratch);
     arena_init(&o->arena, OFFSETS_ARENA_BYTES_MAX);
-    int rc = load(o);
+    int rc = task_init(&o->task, options->tasks, TASK_SYSTEM, run_task, o);
+    if (rc == 0)
+        rc = load(o);
     if (rc < 0) {
         release(o);
         return err_prefix(rc, "committed offsets");
     }
     run_parts(o);
+    task_set_deadline(&o->task, offsets_deadline_ms(o));
     o->listening = true;
     o->listener = (struct controller_listener){.changed = changed, .context = o};
     controller_listen(options->controller, &o->listener);

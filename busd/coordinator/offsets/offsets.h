@@ -25,7 +25,7 @@
 struct clock_source;
 struct controller;
 struct logs;
-struct loop_post;
+struct task_queue;
 struct worker;
 
 #define OFFSETS_TOPIC "__consumer_offsets"
@@ -57,7 +57,7 @@ struct offsets_options {
     const struct offsets_ops *ops; /* borrowed, as all here */
     void *context;
     const struct clock_source *clock;
-    struct loop_post *news; /* schedules offsets_run(); NULL without a loop */
+    struct task_queue *tasks;
     struct controller *controller;
     struct logs *logs;
     struct worker *worker; /* does the LMDB transactions */
@@ -75,8 +75,8 @@ int offsets_open(const struct offsets_options *options, struct offsets **offsets
 void offsets_close(struct offsets **offsets);
 
 /**
- * Does what is due: appends, ends of flushes, retries, expiry. After `news` and a flush, and
- * when the time of offsets_deadline_ms() has come. Cheap when there is nothing to do.
+ * Does the work that is due: appends, completed flushes, retries and expiration. The offsets
+ * schedule this themselves, as a task; only tests and benchmarks call it directly.
  */
 void offsets_run(struct offsets *offsets);
 

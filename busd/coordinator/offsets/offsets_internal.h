@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "controller/controller.h"
 #include "coordinator/offsets/offsets.h"
+#include "runtime/task.h"
 
 struct log;
 struct open_log;
@@ -102,16 +103,17 @@ struct offsets_flight {
 struct offsets_part {
     struct offsets *offsets;
     int32_t index;
-    bool ready;               /* its log was read to the end */
-    bool failed;              /* a flush has failed: over until the next start */
-    struct log *log;          /* NULL: not open */
-    struct open_log *hold;    /* pins `log` in the log cache */
-    int64_t applied;          /* all below is in memory; -1 unknown: read from the start */
-    int64_t round_applied;    /* the same when the round of saves began */
-    int64_t retry_ms;         /* when to try again what could not be done; -1 */
-    int64_t look_ms;          /* when to look at the flush again while there are flights */
-    struct offsets_job *jobs; /* to be appended */
-    struct offsets_job *told; /* refused, or without any record: who waits is to be told job.rc */
+    bool ready;                 /* its log was read to the end */
+    bool failed;                /* a flush has failed: over until the next start */
+    struct log *log;            /* NULL: not open */
+    struct open_log *hold;      /* pins `log` in the log cache */
+    struct waiter flush_waiter; /* in hold->flush_waiters while batches await their flush */
+    int64_t applied;            /* all below is in memory; -1 unknown: read from the start */
+    int64_t round_applied;      /* the same when the round of saves began */
+    int64_t retry_ms;           /* when to try again what could not be done; -1 */
+    int64_t look_ms;            /* when to look at the flush again while there are flights */
+    struct offsets_job *jobs;   /* to be appended */
+    struct offsets_job *told;   /* refused, or without any record: who waits is to be told job.rc */
     struct offsets_flight *flights;
     struct offsets_job *removals; /* being filled by offsets_expire.c; NULL in between */
 };
@@ -136,6 +138,7 @@ struct offsets_saving {
 
 struct offsets {
     struct offsets_options given;
+    struct task task; /* calls offsets_run() */
     struct controller_listener listener;
     struct buf scratch; /* of records that are decoded */
     struct arena arena; /* the same */

@@ -8,13 +8,11 @@
  */
 #include "base/array.h"
 #include "base/bytes.h"
-#include "base/check.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
 #include "runtime/clock_source.h"
-#include "runtime/loop.h"
 #include "runtime/worker.h"
 
 #include <stdatomic.h>
@@ -243,8 +241,7 @@ save(void *context)
     free(list);
     /* Release: pairs with the load in end_save(). */
     atomic_store_explicit(&saving->rc, rc, memory_order_release);
-    if (o->given.news)
-        loop_post_send(o->given.news);
+    task_wake(&o->task);
 }
 
 static void

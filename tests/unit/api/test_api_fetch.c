@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Fetch: what is given, what is waited for, and what wakes it.
  */
+#include "api/request/request.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
@@ -600,12 +601,10 @@ map_writer(struct shm_partition *view)
     fds[0] = fds[1] = fds[4] = -1;
 }
 
+/** Repeatedly parks a fetch on "t", appends directly and waits for the response. */
 static void
-test_direct_producer_wakes(void)
+append_directly_to_parked_fetches(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 2, NULL);
-    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     struct shm_partition view;
     map_writer(&view);
     for (int i = 0; i < 50; i++) {
@@ -622,6 +621,15 @@ test_direct_producer_wakes(void)
         CU_ASSERT_EQUAL(part(0)->high_watermark, i + 1);
     }
     shm_partition_fini(&view);
+}
+
+static void
+test_direct_producer_wakes(void)
+{
+    world_init_threads(&w);
+    world_topic(&w, "t", 2, NULL);
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+    append_directly_to_parked_fetches();
     tear_down();
 }
 
@@ -671,6 +679,122 @@ test_deletion_tells_waiters(void)
     tear_down();
 }
 
+/* ---- requests parked on other partitions ---------------------------------------------------- */
+
+enum { IDLE_FETCHES = 400 };
+
+static struct api_peer idle_sessions[IDLE_FETCHES];
+static request_handler *fetch_wake;
+static int idle_runs, idle_responses;
+
+static void
+count_response(struct api_peer *session, struct api_answer *response)
+{
+    (void)session;
+    api_answer_fini(response);
+    idle_responses++;
+}
+
+/** Replaces the `wake` function of a parked fetch, to count how often the handler runs. */
+static int
+count_run(struct api_request *r)
+{
+    int rc = fetch_wake(r);
+    r->wake = count_run;
+    idle_runs++;
+    return rc;
+}
+
+static void
+run_loop_until(const int *counter, int target)
+{
+    int64_t deadline_ms = clock_mono_ms() + 60000;
+    while (*counter < target && clock_mono_ms() < deadline_ms)
+        loop_turn(w.loop);
+    CU_ASSERT_FATAL(*counter >= target);
+}
+
+/** Creates the topics "t" and "idle" and parks IDLE_FETCHES fetches on "idle". */
+static void
+set_up_idle_fetches(void)
+{
+    static const struct api_peer_ops ops = {.answer = count_response};
+    struct fetch_request_topic_partition partition = {
+        .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 1 << 20};
+    struct fetch_request_topic topic = {
+        .topic = "idle", .partitions = &partition, .partitions_count = 1};
+    struct fetch_request request = {.replica_id = -1,
+        .max_wait_ms = 5000,
+        .min_bytes = 1,
+        .max_bytes = 1 << 20,
+        .session_epoch = -1,
+        .topics = &topic,
+        .topics_count = 1,
+        .rack_id = ""};
+    struct request_header header = {.api_key = API_FETCH, .api_version = 12, .client_id = "idle"};
+    struct buf frame;
+    world_init_threads(&w);
+    const struct api_peer new_session = w.peers[0].peer;
+    world_topic(&w, "t", 2, NULL);
+    world_topic(&w, "idle", 1, NULL);
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
+    buf_init(&frame);
+    request_header_encode(&frame, api_find(API_FETCH), &header);
+    CU_ASSERT_EQUAL_FATAL(wire_encode(api_find(API_FETCH)->request, 12, &request, &frame), 0);
+    for (int i = 0; i < IDLE_FETCHES; i++) {
+        struct api_peer *session = &idle_sessions[i];
+        *session = new_session;
+        session->ops = &ops;
+        CU_ASSERT_EQUAL_FATAL(api_dispatch(w.api, session, frame.data, frame.length), API_PARKED);
+        fetch_wake = session->request->wake;
+        session->request->wake = count_run;
+    }
+    buf_fini(&frame);
+    /* Each fetch runs once more when the append watcher has started to watch the partition. */
+    idle_runs = idle_responses = 0;
+    run_loop_until(&idle_runs, IDLE_FETCHES);
+    idle_runs = 0;
+}
+
+/** Checks that no idle fetch has run, and that an append to their partition completes them all. */
+static void
+tear_down_idle_fetches(void)
+{
+    CU_ASSERT_EQUAL(idle_runs, 0);
+    CU_ASSERT_EQUAL(world_produce(&w, 0, "idle", world_batch(&builder, 1, 1, 0), NULL), 0);
+    run_loop_until(&idle_responses, IDLE_FETCHES);
+    for (int i = 0; i < IDLE_FETCHES; i++)
+        api_peer_gone(w.api, &idle_sessions[i]);
+    tear_down();
+}
+
+static void
+test_produce_wakes_only_its_partition(void)
+{
+    set_up_idle_fetches();
+    for (int i = 0; i < 20; i++) {
+        struct produce_request_topic_partition partition = {0, world_batch(&builder, 1, 1, 0)};
+        struct produce_request_topic topic = {"t", &partition, 1};
+        struct produce_request request = {NULL, -1, 30000, &topic, 1};
+        struct asking a = from(i);
+        a.wait_ms = 5000;
+        CU_ASSERT_EQUAL(ask(&a), API_PARKED);
+        world_send(&w, 1, API_PRODUCE, 9, &request);
+        world_await(&w, 0);
+        world_await(&w, 1); /* after the flush */
+        CU_ASSERT_EQUAL(part(0)->high_watermark, i + 1);
+    }
+    tear_down_idle_fetches();
+}
+
+static void
+test_direct_append_wakes_only_its_partition(void)
+{
+    set_up_idle_fetches();
+    append_directly_to_parked_fetches();
+    tear_down_idle_fetches();
+}
+
 static const struct unit_case cases[] = {
     {"gives records in every version", test_versions},
     {"gives what was produced without a second look at its CRC", test_summed_once},
@@ -693,6 +817,10 @@ static const struct unit_case cases[] = {
     {"is told of records that were appended in place", test_direct_producer_wakes},
     {"acks=all is answered after the flusher", test_flusher_answers},
     {"deletion reaches those who wait", test_deletion_tells_waiters},
+    {"a produced append and its flush run no request parked on another partition",
+        test_produce_wakes_only_its_partition},
+    {"a direct append runs no request parked on another partition",
+        test_direct_append_wakes_only_its_partition},
     {NULL, NULL},
 };
 

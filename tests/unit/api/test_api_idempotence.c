@@ -16,8 +16,11 @@ static struct batch_builder builder;
 static int
 recreate_trackers(void)
 {
-    const struct producer_tracker_options options = {
-        .clock = &w.clock, .controller = &w.controller, .store = w.store, .flusher = w.flusher};
+    const struct producer_tracker_options options = {.clock = &w.clock,
+        .tasks = w.broker.tasks,
+        .controller = &w.controller,
+        .store = w.store,
+        .flusher = w.flusher};
     int rc = producings_new(&options, &w.broker.producings);
     w.api->wiring.producings = w.broker.producings;
     return rc;

@@ -221,7 +221,7 @@ test_peer_goes(void)
     CU_ASSERT_EQUAL(w.peers[0].peer.request_count, 0);
     sem_post(&flusher_goes_on);
     worker_drain(w.flusher);
-    api_tick(w.api);
+    task_queue_run(w.broker.tasks);
     CU_ASSERT_EQUAL(answers, 0);
     tear_down();
 }

@@ -474,7 +474,7 @@ test_evicts(void)
     CU_ASSERT_EQUAL(settings_set_named(&w.fixed, "request.timeout.ms", "3600000"), 0);
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     while (w.peers[0].answers == 0 && clock_mono_ms() < give_up_ms)
-        world_pass(&w, 0);
+        world_pass(&w, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
     CU_ASSERT_EQUAL(result(0)->base_offset, 0);
     world_release(&holder);
