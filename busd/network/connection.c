@@ -7,6 +7,7 @@
 #include "api/api.h"
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"
 #include "runtime/loop.h"
@@ -64,9 +65,7 @@ connection_resume_later(struct connection *c)
     if (c->resuming)
         return;
     c->resuming = true;
-    c->resume_next = NULL;
-    *c->hall->resume_last = c;
-    c->hall->resume_last = &c->resume_next;
+    DL_APPEND2(c->hall->resume, c, resume_prev, resume_next);
     loop_post_send(c->hall->post);
 }
 
@@ -499,10 +498,7 @@ connection_configure(struct connection *c)
 static void
 link_in(struct connection *c)
 {
-    c->next = c->hall->connections;
-    if (c->next)
-        c->next->previous = c;
-    c->hall->connections = c;
+    DL_PREPEND2(c->hall->connections, c, previous, next);
     if (c->hall->connection_count++ == 0)
         loop_timer_start(c->hall->sweep, SWEEP_MS, SWEEP_MS);
 }
@@ -512,21 +508,11 @@ unlink_out(struct connection *c)
 {
     struct hall *hall = c->hall;
     MUST(hall->connection_count > 0);
-    if (c->previous)
-        c->previous->next = c->next;
-    else
-        hall->connections = c->next;
-    if (c->next)
-        c->next->previous = c->previous;
+    DL_DELETE2(hall->connections, c, previous, next);
     if (--hall->connection_count == 0)
         loop_timer_stop(hall->sweep);
-    for (struct connection **at = &hall->resume; c->resuming && *at; at = &(*at)->resume_next)
-        if (*at == c) {
-            *at = c->resume_next;
-            if (!*at)
-                hall->resume_last = at;
-            break;
-        }
+    if (c->resuming)
+        DL_DELETE2(hall->resume, c, resume_prev, resume_next);
 }
 
 /** The oldest stranger whose place a newcomer could have; NULL: there is none. */
@@ -586,7 +572,6 @@ connection_new(struct hall *hall, const struct connection_kind *kind, int fd)
     c->hall = hall;
     c->kind = kind;
     c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
-    c->last = &c->first;
     c->stalled_since_ms = c->full_since_ms = -1;
     c->held_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
     c->opened_ms = c->heard_ms = clock_mono_ms();

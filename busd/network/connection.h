@@ -5,6 +5,7 @@
 #define NETWORK_CONNECTION_H
 
 #include "api/request/session.h"
+#include "base/hash.h"
 #include "network/server.h"
 #include "network/socket/stream.h"
 #include "protocol/frame.h"
@@ -48,10 +49,11 @@ struct connection_kind {
 
 /** Those whose connections count together: a user, or a machine. */
 struct party {
+    /* The hash key consists of these two members. */
     const struct connection_kind *kind;
     uint8_t key[PARTY_KEY_BYTES];
     struct quota quota; /* its parent: one of the hall's */
-    struct party *next;
+    UT_hash_handle hh;
     struct connection *waiting; /* for one of its requests to be answered; turns.h */
     bool told_waiting;          /* the trace tells of that once */
     int64_t turn_ms;            /* the turn of the loop that spent_ms is of; share.h */
@@ -66,7 +68,7 @@ struct output {
     size_t piece;             /* the piece of a file that is next */
     size_t piece_at;          /* bytes of it sent */
     int64_t charged;          /* bytes */
-    struct output *next;
+    struct output *prev, *next;
 };
 
 struct connection {
@@ -75,12 +77,12 @@ struct connection {
     struct hall *hall;
     struct party *party;
     struct connection *previous, *next;
-    struct connection *resume_next; /* in hall.resume */
-    struct connection *turn_next;   /* in party.waiting */
+    struct connection *resume_prev, *resume_next; /* in hall.resume */
+    struct connection *blocked_prev, *turn_next;  /* in party.waiting */
     struct loop_fd *watch;
     struct loop_timer *unmute; /* NULL: it was never muted */
     struct stream stream;
-    struct output *first, **last; /* answers to be sent, in order */
+    struct output *first; /* answers to be sent, in order */
     struct frame_reader reader;
     struct quota quota;
     int64_t reader_charged;   /* bytes */
@@ -116,9 +118,9 @@ struct hall {
     struct quota quota; /* of all connections */
     struct quota most;  /* of those whose kind leaves room; its parent: quota */
     struct connection *connections;
-    struct connection *resume, **resume_last; /* those with requests to go on with, in order */
-    struct party *parties;
-    struct loop_post *post; /* has resume looked at */
+    struct connection *resume; /* those with requests to go on with, in order */
+    struct party *parties;     /* hash table */
+    struct loop_post *post;    /* has resume looked at */
     struct loop_timer *sweep;
     struct loop_timer *hold; /* has those that are held looked at */
     int connection_count;

@@ -3,18 +3,15 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 
 static void
 wait_for_turn(struct connection *c)
 {
-    struct connection **last = &c->party->waiting;
     if (!c->party->told_waiting)
         hall_tell(c->hall, c->name, "its requests wait (max.in.flight.requests.per.user)");
     c->party->told_waiting = true;
-    while (*last)
-        last = &(*last)->turn_next;
-    *last = c;
-    c->turn_next = NULL;
+    DL_APPEND2(c->party->waiting, c, blocked_prev, turn_next);
     c->waits = true;
 }
 
@@ -46,7 +43,7 @@ pass_on(struct party *party)
     struct connection *next = party->waiting;
     if (!next || !quota_has(&next->quota, QUOTA_REQUESTS, 1))
         return false;
-    party->waiting = next->turn_next;
+    DL_DELETE2(party->waiting, next, blocked_prev, turn_next);
     next->waits = false;
     next->heard_ms = clock_mono_ms(); /* its silence was our doing */
     take(next);
@@ -91,11 +88,8 @@ turn_end_passed(struct connection *c)
 void
 turn_leave(struct connection *c)
 {
-    struct connection **at = &c->party->waiting;
-    while (*at && *at != c)
-        at = &(*at)->turn_next;
-    if (*at)
-        *at = c->turn_next;
+    if (c->waits)
+        DL_DELETE2(c->party->waiting, c, blocked_prev, turn_next);
     while (c->passed > 0)
         turn_end_passed(c);
     turn_end(c);

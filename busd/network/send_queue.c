@@ -5,6 +5,7 @@
 #include "api/request/file_region.h"
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
 
@@ -65,9 +66,7 @@ output_drop(struct connection *c)
 {
     struct output *output = c->first;
     MUST(output);
-    c->first = output->next;
-    if (!c->first)
-        c->last = &c->first;
+    DL_DELETE(c->first, output);
     c->output_bytes -= (int64_t)bytes_left(output);
     MUST(c->output_bytes >= 0);
     quota_release(&c->quota, QUOTA_BYTES, output->charged);
@@ -93,8 +92,7 @@ output_queue(struct connection *c, struct api_answer *answer)
     }
     output->answer = *answer;
     output->charged = bytes;
-    *c->last = output;
-    c->last = &output->next;
+    DL_APPEND(c->first, output);
     c->output_bytes += (int64_t)bytes_of(answer);
     if (c->stalled_since_ms < 0)
         c->stalled_since_ms = clock_mono_ms();

@@ -2,6 +2,7 @@
 #include "network/server.h"
 
 #include "base/clock.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
@@ -9,6 +10,7 @@
 #include "network/time_slice.h"
 #include "runtime/loop.h"
 
+#include <assert.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -79,10 +81,14 @@ struct party *
 hall_party(
     struct hall *hall, const struct connection_kind *kind, const uint8_t key[PARTY_KEY_BYTES])
 {
-    for (struct party *party = hall->parties; party; party = party->next)
-        if (party->kind == kind && memcmp(party->key, key, PARTY_KEY_BYTES) == 0)
-            return party;
-    struct party *party = calloc(1, sizeof *party);
+    static_assert(offsetof(struct party, key) == sizeof kind, "the hash key has no padding");
+    enum { KEY_BYTES = offsetof(struct party, key) + PARTY_KEY_BYTES };
+    struct party probe = {.kind = kind}, *party;
+    memcpy(probe.key, key, PARTY_KEY_BYTES);
+    HASH_FIND(hh, hall->parties, &probe.kind, KEY_BYTES, party);
+    if (party)
+        return party;
+    party = calloc(1, sizeof *party);
     if (!party) {
         err_no_memory();
         return NULL;
@@ -91,8 +97,12 @@ hall_party(
     memcpy(party->key, key, PARTY_KEY_BYTES);
     quota_init(&party->quota, kind->party, kind->leaves_room ? &hall->most : &hall->quota);
     kind->limit(hall->options.settings, party);
-    party->next = hall->parties;
-    hall->parties = party;
+    HASH_ADD(hh, hall->parties, kind, KEY_BYTES, party);
+    if (!hash_added(&party->hh)) {
+        free(party);
+        err_no_memory();
+        return NULL;
+    }
     return party;
 }
 
@@ -101,49 +111,33 @@ hall_forget_party(struct hall *hall, struct party *party)
 {
     if (party->quota.used[QUOTA_CONNECTIONS] > 0)
         return;
-    struct party **at = &hall->parties;
-    while (*at != party)
-        at = &(*at)->next;
-    *at = party->next;
+    HASH_DEL(hall->parties, party);
     free(party);
 }
 
 /* ---- what comes round ----------------------------------------------------------------------- */
 
-/** Those from `first` on, which nobody had time for, come before those that were served. */
-static void
-put_first(struct hall *hall, struct connection *first, struct connection **last)
-{
-    *last = hall->resume;
-    if (!hall->resume)
-        hall->resume_last = last;
-    hall->resume = first;
-    loop_post_send(hall->post);
-}
-
 static void
 on_resume(void *context)
 {
     struct hall *hall = context;
-    struct connection *next = hall->resume, *late = NULL, **last_late = &late;
-    /* Each once: those that come again are in a new list, which is for the loop's next turn. Of
-     * these here none ends before it is its turn. */
-    hall->resume = NULL;
-    hall->resume_last = &hall->resume;
+    struct connection *next = hall->resume;
+    const struct connection *last = next ? next->resume_prev : NULL;
+    /* Visit each queued connection once: one that is queued again comes after `last` and waits for
+     * the next loop iteration. No connection is freed before it has been visited. */
     while (next) {
         struct connection *c = next;
-        next = c->resume_next;
+        next = c == last ? NULL : c->resume_next;
         if (share_keeps_place(c)) {
+            /* It stays in the queue, before the connections that were served. */
+            loop_post_send(hall->post);
             connection_settle(c); /* it may have more to send */
-            *last_late = c;
-            last_late = &c->resume_next;
             continue;
         }
+        DL_DELETE2(hall->resume, c, resume_prev, resume_next);
         c->resuming = false;
         connection_resume(c);
     }
-    if (late)
-        put_first(hall, late, last_late);
 }
 
 /** Looks whether those that are held have taken their file descriptors. */
@@ -198,7 +192,7 @@ hall_configure(struct hall *hall)
     quota_limit(&hall->quota, QUOTA_FDS, fds_of_all(settings), BROKER_CLIENT_MAX_FDS);
     limit(hall, QUOTA_CONNECTIONS, BROKER_MAX_CONNECTIONS);
     limit(hall, QUOTA_BYTES, BROKER_CLIENTS_MAX_BYTES);
-    for (struct party *party = hall->parties; party; party = party->next) {
+    for (struct party *party = hall->parties; party; party = party->hh.next) {
         party->kind->limit(settings, party);
         turns_review(party);
     }
@@ -226,7 +220,6 @@ hall_open(const struct hall_options *options, struct hall **hall)
     if (!h)
         return err_no_memory();
     h->options = *options;
-    h->resume_last = &h->resume;
     h->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     quota_init(&h->quota, "busd", NULL);
     quota_init(&h->most, "everybody over TCP", &h->quota);

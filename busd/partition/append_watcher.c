@@ -5,6 +5,7 @@
  */
 #include "partition/append_watcher.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "runtime/task.h"
 #include "shm/wait.h"
 #include "storage/log/log.h"
@@ -22,7 +23,7 @@ struct watch_item {
     bool has_sequence; /* `sequence` is valid; both belong to the thread */
     uint32_t sequence; /* the log's wake word when the thread last woke `task` */
     bool ended;        /* off the list as soon as the thread comes by */
-    struct watch_item *next;
+    struct watch_item *prev, *next;
 };
 
 struct watcher {
@@ -55,16 +56,15 @@ copy_words(struct watcher *w, struct wait_set *set)
 {
     wait_init(set);
     wait_add_word(set, &w->own);
-    for (struct watch_item **at = &w->items; *at;) {
-        struct watch_item *item = *at;
+    for (struct watch_item *item = w->items, *next; item; item = next) {
+        next = item->next;
         if (item->ended) {
-            *at = item->next;
+            DL_DELETE(w->items, item);
             let_go(item);
             continue;
         }
         w->watched[set->count] = item;
         set->entries[set->count++] = item->set.entries[0];
-        at = &item->next;
     }
     w->changed = false;
 }
@@ -165,7 +165,7 @@ watcher_stop(struct watcher **watcher)
     pthread_join(w->thread, NULL);
     while (w->items) {
         struct watch_item *item = w->items;
-        w->items = item->next;
+        DL_DELETE(w->items, item);
         let_go(item);
     }
     pthread_cond_destroy(&w->first);
@@ -202,8 +202,7 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
         return rc;
     }
     pthread_mutex_lock(&watcher->lock);
-    item->next = watcher->items;
-    watcher->items = item;
+    DL_PREPEND(watcher->items, item);
     watcher->count++;
     tell_thread(watcher);
     *made = item;

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "metadata/image.h"
 #include "metadata/pending_deletion.h"
@@ -27,78 +28,45 @@ on_flushed(void *context)
 int
 logs_init(struct logs *logs)
 {
-    logs->buckets = calloc(LOGS_BUCKETS, sizeof(struct open_log *));
-    if (!logs->buckets)
-        return err_no_memory();
     int rc = task_init(&logs->flush_task, logs->tasks, TASK_SYSTEM, on_flushed, logs);
     if (rc == 0)
         rc = removals_init(&logs->removals, logs->tasks);
     if (rc < 0) {
         task_fini(&logs->flush_task);
-        free(logs->buckets);
-        logs->buckets = NULL;
         return rc;
     }
     pthread_mutex_init(&logs->lock, NULL);
+    logs->initialized = true;
     return 0;
 }
 
 /* ---- the table ------------------------------------------------------------------------------ */
 
-/** Topic ids are random: their first bytes are as good as a hash of them. */
-static struct open_log **
-bucket_of(struct logs *logs, const uint8_t *topic_id, int32_t partition)
+void
+partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_KEY_BYTES])
 {
-    uint32_t id;
-    memcpy(&id, topic_id, sizeof id);
-    return &logs->buckets[(id ^ (uint32_t)partition * 2654435761u) % LOGS_BUCKETS];
-}
-
-static bool
-is_of(const struct open_log *log, const uint8_t *topic_id, int32_t partition)
-{
-    return log->partition == partition && memcmp(log->topic_id, topic_id, STORE_ID_BYTES) == 0;
-}
-
-static void
-unlink_used(struct open_log *log)
-{
-    struct logs *logs = log->logs;
-    *(log->newer ? &log->newer->older : &logs->newest) = log->older;
-    *(log->older ? &log->older->newer : &logs->oldest) = log->newer;
-    log->newer = log->older = NULL;
-}
-
-static void
-link_used(struct open_log *log)
-{
-    struct logs *logs = log->logs;
-    log->newer = NULL;
-    log->older = logs->newest;
-    *(logs->newest ? &logs->newest->newer : &logs->oldest) = log;
-    logs->newest = log;
+    memcpy(key, topic_id, STORE_ID_BYTES);
+    memcpy(key + STORE_ID_BYTES, &partition, sizeof partition);
 }
 
 static void
 remove_from_table(struct open_log *log)
 {
-    struct open_log **at = bucket_of(log->logs, log->topic_id, log->partition);
-    while (*at != log)
-        at = &(*at)->chain;
-    *at = log->chain;
+    HASH_DEL(log->logs->table, log);
     loop_timer_free(&log->flush.timer);
     wait_list_wake(&log->append_waiters);
     wait_list_wake(&log->flush_waiters);
-    unlink_used(log);
+    DL_DELETE2(log->logs->oldest, log, older, newer);
     log->logs->count--;
 }
 
 struct open_log *
 logs_find(struct logs *logs, const uint8_t *topic_id, int32_t partition)
 {
-    struct open_log *log = *bucket_of(logs, topic_id, partition);
-    while (log && !is_of(log, topic_id, partition))
-        log = log->chain;
+    uint8_t key[PARTITION_KEY_BYTES];
+    struct open_log *log;
+    partition_key(topic_id, partition, key);
+    HASH_FIND(hh, logs->table, key, sizeof key, log);
     return log;
 }
 
@@ -264,10 +232,14 @@ open_log(struct logs *logs, const struct cluster_topic *topic, int32_t partition
     memcpy(log->topic_id, topic->id.b, STORE_ID_BYTES);
     log->partition = partition;
     log->logs = logs;
-    struct open_log **bucket = bucket_of(logs, log->topic_id, partition);
-    log->chain = *bucket;
-    *bucket = log;
-    link_used(log);
+    partition_key(log->topic_id, partition, log->key);
+    HASH_ADD(hh, logs->table, key, sizeof log->key, log);
+    if (!hash_added(&log->hh)) {
+        log_close(&log->log);
+        free(log);
+        return err_no_memory();
+    }
+    DL_APPEND2(logs->oldest, log, older, newer);
     logs->count++;
     time_flushes(log, topic);
     *opened = log;
@@ -280,8 +252,8 @@ logs_get(
 {
     *log = logs_find(logs, topic->id.b, partition);
     if (*log) {
-        unlink_used(*log);
-        link_used(*log);
+        DL_DELETE2(logs->oldest, *log, older, newer);
+        DL_APPEND2(logs->oldest, *log, older, newer);
         return 0;
     }
     int rc = make_place(logs);
@@ -307,7 +279,7 @@ logs_unpin(struct open_log *log)
 void
 logs_fini(struct logs *logs)
 {
-    if (!logs->buckets)
+    if (!logs->initialized)
         return;
     do /* the end of a flush may start the next one */
         worker_drain(logs->flusher);
@@ -317,8 +289,7 @@ logs_fini(struct logs *logs)
     while (logs->oldest)
         close_log(logs->oldest);
     pthread_mutex_destroy(&logs->lock);
-    free(logs->buckets);
-    logs->buckets = NULL;
+    logs->initialized = false;
 }
 
 /* ---- changes of the cluster ----------------------------------------------------------------- */
@@ -326,7 +297,7 @@ logs_fini(struct logs *logs)
 void
 logs_configure(struct logs *logs, const struct cluster_topic *topic)
 {
-    for (struct open_log *log = logs->newest; log; log = log->older) {
+    for (struct open_log *log = logs->oldest; log; log = log->newer) {
         struct uuid id;
         memcpy(id.b, log->topic_id, sizeof id.b);
         if (topic && memcmp(topic->id.b, id.b, sizeof id.b) != 0)
@@ -406,8 +377,7 @@ flush_job(void *context)
     struct logs *logs = log->logs;
     run_flush(log);
     pthread_mutex_lock(&logs->lock);
-    log->flush.next = logs->flushed;
-    logs->flushed = log;
+    LL_PREPEND2(logs->flushed, log, flush.next);
     pthread_mutex_unlock(&logs->lock);
     task_wake(&logs->flush_task);
 }

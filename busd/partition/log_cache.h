@@ -8,6 +8,7 @@
 #ifndef PARTITION_LOG_CACHE_H
 #define PARTITION_LOG_CACHE_H
 
+#include "base/hash.h"
 #include "partition/topic_deletion.h"
 #include "runtime/task.h"
 #include "storage/log/data_dir.h"
@@ -23,7 +24,7 @@ struct watch_item;
 struct watcher;
 struct worker;
 
-enum { LOGS_BUCKETS = 4096 };
+enum { PARTITION_KEY_BYTES = STORE_ID_BYTES + 4 };
 
 /** Where an acks=all of a log stands. */
 struct log_flushing {
@@ -49,8 +50,9 @@ struct open_log {
     /* Both lists are also woken when the log is closed or its topic is deleted. */
     struct wait_list append_waiters; /* woken when the log may have new records */
     struct wait_list flush_waiters;  /* woken when a flush started by logs_flush() has ended */
-    struct open_log *chain;          /* of the bucket */
-    struct open_log *newer, *older;  /* by last use */
+    uint8_t key[PARTITION_KEY_BYTES];
+    UT_hash_handle hh;              /* in logs.table */
+    struct open_log *newer, *older; /* by last use */
 };
 
 struct logs {
@@ -60,14 +62,18 @@ struct logs {
     struct watcher *watcher; /* borrowed; NULL: none */
     const struct cluster *cluster;
     struct removals removals;
-    struct task_queue *tasks;  /* borrowed */
-    struct task flush_task;    /* woken by the flusher; processes `flushed` */
-    struct open_log **buckets; /* owned */
-    struct open_log *newest, *oldest;
+    struct task_queue *tasks; /* borrowed */
+    struct task flush_task;   /* woken by the flusher; processes `flushed` */
+    bool initialized;
+    struct open_log *table;  /* owned; hash table by partition key */
+    struct open_log *oldest; /* list of the same logs, least recently used first */
     int count;
     pthread_mutex_t lock;     /* guards `flushed`, which the flusher fills */
     struct open_log *flushed; /* whose flush has ended */
 };
+
+/** Builds the key that identifies a partition in hash tables: its topic id and its index. */
+void partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_KEY_BYTES]);
 
 /** No logs. Returns 0 or -BUS_ERR_NO_MEMORY. The caller has filled the borrowed members. */
 int logs_init(struct logs *logs);

@@ -5,6 +5,7 @@
  */
 #include "partition/producer_tracker_internal.h"
 
+#include "base/array.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -71,20 +72,6 @@ struct rows {
     bool crowded; /* some were left out */
 };
 
-static int
-grow(struct rows *all)
-{
-    if (all->count < all->capacity)
-        return 0;
-    size_t capacity = all->capacity ? 2 * all->capacity : 16;
-    struct meta_row *rows = realloc(all->rows, capacity * sizeof *rows);
-    if (!rows)
-        return err_no_memory();
-    all->rows = rows;
-    all->capacity = capacity;
-    return 0;
-}
-
 /** Appends key and value. 0 or NO_MEMORY. */
 static int
 pack(const struct producings *p, const struct producing *one, struct buf *out)
@@ -107,7 +94,7 @@ pack(const struct producings *p, const struct producing *one, struct buf *out)
 static int
 add_row(struct producing *one, struct rows *all, size_t from)
 {
-    if (buf_failed(&all->bytes) || grow(all) < 0)
+    if (buf_failed(&all->bytes) || !ARRAY_RESERVE(all->rows, all->capacity, all->count + 1))
         return err_no_memory();
     size_t bytes = all->bytes.length - from - PRODUCING_KEY_BYTES;
     int64_t growth = (int64_t)bytes - (int64_t)one->stored_bytes;
@@ -255,12 +242,11 @@ producings_save(struct producings *p, bool last)
     if (p->options.store)
         store_each(p->options.store, note_flushed, p);
     pthread_mutex_lock(&p->lock);
-    for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
-        for (struct producing *one = p->buckets[i]; one && rc == 0; one = one->chain)
-            if (one->changed) {
-                rc = one->unflushed && !last ? add_flushed(p, one, &all) : add(p, one, &all);
-                one->unflushed = false; /* a log that is closed is not asked again */
-            }
+    for (struct producing *one = p->table; one && rc == 0; one = one->hh.next)
+        if (one->changed) {
+            rc = one->unflushed && !last ? add_flushed(p, one, &all) : add(p, one, &all);
+            one->unflushed = false; /* a log that is closed is not asked again */
+        }
     pthread_mutex_unlock(&p->lock);
     rc = write_rows(p, &all, rc);
     pthread_mutex_unlock(&p->saves);

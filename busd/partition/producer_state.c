@@ -3,6 +3,8 @@
 
 #include "base/bytes.h"
 #include "base/err.h"
+#include "base/hash.h"
+#include "base/list.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -21,7 +23,7 @@ struct seen {
 };
 
 struct producer {
-    struct producer *chain;         /* of the bucket */
+    UT_hash_handle hh;              /* in producers.table */
     struct producer *older, *newer; /* in the order of their last batches */
     int64_t id;
     int64_t wrote_ms; /* when it wrote last */
@@ -39,12 +41,12 @@ producers_init(struct producers *producers)
 void
 producers_fini(struct producers *producers)
 {
+    HASH_CLEAR(hh, producers->table);
     while (producers->oldest) {
         struct producer *producer = producers->oldest;
         producers->oldest = producer->newer;
         free(producer);
     }
-    free(producers->buckets);
     producers_init(producers);
 }
 
@@ -56,19 +58,11 @@ producers_sequence(int32_t sequence, int32_t delta)
 
 /* ---- the table ------------------------------------------------------------------------------ */
 
-static size_t
-bucket_of(int64_t id, size_t buckets)
-{
-    return (size_t)(((uint64_t)id * UINT64_C(0x9e3779b97f4a7c15)) >> 32) % buckets;
-}
-
 static struct producer *
 find(const struct producers *p, int64_t id)
 {
-    struct producer *producer =
-        p->bucket_count > 0 ? p->buckets[bucket_of(id, p->bucket_count)] : NULL;
-    while (producer && producer->id != id)
-        producer = producer->chain;
+    struct producer *producer;
+    HASH_FIND(hh, p->table, &id, sizeof id, producer);
     return producer;
 }
 
@@ -78,14 +72,27 @@ last_of(const struct producer *producer)
     return &producer->window[producer->count - 1];
 }
 
+/** Returns the producer with the most recent batch, or NULL. */
+static struct producer *
+newest_of(const struct producers *p)
+{
+    return p->oldest ? p->oldest->older : NULL;
+}
+
+/** Returns the previous producer in the order, or NULL for the first. */
+static struct producer *
+older_than(const struct producers *p, const struct producer *producer)
+{
+    return producer == p->oldest ? NULL : producer->older;
+}
+
 /** Takes it out of the order. */
 static void
 leave(struct producers *p, struct producer *producer)
 {
     if (p->entered == producer)
-        p->entered = producer->older;
-    *(producer->older ? &producer->older->newer : &p->oldest) = producer->newer;
-    *(producer->newer ? &producer->newer->older : &p->newest) = producer->older;
+        p->entered = older_than(p, producer);
+    DL_DELETE2(p->oldest, producer, older, newer);
 }
 
 static bool
@@ -99,51 +106,23 @@ is_behind(const struct producer *producer, const struct producer *other)
 static void
 enter(struct producers *p, struct producer *producer)
 {
-    struct producer *before = p->newest;
+    struct producer *before = newest_of(p);
     if (before && !is_behind(producer, before) && p->entered && is_behind(producer, p->entered))
         for (before = p->entered; is_behind(producer, before->newer);)
             before = before->newer;
     while (before && !is_behind(producer, before))
-        before = before->older;
+        before = older_than(p, before);
     p->entered = producer;
-    producer->older = before;
-    producer->newer = before ? before->newer : p->oldest;
-    *(producer->older ? &producer->older->newer : &p->oldest) = producer;
-    *(producer->newer ? &producer->newer->older : &p->newest) = producer;
+    DL_APPEND_ELEM2(p->oldest, before, producer, older, newer);
 }
 
 static void
 drop(struct producers *p, struct producer *producer)
 {
     leave(p, producer);
-    struct producer **at = &p->buckets[bucket_of(producer->id, p->bucket_count)];
-    while (*at != producer)
-        at = &(*at)->chain;
-    *at = producer->chain;
+    HASH_DEL(p->table, producer);
     p->count--;
     free(producer);
-}
-
-/** Doubles the table when it is full; without memory it stays as it is. */
-static void
-grow(struct producers *p)
-{
-    if (p->count < p->bucket_count)
-        return;
-    size_t more = p->bucket_count ? 2 * p->bucket_count : PRODUCERS_BUCKETS;
-    struct producer **next = calloc(more, sizeof(struct producer *));
-    if (!next)
-        return;
-    for (size_t i = 0; i < p->bucket_count; i++)
-        while (p->buckets[i]) {
-            struct producer *producer = p->buckets[i];
-            p->buckets[i] = producer->chain;
-            producer->chain = next[bucket_of(producer->id, more)];
-            next[bucket_of(producer->id, more)] = producer;
-        }
-    free(p->buckets);
-    p->buckets = next;
-    p->bucket_count = more;
 }
 
 /** The producer, made if need be: then the one that was silent for longest may have to go. */
@@ -155,17 +134,19 @@ get(struct producers *p, int64_t id, int16_t epoch)
         return producer;
     if (p->count >= PRODUCERS_MAX)
         drop(p, p->oldest);
-    grow(p);
-    producer = p->bucket_count > 0 ? calloc(1, sizeof *producer) : NULL;
+    producer = calloc(1, sizeof *producer);
     if (!producer) {
         err_no_memory();
         return NULL;
     }
     producer->id = id;
     producer->epoch = epoch;
-    struct producer **bucket = &p->buckets[bucket_of(id, p->bucket_count)];
-    producer->chain = *bucket;
-    *bucket = producer;
+    HASH_ADD(hh, p->table, id, sizeof id, producer);
+    if (!hash_added(&producer->hh)) {
+        free(producer);
+        err_no_memory();
+        return NULL;
+    }
     p->count++;
     return producer;
 }
@@ -285,7 +266,7 @@ producers_expire(struct producers *producers, int64_t now_ms, int64_t silent_ms)
 bool
 producers_newest(const struct producers *producers, struct producer_batch *newest)
 {
-    const struct producer *of = producers->newest;
+    const struct producer *of = newest_of(producers);
     const struct seen *last = of ? last_of(of) : NULL;
     if (last)
         *newest = (struct producer_batch){of->id, of->epoch, last->first_sequence, last->last_delta,
@@ -297,7 +278,7 @@ void
 producers_cut(struct producers *producers, int64_t offset)
 {
     struct producer *last;
-    while ((last = producers->newest) && last_of(last)->base_offset >= offset) {
+    while ((last = newest_of(producers)) && last_of(last)->base_offset >= offset) {
         if (last->count == 1) {
             drop(producers, last);
             continue;

@@ -16,9 +16,8 @@
 #include <stdint.h>
 
 enum {
-    PRODUCERS_WINDOW = 5,   /* batches that are recognised: as many as may be in flight */
-    PRODUCERS_MAX = 16384,  /* of a partition; the one silent for longest goes */
-    PRODUCERS_BUCKETS = 64, /* to begin with */
+    PRODUCERS_WINDOW = 5,  /* batches that are recognised: as many as may be in flight */
+    PRODUCERS_MAX = 16384, /* of a partition; the one silent for longest goes */
 };
 
 /** What a batch header says of its producer. */
@@ -34,10 +33,10 @@ struct producer_batch {
 struct producer;
 
 struct producers {
-    struct producer **buckets; /* owned */
-    size_t bucket_count, count;
-    struct producer *oldest, *newest; /* owned; a list in the order of their last batches */
-    struct producer *entered;         /* the last that took a place in it; NULL: nobody knows */
+    struct producer *table; /* hash table by id */
+    size_t count;
+    struct producer *oldest;  /* owned; a list in the order of their last batches */
+    struct producer *entered; /* the last that took a place in it; NULL: nobody knows */
 };
 
 /** No producers; allocates nothing. */

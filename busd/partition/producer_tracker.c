@@ -48,20 +48,11 @@ producing_key(const struct log *log, uint8_t key[PRODUCING_KEY_BYTES])
     bytes_put_i32(key + STORE_ID_BYTES, options->partition);
 }
 
-struct producing **
-producings_bucket(struct producings *p, const uint8_t key[PRODUCING_KEY_BYTES])
-{
-    /* Topic ids are random. */
-    return &p->buckets[(bytes_get_u32(key) ^ bytes_get_u32(key + STORE_ID_BYTES)) %
-                       PRODUCING_BUCKETS];
-}
-
 struct producing *
 producings_find(struct producings *p, const uint8_t key[PRODUCING_KEY_BYTES])
 {
-    struct producing *one = *producings_bucket(p, key);
-    while (one && memcmp(one->key, key, PRODUCING_KEY_BYTES) != 0)
-        one = one->chain;
+    struct producing *one;
+    HASH_FIND(hh, p->table, key, PRODUCING_KEY_BYTES, one);
     return one;
 }
 
@@ -76,10 +67,7 @@ find(struct producings *p, const struct log *log)
 static void
 drop(struct producings *p, struct producing *one)
 {
-    struct producing **at = producings_bucket(p, one->key);
-    while (*at != one)
-        at = &(*at)->chain;
-    *at = one->chain;
+    HASH_DEL(p->table, one);
     producers_fini(&one->state);
     buf_fini(&one->waiting);
     free(one);
@@ -108,15 +96,16 @@ get(struct producings *p, const struct log *log, struct producing **found)
     producing_key(log, one->key);
     producers_init(&one->state);
     int rc = producing_load(p, one);
+    if (rc == 0) {
+        HASH_ADD(hh, p->table, key, PRODUCING_KEY_BYTES, one);
+        rc = hash_added(&one->hh) ? 0 : err_no_memory();
+    }
     if (rc < 0) {
         producers_fini(&one->state);
         free(one);
         return rc;
     }
     bool shrinks = producers_expire(&one->state, producings_now_ms(p), p->expiration_ms) > 0;
-    struct producing **bucket = producings_bucket(p, one->key);
-    one->chain = *bucket;
-    *bucket = one;
     *found = one;
     if (shrinks)
         producing_changed(p, one);
@@ -416,16 +405,15 @@ expire(struct producings *p)
 {
     int64_t now = producings_now_ms(p);
     bool any = false;
-    for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
-        for (struct producing *one = p->buckets[i], *next; one; one = next) {
-            next = one->chain;
-            if (producers_expire(&one->state, now, p->expiration_ms))
-                producing_changed(p, one);
-            if (!one->changed && now - one->used_ms >= IDLE_MS)
-                drop(p, one);
-            else
-                any = true;
-        }
+    for (struct producing *one = p->table, *next; one; one = next) {
+        next = one->hh.next;
+        if (producers_expire(&one->state, now, p->expiration_ms))
+            producing_changed(p, one);
+        if (!one->changed && now - one->used_ms >= IDLE_MS)
+            drop(p, one);
+        else
+            any = true;
+    }
     set_time(&p->check_ms, any ? now + p->expiration_check_ms : INT64_C(-1));
 }
 
@@ -484,12 +472,11 @@ void
 producings_delete(struct producings *p, const struct cluster_topic *topic)
 {
     pthread_mutex_lock(&p->lock);
-    for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
-        for (struct producing *one = p->buckets[i], *next; one; one = next) {
-            next = one->chain;
-            if (memcmp(one->key, topic->id.b, STORE_ID_BYTES) == 0)
-                drop(p, one);
-        }
+    for (struct producing *one = p->table, *next; one; one = next) {
+        next = one->hh.next;
+        if (memcmp(one->key, topic->id.b, STORE_ID_BYTES) == 0)
+            drop(p, one);
+    }
     pthread_mutex_unlock(&p->lock);
     if (producings_drop_rows(p, topic) < 0)
         trace(TRACE_WARNING, "the states of producers of topic %s stay in LMDB: %s", topic->name,
@@ -539,9 +526,8 @@ producings_free(struct producings **producings)
     if (p->options.store)
         store_set_producers(p->options.store, NULL);
     save_all(p, true);
-    for (size_t i = 0; i < PRODUCING_BUCKETS; i++)
-        while (p->buckets[i])
-            drop(p, p->buckets[i]);
+    while (p->table)
+        drop(p, p->table);
     task_fini(&p->task);
     pthread_mutex_destroy(&p->saves);
     pthread_mutex_destroy(&p->lock);

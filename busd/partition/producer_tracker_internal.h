@@ -7,6 +7,7 @@
 #ifndef PARTITION_PRODUCER_TRACKER_INTERNAL_H
 #define PARTITION_PRODUCER_TRACKER_INTERNAL_H
 
+#include "base/hash.h"
 #include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
 #include "runtime/task.h"
@@ -16,7 +17,6 @@
 #include <stdatomic.h>
 
 enum {
-    PRODUCING_BUCKETS = 1024,
     PRODUCING_KEY_BYTES = STORE_ID_BYTES + 4,
     PRODUCING_SAVE_MS = 5000, /* what a crash may leave to be read again */
     PRODUCING_SHARE = 4,      /* of LMDB's file is for the rows: one in so many parts */
@@ -24,7 +24,7 @@ enum {
 
 /** One partition. */
 struct producing {
-    struct producing *chain;          /* of the bucket */
+    UT_hash_handle hh;                /* in producings.table */
     uint8_t key[PRODUCING_KEY_BYTES]; /* topic id, partition: also of the row in LMDB */
     struct producers state;
     int64_t next_offset;    /* all below was taken in */
@@ -47,10 +47,10 @@ struct producing {
 
 struct producings {
     struct producer_tracker_options options;
-    struct task task;      /* runs at due_ms and check_ms; woken when one of them is set */
-    pthread_mutex_t saves; /* one at a time, so that no older one comes last */
-    pthread_mutex_t lock;  /* guards the rest */
-    struct producing *buckets[PRODUCING_BUCKETS];
+    struct task task;        /* runs at due_ms and check_ms; woken when one of them is set */
+    pthread_mutex_t saves;   /* one at a time, so that no older one comes last */
+    pthread_mutex_t lock;    /* guards the rest */
+    struct producing *table; /* owned; hash table by key */
     int64_t expiration_ms, expiration_check_ms; /* producer.id.expiration[.check.interval].ms */
     bool save_failed;                           /* told already */
     int64_t most_bytes;                         /* that all rows may take in LMDB */
@@ -78,9 +78,6 @@ producings_time(const _Atomic int64_t *at)
 
 /** The key of a partition. */
 void producing_key(const struct log *log, uint8_t key[PRODUCING_KEY_BYTES]);
-
-/** Its bucket. Under `lock`. */
-struct producing **producings_bucket(struct producings *p, const uint8_t key[PRODUCING_KEY_BYTES]);
 
 /** What is in memory of a partition, or NULL. Under `lock`. */
 struct producing *producings_find(struct producings *p, const uint8_t key[PRODUCING_KEY_BYTES]);

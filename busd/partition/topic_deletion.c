@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "partition/topic_deletion.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/pending_deletion.h"
@@ -24,7 +25,7 @@ struct removal {
     bool told;         /* a failure was traced */
     int rc;
     int64_t retry_ms; /* -1: not yet known, or no need */
-    struct removal *next;
+    struct removal *prev, *next;
 };
 
 /* ---- the job: on the remover's thread ------------------------------------------------------- */
@@ -125,8 +126,7 @@ removal_new(struct removals *removals, const struct removal_note *note)
         removal = make(removals, note);
     if (!removal)
         return NULL;
-    removal->next = removals->all;
-    removals->all = removal;
+    DL_PREPEND(removals->all, removal);
     return removal;
 }
 
@@ -191,7 +191,7 @@ removals_fini(struct removals *removals)
     worker_drain(removals->remover);
     while (removals->all) {
         struct removal *removal = removals->all;
-        removals->all = removal->next;
+        DL_DELETE(removals->all, removal);
         removal_free(removal);
     }
     removal_free(removals->prepared);
@@ -239,17 +239,16 @@ removals_deadline_ms(const struct removals *removals)
 void
 removals_reap(struct removals *removals, int64_t now_ms)
 {
-    for (struct removal **at = &removals->all; *at;) {
-        struct removal *removal = *at;
+    for (struct removal *removal = removals->all, *next; removal; removal = next) {
+        next = removal->next;
         if (settle(removal, now_ms)) {
-            *at = removal->next;
+            DL_DELETE(removals->all, removal);
             removal_free(removal);
             wait_list_wake(&removals->waiters);
             continue;
         }
         if (removal->retry_ms >= 0 && removal->retry_ms <= now_ms)
             removal_start(removal);
-        at = &removal->next;
     }
     task_set_deadline(&removals->task, removals_deadline_ms(removals));
 }

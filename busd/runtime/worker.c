@@ -3,6 +3,7 @@
 
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/list.h"
 #include "base/trace.h"
 
 #include <pthread.h>
@@ -15,7 +16,7 @@ enum { STACK_BYTES = 256 * 1024 };
 struct job {
     void (*run)(void *context);
     void *context;
-    struct job *next;
+    struct job *prev, *next;
 };
 
 struct worker {
@@ -24,7 +25,7 @@ struct worker {
     pthread_mutex_t mutex; /* guards all below */
     pthread_cond_t work;   /* something to do for the thread */
     pthread_cond_t idle;   /* a job has ended */
-    struct job *first, **last;
+    struct job *first;
     size_t waiting;         /* jobs in the list */
     uint64_t posted, ended; /* jobs, since the start */
     int64_t tick_at_ms;     /* CLOCK_MONOTONIC; INT64_MAX never */
@@ -58,9 +59,7 @@ static void
 run_first(struct worker *worker)
 {
     struct job *job = worker->first;
-    worker->first = job->next;
-    if (!worker->first)
-        worker->last = &worker->first;
+    DL_DELETE(worker->first, job);
     worker->waiting--;
     pthread_mutex_unlock(&worker->mutex);
     job->run(job->context);
@@ -159,7 +158,6 @@ worker_start(const struct worker_options *options, struct worker **worker)
     if (!w)
         return err_no_memory();
     w->options = *options;
-    w->last = &w->first;
     w->tick_at_ms = next_tick(w);
     init_locks(w);
     int rc = start_thread(w);
@@ -223,13 +221,12 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
     struct job *job = malloc(sizeof *job);
     if (!job)
         return err_no_memory();
-    *job = (struct job){run, context, NULL};
+    *job = (struct job){.run = run, .context = context};
     pthread_mutex_lock(&worker->mutex);
     MUST(!worker->ending);
     bool full = worker->waiting >= worker->options.jobs_max;
     if (!full) {
-        *worker->last = job;
-        worker->last = &job->next;
+        DL_APPEND(worker->first, job);
         worker->waiting++;
         worker->posted++;
         pthread_cond_signal(&worker->work);

@@ -4,6 +4,7 @@
 #include "api/request/request.h"
 #include "api/request/session.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
@@ -20,10 +21,10 @@
 struct api_attachment *
 attach_find(const struct api_peer *peer, const uint8_t *topic_id, int32_t partition)
 {
-    struct api_attachment *a = peer->attachments;
-    while (a && !(a->log->partition == partition &&
-                    memcmp(a->log->topic_id, topic_id, STORE_ID_BYTES) == 0))
-        a = a->next;
+    uint8_t key[PARTITION_KEY_BYTES];
+    struct api_attachment *a;
+    partition_key(topic_id, partition, key);
+    HASH_FIND(hh, peer->attachments, key, sizeof key, a);
     return a;
 }
 
@@ -32,7 +33,7 @@ static void
 end_deleted(struct api_peer *peer)
 {
     for (struct api_attachment *a = peer->attachments, *next; a; a = next) {
-        next = a->next;
+        next = a->hh.next;
         if (!logs_alive(a->log))
             attach_end(peer, a);
     }
@@ -57,23 +58,13 @@ link_peer(struct api *api, struct api_peer *peer)
     if (peer->attached_to)
         return;
     peer->attached_to = api;
-    peer->attached_previous = NULL;
-    peer->attached_next = api->attached;
-    if (api->attached)
-        api->attached->attached_previous = peer;
-    api->attached = peer;
+    DL_PREPEND2(api->attached, peer, attached_previous, attached_next);
 }
 
 static void
 unlink_peer(struct api_peer *peer)
 {
-    struct api *api = peer->attached_to;
-    if (peer->attached_previous)
-        peer->attached_previous->attached_next = peer->attached_next;
-    else
-        api->attached = peer->attached_next;
-    if (peer->attached_next)
-        peer->attached_next->attached_previous = peer->attached_previous;
+    DL_DELETE2(peer->attached_to->attached, peer, attached_previous, attached_next);
     peer->attached_to = NULL;
 }
 
@@ -90,14 +81,17 @@ attach_add(struct api *api, struct api_peer *peer, struct open_log *log, bool wr
     if (rc < 0)
         return rc;
     a = calloc(1, sizeof *a);
-    if (!a) {
+    if (a) {
+        *a = (struct api_attachment){.log = log, .writable = writable};
+        HASH_ADD_KEYPTR(hh, peer->attachments, log->key, sizeof log->key, a);
+    }
+    if (!a || !hash_added(&a->hh)) {
+        free(a);
         if (peer->quota)
             quota_release(peer->quota, QUOTA_ATTACHED, 1);
         return err_no_memory();
     }
-    *a = (struct api_attachment){.log = log, .writable = writable, .next = peer->attachments};
     link_peer(api, peer);
-    peer->attachments = a;
     peer->attachment_count++;
     logs_pin(log);
     return 0;
@@ -106,10 +100,7 @@ attach_add(struct api *api, struct api_peer *peer, struct open_log *log, bool wr
 void
 attach_end(struct api_peer *peer, struct api_attachment *attachment)
 {
-    struct api_attachment **at = &peer->attachments;
-    while (*at != attachment)
-        at = &(*at)->next;
-    *at = attachment->next;
+    HASH_DEL(peer->attachments, attachment);
     peer->attachment_count--;
     if (peer->quota)
         quota_release(peer->quota, QUOTA_ATTACHED, 1);
@@ -192,7 +183,7 @@ revoke(struct api *api, struct open_log *log, uint64_t review)
 static void
 review_peer(struct api *api, struct api_peer *peer, uint64_t review)
 {
-    for (struct api_attachment *a = peer->attachments; a; a = a->next) {
+    for (struct api_attachment *a = peer->attachments; a; a = a->hh.next) {
         if (a->refused || !logs_alive(a->log) || may_keep(api, peer, a))
             continue;
         if (revoke(api, a->log, review))
@@ -215,7 +206,7 @@ attach_review(struct api *api)
 void
 attach_make_room(const struct api_wiring *wiring, struct api_peer *peer)
 {
-    for (struct api_attachment *a = peer->attachments; a; a = a->next) {
+    for (struct api_attachment *a = peer->attachments; a; a = a->hh.next) {
         if (!a->writable || !logs_alive(a->log) || !log_wants_service(a->log->log))
             continue;
         if (wiring->wake_keeper) {

@@ -4,6 +4,8 @@
 #ifndef API_REQUEST_ATTACHMENTS_H
 #define API_REQUEST_ATTACHMENTS_H
 
+#include "base/hash.h"
+
 #include <stdbool.h>
 #include <stdint.h>
 
@@ -15,9 +17,9 @@ struct cluster_topic;
 /** A log that a peer has mapped; a pin of the log. */
 struct api_attachment {
     struct open_log *log;
-    bool writable; /* the peer has it mapped for writing, perhaps for reading as well */
-    bool refused;  /* it may no more, and the pages that it has mapped are over */
-    struct api_attachment *next;
+    bool writable;     /* the peer has it mapped for writing, perhaps for reading as well */
+    bool refused;      /* it may no more, and the pages that it has mapped are over */
+    UT_hash_handle hh; /* in the session's table, by log->key */
 };
 
 /**

@@ -6,6 +6,7 @@
 #include "api/request/throttle.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
 #include "quota/resource_limit.h"
@@ -98,10 +99,8 @@ request_new(struct api *api, struct api_peer *peer)
 static void
 line_up(struct api_request *r)
 {
-    struct api_request **last = &r->peer->request;
-    for (; *last; last = &(*last)->behind)
-        MUST((*last)->passed);
-    *last = r;
+    MUST(!r->peer->request || r->peer->request->prev->passed);
+    DL_APPEND2(r->peer->request, r, prev, behind);
     r->in_line = true;
     r->peer->request_count++;
 }
@@ -109,12 +108,9 @@ line_up(struct api_request *r)
 static void
 leave_line(struct api_request *r)
 {
-    struct api_request **at = &r->peer->request;
     if (!r->in_line)
         return;
-    while (*at != r)
-        at = &(*at)->behind;
-    *at = r->behind;
+    DL_DELETE2(r->peer->request, r, prev, behind);
     r->in_line = false;
     r->peer->request_count--;
 }
@@ -208,9 +204,7 @@ encode(struct api_request *r)
 static void
 let_pass(struct api_peer *peer)
 {
-    struct api_request *last = peer->request;
-    while (last && last->behind)
-        last = last->behind;
+    struct api_request *last = peer->request ? peer->request->prev : NULL;
     if (!last || !last->lets_pass || last->passed || !peer->ops->pass ||
         peer->request_count > API_PASSING_MAX || last->arena.used > PASSING_BYTES_MAX)
         return;

@@ -27,7 +27,7 @@ struct api {
     uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
     bool has_sasl_secret;
     struct suspects *suspects;          /* owned */
-    struct throttled *quotas;           /* owned; list of users; see api/request/throttle.h */
+    struct throttled *quotas;           /* owned; hash table of users; see api/request/throttle.h */
     struct api_peer *attached;          /* list of those with partitions attached */
     uint64_t reviews;                   /* how many there were */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
@@ -84,6 +84,7 @@ struct api_request {
     bool cut;                   /* an answer before it ends the connection: nothing follows that */
     const char *why;            /* in words, when that answer ends the connection */
     struct api_request *behind; /* the next in line */
+    struct api_request *prev;   /* see base/list.h */
 };
 
 /** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */

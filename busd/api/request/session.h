@@ -122,7 +122,7 @@ struct api_peer {
     /* Private to the api. */
     struct api_request *request;        /* list of those without an answer, in order */
     int request_count;                  /* so many are in it */
-    struct api_attachment *attachments; /* list */
+    struct api_attachment *attachments; /* hash table by partition key */
     int attachment_count;
     struct api *attached_to; /* not NULL: in its list of peers with attachments */
     struct api_peer *attached_next, *attached_previous;

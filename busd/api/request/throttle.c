@@ -4,6 +4,7 @@
 #include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/session.h"
+#include "base/hash.h"
 #include "base/trace.h"
 #include "config/settings.h"
 #include "metadata/image.h"
@@ -37,7 +38,7 @@ static const unsigned setting_rows[USAGES] = {
 
 /** Users, and hosts of those who need not say who they are. */
 struct throttled {
-    struct throttled *next;
+    UT_hash_handle hh; /* in api.quotas, by name */
     int peers;
     int64_t held_ms; /* when he had to pause last, from when that was told on */
     struct bucket buckets[USAGES];
@@ -60,15 +61,14 @@ limit_of(const struct api_request *r, enum usage usage)
 static void
 forget_idle(struct api *api, int64_t now_ms)
 {
-    for (struct throttled **at = &api->quotas, *who; (who = *at);) {
+    for (struct throttled *who = api->quotas, *next; who; who = next) {
+        next = who->hh.next;
         bool idle = who->peers == 0;
         for (int i = 0; i < USAGES; i++)
             idle = idle && bucket_is_full(&who->buckets[i], now_ms);
-        if (!idle) {
-            at = &who->next;
+        if (!idle)
             continue;
-        }
-        *at = who->next;
+        HASH_DEL(api->quotas, who);
         free(who);
     }
 }
@@ -86,17 +86,19 @@ user_of(const struct api_request *r)
     bool anonymous = strcmp(principal, "User:ANONYMOUS") == 0;
     snprintf(name, sizeof name, "%s%s", principal, anonymous ? peer->address : "");
     forget_idle(api, request_now_ms(r));
-    struct throttled *who = api->quotas;
-    while (who && strcmp(who->name, name) != 0)
-        who = who->next;
+    struct throttled *who;
+    HASH_FIND_STR(api->quotas, name, who);
     if (!who) {
         who = calloc(1, sizeof *who);
         if (!who)
             return NULL;
         memcpy(who->name, name, strlen(name) + 1);
         who->held_ms = -TELL_ANEW_MS;
-        who->next = api->quotas;
-        api->quotas = who;
+        HASH_ADD_STR(api->quotas, name, who);
+        if (!hash_added(&who->hh)) {
+            free(who);
+            return NULL;
+        }
     }
     who->peers++;
     peer->throttled = who;
@@ -118,7 +120,7 @@ throttle_forget_all(struct api *api)
 {
     while (api->quotas) {
         struct throttled *who = api->quotas;
-        api->quotas = who->next;
+        HASH_DEL(api->quotas, who);
         free(who);
     }
 }

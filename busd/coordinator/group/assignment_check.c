@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 #include "coordinator/group/assignment_check.h"
 
+#include "base/array.h"
 #include "base/bytes.h"
 #include "coordinator/group/subscription.h"
 
@@ -34,15 +35,9 @@ static bool
 add(void *context, const char *name, size_t n)
 {
     struct topics *topics = context;
-    if (topics->count == topics->room) {
-        size_t room = topics->room ? 2 * topics->room : 16;
-        struct topic *rows = realloc(topics->rows, room * sizeof *rows);
-        if (!rows) {
-            topics->failed = true;
-            return true;
-        }
-        topics->rows = rows;
-        topics->room = room;
+    if (!ARRAY_RESERVE(topics->rows, topics->room, topics->count + 1)) {
+        topics->failed = true;
+        return true;
     }
     topics->rows[topics->count++] = (struct topic){.name = name, .n = n};
     return false;
