@@ -11,26 +11,26 @@
 #include "partition/producer_tracker.h"
 
 static void
-apply(void *context, const struct changes *changes)
+on_metadata_change(void *context, const struct metadata_delta *delta)
 {
     struct broker *broker = context;
-    switch (changes->type) {
-    case COMMAND_TOPIC_DELETE:
-        logs_delete(&broker->logs, changes->topic);
-        producings_delete(broker->producings, changes->topic);
+    switch (delta->type) {
+    case METADATA_TOPIC_DELETE:
+        log_cache_delete_topic(&broker->cache, delta->topic);
+        trackers_delete_topic(broker->trackers, delta->topic);
         return;
-    case COMMAND_TOPIC_ALTER:
-        logs_configure(&broker->logs, changes->topic);
+    case METADATA_TOPIC_ALTER:
+        log_cache_configure(&broker->cache, delta->topic);
         api_reauthorize(broker->api);
         return;
-    case COMMAND_BROKER_ALTER:
-        logs_configure(&broker->logs, NULL);
+    case METADATA_BROKER_ALTER:
+        log_cache_configure(&broker->cache, NULL);
         coordinator_configure(broker->coordinator);
-        producings_configure(broker->producings);
+        trackers_configure(broker->trackers);
         api_reauthorize(broker->api);
         return;
-    case COMMAND_ACL_ADD:
-    case COMMAND_ACL_REMOVE:
+    case METADATA_ACL_ADD:
+    case METADATA_ACL_REMOVE:
         api_reauthorize(broker->api);
         return;
     default:
@@ -48,31 +48,31 @@ usage(void *context, const char *group, offsets_topic_read *each, void *each_con
 }
 
 static void
-forgotten(void *context, const char *group)
+on_group_removed(void *context, const char *group)
 {
     const struct broker *broker = context;
     if (broker->coordinator)
-        coordinator_forgotten(broker->coordinator, group);
+        coordinator_on_group_removed(broker->coordinator, group);
 }
 
 static int
 open_partitions(struct broker *broker, const struct broker_options *options)
 {
-    const struct api_wiring *deps = &options->api;
+    const struct api_deps *deps = &options->api;
     int rc = options->loop ? watcher_start(broker->tasks, &broker->watcher) : 0;
     if (rc < 0)
         return rc;
-    broker->logs = (struct logs){
-        .store = deps->store,
+    broker->cache = (struct log_cache){
+        .manager = deps->manager,
         .flusher = options->flusher,
         .loop = options->loop,
         .watcher = broker->watcher,
-        .cluster = &deps->controller->cluster,
-        .removals =
+        .image = &deps->controller->image,
+        .deletions =
             {
-                .store = deps->store,
+                .manager = deps->manager,
                 .controller = deps->controller,
-                .remover = options->remover,
+                .deleter = options->deleter,
                 .clock = deps->clock,
             },
         .tasks = broker->tasks,
@@ -81,25 +81,25 @@ open_partitions(struct broker *broker, const struct broker_options *options)
         .clock = deps->clock,
         .tasks = broker->tasks,
         .controller = deps->controller,
-        .store = deps->store,
+        .manager = deps->manager,
         .flusher = options->flusher,
     };
-    rc = logs_init(&broker->logs);
-    return rc < 0 ? rc : producings_new(&trackers, &broker->producings);
+    rc = log_cache_init(&broker->cache);
+    return rc < 0 ? rc : trackers_new(&trackers, &broker->trackers);
 }
 
 static int
 open_coordinators(struct broker *broker, const struct broker_options *options)
 {
-    static const struct offsets_ops ops = {.usage = usage, .forgotten = forgotten};
-    const struct api_wiring *deps = &options->api;
+    static const struct offsets_ops ops = {.usage = usage, .on_group_removed = on_group_removed};
+    const struct api_deps *deps = &options->api;
     const struct offsets_options offsets = {
         .ops = &ops,
         .context = broker,
         .clock = deps->clock,
         .tasks = broker->tasks,
         .controller = deps->controller,
-        .logs = &broker->logs,
+        .cache = &broker->cache,
         .worker = options->flusher,
     };
     int rc = offsets_open(&offsets, &broker->offsets);
@@ -108,10 +108,10 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
     const struct coordinator_options groups = {
         .clock = deps->clock,
         .tasks = broker->tasks,
-        .cluster = &deps->controller->cluster,
+        .image = &deps->controller->image,
         .offsets = broker->offsets,
-        .joined = joining_answered,
-        .synced = syncing_answered,
+        .joined = membership_on_joined,
+        .synced = membership_on_synced,
     };
     return coordinator_new(&groups, &broker->coordinator);
 }
@@ -119,10 +119,10 @@ open_coordinators(struct broker *broker, const struct broker_options *options)
 static int
 open_api(struct broker *broker, const struct broker_options *options)
 {
-    struct api_wiring deps = options->api;
+    struct api_deps deps = options->api;
     deps.tasks = broker->tasks;
-    deps.logs = &broker->logs;
-    deps.producings = broker->producings;
+    deps.cache = &broker->cache;
+    deps.trackers = broker->trackers;
     deps.offsets = broker->offsets;
     deps.coordinator = broker->coordinator;
     return api_new(&deps, &broker->api);
@@ -131,13 +131,13 @@ open_api(struct broker *broker, const struct broker_options *options)
 int
 broker_open(struct broker *broker, const struct broker_options *options)
 {
-    *broker = (struct broker){.listener = {.changed = apply, .context = broker}};
+    *broker = (struct broker){.listener = {.changed = on_metadata_change, .context = broker}};
     const struct task_queue_options tasks = {
         .clock = options->api.clock,
         .loop = options->loop,
         .arm = options->arm,
         .context = options->api.context,
-        .time_slice_ms = REQUESTS_TURN_MS,
+        .time_slice_ms = REQUEST_TIME_SLICE_MS,
     };
     int rc = task_queue_new(&tasks, &broker->tasks);
     if (rc == 0)
@@ -160,9 +160,9 @@ broker_close(struct broker *broker)
     api_free(&broker->api);
     offsets_close(&broker->offsets);
     coordinator_free(&broker->coordinator);
-    producings_settle(broker->producings);
-    logs_fini(&broker->logs);
-    producings_free(&broker->producings);
+    trackers_checkpoint(broker->trackers);
+    log_cache_fini(&broker->cache);
+    trackers_free(&broker->trackers);
     watcher_stop(&broker->watcher);
     task_queue_free(&broker->tasks);
 }

@@ -32,56 +32,56 @@
 #include <unistd.h>
 
 enum {
-    KEEPER_TICK_MS = 1000,   /* how often every log is looked after */
-    KEEPER_AGAIN_MS = 5,     /* how soon after a pass that left work */
-    WORKER_JOBS_MAX = 65536, /* one per waiting flush of a partition, or per deleted topic */
-    LOGINS_MAX = 1000,       /* passwords to be compared; a few seconds' work */
-    SETTLE_MS = 2000,        /* how long the logs may take to be followed at the end */
-    FAREWELL_MS = 1000,      /* how long answers may take to leave at the end */
-    SWEEP_STEP_MS = 50,      /* between two partitions that a sweep opens */
+    MAINTENANCE_TICK_MS = 1000,    /* how often every log is looked after */
+    MAINTENANCE_RETRY_MS = 5,      /* how soon after a pass that left work */
+    WORKER_JOBS_MAX = 65536,       /* one per waiting flush of a partition, or per deleted topic */
+    AUTH_JOBS_MAX = 1000,          /* passwords to be compared; a few seconds' work */
+    FINAL_FLUSH_TIMEOUT_MS = 2000, /* how long the logs may take to be followed at the end */
+    DRAIN_TIMEOUT_MS = 1000,       /* how long answers may take to leave at the end */
+    IDLE_SCAN_STEP_MS = 50,        /* between two partitions that a sweep opens */
 };
 
-enum { CHECKS_MAX = 64 }; /* batches that wait for the checker; each is held as a copy */
+enum { VALIDATOR_QUEUE_MAX = 64 }; /* batches that wait for the checker; each is held as a copy */
 
 struct daemon {
     struct config *config;
     int64_t start_ns;
-    char data[CONFIG_PATH_BYTES_MAX];
+    char data_dir[CONFIG_PATH_BYTES_MAX];
     char socket[CONFIG_PATH_BYTES_MAX];
     struct loop *loop;
-    struct store *store;
-    struct meta *meta;
+    struct log_manager *manager;
+    struct metastore *metastore;
     struct controller controller;
-    struct controller_listener listener;
-    struct names names;
+    struct controller_listener metadata_listener;
+    struct user_cache user_cache;
     struct broker broker;
-    struct hall *hall;
-    struct unix_door *unix_door;
-    struct kafka_door *kafka_door;
+    struct server *server;
+    struct unix_listener *unix_listener;
+    struct tcp_listener *tcp_listener;
     struct loop_timer *api_timer;
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
-    struct worker *remover; /* of the files of deleted topics, and of removed segments */
-    struct worker *checker; /* validates large produced batches */
-    struct worker *clerk;   /* compares passwords */
+    struct worker *deleter;     /* of the files of deleted topics, and of removed segments */
+    struct worker *checker;     /* validates large produced batches */
+    struct worker *auth_worker; /* compares passwords */
     /* Any thread of the store kicks it; null until it runs. Release and acquire: whoever sees the
      * pointer sees the worker behind it. */
-    struct worker *_Atomic keeper;
+    struct worker *_Atomic maintenance;
     struct worker *_Atomic cleaner; /* the same */
-    struct upkeep upkeep;
-    struct loop_timer *sweep_timer;
-    struct api_sweep sweep;
-    int64_t serviced_ms; /* keeper: the last look at every log */
-    bool flush_failed;   /* flusher: told already */
-    bool trash_failed;   /* remover: told already */
-    bool backup_failed;  /* keeper: told already */
+    struct clock_monitor policies;
+    struct loop_timer *idle_scan_timer;
+    struct idle_scan idle_scan;
+    int64_t last_full_pass_ms; /* keeper: the last look at every log */
+    bool flush_failed;         /* flusher: told already */
+    bool trash_failed;         /* remover: told already */
+    bool backup_failed;        /* keeper: told already */
 };
 
 /** Settings in force: those set at run time above file and flags. */
 static const struct settings *
-in_force(const struct daemon *d)
+effective_settings(const struct daemon *d)
 {
-    return &d->controller.cluster.settings;
+    return &d->controller.image.settings;
 }
 
 static void
@@ -109,14 +109,14 @@ start_process(struct daemon *d)
 }
 
 static int
-start_folders(struct daemon *d)
+start_directories(struct daemon *d)
 {
-    int rc = config_data_folder(&d->config->settings, d->data);
+    int rc = config_data_dir(&d->config->settings, d->data_dir);
     if (rc == 0)
         rc = config_socket_path(&d->config->settings, d->socket);
     if (rc == 0)
-        rc = folders_make_data(d->data);
-    return rc < 0 ? rc : folders_make_socket(d->socket);
+        rc = directories_create_data(d->data_dir);
+    return rc < 0 ? rc : directories_create_socket(d->socket);
 }
 
 static int
@@ -134,31 +134,32 @@ stop_loop(struct daemon *d)
 /* ---- store and metadata --------------------------------------------------------------------- */
 
 static int
-load_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition,
-    struct store_checkpoint *checkpoint)
+load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
+    struct log_checkpoint *checkpoint)
 {
     struct daemon *d = context;
-    int rc = meta_checkpoint_load(d->meta, topic_id, partition, checkpoint, sizeof *checkpoint);
-    return rc == META_CHECKPOINT_NONE ? STORE_CHECKPOINT_NONE : rc;
+    int rc = metastore_checkpoint_load(
+        d->metastore, topic_id, partition, checkpoint, sizeof *checkpoint);
+    return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
 }
 
-enum { CHECKPOINTS_AT_ONCE = 256 };
+enum { CHECKPOINTS_PER_TXN = 256 };
 
 static int
-save_checkpoints(void *context, const struct store_checkpoint *checkpoints, size_t count)
+save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct daemon *d = context;
-    struct meta_checkpoint rows[CHECKPOINTS_AT_ONCE];
+    struct metastore_checkpoint entries[CHECKPOINTS_PER_TXN];
     int rc = 0;
     while (rc == 0 && count > 0) {
-        size_t n = count < CHECKPOINTS_AT_ONCE ? count : CHECKPOINTS_AT_ONCE;
+        size_t n = count < CHECKPOINTS_PER_TXN ? count : CHECKPOINTS_PER_TXN;
         for (size_t i = 0; i < n; i++) {
-            rows[i] = (struct meta_checkpoint){.bytes = &checkpoints[i],
+            entries[i] = (struct metastore_checkpoint){.bytes = &checkpoints[i],
                 .byte_count = sizeof checkpoints[i],
                 .partition = checkpoints[i].partition};
-            memcpy(rows[i].topic_id, checkpoints[i].topic_id, sizeof rows[i].topic_id);
+            memcpy(entries[i].topic_id, checkpoints[i].topic_id, sizeof entries[i].topic_id);
         }
-        rc = meta_checkpoints_save(d->meta, rows, n);
+        rc = metastore_checkpoints_save(d->metastore, entries, n);
         checkpoints += n;
         count -= n;
     }
@@ -166,22 +167,22 @@ save_checkpoints(void *context, const struct store_checkpoint *checkpoints, size
 }
 
 static int
-drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition)
+drop_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition)
 {
     struct daemon *d = context;
-    struct meta_checkpoint row = {.partition = partition};
-    memcpy(row.topic_id, topic_id, sizeof row.topic_id);
-    return meta_checkpoints_save(d->meta, &row, 1);
+    struct metastore_checkpoint entry = {.partition = partition};
+    memcpy(entry.topic_id, topic_id, sizeof entry.topic_id);
+    return metastore_checkpoints_save(d->metastore, &entry, 1);
 }
 
 /** A log wants to be looked after. Any thread. */
 static void
-wake_keeper(void *context)
+wake_maintenance(void *context)
 {
     struct daemon *d = context;
-    struct worker *keeper = atomic_load_explicit(&d->keeper, memory_order_acquire);
-    if (keeper)
-        worker_wake(keeper);
+    struct worker *maintenance = atomic_load_explicit(&d->maintenance, memory_order_acquire);
+    if (maintenance)
+        worker_wake(maintenance);
 }
 
 /** Somebody waits for a flush. The keeper, which lives shorter than the flusher. */
@@ -194,10 +195,10 @@ wake_flusher(void *context)
 
 /** Segments wait to be freed. Keeper and loop, whose logs are closed before the remover ends. */
 static void
-wake_remover(void *context)
+wake_deleter(void *context)
 {
     struct daemon *d = context;
-    worker_wake(d->remover);
+    worker_wake(d->deleter);
 }
 
 /** There is something to compact, or to let go. Any thread. */
@@ -211,100 +212,101 @@ wake_cleaner(void *context)
 }
 
 static int
-start_store(struct daemon *d)
+start_storage(struct daemon *d)
 {
-    struct store_options options = {
-        .data = d->data,
+    struct log_manager_options options = {
+        .data_dir = d->data_dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, d},
-        .kick = wake_keeper,
+        .wake_maintenance = wake_maintenance,
         .wake_cleaner = wake_cleaner,
         .wake_flusher = wake_flusher,
-        .wake_remover = wake_remover,
+        .wake_deleter = wake_deleter,
         .context = d,
-        .clock = clock_monitor_age_clock(&d->upkeep),
+        .clock = clock_monitor_age_clock(&d->policies),
         .append_lock_timeout_ms = settings_int(&d->config->settings, BROKER_APPEND_LOCK_TIMEOUT_MS),
     };
-    int rc = upkeep_init(&d->upkeep, d->data);
+    int rc = clock_monitor_init(&d->policies, d->data_dir);
     if (rc == 0)
-        rc = store_open(&options, &d->store);
+        rc = log_manager_open(&options, &d->manager);
     if (rc < 0)
-        upkeep_fini(&d->upkeep);
+        clock_monitor_fini(&d->policies);
     return rc;
 }
 
 /** Not when its thread ends: others, which end later, may be about to wake it. */
 static void
-free_worker(struct worker *_Atomic *place)
+free_worker(struct worker *_Atomic *slot)
 {
     /* Relaxed: no other thread is left. */
-    struct worker *worker = atomic_exchange_explicit(place, NULL, memory_order_relaxed);
+    struct worker *worker = atomic_exchange_explicit(slot, NULL, memory_order_relaxed);
     worker_stop(&worker);
 }
 
 static void
-stop_store(struct daemon *d)
+stop_storage(struct daemon *d)
 {
-    free_worker(&d->keeper);
+    free_worker(&d->maintenance);
     free_worker(&d->cleaner);
-    store_close(&d->store);
-    upkeep_fini(&d->upkeep);
+    log_manager_close(&d->manager);
+    clock_monitor_fini(&d->policies);
 }
 
 static int
-start_meta(struct daemon *d)
+start_metastore(struct daemon *d)
 {
-    char folder[CONFIG_PATH_BYTES_MAX + 8];
-    snprintf(folder, sizeof folder, "%s/meta", d->data);
-    struct meta_options options = {
-        .folder = folder,
+    char dir[CONFIG_PATH_BYTES_MAX + 8];
+    snprintf(dir, sizeof dir, "%s/meta", d->data_dir);
+    struct metastore_options options = {
+        .dir = dir,
         .map_bytes = (size_t)settings_int(&d->config->settings, BROKER_METADATA_MAP_BYTES),
         .node_id = (int32_t)settings_int(&d->config->settings, BROKER_NODE_ID),
     };
-    return meta_open(&options, &d->meta);
+    return metastore_open(&options, &d->metastore);
 }
 
 static void
-stop_meta(struct daemon *d)
+stop_metastore(struct daemon *d)
 {
-    meta_close(&d->meta);
+    metastore_close(&d->metastore);
 }
 
 /* ---- the controller ------------------------------------------------------------------------- */
 
 /** Takes settings that changed into use. */
 static void
-configure(struct daemon *d)
+apply_settings(struct daemon *d)
 {
-    set_trace_level(in_force(d));
+    set_trace_level(effective_settings(d));
     if (d->flusher)
-        worker_tick_every(d->flusher, settings_int(in_force(d), BROKER_FLUSH_INTERVAL_MS));
-    if (d->hall)
-        hall_configure(d->hall);
-    struct store_upkeep upkeep = upkeep_settings(in_force(d));
-    store_configure(d->store, &upkeep);
+        worker_tick_every(
+            d->flusher, settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS));
+    if (d->server)
+        server_configure(d->server);
+    struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
+    log_manager_configure(d->manager, &config);
 }
 
 static void
-on_changed(void *context, const struct changes *changes)
+on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
-    if (changes->type == COMMAND_BROKER_ALTER)
-        configure(context);
+    if (delta->type == METADATA_BROKER_ALTER)
+        apply_settings(context);
 }
 
 /** Makes this node part of the cluster, at the first start. */
 static int
 register_node(struct daemon *d)
 {
-    int32_t node = controller_node(&d->controller);
+    int32_t node = controller_node_id(&d->controller);
     if (settings_int(&d->config->settings, BROKER_NODE_ID) != node)
         trace(TRACE_WARNING,
             "node.id=%" PRId64 " has no effect: this data folder belongs to node "
             "%" PRId32,
             settings_int(&d->config->settings, BROKER_NODE_ID), node);
-    if (cluster_node(&d->controller.cluster, node))
+    if (image_find_node(&d->controller.image, node))
         return 0;
-    struct command command = {.type = COMMAND_NODE_REGISTER, .node = node, .name = ""};
-    return controller_propose(&d->controller, &command);
+    struct metadata_record record = {.type = METADATA_NODE_REGISTER, .node = node, .name = ""};
+    return controller_propose(&d->controller, &record);
 }
 
 /**
@@ -312,14 +314,15 @@ register_node(struct daemon *d)
  * all the same, and the next start notes it.
  */
 static int
-note_boot(struct daemon *d)
+record_boot(struct daemon *d)
 {
-    struct command command = {.type = COMMAND_NODE_BOOT, .node = controller_node(&d->controller)};
-    const struct cluster_node *node = cluster_node(&d->controller.cluster, command.node);
-    int rc = shm_boot_id(command.id.b);
-    if (rc < 0 || memcmp(&node->boot, &command.id, sizeof command.id) == 0)
+    struct metadata_record record = {
+        .type = METADATA_NODE_BOOT, .node = controller_node_id(&d->controller)};
+    const struct node_info *node = image_find_node(&d->controller.image, record.node);
+    int rc = shm_boot_id(record.id.b);
+    if (rc < 0 || memcmp(&node->boot, &record.id, sizeof record.id) == 0)
         return rc;
-    if (controller_propose(&d->controller, &command) < 0)
+    if (controller_propose(&d->controller, &record) < 0)
         trace(TRACE_WARNING, "clients are not told that the machine has started anew: %s",
             err_text());
     return 0;
@@ -328,15 +331,16 @@ note_boot(struct daemon *d)
 static int
 start_controller(struct daemon *d)
 {
-    int rc = controller_open(&d->controller, d->meta, &d->config->settings);
+    int rc = controller_open(&d->controller, d->metastore, &d->config->settings);
     if (rc < 0)
-        return err_prefix(rc, "metadata in %s/meta", d->data);
-    d->listener = (struct controller_listener){.changed = on_changed, .context = d};
-    controller_listen(&d->controller, &d->listener);
-    set_trace_level(in_force(d));
+        return err_prefix(rc, "metadata in %s/meta", d->data_dir);
+    d->metadata_listener =
+        (struct controller_listener){.changed = on_metadata_changed, .context = d};
+    controller_listen(&d->controller, &d->metadata_listener);
+    set_trace_level(effective_settings(d));
     rc = register_node(d);
     if (rc == 0)
-        rc = note_boot(d);
+        rc = record_boot(d);
     if (rc < 0)
         controller_close(&d->controller);
     return rc;
@@ -352,43 +356,44 @@ stop_controller(struct daemon *d)
 
 /** Tells a failure of something that is tried again and again, once until it works again. */
 static void
-tell_once(bool *told, int rc)
+log_error_once(bool *logged, int rc)
 {
-    if (rc < 0 && !*told)
+    if (rc < 0 && !*logged)
         trace(TRACE_ERROR, "%s", err_text());
-    *told = rc < 0;
+    *logged = rc < 0;
 }
 
 static void
-flush(void *context)
+run_flusher(void *context)
 {
     struct daemon *d = context;
-    tell_once(&d->flush_failed, store_flush(d->store));
+    log_error_once(&d->flush_failed, log_manager_flush(d->manager));
 }
 
 static void
-keep(void *context)
+run_maintenance(void *context)
 {
     struct daemon *d = context;
     int64_t now = clock_mono_ms();
-    bool all = now - d->serviced_ms >= KEEPER_TICK_MS;
+    bool all = now - d->last_full_pass_ms >= MAINTENANCE_TICK_MS;
     if (all) {
-        d->serviced_ms = now;
-        upkeep_look(&d->upkeep);
+        d->last_full_pass_ms = now;
+        clock_monitor_poll(&d->policies);
     }
-    size_t left = store_service(d->store, all);
-    if (left > 0)
-        worker_wake_in(atomic_load_explicit(&d->keeper, memory_order_acquire), KEEPER_AGAIN_MS);
+    size_t remaining = log_manager_maintain(d->manager, all);
+    if (remaining > 0)
+        worker_wake_in(
+            atomic_load_explicit(&d->maintenance, memory_order_acquire), MAINTENANCE_RETRY_MS);
     if (all)
-        tell_once(&d->backup_failed, meta_backup(d->meta));
+        log_error_once(&d->backup_failed, metastore_backup(d->metastore));
 }
 
 static int
 start_flusher(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-flusher",
-        .tick_ms = settings_int(in_force(d), BROKER_FLUSH_INTERVAL_MS),
-        .tick = flush,
+        .tick_ms = settings_int(effective_settings(d), BROKER_FLUSH_INTERVAL_MS),
+        .tick = run_flusher,
         .context = d,
         .jobs_max = WORKER_JOBS_MAX};
     return worker_start(&options, &d->flusher);
@@ -404,49 +409,49 @@ static void
 empty_trash(void *context)
 {
     struct daemon *d = context;
-    int64_t again_ms;
-    tell_once(&d->trash_failed, store_empty_trash(d->store, &again_ms));
-    if (again_ms >= 0)
-        worker_wake_in(d->remover, again_ms);
+    int64_t retry_ms;
+    log_error_once(&d->trash_failed, log_manager_empty_trash(d->manager, &retry_ms));
+    if (retry_ms >= 0)
+        worker_wake_in(d->deleter, retry_ms);
 }
 
 static int
-start_remover(struct daemon *d)
+start_deleter(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-deleter",
-        .priority = PRIORITY_PATIENT,
+        .priority = PRIORITY_BACKGROUND,
         .tick = empty_trash,
         .context = d,
         .jobs_max = WORKER_JOBS_MAX};
-    int rc = worker_start(&options, &d->remover);
+    int rc = worker_start(&options, &d->deleter);
     if (rc == 0)
-        wake_remover(d); /* for what the last busd has left */
+        wake_deleter(d); /* for what the last busd has left */
     return rc;
 }
 
 static void
-stop_remover(struct daemon *d)
+stop_deleter(struct daemon *d)
 {
-    worker_stop(&d->remover);
+    worker_stop(&d->deleter);
 }
 
 static int
-start_clerk(struct daemon *d)
+start_auth_worker(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-auth", .jobs_max = LOGINS_MAX};
-    return worker_start(&options, &d->clerk);
+    struct worker_options options = {.name = "busd-auth", .jobs_max = AUTH_JOBS_MAX};
+    return worker_start(&options, &d->auth_worker);
 }
 
 static void
-stop_clerk(struct daemon *d)
+stop_auth_worker(struct daemon *d)
 {
-    worker_stop(&d->clerk);
+    worker_stop(&d->auth_worker);
 }
 
 static int
 start_validator(struct daemon *d)
 {
-    struct worker_options options = {.name = "busd-validator", .jobs_max = CHECKS_MAX};
+    struct worker_options options = {.name = "busd-validator", .jobs_max = VALIDATOR_QUEUE_MAX};
     return worker_start(&options, &d->checker);
 }
 
@@ -457,34 +462,34 @@ stop_validator(struct daemon *d)
 }
 
 static int
-start_keeper(struct daemon *d)
+start_maintenance(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-log-maint",
-        .priority = PRIORITY_PATIENT,
-        .tick_ms = KEEPER_TICK_MS,
-        .tick = keep,
+        .priority = PRIORITY_BACKGROUND,
+        .tick_ms = MAINTENANCE_TICK_MS,
+        .tick = run_maintenance,
         .context = d,
         .jobs_max = WORKER_JOBS_MAX};
-    struct worker *keeper;
-    int rc = worker_start(&options, &keeper);
+    struct worker *maintenance;
+    int rc = worker_start(&options, &maintenance);
     /* Release: pairs with the loads in wake_keeper() and keep(). */
     if (rc == 0)
-        atomic_store_explicit(&d->keeper, keeper, memory_order_release);
+        atomic_store_explicit(&d->maintenance, maintenance, memory_order_release);
     return rc;
 }
 
 static void
-stop_keeper(struct daemon *d)
+stop_maintenance(struct daemon *d)
 {
-    struct worker *keeper = atomic_load_explicit(&d->keeper, memory_order_acquire);
-    worker_end(keeper);
+    struct worker *maintenance = atomic_load_explicit(&d->maintenance, memory_order_acquire);
+    worker_join(maintenance);
 }
 
 static void
-clean(void *context)
+run_cleaner(void *context)
 {
     struct daemon *d = context;
-    while (store_clean(d->store))
+    while (log_manager_compact(d->manager))
         continue;
 }
 
@@ -493,7 +498,7 @@ start_cleaner(struct daemon *d)
 {
     struct worker_options options = {.name = "busd-cleaner",
         .priority = PRIORITY_LOW,
-        .tick = clean,
+        .tick = run_cleaner,
         .context = d,
         .jobs_max = 1};
     struct worker *cleaner;
@@ -502,8 +507,8 @@ start_cleaner(struct daemon *d)
         return rc;
     /* Release: pairs with wake_cleaner(). */
     atomic_store_explicit(&d->cleaner, cleaner, memory_order_release);
-    struct store_upkeep upkeep = upkeep_settings(in_force(d));
-    store_configure(d->store, &upkeep);
+    struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
+    log_manager_configure(d->manager, &config);
     return 0;
 }
 
@@ -511,41 +516,42 @@ static void
 stop_cleaner(struct daemon *d)
 {
     struct worker *cleaner = atomic_load_explicit(&d->cleaner, memory_order_acquire);
-    store_clean_stop(d->store);
-    worker_end(cleaner);
+    log_manager_stop_cleanup(d->manager);
+    worker_join(cleaner);
 }
 
 /* ---- partitions that nobody uses ------------------------------------------------------------ */
 
 static void
-on_sweep(void *context)
+on_idle_scan(void *context)
 {
     struct daemon *d = context;
-    bool more = api_sweep(&d->broker.logs, &d->sweep);
-    int64_t rest_ms = settings_int(in_force(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS);
-    loop_timer_start(d->sweep_timer, more ? SWEEP_STEP_MS : rest_ms, 0);
+    bool more = api_idle_scan(&d->broker.cache, &d->idle_scan);
+    int64_t interval_ms =
+        settings_int(effective_settings(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS);
+    loop_timer_start(d->idle_scan_timer, more ? IDLE_SCAN_STEP_MS : interval_ms, 0);
 }
 
 static int
-start_sweep(struct daemon *d)
+start_idle_scan(struct daemon *d)
 {
-    int rc = loop_timer_new(d->loop, on_sweep, d, &d->sweep_timer);
+    int rc = loop_timer_new(d->loop, on_idle_scan, d, &d->idle_scan_timer);
     if (rc == 0)
-        loop_timer_start(
-            d->sweep_timer, settings_int(in_force(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS), 0);
+        loop_timer_start(d->idle_scan_timer,
+            settings_int(effective_settings(d), BROKER_LOG_RETENTION_CHECK_INTERVAL_MS), 0);
     return rc;
 }
 
 static void
-stop_sweep(struct daemon *d)
+stop_idle_scan(struct daemon *d)
 {
-    loop_timer_free(&d->sweep_timer);
+    loop_timer_free(&d->idle_scan_timer);
 }
 
 /* ---- api and doors -------------------------------------------------------------------------- */
 
 static void
-arm(void *context, int64_t deadline_ms)
+arm_api_timer(void *context, int64_t deadline_ms)
 {
     struct daemon *d = context;
     if (deadline_ms < 0)
@@ -555,17 +561,17 @@ arm(void *context, int64_t deadline_ms)
 }
 
 static int
-connections(void *context)
+connection_count(void *context)
 {
     struct daemon *d = context;
-    return d->hall ? hall_connections(d->hall) : 0;
+    return d->server ? server_connection_count(d->server) : 0;
 }
 
 static const char *
-listeners(void *context)
+listeners_text(void *context)
 {
     struct daemon *d = context;
-    return d->kafka_door ? kafka_door_text(d->kafka_door) : "";
+    return d->tcp_listener ? tcp_listener_addresses(d->tcp_listener) : "";
 }
 
 static void
@@ -578,24 +584,27 @@ on_api_timer(void *context)
 static int
 start_api(struct daemon *d)
 {
-    static const struct api_daemon_ops ops = {connections, listeners};
-    struct api_wiring wiring = {
+    static const struct api_daemon_ops ops = {connection_count, listeners_text};
+    struct api_deps deps = {
         .ops = &ops,
         .context = d,
-        .wake_keeper = wake_keeper,
+        .wake_maintenance = wake_maintenance,
         .controller = &d->controller,
-        .store = d->store,
+        .manager = d->manager,
         .clock = &clock_source_system,
         .checker = d->checker,
-        .clerk = d->clerk,
-        .names = &d->names.table,
+        .auth_worker = d->auth_worker,
+        .names = &d->user_cache.resolver,
         .own_uid = geteuid(),
         .version = PACKAGE_VERSION,
-        .data_folder = d->data,
+        .data_dir = d->data_dir,
     };
-    struct broker_options options = {
-        .api = wiring, .arm = arm, .loop = d->loop, .flusher = d->flusher, .remover = d->remover};
-    names_init(&d->names);
+    struct broker_options options = {.api = deps,
+        .arm = arm_api_timer,
+        .loop = d->loop,
+        .flusher = d->flusher,
+        .deleter = d->deleter};
+    user_cache_init(&d->user_cache);
     int rc = loop_timer_new(d->loop, on_api_timer, d, &d->api_timer);
     if (rc < 0)
         return rc;
@@ -609,59 +618,60 @@ static void
 stop_api(struct daemon *d)
 {
     /* The logs are closed by the broker: what they hold has to be on stable storage before. */
-    if (store_settle(d->store, SETTLE_MS) < 0)
+    if (log_manager_final_flush(d->manager, FINAL_FLUSH_TIMEOUT_MS) < 0)
         trace(TRACE_ERROR, "the last flush: %s", err_text());
     broker_close(&d->broker);
     loop_timer_free(&d->api_timer);
 }
 
 static void
-close_doors(struct daemon *d)
+close_listeners(struct daemon *d)
 {
-    kafka_door_close(&d->kafka_door);
-    unix_door_close(&d->unix_door);
-    hall_close(&d->hall);
+    tcp_listener_close(&d->tcp_listener);
+    unix_listener_close(&d->unix_listener);
+    server_close(&d->server);
 }
 
 static int
-start_doors(struct daemon *d)
+start_listeners(struct daemon *d)
 {
-    struct hall_options options = {.loop = d->loop, .api = d->broker.api, .settings = in_force(d)};
-    int rc = hall_open(&options, &d->hall);
+    struct server_options options = {
+        .loop = d->loop, .api = d->broker.api, .settings = effective_settings(d)};
+    int rc = server_open(&options, &d->server);
     if (rc == 0)
-        rc = unix_door_open(d->hall, d->socket, &d->unix_door);
+        rc = unix_listener_open(d->server, d->socket, &d->unix_listener);
     if (rc == 0)
-        rc = kafka_door_open(d->hall, &d->kafka_door);
+        rc = tcp_listener_open(d->server, &d->tcp_listener);
     if (rc < 0)
-        close_doors(d);
+        close_listeners(d);
     return rc;
 }
 
 /** Lets requests end that wait for the flusher, and their answers leave. */
 static void
-stop_doors(struct daemon *d)
+stop_listeners(struct daemon *d)
 {
-    unix_door_quiesce(d->unix_door);
-    kafka_door_quiesce(d->kafka_door);
-    hall_quiesce(d->hall);
+    unix_listener_quiesce(d->unix_listener);
+    tcp_listener_quiesce(d->tcp_listener);
+    server_quiesce(d->server);
     worker_drain(d->flusher);
-    int64_t deadline_ms = clock_mono_ms() + FAREWELL_MS;
+    int64_t deadline_ms = clock_mono_ms() + DRAIN_TIMEOUT_MS;
     do {
-        loop_turn(d->loop);
-        if (hall_busy(d->hall))
+        loop_run_once(d->loop);
+        if (server_busy(d->server))
             poll(NULL, 0, 1);
-    } while (hall_busy(d->hall) && clock_mono_ms() < deadline_ms);
-    close_doors(d);
+    } while (server_busy(d->server) && clock_mono_ms() < deadline_ms);
+    close_listeners(d);
 }
 
 /* ---- signals -------------------------------------------------------------------------------- */
 
 static void
-on_end(void *context)
+on_terminate(void *context)
 {
     struct daemon *d = context;
     trace(TRACE_INFO, "ending");
-    notify_send("STOPPING=1");
+    systemd_notify("STOPPING=1");
     loop_stop(d->loop);
 }
 
@@ -669,19 +679,20 @@ static void
 on_reload(void *context)
 {
     struct daemon *d = context;
-    notify_reloading();
+    systemd_notify_reloading();
     if (config_reload(d->config) < 0) {
         trace(TRACE_ERROR, "the configuration stays as it is: %s", err_text());
     } else {
         trace(TRACE_INFO, "read the configuration again: %s",
             d->config->file[0] ? d->config->file : "no file, flags only");
-        names_forget(&d->names);
-        struct changes changes = {.type = COMMAND_BROKER_ALTER, .cluster = &d->controller.cluster};
+        user_cache_clear(&d->user_cache);
+        struct metadata_delta delta = {
+            .type = METADATA_BROKER_ALTER, .image = &d->controller.image};
         for (struct controller_listener *at = d->controller.listeners; at; at = at->next)
-            at->changed(at->context, &changes);
-        kafka_door_reload(d->kafka_door);
+            at->changed(at->context, &delta);
+        tcp_listener_reload(d->tcp_listener);
     }
-    notify_send("READY=1");
+    systemd_notify("READY=1");
 }
 
 static void
@@ -695,9 +706,9 @@ stop_signals(struct daemon *d)
 static int
 start_signals(struct daemon *d)
 {
-    int rc = loop_signal_new(d->loop, SIGTERM, on_end, d, &d->on_term);
+    int rc = loop_signal_new(d->loop, SIGTERM, on_terminate, d, &d->on_term);
     if (rc == 0)
-        rc = loop_signal_new(d->loop, SIGINT, on_end, d, &d->on_int);
+        rc = loop_signal_new(d->loop, SIGINT, on_terminate, d, &d->on_int);
     if (rc == 0)
         rc = loop_signal_new(d->loop, SIGHUP, on_reload, d, &d->on_hup);
     if (rc < 0)
@@ -707,46 +718,47 @@ start_signals(struct daemon *d)
 
 /* ---- all together --------------------------------------------------------------------------- */
 
-struct part {
+struct component {
     int (*start)(struct daemon *d);
     void (*stop)(struct daemon *d); /* NULL: nothing to undo */
 };
 
 /* Each part needs those above it, and undoes its own start when that fails half-way. */
-static const struct part parts[] = {
+static const struct component components[] = {
     {start_process, NULL},
-    {start_folders, NULL},
+    {start_directories, NULL},
     {start_loop, stop_loop},
-    {start_store, stop_store},
-    {start_meta, stop_meta},
+    {start_storage, stop_storage},
+    {start_metastore, stop_metastore},
     {start_controller, stop_controller},
     {start_flusher, stop_flusher},
-    {start_remover, stop_remover},
-    {start_clerk, stop_clerk},
+    {start_deleter, stop_deleter},
+    {start_auth_worker, stop_auth_worker},
     {start_validator, stop_validator},
-    {start_keeper, stop_keeper},
+    {start_maintenance, stop_maintenance},
     {start_api, stop_api},
-    {start_doors, stop_doors},
+    {start_listeners, stop_listeners},
     {start_cleaner, stop_cleaner},
-    {start_sweep, stop_sweep},
+    {start_idle_scan, stop_idle_scan},
     {start_signals, stop_signals},
 };
 
-enum { PARTS = sizeof parts / sizeof parts[0] };
+enum { COMPONENTS = sizeof components / sizeof components[0] };
 
 static void
-tell_ready(const struct daemon *d)
+announce_ready(const struct daemon *d)
 {
-    const struct cluster *cluster = &d->controller.cluster;
+    const struct metadata_image *image = &d->controller.image;
     trace(TRACE_INFO,
         "ready in %.1f ms: socket %s, data %s, %zu topics with %" PRId64
         " partitions, cluster %s, node %" PRId32,
-        (double)(clock_mono_ns() - d->start_ns) / 1e6, d->socket, d->data, cluster->topic_count,
-        cluster->partition_total, meta_identity(d->meta)->cluster_id,
-        controller_node(&d->controller));
-    if (kafka_door_text(d->kafka_door)[0] != '\0')
-        trace(TRACE_INFO, "Kafka clients are served at %s", kafka_door_text(d->kafka_door));
-    notify_send("READY=1");
+        (double)(clock_mono_ns() - d->start_ns) / 1e6, d->socket, d->data_dir, image->topic_count,
+        image->partition_total, metastore_identity(d->metastore)->cluster_id,
+        controller_node_id(&d->controller));
+    if (tcp_listener_addresses(d->tcp_listener)[0] != '\0')
+        trace(
+            TRACE_INFO, "Kafka clients are served at %s", tcp_listener_addresses(d->tcp_listener));
+    systemd_notify("READY=1");
 }
 
 int
@@ -758,20 +770,20 @@ daemon_run(struct config *config, int64_t start_ns)
     set_trace_level(&config->settings);
     int rc = 0;
     size_t started = 0;
-    while (rc == 0 && started < PARTS)
-        if ((rc = parts[started].start(d)) == 0)
+    while (rc == 0 && started < COMPONENTS)
+        if ((rc = components[started].start(d)) == 0)
             started++;
     if (rc == 0) {
-        tell_ready(d);
+        announce_ready(d);
         loop_run(d->loop);
     }
-    char why[ERR_TEXT_BYTES_MAX];
-    snprintf(why, sizeof why, "%s", err_text());
+    char reason[ERR_TEXT_BYTES_MAX];
+    snprintf(reason, sizeof reason, "%s", err_text());
     while (started-- > 0)
-        if (parts[started].stop)
-            parts[started].stop(d);
+        if (components[started].stop)
+            components[started].stop(d);
     if (rc < 0)
-        return err_set((enum bus_err) - rc, "%s", why);
+        return err_set((enum bus_err) - rc, "%s", reason);
     trace(TRACE_INFO, "ended");
     return 0;
 }

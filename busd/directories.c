@@ -14,11 +14,11 @@ enum { PATH_BYTES_MAX = 256 };
 
 /** Brings the name of a new folder to stable storage: without it all that is in it is lost. */
 static int
-sync_name(const char *path)
+sync_parent(const char *path)
 {
-    char above[PATH_BYTES_MAX + 4];
-    snprintf(above, sizeof above, "%s/..", path);
-    int fd = open(above, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    char parent[PATH_BYTES_MAX + 4];
+    snprintf(parent, sizeof parent, "%s/..", path);
+    int fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     /* A folder that may be written to and not be read cannot be flushed. */
     if (fd < 0)
         return errno == EACCES ? 0 : err_sys(errno, "opening the folder above %s", path);
@@ -28,35 +28,35 @@ sync_name(const char *path)
 }
 
 static int
-make_one(const char *path, mode_t mode)
+make_dir(const char *path, mode_t mode)
 {
     if (mkdir(path, mode) == 0)
-        return sync_name(path);
+        return sync_parent(path);
     if (errno == EEXIST)
         return 0;
-    int why = errno;
-    if (why == EACCES || why == EPERM || why == EROFS)
-        return err_remedy(err_sys(why, "making the folder %s as uid %u", path, (unsigned)geteuid()),
+    int error = errno;
+    if (error == EACCES || error == EPERM || error == EROFS)
+        return err_hint(err_sys(error, "making the folder %s as uid %u", path, (unsigned)geteuid()),
             "make it and give it to this user, or choose another one");
-    return err_remedy(err_sys(why, "making the folder %s", path), "make it, or choose another");
+    return err_hint(err_sys(error, "making the folder %s", path), "make it, or choose another");
 }
 
 /** Makes the folders above, as far as they are missing. */
 static int
 make_parents(const char *path)
 {
-    char folder[PATH_BYTES_MAX];
+    char dir[PATH_BYTES_MAX];
     size_t n = strlen(path);
-    if (n >= sizeof folder)
+    if (n >= sizeof dir)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
     for (size_t i = 1; i < n; i++) {
         if (path[i] != '/')
             continue;
-        memcpy(folder, path, i);
-        folder[i] = '\0';
-        if (access(folder, F_OK) == 0)
+        memcpy(dir, path, i);
+        dir[i] = '\0';
+        if (access(dir, F_OK) == 0)
             continue;
-        int rc = make_one(folder, 0755);
+        int rc = make_dir(dir, 0755);
         if (rc < 0)
             return rc;
     }
@@ -64,34 +64,34 @@ make_parents(const char *path)
 }
 
 static int
-check_folder(const char *path, struct stat *about)
+check_dir(const char *path, struct stat *st)
 {
-    if (lstat(path, about) < 0)
+    if (lstat(path, st) < 0)
         return err_sys(errno, "looking at %s", path);
-    if (S_ISLNK(about->st_mode) && stat(path, about) < 0)
+    if (S_ISLNK(st->st_mode) && stat(path, st) < 0)
         return err_sys(errno, "looking at %s", path);
-    if (!S_ISDIR(about->st_mode))
+    if (!S_ISDIR(st->st_mode))
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "%s is no folder; move it away, or choose another", path);
     return 0;
 }
 
 int
-folders_make_data(const char *path)
+directories_create_data(const char *path)
 {
-    struct stat about;
+    struct stat st;
     int rc = make_parents(path);
     if (rc == 0)
-        rc = make_one(path, 0700);
+        rc = make_dir(path, 0700);
     if (rc == 0)
-        rc = check_folder(path, &about);
+        rc = check_dir(path, &st);
     if (rc < 0)
         return err_prefix(rc, "data folder");
     if (access(path, R_OK | W_OK | X_OK) == 0)
         return 0;
     rc = err_sys(errno, "data folder %s belongs to uid %u and busd runs as uid %u", path,
-        (unsigned)about.st_uid, (unsigned)geteuid());
-    return err_remedy(
+        (unsigned)st.st_uid, (unsigned)geteuid());
+    return err_hint(
         rc, "run it as that user, give the folder to this one, or choose another with --data");
 }
 
@@ -99,10 +99,10 @@ folders_make_data(const char *path)
 static int
 check_private(const char *path)
 {
-    struct stat about;
-    if (lstat(path, &about) < 0)
+    struct stat st;
+    if (lstat(path, &st) < 0)
         return err_sys(errno, "looking at %s", path);
-    if (S_ISDIR(about.st_mode) && about.st_uid == geteuid() && (about.st_mode & 077) == 0)
+    if (S_ISDIR(st.st_mode) && st.st_uid == geteuid() && (st.st_mode & 077) == 0)
         return 0;
     return err_set(BUS_ERR_PERMISSION,
         "socket folder %s has to be a folder of uid %u with mode 0700, because anybody may write "
@@ -111,20 +111,20 @@ check_private(const char *path)
 }
 
 int
-folders_make_socket(const char *path)
+directories_create_socket(const char *path)
 {
-    char folder[PATH_BYTES_MAX], own[64];
+    char dir[PATH_BYTES_MAX], private_dir[64];
     const char *slash = strrchr(path, '/');
     if (!slash || slash == path)
         return 0;
     size_t n = (size_t)(slash - path);
-    if (n >= sizeof folder)
+    if (n >= sizeof dir)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", path);
-    memcpy(folder, path, n);
-    folder[n] = '\0';
-    snprintf(own, sizeof own, "/tmp/shmbus-%u", (unsigned)geteuid());
-    if (strcmp(folder, own) != 0)
-        return err_prefix(make_one(folder, 0755), "socket folder");
-    int rc = make_one(folder, 0700);
-    return rc < 0 ? err_prefix(rc, "socket folder") : check_private(folder);
+    memcpy(dir, path, n);
+    dir[n] = '\0';
+    snprintf(private_dir, sizeof private_dir, "/tmp/shmbus-%u", (unsigned)geteuid());
+    if (strcmp(dir, private_dir) != 0)
+        return err_prefix(make_dir(dir, 0755), "socket folder");
+    int rc = make_dir(dir, 0700);
+    return rc < 0 ? err_prefix(rc, "socket folder") : check_private(dir);
 }

@@ -40,21 +40,21 @@ static const char help[] =
     "  " BUSCTL " config explain   all settings, with what they mean\n";
 
 static int
-fail(int rc)
+report_failure(int rc)
 {
     fprintf(stderr, "busd: %s\n", err_text());
     return rc == -BUS_ERR_INVALID_CONFIG ? EX_CONFIG : EXIT_FAILED;
 }
 
 static int
-check(const struct config *config)
+check_config(const struct config *config)
 {
     char data[CONFIG_PATH_BYTES_MAX], socket[CONFIG_PATH_BYTES_MAX];
-    int rc = config_data_folder(&config->settings, data);
+    int rc = config_data_dir(&config->settings, data);
     if (rc == 0)
         rc = config_socket_path(&config->settings, socket);
     if (rc < 0)
-        return fail(rc);
+        return report_failure(rc);
     printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are good\n",
         config->file[0] ? config->file : "no file", data, socket);
     return EXIT_OK;
@@ -66,14 +66,14 @@ run(enum config_command command, const struct config_flags *flags, int64_t start
     static struct config config;
     int rc = config_load(flags, &config);
     if (rc < 0) {
-        fail(rc);
+        report_failure(rc);
         return EX_CONFIG;
     }
     int code;
     if (command == CONFIG_CHECK)
-        code = check(&config);
+        code = check_config(&config);
     else if ((rc = daemon_run(&config, start_ns)) < 0)
-        code = fail(rc);
+        code = report_failure(rc);
     else
         code = EXIT_OK;
     config_fini(&config);

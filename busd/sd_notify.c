@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 void
-notify_send(const char *state)
+systemd_notify(const char *state)
 {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
@@ -36,9 +36,9 @@ notify_send(const char *state)
 }
 
 void
-notify_reloading(void)
+systemd_notify_reloading(void)
 {
     char state[64];
     snprintf(state, sizeof state, "RELOADING=1\nMONOTONIC_USEC=%" PRId64, clock_mono_ns() / 1000);
-    notify_send(state);
+    systemd_notify(state);
 }

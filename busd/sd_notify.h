@@ -5,9 +5,9 @@
 #define BUSD_SD_NOTIFY_H
 
 /** Sends `state` ("READY=1") to $NOTIFY_SOCKET; without it nothing happens. Blocks: no. */
-void notify_send(const char *state);
+void systemd_notify(const char *state);
 
 /** RELOADING=1 with the time, as Type=notify-reload wants it. Blocks: no. */
-void notify_reloading(void);
+void systemd_notify_reloading(void);
 
 #endif

@@ -27,10 +27,10 @@ static const char *const type_words[] = {
 
 struct option {
     const char *name;
-    const char *standard; /* the default */
-    const char *unit;     /* or the words allowed, between bars */
+    const char *default_value; /* the default */
+    const char *unit;          /* or the words allowed, between bars */
     const char *text;
-    const char *origin; /* how the default or the moment of a change is told; may be "" */
+    const char *remark; /* how the default or the moment of a change is told; may be "" */
     double min_real, max_real;
     int64_t min, max;
     enum type type;
@@ -42,7 +42,7 @@ static int column; /* of the output line */
 
 /* A letter of a word, with what roff takes for its own made plain. */
 static void
-put_letter(char c, bool starts_line)
+put_char(char c, bool starts_line)
 {
     if (starts_line && (c == '.' || c == '\''))
         fputs("\\&", stdout);
@@ -74,7 +74,7 @@ put_text(const char *text)
             column += putchar(' ') == ' ';
         bool starts_line = column == 0;
         for (size_t i = 0; i < word; i++)
-            put_letter(text[i], starts_line && i == 0);
+            put_char(text[i], starts_line && i == 0);
         column += (int)word;
         if (word > 0 && text[word - 1] == '.' && (text[word] == ' ' || text[word] == '\0'))
             end_line();
@@ -85,10 +85,10 @@ put_text(const char *text)
 
 /* "a|b" as "a, b" at the end of `to`. */
 static void
-add_words(char *to, size_t room, const char *words)
+add_words(char *to, size_t capacity, const char *words)
 {
     size_t used = strlen(to);
-    for (; *words && used + 3 < room; words++) {
+    for (; *words && used + 3 < capacity; words++) {
         if (*words == '|')
             to[used++] = ',';
         to[used++] = *words == '|' ? ' ' : *words;
@@ -97,37 +97,37 @@ add_words(char *to, size_t room, const char *words)
 }
 
 static void
-add_integer_range(char *to, size_t room, const struct option *option)
+add_integer_range(char *to, size_t capacity, const struct option *option)
 {
     size_t used = strlen(to);
     to += used;
-    room -= used;
+    capacity -= used;
     if (strcmp(option->unit, "octal") == 0)
-        snprintf(to, room, " from %" PRIo64 " to %" PRIo64 ", octal", (uint64_t)option->min,
+        snprintf(to, capacity, " from %" PRIo64 " to %" PRIo64 ", octal", (uint64_t)option->min,
             (uint64_t)option->max);
     else if (option->max == INT64_MAX)
-        snprintf(to, room, " from %" PRId64 "%s%s", option->min, option->unit[0] ? ", in " : "",
+        snprintf(to, capacity, " from %" PRId64 "%s%s", option->min, option->unit[0] ? ", in " : "",
             option->unit);
     else
-        snprintf(to, room, " from %" PRId64 " to %" PRId64 "%s%s", option->min, option->max,
+        snprintf(to, capacity, " from %" PRId64 " to %" PRId64 "%s%s", option->min, option->max,
             option->unit[0] ? ", in " : "", option->unit);
 }
 
 /* What values there are: "an integer from 1 to 10, in bytes". */
 static void
-tell_range(char *to, size_t room, const struct option *option)
+describe_range(char *to, size_t capacity, const struct option *option)
 {
-    snprintf(to, room, "%s", type_words[option->type]);
+    snprintf(to, capacity, "%s", type_words[option->type]);
     size_t used = strlen(to);
     if (option->type == ENUM || (option->type == LIST && strchr(option->unit, '|'))) {
-        snprintf(to + used, room - used, ": ");
-        add_words(to, room, option->unit);
+        snprintf(to + used, capacity - used, ": ");
+        add_words(to, capacity, option->unit);
     } else if (option->type == INT || option->type == LONG) {
-        add_integer_range(to, room, option);
+        add_integer_range(to, capacity, option);
     } else if (option->type == DOUBLE) {
-        snprintf(to + used, room - used, " from %g to %g", option->min_real, option->max_real);
+        snprintf(to + used, capacity - used, " from %g to %g", option->min_real, option->max_real);
     } else if (option->type == STRING) {
-        snprintf(to + used, room - used, " of up to %" PRId64 " bytes", option->max);
+        snprintf(to + used, capacity - used, " of up to %" PRId64 " bytes", option->max);
     }
 }
 
@@ -139,12 +139,13 @@ put_option(const struct option *option)
     put_text(option->name);
     end_line();
     put_text(option->text);
-    tell_range(range, sizeof range, option);
+    describe_range(range, sizeof range, option);
     snprintf(line, sizeof line, "Value: %s.", range);
     put_text(line);
-    snprintf(line, sizeof line, "Default: %s.", option->standard[0] ? option->standard : "empty");
+    snprintf(line, sizeof line, "Default: %s.",
+        option->default_value[0] ? option->default_value : "empty");
     put_text(line);
-    put_text(option->origin);
+    put_text(option->remark);
     end_line();
 }
 
@@ -209,7 +210,7 @@ put_requests(void)
 {
     for (size_t i = 0; i < api_table_count; i++) {
         const struct api_info *api = &api_table[i];
-        if (!(api->doors & API_DOOR_KAFKA))
+        if (!(api->listeners & API_LISTENER_TCP))
             continue;
         printf(".It %s Ta %d Ta %d", api->name, api->key, api->min_announced);
         if (api->max > api->min_announced)

@@ -14,24 +14,24 @@
 static void
 retry_reauthorize(void *context)
 {
-    attach_review(context);
+    attach_reauthorize(context);
 }
 
 int
-api_new(const struct api_wiring *wiring, struct api **made)
+api_new(const struct api_deps *deps, struct api **out)
 {
     struct api *api = calloc(1, sizeof *api);
-    struct suspects *suspects = calloc(1, sizeof *suspects);
-    if (!api || !suspects ||
-        task_init(&api->reauthorize_task, wiring->tasks, TASK_SYSTEM, retry_reauthorize, api) < 0) {
+    struct login_limiter *limiter = calloc(1, sizeof *limiter);
+    if (!api || !limiter ||
+        task_init(&api->reauthorize_task, deps->tasks, TASK_SYSTEM, retry_reauthorize, api) < 0) {
         free(api);
-        free(suspects);
+        free(limiter);
         return err_no_memory();
     }
-    api->wiring = *wiring;
-    api->suspects = suspects;
-    api->started_ms = clock_source_mono_ms(wiring->clock);
-    *made = api;
+    api->deps = *deps;
+    api->limiter = limiter;
+    api->started_ms = clock_source_mono_ms(deps->clock);
+    *out = api;
     return 0;
 }
 
@@ -41,8 +41,8 @@ api_free(struct api **api)
     if (!*api)
         return;
     task_fini(&(*api)->reauthorize_task);
-    throttle_forget_all(*api);
-    free((*api)->suspects);
+    throttle_free_all(*api);
+    free((*api)->limiter);
     free(*api);
     *api = NULL;
 }
@@ -50,11 +50,11 @@ api_free(struct api **api)
 void
 api_reauthorize(struct api *api)
 {
-    attach_review(api);
+    attach_reauthorize(api);
 }
 
 void
-api_kicked(struct api *api, struct api_peer *peer)
+api_kicked(struct api *api, struct session *session)
 {
-    attach_make_room(&api->wiring, peer);
+    attach_preallocate(&api->deps, session);
 }

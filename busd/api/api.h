@@ -17,24 +17,24 @@
  * the call. Returns an api_outcome, or a failure after which the door closes the connection
  * (malformed, unknown key or version): nothing was answered then.
  */
-int api_dispatch(struct api *api, struct api_peer *peer, const uint8_t *frame, size_t n);
+int api_dispatch(struct api *api, struct session *session, const uint8_t *frame, size_t n);
 
 /**
  * Whether a request with this key may be dispatched while others of its peer have no answer yet:
  * only Produce. All else finds done what was asked for before it, as with Kafka.
  */
-bool api_passes(int key);
+bool api_can_pipeline(int key);
 
 /** The peer's eventfd was readable: gives room to the logs that it has attached for writing. */
-void api_kicked(struct api *api, struct api_peer *peer);
+void api_kicked(struct api *api, struct session *session);
 
 /** Ends the parked requests, unanswered, and the attachments of a peer that is going away. */
-void api_peer_gone(struct api *api, struct api_peer *peer);
+void api_session_closed(struct api *api, struct session *session);
 
 /* ---- daemon and api ------------------------------------------------------------------------- */
 
 /** Creates an api without sessions. Returns 0 or -BUS_ERR_NO_MEMORY. */
-int api_new(const struct api_wiring *wiring, struct api **api);
+int api_new(const struct api_deps *deps, struct api **api);
 
 /** Frees the api and sets the pointer to NULL. All sessions must have ended. */
 void api_free(struct api **api);

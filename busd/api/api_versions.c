@@ -6,7 +6,7 @@
 
 /** Kafka's rule for names and versions of client software: a word, dots and dashes inside. */
 static bool
-is_software_word(const char *text)
+is_valid_software_name(const char *text)
 {
     size_t n = 0;
     for (; text[n]; n++) {
@@ -20,14 +20,15 @@ is_software_word(const char *text)
 }
 
 static bool
-is_announced(const struct handler_row *row, unsigned door, const struct api_info **info)
+is_advertised(
+    const struct handler_entry *entry, unsigned listener_kind, const struct api_info **info)
 {
-    *info = api_find(row->key);
-    return *info && ((*info)->doors & door);
+    *info = api_find(entry->key);
+    return *info && ((*info)->listeners & listener_kind);
 }
 
 static int
-announce(struct api_request *r, struct api_versions_response *response)
+list_api_versions(struct api_request *r, struct api_versions_response *response)
 {
     const struct schema *schema = &api_versions_response_api_key_schema;
     response->api_keys = wire_array(schema, &r->arena, handler_table_count);
@@ -35,7 +36,7 @@ announce(struct api_request *r, struct api_versions_response *response)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < handler_table_count; i++) {
         const struct api_info *info;
-        if (!is_announced(&handler_table[i], r->peer->door, &info))
+        if (!is_advertised(&handler_table[i], r->session->listener_kind, &info))
             continue;
         response->api_keys[response->api_keys_count++] = (struct api_versions_response_api_key){
             .api_key = info->key,
@@ -51,10 +52,11 @@ handle_api_versions(struct api_request *r)
 {
     const struct api_versions_request *request = r->message;
     struct api_versions_response *response = r->response;
-    if (r->header.api_version >= 3 && (!is_software_word(request->client_software_name) ||
-                                          !is_software_word(request->client_software_version))) {
+    if (r->header.api_version >= 3 &&
+        (!is_valid_software_name(request->client_software_name) ||
+            !is_valid_software_name(request->client_software_version))) {
         response->error_code = BUS_ERR_INVALID_REQUEST;
         return HANDLED_DONE;
     }
-    return announce(r, response);
+    return list_api_versions(r, response);
 }

@@ -13,7 +13,7 @@
 #include <stdlib.h>
 
 static int
-refuse(const struct api_request *r)
+reject_unsupported(const struct api_request *r)
 {
     return err_set(BUS_ERR_UNSUPPORTED_VERSION,
         "request with API key %d, version %d is not served on this door", r->header.api_key,
@@ -22,7 +22,7 @@ refuse(const struct api_request *r)
 
 /** Whether the request is one of those by which a client says who it is. */
 static bool
-is_for_strangers(const struct api_request *r)
+is_allowed_before_auth(const struct api_request *r)
 {
     return r->header.api_key == API_API_VERSIONS || r->header.api_key == API_SASL_HANDSHAKE ||
            r->header.api_key == API_SASL_AUTHENTICATE;
@@ -43,7 +43,7 @@ make_response(struct api_request *r)
  * version 0, the one layout that everybody reads, and asks again.
  */
 static int
-answer_newer_api_versions(struct api_request *r)
+reject_newer_api_versions(struct api_request *r)
 {
     r->header.api_version = 0;
     if (make_response(r) < 0)
@@ -69,35 +69,35 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
         return -BUS_ERR_NO_MEMORY;
     /* Kafka passes over what follows, and librdkafka (seen with 2.12) needs it: when it asks for
      * all topics, its array of none has three bytes too many (librdkafka's issue 5049). */
-    size_t most = r->arena.limit;
+    size_t max = r->arena.limit;
     r->arena.limit = REQUEST_DECODED_BYTES_MAX;
     int rc =
-        wire_decode_first(r->info->request, r->header.api_version, body, n, r->message, &r->arena);
-    r->arena.limit = most;
+        wire_decode_prefix(r->info->request, r->header.api_version, body, n, r->message, &r->arena);
+    r->arena.limit = max;
     return rc;
 }
 
 static int
-handle(struct api_request *r, const uint8_t *frame, size_t n)
+handle_request(struct api_request *r, const uint8_t *frame, size_t n)
 {
     int at = request_header_decode(frame, n, &r->header, &r->arena);
     if (at < 0)
         return at;
     r->info = api_find(r->header.api_key);
     request_handler *handler = handler_find(r->header.api_key);
-    if (!r->info || !handler || !(r->info->doors & r->peer->door))
-        return refuse(r);
-    if (!r->peer->authenticated && !is_for_strangers(r))
+    if (!r->info || !handler || !(r->info->listeners & r->session->listener_kind))
+        return reject_unsupported(r);
+    if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "%s before authentication: this listener wants SASL first", r->info->name);
-    if (sasl_is_over(r) && !is_for_strangers(r))
+    if (sasl_is_expired(r) && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "%s after connections.max.reauth.ms: the authentication was not renewed in time",
             r->info->name);
     if (r->info->key == API_API_VERSIONS && r->header.api_version > r->info->max)
-        return answer_newer_api_versions(r);
-    if (!api_serves(r->info, r->header.api_version))
-        return refuse(r);
+        return reject_newer_api_versions(r);
+    if (!api_supports_version(r->info, r->header.api_version))
+        return reject_unsupported(r);
     int rc = decode_body(r, frame + at, n - (size_t)at);
     if (rc < 0)
         return err_prefix(rc, "%s", r->info->name);
@@ -105,34 +105,35 @@ handle(struct api_request *r, const uint8_t *frame, size_t n)
 }
 
 int
-api_dispatch(struct api *api, struct api_peer *peer, const uint8_t *frame, size_t n)
+api_dispatch(struct api *api, struct session *session, const uint8_t *frame, size_t n)
 {
-    struct api_request *r = request_new(api, peer);
+    struct api_request *r = request_new(api, session);
     if (!r)
         return -BUS_ERR_NO_MEMORY;
     r->bytes = n;
     throttle_begin(r);
-    int outcome =
-        request_settle(r, sasl_takes_raw(peer) ? sasl_raw(r, frame, n) : handle(r, frame, n));
-    coordinator_schedule(api->wiring.coordinator);
-    return outcome;
+    int result = request_handle_result(r, sasl_expects_raw_token(session)
+                                              ? sasl_handle_raw_token(r, frame, n)
+                                              : handle_request(r, frame, n));
+    coordinator_schedule(api->deps.coordinator);
+    return result;
 }
 
 bool
-api_passes(int key)
+api_can_pipeline(int key)
 {
     return key == API_PRODUCE;
 }
 
 void
-api_peer_gone(struct api *api, struct api_peer *peer)
+api_session_closed(struct api *api, struct session *session)
 {
-    while (peer->request)
-        request_cancel(peer->request);
-    group_forget_given(coordinator_groups(api->wiring.coordinator),
-        clock_source_mono_ms(api->wiring.clock), &peer->given);
-    attach_end_all(peer);
-    sasl_end(peer);
-    throttle_leave(api, peer);
-    coordinator_schedule(api->wiring.coordinator);
+    while (session->requests)
+        request_cancel(session->requests);
+    group_drop_pending_ids(coordinator_groups(api->deps.coordinator),
+        clock_source_mono_ms(api->deps.clock), &session->pending_ids);
+    attach_end_all(session);
+    sasl_end(session);
+    throttle_release_session(api, session);
+    coordinator_schedule(api->deps.coordinator);
 }

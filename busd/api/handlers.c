@@ -3,7 +3,7 @@
 
 #include <stdlib.h>
 
-const struct handler_row handler_table[] = {
+const struct handler_entry handler_table[] = {
     {API_PRODUCE, handle_produce},
     {API_FETCH, handle_fetch},
     {API_LIST_OFFSETS, handle_list_offsets},
@@ -61,15 +61,15 @@ const struct handler_row handler_table[] = {
 const size_t handler_table_count = sizeof handler_table / sizeof handler_table[0];
 
 static int
-compare_key(const void *key, const void *row)
+compare_key(const void *key, const void *entry)
 {
-    return *(const int16_t *)key - ((const struct handler_row *)row)->key;
+    return *(const int16_t *)key - ((const struct handler_entry *)entry)->key;
 }
 
 request_handler *
 handler_find(int16_t key)
 {
-    const struct handler_row *row =
+    const struct handler_entry *entry =
         bsearch(&key, handler_table, handler_table_count, sizeof handler_table[0], compare_key);
-    return row ? row->handle : NULL;
+    return entry ? entry->handle : NULL;
 }

@@ -51,7 +51,7 @@ static const struct option options[] = {
 
 /** An empty path is a variable that was not set in a script, and never what was meant. */
 static enum config_command
-take_path(const char *flag, const char **path)
+parse_path_flag(const char *flag, const char **path)
 {
     *path = optarg;
     if (*optarg != '\0')
@@ -62,15 +62,15 @@ take_path(const char *flag, const char **path)
 
 /** CONFIG_RUN: go on with the next flag. */
 static enum config_command
-take_flag(int flag, struct config_flags *flags)
+parse_flag(int flag, struct config_flags *flags)
 {
     switch (flag) {
     case FLAG_DATA:
-        return take_path("--data", &flags->data);
+        return parse_path_flag("--data", &flags->data);
     case FLAG_SOCKET:
-        return take_path("--socket", &flags->socket);
+        return parse_path_flag("--socket", &flags->socket);
     case FLAG_CONFIG:
-        return take_path("--config", &flags->file);
+        return parse_path_flag("--config", &flags->file);
     case FLAG_SET:
         return add_set(flags, optarg) ? CONFIG_RUN : CONFIG_USAGE;
     case FLAG_CHECK:
@@ -91,11 +91,11 @@ config_parse_flags(int argc, char **argv, struct config_flags *flags)
     enum config_command command = CONFIG_RUN;
     int flag;
     while ((flag = getopt_long(argc, argv, "", options, NULL)) != -1) {
-        enum config_command asked = take_flag(flag, flags);
-        if (asked == CONFIG_CHECK)
+        enum config_command result = parse_flag(flag, flags);
+        if (result == CONFIG_CHECK)
             command = CONFIG_CHECK;
-        else if (asked != CONFIG_RUN)
-            return asked;
+        else if (result != CONFIG_RUN)
+            return result;
     }
     if (optind == argc)
         return command;
@@ -105,86 +105,86 @@ config_parse_flags(int argc, char **argv, struct config_flags *flags)
 
 /* ---- the file ------------------------------------------------------------------------------- */
 
-struct reading {
+struct config_parser {
     FILE *stream;
     struct settings *settings;
     int line;        /* of the file, from 1 */
     int failed_line; /* 0: none yet */
     int rc;          /* of the first line that failed */
-    char why[ERR_TEXT_BYTES_MAX];
+    char reason[ERR_TEXT_BYTES_MAX];
     bool seen[BROKER_SETTINGS];
 };
 
 static void
-note_failure(struct reading *reading, int rc)
+record_failure(struct config_parser *parser, int rc)
 {
-    if (reading->failed_line > 0)
+    if (parser->failed_line > 0)
         return;
-    reading->failed_line = reading->line;
-    reading->rc = rc;
-    snprintf(reading->why, sizeof reading->why, "%s", err_text());
+    parser->failed_line = parser->line;
+    parser->rc = rc;
+    snprintf(parser->reason, sizeof parser->reason, "%s", err_text());
 }
 
 /** inih asks for lines here. A line that does not fit would be cut into two settings. */
 static char *
 read_line(char *line, int n, void *stream)
 {
-    struct reading *reading = stream;
-    if (reading->failed_line > 0 || !fgets(line, n, reading->stream))
+    struct config_parser *parser = stream;
+    if (parser->failed_line > 0 || !fgets(line, n, parser->stream))
         return NULL;
-    reading->line++;
+    parser->line++;
     size_t length = strlen(line);
     if (length + 1 < (size_t)n || line[length - 1] == '\n')
         return line;
-    note_failure(reading,
-        err_set(BUS_ERR_INVALID_CONFIG,
-            "a line of more than %d bytes; long lists can go on in indented lines", n - 2));
+    record_failure(
+        parser, err_set(BUS_ERR_INVALID_CONFIG,
+                    "a line of more than %d bytes; long lists can go on in indented lines", n - 2));
     return NULL;
 }
 
 /** A name that comes again adds to a list; else one of the two would be lost without a word. */
 static int
-take_again(struct settings *settings, unsigned row, const char *value)
+apply_duplicate(struct settings *settings, unsigned id, const char *value)
 {
-    if (settings->table->rows[row].type == SETTING_LIST)
-        return settings_alter(settings, row, SETTING_OP_APPEND, value);
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s is set twice", settings->table->rows[row].name);
+    if (settings->table->defs[id].type == SETTING_LIST)
+        return settings_alter(settings, id, SETTING_OP_APPEND, value);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s is set twice", settings->table->defs[id].name);
 }
 
 static int
-take_line(struct reading *reading, const char *section, const char *name, const char *value)
+apply_line(struct config_parser *parser, const char *section, const char *name, const char *value)
 {
     if (section[0] != '\0' && strcmp(section, "busd") != 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "there is no section [%s]; settings stand in [busd] or before any section", section);
-    int row = settings_find(reading->settings->table, name);
-    if (row < 0)
-        return row;
-    if (reading->seen[row])
-        return take_again(reading->settings, (unsigned)row, value);
-    reading->seen[row] = true;
-    return settings_set(reading->settings, (unsigned)row, value);
+    int id = settings_find(parser->settings->table, name);
+    if (id < 0)
+        return id;
+    if (parser->seen[id])
+        return apply_duplicate(parser->settings, (unsigned)id, value);
+    parser->seen[id] = true;
+    return settings_set(parser->settings, (unsigned)id, value);
 }
 
 /** inih calls this for each setting; 0 makes it remember the line as wrong. */
 static int
 on_line(void *user, const char *section, const char *name, const char *value)
 {
-    struct reading *reading = user;
-    int rc = take_line(reading, section, name, value ? value : "");
+    struct config_parser *parser = user;
+    int rc = apply_line(parser, section, name, value ? value : "");
     if (rc < 0)
-        note_failure(reading, rc);
+        record_failure(parser, rc);
     return rc == 0;
 }
 
 int
 config_read(FILE *stream, const char *path, struct settings *settings)
 {
-    struct reading reading = {.stream = stream, .settings = settings};
-    int line = ini_parse_stream(read_line, &reading, on_line, &reading);
-    if (reading.failed_line > 0)
+    struct config_parser parser = {.stream = stream, .settings = settings};
+    int line = ini_parse_stream(read_line, &parser, on_line, &parser);
+    if (parser.failed_line > 0)
         return err_set(
-            (enum bus_err) - reading.rc, "%s:%d: %s", path, reading.failed_line, reading.why);
+            (enum bus_err) - parser.rc, "%s:%d: %s", path, parser.failed_line, parser.reason);
     if (line > 0)
         return err_set(
             BUS_ERR_INVALID_CONFIG, "%s:%d: expected NAME = VALUE or a comment", path, line);
@@ -198,7 +198,7 @@ read_file(const char *path, struct settings *settings)
 {
     FILE *stream = fopen(path, "re");
     if (!stream)
-        return err_remedy(err_sys(errno, "opening the configuration %s", path),
+        return err_hint(err_sys(errno, "opening the configuration %s", path),
             "name a file that can be read, or leave out --config");
     int rc = config_read(stream, path, settings);
     fclose(stream);
@@ -208,21 +208,21 @@ read_file(const char *path, struct settings *settings)
 /* ---- places --------------------------------------------------------------------------------- */
 
 static int
-too_long(const char *what)
+fail_path_too_long(const char *what)
 {
     return err_set(BUS_ERR_INVALID_CONFIG, "%s: the path is too long", what);
 }
 
 static bool
-format_path(char path[CONFIG_PATH_BYTES_MAX], const char *folder, const char *rest)
+format_path(char path[CONFIG_PATH_BYTES_MAX], const char *dir, const char *suffix)
 {
-    int n = snprintf(path, CONFIG_PATH_BYTES_MAX, "%s%s", folder, rest);
+    int n = snprintf(path, CONFIG_PATH_BYTES_MAX, "%s%s", dir, suffix);
     return n > 0 && n < CONFIG_PATH_BYTES_MAX;
 }
 
 /** The value of a variable that holds an absolute path; else it does not count, as XDG says. */
 static const char *
-folder_of(const char *variable)
+getenv_dir(const char *variable)
 {
     const char *value = getenv(variable);
     return value && value[0] == '/' ? value : NULL;
@@ -230,63 +230,63 @@ folder_of(const char *variable)
 
 /** A folder as it was named, so that others find it who were started elsewhere. */
 static bool
-format_absolute(char path[CONFIG_PATH_BYTES_MAX], const char *folder)
+format_absolute(char path[CONFIG_PATH_BYTES_MAX], const char *dir)
 {
-    char here[CONFIG_PATH_BYTES_MAX];
-    if (folder[0] == '/' || !getcwd(here, sizeof here))
-        return format_path(path, folder, "");
-    int n = snprintf(path, CONFIG_PATH_BYTES_MAX, "%s/%s", here, folder);
+    char cwd[CONFIG_PATH_BYTES_MAX];
+    if (dir[0] == '/' || !getcwd(cwd, sizeof cwd))
+        return format_path(path, dir, "");
+    int n = snprintf(path, CONFIG_PATH_BYTES_MAX, "%s/%s", cwd, dir);
     return n > 0 && n < CONFIG_PATH_BYTES_MAX;
 }
 
 int
-config_data_folder(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX])
+config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX])
 {
-    const char *set = settings_text(settings, BROKER_DATA_FOLDER);
+    const char *set = settings_text(settings, BROKER_DATA_DIR);
     bool fits;
     if (set[0] != '\0')
         fits = format_absolute(path, set);
     else if (geteuid() == 0)
         fits = format_path(path, "/var/lib/shmbus", "");
-    else if (folder_of("XDG_STATE_HOME"))
-        fits = format_path(path, folder_of("XDG_STATE_HOME"), "/shmbus");
-    else if (folder_of("HOME"))
-        fits = format_path(path, folder_of("HOME"), "/.local/state/shmbus");
+    else if (getenv_dir("XDG_STATE_HOME"))
+        fits = format_path(path, getenv_dir("XDG_STATE_HOME"), "/shmbus");
+    else if (getenv_dir("HOME"))
+        fits = format_path(path, getenv_dir("HOME"), "/.local/state/shmbus");
     else
         return err_set(BUS_ERR_INVALID_CONFIG,
             "no place for the data: neither XDG_STATE_HOME nor HOME is set; use --data FOLDER");
-    return fits ? 0 : too_long("data.folder");
+    return fits ? 0 : fail_path_too_long("data.folder");
 }
 
 int
 config_socket_path(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX])
 {
     const char *set = settings_text(settings, BROKER_SOCKET_PATH);
-    char folder[64];
+    char dir[64];
     bool fits;
     if (set[0] != '\0')
         fits = format_path(path, set, "");
     else if (geteuid() == 0)
         fits = format_path(path, "/run/shmbus/bus.sock", "");
-    else if (folder_of("XDG_RUNTIME_DIR"))
-        fits = format_path(path, folder_of("XDG_RUNTIME_DIR"), "/shmbus/bus.sock");
+    else if (getenv_dir("XDG_RUNTIME_DIR"))
+        fits = format_path(path, getenv_dir("XDG_RUNTIME_DIR"), "/shmbus/bus.sock");
     else {
-        snprintf(folder, sizeof folder, "/tmp/shmbus-%u", (unsigned)geteuid());
-        fits = format_path(path, folder, "/bus.sock");
+        snprintf(dir, sizeof dir, "/tmp/shmbus-%u", (unsigned)geteuid());
+        fits = format_path(path, dir, "/bus.sock");
     }
-    return fits ? 0 : too_long("socket.path");
+    return fits ? 0 : fail_path_too_long("socket.path");
 }
 
 /** Gives the first of the usual files that is there; "" when none is. */
 static void
-usual_file(char path[CONFIG_PATH_BYTES_MAX])
+find_default_file(char path[CONFIG_PATH_BYTES_MAX])
 {
-    const char *own = folder_of("XDG_CONFIG_HOME");
+    const char *config_home = getenv_dir("XDG_CONFIG_HOME");
     bool fits = false;
-    if (geteuid() != 0 && own)
-        fits = format_path(path, own, "/shmbus/busd.conf");
-    else if (geteuid() != 0 && folder_of("HOME"))
-        fits = format_path(path, folder_of("HOME"), "/.config/shmbus/busd.conf");
+    if (geteuid() != 0 && config_home)
+        fits = format_path(path, config_home, "/shmbus/busd.conf");
+    else if (geteuid() != 0 && getenv_dir("HOME"))
+        fits = format_path(path, getenv_dir("HOME"), "/.config/shmbus/busd.conf");
     if (fits && access(path, F_OK) == 0)
         return;
     if (!format_path(path, "/etc/shmbus/busd.conf", "") || access(path, F_OK) < 0)
@@ -314,7 +314,7 @@ apply_flags(const struct config_flags *flags, struct settings *settings)
     for (int i = 0; rc == 0 && i < flags->set_count; i++)
         rc = apply_set(settings, flags->sets[i]);
     if (rc == 0 && flags->data)
-        rc = err_prefix(settings_set(settings, BROKER_DATA_FOLDER, flags->data), "--data");
+        rc = err_prefix(settings_set(settings, BROKER_DATA_DIR, flags->data), "--data");
     if (rc == 0 && flags->socket)
         rc = err_prefix(settings_set(settings, BROKER_SOCKET_PATH, flags->socket), "--socket");
     return rc;
@@ -327,9 +327,9 @@ config_load(const struct config_flags *flags, struct config *config)
     settings_init(&config->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     int rc = 0;
     if (!flags->file)
-        usual_file(config->file);
+        find_default_file(config->file);
     else if (!format_path(config->file, flags->file, ""))
-        rc = too_long("--config");
+        rc = fail_path_too_long("--config");
     if (rc == 0 && config->file[0] != '\0')
         rc = read_file(config->file, &config->settings);
     if (rc == 0)
@@ -347,25 +347,25 @@ config_fini(struct config *config)
 
 /** Takes over the rows that may change while busd runs. */
 static int
-take_dynamic(struct settings *settings, const struct settings *fresh)
+apply_dynamic(struct settings *settings, const struct settings *loaded)
 {
     for (unsigned i = 0; i < settings->table->count; i++) {
-        char was[SETTING_FORMAT_BYTES], is[SETTING_FORMAT_BYTES];
-        const char *old = settings_format(settings, i, was);
-        const char *new = settings_format(fresh, i, is);
+        char old_buf[SETTING_FORMAT_BYTES], new_buf[SETTING_FORMAT_BYTES];
+        const char *old = settings_format(settings, i, old_buf);
+        const char *new = settings_format(loaded, i, new_buf);
         bool same = strcmp(old, new) == 0;
-        if (same && settings_is_set(settings, i) == settings_is_set(fresh, i))
+        if (same && settings_is_set(settings, i) == settings_is_set(loaded, i))
             continue;
-        if (settings->table->rows[i].when == SETTING_RESTART) {
+        if (settings->table->defs[i].when == SETTING_RESTART) {
             if (!same)
                 trace(TRACE_WARNING, "%s=%s takes effect at the next start of busd; now it is %s",
-                    settings->table->rows[i].name, new, old);
+                    settings->table->defs[i].name, new, old);
             continue;
         }
         if (!same)
-            trace(TRACE_NOTICE, "%s=%s, before it was %s", settings->table->rows[i].name, new, old);
+            trace(TRACE_NOTICE, "%s=%s, before it was %s", settings->table->defs[i].name, new, old);
         int rc = 0;
-        if (settings_is_set(fresh, i))
+        if (settings_is_set(loaded, i))
             rc = settings_set(settings, i, new);
         else
             settings_unset(settings, i);
@@ -378,11 +378,11 @@ take_dynamic(struct settings *settings, const struct settings *fresh)
 int
 config_reload(struct config *config)
 {
-    struct config fresh;
-    int rc = config_load(&config->flags, &fresh);
+    struct config loaded;
+    int rc = config_load(&config->flags, &loaded);
     if (rc < 0)
         return rc;
-    rc = take_dynamic(&config->settings, &fresh.settings);
-    config_fini(&fresh);
+    rc = apply_dynamic(&config->settings, &loaded.settings);
+    config_fini(&loaded);
     return rc;
 }

@@ -56,7 +56,7 @@ int config_read(FILE *stream, const char *path, struct settings *settings);
 int config_reload(struct config *config);
 
 /** The data folder in force, with defaults. 0, or INVALID_CONFIG when none can be found. */
-int config_data_folder(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX]);
+int config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX]);
 
 /** The socket path in force, as config_data_folder(). */
 int config_socket_path(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX]);

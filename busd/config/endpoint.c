@@ -18,29 +18,29 @@ static const struct {
 enum { PROTOCOLS = sizeof protocols / sizeof protocols[0] };
 
 static int
-refuse(const char *word, size_t n, const char *why)
+reject_endpoint(const char *text, size_t n, const char *reason)
 {
     return err_set(BUS_ERR_INVALID_CONFIG,
         "listener \"%.*s\": %s; expected [PROTOCOL://]HOST:PORT, as in 127.0.0.1:9092, [::1]:9092 "
         "or SASL_PLAINTEXT://192.0.2.1:9092",
-        n > 100 ? 100 : (int)n, word, why);
+        n > 100 ? 100 : (int)n, text, reason);
 }
 
 /** Takes the protocol off the front, if there is one. False: it is none that is known. */
 static bool
-take_protocol(const char **word, size_t *n, struct listener_spec *spec)
+parse_protocol(const char **text, size_t *n, struct endpoint *endpoint)
 {
-    const char *mark = memmem(*word, *n, "://", 3);
-    if (!mark)
+    const char *separator = memmem(*text, *n, "://", 3);
+    if (!separator)
         return true;
-    size_t length = (size_t)(mark - *word);
+    size_t length = (size_t)(separator - *text);
     for (int i = 0; i < PROTOCOLS; i++) {
         if (strlen(protocols[i].name) != length ||
-            strncasecmp(*word, protocols[i].name, length) != 0)
+            strncasecmp(*text, protocols[i].name, length) != 0)
             continue;
-        spec->sasl = protocols[i].sasl;
-        spec->tls = protocols[i].tls;
-        *word += length + 3;
+        endpoint->sasl = protocols[i].sasl;
+        endpoint->tls = protocols[i].tls;
+        *text += length + 3;
         *n -= length + 3;
         return true;
     }
@@ -49,18 +49,18 @@ take_protocol(const char **word, size_t *n, struct listener_spec *spec)
 
 /** Reads the port behind the last colon; the bytes before the colon, or -1. */
 static long
-take_port(const char *word, size_t n, uint16_t *port)
+parse_port(const char *text, size_t n, uint16_t *port)
 {
     size_t at = n;
     unsigned number = 0;
-    while (at > 0 && word[at - 1] != ':')
+    while (at > 0 && text[at - 1] != ':')
         at--;
     if (at == 0 || at == n || n - at > 5)
         return -1;
     for (size_t i = at; i < n; i++) {
-        if (word[i] < '0' || word[i] > '9')
+        if (text[i] < '0' || text[i] > '9')
             return -1;
-        number = number * 10 + (unsigned)(word[i] - '0');
+        number = number * 10 + (unsigned)(text[i] - '0');
     }
     *port = (uint16_t)number;
     return number <= UINT16_MAX ? (long)at - 1 : -1;
@@ -80,37 +80,38 @@ is_host(const char *host, size_t n, bool bracketed)
 }
 
 int
-listener_parse(const char *word, size_t n, struct listener_spec *spec)
+endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
 {
-    const char *rest = word;
-    size_t left = n;
-    *spec = (struct listener_spec){0};
-    if (!take_protocol(&rest, &left, spec))
-        return refuse(
-            word, n, "the protocol is none of PLAINTEXT, SASL_PLAINTEXT, SSL and SASL_SSL");
-    long host_bytes = take_port(rest, left, &spec->port);
+    const char *address = text;
+    size_t address_bytes = n;
+    *endpoint = (struct endpoint){0};
+    if (!parse_protocol(&address, &address_bytes, endpoint))
+        return reject_endpoint(
+            text, n, "the protocol is none of PLAINTEXT, SASL_PLAINTEXT, SSL and SASL_SSL");
+    long host_bytes = parse_port(address, address_bytes, &endpoint->port);
     if (host_bytes < 0)
-        return refuse(word, n, "there is no port from 0 to 65535 at its end");
-    bool bracketed = host_bytes >= 2 && rest[0] == '[' && rest[host_bytes - 1] == ']';
+        return reject_endpoint(text, n, "there is no port from 0 to 65535 at its end");
+    bool bracketed = host_bytes >= 2 && address[0] == '[' && address[host_bytes - 1] == ']';
     if (bracketed) {
-        rest++;
+        address++;
         host_bytes -= 2;
     }
-    if (host_bytes > LISTENER_HOST_BYTES_MAX || !is_host(rest, (size_t)host_bytes, bracketed))
-        return refuse(word, n, "the host is neither a name nor an address (IPv6 in brackets)");
-    memcpy(spec->host, rest, (size_t)host_bytes);
+    if (host_bytes > ENDPOINT_HOST_BYTES_MAX || !is_host(address, (size_t)host_bytes, bracketed))
+        return reject_endpoint(
+            text, n, "the host is neither a name nor an address (IPv6 in brackets)");
+    memcpy(endpoint->host, address, (size_t)host_bytes);
     return 0;
 }
 
 int
-listener_parse_list(const char *list, struct listener_spec specs[LISTENERS_MAX])
+endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX])
 {
     int count = 0;
     while (*list) {
         size_t n = strcspn(list, ",");
         if (count == LISTENERS_MAX)
             return err_set(BUS_ERR_INVALID_CONFIG, "more than %d listeners", LISTENERS_MAX);
-        int rc = listener_parse(list, n, &specs[count++]);
+        int rc = endpoint_parse(list, n, &endpoints[count++]);
         if (rc < 0)
             return rc;
         list += n + (list[n] == ',');
@@ -119,18 +120,18 @@ listener_parse_list(const char *list, struct listener_spec specs[LISTENERS_MAX])
 }
 
 static const char *
-protocol_of(const struct listener_spec *spec)
+protocol_name(const struct endpoint *endpoint)
 {
     for (int i = 0; i < PROTOCOLS; i++)
-        if (protocols[i].sasl == spec->sasl && protocols[i].tls == spec->tls)
+        if (protocols[i].sasl == endpoint->sasl && protocols[i].tls == endpoint->tls)
             return protocols[i].name;
     return protocols[0].name;
 }
 
 void
-listener_text(const struct listener_spec *spec, char text[LISTENER_TEXT_BYTES])
+endpoint_format(const struct endpoint *endpoint, char out[ENDPOINT_TEXT_BYTES])
 {
-    bool v6 = strchr(spec->host, ':') != NULL;
-    snprintf(text, LISTENER_TEXT_BYTES, "%s://%s%.255s%s:%u", protocol_of(spec), v6 ? "[" : "",
-        spec->host, v6 ? "]" : "", (unsigned)spec->port);
+    bool v6 = strchr(endpoint->host, ':') != NULL;
+    snprintf(out, ENDPOINT_TEXT_BYTES, "%s://%s%.255s%s:%u", protocol_name(endpoint), v6 ? "[" : "",
+        endpoint->host, v6 ? "]" : "", (unsigned)endpoint->port);
 }

@@ -42,81 +42,81 @@ static const struct suffix no_suffixes[] = {
 };
 
 static const struct suffix *
-suffixes_of(const struct setting_row *row)
+unit_suffixes(const struct setting_def *def)
 {
-    if (strcmp(row->unit, "bytes") == 0)
+    if (strcmp(def->unit, "bytes") == 0)
         return size_suffixes;
-    return strcmp(row->unit, "ms") == 0 ? duration_suffixes : no_suffixes;
+    return strcmp(def->unit, "ms") == 0 ? duration_suffixes : no_suffixes;
 }
 
 static const char *
-example_of(const struct setting_row *row)
+unit_hint(const struct setting_def *def)
 {
-    if (strcmp(row->unit, "bytes") == 0)
+    if (strcmp(def->unit, "bytes") == 0)
         return " bytes (64k, 1m, 1g are understood)";
-    if (strcmp(row->unit, "ms") == 0)
+    if (strcmp(def->unit, "ms") == 0)
         return " ms (10ms, 5s, 2m, 1h, 7d are understood)";
     return "";
 }
 
 static int
-refuse_number(const struct setting_row *row, const char *text)
+reject_number(const struct setting_def *def, const char *text)
 {
-    if (strcmp(row->unit, "octal") == 0)
+    if (strcmp(def->unit, "octal") == 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s=%s: expected permissions in octal, 0000 to %04" PRIo64, row->name, text,
-            (uint64_t)row->max);
+            "%s=%s: expected permissions in octal, 0000 to %04" PRIo64, def->name, text,
+            (uint64_t)def->max);
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "%s=%s: expected a number from %" PRId64 " to %" PRId64 "%s", row->name, text, row->min,
-        row->max, example_of(row));
+        "%s=%s: expected a number from %" PRId64 " to %" PRId64 "%s", def->name, text, def->min,
+        def->max, unit_hint(def));
 }
 
 static int
-parse_number(const struct setting_row *row, const char *text, int64_t *number)
+parse_number(const struct setting_def *def, const char *text, int64_t *number)
 {
     char *end;
     errno = 0;
-    *number = strtoll(text, &end, strcmp(row->unit, "octal") == 0 ? 8 : 10);
+    *number = strtoll(text, &end, strcmp(def->unit, "octal") == 0 ? 8 : 10);
     /* strtoll() takes leading spaces and a plus; canonical text has neither. */
     if (errno != 0 || end == text || !strchr("-0123456789", text[0]))
-        return refuse_number(row, text);
-    for (const struct suffix *at = suffixes_of(row); at->word; at++) {
+        return reject_number(def, text);
+    for (const struct suffix *at = unit_suffixes(def); at->word; at++) {
         if (strcasecmp(end, at->word) != 0)
             continue;
-        if (__builtin_mul_overflow(*number, at->factor, number) || *number < row->min ||
-            *number > row->max)
+        if (__builtin_mul_overflow(*number, at->factor, number) || *number < def->min ||
+            *number > def->max)
             break;
         return 0;
     }
-    return refuse_number(row, text);
+    return reject_number(def, text);
 }
 
 static int
-parse_real(const struct setting_row *row, const char *text, double *real)
+parse_real(const struct setting_def *def, const char *text, double *real)
 {
     char *end;
     errno = 0;
     *real = strtod(text, &end);
     /* NaN fails both comparisons, so they ask what must be true. */
-    if (errno != 0 || end == text || *end != '\0' || !(*real >= row->min_real) ||
-        !(*real <= row->max_real))
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number from %g to %g", row->name,
-            text, row->min_real, row->max_real);
+    if (errno != 0 || end == text || *end != '\0' || !(*real >= def->min_real) ||
+        !(*real <= def->max_real))
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number from %g to %g", def->name,
+            text, def->min_real, def->max_real);
     return 0;
 }
 
 static int
-parse_bool(const struct setting_row *row, const char *text, int64_t *number)
+parse_bool(const struct setting_def *def, const char *text, int64_t *number)
 {
     *number = strcasecmp(text, "true") == 0;
     if (*number == 0 && strcasecmp(text, "false") != 0)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected true or false", row->name, text);
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected true or false", def->name, text);
     return 0;
 }
 
 /** The position of a word among those of the unit column; -1 when it is not there. */
 static int64_t
-choice_of(const char *choices, const char *word, size_t n)
+find_choice(const char *choices, const char *word, size_t n)
 {
     for (int64_t i = 0;; i++) {
         size_t length = strcspn(choices, "|");
@@ -129,67 +129,67 @@ choice_of(const char *choices, const char *word, size_t n)
 }
 
 static int
-parse_enum(const struct setting_row *row, const char *text, int64_t *number)
+parse_enum(const struct setting_def *def, const char *text, int64_t *number)
 {
-    *number = choice_of(row->unit, text, strlen(text));
+    *number = find_choice(def->unit, text, strlen(text));
     if (*number < 0)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected one of %s. %s", row->name, text,
-            row->unit, row->text);
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected one of %s. %s", def->name, text,
+            def->unit, def->description);
     return 0;
 }
 
 static int
-parse_string(const struct setting_row *row, const char *text, char **string)
+parse_string(const struct setting_def *def, const char *text, char **string)
 {
     size_t n = strlen(text);
-    if ((int64_t)n < row->min || (int64_t)n > row->max)
+    if ((int64_t)n < def->min || (int64_t)n > def->max)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s=%.40s%s: expected a text of %" PRId64 " to %" PRId64 " bytes, got %zu", row->name,
-            text, n > 40 ? "…" : "", row->min, row->max, n);
+            "%s=%.40s%s: expected a text of %" PRId64 " to %" PRId64 " bytes, got %zu", def->name,
+            text, n > 40 ? "…" : "", def->min, def->max, n);
     *string = strdup(text);
     return *string ? 0 : err_no_memory();
 }
 
 /** Whether the word is `kind` ("user:") with a name behind it; copies the name. */
 static bool
-name_of(const char *word, size_t n, const char *kind, char name[ACCESS_NAME_BYTES_MAX + 1])
+parse_item(const char *item, size_t n, const char *kind, char name[ACCESS_NAME_BYTES_MAX + 1])
 {
     size_t head = strlen(kind);
-    if (n <= head || n - head > ACCESS_NAME_BYTES_MAX || memcmp(word, kind, head) != 0)
+    if (n <= head || n - head > ACCESS_NAME_BYTES_MAX || memcmp(item, kind, head) != 0)
         return false;
-    memcpy(name, word + head, n - head);
+    memcpy(name, item + head, n - head);
     name[n - head] = '\0';
     return true;
 }
 
 static bool
-word_is(const char *word, size_t n, const char *text)
+item_equals(const char *item, size_t n, const char *text)
 {
-    return n == strlen(text) && memcmp(word, text, n) == 0;
+    return n == strlen(text) && memcmp(item, text, n) == 0;
 }
 
 enum access_word
 access_word_parse(const char *word, size_t n, char name[ACCESS_NAME_BYTES_MAX + 1])
 {
-    if (word_is(word, n, "*"))
+    if (item_equals(word, n, "*"))
         return ACCESS_WORD_ANY;
-    if (word_is(word, n, "self"))
+    if (item_equals(word, n, "self"))
         return ACCESS_WORD_SELF;
-    if (name_of(word, n, "user:", name))
+    if (parse_item(word, n, "user:", name))
         return ACCESS_WORD_USER;
-    return name_of(word, n, "group:", name) ? ACCESS_WORD_GROUP : ACCESS_WORD_INVALID;
+    return parse_item(word, n, "group:", name) ? ACCESS_WORD_GROUP : ACCESS_WORD_INVALID;
 }
 
 bool
-access_word_ok(const char *word, size_t n)
+topic_access_item_is_valid(const char *item, size_t n)
 {
     char name[ACCESS_NAME_BYTES_MAX + 1] = "";
-    return access_word_parse(word, n, name) != ACCESS_WORD_INVALID && !strpbrk(name, ":/ \t");
+    return access_word_parse(item, n, name) != ACCESS_WORD_INVALID && !strpbrk(name, ":/ \t");
 }
 
 /** PARTITION:NODE, or * for all of them. */
 static bool
-replica_word_ok(const char *word, size_t n)
+is_replica_item(const char *word, size_t n)
 {
     size_t partition = strspn(word, "0123456789");
     size_t node = word[partition] == ':' ? strspn(word + partition + 1, "0123456789") : 0;
@@ -197,34 +197,34 @@ replica_word_ok(const char *word, size_t n)
 }
 
 static bool
-word_allowed(const struct setting_row *row, const char *word, size_t n)
+item_is_allowed(const struct setting_def *def, const char *word, size_t n)
 {
-    struct listener_spec spec;
-    if (strcmp(row->unit, "access") == 0)
-        return access_word_ok(word, n);
-    if (strcmp(row->unit, "replica") == 0)
-        return replica_word_ok(word, n);
-    if (strcmp(row->unit, "listener") == 0)
-        return listener_parse(word, n, &spec) == 0;
-    return choice_of(row->unit, word, n) >= 0;
+    struct endpoint endpoint;
+    if (strcmp(def->unit, "access") == 0)
+        return topic_access_item_is_valid(word, n);
+    if (strcmp(def->unit, "replica") == 0)
+        return is_replica_item(word, n);
+    if (strcmp(def->unit, "listener") == 0)
+        return endpoint_parse(word, n, &endpoint) == 0;
+    return find_choice(def->unit, word, n) >= 0;
 }
 
 /** What the words of a list may be, for people. */
 static const char *
-words_of(const struct setting_row *row)
+allowed_items(const struct setting_def *def)
 {
-    if (strcmp(row->unit, "access") == 0)
+    if (strcmp(def->unit, "access") == 0)
         return "self, user:NAME, group:NAME, *";
-    return strcmp(row->unit, "replica") == 0 ? "PARTITION:NODE, *" : row->unit;
+    return strcmp(def->unit, "replica") == 0 ? "PARTITION:NODE, *" : def->unit;
 }
 
 static int
-refuse_word(const struct setting_row *row, const char *word, size_t n)
+reject_item(const struct setting_def *def, const char *word, size_t n)
 {
-    if (strcmp(row->unit, "listener") == 0)
-        return err_prefix(-BUS_ERR_INVALID_CONFIG, "%s", row->name); /* the parser said why */
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%.*s\" is not one of %s", row->name,
-        n > 100 ? 100 : (int)n, word, words_of(row));
+    if (strcmp(def->unit, "listener") == 0)
+        return err_prefix(-BUS_ERR_INVALID_CONFIG, "%s", def->name); /* the parser said why */
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%.*s\" is not one of %s", def->name,
+        n > 100 ? 100 : (int)n, word, allowed_items(def));
 }
 
 bool
@@ -254,7 +254,7 @@ list_add(char *list, const char *word, size_t n)
 }
 
 static int
-fill_list(const struct setting_row *row, const char *text, char *list)
+parse_items(const struct setting_def *def, const char *text, char *list)
 {
     int64_t count = 0;
     while (*text) {
@@ -263,26 +263,26 @@ fill_list(const struct setting_row *row, const char *text, char *list)
         size_t n = length;
         while (n > 0 && strchr(" \t", text[n - 1]))
             n--;
-        if (n > 0 && !word_allowed(row, text, n))
-            return refuse_word(row, text, n);
+        if (n > 0 && !item_is_allowed(def, text, n))
+            return reject_item(def, text, n);
         if (n > 0)
             count += list_add(list, text, n);
         text += length + (text[length] == ',');
     }
-    if (count < row->min || count > row->max)
+    if (count < def->min || count > def->max)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s: expected %" PRId64 " to %" PRId64 " words, got %" PRId64, row->name, row->min,
-            row->max, count);
+            "%s: expected %" PRId64 " to %" PRId64 " words, got %" PRId64, def->name, def->min,
+            def->max, count);
     return 0;
 }
 
 static int
-parse_list(const struct setting_row *row, const char *text, char **string)
+parse_list(const struct setting_def *def, const char *text, char **string)
 {
     char *list = calloc(strlen(text) + 2, 1);
     if (!list)
         return err_no_memory();
-    int rc = fill_list(row, text, list);
+    int rc = parse_items(def, text, list);
     if (rc < 0)
         free(list);
     else
@@ -291,88 +291,88 @@ parse_list(const struct setting_row *row, const char *text, char **string)
 }
 
 static int
-parse_any(const struct setting_row *row, const char *text, struct setting_value *value)
+parse_any(const struct setting_def *def, const char *text, struct setting_value *value)
 {
-    switch (row->type) {
+    switch (def->type) {
     case SETTING_BOOL:
-        return parse_bool(row, text, &value->number);
+        return parse_bool(def, text, &value->number);
     case SETTING_INT:
     case SETTING_LONG:
-        return parse_number(row, text, &value->number);
+        return parse_number(def, text, &value->number);
     case SETTING_DOUBLE:
-        return parse_real(row, text, &value->real);
+        return parse_real(def, text, &value->real);
     case SETTING_ENUM:
-        return parse_enum(row, text, &value->number);
+        return parse_enum(def, text, &value->number);
     case SETTING_STRING:
-        return parse_string(row, text, &value->string);
+        return parse_string(def, text, &value->string);
     case SETTING_LIST:
-        return parse_list(row, text, &value->string);
+        return parse_list(def, text, &value->string);
     }
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s has no known type", row->name);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s has no known type", def->name);
 }
 
 int
-setting_value_parse(const struct setting_row *row, const char *text, struct setting_value *value)
+setting_value_parse(const struct setting_def *def, const char *text, struct setting_value *value)
 {
     *value = (struct setting_value){0};
     if (!text)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s: a value is missing", row->name);
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s: a value is missing", def->name);
     if (strnlen(text, SETTING_TEXT_BYTES_MAX) == SETTING_TEXT_BYTES_MAX)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %d bytes", row->name,
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %d bytes", def->name,
             SETTING_TEXT_BYTES_MAX - 1);
-    int rc = parse_any(row, text, value);
+    int rc = parse_any(def, text, value);
     value->set = rc == 0;
     return rc;
 }
 
 void
-setting_value_fini(const struct setting_row *row, struct setting_value *value)
+setting_value_fini(const struct setting_def *def, struct setting_value *value)
 {
-    if (value->set && (row->type == SETTING_STRING || row->type == SETTING_LIST))
+    if (value->set && (def->type == SETTING_STRING || def->type == SETTING_LIST))
         free(value->string);
     *value = (struct setting_value){0};
 }
 
 static const char *
-format_enum(const struct setting_row *row, int64_t number, char space[SETTING_FORMAT_BYTES])
+format_enum(const struct setting_def *def, int64_t number, char buffer[SETTING_FORMAT_BYTES])
 {
-    const char *at = row->unit;
+    const char *at = def->unit;
     for (int64_t i = 0; i < number; i++)
         at += strcspn(at, "|") + 1;
-    snprintf(space, SETTING_FORMAT_BYTES, "%.*s", (int)strcspn(at, "|"), at);
-    return space;
+    snprintf(buffer, SETTING_FORMAT_BYTES, "%.*s", (int)strcspn(at, "|"), at);
+    return buffer;
 }
 
 /** The fewest digits that give the same number back. */
 static const char *
-format_real(double real, char space[SETTING_FORMAT_BYTES])
+format_real(double real, char buffer[SETTING_FORMAT_BYTES])
 {
     for (int digits = 1; digits <= 17; digits++) {
-        snprintf(space, SETTING_FORMAT_BYTES, "%.*g", digits, real);
-        if (!islessgreater(strtod(space, NULL), real))
+        snprintf(buffer, SETTING_FORMAT_BYTES, "%.*g", digits, real);
+        if (!islessgreater(strtod(buffer, NULL), real))
             break;
     }
-    return space;
+    return buffer;
 }
 
 const char *
-setting_value_format(const struct setting_row *row, const struct setting_value *value,
-    char space[SETTING_FORMAT_BYTES])
+setting_value_format(const struct setting_def *def, const struct setting_value *value,
+    char buffer[SETTING_FORMAT_BYTES])
 {
-    switch (row->type) {
+    switch (def->type) {
     case SETTING_BOOL:
         return value->number ? "true" : "false";
     case SETTING_INT:
     case SETTING_LONG:
-        if (strcmp(row->unit, "octal") == 0)
-            snprintf(space, SETTING_FORMAT_BYTES, "%04" PRIo64, (uint64_t)value->number);
+        if (strcmp(def->unit, "octal") == 0)
+            snprintf(buffer, SETTING_FORMAT_BYTES, "%04" PRIo64, (uint64_t)value->number);
         else
-            snprintf(space, SETTING_FORMAT_BYTES, "%" PRId64, value->number);
-        return space;
+            snprintf(buffer, SETTING_FORMAT_BYTES, "%" PRId64, value->number);
+        return buffer;
     case SETTING_DOUBLE:
-        return format_real(value->real, space);
+        return format_real(value->real, buffer);
     case SETTING_ENUM:
-        return format_enum(row, value->number, space);
+        return format_enum(def, value->number, buffer);
     case SETTING_STRING:
     case SETTING_LIST:
         return value->string;

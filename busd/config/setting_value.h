@@ -20,14 +20,14 @@ struct setting_value {
  * 0, INVALID_CONFIG with name, value and range in the text, or NO_MEMORY. Pure.
  */
 int setting_value_parse(
-    const struct setting_row *row, const char *text, struct setting_value *value);
+    const struct setting_def *def, const char *text, struct setting_value *value);
 
 /** Releases a value; it is unset then. */
-void setting_value_fini(const struct setting_row *row, struct setting_value *value);
+void setting_value_fini(const struct setting_def *def, struct setting_value *value);
 
 /** Canonical text: in `space`, or borrowed from the value or the row. Pure. */
-const char *setting_value_format(const struct setting_row *row, const struct setting_value *value,
-    char space[SETTING_FORMAT_BYTES]);
+const char *setting_value_format(const struct setting_def *def, const struct setting_value *value,
+    char buffer[SETTING_FORMAT_BYTES]);
 
 /** Whether a LIST, as canonical text, has the word of `n` bytes. Pure. */
 bool setting_list_has(const char *list, const char *word, size_t n);
@@ -50,6 +50,6 @@ enum access_word access_word_parse(
     const char *word, size_t n, char name[ACCESS_NAME_BYTES_MAX + 1]);
 
 /** Whether a word of an access list is one: self, *, user:NAME, group:NAME. */
-bool access_word_ok(const char *word, size_t n);
+bool topic_access_item_is_valid(const char *item, size_t n);
 
 #endif

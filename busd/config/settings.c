@@ -10,33 +10,33 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define ROW(name, type, standard, min, max, unit, when, text)                                      \
+#define SETTING_DEF(name, type, standard, min, max, unit, when, text)                              \
     {                                                                                              \
         (name), (standard), (unit), (text), (double)(min), (double)(max), (int64_t)(min),          \
             (int64_t)(max), SETTING_##type, SETTING_##when                                         \
     }
 
-static const struct setting_row topic_rows[] = {
+static const struct setting_def topic_defs[] = {
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
-    ROW(name, type, standard, min, max, unit, DYNAMIC, text),
+    SETTING_DEF(name, type, standard, min, max, unit, DYNAMIC, text),
 #include "config/topic.def"
 #undef X
 };
 
-static const struct setting_row broker_rows[] = {
+static const struct setting_def broker_defs[] = {
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
-    ROW(name, type, standard, min, max, unit, when, text),
+    SETTING_DEF(name, type, standard, min, max, unit, when, text),
 #include "config/broker.def"
 #undef X
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
-    ROW(broker_name, type, standard, min, max, unit, DYNAMIC, text),
+    SETTING_DEF(broker_name, type, standard, min, max, unit, DYNAMIC, text),
 #include "config/topic.def"
 #undef X
 };
 
 const struct setting_table setting_table_topic = {
-    "topic", topic_rows, TOPIC_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS};
-const struct setting_table setting_table_broker = {"busd", broker_rows, BROKER_SETTINGS, 0};
+    "topic", topic_defs, TOPIC_SETTINGS, BROKER_SETTINGS - TOPIC_SETTINGS};
+const struct setting_table setting_table_broker = {"busd", broker_defs, BROKER_SETTINGS, 0};
 
 void
 settings_init(struct settings *settings, const struct setting_table *table,
@@ -51,13 +51,13 @@ settings_fini(struct settings *settings)
     if (!settings->values)
         return;
     for (unsigned i = 0; i < settings->table->count; i++)
-        setting_value_fini(&settings->table->rows[i], &settings->values[i]);
+        setting_value_fini(&settings->table->defs[i], &settings->values[i]);
     free(settings->values);
     settings->values = NULL;
 }
 
 static int
-need_values(struct settings *settings)
+allocate_values(struct settings *settings)
 {
     if (!settings->values)
         settings->values = calloc(settings->table->count, sizeof settings->values[0]);
@@ -65,16 +65,15 @@ need_values(struct settings *settings)
 }
 
 static int
-copy_value(struct settings *to, const struct settings *from, unsigned row)
+copy_value(struct settings *to, const struct settings *from, unsigned id)
 {
-    to->values[row] = from->values[row];
-    if (from->table->rows[row].type != SETTING_STRING &&
-        from->table->rows[row].type != SETTING_LIST)
+    to->values[id] = from->values[id];
+    if (from->table->defs[id].type != SETTING_STRING && from->table->defs[id].type != SETTING_LIST)
         return 0;
-    to->values[row].string = strdup(from->values[row].string);
-    if (to->values[row].string)
+    to->values[id].string = strdup(from->values[id].string);
+    if (to->values[id].string)
         return 0;
-    to->values[row].set = false;
+    to->values[id].set = false;
     return err_no_memory();
 }
 
@@ -85,7 +84,7 @@ settings_copy(struct settings *to, const struct settings *from)
     settings_fini(to);
     if (!from->values)
         return 0;
-    int rc = need_values(to);
+    int rc = allocate_values(to);
     for (unsigned i = 0; rc == 0 && i < from->table->count; i++)
         if (from->values[i].set)
             rc = copy_value(to, from, i);
@@ -105,12 +104,12 @@ settings_swap(struct settings *a, struct settings *b)
 
 /** The name that was probably meant; NULL when none is near. */
 static const char *
-nearest(const struct setting_table *table, const char *name)
+nearest_name(const struct setting_table *table, const char *name)
 {
     struct suggest suggest;
     suggest_init(&suggest, name);
     for (unsigned i = 0; i < table->count; i++)
-        suggest_try(&suggest, table->rows[i].name);
+        suggest_try(&suggest, table->defs[i].name);
     return suggest.best;
 }
 
@@ -118,188 +117,188 @@ int
 settings_find(const struct setting_table *table, const char *name)
 {
     for (unsigned i = 0; i < table->count; i++)
-        if (strcmp(table->rows[i].name, name) == 0)
+        if (strcmp(table->defs[i].name, name) == 0)
             return (int)i;
-    const char *meant = nearest(table, name);
-    if (meant)
+    const char *suggestion = nearest_name(table, name);
+    if (suggestion)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s has no setting \"%.100s\"; did you mean %s?",
-            table->what, name, meant);
+            table->owner, name, suggestion);
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "%s has no setting \"%.100s\"; `" BUSCTL " config list` shows all", table->what, name);
+        "%s has no setting \"%.100s\"; `" BUSCTL " config list` shows all", table->owner, name);
 }
 
 int
-settings_set(struct settings *settings, unsigned row, const char *text)
+settings_set(struct settings *settings, unsigned id, const char *text)
 {
-    MUST(row < settings->table->count);
+    MUST(id < settings->table->count);
     struct setting_value value;
-    int rc = setting_value_parse(&settings->table->rows[row], text, &value);
+    int rc = setting_value_parse(&settings->table->defs[id], text, &value);
     if (rc < 0)
         return rc;
-    rc = need_values(settings);
+    rc = allocate_values(settings);
     if (rc < 0) {
-        setting_value_fini(&settings->table->rows[row], &value);
+        setting_value_fini(&settings->table->defs[id], &value);
         return rc;
     }
-    settings_unset(settings, row);
-    settings->values[row] = value;
+    settings_unset(settings, id);
+    settings->values[id] = value;
     return 0;
 }
 
 int
 settings_set_named(struct settings *settings, const char *name, const char *text)
 {
-    int row = settings_find(settings->table, name);
-    return row < 0 ? row : settings_set(settings, (unsigned)row, text);
+    int id = settings_find(settings->table, name);
+    return id < 0 ? id : settings_set(settings, (unsigned)id, text);
 }
 
 void
-settings_unset(struct settings *settings, unsigned row)
+settings_unset(struct settings *settings, unsigned id)
 {
-    MUST(row < settings->table->count);
+    MUST(id < settings->table->count);
     if (settings->values)
-        setting_value_fini(&settings->table->rows[row], &settings->values[row]);
+        setting_value_fini(&settings->table->defs[id], &settings->values[id]);
 }
 
 static int
-append_words(struct settings *settings, unsigned row, const char *text)
+append_items(struct settings *settings, unsigned id, const char *text)
 {
-    const char *old = settings_text(settings, row);
+    const char *old = settings_text(settings, id);
     size_t n = strlen(old) + strlen(text) + 2;
-    char *both = malloc(n);
-    if (!both)
+    char *joined = malloc(n);
+    if (!joined)
         return err_no_memory();
-    snprintf(both, n, "%s,%s", old, text);
-    int rc = settings_set(settings, row, both);
-    free(both);
+    snprintf(joined, n, "%s,%s", old, text);
+    int rc = settings_set(settings, id, joined);
+    free(joined);
     return rc;
 }
 
 static int
-subtract_words(struct settings *settings, unsigned row, const char *text)
+subtract_items(struct settings *settings, unsigned id, const char *text)
 {
-    const char *old = settings_text(settings, row);
-    char *left = calloc(strlen(old) + 1, 1);
-    if (!left)
+    const char *old = settings_text(settings, id);
+    char *remaining = calloc(strlen(old) + 1, 1);
+    if (!remaining)
         return err_no_memory();
     size_t used = 0;
     while (*old) {
         size_t n = strcspn(old, ",");
         if (!setting_list_has(text, old, n)) {
             if (used > 0)
-                left[used++] = ',';
-            memcpy(left + used, old, n);
+                remaining[used++] = ',';
+            memcpy(remaining + used, old, n);
             used += n;
         }
         old += n + (old[n] == ',');
     }
-    int rc = settings_set(settings, row, left);
-    free(left);
+    int rc = settings_set(settings, id, remaining);
+    free(remaining);
     return rc;
 }
 
 int
-settings_alter(struct settings *settings, unsigned row, enum setting_op op, const char *text)
+settings_alter(struct settings *settings, unsigned id, enum setting_op op, const char *text)
 {
-    MUST(row < settings->table->count);
-    const struct setting_row *info = &settings->table->rows[row];
+    MUST(id < settings->table->count);
+    const struct setting_def *def = &settings->table->defs[id];
     if (op == SETTING_OP_DELETE) {
-        settings_unset(settings, row);
+        settings_unset(settings, id);
         return 0;
     }
     if (op == SETTING_OP_SET)
-        return settings_set(settings, row, text);
+        return settings_set(settings, id, text);
     if (op != SETTING_OP_APPEND && op != SETTING_OP_SUBTRACT)
-        return err_set(BUS_ERR_INVALID_REQUEST, "%s: operation %d is unknown", info->name, (int)op);
-    if (info->type != SETTING_LIST)
+        return err_set(BUS_ERR_INVALID_REQUEST, "%s: operation %d is unknown", def->name, (int)op);
+    if (def->type != SETTING_LIST)
         return err_set(
-            BUS_ERR_INVALID_CONFIG, "%s is no list: words cannot be added or removed", info->name);
+            BUS_ERR_INVALID_CONFIG, "%s is no list: words cannot be added or removed", def->name);
     if (!text || strlen(text) >= SETTING_TEXT_BYTES_MAX)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is missing or too long", info->name);
-    return op == SETTING_OP_APPEND ? append_words(settings, row, text)
-                                   : subtract_words(settings, row, text);
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is missing or too long", def->name);
+    return op == SETTING_OP_APPEND ? append_items(settings, id, text)
+                                   : subtract_items(settings, id, text);
 }
 
 /** Goes up until a layer has a value; `*row` follows into the parent's table. */
 static const struct setting_value *
-in_force(const struct settings **settings, unsigned *row)
+find_effective(const struct settings **settings, unsigned *id)
 {
-    MUST(*row < (*settings)->table->count);
+    MUST(*id < (*settings)->table->count);
     for (const struct settings *at = *settings; at; at = at->parent) {
         *settings = at;
-        if (at->values && at->values[*row].set)
-            return &at->values[*row];
+        if (at->values && at->values[*id].set)
+            return &at->values[*id];
         if (at->parent && at->parent->table != at->table)
-            *row += at->table->parent_first;
+            *id += at->table->parent_first;
     }
     return NULL;
 }
 
 bool
-settings_is_set(const struct settings *settings, unsigned row)
+settings_is_set(const struct settings *settings, unsigned id)
 {
-    MUST(row < settings->table->count);
-    return settings->values && settings->values[row].set;
+    MUST(id < settings->table->count);
+    return settings->values && settings->values[id].set;
 }
 
 enum setting_source
-settings_source(const struct settings *settings, unsigned row)
+settings_source(const struct settings *settings, unsigned id)
 {
-    return in_force(&settings, &row) ? settings->source : SETTING_FROM_DEFAULT;
+    return find_effective(&settings, &id) ? settings->source : SETTING_FROM_DEFAULT;
 }
 
 int64_t
-settings_int(const struct settings *settings, unsigned row)
+settings_int(const struct settings *settings, unsigned id)
 {
-    MUST(row < settings->table->count);
-    enum setting_type type = settings->table->rows[row].type;
+    MUST(id < settings->table->count);
+    enum setting_type type = settings->table->defs[id].type;
     MUST(type == SETTING_BOOL || type == SETTING_INT || type == SETTING_LONG ||
          type == SETTING_ENUM);
-    const struct setting_value *value = in_force(&settings, &row);
+    const struct setting_value *value = find_effective(&settings, &id);
     if (value)
         return value->number;
-    struct setting_value standard;
-    MUST(setting_value_parse(
-             &settings->table->rows[row], settings->table->rows[row].standard, &standard) == 0);
-    return standard.number;
+    struct setting_value default_value;
+    MUST(setting_value_parse(&settings->table->defs[id], settings->table->defs[id].default_value,
+             &default_value) == 0);
+    return default_value.number;
 }
 
 bool
-settings_bool(const struct settings *settings, unsigned row)
+settings_bool(const struct settings *settings, unsigned id)
 {
-    return settings_int(settings, row) != 0;
+    return settings_int(settings, id) != 0;
 }
 
 double
-settings_real(const struct settings *settings, unsigned row)
+settings_real(const struct settings *settings, unsigned id)
 {
-    MUST(row < settings->table->count && settings->table->rows[row].type == SETTING_DOUBLE);
-    const struct setting_value *value = in_force(&settings, &row);
-    return value ? value->real : strtod(settings->table->rows[row].standard, NULL);
+    MUST(id < settings->table->count && settings->table->defs[id].type == SETTING_DOUBLE);
+    const struct setting_value *value = find_effective(&settings, &id);
+    return value ? value->real : strtod(settings->table->defs[id].default_value, NULL);
 }
 
 const char *
-settings_text(const struct settings *settings, unsigned row)
+settings_text(const struct settings *settings, unsigned id)
 {
-    MUST(row < settings->table->count);
-    enum setting_type type = settings->table->rows[row].type;
+    MUST(id < settings->table->count);
+    enum setting_type type = settings->table->defs[id].type;
     MUST(type == SETTING_STRING || type == SETTING_LIST);
-    const struct setting_value *value = in_force(&settings, &row);
-    return value ? value->string : settings->table->rows[row].standard;
+    const struct setting_value *value = find_effective(&settings, &id);
+    return value ? value->string : settings->table->defs[id].default_value;
 }
 
 bool
-settings_list_has(const struct settings *settings, unsigned row, const char *word)
+settings_list_has(const struct settings *settings, unsigned id, const char *word)
 {
-    return setting_list_has(settings_text(settings, row), word, strlen(word));
+    return setting_list_has(settings_text(settings, id), word, strlen(word));
 }
 
 const char *
-settings_format(const struct settings *settings, unsigned row, char space[SETTING_FORMAT_BYTES])
+settings_format(const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES])
 {
-    const struct setting_value *value = in_force(&settings, &row);
-    const struct setting_row *info = &settings->table->rows[row];
-    return value ? setting_value_format(info, value, space) : info->standard;
+    const struct setting_value *value = find_effective(&settings, &id);
+    const struct setting_def *def = &settings->table->defs[id];
+    return value ? setting_value_format(def, value, buffer) : def->default_value;
 }
 
 int

@@ -47,11 +47,11 @@ enum setting_when {
     SETTING_RESTART,
 };
 
-struct setting_row {
+struct setting_def {
     const char *name;
-    const char *standard; /* the default, canonical text */
-    const char *unit;     /* or the words allowed */
-    const char *text;     /* a sentence for people */
+    const char *default_value; /* the default, canonical text */
+    const char *unit;          /* or the words allowed */
+    const char *description;   /* a sentence for people */
     double min_real, max_real;
     int64_t min, max;
     enum setting_type type;
@@ -59,8 +59,8 @@ struct setting_row {
 };
 
 struct setting_table {
-    const char *what; /* "topic", "busd": for error texts */
-    const struct setting_row *rows;
+    const char *owner; /* "topic", "busd": for error texts */
+    const struct setting_def *defs;
     unsigned count;
     unsigned parent_first; /* row 0 here is this row of the parent, when that has another table */
 };
@@ -126,7 +126,7 @@ int settings_find(const struct setting_table *table, const char *name);
 
 /** Parses, checks and stores. 0, INVALID_CONFIG (setting, value and range in the text), NO_MEMORY;
  * on failure the old value stays. */
-int settings_set(struct settings *settings, unsigned row, const char *text);
+int settings_set(struct settings *settings, unsigned id, const char *text);
 
 /** settings_find() and settings_set(). */
 int settings_set_named(struct settings *settings, const char *name, const char *text);
@@ -140,31 +140,31 @@ enum setting_op {
 };
 
 /** One change. Outcomes as settings_set(); `text` is not looked at for DELETE. */
-int settings_alter(struct settings *settings, unsigned row, enum setting_op op, const char *text);
+int settings_alter(struct settings *settings, unsigned id, enum setting_op op, const char *text);
 
 /** Back to the parent's value. */
-void settings_unset(struct settings *settings, unsigned row);
+void settings_unset(struct settings *settings, unsigned id);
 
 /** Whether this layer itself has a value. */
-bool settings_is_set(const struct settings *settings, unsigned row);
+bool settings_is_set(const struct settings *settings, unsigned id);
 
 /** Which layer the value in force comes from. */
-enum setting_source settings_source(const struct settings *settings, unsigned row);
+enum setting_source settings_source(const struct settings *settings, unsigned id);
 
 /** The value in force of a BOOL, INT, LONG or ENUM (its position) row. */
-int64_t settings_int(const struct settings *settings, unsigned row);
+int64_t settings_int(const struct settings *settings, unsigned id);
 
 /** The value in force of a BOOL row. */
-bool settings_bool(const struct settings *settings, unsigned row);
+bool settings_bool(const struct settings *settings, unsigned id);
 
 /** The value in force of a DOUBLE row. */
-double settings_real(const struct settings *settings, unsigned row);
+double settings_real(const struct settings *settings, unsigned id);
 
 /** The value in force of a STRING or LIST (words and commas) row; borrowed until it changes. */
-const char *settings_text(const struct settings *settings, unsigned row);
+const char *settings_text(const struct settings *settings, unsigned id);
 
 /** Whether the LIST in force has the word. */
-bool settings_list_has(const struct settings *settings, unsigned row, const char *word);
+bool settings_list_has(const struct settings *settings, unsigned id, const char *word);
 
 enum { SETTING_FORMAT_BYTES = 48 }; /* room for any number */
 
@@ -173,7 +173,7 @@ enum { SETTING_FORMAT_BYTES = 48 }; /* room for any number */
  * from the layer until it changes.
  */
 const char *settings_format(
-    const struct settings *settings, unsigned row, char space[SETTING_FORMAT_BYTES]);
+    const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
 /** Whether the values of a topic's layer fit together. 0 or INVALID_CONFIG. */
 int settings_check_topic(const struct settings *settings);

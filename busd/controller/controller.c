@@ -10,32 +10,33 @@
 #include <sys/random.h>
 
 static int
-load(void *context, const struct meta_row *from)
+load_entry(void *context, const struct metastore_entry *from)
 {
-    struct cluster_row row = {.value = from->value, .value_bytes = from->value_bytes};
-    if (from->key_bytes > sizeof row.key)
+    struct image_entry entry = {.value = from->value, .value_bytes = from->value_bytes};
+    if (from->key_bytes > sizeof entry.key)
         return err_set(
             BUS_ERR_CORRUPT_MESSAGE, "a metadata row with a key of %zu bytes", from->key_bytes);
-    memcpy(row.key, from->key, from->key_bytes);
-    row.key_bytes = from->key_bytes;
-    return cluster_load(context, &row);
+    memcpy(entry.key, from->key, from->key_bytes);
+    entry.key_bytes = from->key_bytes;
+    return image_load_entry(context, &entry);
 }
 
 int
-controller_open(struct controller *controller, struct meta *meta, const struct settings *fixed)
+controller_open(struct controller *controller, struct metastore *metastore,
+    const struct settings *static_settings)
 {
-    *controller = (struct controller){.meta = meta};
-    cluster_init(&controller->cluster, fixed);
-    int rc = meta_rows(meta, load, &controller->cluster);
+    *controller = (struct controller){.metastore = metastore};
+    image_init(&controller->image, static_settings);
+    int rc = metastore_each_entry(metastore, load_entry, &controller->image);
     if (rc < 0)
-        cluster_fini(&controller->cluster);
+        image_fini(&controller->image);
     return rc;
 }
 
 void
 controller_close(struct controller *controller)
 {
-    cluster_fini(&controller->cluster);
+    image_fini(&controller->image);
     *controller = (struct controller){0};
 }
 
@@ -46,111 +47,114 @@ controller_listen(struct controller *controller, struct controller_listener *lis
 }
 
 int
-controller_check(struct controller *controller, const struct command *command)
+controller_check(struct controller *controller, const struct metadata_record *record)
 {
-    struct changes changes;
-    int rc = cluster_prepare(&controller->cluster, command, &changes);
+    struct metadata_delta delta;
+    int rc = image_prepare(&controller->image, record, &delta);
     if (rc == 0)
-        changes_fini(&changes);
+        metadata_delta_fini(&delta);
     return rc;
 }
 
 /** Writes the command and the row that it changes; with a deletion, what is left to remove. */
 static int
-store(struct controller *controller, const struct command *command, const struct changes *changes)
+persist_record(struct controller *controller, const struct metadata_record *record,
+    const struct metadata_delta *delta)
 {
-    struct buf bytes, value, removal;
-    struct cluster_row row;
+    struct buf bytes, value, deletion_bytes;
+    struct image_entry entry;
     buf_init(&bytes);
     buf_init(&value);
-    buf_init(&removal);
-    int rc = command_encode(command, &bytes);
+    buf_init(&deletion_bytes);
+    int rc = metadata_record_encode(record, &bytes);
     if (rc == 0)
-        rc = cluster_row(changes, &value, &row);
-    if (rc == 0 && changes->type == COMMAND_TOPIC_DELETE) {
-        struct removal_note note = removal_note_of(changes->topic);
-        rc = removal_note_pack(&note, &removal);
+        rc = image_encode_delta(delta, &value, &entry);
+    if (rc == 0 && delta->type == METADATA_TOPIC_DELETE) {
+        struct pending_deletion deletion = pending_deletion_from_topic(delta->topic);
+        rc = pending_deletion_encode(&deletion, &deletion_bytes);
     }
     if (rc == 0) {
-        struct meta_row stored = {row.key, row.value, row.key_bytes, row.value_bytes};
-        struct meta_row noted = {&command->id, removal.data, sizeof command->id, removal.length};
-        struct meta_change change = {.command = bytes.data,
-            .command_bytes = bytes.length,
-            .rows = &stored,
-            .row_count = 1,
-            .removal = removal.length > 0 ? &noted : NULL};
+        struct metastore_entry stored = {
+            entry.key, entry.value, entry.key_bytes, entry.value_bytes};
+        struct metastore_entry deletion_entry = {
+            &record->id, deletion_bytes.data, sizeof record->id, deletion_bytes.length};
+        struct metastore_change change = {.record = bytes.data,
+            .record_bytes = bytes.length,
+            .entries = &stored,
+            .entry_count = 1,
+            .deletion = deletion_bytes.length > 0 ? &deletion_entry : NULL};
         int64_t index;
-        rc = meta_commit(controller->meta, &change, &index);
+        rc = metastore_commit(controller->metastore, &change, &index);
     }
     buf_fini(&bytes);
     buf_fini(&value);
-    buf_fini(&removal);
+    buf_fini(&deletion_bytes);
     return rc;
 }
 
 int
-controller_propose(struct controller *controller, const struct command *command)
+controller_propose(struct controller *controller, const struct metadata_record *record)
 {
-    struct changes changes;
-    int rc = cluster_prepare(&controller->cluster, command, &changes);
+    struct metadata_delta delta;
+    int rc = image_prepare(&controller->image, record, &delta);
     if (rc < 0)
         return rc;
-    rc = store(controller, command, &changes);
+    rc = persist_record(controller, record, &delta);
     if (rc == 0) {
-        cluster_commit(&controller->cluster, &changes);
+        image_commit(&controller->image, &delta);
         for (struct controller_listener *at = controller->listeners; at; at = at->next)
-            at->changed(at->context, &changes);
+            at->changed(at->context, &delta);
     }
-    changes_fini(&changes);
+    metadata_delta_fini(&delta);
     return rc;
 }
 
-struct removal_visit {
-    int (*each)(void *context, const struct removal_note *note);
+struct deletion_visitor {
+    int (*each)(void *context, const struct pending_deletion *deletion);
     void *context;
 };
 
 static int
-visit_removal(void *context, const struct meta_row *row)
+visit_deletion(void *context, const struct metastore_entry *entry)
 {
-    const struct removal_visit *visit = context;
-    struct removal_note note;
+    const struct deletion_visitor *visit = context;
+    struct pending_deletion deletion;
     struct uuid id;
-    if (row->key_bytes != sizeof id)
+    if (entry->key_bytes != sizeof id)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the note of a removal is damaged");
-    memcpy(&id, row->key, sizeof id);
-    int rc = removal_note_unpack(&id, row->value, row->value_bytes, &note);
-    return rc < 0 ? rc : visit->each(visit->context, &note);
+    memcpy(&id, entry->key, sizeof id);
+    int rc = pending_deletion_decode(&id, entry->value, entry->value_bytes, &deletion);
+    return rc < 0 ? rc : visit->each(visit->context, &deletion);
 }
 
 int
-controller_removals(struct controller *controller,
-    int (*each)(void *context, const struct removal_note *note), void *context)
+controller_each_deletion(struct controller *controller,
+    int (*each)(void *context, const struct pending_deletion *deletion), void *context)
 {
-    struct removal_visit visit = {each, context};
-    return meta_removals(controller->meta, visit_removal, &visit);
+    struct deletion_visitor visit = {each, context};
+    return metastore_each_deletion(controller->metastore, visit_deletion, &visit);
 }
 
 int
-controller_removed(struct controller *controller, const struct uuid *id)
+controller_finish_deletion(struct controller *controller, const struct uuid *id)
 {
-    return meta_removed(controller->meta, id->b);
+    return metastore_finish_deletion(controller->metastore, id->b);
 }
 
 int32_t
-controller_node(const struct controller *controller)
+controller_node_id(const struct controller *controller)
 {
-    return meta_identity(controller->meta)->node_id;
+    return metastore_identity(controller->metastore)->node_id;
 }
 
 int
 controller_new_id(struct uuid *id)
 {
-    static const struct uuid none;
+    static const struct uuid zero_id;
     do {
         ssize_t got = getrandom(id, sizeof *id, 0);
         if (got != (ssize_t)sizeof *id)
             return err_sys(errno, "getrandom");
-    } while (memcmp(id, &none, sizeof none) == 0);
+    } while (memcmp(id, &zero_id, sizeof zero_id) == 0);
     return 0;
 }

@@ -10,14 +10,14 @@
 #include <string.h>
 
 bool
-cluster_name_internal(const char *name)
+topic_name_is_internal(const char *name)
 {
     return strcmp(name, "__consumer_offsets") == 0 || strcmp(name, "__transaction_state") == 0 ||
            strcmp(name, "__share_group_state") == 0 || strcmp(name, "__cluster_metadata") == 0;
 }
 
 int
-cluster_check_name(const char *name)
+topic_check_name(const char *name)
 {
     static const char allowed[] =
         "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
@@ -42,7 +42,7 @@ cluster_check_name(const char *name)
 }
 
 int
-cluster_check_partitions(int32_t count)
+topic_check_partition_count(int32_t count)
 {
     if (count < 1 || count > CLUSTER_PARTITIONS_MAX)
         return err_set(BUS_ERR_INVALID_PARTITIONS, "%" PRId32 " partitions: a topic has 1 to %d",
@@ -64,31 +64,31 @@ names_collide(const char *a, const char *b)
 }
 
 static int
-check_new_name(const struct cluster *cluster, const char *name)
+check_new_name(const struct metadata_image *image, const char *name)
 {
-    int rc = cluster_check_name(name);
+    int rc = topic_check_name(name);
     if (rc < 0)
         return rc;
-    if (cluster_topic(cluster, name))
+    if (image_find_topic(image, name))
         return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
             "topic \"%s\" exists already: choose another name, or alter that one", name);
-    for (size_t i = 0; i < cluster->topic_count && strpbrk(name, "._"); i++)
-        if (names_collide(cluster->by_name[i]->name, name))
+    for (size_t i = 0; i < image->topic_count && strpbrk(name, "._"); i++)
+        if (names_collide(image->by_name[i]->name, name))
             return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
                 "topic \"%.100s\" differs from \"%.100s\", which exists, only in '.' and '_': "
                 "choose another name",
-                name, cluster->by_name[i]->name);
+                name, image->by_name[i]->name);
     return 0;
 }
 
 static int
-check_replicas(const struct cluster *cluster, const struct command_replicas *replicas)
+check_replicas(const struct metadata_image *image, const struct replica_assignment *replicas)
 {
     if (replicas->count < 1 || replicas->count > CLUSTER_REPLICAS_MAX)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
             "%" PRId32 " replicas: a partition has 1 to %d", replicas->count, CLUSTER_REPLICAS_MAX);
     for (int32_t i = 0; i < replicas->count; i++) {
-        if (!cluster_node(cluster, replicas->nodes[i]))
+        if (!image_find_node(image, replicas->nodes[i]))
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
                 "node %" PRId32 " is not part of the cluster", replicas->nodes[i]);
         for (int32_t j = 0; j < i; j++)
@@ -100,32 +100,33 @@ check_replicas(const struct cluster *cluster, const struct command_replicas *rep
 }
 
 static int
-check_room(const struct cluster *cluster, int32_t more)
+check_partition_limit(const struct metadata_image *image, int32_t added)
 {
-    int64_t most = settings_int(&cluster->settings, BROKER_PARTITIONS_MAX);
-    if (cluster->partition_total + more <= most)
+    int64_t max = settings_int(&image->settings, BROKER_PARTITIONS_MAX);
+    if (image->partition_total + added <= max)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION,
-        "%" PRId32 " more partitions: there are %" PRId64 " and partitions.max is %" PRId64, more,
-        cluster->partition_total, most);
+        "%" PRId32 " more partitions: there are %" PRId64 " and partitions.max is %" PRId64, added,
+        image->partition_total, max);
 }
 
 static int
-alter(struct settings *settings, const struct command *command, bool fixed_too)
+apply_setting_changes(
+    struct settings *settings, const struct metadata_record *record, bool is_create)
 {
-    for (size_t i = 0; i < command->setting_count; i++) {
-        const struct command_setting *change = &command->settings[i];
-        int row = settings_find(settings->table, change->name);
-        if (row < 0)
-            return row;
-        if (!fixed_too && settings->table == &setting_table_topic && row == TOPIC_STORAGE_TYPE)
+    for (size_t i = 0; i < record->setting_count; i++) {
+        const struct setting_change *change = &record->settings[i];
+        int id = settings_find(settings->table, change->name);
+        if (id < 0)
+            return id;
+        if (!is_create && settings->table == &setting_table_topic && id == TOPIC_STORAGE_TYPE)
             return err_set(BUS_ERR_INVALID_CONFIG,
                 "storage.type is fixed when the topic is created: make another topic");
-        if (settings->table->rows[row].when == SETTING_RESTART)
+        if (settings->table->defs[id].when == SETTING_RESTART)
             return err_set(BUS_ERR_INVALID_CONFIG,
                 "%s takes effect at the start of busd only: set it in busd.conf and restart",
                 change->name);
-        int rc = settings_alter(settings, (unsigned)row, change->op, change->value);
+        int rc = settings_alter(settings, (unsigned)id, change->op, change->value);
         if (rc < 0)
             return rc;
     }
@@ -133,12 +134,12 @@ alter(struct settings *settings, const struct command *command, bool fixed_too)
 }
 
 static void
-place_replicas(struct cluster_topic *topic, int32_t first, const struct command_replicas *replicas)
+assign_replicas(struct topic_image *topic, int32_t first, const struct replica_assignment *replicas)
 {
     MUST(first >= 0 && first < topic->partition_count);
     MUST(replicas->count >= 1 && replicas->count <= CLUSTER_REPLICAS_MAX);
     for (int32_t i = first; i < topic->partition_count; i++) {
-        struct cluster_partition *partition = &topic->partitions[i];
+        struct partition_info *partition = &topic->partitions[i];
         partition->leader = replicas->nodes[0];
         partition->replica_count = partition->isr_count = replicas->count;
         for (int32_t j = 0; j < replicas->count; j++)
@@ -147,47 +148,50 @@ place_replicas(struct cluster_topic *topic, int32_t first, const struct command_
 }
 
 static int
-prepare_create(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_create(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    static const struct uuid none;
-    int rc = check_new_name(cluster, command->name);
+    static const struct uuid zero_id;
+    int rc = check_new_name(image, record->name);
     if (rc == 0)
-        rc = cluster_check_partitions(command->count);
+        rc = topic_check_partition_count(record->count);
     if (rc == 0)
-        rc = check_replicas(cluster, &command->replicas);
+        rc = check_replicas(image, &record->replicas);
     if (rc == 0)
-        rc = check_room(cluster, command->count);
+        rc = check_partition_limit(image, record->count);
     if (rc == 0)
-        rc = cluster_reserve_topic(cluster);
+        rc = image_reserve_topic(image);
     if (rc < 0)
         return rc;
-    if (memcmp(&command->id, &none, sizeof none) == 0 || cluster_topic_of_id(cluster, &command->id))
+    if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
+        image_find_topic_by_id(image, &record->id))
         return err_set(BUS_ERR_INVALID_REQUEST, "the new topic's id is zero or taken");
-    changes->next = cluster_topic_new(cluster, command->name, command->count);
-    if (!changes->next)
+    delta->next = topic_image_new(image, record->name, record->count);
+    if (!delta->next)
         return err_no_memory();
-    changes->next->id = command->id;
-    place_replicas(changes->next, 0, &command->replicas);
-    return alter(&changes->next->settings, command, true);
+    delta->next->id = record->id;
+    assign_replicas(delta->next, 0, &record->replicas);
+    return apply_setting_changes(&delta->next->settings, record, true);
 }
 
 static int
-find_topic(struct cluster *cluster, const struct command *command, struct changes *changes)
+find_topic(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    changes->topic = cluster_topic_of_id(cluster, &command->id);
-    return changes->topic ? 0 : err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "no topic has this id");
+    delta->topic = image_find_topic_by_id(image, &record->id);
+    return delta->topic ? 0 : err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "no topic has this id");
 }
 
 /** What the topic will be, with room for `partition_count` partitions: as it is, to start with. */
 static int
-copy_topic(struct cluster *cluster, struct changes *changes, int32_t partition_count)
+copy_topic(struct metadata_image *image, struct metadata_delta *delta, int32_t partition_count)
 {
-    const struct cluster_topic *old = changes->topic;
-    MUST(!changes->next && partition_count >= old->partition_count);
-    struct cluster_topic *next = cluster_topic_new(cluster, old->name, partition_count);
+    const struct topic_image *old = delta->topic;
+    MUST(!delta->next && partition_count >= old->partition_count);
+    struct topic_image *next = topic_image_new(image, old->name, partition_count);
     if (!next)
         return err_no_memory();
-    changes->next = next;
+    delta->next = next;
     next->id = old->id;
     memcpy(next->partitions, old->partitions,
         (size_t)old->partition_count * sizeof old->partitions[0]);
@@ -195,204 +199,211 @@ copy_topic(struct cluster *cluster, struct changes *changes, int32_t partition_c
 }
 
 static int
-prepare_grow(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_add_partitions(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    int rc = find_topic(cluster, command, changes);
+    int rc = find_topic(image, record, delta);
     if (rc == 0)
-        rc = cluster_check_partitions(command->count);
+        rc = topic_check_partition_count(record->count);
     if (rc < 0)
         return rc;
-    int32_t old = changes->topic->partition_count;
-    if (command->count <= old)
+    int32_t old = delta->topic->partition_count;
+    if (record->count <= old)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic \"%s\" has %" PRId32 " partitions; their number can only grow, not become "
             "%" PRId32,
-            changes->topic->name, old, command->count);
-    rc = check_replicas(cluster, &command->replicas);
+            delta->topic->name, old, record->count);
+    rc = check_replicas(image, &record->replicas);
     if (rc == 0)
-        rc = check_room(cluster, command->count - old);
+        rc = check_partition_limit(image, record->count - old);
     if (rc == 0)
-        rc = copy_topic(cluster, changes, command->count);
+        rc = copy_topic(image, delta, record->count);
     if (rc < 0)
         return rc;
-    changes->first_partition = old;
-    place_replicas(changes->next, old, &command->replicas);
+    delta->first_partition = old;
+    assign_replicas(delta->next, old, &record->replicas);
     return 0;
 }
 
 static int
-prepare_alter(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_alter(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    int rc = find_topic(cluster, command, changes);
+    int rc = find_topic(image, record, delta);
     if (rc == 0)
-        rc = copy_topic(cluster, changes, changes->topic->partition_count);
-    return rc < 0 ? rc : alter(&changes->next->settings, command, false);
+        rc = copy_topic(image, delta, delta->topic->partition_count);
+    return rc < 0 ? rc : apply_setting_changes(&delta->next->settings, record, false);
 }
 
 static int
-prepare_broker(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_broker(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    if (command->node != -1 && !cluster_node(cluster, command->node))
+    if (record->node != -1 && !image_find_node(image, record->node))
         return err_set(
-            BUS_ERR_INVALID_REQUEST, "node %" PRId32 " is not part of the cluster", command->node);
-    int rc = settings_copy(&changes->settings, &cluster->settings);
-    return rc < 0 ? rc : alter(&changes->settings, command, false);
+            BUS_ERR_INVALID_REQUEST, "node %" PRId32 " is not part of the cluster", record->node);
+    int rc = settings_copy(&delta->settings, &image->settings);
+    return rc < 0 ? rc : apply_setting_changes(&delta->settings, record, false);
 }
 
 static int
-prepare_node(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_node(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    size_t n = command->name ? strlen(command->name) : 0;
-    if (command->node < 0 || command->node > CLUSTER_NODE_ID_MAX || n > CLUSTER_HOST_BYTES_MAX ||
-        command->count < 0 || command->count > UINT16_MAX)
+    size_t n = record->name ? strlen(record->name) : 0;
+    if (record->node < 0 || record->node > CLUSTER_NODE_ID_MAX || n > CLUSTER_HOST_BYTES_MAX ||
+        record->count < 0 || record->count > UINT16_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "node %" PRId32 " cannot be registered: id, host "
             "or port are out of range",
-            command->node);
-    const struct cluster_node *old = cluster_node(cluster, command->node);
+            record->node);
+    const struct node_info *old = image_find_node(image, record->node);
     if (old) {
-        changes->node.boot = old->boot;
-        changes->node.boots = old->boots;
+        delta->node.boot = old->boot;
+        delta->node.boots = old->boots;
     }
-    changes->node.id = command->node;
-    changes->node.port = command->count;
+    delta->node.id = record->node;
+    delta->node.port = record->count;
     if (n > 0)
-        memcpy(changes->node.host, command->name, n);
-    return cluster_reserve_node(cluster);
+        memcpy(delta->node.host, record->name, n);
+    return image_reserve_node(image);
 }
 
 static int
-prepare_boot(const struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_boot(const struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
     static const struct uuid unknown;
-    const struct cluster_node *old = cluster_node(cluster, command->node);
+    const struct node_info *old = image_find_node(image, record->node);
     if (!old || old->boots == CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "node %" PRId32 " is not part of the cluster, or has started too often", command->node);
-    changes->node = *old;
-    changes->node.boot = command->id;
+            "node %" PRId32 " is not part of the cluster, or has started too often", record->node);
+    delta->node = *old;
+    delta->node.boot = record->id;
     if (memcmp(&old->boot, &unknown, sizeof unknown) != 0 &&
-        memcmp(&old->boot, &command->id, sizeof command->id) != 0)
-        changes->node.boots++;
+        memcmp(&old->boot, &record->id, sizeof record->id) != 0)
+        delta->node.boots++;
     return 0;
 }
 
 static int
-prepare_producer_ids(
-    struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_producer_ids(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    if (command->count < 1 || command->count > CLUSTER_PRODUCER_BLOCK ||
-        cluster->next_producer_id > INT64_MAX - command->count)
+    if (record->count < 1 || record->count > CLUSTER_PRODUCER_BLOCK ||
+        image->next_producer_id > INT64_MAX - record->count)
         return err_set(BUS_ERR_INVALID_REQUEST, "a block of %" PRId32 " producer ids: 1 to %d",
-            command->count, CLUSTER_PRODUCER_BLOCK);
-    changes->first_producer_id = cluster->next_producer_id;
-    changes->producer_id_count = command->count;
+            record->count, CLUSTER_PRODUCER_BLOCK);
+    delta->first_producer_id = image->next_producer_id;
+    delta->producer_id_count = record->count;
     return 0;
 }
 
 static int
-prepare(struct cluster *cluster, const struct command *command, struct changes *changes)
+prepare_record(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    switch (command->type) {
-    case COMMAND_TOPIC_CREATE:
-        return prepare_create(cluster, command, changes);
-    case COMMAND_TOPIC_DELETE:
-        return find_topic(cluster, command, changes);
-    case COMMAND_TOPIC_GROW:
-        return prepare_grow(cluster, command, changes);
-    case COMMAND_TOPIC_ALTER:
-        return prepare_alter(cluster, command, changes);
-    case COMMAND_BROKER_ALTER:
-        return prepare_broker(cluster, command, changes);
-    case COMMAND_NODE_REGISTER:
-        return prepare_node(cluster, command, changes);
-    case COMMAND_NODE_BOOT:
-        return prepare_boot(cluster, command, changes);
-    case COMMAND_PRODUCER_IDS:
-        return prepare_producer_ids(cluster, command, changes);
-    case COMMAND_ACL_ADD:
-        return security_prepare_acl(cluster, command, changes);
-    case COMMAND_ACL_REMOVE:
-        return security_find_acl(cluster, command, changes);
-    case COMMAND_USER_SET:
-        return security_prepare_user(cluster, command, changes);
-    case COMMAND_USER_REMOVE:
-        return security_find_user(cluster, command, changes);
+    switch (record->type) {
+    case METADATA_TOPIC_CREATE:
+        return prepare_create(image, record, delta);
+    case METADATA_TOPIC_DELETE:
+        return find_topic(image, record, delta);
+    case METADATA_TOPIC_ADD_PARTITIONS:
+        return prepare_add_partitions(image, record, delta);
+    case METADATA_TOPIC_ALTER:
+        return prepare_alter(image, record, delta);
+    case METADATA_BROKER_ALTER:
+        return prepare_broker(image, record, delta);
+    case METADATA_NODE_REGISTER:
+        return prepare_node(image, record, delta);
+    case METADATA_NODE_BOOT:
+        return prepare_boot(image, record, delta);
+    case METADATA_PRODUCER_IDS:
+        return prepare_producer_ids(image, record, delta);
+    case METADATA_ACL_ADD:
+        return security_prepare_acl(image, record, delta);
+    case METADATA_ACL_REMOVE:
+        return security_find_acl(image, record, delta);
+    case METADATA_USER_SET:
+        return security_prepare_user(image, record, delta);
+    case METADATA_USER_REMOVE:
+        return security_find_user(image, record, delta);
     }
-    return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata command %d", (int)command->type);
+    return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata command %d", (int)record->type);
 }
 
 int
-cluster_prepare(struct cluster *cluster, const struct command *command, struct changes *changes)
+image_prepare(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    *changes = (struct changes){.type = command->type, .cluster = cluster};
+    *delta = (struct metadata_delta){.type = record->type, .image = image};
     settings_init(
-        &changes->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, cluster->settings.parent);
-    int rc = prepare(cluster, command, changes);
+        &delta->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, image->settings.parent);
+    int rc = prepare_record(image, record, delta);
     if (rc < 0)
-        changes_fini(changes);
+        metadata_delta_fini(delta);
     return rc;
 }
 
 static void
-commit_grow(struct cluster *cluster, struct changes *changes)
+commit_add_partitions(struct metadata_image *image, struct metadata_delta *delta)
 {
-    struct cluster_topic *topic = changes->topic, *next = changes->next;
-    struct cluster_partition *partitions = topic->partitions;
+    struct topic_image *topic = delta->topic, *next = delta->next;
+    struct partition_info *partitions = topic->partitions;
     MUST(next->partition_count > topic->partition_count);
-    cluster->partition_total += next->partition_count - topic->partition_count;
+    image->partition_total += next->partition_count - topic->partition_count;
     topic->partitions = next->partitions;
     topic->partition_count = next->partition_count;
     next->partitions = partitions;
 }
 
 void
-cluster_commit(struct cluster *cluster, struct changes *changes)
+image_commit(struct metadata_image *image, struct metadata_delta *delta)
 {
-    MUST(!changes->committed && changes->cluster == cluster);
-    switch (changes->type) {
-    case COMMAND_TOPIC_CREATE:
-        cluster_add_topic(cluster, changes->next);
-        changes->topic = changes->next;
-        changes->next = NULL;
+    MUST(!delta->committed && delta->image == image);
+    switch (delta->type) {
+    case METADATA_TOPIC_CREATE:
+        image_add_topic(image, delta->next);
+        delta->topic = delta->next;
+        delta->next = NULL;
         break;
-    case COMMAND_TOPIC_DELETE:
-        cluster_remove_topic(cluster, changes->topic);
+    case METADATA_TOPIC_DELETE:
+        image_remove_topic(image, delta->topic);
         break;
-    case COMMAND_TOPIC_GROW:
-        commit_grow(cluster, changes);
+    case METADATA_TOPIC_ADD_PARTITIONS:
+        commit_add_partitions(image, delta);
         break;
-    case COMMAND_TOPIC_ALTER:
-        settings_swap(&changes->topic->settings, &changes->next->settings);
+    case METADATA_TOPIC_ALTER:
+        settings_swap(&delta->topic->settings, &delta->next->settings);
         break;
-    case COMMAND_BROKER_ALTER:
-        settings_swap(&cluster->settings, &changes->settings);
+    case METADATA_BROKER_ALTER:
+        settings_swap(&image->settings, &delta->settings);
         break;
-    case COMMAND_NODE_REGISTER:
-    case COMMAND_NODE_BOOT:
-        cluster_set_node(cluster, &changes->node);
+    case METADATA_NODE_REGISTER:
+    case METADATA_NODE_BOOT:
+        image_set_node(image, &delta->node);
         break;
-    case COMMAND_PRODUCER_IDS:
-        MUST(changes->first_producer_id == cluster->next_producer_id);
-        cluster->next_producer_id += changes->producer_id_count;
+    case METADATA_PRODUCER_IDS:
+        MUST(delta->first_producer_id == image->next_producer_id);
+        image->next_producer_id += delta->producer_id_count;
         break;
-    case COMMAND_ACL_ADD:
-    case COMMAND_ACL_REMOVE:
-    case COMMAND_USER_SET:
-    case COMMAND_USER_REMOVE:
-        security_commit(cluster, changes);
+    case METADATA_ACL_ADD:
+    case METADATA_ACL_REMOVE:
+    case METADATA_USER_SET:
+    case METADATA_USER_REMOVE:
+        security_commit(image, delta);
         break;
     }
-    changes->committed = true;
+    delta->committed = true;
 }
 
 void
-changes_fini(struct changes *changes)
+metadata_delta_fini(struct metadata_delta *delta)
 {
-    cluster_topic_free(&changes->next);
-    if (changes->committed && changes->type == COMMAND_TOPIC_DELETE)
-        cluster_topic_free(&changes->topic);
-    settings_fini(&changes->settings);
-    security_changes_fini(changes);
-    changes->topic = NULL;
+    topic_image_free(&delta->next);
+    if (delta->committed && delta->type == METADATA_TOPIC_DELETE)
+        topic_image_free(&delta->topic);
+    settings_fini(&delta->settings);
+    security_delta_fini(delta);
+    delta->topic = NULL;
 }

@@ -7,108 +7,111 @@
 #include <string.h>
 
 static int
-check_room(const struct cluster *cluster, enum broker_setting setting, const char *what, size_t has)
+check_count_limit(
+    const struct metadata_image *image, enum broker_setting setting, const char *what, size_t count)
 {
-    int64_t most = settings_int(&cluster->settings, setting);
-    if ((int64_t)has < most)
+    int64_t max = settings_int(&image->settings, setting);
+    if ((int64_t)count < max)
         return 0;
-    return err_set(BUS_ERR_POLICY_VIOLATION, "there are %zu %s already, as many as %s allows", has,
-        what, setting_table_broker.rows[setting].name);
+    return err_set(BUS_ERR_POLICY_VIOLATION, "there are %zu %s already, as many as %s allows",
+        count, what, setting_table_broker.defs[setting].name);
 }
 
 int
-security_prepare_acl(
-    struct cluster *cluster, const struct command *command, struct changes *changes)
+security_prepare_acl(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    static const struct uuid none;
-    const struct acl_rule *rule = command->acl;
-    MUST(rule);
-    int rc = acl_check(rule);
+    static const struct uuid zero_id;
+    const struct acl_binding *binding = record->acl;
+    MUST(binding);
+    int rc = acl_check(binding);
     if (rc == 0)
-        rc = check_room(cluster, BROKER_ACLS_MAX, "rules", cluster->acls.count);
+        rc = check_count_limit(image, BROKER_ACLS_MAX, "rules", image->acls.count);
     if (rc < 0)
         return rc;
-    if (acl_set_twin(&cluster->acls, rule))
+    if (acl_set_find(&image->acls, binding))
         return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this rule is there already");
-    if (memcmp(&command->id, &none, sizeof none) == 0 ||
-        acl_set_of_id(&cluster->acls, &command->id))
+    if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
+        acl_set_find_by_id(&image->acls, &record->id))
         return err_set(BUS_ERR_INVALID_REQUEST, "the new rule's id is zero or taken");
-    rc = acl_set_reserve(&cluster->acls);
+    rc = acl_set_reserve(&image->acls);
     if (rc < 0)
         return rc;
-    changes->acl = acl_new(&command->id, rule);
-    return changes->acl ? 0 : err_no_memory();
+    delta->acl = acl_new(&record->id, binding);
+    return delta->acl ? 0 : err_no_memory();
 }
 
 int
-security_find_acl(struct cluster *cluster, const struct command *command, struct changes *changes)
+security_find_acl(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    changes->acl = acl_set_of_id(&cluster->acls, &command->id);
-    return changes->acl ? 0 : err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no rule has this id");
+    delta->acl = acl_set_find_by_id(&image->acls, &record->id);
+    return delta->acl ? 0 : err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no rule has this id");
 }
 
 int
-security_prepare_user(
-    struct cluster *cluster, const struct command *command, struct changes *changes)
+security_prepare_user(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    const struct scram_credential *credential = command->credential;
+    const struct scram_credential *credential = record->credential;
     MUST(credential);
-    int rc = user_check_name(command->name);
+    int rc = user_check_name(record->name);
     if (rc == 0)
         rc = scram_check(credential);
-    if (rc == 0 && !user_set_find(&cluster->users, command->name, credential->mechanism))
-        rc = check_room(cluster, BROKER_USERS_MAX, "credentials of users", cluster->users.count);
+    if (rc == 0 && !user_set_find(&image->users, record->name, credential->mechanism))
+        rc = check_count_limit(image, BROKER_USERS_MAX, "credentials of users", image->users.count);
     if (rc == 0)
-        rc = user_set_reserve(&cluster->users);
+        rc = user_set_reserve(&image->users);
     if (rc < 0)
         return rc;
-    changes->user = user_row_new(command->name, credential);
-    return changes->user ? 0 : err_no_memory();
+    delta->user = user_credential_new(record->name, credential);
+    return delta->user ? 0 : err_no_memory();
 }
 
 int
-security_find_user(struct cluster *cluster, const struct command *command, struct changes *changes)
+security_find_user(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    enum scram_mechanism mechanism = (enum scram_mechanism)command->count;
-    changes->user = command->name ? user_set_find(&cluster->users, command->name, mechanism) : NULL;
-    if (changes->user)
+    enum scram_mechanism mechanism = (enum scram_mechanism)record->count;
+    delta->user = record->name ? user_set_find(&image->users, record->name, mechanism) : NULL;
+    if (delta->user)
         return 0;
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "User:%.80s has no credential for %s",
-        command->name ? command->name : "(null)",
+        record->name ? record->name : "(null)",
         mechanism == SCRAM_SHA_256 || mechanism == SCRAM_SHA_512 ? scram_name(mechanism)
                                                                  : "this mechanism");
 }
 
 void
-security_commit(struct cluster *cluster, struct changes *changes)
+security_commit(struct metadata_image *image, struct metadata_delta *delta)
 {
-    MUST(changes->acl || changes->user);
-    switch (changes->type) {
-    case COMMAND_ACL_ADD:
-        acl_set_add(&cluster->acls, changes->acl);
+    MUST(delta->acl || delta->user);
+    switch (delta->type) {
+    case METADATA_ACL_ADD:
+        acl_set_add(&image->acls, delta->acl);
         break;
-    case COMMAND_ACL_REMOVE:
-        acl_set_remove(&cluster->acls, changes->acl);
+    case METADATA_ACL_REMOVE:
+        acl_set_remove(&image->acls, delta->acl);
         break;
-    case COMMAND_USER_SET:
-        changes->replaced = user_set_put(&cluster->users, changes->user);
+    case METADATA_USER_SET:
+        delta->replaced = user_set_put(&image->users, delta->user);
         break;
     default:
-        user_set_take(&cluster->users, changes->user->name, changes->user->credential.mechanism);
+        user_set_remove(&image->users, delta->user->name, delta->user->credential.mechanism);
         break;
     }
 }
 
 void
-security_changes_fini(struct changes *changes)
+security_delta_fini(struct metadata_delta *delta)
 {
-    bool adds = changes->type == COMMAND_ACL_ADD || changes->type == COMMAND_USER_SET;
-    user_row_free(&changes->replaced);
+    bool adds = delta->type == METADATA_ACL_ADD || delta->type == METADATA_USER_SET;
+    user_credential_free(&delta->replaced);
     /* What was added belongs to the state now, what was removed no more. */
-    if (adds != changes->committed) {
-        acl_free(&changes->acl);
-        user_row_free(&changes->user);
+    if (adds != delta->committed) {
+        acl_free(&delta->acl);
+        user_credential_free(&delta->user);
     }
-    changes->acl = NULL;
-    changes->user = NULL;
+    delta->acl = NULL;
+    delta->user = NULL;
 }

@@ -8,25 +8,25 @@
 
 /** Checks a new rule and makes it. Outcomes as cluster_prepare(); DUPLICATE_RESOURCE: it is there.
  */
-int security_prepare_acl(
-    struct cluster *cluster, const struct command *command, struct changes *changes);
+int security_prepare_acl(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
 
 /** Finds the rule that goes. 0 or RESOURCE_NOT_FOUND. */
-int security_find_acl(
-    struct cluster *cluster, const struct command *command, struct changes *changes);
+int security_find_acl(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
 
 /** Checks a credential and makes the row. Outcomes as cluster_prepare(). */
-int security_prepare_user(
-    struct cluster *cluster, const struct command *command, struct changes *changes);
+int security_prepare_user(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
 
 /** Finds the credential that goes. 0 or RESOURCE_NOT_FOUND. */
-int security_find_user(
-    struct cluster *cluster, const struct command *command, struct changes *changes);
+int security_find_user(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta);
 
 /** Puts what was prepared into the state. Cannot fail. */
-void security_commit(struct cluster *cluster, struct changes *changes);
+void security_commit(struct metadata_image *image, struct metadata_delta *delta);
 
 /** Drops what the changes own of rules and users. */
-void security_changes_fini(struct changes *changes);
+void security_delta_fini(struct metadata_delta *delta);
 
 #endif

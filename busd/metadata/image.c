@@ -9,31 +9,31 @@
 #include <string.h>
 
 void
-cluster_init(struct cluster *cluster, const struct settings *fixed)
+image_init(struct metadata_image *image, const struct settings *static_settings)
 {
-    *cluster = (struct cluster){0};
-    settings_init(&cluster->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, fixed);
+    *image = (struct metadata_image){0};
+    settings_init(&image->settings, &setting_table_broker, SETTING_FROM_DYNAMIC, static_settings);
 }
 
 void
-cluster_fini(struct cluster *cluster)
+image_fini(struct metadata_image *image)
 {
-    for (size_t i = 0; i < cluster->topic_count; i++)
-        cluster_topic_free(&cluster->by_name[i]);
-    free(cluster->by_name);
-    free(cluster->by_id);
-    free(cluster->nodes);
-    settings_fini(&cluster->settings);
-    acl_set_fini(&cluster->acls);
-    user_set_fini(&cluster->users);
-    *cluster = (struct cluster){0};
+    for (size_t i = 0; i < image->topic_count; i++)
+        topic_image_free(&image->by_name[i]);
+    free(image->by_name);
+    free(image->by_id);
+    free(image->nodes);
+    settings_fini(&image->settings);
+    acl_set_fini(&image->acls);
+    user_set_fini(&image->users);
+    *image = (struct metadata_image){0};
 }
 
-struct cluster_topic *
-cluster_topic_new(const struct cluster *cluster, const char *name, int32_t partition_count)
+struct topic_image *
+topic_image_new(const struct metadata_image *image, const char *name, int32_t partition_count)
 {
     MUST(partition_count > 0);
-    struct cluster_topic *topic = calloc(1, sizeof *topic);
+    struct topic_image *topic = calloc(1, sizeof *topic);
     if (!topic)
         return NULL;
     topic->partitions = calloc((size_t)partition_count, sizeof topic->partitions[0]);
@@ -45,12 +45,12 @@ cluster_topic_new(const struct cluster *cluster, const char *name, int32_t parti
     MUST(n < sizeof topic->name);
     memcpy(topic->name, name, n);
     topic->partition_count = partition_count;
-    settings_init(&topic->settings, &setting_table_topic, SETTING_FROM_TOPIC, &cluster->settings);
+    settings_init(&topic->settings, &setting_table_topic, SETTING_FROM_TOPIC, &image->settings);
     return topic;
 }
 
 void
-cluster_topic_free(struct cluster_topic **topic)
+topic_image_free(struct topic_image **topic)
 {
     if (!*topic)
         return;
@@ -63,150 +63,150 @@ cluster_topic_free(struct cluster_topic **topic)
 static int
 compare_topic_name(const void *name, const void *item)
 {
-    return strcmp(name, (*(struct cluster_topic *const *)item)->name);
+    return strcmp(name, (*(struct topic_image *const *)item)->name);
 }
 
 static int
 compare_topic_id(const void *id, const void *item)
 {
-    return memcmp(id, &(*(struct cluster_topic *const *)item)->id, sizeof(struct uuid));
+    return memcmp(id, &(*(struct topic_image *const *)item)->id, sizeof(struct uuid));
 }
 
 /** The place of the first topic whose name is not below `name`. */
 static size_t
-place_by_name(const struct cluster *cluster, const char *name)
+lower_bound_by_name(const struct metadata_image *image, const char *name)
 {
     return array_lower_bound(
-        name, cluster->by_name, cluster->topic_count, sizeof *cluster->by_name, compare_topic_name);
+        name, image->by_name, image->topic_count, sizeof *image->by_name, compare_topic_name);
 }
 
 static size_t
-place_by_id(const struct cluster *cluster, const struct uuid *id)
+lower_bound_by_id(const struct metadata_image *image, const struct uuid *id)
 {
     return array_lower_bound(
-        id, cluster->by_id, cluster->topic_count, sizeof *cluster->by_id, compare_topic_id);
+        id, image->by_id, image->topic_count, sizeof *image->by_id, compare_topic_id);
 }
 
-struct cluster_topic *
-cluster_topic(const struct cluster *cluster, const char *name)
+struct topic_image *
+image_find_topic(const struct metadata_image *image, const char *name)
 {
-    size_t at = place_by_name(cluster, name);
-    if (at == cluster->topic_count || strcmp(cluster->by_name[at]->name, name) != 0)
+    size_t at = lower_bound_by_name(image, name);
+    if (at == image->topic_count || strcmp(image->by_name[at]->name, name) != 0)
         return NULL;
-    return cluster->by_name[at];
+    return image->by_name[at];
 }
 
-struct cluster_topic *
-cluster_topic_of_id(const struct cluster *cluster, const struct uuid *id)
+struct topic_image *
+image_find_topic_by_id(const struct metadata_image *image, const struct uuid *id)
 {
-    size_t at = place_by_id(cluster, id);
-    if (at == cluster->topic_count || memcmp(&cluster->by_id[at]->id, id, sizeof *id) != 0)
+    size_t at = lower_bound_by_id(image, id);
+    if (at == image->topic_count || memcmp(&image->by_id[at]->id, id, sizeof *id) != 0)
         return NULL;
-    return cluster->by_id[at];
+    return image->by_id[at];
 }
 
-struct cluster_topic *
-cluster_topic_at(const struct cluster *cluster, size_t index)
+struct topic_image *
+image_topic_at(const struct metadata_image *image, size_t index)
 {
-    return index < cluster->topic_count ? cluster->by_name[index] : NULL;
+    return index < image->topic_count ? image->by_name[index] : NULL;
 }
 
-const struct cluster_partition *
-cluster_partition(const struct cluster_topic *topic, int32_t index)
+const struct partition_info *
+image_find_partition(const struct topic_image *topic, int32_t index)
 {
     return index >= 0 && index < topic->partition_count ? &topic->partitions[index] : NULL;
 }
 
 int
-cluster_reserve_topic(struct cluster *cluster)
+image_reserve_topic(struct metadata_image *image)
 {
-    size_t count = cluster->topic_count + 1;
-    if (!ARRAY_RESERVE(cluster->by_name, cluster->by_name_capacity, count) ||
-        !ARRAY_RESERVE(cluster->by_id, cluster->by_id_capacity, count))
+    size_t count = image->topic_count + 1;
+    if (!ARRAY_RESERVE(image->by_name, image->by_name_capacity, count) ||
+        !ARRAY_RESERVE(image->by_id, image->by_id_capacity, count))
         return -BUS_ERR_NO_MEMORY;
     return 0;
 }
 
 static void
-insert_at(struct cluster_topic **list, size_t count, size_t at, struct cluster_topic *topic)
+insert_at(struct topic_image **list, size_t count, size_t at, struct topic_image *topic)
 {
     memmove(list + at + 1, list + at, (count - at) * sizeof list[0]);
     list[at] = topic;
 }
 
 static void
-remove_at(struct cluster_topic **list, size_t count, size_t at)
+remove_at(struct topic_image **list, size_t count, size_t at)
 {
     memmove(list + at, list + at + 1, (count - at - 1) * sizeof list[0]);
 }
 
 void
-cluster_add_topic(struct cluster *cluster, struct cluster_topic *topic)
+image_add_topic(struct metadata_image *image, struct topic_image *topic)
 {
-    MUST(!cluster_topic(cluster, topic->name) && !cluster_topic_of_id(cluster, &topic->id));
-    size_t count = cluster->topic_count;
-    MUST(count < cluster->by_name_capacity && count < cluster->by_id_capacity);
-    insert_at(cluster->by_name, count, place_by_name(cluster, topic->name), topic);
-    insert_at(cluster->by_id, count, place_by_id(cluster, &topic->id), topic);
-    cluster->topic_count++;
-    cluster->partition_total += topic->partition_count;
+    MUST(!image_find_topic(image, topic->name) && !image_find_topic_by_id(image, &topic->id));
+    size_t count = image->topic_count;
+    MUST(count < image->by_name_capacity && count < image->by_id_capacity);
+    insert_at(image->by_name, count, lower_bound_by_name(image, topic->name), topic);
+    insert_at(image->by_id, count, lower_bound_by_id(image, &topic->id), topic);
+    image->topic_count++;
+    image->partition_total += topic->partition_count;
 }
 
 void
-cluster_remove_topic(struct cluster *cluster, struct cluster_topic *topic)
+image_remove_topic(struct metadata_image *image, struct topic_image *topic)
 {
-    size_t at_name = place_by_name(cluster, topic->name);
-    size_t at_id = place_by_id(cluster, &topic->id);
-    MUST(at_name < cluster->topic_count && at_id < cluster->topic_count);
-    MUST(cluster->by_name[at_name] == topic && cluster->by_id[at_id] == topic);
-    remove_at(cluster->by_name, cluster->topic_count, at_name);
-    remove_at(cluster->by_id, cluster->topic_count, at_id);
-    cluster->topic_count--;
-    MUST(cluster->partition_total >= topic->partition_count);
-    cluster->partition_total -= topic->partition_count;
+    size_t at_name = lower_bound_by_name(image, topic->name);
+    size_t at_id = lower_bound_by_id(image, &topic->id);
+    MUST(at_name < image->topic_count && at_id < image->topic_count);
+    MUST(image->by_name[at_name] == topic && image->by_id[at_id] == topic);
+    remove_at(image->by_name, image->topic_count, at_name);
+    remove_at(image->by_id, image->topic_count, at_id);
+    image->topic_count--;
+    MUST(image->partition_total >= topic->partition_count);
+    image->partition_total -= topic->partition_count;
 }
 
 static size_t
-place_of_node(const struct cluster *cluster, int32_t id)
+lower_bound_node(const struct metadata_image *image, int32_t id)
 {
     size_t at = 0;
-    while (at < cluster->node_count && cluster->nodes[at].id < id)
+    while (at < image->node_count && image->nodes[at].id < id)
         at++;
     return at;
 }
 
-const struct cluster_node *
-cluster_node(const struct cluster *cluster, int32_t id)
+const struct node_info *
+image_find_node(const struct metadata_image *image, int32_t id)
 {
-    size_t at = place_of_node(cluster, id);
-    return at < cluster->node_count && cluster->nodes[at].id == id ? &cluster->nodes[at] : NULL;
+    size_t at = lower_bound_node(image, id);
+    return at < image->node_count && image->nodes[at].id == id ? &image->nodes[at] : NULL;
 }
 
 int
-cluster_reserve_node(struct cluster *cluster)
+image_reserve_node(struct metadata_image *image)
 {
-    if (!ARRAY_RESERVE(cluster->nodes, cluster->node_capacity, cluster->node_count + 1))
+    if (!ARRAY_RESERVE(image->nodes, image->node_capacity, image->node_count + 1))
         return -BUS_ERR_NO_MEMORY;
     return 0;
 }
 
 int32_t
-cluster_leader_epoch(const struct cluster *cluster, const struct cluster_partition *partition)
+image_leader_epoch(const struct metadata_image *image, const struct partition_info *partition)
 {
     int32_t epoch = partition->leader_epoch;
-    for (size_t i = 0; i < cluster->node_count; i++)
-        epoch += cluster->nodes[i].boots;
+    for (size_t i = 0; i < image->node_count; i++)
+        epoch += image->nodes[i].boots;
     return epoch;
 }
 
 void
-cluster_set_node(struct cluster *cluster, const struct cluster_node *node)
+image_set_node(struct metadata_image *image, const struct node_info *node)
 {
-    size_t at = place_of_node(cluster, node->id);
-    if (at == cluster->node_count || cluster->nodes[at].id != node->id) {
-        memmove(cluster->nodes + at + 1, cluster->nodes + at,
-            (cluster->node_count - at) * sizeof cluster->nodes[0]);
-        cluster->node_count++;
+    size_t at = lower_bound_node(image, node->id);
+    if (at == image->node_count || image->nodes[at].id != node->id) {
+        memmove(image->nodes + at + 1, image->nodes + at,
+            (image->node_count - at) * sizeof image->nodes[0]);
+        image->node_count++;
     }
-    cluster->nodes[at] = *node;
+    image->nodes[at] = *node;
 }

@@ -10,17 +10,17 @@
 #include <string.h>
 
 /** The first byte of a key; the numbers are on disk. */
-enum row_kind {
-    ROW_TOPIC = 't',     /* then the id */
-    ROW_SETTINGS = 's',  /* busd's settings, set at run time */
-    ROW_NODE = 'n',      /* then the node id */
-    ROW_PRODUCERS = 'p', /* the next producer id */
-    ROW_ACL = 'a',       /* then the id */
-    ROW_BOOT = 'r',      /* then the node id; behind the nodes, since rows are loaded in order */
-    ROW_USER = 'u',      /* then the mechanism in a byte, and the name */
+enum entry_kind {
+    ENTRY_TOPIC = 't',     /* then the id */
+    ENTRY_SETTINGS = 's',  /* busd's settings, set at run time */
+    ENTRY_NODE = 'n',      /* then the node id */
+    ENTRY_PRODUCERS = 'p', /* the next producer id */
+    ENTRY_ACL = 'a',       /* then the id */
+    ENTRY_BOOT = 'r',      /* then the node id; behind the nodes, since rows are loaded in order */
+    ENTRY_USER = 'u',      /* then the mechanism in a byte, and the name */
 };
 
-enum { ROW_ARENA_BYTES_MAX = 1 << 20 };
+enum { ENTRY_ARENA_BYTES_MAX = 1 << 20 };
 
 /* ---- writing -------------------------------------------------------------------------------- */
 
@@ -32,11 +32,11 @@ put_settings(struct buf *out, const struct settings *settings)
         count += settings_is_set(settings, i);
     pack_i32(out, count);
     for (unsigned i = 0; i < settings->table->count; i++) {
-        char space[SETTING_FORMAT_BYTES];
+        char buffer[SETTING_FORMAT_BYTES];
         if (!settings_is_set(settings, i))
             continue;
-        pack_string(out, settings->table->rows[i].name);
-        pack_string(out, settings_format(settings, i, space));
+        pack_string(out, settings->table->defs[i].name);
+        pack_string(out, settings_format(settings, i, buffer));
     }
 }
 
@@ -50,12 +50,12 @@ put_nodes(struct buf *out, const int32_t *nodes, int32_t count)
 }
 
 static void
-put_topic(struct buf *out, const struct cluster_topic *topic)
+put_topic(struct buf *out, const struct topic_image *topic)
 {
     pack_string(out, topic->name);
     pack_i32(out, topic->partition_count);
     for (int32_t i = 0; i < topic->partition_count; i++) {
-        const struct cluster_partition *partition = &topic->partitions[i];
+        const struct partition_info *partition = &topic->partitions[i];
         pack_i32(out, partition->leader);
         pack_i32(out, partition->leader_epoch);
         pack_i32(out, partition->partition_epoch);
@@ -66,89 +66,89 @@ put_topic(struct buf *out, const struct cluster_topic *topic)
 }
 
 static void
-set_key(struct cluster_row *row, enum row_kind kind, const void *rest, size_t n)
+set_key(struct image_entry *entry, enum entry_kind kind, const void *suffix, size_t n)
 {
-    MUST(n < sizeof row->key);
-    row->key[0] = (uint8_t)kind;
+    MUST(n < sizeof entry->key);
+    entry->key[0] = (uint8_t)kind;
     if (n > 0)
-        memcpy(row->key + 1, rest, n);
-    row->key_bytes = 1 + n;
+        memcpy(entry->key + 1, suffix, n);
+    entry->key_bytes = 1 + n;
 }
 
 static void
-put_security(const struct changes *changes, struct buf *space, struct cluster_row *row)
+put_security(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
 {
-    const struct user_row *user = changes->user;
-    if (changes->acl)
-        set_key(row, ROW_ACL, &changes->acl->id, sizeof changes->acl->id);
+    const struct user_credential *user = delta->user;
+    if (delta->acl)
+        set_key(entry, ENTRY_ACL, &delta->acl->id, sizeof delta->acl->id);
     if (user) {
         uint8_t key[1 + USER_NAME_BYTES_MAX] = {(uint8_t)user->credential.mechanism};
         size_t n = strlen(user->name);
         memcpy(key + 1, user->name, n);
-        set_key(row, ROW_USER, key, 1 + n);
+        set_key(entry, ENTRY_USER, key, 1 + n);
     }
-    if (changes->type == COMMAND_ACL_ADD)
-        pack_acl(space, &changes->acl->rule);
-    if (changes->type == COMMAND_USER_SET)
-        pack_credential(space, &user->credential);
+    if (delta->type == METADATA_ACL_ADD)
+        pack_acl(out, &delta->acl->binding);
+    if (delta->type == METADATA_USER_SET)
+        pack_credential(out, &user->credential);
 }
 
 static void
-put_value(const struct changes *changes, struct buf *space, struct cluster_row *row)
+put_value(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
 {
     uint8_t id[4];
-    pack_u8(space, PACK_FORM);
-    switch (changes->type) {
-    case COMMAND_TOPIC_CREATE:
-    case COMMAND_TOPIC_GROW:
-    case COMMAND_TOPIC_ALTER:
-        set_key(row, ROW_TOPIC, &changes->next->id, sizeof changes->next->id);
-        put_topic(space, changes->next);
+    pack_u8(out, PACK_FORMAT_VERSION);
+    switch (delta->type) {
+    case METADATA_TOPIC_CREATE:
+    case METADATA_TOPIC_ADD_PARTITIONS:
+    case METADATA_TOPIC_ALTER:
+        set_key(entry, ENTRY_TOPIC, &delta->next->id, sizeof delta->next->id);
+        put_topic(out, delta->next);
         break;
-    case COMMAND_TOPIC_DELETE:
-        set_key(row, ROW_TOPIC, &changes->topic->id, sizeof changes->topic->id);
+    case METADATA_TOPIC_DELETE:
+        set_key(entry, ENTRY_TOPIC, &delta->topic->id, sizeof delta->topic->id);
         break;
-    case COMMAND_BROKER_ALTER:
-        set_key(row, ROW_SETTINGS, NULL, 0);
-        put_settings(space, &changes->settings);
+    case METADATA_BROKER_ALTER:
+        set_key(entry, ENTRY_SETTINGS, NULL, 0);
+        put_settings(out, &delta->settings);
         break;
-    case COMMAND_NODE_REGISTER:
-        bytes_put_i32(id, changes->node.id);
-        set_key(row, ROW_NODE, id, sizeof id);
-        pack_string(space, changes->node.host);
-        pack_i32(space, changes->node.port);
+    case METADATA_NODE_REGISTER:
+        bytes_put_i32(id, delta->node.id);
+        set_key(entry, ENTRY_NODE, id, sizeof id);
+        pack_string(out, delta->node.host);
+        pack_i32(out, delta->node.port);
         break;
-    case COMMAND_NODE_BOOT:
-        bytes_put_i32(id, changes->node.id);
-        set_key(row, ROW_BOOT, id, sizeof id);
-        buf_put(space, changes->node.boot.b, sizeof changes->node.boot.b);
-        pack_i32(space, changes->node.boots);
+    case METADATA_NODE_BOOT:
+        bytes_put_i32(id, delta->node.id);
+        set_key(entry, ENTRY_BOOT, id, sizeof id);
+        buf_put(out, delta->node.boot.b, sizeof delta->node.boot.b);
+        pack_i32(out, delta->node.boots);
         break;
-    case COMMAND_PRODUCER_IDS:
-        set_key(row, ROW_PRODUCERS, NULL, 0);
-        pack_i64(space, changes->first_producer_id + changes->producer_id_count);
+    case METADATA_PRODUCER_IDS:
+        set_key(entry, ENTRY_PRODUCERS, NULL, 0);
+        pack_i64(out, delta->first_producer_id + delta->producer_id_count);
         break;
     default:
-        put_security(changes, space, row);
+        put_security(delta, out, entry);
         break;
     }
 }
 
 int
-cluster_row(const struct changes *changes, struct buf *space, struct cluster_row *row)
+image_encode_delta(const struct metadata_delta *delta, struct buf *out, struct image_entry *entry)
 {
-    MUST(!changes->committed);
-    *row = (struct cluster_row){0};
-    size_t before = space->length;
-    put_value(changes, space, row);
-    MUST(row->key_bytes > 0);
-    if (buf_failed(space))
+    MUST(!delta->committed);
+    *entry = (struct image_entry){0};
+    size_t before = out->length;
+    put_value(delta, out, entry);
+    MUST(entry->key_bytes > 0);
+    if (buf_failed(out))
         return err_no_memory();
-    if (changes->type == COMMAND_TOPIC_DELETE || changes->type == COMMAND_ACL_REMOVE ||
-        changes->type == COMMAND_USER_REMOVE)
-        space->length = before;
-    row->value = space->data + before;
-    row->value_bytes = space->length - before;
+    if (delta->type == METADATA_TOPIC_DELETE || delta->type == METADATA_ACL_REMOVE ||
+        delta->type == METADATA_USER_REMOVE)
+        out->length = before;
+    entry->value = out->data + before;
+    entry->value_bytes = out->length - before;
     return 0;
 }
 
@@ -188,7 +188,7 @@ get_nodes(struct unpack *in, int32_t nodes[CLUSTER_REPLICAS_MAX])
 }
 
 static void
-get_partition(struct unpack *in, struct cluster_partition *partition)
+get_partition(struct unpack *in, struct partition_info *partition)
 {
     partition->leader = unpack_i32(in);
     partition->leader_epoch = unpack_i32(in);
@@ -200,21 +200,21 @@ get_partition(struct unpack *in, struct cluster_partition *partition)
 }
 
 static int
-load_topic(
-    struct cluster *cluster, const struct cluster_row *row, struct unpack *in, struct arena *arena)
+load_topic(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
+    struct arena *arena)
 {
     struct uuid id;
-    if (row->key_bytes != 1 + sizeof id)
+    if (entry->key_bytes != 1 + sizeof id)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a topic's key has the wrong length");
-    memcpy(&id, row->key + 1, sizeof id);
+    memcpy(&id, entry->key + 1, sizeof id);
     const char *name = unpack_string(in, arena);
     int32_t count = unpack_i32(in);
-    if (in->bad || cluster_check_name(name) < 0 || cluster_check_partitions(count) < 0 ||
-        cluster_topic(cluster, name) || cluster_topic_of_id(cluster, &id))
+    if (in->bad || topic_check_name(name) < 0 || topic_check_partition_count(count) < 0 ||
+        image_find_topic(image, name) || image_find_topic_by_id(image, &id))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a topic's row is damaged");
-    struct cluster_topic *topic = cluster_topic_new(cluster, name, count);
-    if (!topic || cluster_reserve_topic(cluster) < 0) {
-        cluster_topic_free(&topic);
+    struct topic_image *topic = topic_image_new(image, name, count);
+    if (!topic || image_reserve_topic(image) < 0) {
+        topic_image_free(&topic);
         return err_no_memory();
     }
     topic->id = id;
@@ -224,128 +224,129 @@ load_topic(
     if (rc == 0 && (in->bad || in->at != in->end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of topic \"%s\" is damaged", name);
     if (rc < 0)
-        cluster_topic_free(&topic);
+        topic_image_free(&topic);
     else
-        cluster_add_topic(cluster, topic);
+        image_add_topic(image, topic);
     return rc;
 }
 
 static int
-load_node(
-    struct cluster *cluster, const struct cluster_row *row, struct unpack *in, struct arena *arena)
+load_node(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
+    struct arena *arena)
 {
-    struct cluster_node node = {0};
+    struct node_info node = {0};
     const char *host = unpack_string(in, arena);
     node.port = unpack_i32(in);
-    if (in->bad || !host || strlen(host) > CLUSTER_HOST_BYTES_MAX || row->key_bytes != 5 ||
+    if (in->bad || !host || strlen(host) > CLUSTER_HOST_BYTES_MAX || entry->key_bytes != 5 ||
         node.port < 0 || node.port > UINT16_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a node's row is damaged");
     memcpy(node.host, host, strlen(host));
-    node.id = bytes_get_i32(row->key + 1);
-    int rc = cluster_reserve_node(cluster);
+    node.id = bytes_get_i32(entry->key + 1);
+    int rc = image_reserve_node(image);
     if (rc == 0)
-        cluster_set_node(cluster, &node);
+        image_set_node(image, &node);
     return rc;
 }
 
 static int
-load_boot(struct cluster *cluster, const struct cluster_row *row, struct unpack *in)
+load_boot(struct metadata_image *image, const struct image_entry *entry, struct unpack *in)
 {
     const uint8_t *boot = unpack_bytes(in, sizeof(struct uuid));
     int32_t boots = unpack_i32(in);
-    const struct cluster_node *old =
-        row->key_bytes == 5 ? cluster_node(cluster, bytes_get_i32(row->key + 1)) : NULL;
+    const struct node_info *old =
+        entry->key_bytes == 5 ? image_find_node(image, bytes_get_i32(entry->key + 1)) : NULL;
     if (in->bad || !old || boots < 0 || boots > CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of a node's boots is damaged");
-    struct cluster_node node = *old;
+    struct node_info node = *old;
     memcpy(node.boot.b, boot, sizeof node.boot.b);
     node.boots = boots;
-    cluster_set_node(cluster, &node);
+    image_set_node(image, &node);
     return 0;
 }
 
 static int
-load_producer_ids(struct cluster *cluster, struct unpack *in)
+load_producer_ids(struct metadata_image *image, struct unpack *in)
 {
     int64_t next = unpack_i64(in);
     if (in->bad || next < 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of producer ids is damaged");
-    cluster->next_producer_id = next;
+    image->next_producer_id = next;
     return 0;
 }
 
 static int
-load_acl(
-    struct cluster *cluster, const struct cluster_row *row, struct unpack *in, struct arena *arena)
+load_acl(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
+    struct arena *arena)
 {
-    struct acl_rule rule;
+    struct acl_binding binding;
     struct uuid id;
-    unpack_acl(in, &rule, arena);
-    if (in->bad || row->key_bytes != 1 + sizeof id || acl_set_twin(&cluster->acls, &rule))
+    unpack_acl(in, &binding, arena);
+    if (in->bad || entry->key_bytes != 1 + sizeof id || acl_set_find(&image->acls, &binding))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "an access rule's row is damaged");
-    memcpy(&id, row->key + 1, sizeof id);
-    struct acl *acl = acl_set_reserve(&cluster->acls) == 0 ? acl_new(&id, &rule) : NULL;
+    memcpy(&id, entry->key + 1, sizeof id);
+    struct acl *acl = acl_set_reserve(&image->acls) == 0 ? acl_new(&id, &binding) : NULL;
     if (!acl)
         return err_no_memory();
-    acl_set_add(&cluster->acls, acl);
+    acl_set_add(&image->acls, acl);
     return 0;
 }
 
 static int
-load_user(struct cluster *cluster, const struct cluster_row *row, struct unpack *in)
+load_user(struct metadata_image *image, const struct image_entry *entry, struct unpack *in)
 {
     struct scram_credential credential;
     char name[USER_NAME_BYTES_MAX + 1] = "";
     unpack_credential(in, &credential);
-    if (in->bad || row->key_bytes < 3 || row->key[1] != credential.mechanism ||
-        memchr(row->key + 2, 0, row->key_bytes - 2))
+    if (in->bad || entry->key_bytes < 3 || entry->key[1] != credential.mechanism ||
+        memchr(entry->key + 2, 0, entry->key_bytes - 2))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a user's row is damaged");
-    memcpy(name, row->key + 2, row->key_bytes - 2);
-    struct user_row *user =
-        user_set_reserve(&cluster->users) == 0 ? user_row_new(name, &credential) : NULL;
+    memcpy(name, entry->key + 2, entry->key_bytes - 2);
+    struct user_credential *user =
+        user_set_reserve(&image->users) == 0 ? user_credential_new(name, &credential) : NULL;
     if (!user)
         return err_no_memory();
-    user = user_set_put(&cluster->users, user);
-    user_row_free(&user);
+    user = user_set_put(&image->users, user);
+    user_credential_free(&user);
     return 0;
 }
 
 static int
-load(struct cluster *cluster, const struct cluster_row *row, struct unpack *in, struct arena *arena)
+load_entry(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
+    struct arena *arena)
 {
-    switch (row->key[0]) {
-    case ROW_TOPIC:
-        return load_topic(cluster, row, in, arena);
-    case ROW_SETTINGS:
-        return get_settings(in, &cluster->settings, arena);
-    case ROW_NODE:
-        return load_node(cluster, row, in, arena);
-    case ROW_BOOT:
-        return load_boot(cluster, row, in);
-    case ROW_PRODUCERS:
-        return load_producer_ids(cluster, in);
-    case ROW_ACL:
-        return load_acl(cluster, row, in, arena);
-    case ROW_USER:
-        return load_user(cluster, row, in);
+    switch (entry->key[0]) {
+    case ENTRY_TOPIC:
+        return load_topic(image, entry, in, arena);
+    case ENTRY_SETTINGS:
+        return get_settings(in, &image->settings, arena);
+    case ENTRY_NODE:
+        return load_node(image, entry, in, arena);
+    case ENTRY_BOOT:
+        return load_boot(image, entry, in);
+    case ENTRY_PRODUCERS:
+        return load_producer_ids(image, in);
+    case ENTRY_ACL:
+        return load_acl(image, entry, in, arena);
+    case ENTRY_USER:
+        return load_user(image, entry, in);
     default:
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata of kind '%c' was written by a newer busd; start that one", row->key[0]);
+            "metadata of kind '%c' was written by a newer busd; start that one", entry->key[0]);
     }
 }
 
 int
-cluster_load(struct cluster *cluster, const struct cluster_row *row)
+image_load_entry(struct metadata_image *image, const struct image_entry *entry)
 {
-    struct unpack in = {.at = row->value, .end = row->value + row->value_bytes};
-    if (row->key_bytes == 0 || unpack_u8(&in) == 0 || in.bad)
+    struct unpack in = {.at = entry->value, .end = entry->value + entry->value_bytes};
+    if (entry->key_bytes == 0 || unpack_u8(&in) == 0 || in.bad)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a metadata row without content");
-    if (row->value[0] > PACK_FORM)
+    if (entry->value[0] > PACK_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata of form %u was written by a newer busd; start that one", row->value[0]);
+            "metadata of form %u was written by a newer busd; start that one", entry->value[0]);
     struct arena arena;
-    arena_init(&arena, ROW_ARENA_BYTES_MAX);
-    int rc = load(cluster, row, &in, &arena);
+    arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
+    int rc = load_entry(image, entry, &in, &arena);
     arena_fini(&arena);
     if (rc == 0 && (in.bad || in.at != in.end))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a metadata row is damaged");

@@ -9,25 +9,25 @@
 
 /** A topic outside the sets, its id and partitions zeroed; NULL without memory. The name is
  * checked, the count positive. */
-struct cluster_topic *cluster_topic_new(
-    const struct cluster *cluster, const char *name, int32_t partition_count);
+struct topic_image *topic_image_new(
+    const struct metadata_image *image, const char *name, int32_t partition_count);
 
 /** Frees a topic that is in no set; nulls the pointer. NULL inside is fine. */
-void cluster_topic_free(struct cluster_topic **topic);
+void topic_image_free(struct topic_image **topic);
 
 /** Makes sure that the next add cannot fail. 0 or NO_MEMORY. */
-int cluster_reserve_topic(struct cluster *cluster);
+int image_reserve_topic(struct metadata_image *image);
 
 /** Takes a topic into the sets; room was reserved. */
-void cluster_add_topic(struct cluster *cluster, struct cluster_topic *topic);
+void image_add_topic(struct metadata_image *image, struct topic_image *topic);
 
 /** Takes a topic out of the sets and gives it to the caller. */
-void cluster_remove_topic(struct cluster *cluster, struct cluster_topic *topic);
+void image_remove_topic(struct metadata_image *image, struct topic_image *topic);
 
 /** Makes sure that the next set cannot fail. 0 or NO_MEMORY. */
-int cluster_reserve_node(struct cluster *cluster);
+int image_reserve_node(struct metadata_image *image);
 
 /** Adds or replaces a node; room was reserved. */
-void cluster_set_node(struct cluster *cluster, const struct cluster_node *node);
+void image_set_node(struct metadata_image *image, const struct node_info *node);
 
 #endif

@@ -13,7 +13,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { PACK_FORM = 1 }; /* the first byte of commands and rows */
+enum { PACK_FORMAT_VERSION = 1 }; /* the first byte of commands and rows */
 
 /** Appends a byte. */
 void pack_u8(struct buf *out, unsigned value);

@@ -4,28 +4,28 @@
 #include <string.h>
 
 void
-pack_acl(struct buf *out, const struct acl_rule *rule)
+pack_acl(struct buf *out, const struct acl_binding *binding)
 {
-    pack_u8(out, rule->resource);
-    pack_u8(out, rule->pattern);
-    pack_string(out, rule->name);
-    pack_string(out, rule->principal);
-    pack_string(out, rule->host);
-    pack_u8(out, rule->operation);
-    pack_u8(out, rule->permission);
+    pack_u8(out, binding->resource);
+    pack_u8(out, binding->pattern);
+    pack_string(out, binding->name);
+    pack_string(out, binding->principal);
+    pack_string(out, binding->host);
+    pack_u8(out, binding->operation);
+    pack_u8(out, binding->permission);
 }
 
 void
-unpack_acl(struct unpack *in, struct acl_rule *rule, struct arena *arena)
+unpack_acl(struct unpack *in, struct acl_binding *binding, struct arena *arena)
 {
-    rule->resource = (enum acl_resource)unpack_u8(in);
-    rule->pattern = (enum acl_pattern)unpack_u8(in);
-    rule->name = unpack_string(in, arena);
-    rule->principal = unpack_string(in, arena);
-    rule->host = unpack_string(in, arena);
-    rule->operation = (enum acl_operation)unpack_u8(in);
-    rule->permission = (enum acl_permission)unpack_u8(in);
-    if (in->bad || acl_check(rule) < 0)
+    binding->resource = (enum acl_resource)unpack_u8(in);
+    binding->pattern = (enum acl_pattern)unpack_u8(in);
+    binding->name = unpack_string(in, arena);
+    binding->principal = unpack_string(in, arena);
+    binding->host = unpack_string(in, arena);
+    binding->operation = (enum acl_operation)unpack_u8(in);
+    binding->permission = (enum acl_permission)unpack_u8(in);
+    if (in->bad || acl_check(binding) < 0)
         in->bad = true;
 }
 

@@ -9,10 +9,10 @@
 #include "security/credentials.h"
 
 /** Appends a rule that acl_check() has passed. */
-void pack_acl(struct buf *out, const struct acl_rule *rule);
+void pack_acl(struct buf *out, const struct acl_binding *binding);
 
 /** A rule; its strings are the arena's. `bad` is set for what acl_check() does not pass. */
-void unpack_acl(struct unpack *in, struct acl_rule *rule, struct arena *arena);
+void unpack_acl(struct unpack *in, struct acl_binding *binding, struct arena *arena);
 
 /** Appends a credential that scram_check() has passed. */
 void pack_credential(struct buf *out, const struct scram_credential *credential);

@@ -9,7 +9,7 @@
 #include "metadata/image.h"
 
 /** A topic that is gone, but for its files. */
-struct removal_note {
+struct pending_deletion {
     char topic[CLUSTER_TOPIC_NAME_MAX + 1];
     struct uuid id;
     int32_t partition_count;
@@ -17,14 +17,14 @@ struct removal_note {
 };
 
 /** The note of a topic. */
-struct removal_note removal_note_of(const struct cluster_topic *topic);
+struct pending_deletion pending_deletion_from_topic(const struct topic_image *topic);
 
 /** Appends the note, without the id. 0 or NO_MEMORY. */
-int removal_note_pack(const struct removal_note *note, struct buf *out);
+int pending_deletion_encode(const struct pending_deletion *deletion, struct buf *out);
 
 /** Reads a note back; the id is given. 0, CORRUPT_MESSAGE, or DATA_VERSION for one of a newer
  * busd. */
-int removal_note_unpack(
-    const struct uuid *id, const uint8_t *bytes, size_t n, struct removal_note *note);
+int pending_deletion_decode(
+    const struct uuid *id, const uint8_t *bytes, size_t n, struct pending_deletion *deletion);
 
 #endif

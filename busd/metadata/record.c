@@ -11,12 +11,12 @@
 enum { STRING_BYTES_MAX = 0xfffe };
 
 static bool
-strings_fit(const struct command *command)
+strings_fit(const struct metadata_record *record)
 {
-    if (command->name && strlen(command->name) > STRING_BYTES_MAX)
+    if (record->name && strlen(record->name) > STRING_BYTES_MAX)
         return false;
-    for (size_t i = 0; i < command->setting_count; i++) {
-        const struct command_setting *s = &command->settings[i];
+    for (size_t i = 0; i < record->setting_count; i++) {
+        const struct setting_change *s = &record->settings[i];
         if (strlen(s->name) > STRING_BYTES_MAX || (s->value && strlen(s->value) > STRING_BYTES_MAX))
             return false;
     }
@@ -24,7 +24,7 @@ strings_fit(const struct command *command)
 }
 
 static void
-put_replicas(struct buf *out, const struct command_replicas *replicas)
+put_replicas(struct buf *out, const struct replica_assignment *replicas)
 {
     pack_u8(out, (unsigned)replicas->count);
     for (int32_t i = 0; i < replicas->count; i++)
@@ -32,56 +32,56 @@ put_replicas(struct buf *out, const struct command_replicas *replicas)
 }
 
 static void
-put_settings(struct buf *out, const struct command *command)
+put_settings(struct buf *out, const struct metadata_record *record)
 {
-    pack_i32(out, (int32_t)command->setting_count);
-    for (size_t i = 0; i < command->setting_count; i++) {
-        pack_u8(out, command->settings[i].op);
-        pack_string(out, command->settings[i].name);
-        pack_string(out, command->settings[i].value);
+    pack_i32(out, (int32_t)record->setting_count);
+    for (size_t i = 0; i < record->setting_count; i++) {
+        pack_u8(out, record->settings[i].op);
+        pack_string(out, record->settings[i].name);
+        pack_string(out, record->settings[i].value);
     }
 }
 
 /** What only some commands have. */
 static void
-put_security(struct buf *out, const struct command *command)
+put_security(struct buf *out, const struct metadata_record *record)
 {
-    if (command->type == COMMAND_ACL_ADD)
-        pack_acl(out, command->acl);
-    if (command->type == COMMAND_USER_SET)
-        pack_credential(out, command->credential);
+    if (record->type == METADATA_ACL_ADD)
+        pack_acl(out, record->acl);
+    if (record->type == METADATA_USER_SET)
+        pack_credential(out, record->credential);
 }
 
 int
-command_encode(const struct command *command, struct buf *out)
+metadata_record_encode(const struct metadata_record *record, struct buf *out)
 {
-    const struct command_replicas *replicas = &command->replicas;
-    if (command->setting_count > COMMAND_SETTINGS_MAX || !strings_fit(command) ||
+    const struct replica_assignment *replicas = &record->replicas;
+    if (record->setting_count > METADATA_SETTINGS_MAX || !strings_fit(record) ||
         replicas->count < 0 || replicas->count > CLUSTER_REPLICAS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "too much for one metadata command: at most %d settings, %d replicas",
-            COMMAND_SETTINGS_MAX, CLUSTER_REPLICAS_MAX);
+            METADATA_SETTINGS_MAX, CLUSTER_REPLICAS_MAX);
     size_t before = out->length;
-    pack_u8(out, PACK_FORM);
-    pack_u8(out, command->type);
-    pack_string(out, command->name);
-    buf_put(out, command->id.b, sizeof command->id.b);
-    pack_i32(out, command->node);
-    pack_i32(out, command->count);
+    pack_u8(out, PACK_FORMAT_VERSION);
+    pack_u8(out, record->type);
+    pack_string(out, record->name);
+    buf_put(out, record->id.b, sizeof record->id.b);
+    pack_i32(out, record->node);
+    pack_i32(out, record->count);
     put_replicas(out, replicas);
-    put_settings(out, command);
-    put_security(out, command);
+    put_settings(out, record);
+    put_security(out, record);
     if (buf_failed(out))
         return err_no_memory();
-    if (out->length - before <= COMMAND_BYTES_MAX)
+    if (out->length - before <= METADATA_RECORD_BYTES_MAX)
         return 0;
     out->length = before;
-    return err_set(
-        BUS_ERR_INVALID_REQUEST, "a metadata command of more than %d bytes", COMMAND_BYTES_MAX);
+    return err_set(BUS_ERR_INVALID_REQUEST, "a metadata command of more than %d bytes",
+        METADATA_RECORD_BYTES_MAX);
 }
 
 static void
-get_replicas(struct unpack *in, struct command_replicas *replicas)
+get_replicas(struct unpack *in, struct replica_assignment *replicas)
 {
     replicas->count = (int32_t)unpack_u8(in);
     if (replicas->count > CLUSTER_REPLICAS_MAX) {
@@ -93,14 +93,14 @@ get_replicas(struct unpack *in, struct command_replicas *replicas)
 }
 
 static void
-get_settings(struct unpack *in, struct command *command, struct arena *arena)
+get_settings(struct unpack *in, struct metadata_record *record, struct arena *arena)
 {
     int32_t count = unpack_i32(in);
-    if (in->bad || count < 0 || count > COMMAND_SETTINGS_MAX) {
+    if (in->bad || count < 0 || count > METADATA_SETTINGS_MAX) {
         in->bad = true;
         return;
     }
-    struct command_setting *settings = arena_array(arena, (size_t)count, sizeof *settings);
+    struct setting_change *settings = arena_array(arena, (size_t)count, sizeof *settings);
     in->bad = !settings;
     for (int32_t i = 0; !in->bad && i < count; i++) {
         settings[i].op = (enum setting_op)unpack_u8(in);
@@ -110,51 +110,52 @@ get_settings(struct unpack *in, struct command *command, struct arena *arena)
             (!settings[i].value && settings[i].op != SETTING_OP_DELETE))
             in->bad = true;
     }
-    command->settings = settings;
-    command->setting_count = (size_t)count;
+    record->settings = settings;
+    record->setting_count = (size_t)count;
 }
 
 static void
-get_security(struct unpack *in, struct command *command, struct arena *arena)
+get_security(struct unpack *in, struct metadata_record *record, struct arena *arena)
 {
-    if (in->bad || (command->type != COMMAND_ACL_ADD && command->type != COMMAND_USER_SET))
+    if (in->bad || (record->type != METADATA_ACL_ADD && record->type != METADATA_USER_SET))
         return;
-    struct acl_rule *acl = arena_alloc(arena, sizeof *acl);
+    struct acl_binding *acl = arena_alloc(arena, sizeof *acl);
     struct scram_credential *credential = arena_alloc(arena, sizeof *credential);
     in->bad = !acl || !credential;
     if (in->bad)
         return;
-    if (command->type == COMMAND_ACL_ADD) {
+    if (record->type == METADATA_ACL_ADD) {
         unpack_acl(in, acl, arena);
-        command->acl = acl;
+        record->acl = acl;
     } else {
         unpack_credential(in, credential);
-        command->credential = credential;
+        record->credential = credential;
     }
 }
 
 int
-command_decode(const uint8_t *bytes, size_t n, struct command *command, struct arena *arena)
+metadata_record_decode(
+    const uint8_t *bytes, size_t n, struct metadata_record *record, struct arena *arena)
 {
     struct unpack in = {.at = bytes, .end = bytes + n};
-    *command = (struct command){0};
-    unsigned form = unpack_u8(&in);
+    *record = (struct metadata_record){0};
+    unsigned version = unpack_u8(&in);
     unsigned type = unpack_u8(&in);
-    if (!in.bad && (form > PACK_FORM || type > COMMAND_LAST))
+    if (!in.bad && (version > PACK_FORMAT_VERSION || type > METADATA_TYPE_LAST))
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata command of form %u, type %u: written by a newer busd; start that one", form,
-            type);
-    command->type = (enum command_type)type;
-    command->name = unpack_string(&in, arena);
-    const uint8_t *id = unpack_bytes(&in, sizeof command->id.b);
+            "metadata command of form %u, type %u: written by a newer busd; start that one",
+            version, type);
+    record->type = (enum metadata_record_type)type;
+    record->name = unpack_string(&in, arena);
+    const uint8_t *id = unpack_bytes(&in, sizeof record->id.b);
     if (id)
-        memcpy(command->id.b, id, sizeof command->id.b);
-    command->node = unpack_i32(&in);
-    command->count = unpack_i32(&in);
-    get_replicas(&in, &command->replicas);
-    get_settings(&in, command, arena);
-    get_security(&in, command, arena);
-    if (in.bad || in.at != in.end || form == 0 || type == 0)
+        memcpy(record->id.b, id, sizeof record->id.b);
+    record->node = unpack_i32(&in);
+    record->count = unpack_i32(&in);
+    get_replicas(&in, &record->replicas);
+    get_settings(&in, record, arena);
+    get_security(&in, record, arena);
+    if (in.bad || in.at != in.end || version == 0 || type == 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "a damaged metadata command of %zu bytes", n);
     return 0;
 }

@@ -27,7 +27,7 @@
 #include <unistd.h>
 
 enum {
-    BACKUP_FORM = 1,
+    BACKUP_FORMAT_VERSION = 1,
     BACKUP_BYTES_MAX = 1 << 30,
     PATH_BYTES_MAX = 300,
     END_LINE_BYTES = 13, /* "end 01234567\n" */
@@ -44,25 +44,25 @@ put_hex(struct buf *out, const void *bytes, size_t n)
 }
 
 static int
-put_row(void *context, const struct meta_row *row)
+put_entry(void *context, const struct metastore_entry *entry)
 {
     struct buf *out = context;
     buf_put(out, "row ", 4);
-    put_hex(out, row->key, row->key_bytes);
+    put_hex(out, entry->key, entry->key_bytes);
     buf_put(out, " ", 1);
-    put_hex(out, row->value, row->value_bytes);
+    put_hex(out, entry->value, entry->value_bytes);
     buf_put(out, "\n", 1);
     return buf_failed(out) ? err_no_memory() : 0;
 }
 
 static int
-put_all(struct meta *meta, struct buf *out)
+format_backup(struct metastore *metastore, struct buf *out)
 {
-    buf_printf(out, "shmbus-metadata %d\n", BACKUP_FORM);
-    buf_printf(out, "cluster %s\ninstance ", meta->identity.cluster_id);
-    put_hex(out, meta->identity.instance_id, sizeof meta->identity.instance_id);
-    buf_printf(out, "\nnode %" PRId32 "\n", meta->identity.node_id);
-    int rc = meta_rows(meta, put_row, out);
+    buf_printf(out, "shmbus-metadata %d\n", BACKUP_FORMAT_VERSION);
+    buf_printf(out, "cluster %s\ninstance ", metastore->identity.cluster_id);
+    put_hex(out, metastore->identity.instance_id, sizeof metastore->identity.instance_id);
+    buf_printf(out, "\nnode %" PRId32 "\n", metastore->identity.node_id);
+    int rc = metastore_each_entry(metastore, put_entry, out);
     if (rc < 0)
         return rc;
     buf_printf(out, "end %08" PRIx32 "\n", crc32c(out->data, out->length));
@@ -70,10 +70,10 @@ put_all(struct meta *meta, struct buf *out)
 }
 
 static int
-replace(const struct meta *meta, const struct buf *content)
+replace_backup(const struct metastore *metastore, const struct buf *content)
 {
     char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/backup", meta->folder);
+    snprintf(path, sizeof path, "%s/backup", metastore->dir);
     return file_replace(path, content->data, content->length, FILE_SYNC_ALL);
 }
 
@@ -83,16 +83,16 @@ read_all(const char *path, struct buf *content)
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return errno == ENOENT ? BACKUP_NONE : err_sys(errno, "opening %s", path);
-    struct stat about;
+    struct stat st;
     int rc = 0;
-    if (fstat(fd, &about) < 0 || about.st_size > BACKUP_BYTES_MAX)
+    if (fstat(fd, &st) < 0 || st.st_size > BACKUP_BYTES_MAX)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "%s is too large", path);
-    uint8_t *to = rc == 0 ? buf_extend(content, (size_t)about.st_size + 1) : NULL;
+    uint8_t *to = rc == 0 ? buf_extend(content, (size_t)st.st_size + 1) : NULL;
     if (rc == 0 && !to)
         rc = err_no_memory();
     size_t done = 0;
-    while (rc == 0 && done < (size_t)about.st_size) {
-        ssize_t n = read(fd, to + done, (size_t)about.st_size - done);
+    while (rc == 0 && done < (size_t)st.st_size) {
+        ssize_t n = read(fd, to + done, (size_t)st.st_size - done);
         if (n == 0)
             break;
         if (n < 0 && errno != EINTR)
@@ -106,42 +106,42 @@ read_all(const char *path, struct buf *content)
 
 /** Whether the copy says the same already, as it does at most starts. */
 static bool
-is_same(const struct meta *meta, const struct buf *content)
+backup_is_current(const struct metastore *metastore, const struct buf *content)
 {
     char path[PATH_BYTES_MAX];
-    struct buf present;
-    snprintf(path, sizeof path, "%s/backup", meta->folder);
-    buf_init(&present);
-    bool same = read_all(path, &present) == 0 && present.length == content->length &&
-                memcmp(present.data, content->data, content->length) == 0;
-    buf_fini(&present);
+    struct buf existing;
+    snprintf(path, sizeof path, "%s/backup", metastore->dir);
+    buf_init(&existing);
+    bool same = read_all(path, &existing) == 0 && existing.length == content->length &&
+                memcmp(existing.data, content->data, content->length) == 0;
+    buf_fini(&existing);
     return same;
 }
 
 int
-meta_backup(struct meta *meta)
+metastore_backup(struct metastore *metastore)
 {
-    pthread_mutex_lock(&meta->backup_mutex);
+    pthread_mutex_lock(&metastore->backup_mutex);
     int rc = 0;
     /* Acquire: pairs with the store in meta_commit(); what was committed before is in the rows. */
-    if (atomic_exchange_explicit(&meta->backup_due, false, memory_order_acquire)) {
+    if (atomic_exchange_explicit(&metastore->backup_due, false, memory_order_acquire)) {
         struct buf content;
         buf_init(&content);
-        rc = put_all(meta, &content);
-        if (rc == 0 && !is_same(meta, &content))
-            rc = replace(meta, &content);
+        rc = format_backup(metastore, &content);
+        if (rc == 0 && !backup_is_current(metastore, &content))
+            rc = replace_backup(metastore, &content);
         buf_fini(&content);
         if (rc < 0)
-            atomic_store_explicit(&meta->backup_due, true, memory_order_release);
+            atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
     }
-    pthread_mutex_unlock(&meta->backup_mutex);
+    pthread_mutex_unlock(&metastore->backup_mutex);
     return err_prefix(rc, "backup of the metadata");
 }
 
 /* ---- restoring ------------------------------------------------------------------------------ */
 
 static int
-digit(char c)
+hex_digit(char c)
 {
     if (c >= '0' && c <= '9')
         return c - '0';
@@ -150,12 +150,12 @@ digit(char c)
 
 /** Turns hex at `*at` into bytes in place; returns how many there are, and moves `*at` behind. */
 static size_t
-take_hex(char **at)
+parse_hex(char **at)
 {
     uint8_t *to = (uint8_t *)*at;
     size_t n = 0;
-    while (digit((*at)[0]) >= 0 && digit((*at)[1]) >= 0) {
-        to[n++] = (uint8_t)(digit((*at)[0]) * 16 + digit((*at)[1]));
+    while (hex_digit((*at)[0]) >= 0 && hex_digit((*at)[1]) >= 0) {
+        to[n++] = (uint8_t)(hex_digit((*at)[0]) * 16 + hex_digit((*at)[1]));
         *at += 2;
     }
     return n;
@@ -168,50 +168,50 @@ bad_line(const char *line)
 }
 
 static int
-take_row(struct meta *meta, MDB_txn *txn, char *at)
+parse_entry(struct metastore *metastore, MDB_txn *txn, char *at)
 {
-    struct meta_row row = {0};
+    struct metastore_entry entry = {0};
     const char *line = at;
-    row.key = at;
-    row.key_bytes = take_hex(&at);
-    if (row.key_bytes == 0 || *at != ' ')
+    entry.key = at;
+    entry.key_bytes = parse_hex(&at);
+    if (entry.key_bytes == 0 || *at != ' ')
         return bad_line(line);
-    row.value = ++at;
-    row.value_bytes = take_hex(&at);
-    if (row.value_bytes == 0 || *at != '\0')
+    entry.value = ++at;
+    entry.value_bytes = parse_hex(&at);
+    if (entry.value_bytes == 0 || *at != '\0')
         return bad_line(line);
-    return env_put(meta, txn, TABLE_ROWS, &row);
+    return env_put(metastore, txn, TABLE_STATE, &entry);
 }
 
 static int
-take_instance(struct meta *meta, char *at)
+parse_instance(struct metastore *metastore, char *at)
 {
     char *bytes = at;
-    if (take_hex(&at) != sizeof meta->identity.instance_id || *at != '\0')
+    if (parse_hex(&at) != sizeof metastore->identity.instance_id || *at != '\0')
         return bad_line(bytes);
-    memcpy(meta->identity.instance_id, bytes, sizeof meta->identity.instance_id);
+    memcpy(metastore->identity.instance_id, bytes, sizeof metastore->identity.instance_id);
     return 0;
 }
 
 static int
-take_line(struct meta *meta, MDB_txn *txn, char *line)
+parse_line(struct metastore *metastore, MDB_txn *txn, char *line)
 {
     char *space = strchr(line, ' ');
     if (!space)
         return bad_line(line);
     *space = '\0';
-    char *rest = space + 1;
+    char *value = space + 1;
     if (strcmp(line, "row") == 0)
-        return take_row(meta, txn, rest);
+        return parse_entry(metastore, txn, value);
     if (strcmp(line, "instance") == 0)
-        return take_instance(meta, rest);
+        return parse_instance(metastore, value);
     if (strcmp(line, "node") == 0) {
-        meta->identity.node_id = (int32_t)strtol(rest, NULL, 10);
+        metastore->identity.node_id = (int32_t)strtol(value, NULL, 10);
         return 0;
     }
-    if (strcmp(line, "cluster") != 0 || strlen(rest) != META_CLUSTER_ID_BYTES)
+    if (strcmp(line, "cluster") != 0 || strlen(value) != METASTORE_CLUSTER_ID_BYTES)
         return bad_line(line);
-    memcpy(meta->identity.cluster_id, rest, META_CLUSTER_ID_BYTES);
+    memcpy(metastore->identity.cluster_id, value, METASTORE_CLUSTER_ID_BYTES);
     return 0;
 }
 
@@ -223,13 +223,13 @@ check_frame(struct buf *content, char **lines)
     char *text = (char *)content->data;
     if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "it is no backup of metadata");
-    long form = strtol(text + sizeof head - 1, lines, 10);
-    if (form > BACKUP_FORM)
+    long version = strtol(text + sizeof head - 1, lines, 10);
+    if (version > BACKUP_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION, "it was written by a newer busd; start that one");
     char *end = text + content->length - END_LINE_BYTES;
-    char right[END_LINE_BYTES + 1];
-    snprintf(right, sizeof right, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
-    if (form < 1 || **lines != '\n' || memcmp(end, right, END_LINE_BYTES) != 0)
+    char expected[END_LINE_BYTES + 1];
+    snprintf(expected, sizeof expected, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
+    if (version < 1 || **lines != '\n' || memcmp(end, expected, END_LINE_BYTES) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "its checksum is wrong");
     ++*lines;
     *end = '\0';
@@ -237,35 +237,35 @@ check_frame(struct buf *content, char **lines)
 }
 
 static int
-take_lines(struct meta *meta, MDB_txn *txn, char *lines)
+parse_lines(struct metastore *metastore, MDB_txn *txn, char *lines)
 {
     int rc = 0;
     for (char *line; rc == 0 && (line = strsep(&lines, "\n")) && *line;)
-        rc = take_line(meta, txn, line);
-    return rc < 0 ? rc : env_put_identity(meta, txn);
+        rc = parse_line(metastore, txn, line);
+    return rc < 0 ? rc : env_put_identity(metastore, txn);
 }
 
 static int
-restore(struct meta *meta, MDB_txn *txn, struct buf *content)
+restore(struct metastore *metastore, MDB_txn *txn, struct buf *content)
 {
     char *lines;
     int rc = check_frame(content, &lines);
-    return rc < 0 ? rc : take_lines(meta, txn, lines);
+    return rc < 0 ? rc : parse_lines(metastore, txn, lines);
 }
 
 int
-backup_restore(struct meta *meta, MDB_txn *txn)
+backup_restore(struct metastore *metastore, MDB_txn *txn)
 {
     char path[PATH_BYTES_MAX];
     struct buf content;
-    snprintf(path, sizeof path, "%s/backup", meta->folder);
+    snprintf(path, sizeof path, "%s/backup", metastore->dir);
     buf_init(&content);
     int rc = read_all(path, &content);
     if (rc == 0) {
-        rc = err_prefix(restore(meta, txn, &content), "%s", path);
+        rc = err_prefix(restore(metastore, txn, &content), "%s", path);
         if (rc == 0)
             trace(TRACE_WARNING, "%s/data.mdb was missing: the metadata was made again from %s",
-                meta->folder, path);
+                metastore->dir, path);
     }
     buf_fini(&content);
     return rc;
@@ -273,12 +273,12 @@ backup_restore(struct meta *meta, MDB_txn *txn)
 
 /** Whether there is a backup that can be restored, if need be by a newer busd. */
 static bool
-is_good(const struct meta *meta)
+backup_is_usable(const struct metastore *metastore)
 {
     char path[PATH_BYTES_MAX];
     char *lines;
     struct buf content;
-    snprintf(path, sizeof path, "%s/backup", meta->folder);
+    snprintf(path, sizeof path, "%s/backup", metastore->dir);
     buf_init(&content);
     int rc = read_all(path, &content);
     if (rc == 0)
@@ -290,28 +290,28 @@ is_good(const struct meta *meta)
 /** What is wrong, without the folder in front. The remedy names it, and a second time a long one
  * would push the commands out of the text. */
 static const char *
-without_folder(const struct meta *meta, const char *why)
+without_dir(const struct metastore *metastore, const char *reason)
 {
-    size_t n = strlen(meta->folder);
-    return strncmp(why, meta->folder, n) == 0 && why[n] == '/' ? why + n + 1 : why;
+    size_t n = strlen(metastore->dir);
+    return strncmp(reason, metastore->dir, n) == 0 && reason[n] == '/' ? reason + n + 1 : reason;
 }
 
 int
-backup_remedy(const struct meta *meta, int rc)
+backup_hint(const struct metastore *metastore, int rc)
 {
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
     char text[ERR_TEXT_BYTES_MAX];
     snprintf(text, sizeof text, "%s", err_text());
-    const char *why = without_folder(meta, text);
-    if (is_good(meta))
+    const char *reason = without_dir(metastore, text);
+    if (backup_is_usable(metastore))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "%s. Remedy: cd %s && mv data.mdb data.mdb.damaged, and start busd again: it makes the "
             "metadata anew from the backup there",
-            why, meta->folder);
+            reason, metastore->dir);
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "%s. No good backup is left. Remedy: put back an older copy of meta, or cd %s && mkdir "
         "lost && mv meta topics lost, and start busd again, without topics; " BUSCTL
         " log dump -r reads lost/topics",
-        why, meta->above);
+        reason, metastore->data_dir);
 }

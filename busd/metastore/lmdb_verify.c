@@ -27,14 +27,14 @@ enum {
     PAGE_BRANCH = 0x01,
     PAGE_LEAF = 0x02,
     PAGE_OVERFLOW = 0x04,
-    PAGE_META = 0x08,
+    PAGE_LMDB_META = 0x08,
     NODE_BIG = 0x01,   /* the value is the number of an overflow page */
     NODE_TREE = 0x02,  /* the value is a struct tree */
     FREE_FLAGS = 0x08, /* integer keys: of the tree of free pages, which has no other flag */
 };
 
-#define META_MAGIC UINT32_C(0xbeefc0de)
-#define META_VERSION UINT32_C(1)
+#define LMDB_MAGIC UINT32_C(0xbeefc0de)
+#define LMDB_DATA_VERSION UINT32_C(1)
 #define NO_PAGE UINT64_MAX
 
 struct page_head {
@@ -58,7 +58,7 @@ struct tree {
     uint64_t root; /* NO_PAGE: empty */
 };
 
-struct meta_page {
+struct lmdb_meta_page {
     struct page_head head;
     uint32_t magic;
     uint32_t version;
@@ -72,7 +72,7 @@ struct meta_page {
 static_assert(sizeof(struct page_head) == PAGE_HEAD_BYTES, "LMDB's page header");
 static_assert(sizeof(struct tree) == 48, "LMDB's tree header");
 
-struct check {
+struct verifier {
     const char *path;
     int fd;
     uint32_t page_bytes; /* from the first meta page */
@@ -83,50 +83,51 @@ struct check {
 };
 
 static int
-damaged(const struct check *check, uint64_t page, const char *why)
+fail_corrupt(const struct verifier *verifier, uint64_t page, const char *reason)
 {
-    return err_set(
-        BUS_ERR_CORRUPT_MESSAGE, "%s is damaged: page %" PRIu64 ": %s", check->path, page, why);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s is damaged: page %" PRIu64 ": %s", verifier->path,
+        page, reason);
 }
 
 static int
-read_page(const struct check *check, uint64_t number, uint8_t page[PAGE_BYTES_MAX])
+read_page(const struct verifier *verifier, uint64_t number, uint8_t page[PAGE_BYTES_MAX])
 {
-    ssize_t got = pread(check->fd, page, check->page_bytes, (off_t)(number * check->page_bytes));
+    ssize_t got =
+        pread(verifier->fd, page, verifier->page_bytes, (off_t)(number * verifier->page_bytes));
     if (got < 0)
-        return err_sys(errno, "reading %s", check->path);
-    return got == (ssize_t)check->page_bytes ? 0 : damaged(check, number, "missing");
+        return err_sys(errno, "reading %s", verifier->path);
+    return got == (ssize_t)verifier->page_bytes ? 0 : fail_corrupt(verifier, number, "missing");
 }
 
 /** Notes that a page is in use; refuses one that is out of range or in use twice. */
 static int
-take_page(struct check *check, uint64_t number)
+mark_page(struct verifier *verifier, uint64_t number)
 {
-    if (number < 2 || number >= check->pages)
-        return damaged(check, number, "the number is out of range");
+    if (number < 2 || number >= verifier->pages)
+        return fail_corrupt(verifier, number, "the number is out of range");
     uint8_t bit = (uint8_t)(1u << (number % 8));
-    if (check->seen[number / 8] & bit)
-        return damaged(check, number, "used twice");
-    check->seen[number / 8] |= bit;
+    if (verifier->seen[number / 8] & bit)
+        return fail_corrupt(verifier, number, "used twice");
+    verifier->seen[number / 8] |= bit;
     return 0;
 }
 
-static int check_tree(struct check *check, const struct tree *tree, bool sub_trees);
+static int check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees);
 
 /** The value of a leaf node of the tree of free pages: a count, then page numbers. */
 static int
-check_free_list(struct check *check, uint64_t page, const uint8_t *list, uint64_t n)
+check_free_list(struct verifier *verifier, uint64_t page, const uint8_t *list, uint64_t n)
 {
     uint64_t count;
     if (n < sizeof count)
-        return damaged(check, page, "a list of free pages is cut");
+        return fail_corrupt(verifier, page, "a list of free pages is cut");
     memcpy(&count, list, sizeof count);
     if (count > n / sizeof count - 1)
-        return damaged(check, page, "a list of free pages is cut");
+        return fail_corrupt(verifier, page, "a list of free pages is cut");
     for (uint64_t i = 1; i <= count; i++) {
         uint64_t number;
         memcpy(&number, list + i * sizeof number, sizeof number);
-        int rc = take_page(check, number);
+        int rc = mark_page(verifier, number);
         if (rc < 0)
             return rc;
     }
@@ -135,12 +136,12 @@ check_free_list(struct check *check, uint64_t page, const uint8_t *list, uint64_
 
 /** Takes `count` consecutive pages from `first` on. */
 static int
-take_pages(struct check *check, uint64_t first, uint64_t count)
+mark_pages(struct verifier *verifier, uint64_t first, uint64_t count)
 {
-    if (count == 0 || count > check->pages)
-        return damaged(check, first, "a value of an impossible length");
+    if (count == 0 || count > verifier->pages)
+        return fail_corrupt(verifier, first, "a value of an impossible length");
     for (uint64_t i = 0; i < count; i++) {
-        int rc = take_page(check, first + i);
+        int rc = mark_page(verifier, first + i);
         if (rc < 0)
             return rc;
     }
@@ -148,35 +149,36 @@ take_pages(struct check *check, uint64_t first, uint64_t count)
 }
 
 static int
-check_big_free_list(struct check *check, uint64_t first, uint64_t n)
+check_big_free_list(struct verifier *verifier, uint64_t first, uint64_t n)
 {
     uint8_t *list = malloc(n);
     if (!list)
         return err_no_memory();
-    ssize_t got = pread(check->fd, list, n, (off_t)(first * check->page_bytes + PAGE_HEAD_BYTES));
-    int rc = got == (ssize_t)n ? check_free_list(check, first, list, n)
-                               : damaged(check, first, "missing");
+    ssize_t got =
+        pread(verifier->fd, list, n, (off_t)(first * verifier->page_bytes + PAGE_HEAD_BYTES));
+    int rc = got == (ssize_t)n ? check_free_list(verifier, first, list, n)
+                               : fail_corrupt(verifier, first, "missing");
     free(list);
     return rc;
 }
 
 /** A value in pages of its own. */
 static int
-check_overflow(struct check *check, uint64_t first, uint64_t n)
+check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
 {
     uint8_t page[PAGE_BYTES_MAX];
-    uint64_t count = (PAGE_HEAD_BYTES + n + check->page_bytes - 1) / check->page_bytes;
-    int rc = take_pages(check, first, count);
+    uint64_t count = (PAGE_HEAD_BYTES + n + verifier->page_bytes - 1) / verifier->page_bytes;
+    int rc = mark_pages(verifier, first, count);
     if (rc == 0)
-        rc = read_page(check, first, page);
+        rc = read_page(verifier, first, page);
     if (rc < 0)
         return rc;
     struct page_head head;
     memcpy(&head, page, sizeof head);
     if (head.number != first || head.flags != PAGE_OVERFLOW || head.overflow_pages != count)
-        return damaged(check, first, "not the value that belongs here");
-    check->walked_overflows += count;
-    return check->is_free_tree ? check_big_free_list(check, first, n) : 0;
+        return fail_corrupt(verifier, first, "not the value that belongs here");
+    verifier->walked_overflows += count;
+    return verifier->is_free_tree ? check_big_free_list(verifier, first, n) : 0;
 }
 
 struct node {
@@ -192,7 +194,7 @@ struct key {
 };
 
 /** One page while its entries are looked at. */
-struct visit {
+struct page_state {
     uint8_t page[PAGE_BYTES_MAX];
     struct page_head head;
     uint8_t used[PAGE_BYTES_MAX / 16]; /* a bit for two bytes: entries may not overlap */
@@ -202,14 +204,14 @@ struct visit {
     bool sub_trees;
 };
 
-static int check_page(struct check *check, uint64_t number, const struct visit *above,
+static int check_page(struct verifier *verifier, uint64_t number, const struct page_state *parent,
     const struct key *low, const struct key *high);
 
 /** The order in which LMDB keeps keys. */
 static int
-compare(const struct check *check, const struct key *a, const struct key *b)
+compare(const struct verifier *verifier, const struct key *a, const struct key *b)
 {
-    if (check->is_free_tree) {
+    if (verifier->is_free_tree) {
         uint64_t x, y;
         memcpy(&x, a->at, sizeof x);
         memcpy(&y, b->at, sizeof y);
@@ -221,90 +223,93 @@ compare(const struct check *check, const struct key *a, const struct key *b)
 
 /** Takes the bytes of an entry; refuses those that pass the end or that another entry has. */
 static int
-take_bytes(struct check *check, struct visit *visit, size_t at, size_t n)
+mark_bytes(struct verifier *verifier, struct page_state *page_state, size_t at, size_t n)
 {
     n += n % 2;
-    if (at < visit->head.upper || at % 2 != 0 || n > check->page_bytes - at)
-        return damaged(check, visit->head.number, "an entry lies outside");
+    if (at < page_state->head.upper || at % 2 != 0 || n > verifier->page_bytes - at)
+        return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
     for (size_t i = at / 2; i < (at + n) / 2; i++) {
-        if (visit->used[i / 8] & 1u << (i % 8))
-            return damaged(check, visit->head.number, "entries overlap");
-        visit->used[i / 8] |= (uint8_t)(1u << (i % 8));
+        if (page_state->used[i / 8] & 1u << (i % 8))
+            return fail_corrupt(verifier, page_state->head.number, "entries overlap");
+        page_state->used[i / 8] |= (uint8_t)(1u << (i % 8));
     }
-    visit->used_bytes += n;
+    page_state->used_bytes += n;
     return 0;
 }
 
 /** Finds entry `i` and reads its header; -1 when that passes the end. */
 static int
-read_node(
-    const struct check *check, const struct visit *visit, size_t i, struct node *node, size_t *at)
+read_node(const struct verifier *verifier, const struct page_state *page_state, size_t i,
+    struct node *node, size_t *at)
 {
-    MUST(PAGE_HEAD_BYTES + 2 * i < visit->head.lower);
+    MUST(PAGE_HEAD_BYTES + 2 * i < page_state->head.lower);
     uint16_t offset;
-    memcpy(&offset, visit->page + PAGE_HEAD_BYTES + 2 * i, sizeof offset);
+    memcpy(&offset, page_state->page + PAGE_HEAD_BYTES + 2 * i, sizeof offset);
     *at = offset;
-    if (offset > check->page_bytes - NODE_HEAD_BYTES)
+    if (offset > verifier->page_bytes - NODE_HEAD_BYTES)
         return -1;
-    memcpy(node, visit->page + offset, sizeof *node);
+    memcpy(node, page_state->page + offset, sizeof *node);
     return 0;
 }
 
 /** The value of a leaf's entry: here, in pages of its own, or a tree. */
 static int
-check_value(struct check *check, const struct visit *visit, const struct node *node, size_t data)
+check_value(struct verifier *verifier, const struct page_state *page_state, const struct node *node,
+    size_t data)
 {
     uint64_t n = (uint64_t)node->high << 16 | node->low;
-    const uint8_t *value = visit->page + data;
+    const uint8_t *value = page_state->page + data;
     if (node->flags == NODE_BIG) {
         uint64_t first;
         memcpy(&first, value, sizeof first);
-        return check_overflow(check, first, n);
+        return check_overflow(verifier, first, n);
     }
-    if (node->flags == NODE_TREE && visit->sub_trees && n == sizeof(struct tree)) {
+    if (node->flags == NODE_TREE && page_state->sub_trees && n == sizeof(struct tree)) {
         struct tree tree;
-        struct check sub = *check;
+        struct verifier sub = *verifier;
         memcpy(&tree, value, sizeof tree);
         return check_tree(&sub, &tree, false);
     }
     if (node->flags != 0)
-        return damaged(check, visit->head.number, "an entry of an unknown kind");
-    return check->is_free_tree ? check_free_list(check, visit->head.number, value, n) : 0;
+        return fail_corrupt(verifier, page_state->head.number, "an entry of an unknown kind");
+    return verifier->is_free_tree ? check_free_list(verifier, page_state->head.number, value, n)
+                                  : 0;
 }
 
 /** The key of entry `i` has to follow `previous` and to lie within the page's bounds. */
 static int
-check_order(struct check *check, const struct visit *visit, const struct key *key,
+check_order(struct verifier *verifier, const struct page_state *page_state, const struct key *key,
     const struct key *previous)
 {
     bool key_fits =
-        check->is_free_tree ? key->n == sizeof(uint64_t) : key->n > 0 && key->n <= KEY_BYTES_MAX;
-    if (!key_fits || (visit->low.at && compare(check, key, &visit->low) < 0) ||
-        (visit->high.at && compare(check, key, &visit->high) >= 0) ||
-        (previous->at && compare(check, key, previous) <= 0))
-        return damaged(check, visit->head.number, "a key in the wrong place");
+        verifier->is_free_tree ? key->n == sizeof(uint64_t) : key->n > 0 && key->n <= KEY_BYTES_MAX;
+    if (!key_fits || (page_state->low.at && compare(verifier, key, &page_state->low) < 0) ||
+        (page_state->high.at && compare(verifier, key, &page_state->high) >= 0) ||
+        (previous->at && compare(verifier, key, previous) <= 0))
+        return fail_corrupt(verifier, page_state->head.number, "a key in the wrong place");
     return 0;
 }
 
 static int
-check_leaf(struct check *check, struct visit *visit, size_t count)
+check_leaf(struct verifier *verifier, struct page_state *page_state, size_t count)
 {
     struct key previous = {0};
     for (size_t i = 0; i < count; i++) {
         struct node node;
         size_t at;
-        if (read_node(check, visit, i, &node, &at) < 0)
-            return damaged(check, visit->head.number, "an entry lies outside");
+        if (read_node(verifier, page_state, i, &node, &at) < 0)
+            return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
         uint64_t n = (uint64_t)node.high << 16 | node.low;
         size_t inside = node.flags & NODE_BIG ? sizeof(uint64_t) : n;
         if (n > INT32_MAX)
-            return damaged(check, visit->head.number, "a value of an impossible length");
-        int rc = take_bytes(check, visit, at, NODE_HEAD_BYTES + node.key_bytes + inside);
-        struct key key = {visit->page + at + NODE_HEAD_BYTES, node.key_bytes};
+            return fail_corrupt(
+                verifier, page_state->head.number, "a value of an impossible length");
+        int rc = mark_bytes(verifier, page_state, at, NODE_HEAD_BYTES + node.key_bytes + inside);
+        struct key key = {page_state->page + at + NODE_HEAD_BYTES, node.key_bytes};
         if (rc == 0)
-            rc = check_order(check, visit, &key, &previous);
+            rc = check_order(verifier, page_state, &key, &previous);
         if (rc == 0)
-            rc = check_value(check, visit, &node, at + NODE_HEAD_BYTES + node.key_bytes);
+            rc = check_value(verifier, page_state, &node, at + NODE_HEAD_BYTES + node.key_bytes);
         if (rc < 0)
             return rc;
         previous = key;
@@ -314,25 +319,25 @@ check_leaf(struct check *check, struct visit *visit, size_t count)
 
 /** An entry of a branch leads to the keys from its own up to that of the next entry. */
 static int
-check_branch(struct check *check, struct visit *visit, size_t count)
+check_branch(struct verifier *verifier, struct page_state *page_state, size_t count)
 {
     struct key low = {0}; /* the first entry's key does not count */
     uint64_t child = 0;
     for (size_t i = 0; i <= count; i++) {
         struct node node = {0};
-        struct key key = visit->high;
+        struct key key = page_state->high;
         size_t at = 0;
         int rc = 0;
-        if (i < count && read_node(check, visit, i, &node, &at) < 0)
-            return damaged(check, visit->head.number, "an entry lies outside");
+        if (i < count && read_node(verifier, page_state, i, &node, &at) < 0)
+            return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
         if (i < count)
-            rc = take_bytes(check, visit, at, NODE_HEAD_BYTES + node.key_bytes);
+            rc = mark_bytes(verifier, page_state, at, NODE_HEAD_BYTES + node.key_bytes);
         if (rc == 0 && i > 0 && i < count) {
-            key = (struct key){visit->page + at + NODE_HEAD_BYTES, node.key_bytes};
-            rc = check_order(check, visit, &key, &low);
+            key = (struct key){page_state->page + at + NODE_HEAD_BYTES, node.key_bytes};
+            rc = check_order(verifier, page_state, &key, &low);
         }
         if (rc == 0 && i > 0)
-            rc = check_page(check, child, visit, low.at ? &low : &visit->low, &key);
+            rc = check_page(verifier, child, page_state, low.at ? &low : &page_state->low, &key);
         if (rc < 0)
             return rc;
         if (i > 0)
@@ -343,152 +348,155 @@ check_branch(struct check *check, struct visit *visit, size_t count)
 }
 
 static int
-check_head(struct check *check, const struct visit *visit, uint64_t number)
+check_head(struct verifier *verifier, const struct page_state *page_state, uint64_t number)
 {
-    const struct page_head *head = &visit->head;
+    const struct page_head *head = &page_state->head;
     /* All leaves lie at one depth: a page is a leaf exactly when the depth is used up. */
-    if (head->number != number || head->flags != (visit->depth == 1 ? PAGE_LEAF : PAGE_BRANCH))
-        return damaged(check, number, "not the page that belongs here");
+    if (head->number != number || head->flags != (page_state->depth == 1 ? PAGE_LEAF : PAGE_BRANCH))
+        return fail_corrupt(verifier, number, "not the page that belongs here");
     if (head->lower < PAGE_HEAD_BYTES || head->lower > head->upper ||
-        head->upper > check->page_bytes || head->lower % 2 != 0)
-        return damaged(check, number, "the header makes no sense");
+        head->upper > verifier->page_bytes || head->lower % 2 != 0)
+        return fail_corrupt(verifier, number, "the header makes no sense");
     if (head->lower < PAGE_HEAD_BYTES + 2 * (head->flags == PAGE_LEAF ? 1 : 2))
-        return damaged(check, number, "too few entries");
+        return fail_corrupt(verifier, number, "too few entries");
     return 0;
 }
 
 static int
-check_content_of_page(struct check *check, struct visit *visit, uint64_t number)
+check_page_content(struct verifier *verifier, struct page_state *page_state, uint64_t number)
 {
-    int rc = take_page(check, number);
+    int rc = mark_page(verifier, number);
     if (rc == 0)
-        rc = read_page(check, number, visit->page);
+        rc = read_page(verifier, number, page_state->page);
     if (rc < 0)
         return rc;
-    memcpy(&visit->head, visit->page, sizeof visit->head);
-    rc = check_head(check, visit, number);
+    memcpy(&page_state->head, page_state->page, sizeof page_state->head);
+    rc = check_head(verifier, page_state, number);
     if (rc < 0)
         return rc;
-    size_t count = (size_t)(visit->head.lower - PAGE_HEAD_BYTES) / 2;
-    if (visit->head.flags == PAGE_LEAF) {
-        check->walked_leaves++;
-        check->walked_entries += count;
-        rc = check_leaf(check, visit, count);
+    size_t count = (size_t)(page_state->head.lower - PAGE_HEAD_BYTES) / 2;
+    if (page_state->head.flags == PAGE_LEAF) {
+        verifier->walked_leaves++;
+        verifier->walked_entries += count;
+        rc = check_leaf(verifier, page_state, count);
     } else {
-        check->walked_branches++;
-        rc = check_branch(check, visit, count);
+        verifier->walked_branches++;
+        rc = check_branch(verifier, page_state, count);
     }
-    if (rc == 0 && visit->used_bytes != (size_t)check->page_bytes - visit->head.upper)
-        return damaged(check, number, "space that no entry has");
+    if (rc == 0 && page_state->used_bytes != (size_t)verifier->page_bytes - page_state->head.upper)
+        return fail_corrupt(verifier, number, "space that no entry has");
     return rc;
 }
 
 /** The page `number` below the page `above`. */
 static int
-check_page(struct check *check, uint64_t number, const struct visit *above, const struct key *low,
-    const struct key *high)
+check_page(struct verifier *verifier, uint64_t number, const struct page_state *parent,
+    const struct key *low, const struct key *high)
 {
-    MUST(above->depth > 1);
-    struct visit *visit = calloc(1, sizeof *visit);
-    if (!visit)
+    MUST(parent->depth > 1);
+    struct page_state *page_state = calloc(1, sizeof *page_state);
+    if (!page_state)
         return err_no_memory();
-    visit->depth = above->depth - 1;
-    visit->sub_trees = above->sub_trees;
-    visit->low = *low;
-    visit->high = *high;
-    int rc = check_content_of_page(check, visit, number);
-    free(visit);
+    page_state->depth = parent->depth - 1;
+    page_state->sub_trees = parent->sub_trees;
+    page_state->low = *low;
+    page_state->high = *high;
+    int rc = check_page_content(verifier, page_state, number);
+    free(page_state);
     return rc;
 }
 
 static int
-check_tree(struct check *check, const struct tree *tree, bool sub_trees)
+check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
 {
-    check->walked_branches = check->walked_leaves = 0;
-    check->walked_overflows = check->walked_entries = 0;
-    if (tree->flags != (check->is_free_tree ? FREE_FLAGS : 0))
-        return damaged(check, tree->root, "the root of a tree of an unknown kind");
+    verifier->walked_branches = verifier->walked_leaves = 0;
+    verifier->walked_overflows = verifier->walked_entries = 0;
+    if (tree->flags != (verifier->is_free_tree ? FREE_FLAGS : 0))
+        return fail_corrupt(verifier, tree->root, "the root of a tree of an unknown kind");
     if (tree->depth > DEPTH_MAX || (tree->depth == 0) != (tree->root == NO_PAGE))
-        return damaged(check, tree->root, "a tree of an impossible depth");
+        return fail_corrupt(verifier, tree->root, "a tree of an impossible depth");
     if (tree->depth > 0) {
         static const struct key none;
-        struct visit above = {.depth = tree->depth + 1, .sub_trees = sub_trees};
-        int rc = check_page(check, tree->root, &above, &none, &none);
+        struct page_state parent = {.depth = tree->depth + 1, .sub_trees = sub_trees};
+        int rc = check_page(verifier, tree->root, &parent, &none, &none);
         if (rc < 0)
             return rc;
     }
-    if (check->walked_branches != tree->branch_pages || check->walked_leaves != tree->leaf_pages ||
-        check->walked_overflows != tree->overflow_pages || check->walked_entries != tree->entries)
-        return damaged(check, tree->root, "a tree of another size than its header tells");
+    if (verifier->walked_branches != tree->branch_pages ||
+        verifier->walked_leaves != tree->leaf_pages ||
+        verifier->walked_overflows != tree->overflow_pages ||
+        verifier->walked_entries != tree->entries)
+        return fail_corrupt(verifier, tree->root, "a tree of another size than its header tells");
     return 0;
 }
 
 /** Reads both meta pages and gives the one that counts, that of the last transaction. */
 static int
-read_meta(struct check *check, struct meta_page *meta)
+read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
 {
-    struct meta_page both[2];
+    struct lmdb_meta_page both[2];
     for (uint64_t i = 0; i < 2; i++) {
         uint8_t page[PAGE_BYTES_MAX];
-        int rc = read_page(check, i, page);
+        int rc = read_page(verifier, i, page);
         if (rc < 0)
             return rc;
         memcpy(&both[i], page, sizeof both[i]);
-        if (both[i].head.number != i || both[i].head.flags != PAGE_META ||
-            both[i].magic != META_MAGIC)
-            return damaged(check, i, "not a meta page of LMDB");
-        if (both[i].version != META_VERSION)
+        if (both[i].head.number != i || both[i].head.flags != PAGE_LMDB_META ||
+            both[i].magic != LMDB_MAGIC)
+            return fail_corrupt(verifier, i, "not a meta page of LMDB");
+        if (both[i].version != LMDB_DATA_VERSION)
             return err_set(BUS_ERR_DATA_VERSION,
                 "%s has version %" PRIu32 " of LMDB's format, this busd reads %" PRIu32
                 "; start the busd that wrote it",
-                check->path, both[i].version, META_VERSION);
+                verifier->path, both[i].version, LMDB_DATA_VERSION);
         uint32_t bytes = both[i].free_pages.page_bytes;
         if (bytes < PAGE_BYTES_MIN || bytes > PAGE_BYTES_MAX || (bytes & (bytes - 1)) != 0 ||
-            (i == 1 && bytes != check->page_bytes))
-            return damaged(check, i, "invalid page size");
-        check->page_bytes = bytes;
+            (i == 1 && bytes != verifier->page_bytes))
+            return fail_corrupt(verifier, i, "invalid page size");
+        verifier->page_bytes = bytes;
     }
     /* Transactions take turns with the two pages, and LMDB goes by the parity of the last one. */
     if (both[0].transaction % 2 != 0 || (both[1].transaction % 2 != 1 && both[1].transaction != 0))
-        return damaged(check, 0, "a transaction of the other meta page");
-    *meta = both[both[0].transaction < both[1].transaction];
+        return fail_corrupt(verifier, 0, "a transaction of the other meta page");
+    *meta_page = both[both[0].transaction < both[1].transaction];
     return 0;
 }
 
 static int
-check_content(struct check *check, off_t file_bytes)
+check_content(struct verifier *verifier, off_t file_bytes)
 {
-    struct meta_page meta;
-    int rc = read_meta(check, &meta);
+    struct lmdb_meta_page meta_page;
+    int rc = read_meta_page(verifier, &meta_page);
     if (rc < 0)
         return rc;
-    if (meta.last_page < 1 || meta.last_page >= (uint64_t)file_bytes / check->page_bytes)
-        return damaged(check, meta.last_page, "the file was cut");
-    check->pages = meta.last_page + 1;
-    check->seen = calloc(check->pages / 8 + 1, 1);
-    if (!check->seen)
+    if (meta_page.last_page < 1 ||
+        meta_page.last_page >= (uint64_t)file_bytes / verifier->page_bytes)
+        return fail_corrupt(verifier, meta_page.last_page, "the file was cut");
+    verifier->pages = meta_page.last_page + 1;
+    verifier->seen = calloc(verifier->pages / 8 + 1, 1);
+    if (!verifier->seen)
         return err_no_memory();
-    rc = check_tree(check, &meta.main, true);
-    check->is_free_tree = true;
+    rc = check_tree(verifier, &meta_page.main, true);
+    verifier->is_free_tree = true;
     if (rc == 0)
-        rc = check_tree(check, &meta.free_pages, false);
-    free(check->seen);
+        rc = check_tree(verifier, &meta_page.free_pages, false);
+    free(verifier->seen);
     return rc;
 }
 
 int
-file_check(const char *path)
+lmdb_verify(const char *path)
 {
-    struct check check = {.path = path, .page_bytes = PAGE_BYTES_MIN};
-    struct stat about;
-    check.fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (check.fd < 0)
-        return errno == ENOENT ? FILE_NONE : err_sys(errno, "opening %s", path);
-    int rc = FILE_NONE;
-    if (fstat(check.fd, &about) < 0)
+    struct verifier verifier = {.path = path, .page_bytes = PAGE_BYTES_MIN};
+    struct stat st;
+    verifier.fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (verifier.fd < 0)
+        return errno == ENOENT ? VERIFY_NO_FILE : err_sys(errno, "opening %s", path);
+    int rc = VERIFY_NO_FILE;
+    if (fstat(verifier.fd, &st) < 0)
         rc = err_sys(errno, "looking at %s", path);
-    else if (about.st_size > 0)
-        rc = check_content(&check, about.st_size);
-    close(check.fd);
+    else if (st.st_size > 0)
+        rc = check_content(&verifier, st.st_size);
+    close(verifier.fd);
     return rc;
 }

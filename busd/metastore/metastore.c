@@ -18,7 +18,7 @@
 #include <unistd.h>
 
 enum {
-    IDENTITY_BYTES = 1 + 4 + 16 + META_CLUSTER_ID_BYTES, /* form, node, instance, cluster */
+    IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* form, node, instance, cluster */
     CHECKPOINT_KEY_BYTES = 16 + 4,
     PATH_BYTES_MAX = 300,
 };
@@ -26,9 +26,9 @@ enum {
 static const char *const table_names[TABLES] = {
     [TABLE_IDENTITY] = "identity",
     [TABLE_LOG] = "log",
-    [TABLE_ROWS] = "rows",
+    [TABLE_STATE] = "rows",
     [TABLE_CHECKPOINTS] = "checkpoints",
-    [TABLE_REMOVALS] = "removals",
+    [TABLE_DELETIONS] = "removals",
     [TABLE_OFFSETS] = "offsets",
     [TABLE_PRODUCERS] = "producers",
 };
@@ -44,104 +44,104 @@ random_bytes(void *bytes, size_t n)
 
 /** base64url without padding; 16 bytes become 22 letters. */
 static void
-id_text(const uint8_t id[16], char text[META_CLUSTER_ID_BYTES + 1])
+format_cluster_id(const uint8_t id[16], char text[METASTORE_CLUSTER_ID_BYTES + 1])
 {
-    static const char letters[] =
+    static const char alphabet[] =
         "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    for (int i = 0; i < META_CLUSTER_ID_BYTES; i++) {
+    for (int i = 0; i < METASTORE_CLUSTER_ID_BYTES; i++) {
         int bit = i * 6;
         unsigned pair = (unsigned)id[bit / 8] << 8;
         if (bit / 8 + 1 < 16)
             pair |= id[bit / 8 + 1];
-        text[i] = letters[pair >> (10 - bit % 8) & 63];
+        text[i] = alphabet[pair >> (10 - bit % 8) & 63];
     }
-    text[META_CLUSTER_ID_BYTES] = '\0';
+    text[METASTORE_CLUSTER_ID_BYTES] = '\0';
 }
 
 static int
-make_identity(struct meta *meta, int32_t node_id)
+make_identity(struct metastore *metastore, int32_t node_id)
 {
     uint8_t cluster[16];
     int rc = random_bytes(cluster, sizeof cluster);
     if (rc == 0)
-        rc = random_bytes(meta->identity.instance_id, sizeof meta->identity.instance_id);
+        rc = random_bytes(metastore->identity.instance_id, sizeof metastore->identity.instance_id);
     if (rc < 0)
         return rc;
     cluster[0] &= 0x7f; /* the first letter is then never '-', which tools take for a flag */
-    id_text(cluster, meta->identity.cluster_id);
-    meta->identity.node_id = node_id;
+    format_cluster_id(cluster, metastore->identity.cluster_id);
+    metastore->identity.node_id = node_id;
     return 0;
 }
 
 int
-env_put_identity(struct meta *meta, MDB_txn *txn)
+env_put_identity(struct metastore *metastore, MDB_txn *txn)
 {
     uint8_t bytes[IDENTITY_BYTES];
-    bytes[0] = META_FORM;
-    bytes_put_i32(bytes + 1, meta->identity.node_id);
-    memcpy(bytes + 5, meta->identity.instance_id, 16);
-    memcpy(bytes + 21, meta->identity.cluster_id, META_CLUSTER_ID_BYTES);
-    struct meta_row row = {"identity", bytes, 8, sizeof bytes};
-    return env_put(meta, txn, TABLE_IDENTITY, &row);
+    bytes[0] = METASTORE_FORMAT_VERSION;
+    bytes_put_i32(bytes + 1, metastore->identity.node_id);
+    memcpy(bytes + 5, metastore->identity.instance_id, 16);
+    memcpy(bytes + 21, metastore->identity.cluster_id, METASTORE_CLUSTER_ID_BYTES);
+    struct metastore_entry entry = {"identity", bytes, 8, sizeof bytes};
+    return env_put(metastore, txn, TABLE_IDENTITY, &entry);
 }
 
 /** ENV_FOUND, ENV_NONE or a failure. */
 static int
-get_identity(struct meta *meta, MDB_txn *txn, struct meta_identity *identity)
+get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identity *identity)
 {
-    struct meta_row row = {.key = "identity", .key_bytes = 8};
-    int rc = env_get(meta, txn, TABLE_IDENTITY, &row);
+    struct metastore_entry entry = {.key = "identity", .key_bytes = 8};
+    int rc = env_get(metastore, txn, TABLE_IDENTITY, &entry);
     if (rc != ENV_FOUND)
         return rc;
-    const uint8_t *bytes = row.value;
-    if (row.value_bytes > 0 && bytes[0] > META_FORM)
+    const uint8_t *bytes = entry.value;
+    if (entry.value_bytes > 0 && bytes[0] > METASTORE_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "%s was written by a newer busd (form %u, this one knows %d); start that one",
-            meta->folder, bytes[0], META_FORM);
-    if (row.value_bytes != IDENTITY_BYTES)
+            metastore->dir, bytes[0], METASTORE_FORMAT_VERSION);
+    if (entry.value_bytes != IDENTITY_BYTES)
         return err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the identity is damaged", meta->folder);
+            BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the identity is damaged", metastore->dir);
     identity->node_id = bytes_get_i32(bytes + 1);
     memcpy(identity->instance_id, bytes + 5, 16);
-    memcpy(identity->cluster_id, bytes + 21, META_CLUSTER_ID_BYTES);
+    memcpy(identity->cluster_id, bytes + 21, METASTORE_CLUSTER_ID_BYTES);
     return ENV_FOUND;
 }
 
-const struct meta_identity *
-meta_identity(const struct meta *meta)
+const struct metastore_identity *
+metastore_identity(const struct metastore *metastore)
 {
-    return &meta->identity;
+    return &metastore->identity;
 }
 
 /* ---- open, close ---------------------------------------------------------------------------- */
 
 static int
-open_tables(struct meta *meta, MDB_txn *txn, unsigned flags)
+open_tables(struct metastore *metastore, MDB_txn *txn, unsigned flags)
 {
     for (int i = 0; i < TABLES; i++) {
-        int rc = mdb_dbi_open(txn, table_names[i], flags, &meta->tables[i]);
+        int rc = mdb_dbi_open(txn, table_names[i], flags, &metastore->tables[i]);
         if (rc != 0)
-            return env_error(meta, rc, "opening metadata");
+            return env_error(metastore, rc, "opening metadata");
     }
     return 0;
 }
 
 static int
-open_env(struct meta *meta)
+open_env(struct metastore *metastore)
 {
-    MUST(!meta->env);
-    int rc = mdb_env_create(&meta->env);
+    MUST(!metastore->env);
+    int rc = mdb_env_create(&metastore->env);
     if (rc == 0)
-        rc = mdb_env_set_mapsize(meta->env, meta->map_bytes);
+        rc = mdb_env_set_mapsize(metastore->env, metastore->map_bytes);
     if (rc == 0)
-        rc = mdb_env_set_maxdbs(meta->env, TABLES);
+        rc = mdb_env_set_maxdbs(metastore->env, TABLES);
     if (rc == 0)
-        rc = mdb_env_open(meta->env, meta->folder, MDB_NOTLS, 0600);
-    return rc == 0 ? 0 : env_error(meta, rc, "opening metadata");
+        rc = mdb_env_open(metastore->env, metastore->dir, MDB_NOTLS, 0600);
+    return rc == 0 ? 0 : env_error(metastore, rc, "opening metadata");
 }
 
 static int
-sync_folder(const char *path)
+sync_dir(const char *path)
 {
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0)
@@ -154,19 +154,19 @@ sync_folder(const char *path)
 /** Brings the names of a new environment to stable storage. LMDB flushes bytes only, and a file
  * without a name is lost with all that was committed to it. */
 static int
-sync_names(const struct meta *meta)
+sync_directories(const struct metastore *metastore)
 {
-    int rc = sync_folder(meta->folder);
-    return rc < 0 ? rc : sync_folder(meta->above);
+    int rc = sync_dir(metastore->dir);
+    return rc < 0 ? rc : sync_dir(metastore->data_dir);
 }
 
 /** Logs beside metadata that begins anew are of topics that nobody knows any more: they would be
  * out of sight, and set aside by new topics of the same names. */
 static int
-check_no_logs(const struct meta *meta)
+check_no_logs(const struct metastore *metastore)
 {
     char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%stopics", meta->above);
+    snprintf(path, sizeof path, "%stopics", metastore->data_dir);
     DIR *topics = opendir(path);
     if (!topics)
         return errno == ENOENT ? 0 : err_sys(errno, "opening the folder %s", path);
@@ -177,270 +177,271 @@ check_no_logs(const struct meta *meta)
     if (entry)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "there are logs of topics, but no metadata");
     closedir(topics);
-    return backup_remedy(meta, rc);
+    return backup_hint(metastore, rc);
 }
 
 /** What a new environment starts with: the backup of a lost one, or a new identity. Its names are
  * durable before that is committed, so an environment with an identity has them. */
 static int
-fill(struct meta *meta, MDB_txn *txn, int32_t node_id)
+initialize_env(struct metastore *metastore, MDB_txn *txn, int32_t node_id)
 {
-    int rc = sync_names(meta);
+    int rc = sync_directories(metastore);
     if (rc == 0)
-        rc = backup_restore(meta, txn);
+        rc = backup_restore(metastore, txn);
     if (rc != BACKUP_NONE)
-        return backup_remedy(meta, rc);
-    rc = check_no_logs(meta);
+        return backup_hint(metastore, rc);
+    rc = check_no_logs(metastore);
     if (rc == 0)
-        rc = make_identity(meta, node_id);
+        rc = make_identity(metastore, node_id);
     if (rc == 0)
-        rc = env_put_identity(meta, txn);
+        rc = env_put_identity(metastore, txn);
     return rc;
 }
 
 /** Opens the tables and reads the identity. */
 static int
-open_content(struct meta *meta, int32_t node_id)
+open_content(struct metastore *metastore, int32_t node_id)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, true, &txn);
+    int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
-    rc = open_tables(meta, txn, MDB_CREATE);
+    rc = open_tables(metastore, txn, MDB_CREATE);
     if (rc == 0)
-        rc = get_identity(meta, txn, &meta->identity);
+        rc = get_identity(metastore, txn, &metastore->identity);
     if (rc == ENV_NONE)
-        rc = fill(meta, txn, node_id);
+        rc = initialize_env(metastore, txn, node_id);
     int64_t first;
     if (rc == 0)
-        rc = env_log_range(meta, txn, &first, &meta->log_last);
-    return env_end(meta, txn, rc);
+        rc = env_log_range(metastore, txn, &first, &metastore->log_last);
+    return env_end(metastore, txn, rc);
 }
 
 static int
-make_folder(const char *folder)
+make_dir(const char *dir)
 {
-    if (mkdir(folder, 0700) == 0 || errno == EEXIST)
+    if (mkdir(dir, 0700) == 0 || errno == EEXIST)
         return 0;
-    return err_sys(errno, "making the folder %s", folder);
+    return err_sys(errno, "making the folder %s", dir);
 }
 
 static int
-check_file(const struct meta *meta)
+check_file(const struct metastore *metastore)
 {
     char path[PATH_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/data.mdb", meta->folder);
-    return backup_remedy(meta, file_check(path));
+    snprintf(path, sizeof path, "%s/data.mdb", metastore->dir);
+    return backup_hint(metastore, lmdb_verify(path));
 }
 
 static int
-open_all(struct meta *meta, int32_t node_id)
+open_all(struct metastore *metastore, int32_t node_id)
 {
-    int rc = make_folder(meta->folder);
+    int rc = make_dir(metastore->dir);
     if (rc < 0)
         return rc;
-    rc = check_file(meta);
+    rc = check_file(metastore);
     if (rc >= 0)
-        rc = open_env(meta);
-    return rc < 0 ? rc : open_content(meta, node_id);
+        rc = open_env(metastore);
+    return rc < 0 ? rc : open_content(metastore, node_id);
 }
 
 /** Whether the environment is as it was left: LMDB could not tell whether its last write, which
  * failed, is in the file after all. */
 static int
-check_unchanged(struct meta *meta, MDB_txn *txn)
+check_unchanged(struct metastore *metastore, MDB_txn *txn)
 {
     /* A copy: everybody reads the one in `meta` without a lock. */
-    struct meta_identity identity = meta->identity;
+    struct metastore_identity identity = metastore->identity;
     int64_t first, last;
-    int rc = get_identity(meta, txn, &identity);
+    int rc = get_identity(metastore, txn, &identity);
     if (rc == 0)
-        rc = env_log_range(meta, txn, &first, &last);
-    bool same = rc == 0 && last == meta->log_last &&
-                memcmp(&identity, &meta->identity, sizeof identity) == 0;
+        rc = env_log_range(metastore, txn, &first, &last);
+    bool same = rc == 0 && last == metastore->log_last &&
+                memcmp(&identity, &metastore->identity, sizeof identity) == 0;
     if (rc < 0 || same)
         return rc;
     return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
         "%s/data.mdb has a change that was told to have failed, or lacks one: restart busd, which "
         "then goes on with what is in the file",
-        meta->folder);
+        metastore->dir);
 }
 
 static int
-open_again(struct meta *meta)
+reopen_env(struct metastore *metastore)
 {
-    int rc = check_file(meta);
-    if (rc == FILE_NONE)
+    int rc = check_file(metastore);
+    if (rc == VERIFY_NO_FILE)
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "%s/data.mdb is gone: restart busd, which makes it anew from %s/backup", meta->folder,
-            meta->folder);
+            "%s/data.mdb is gone: restart busd, which makes it anew from %s/backup", metastore->dir,
+            metastore->dir);
     if (rc == 0)
-        rc = open_env(meta);
+        rc = open_env(metastore);
     if (rc < 0)
         return rc;
     MDB_txn *txn;
-    rc = mdb_txn_begin(meta->env, NULL, MDB_RDONLY, &txn);
+    rc = mdb_txn_begin(metastore->env, NULL, MDB_RDONLY, &txn);
     if (rc != 0)
-        return env_error(meta, rc, "opening metadata");
-    rc = open_tables(meta, txn, 0);
+        return env_error(metastore, rc, "opening metadata");
+    rc = open_tables(metastore, txn, 0);
     if (rc == 0)
-        rc = check_unchanged(meta, txn);
+        rc = check_unchanged(metastore, txn);
     /* The tables stay open after a commit only, also of a transaction that reads. */
     int committed = mdb_txn_commit(txn);
-    return rc == 0 && committed != 0 ? env_error(meta, committed, "opening metadata") : rc;
+    return rc == 0 && committed != 0 ? env_error(metastore, committed, "opening metadata") : rc;
 }
 
 int
-env_reopen(struct meta *meta, uint64_t seen)
+env_reopen(struct metastore *metastore, uint64_t reopen_count)
 {
     int rc = 0;
-    pthread_rwlock_wrlock(&meta->gate);
-    MUST(seen <= meta->opened);
-    if (meta->opened == seen) {
-        mdb_env_close(meta->env);
-        meta->env = NULL;
-        rc = open_again(meta);
+    pthread_rwlock_wrlock(&metastore->env_lock);
+    MUST(reopen_count <= metastore->reopen_count);
+    if (metastore->reopen_count == reopen_count) {
+        mdb_env_close(metastore->env);
+        metastore->env = NULL;
+        rc = reopen_env(metastore);
         if (rc < 0) {
-            mdb_env_close(meta->env);
-            meta->env = NULL;
+            mdb_env_close(metastore->env);
+            metastore->env = NULL;
         } else {
             trace(TRACE_NOTICE, "%s/data.mdb was opened anew after a write that failed",
-                meta->folder);
+                metastore->dir);
         }
-        meta->opened++;
+        metastore->reopen_count++;
     }
-    pthread_rwlock_unlock(&meta->gate);
+    pthread_rwlock_unlock(&metastore->env_lock);
     return rc;
 }
 
 /** The data folder is cut off the path: when `folder` is a link, "folder/.." is somewhere else. */
 static void
-set_folders(struct meta *meta, const char *folder)
+set_dirs(struct metastore *metastore, const char *dir)
 {
-    MUST(strlen(folder) <= FOLDER_BYTES_MAX);
-    const char *slash = strrchr(folder, '/');
-    snprintf(meta->folder, sizeof meta->folder, "%s", folder);
+    MUST(strlen(dir) <= DIR_BYTES_MAX);
+    const char *slash = strrchr(dir, '/');
+    snprintf(metastore->dir, sizeof metastore->dir, "%s", dir);
     if (slash)
-        memcpy(meta->above, folder, (size_t)(slash - folder) + 1);
+        memcpy(metastore->data_dir, dir, (size_t)(slash - dir) + 1);
     else
-        memcpy(meta->above, "./", 2);
+        memcpy(metastore->data_dir, "./", 2);
 }
 
 int
-meta_open(const struct meta_options *options, struct meta **meta)
+metastore_open(const struct metastore_options *options, struct metastore **metastore)
 {
-    *meta = NULL;
-    if (strlen(options->folder) > FOLDER_BYTES_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", options->folder);
-    struct meta *m = calloc(1, sizeof *m);
+    *metastore = NULL;
+    if (strlen(options->dir) > DIR_BYTES_MAX)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "the path %s is too long", options->dir);
+    struct metastore *m = calloc(1, sizeof *m);
     if (!m)
         return err_no_memory();
-    set_folders(m, options->folder);
+    set_dirs(m, options->dir);
     m->map_bytes = options->map_bytes;
     pthread_mutex_init(&m->backup_mutex, NULL);
-    pthread_rwlock_init(&m->gate, NULL);
+    pthread_rwlock_init(&m->env_lock, NULL);
     int rc = open_all(m, options->node_id);
     if (rc < 0) {
         mdb_env_close(m->env);
         pthread_mutex_destroy(&m->backup_mutex);
-        pthread_rwlock_destroy(&m->gate);
+        pthread_rwlock_destroy(&m->env_lock);
         free(m);
         return rc;
     }
     /* A busd that was killed may have committed what is not in the backup. Relaxed: nobody else has
      * it yet. */
     atomic_store_explicit(&m->backup_due, true, memory_order_relaxed);
-    *meta = m;
+    *metastore = m;
     return 0;
 }
 
 void
-meta_close(struct meta **meta)
+metastore_close(struct metastore **metastore)
 {
-    if (!*meta)
+    if (!*metastore)
         return;
-    if (meta_backup(*meta) < 0)
+    if (metastore_backup(*metastore) < 0)
         trace(TRACE_WARNING, "%s", err_text());
-    mdb_env_close((*meta)->env);
-    pthread_mutex_destroy(&(*meta)->backup_mutex);
-    pthread_rwlock_destroy(&(*meta)->gate);
-    free(*meta);
-    *meta = NULL;
+    mdb_env_close((*metastore)->env);
+    pthread_mutex_destroy(&(*metastore)->backup_mutex);
+    pthread_rwlock_destroy(&(*metastore)->env_lock);
+    free(*metastore);
+    *metastore = NULL;
 }
 
 /* ---- rows and log --------------------------------------------------------------------------- */
 
 static int
-put_rows(struct meta *meta, MDB_txn *txn, const struct meta_change *change)
+put_entries(struct metastore *metastore, MDB_txn *txn, const struct metastore_change *change)
 {
     int rc = 0;
-    for (size_t i = 0; rc == 0 && i < change->row_count; i++) {
-        const struct meta_row *row = &change->rows[i];
-        rc = row->value_bytes > 0 ? env_put(meta, txn, TABLE_ROWS, row)
-                                  : env_remove(meta, txn, TABLE_ROWS, row);
+    for (size_t i = 0; rc == 0 && i < change->entry_count; i++) {
+        const struct metastore_entry *entry = &change->entries[i];
+        rc = entry->value_bytes > 0 ? env_put(metastore, txn, TABLE_STATE, entry)
+                                    : env_remove(metastore, txn, TABLE_STATE, entry);
     }
     return rc;
 }
 
 int
-meta_commit(struct meta *meta, const struct meta_change *change, int64_t *index)
+metastore_commit(struct metastore *metastore, const struct metastore_change *change, int64_t *index)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, true, &txn);
+    int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
-    rc = env_log_append(meta, txn, change, index);
+    rc = env_log_append(metastore, txn, change, index);
     if (rc == 0)
-        rc = put_rows(meta, txn, change);
-    if (rc == 0 && change->removal)
-        rc = env_put(meta, txn, TABLE_REMOVALS, change->removal);
-    rc = env_commit(meta, txn, rc);
+        rc = put_entries(metastore, txn, change);
+    if (rc == 0 && change->deletion)
+        rc = env_put(metastore, txn, TABLE_DELETIONS, change->deletion);
+    rc = env_commit(metastore, txn, rc);
     /* Before the gate opens: nobody compares `log_last` with the file before both have changed. */
     if (rc == 0)
-        meta->log_last = *index;
-    pthread_rwlock_unlock(&meta->gate);
+        metastore->log_last = *index;
+    pthread_rwlock_unlock(&metastore->env_lock);
     /* Release: pairs with the exchange in meta_backup(), which then sees the commit. */
     if (rc == 0)
-        atomic_store_explicit(&meta->backup_due, true, memory_order_release);
+        atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
     return rc;
 }
 
 int
-meta_rows(struct meta *meta, int (*each)(void *context, const struct meta_row *row), void *context)
+metastore_each_entry(struct metastore *metastore,
+    int (*each)(void *context, const struct metastore_entry *entry), void *context)
 {
-    return env_each(meta, TABLE_ROWS, each, context);
+    return env_each(metastore, TABLE_STATE, each, context);
 }
 
 int
-meta_log_range(struct meta *meta, int64_t *first, int64_t *last)
+metastore_log_range(struct metastore *metastore, int64_t *first, int64_t *last)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, false, &txn);
+    int rc = env_begin(metastore, false, &txn);
     if (rc < 0)
         return rc;
-    rc = env_log_range(meta, txn, first, last);
-    env_drop(meta, txn);
+    rc = env_log_range(metastore, txn, first, last);
+    env_end_read(metastore, txn);
     return rc;
 }
 
 int
-meta_log_read(struct meta *meta, int64_t index,
-    int (*each)(void *context, const void *command, size_t n), void *context)
+metastore_log_read(struct metastore *metastore, int64_t index,
+    int (*each)(void *context, const void *record, size_t n), void *context)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, false, &txn);
+    int rc = env_begin(metastore, false, &txn);
     if (rc < 0)
         return rc;
     uint8_t key[LOG_KEY_BYTES];
     bytes_put_i64(key, index);
-    struct meta_row row = {.key = key, .key_bytes = sizeof key};
-    rc = env_get(meta, txn, TABLE_LOG, &row);
+    struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
+    rc = env_get(metastore, txn, TABLE_LOG, &entry);
     if (rc == ENV_FOUND)
-        rc = each(context, row.value, row.value_bytes);
+        rc = each(context, entry.value, entry.value_bytes);
     else if (rc == ENV_NONE)
         rc =
             err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the metadata log has no command %" PRId64, index);
-    env_drop(meta, txn);
+    env_end_read(metastore, txn);
     return rc;
 }
 
@@ -454,45 +455,47 @@ checkpoint_key(uint8_t key[CHECKPOINT_KEY_BYTES], const uint8_t topic_id[16], in
 }
 
 int
-meta_checkpoint_load(struct meta *meta, const uint8_t topic_id[16], int32_t partition, void *bytes,
-    size_t byte_count)
+metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16],
+    int32_t partition, void *bytes, size_t byte_count)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, false, &txn);
+    int rc = env_begin(metastore, false, &txn);
     if (rc < 0)
         return rc;
     uint8_t key[CHECKPOINT_KEY_BYTES];
     checkpoint_key(key, topic_id, partition);
-    struct meta_row row = {.key = key, .key_bytes = sizeof key};
-    rc = env_get(meta, txn, TABLE_CHECKPOINTS, &row);
-    if (rc == ENV_FOUND && row.value_bytes == byte_count) {
-        memcpy(bytes, row.value, byte_count);
+    struct metastore_entry entry = {.key = key, .key_bytes = sizeof key};
+    rc = env_get(metastore, txn, TABLE_CHECKPOINTS, &entry);
+    if (rc == ENV_FOUND && entry.value_bytes == byte_count) {
+        memcpy(bytes, entry.value, byte_count);
     } else if (rc == ENV_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_WARNING,
             "the checkpoint of partition %" PRId32 " is damaged; its log will be "
             "scanned",
             partition);
-        rc = META_CHECKPOINT_NONE;
+        rc = METASTORE_CHECKPOINT_NONE;
     } else if (rc == ENV_NONE) {
-        rc = META_CHECKPOINT_NONE;
+        rc = METASTORE_CHECKPOINT_NONE;
     }
-    env_drop(meta, txn);
+    env_end_read(metastore, txn);
     return rc;
 }
 
 int
-meta_checkpoints_save(struct meta *meta, const struct meta_checkpoint *checkpoints, size_t count)
+metastore_checkpoints_save(
+    struct metastore *metastore, const struct metastore_checkpoint *checkpoints, size_t count)
 {
     MDB_txn *txn;
-    int rc = env_begin(meta, true, &txn);
+    int rc = env_begin(metastore, true, &txn);
     if (rc < 0)
         return rc;
     for (size_t i = 0; rc == 0 && i < count; i++) {
         uint8_t key[CHECKPOINT_KEY_BYTES];
         checkpoint_key(key, checkpoints[i].topic_id, checkpoints[i].partition);
-        struct meta_row row = {key, checkpoints[i].bytes, sizeof key, checkpoints[i].byte_count};
-        rc = row.value ? env_put(meta, txn, TABLE_CHECKPOINTS, &row)
-                       : env_remove(meta, txn, TABLE_CHECKPOINTS, &row);
+        struct metastore_entry entry = {
+            key, checkpoints[i].bytes, sizeof key, checkpoints[i].byte_count};
+        rc = entry.value ? env_put(metastore, txn, TABLE_CHECKPOINTS, &entry)
+                         : env_remove(metastore, txn, TABLE_CHECKPOINTS, &entry);
     }
-    return env_end(meta, txn, rc);
+    return env_end(metastore, txn, rc);
 }

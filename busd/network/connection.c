@@ -21,41 +21,41 @@
 #include <unistd.h>
 
 enum {
-    STRANGER_BYTES_MAX = 65536, /* a frame before authentication */
-    KEPT_BYTES_MAX = 2 << 20,   /* what a busy connection keeps of its buffer between requests */
-    ARRIVAL_BYTES_PER_MS = 16,  /* a large request may take longer to arrive */
-    WANTED_ANEW = 1 << 16,      /* what the loop watches for is not known: a failure ends it */
+    PRE_AUTH_FRAME_BYTES_MAX = 65536, /* a frame before authentication */
+    KEPT_BYTES_MAX = 2 << 20,  /* what a busy connection keeps of its buffer between requests */
+    ARRIVAL_BYTES_PER_MS = 16, /* a large request may take longer to arrive */
+    EVENTS_UNKNOWN = 1 << 16,  /* what the loop watches for is not known: a failure ends it */
 };
 
 static struct connection *
-connection_of(struct api_peer *peer)
+connection_of(struct session *session)
 {
-    return (struct connection *)peer;
+    return (struct connection *)session;
 }
 
 static void
-tell_end(struct connection *c, const char *why)
+log_close_reason(struct connection *c, const char *why)
 {
     char line[ERR_TEXT_BYTES_MAX + 32];
     snprintf(line, sizeof line, "connection cut: %s", why);
-    hall_tell(c->hall, c->name, line);
-    c->told_end = true;
+    server_log(c->server, c->name, line);
+    c->logged_close = true;
 }
 
 void
-connection_break(struct connection *c, const char *why)
+connection_fail(struct connection *c, const char *why)
 {
     if (!c->broken)
-        tell_end(c, why);
+        log_close_reason(c, why);
     c->broken = true;
 }
 
 /** What came makes no sense, so nothing more is read; what was answered before still leaves. */
 static void
-refuse(struct connection *c, const char *why)
+reject_input(struct connection *c, const char *why)
 {
     if (!c->closing && !c->broken)
-        tell_end(c, why);
+        log_close_reason(c, why);
     c->closing = true;
 }
 
@@ -65,8 +65,8 @@ connection_resume_later(struct connection *c)
     if (c->resuming)
         return;
     c->resuming = true;
-    DL_APPEND2(c->hall->resume, c, resume_prev, resume_next);
-    loop_post_send(c->hall->post);
+    DL_APPEND2(c->server->resume, c, resume_prev, resume_next);
+    loop_async_send(c->server->resume_async);
 }
 
 static void
@@ -74,7 +74,7 @@ on_unmute(void *context)
 {
     struct connection *c = context;
     c->muted = false;
-    c->heard_ms = clock_mono_ms(); /* its silence was our doing */
+    c->active_ms = clock_mono_ms(); /* its silence was our doing */
     connection_resume(c);
 }
 
@@ -82,46 +82,46 @@ on_unmute(void *context)
 static void
 mute(struct connection *c, int64_t ms)
 {
-    if (!c->unmute && loop_timer_new(c->hall->options.loop, on_unmute, c, &c->unmute) < 0)
+    if (!c->unmute && loop_timer_new(c->server->options.loop, on_unmute, c, &c->unmute) < 0)
         return;
     loop_timer_start(c->unmute, ms, 0);
     c->muted = true;
 }
 
 void
-connection_answer(struct api_peer *peer, struct api_answer *answer)
+connection_respond(struct session *session, struct encoded_response *response)
 {
-    struct connection *c = connection_of(peer);
-    if (c->passed > 0) {
-        turn_end_passed(c);
+    struct connection *c = connection_of(session);
+    if (c->pipelined > 0) {
+        in_flight_release_pipelined(c);
     } else {
         c->parked = false;
         if (!c->busy)
-            turn_end(c);
+            in_flight_release(c);
     }
-    c->heard_ms = clock_mono_ms();
-    if (answer->mute_ms > 0)
-        mute(c, answer->mute_ms);
-    if (answer->close)
-        tell_end(c, err_text());
-    if (answer->frame.length == 0) {
-        c->closing = c->closing || answer->close;
-        api_answer_fini(answer);
-    } else if (output_queue(c, answer) < 0) {
-        api_answer_fini(answer);
-        connection_break(c, err_text());
+    c->active_ms = clock_mono_ms();
+    if (response->mute_ms > 0)
+        mute(c, response->mute_ms);
+    if (response->close)
+        log_close_reason(c, err_text());
+    if (response->frame.length == 0) {
+        c->closing = c->closing || response->close;
+        encoded_response_fini(response);
+    } else if (send_queue_push(c, response) < 0) {
+        encoded_response_fini(response);
+        connection_fail(c, err_text());
     }
     if (c->busy)
         return;
-    output_send(c);
+    send_queue_flush(c);
     connection_resume_later(c);
 }
 
 void
-connection_pass(struct api_peer *peer)
+connection_pipeline(struct session *session)
 {
-    struct connection *c = connection_of(peer);
-    turn_pass(c);
+    struct connection *c = connection_of(session);
+    in_flight_pipeline(c);
     c->parked = false;
     if (!c->busy)
         connection_resume_later(c);
@@ -131,31 +131,31 @@ connection_pass(struct api_peer *peer)
 
 /** Whether its requests wait because of a quota: its silence is our doing. */
 static bool
-is_held_back(const struct connection *c)
+is_throttled(const struct connection *c)
 {
-    return c->muted || c->waits;
+    return c->muted || c->blocked;
 }
 
 static bool
-awaits_answer(const struct connection *c)
+awaits_response(const struct connection *c)
 {
-    return c->parked || c->passed > 0;
+    return c->parked || c->pipelined > 0;
 }
 
 /** Whether the next request has to wait for the answers that are due. */
 static bool
-is_behind(const struct connection *c)
+must_await_pipeline(const struct connection *c)
 {
-    return c->passed > 0 && frame_reader_ready(&c->reader) &&
-           !api_passes(frame_reader_key(&c->reader));
+    return c->pipelined > 0 && frame_reader_ready(&c->reader) &&
+           !api_can_pipeline(frame_reader_peek_api_key(&c->reader));
 }
 
 /** Whether a request may be handled now. */
 static bool
 may_handle(const struct connection *c)
 {
-    return !c->broken && !c->closing && !c->parked && !is_held_back(c) && !c->hall->quiet &&
-           !is_behind(c) && c->output_bytes <= OUTPUT_BYTES_HIGH;
+    return !c->broken && !c->closing && !c->parked && !is_throttled(c) && !c->server->quiesced &&
+           !must_await_pipeline(c) && c->output_bytes <= OUTPUT_BYTES_HIGH;
 }
 
 bool
@@ -165,19 +165,19 @@ connection_has_request(const struct connection *c)
 }
 
 static bool
-has_room(struct connection *c)
+has_capacity(struct connection *c)
 {
-    return !c->kind->has_room || c->kind->has_room(c);
+    return !c->kind->has_capacity || c->kind->has_capacity(c);
 }
 
 /** Who has not said yet who it is has nothing to say that is long. */
 static void
-limit_frames(struct connection *c)
+set_frame_limit(struct connection *c)
 {
-    int64_t most = settings_int(c->hall->options.settings, BROKER_SOCKET_REQUEST_MAX_BYTES);
-    if (!c->peer.authenticated && most > STRANGER_BYTES_MAX)
-        most = STRANGER_BYTES_MAX;
-    c->reader.frame_bytes_max = (size_t)most;
+    int64_t max = settings_int(c->server->options.settings, BROKER_SOCKET_REQUEST_MAX_BYTES);
+    if (!c->session.authenticated && max > PRE_AUTH_FRAME_BYTES_MAX)
+        max = PRE_AUTH_FRAME_BYTES_MAX;
+    c->reader.frame_bytes_max = (size_t)max;
 }
 
 static void
@@ -185,14 +185,14 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
     c->parked = true; /* until the answer, which may come before the dispatch returns */
-    bool was_known = c->peer.authenticated;
-    int rc = api_dispatch(c->hall->options.api, &c->peer, frame, n);
-    if (c->peer.authenticated != was_known)
-        limit_frames(c);
+    bool was_authenticated = c->session.authenticated;
+    int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
+    if (c->session.authenticated != was_authenticated)
+        set_frame_limit(c);
     if (rc >= 0)
         return;
     c->parked = false;
-    refuse(c, err_text());
+    reject_input(c, err_text());
 }
 
 /** The reader's memory is the client's: what has become of it is charged, or given back. */
@@ -201,8 +201,8 @@ charge_reader(struct connection *c)
 {
     int64_t more = (int64_t)c->reader.capacity - c->reader_charged;
     if (more < 0)
-        quota_release(&c->quota, QUOTA_BYTES, -more);
-    else if (quota_charge(&c->quota, QUOTA_BYTES, more) < 0)
+        resource_limit_release(&c->limits, RESOURCE_BYTES, -more);
+    else if (resource_limit_charge(&c->limits, RESOURCE_BYTES, more) < 0)
         return -BUS_ERR_LIMIT_REACHED;
     c->reader_charged += more;
     return 0;
@@ -210,23 +210,23 @@ charge_reader(struct connection *c)
 
 /** A large request leaves a large buffer behind, which nobody needs while the client is silent. */
 static void
-give_memory_back(struct connection *c, size_t kept)
+trim_read_buffer(struct connection *c, size_t kept)
 {
     frame_reader_trim(&c->reader, kept);
     if (charge_reader(c) < 0)
-        connection_break(c, err_text()); /* cannot be: it only shrinks */
+        connection_fail(c, err_text()); /* cannot be: it only shrinks */
 }
 
 /** What is wrong with a frame that cannot be one, in the words that help most. */
 static const char *
-frame_fault(const struct connection *c, int rc)
+describe_frame_error(const struct connection *c, int rc)
 {
     const uint8_t *first = c->reader.data + c->reader.start;
     bool is_tls = first[0] == 22 && first[1] == 3; /* a handshake, version 3.x; RFC 8446, 5.1 */
     if (is_tls)
         return "it speaks TLS, which is for listeners with SSL:// or SASL_SSL://";
-    (void)err_remedy(rc, c->peer.authenticated ? "the limit is set by socket.request.max.bytes"
-                                               : "it is not authenticated");
+    (void)err_hint(rc, c->session.authenticated ? "the limit is set by socket.request.max.bytes"
+                                                : "it is not authenticated");
     return err_text();
 }
 
@@ -236,8 +236,8 @@ next_frame(struct connection *c, const uint8_t **frame, size_t *n)
 {
     int rc = frame_reader_next(&c->reader, frame, n);
     if (rc < 0)
-        refuse(c, frame_fault(c, rc));
-    if (rc == FRAME_WANTED && c->frame_since_ms < 0 && frame_reader_waiting(&c->reader) > 0)
+        reject_input(c, describe_frame_error(c, rc));
+    if (rc == FRAME_INCOMPLETE && c->frame_since_ms < 0 && frame_reader_buffered(&c->reader) > 0)
         c->frame_since_ms = clock_mono_ms();
     return rc == FRAME_READY;
 }
@@ -246,31 +246,31 @@ next_frame(struct connection *c, const uint8_t **frame, size_t *n)
 static void
 handle_frames(struct connection *c)
 {
-    if (!share_take(c))
+    if (!time_slice_begin(c))
         return;
-    int64_t began_ms = clock_mono_ms(), took_ms = 0, left_ms = share_left(c);
+    int64_t began_ms = clock_mono_ms(), took_ms = 0, left_ms = time_slice_remaining_ms(c);
     const uint8_t *frame;
     size_t n;
     c->busy = true;
-    while (may_handle(c) && has_room(c) && turn_take(c) && next_frame(c, &frame, &n)) {
+    while (may_handle(c) && has_capacity(c) && in_flight_acquire(c) && next_frame(c, &frame, &n)) {
         handle_frame(c, frame, n);
         took_ms = clock_mono_ms() - began_ms;
         if (took_ms >= left_ms) {
-            share_line_up(c);
+            time_slice_defer(c);
             break;
         }
     }
-    share_spend(c, took_ms);
+    time_slice_charge(c, took_ms);
     c->busy = false;
     if (!c->parked)
-        turn_end(c);
-    output_send(c);
-    give_memory_back(c, c->reader.kept);
+        in_flight_release(c);
+    send_queue_flush(c);
+    trim_read_buffer(c, c->reader.retain_bytes);
 }
 
 /** Whether the other side is gone altogether, and not only done with asking. */
 static bool
-is_gone(const struct connection *c)
+is_disconnected(const struct connection *c)
 {
     struct pollfd state = {.fd = c->stream.fd};
     return poll(&state, 1, 0) > 0 && (state.revents & (POLLHUP | POLLERR | POLLNVAL));
@@ -279,16 +279,16 @@ is_gone(const struct connection *c)
 static void
 receive(struct connection *c)
 {
-    size_t room;
-    uint8_t *space = frame_reader_space(&c->reader, &room);
+    size_t capacity;
+    uint8_t *space = frame_reader_space(&c->reader, &capacity);
     if (!space || charge_reader(c) < 0) {
-        connection_break(c, err_text());
+        connection_fail(c, err_text());
         return;
     }
-    ssize_t n = c->stream.ops->receive(&c->stream, space, room);
+    ssize_t n = c->stream.ops->receive(&c->stream, space, capacity);
     if (n > 0) {
         frame_reader_filled(&c->reader, (size_t)n);
-        c->heard_ms = clock_mono_ms();
+        c->active_ms = clock_mono_ms();
     } else if (n == 0) {
         c->half_closed = true; /* it may still read: what it has asked for is answered */
     } else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR) {
@@ -299,13 +299,13 @@ receive(struct connection *c)
 /** The other side is gone, or sends nothing more. Requests that it sent before count, also behind a
  * quota's pause, unless they would have to wait for somebody who is gone. */
 static void
-note_hang_up(struct connection *c)
+on_hang_up(struct connection *c)
 {
     c->hung_up = true;
-    c->wanted = WANTED_ANEW;
-    if (is_held_back(c) || !is_gone(c))
+    c->events = EVENTS_UNKNOWN;
+    if (is_throttled(c) || !is_disconnected(c))
         return;
-    if (may_handle(c) && c->held_since_ms < 0)
+    if (may_handle(c) && c->fd_wait_since_ms < 0)
         receive(c);
     else
         c->broken = true;
@@ -314,7 +314,7 @@ note_hang_up(struct connection *c)
 static bool
 may_receive(const struct connection *c)
 {
-    return may_handle(c) && !c->half_closed && c->held_since_ms < 0;
+    return may_handle(c) && !c->half_closed && c->fd_wait_since_ms < 0;
 }
 
 /** Whether bytes wait in the stream that the socket tells nothing of any more. */
@@ -325,7 +325,7 @@ has_pending(const struct connection *c)
 }
 
 static unsigned
-wanted(const struct connection *c)
+poll_events(const struct connection *c)
 {
     unsigned what = 0;
     if (!c->hung_up)
@@ -342,7 +342,7 @@ wanted(const struct connection *c)
 /** Whether the last answers have arrived: to close earlier, with requests unread, could destroy
  * them on their way. */
 static bool
-has_arrived(struct connection *c)
+output_is_delivered(struct connection *c)
 {
     int left;
     int64_t now_ms = clock_mono_ms();
@@ -355,36 +355,38 @@ has_arrived(struct connection *c)
 
 /** Whether there is nothing left to be done for the client. */
 static bool
-is_over(struct connection *c)
+is_finished(struct connection *c)
 {
     if (c->broken)
         return true;
-    if (c->first || awaits_answer(c))
+    if (c->first || awaits_response(c))
         return false;
-    return (c->closing && has_arrived(c)) || (c->half_closed && !c->resuming && !is_held_back(c) &&
-                                                 (c->held_since_ms < 0 || is_gone(c)));
+    return (c->closing && output_is_delivered(c)) ||
+           (c->half_closed && !c->resuming && !is_throttled(c) &&
+               (c->fd_wait_since_ms < 0 || is_disconnected(c)));
 }
 
 /** A request whose length promised more than came. */
 static void
-tell_truncated(struct connection *c)
+log_truncated_request(struct connection *c)
 {
-    if (!c->told_end && frame_reader_waiting(&c->reader) > 0 && !frame_reader_ready(&c->reader))
-        hall_tell(c->hall, c->name, "it has left in the middle of a request");
+    if (!c->logged_close && frame_reader_buffered(&c->reader) > 0 &&
+        !frame_reader_ready(&c->reader))
+        server_log(c->server, c->name, "it has left in the middle of a request");
 }
 
 void
-connection_settle(struct connection *c)
+connection_update(struct connection *c)
 {
-    if (is_over(c)) {
-        tell_truncated(c);
+    if (is_finished(c)) {
+        log_truncated_request(c);
         connection_free(c);
         return;
     }
-    unsigned what = wanted(c);
-    if (what != c->wanted)
-        loop_fd_want(c->watch, what);
-    c->wanted = what;
+    unsigned what = poll_events(c);
+    if (what != c->events)
+        loop_fd_set_events(c->watch, what);
+    c->events = what;
 }
 
 void
@@ -395,24 +397,24 @@ connection_resume(struct connection *c)
     handle_frames(c);
     if (has_pending(c))
         connection_resume_later(c);
-    connection_settle(c);
+    connection_update(c);
 }
 
 static void
 on_ready(void *context, unsigned what)
 {
     struct connection *c = context;
-    if (c->stream.greets && !hall_may_greet(c->hall)) {
-        c->heard_ms = clock_mono_ms(); /* its silence is our doing */
-        return;                        /* the loop comes again with it, after the others */
+    if (c->stream.handshaking && !server_may_handshake(c->server)) {
+        c->active_ms = clock_mono_ms(); /* its silence is our doing */
+        return;                         /* the loop comes again with it, after the others */
     }
     bool writes = (what & LOOP_WRITABLE) && c->stream.wants_write && may_receive(c);
     if ((what & LOOP_READABLE) || writes)
         receive(c); /* also says that it left, behind its last request */
     else if (what & LOOP_BROKEN)
-        note_hang_up(c);
+        on_hang_up(c);
     if (what & LOOP_WRITABLE)
-        output_send(c);
+        send_queue_flush(c);
     connection_resume(c);
 }
 
@@ -420,66 +422,66 @@ on_ready(void *context, unsigned what)
 
 /** Whether it has not said who it is, where it has to. */
 static bool
-is_stranger(const struct connection *c)
+is_unauthenticated(const struct connection *c)
 {
-    return c->stream.greets || !c->peer.authenticated;
+    return c->stream.handshaking || !c->session.authenticated;
 }
 
 /** Whether it is a stranger, and is silent or has had time enough. */
 static bool
-is_late_stranger(const struct connection *c, int64_t now_ms, int64_t silence_ms, int64_t idle_ms)
+auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, int64_t idle_ms)
 {
-    bool its_turn = !c->parked && !is_held_back(c) && !connection_has_request(c);
-    return is_stranger(c) && its_turn &&
-           (now_ms - c->heard_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
+    bool awaits_client = !c->parked && !is_throttled(c) && !connection_has_request(c);
+    return is_unauthenticated(c) && awaits_client &&
+           (now_ms - c->active_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
 }
 
 /** Why the client is to be cut off now; NULL: it is not. */
 static const char *
-overdue(const struct connection *c, int64_t now_ms)
+timeout_reason(const struct connection *c, int64_t now_ms)
 {
-    const struct settings *settings = c->hall->options.settings;
+    const struct settings *settings = c->server->options.settings;
     int64_t send_ms = settings_int(settings, BROKER_RESPONSE_SEND_TIMEOUT_MS);
     bool stalled = c->stalled_since_ms >= 0 && now_ms - c->stalled_since_ms >= send_ms;
     /* Drop by drop an answer would keep files for days that were removed long ago. */
     int64_t enough_ms = send_ms + c->full_sent / ARRIVAL_BYTES_PER_MS;
-    bool drips = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
-    bool held = c->held_since_ms >= 0 && now_ms - c->held_since_ms >= send_ms;
-    if (stalled || held)
+    bool too_slow = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
+    bool fds_stalled = c->fd_wait_since_ms >= 0 && now_ms - c->fd_wait_since_ms >= send_ms;
+    if (stalled || fds_stalled)
         return "it has taken none of its answers for too long (response.send.timeout.ms)";
-    if (drips)
+    if (too_slow)
         return "it takes its answers too slowly (response.send.timeout.ms)";
     int64_t arrival_ms = settings_int(settings, BROKER_REQUEST_ARRIVAL_TIMEOUT_MS);
     int64_t idle_ms = settings_int(settings, BROKER_CONNECTIONS_MAX_IDLE_MS);
-    if (is_late_stranger(c, now_ms, arrival_ms, idle_ms))
+    if (auth_timed_out(c, now_ms, arrival_ms, idle_ms))
         return "it did not say in time who it is (request.arrival.timeout.ms, or "
                "connections.max.idle.ms in all)";
-    arrival_ms += (int64_t)frame_reader_waiting(&c->reader) / ARRIVAL_BYTES_PER_MS;
+    arrival_ms += (int64_t)frame_reader_buffered(&c->reader) / ARRIVAL_BYTES_PER_MS;
     bool waits = may_handle(c) && !connection_has_request(c);
     if (c->frame_since_ms >= 0 && waits && now_ms - c->frame_since_ms >= arrival_ms)
         return "a request came too slowly (request.arrival.timeout.ms)";
-    if (!c->kind->may_idle && !awaits_answer(c) && !is_held_back(c) &&
-        now_ms - c->heard_ms >= idle_ms)
+    if (!c->kind->may_idle && !awaits_response(c) && !is_throttled(c) &&
+        now_ms - c->active_ms >= idle_ms)
         return "it was silent for too long (connections.max.idle.ms)";
     return NULL;
 }
 
 void
-connection_sweep(struct connection *c, int64_t now_ms)
+connection_check_timeouts(struct connection *c, int64_t now_ms)
 {
     /* The kernel tells of room when a third of the socket is free: a slow client is not idle. */
     if (c->stalled_since_ms >= 0) {
-        output_send(c);
+        send_queue_flush(c);
         connection_resume_later(c);
     }
-    const char *why = overdue(c, now_ms);
+    const char *why = timeout_reason(c, now_ms);
     if (why)
-        connection_break(c, why);
-    else if (c->hung_up && awaits_answer(c) && is_gone(c))
+        connection_fail(c, why);
+    else if (c->hung_up && awaits_response(c) && is_disconnected(c))
         c->broken = true;
-    else if (now_ms - c->heard_ms >= SWEEP_MS)
-        give_memory_back(c, 0);
-    connection_settle(c);
+    else if (now_ms - c->active_ms >= TIMEOUT_CHECK_MS)
+        trim_read_buffer(c, 0);
+    connection_update(c);
 }
 
 /* ---- open, close ---------------------------------------------------------------------------- */
@@ -487,43 +489,45 @@ connection_sweep(struct connection *c, int64_t now_ms)
 void
 connection_configure(struct connection *c)
 {
-    const struct settings *settings = c->hall->options.settings;
-    quota_limit(&c->quota, QUOTA_BYTES, settings_int(settings, BROKER_CLIENT_MAX_BYTES),
+    const struct settings *settings = c->server->options.settings;
+    resource_limit_set(&c->limits, RESOURCE_BYTES, settings_int(settings, BROKER_CLIENT_MAX_BYTES),
         BROKER_CLIENT_MAX_BYTES);
-    limit_frames(c);
+    set_frame_limit(c);
     if (c->kind->configure)
         c->kind->configure(c);
 }
 
 static void
-link_in(struct connection *c)
+link_connection(struct connection *c)
 {
-    DL_PREPEND2(c->hall->connections, c, previous, next);
-    if (c->hall->connection_count++ == 0)
-        loop_timer_start(c->hall->sweep, SWEEP_MS, SWEEP_MS);
+    DL_PREPEND2(c->server->connections, c, previous, next);
+    if (c->server->connection_count++ == 0)
+        loop_timer_start(c->server->timeout_timer, TIMEOUT_CHECK_MS, TIMEOUT_CHECK_MS);
 }
 
 static void
-unlink_out(struct connection *c)
+unlink_connection(struct connection *c)
 {
-    struct hall *hall = c->hall;
-    MUST(hall->connection_count > 0);
-    DL_DELETE2(hall->connections, c, previous, next);
-    if (--hall->connection_count == 0)
-        loop_timer_stop(hall->sweep);
+    struct server *server = c->server;
+    MUST(server->connection_count > 0);
+    DL_DELETE2(server->connections, c, previous, next);
+    if (--server->connection_count == 0)
+        loop_timer_stop(server->timeout_timer);
     if (c->resuming)
-        DL_DELETE2(hall->resume, c, resume_prev, resume_next);
+        DL_DELETE2(server->resume, c, resume_prev, resume_next);
 }
 
 /** The oldest stranger whose place a newcomer could have; NULL: there is none. */
 static struct connection *
-find_stranger(const struct connection *newcomer)
+find_evictable(const struct connection *incoming)
 {
-    const struct party *party = newcomer->party;
-    bool crowded = party->quota.used[QUOTA_CONNECTIONS] >= party->quota.limit[QUOTA_CONNECTIONS];
+    const struct quota_entity *entity = incoming->entity;
+    bool entity_full =
+        entity->limits.used[RESOURCE_CONNECTIONS] >= entity->limits.limit[RESOURCE_CONNECTIONS];
     struct connection *oldest = NULL;
-    for (struct connection *c = newcomer->hall->connections; c; c = c->next)
-        if (is_stranger(c) && c->kind == newcomer->kind && (!crowded || c->party == party))
+    for (struct connection *c = incoming->server->connections; c; c = c->next)
+        if (is_unauthenticated(c) && c->kind == incoming->kind &&
+            (!entity_full || c->entity == entity))
             oldest = c;
     return oldest;
 }
@@ -531,37 +535,37 @@ find_stranger(const struct connection *newcomer)
 /** Whether the party of this key may have one more connection. Where all places are taken, one who
  * has not said who he is makes room: else silence would keep everybody out, without a password. */
 static int
-take_place(struct connection *c, const uint8_t key[PARTY_KEY_BYTES], bool pushes)
+reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bool may_evict)
 {
-    c->party = hall_party(c->hall, c->kind, key);
-    if (!c->party)
+    c->entity = server_get_entity(c->server, c->kind, key);
+    if (!c->entity)
         return -BUS_ERR_NO_MEMORY;
-    quota_init(&c->quota, "the connection", &c->party->quota);
-    int rc = quota_charge(&c->quota, QUOTA_CONNECTIONS, 1);
+    resource_limit_init(&c->limits, "the connection", &c->entity->limits);
+    int rc = resource_limit_charge(&c->limits, RESOURCE_CONNECTIONS, 1);
     if (rc == 0)
         return 0;
-    struct connection *stranger = pushes ? find_stranger(c) : NULL;
-    if (!stranger) {
-        hall_forget_party(c->hall, c->party);
+    struct connection *victim = may_evict ? find_evictable(c) : NULL;
+    if (!victim) {
+        server_release_entity(c->server, c->entity);
         return rc;
     }
-    connection_break(stranger, "it has not said who it is, and another one needs its place");
-    connection_settle(stranger); /* the party may go with it */
-    return take_place(c, key, false);
+    connection_fail(victim, "it has not said who it is, and another one needs its place");
+    connection_update(victim); /* the party may go with it */
+    return reserve_connection(c, key, false);
 }
 
 static int
-admit(struct connection *c)
+admit_connection(struct connection *c)
 {
-    uint8_t key[PARTY_KEY_BYTES] = {0};
-    int rc = c->kind->admit(c, key);
+    uint8_t key[ENTITY_KEY_BYTES] = {0};
+    int rc = c->kind->identify(c, key);
     if (rc == 0)
-        rc = err_prefix(take_place(c, key, true), "%s", c->name);
+        rc = err_prefix(reserve_connection(c, key, true), "%s", c->name);
     return rc;
 }
 
 struct connection *
-connection_new(struct hall *hall, const struct connection_kind *kind, int fd)
+connection_new(struct server *server, const struct connection_kind *kind, int fd)
 {
     struct connection *c = calloc(1, kind->bytes);
     if (!c) {
@@ -569,56 +573,56 @@ connection_new(struct hall *hall, const struct connection_kind *kind, int fd)
         err_no_memory();
         return NULL;
     }
-    c->hall = hall;
+    c->server = server;
     c->kind = kind;
     c->stream = (struct stream){.ops = &stream_plain, .fd = fd};
     c->stalled_since_ms = c->full_since_ms = -1;
-    c->held_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
-    c->opened_ms = c->heard_ms = clock_mono_ms();
-    c->peer.ops = &kind->ops;
-    c->peer.door = kind->door;
-    c->peer.name = c->name;
-    c->peer.quota = &c->quota;
+    c->fd_wait_since_ms = c->frame_since_ms = c->closing_since_ms = -1;
+    c->opened_ms = c->active_ms = clock_mono_ms();
+    c->session.ops = &kind->ops;
+    c->session.listener_kind = kind->listener_kind;
+    c->session.name = c->name;
+    c->session.limits = &c->limits;
     return c;
 }
 
 int
 connection_open(struct connection *c)
 {
-    int rc = admit(c);
+    int rc = admit_connection(c);
     if (rc < 0) {
         close(c->stream.fd);
         free(c);
         return rc;
     }
     frame_reader_init(&c->reader, FRAME_BYTES_MAX);
-    c->reader.kept = KEPT_BYTES_MAX;
+    c->reader.retain_bytes = KEPT_BYTES_MAX;
     connection_configure(c);
-    link_in(c);
-    rc = loop_fd_new(c->hall->options.loop, c->stream.fd, on_ready, c, &c->watch);
+    link_connection(c);
+    rc = loop_fd_new(c->server->options.loop, c->stream.fd, on_ready, c, &c->watch);
     if (rc < 0)
         connection_free(c);
     else
-        connection_settle(c);
+        connection_update(c);
     return rc;
 }
 
 void
 connection_free(struct connection *c)
 {
-    api_peer_gone(c->hall->options.api, &c->peer);
-    turn_leave(c);
-    share_leave(c);
-    unlink_out(c);
+    api_session_closed(c->server->options.api, &c->session);
+    in_flight_release_all(c);
+    time_slice_clear_deferred(c);
+    unlink_connection(c);
     while (c->first)
-        output_drop(c);
+        send_queue_pop(c);
     loop_fd_free(&c->watch);
     loop_timer_free(&c->unmute);
     if (c->kind->fini)
         c->kind->fini(c);
     close(c->stream.fd);
     frame_reader_fini(&c->reader);
-    quota_release_all(&c->quota);
-    hall_forget_party(c->hall, c->party);
+    resource_limit_release_all(&c->limits);
+    server_release_entity(c->server, c->entity);
     free(c);
 }

@@ -11,22 +11,23 @@
 #include <sys/ioctl.h>
 
 void
-passing_put(struct msghdr *message, union passing_space *space, const struct api_answer *answer)
+fd_passing_attach(struct msghdr *message, union fd_passing_buffer *control,
+    const struct encoded_response *response)
 {
-    MUST(answer->fd_count <= API_FDS_MAX);
-    size_t n = (size_t)answer->fd_count * sizeof(int);
-    memset(space, 0, sizeof *space);
-    message->msg_control = space->bytes;
+    MUST(response->fd_count <= API_FDS_MAX);
+    size_t n = (size_t)response->fd_count * sizeof(int);
+    memset(control, 0, sizeof *control);
+    message->msg_control = control->bytes;
     message->msg_controllen = CMSG_SPACE(n);
     struct cmsghdr *head = CMSG_FIRSTHDR(message);
     head->cmsg_level = SOL_SOCKET;
     head->cmsg_type = SCM_RIGHTS;
     head->cmsg_len = CMSG_LEN(n);
-    memcpy(CMSG_DATA(head), answer->fds, n);
+    memcpy(CMSG_DATA(head), response->fds, n);
 }
 
 void
-passing_note_sent(struct connection *c, int count)
+fd_passing_count_sent(struct connection *c, int count)
 {
     c->sent_fds += count;
 }
@@ -34,35 +35,35 @@ passing_note_sent(struct connection *c, int count)
 /* What lies in a socket that nobody reads is open all the same: segments of deleted topics stay on
  * the disk, and the kernel counts it against busd. Only an empty queue tells that all was taken. */
 static void
-note_taken(struct connection *c)
+release_received_fds(struct connection *c)
 {
     int left;
     if (c->sent_fds == 0 || ioctl(c->stream.fd, SIOCOUTQ, &left) < 0 || left > 0)
         return;
-    quota_release(&c->quota, QUOTA_FDS, c->sent_fds);
+    resource_limit_release(&c->limits, RESOURCE_FDS, c->sent_fds);
     c->sent_fds = 0;
 }
 
 int64_t
-passing_most(const struct settings *settings)
+fd_passing_limit(const struct settings *settings)
 {
     return settings_int(settings, BROKER_CLIENT_MAX_FDS);
 }
 
 bool
-passing_has_room(struct connection *c)
+fd_passing_has_capacity(struct connection *c)
 {
     /* An answer that was never sent before may be larger than a small limit. */
-    int64_t most = passing_most(c->hall->options.settings);
-    int64_t next = API_FDS_MAX < most ? API_FDS_MAX : most;
-    if (!quota_has(&c->quota, QUOTA_FDS, next))
-        note_taken(c);
-    bool room = quota_has(&c->quota, QUOTA_FDS, next);
-    if (room)
-        c->held_since_ms = -1;
-    else if (c->held_since_ms < 0)
-        c->held_since_ms = clock_mono_ms();
-    if (!room)
-        loop_timer_start(c->hall->hold, HELD_MS, 0);
-    return room;
+    int64_t max = fd_passing_limit(c->server->options.settings);
+    int64_t next = API_FDS_MAX < max ? API_FDS_MAX : max;
+    if (!resource_limit_allows(&c->limits, RESOURCE_FDS, next))
+        release_received_fds(c);
+    bool has_capacity = resource_limit_allows(&c->limits, RESOURCE_FDS, next);
+    if (has_capacity)
+        c->fd_wait_since_ms = -1;
+    else if (c->fd_wait_since_ms < 0)
+        c->fd_wait_since_ms = clock_mono_ms();
+    if (!has_capacity)
+        loop_timer_start(c->server->fd_poll_timer, FD_POLL_MS, 0);
+    return has_capacity;
 }

@@ -6,91 +6,91 @@
 #include "base/list.h"
 
 static void
-wait_for_turn(struct connection *c)
+wait_for_slot(struct connection *c)
 {
-    if (!c->party->told_waiting)
-        hall_tell(c->hall, c->name, "its requests wait (max.in.flight.requests.per.user)");
-    c->party->told_waiting = true;
-    DL_APPEND2(c->party->waiting, c, blocked_prev, turn_next);
-    c->waits = true;
+    if (!c->entity->logged_blocked)
+        server_log(c->server, c->name, "its requests wait (max.in.flight.requests.per.user)");
+    c->entity->logged_blocked = true;
+    DL_APPEND2(c->entity->blocked, c, blocked_prev, blocked_next);
+    c->blocked = true;
 }
 
 static void
-take(struct connection *c)
+take_slot(struct connection *c)
 {
-    MUST(!c->has_turn);
-    MUST(quota_charge(&c->quota, QUOTA_REQUESTS, 1) == 0);
-    c->has_turn = true;
+    MUST(!c->has_slot);
+    MUST(resource_limit_charge(&c->limits, RESOURCE_REQUESTS, 1) == 0);
+    c->has_slot = true;
 }
 
 bool
-turn_take(struct connection *c)
+in_flight_acquire(struct connection *c)
 {
-    if (c->has_turn || !frame_reader_ready(&c->reader))
+    if (c->has_slot || !frame_reader_ready(&c->reader))
         return true;
-    if (quota_has(&c->quota, QUOTA_REQUESTS, 1))
-        take(c);
+    if (resource_limit_allows(&c->limits, RESOURCE_REQUESTS, 1))
+        take_slot(c);
     else
-        wait_for_turn(c);
-    return c->has_turn;
+        wait_for_slot(c);
+    return c->has_slot;
 }
 
 /** Who waits is given the turn before he is resumed: nobody comes in between. False: nobody does,
  * or there is none. */
 static bool
-pass_on(struct party *party)
+grant_next_slot(struct quota_entity *entity)
 {
-    struct connection *next = party->waiting;
-    if (!next || !quota_has(&next->quota, QUOTA_REQUESTS, 1))
+    struct connection *next = entity->blocked;
+    if (!next || !resource_limit_allows(&next->limits, RESOURCE_REQUESTS, 1))
         return false;
-    DL_DELETE2(party->waiting, next, blocked_prev, turn_next);
-    next->waits = false;
-    next->heard_ms = clock_mono_ms(); /* its silence was our doing */
-    take(next);
+    DL_DELETE2(entity->blocked, next, blocked_prev, blocked_next);
+    next->blocked = false;
+    next->active_ms = clock_mono_ms(); /* its silence was our doing */
+    take_slot(next);
     connection_resume_later(next);
     return true;
 }
 
 void
-turns_review(struct party *party)
+in_flight_limit_changed(struct quota_entity *entity)
 {
-    while (pass_on(party))
+    while (grant_next_slot(entity))
         continue;
 }
 
 void
-turn_end(struct connection *c)
+in_flight_release(struct connection *c)
 {
-    if (!c->has_turn)
+    if (!c->has_slot)
         return;
-    quota_release(&c->quota, QUOTA_REQUESTS, 1);
-    c->has_turn = false;
-    (void)pass_on(c->party);
+    resource_limit_release(&c->limits, RESOURCE_REQUESTS, 1);
+    c->has_slot = false;
+    (void)grant_next_slot(c->entity);
 }
 
 void
-turn_pass(struct connection *c)
+in_flight_pipeline(struct connection *c)
 {
-    MUST(c->has_turn);
-    c->has_turn = false;
-    c->passed++;
+    MUST(c->has_slot);
+    c->has_slot = false;
+    c->pipelined++;
 }
 
 void
-turn_end_passed(struct connection *c)
+in_flight_release_pipelined(struct connection *c)
 {
-    MUST(c->passed > 0);
-    quota_release(&c->quota, QUOTA_REQUESTS, 1);
-    c->passed--;
-    (void)pass_on(c->party);
+    MUST(c->pipelined > 0);
+    resource_limit_release(&c->limits, RESOURCE_REQUESTS, 1);
+    c->pipelined--;
+    (void)grant_next_slot(c->entity);
 }
 
 void
-turn_leave(struct connection *c)
+in_flight_release_all(struct connection *c)
 {
-    if (c->waits)
-        DL_DELETE2(c->party->waiting, c, blocked_prev, turn_next);
-    while (c->passed > 0)
-        turn_end_passed(c);
-    turn_end(c);
+    if (c->blocked)
+        DL_DELETE2(c->entity->blocked, c, blocked_prev, blocked_next);
+    while (c->pipelined > 0)
+        in_flight_release_pipelined(c);
+    in_flight_release(c);
 }

@@ -9,21 +9,21 @@
 
 /** Takes a turn if a request has arrived, which serves for those that are answered at once and for
  * one that is not. False: there is none; the connection waits, and is resumed when it has one. */
-bool turn_take(struct connection *connection);
+bool in_flight_acquire(struct connection *connection);
 
 /** Gives it back, if the connection has one: to the next that waits. */
-void turn_end(struct connection *connection);
+void in_flight_release(struct connection *connection);
 
 /** The request that has the turn lets others pass, and keeps it: they need one of their own. */
-void turn_pass(struct connection *connection);
+void in_flight_pipeline(struct connection *connection);
 
 /** The oldest of those that let others pass is answered. */
-void turn_end_passed(struct connection *connection);
+void in_flight_release_pipelined(struct connection *connection);
 
 /** The limit has changed. */
-void turns_review(struct party *party);
+void in_flight_limit_changed(struct quota_entity *entity);
 
 /** The connection ends, and neither has nor wants one. */
-void turn_leave(struct connection *connection);
+void in_flight_release_all(struct connection *connection);
 
 #endif

@@ -16,84 +16,84 @@
 
 enum {
     IOV_MAX_ONCE = 16,
-    SEND_BYTES_TURN = 1 << 20, /* of one connection while others wait, perhaps read from a disk */
+    SEND_CHUNK_BYTES = 1 << 20, /* of one connection while others wait, perhaps read from a disk */
 };
 
 static bool
-piece_is_next(const struct output *output)
+region_is_next(const struct send_entry *entry)
 {
-    return output->piece < output->answer.piece_count &&
-           output->answer.pieces[output->piece].at == output->frame_at;
+    return entry->region < entry->response.region_count &&
+           entry->response.regions[entry->region].at == entry->frame_sent;
 }
 
 static bool
-is_sent(const struct output *output)
+is_sent(const struct send_entry *entry)
 {
-    return output->frame_at == output->answer.frame.length &&
-           output->piece == output->answer.piece_count;
+    return entry->frame_sent == entry->response.frame.length &&
+           entry->region == entry->response.region_count;
 }
 
 /** Bytes of the frame up to the next piece of a file. */
 static size_t
-frame_run(const struct output *output)
+next_run_bytes(const struct send_entry *entry)
 {
-    size_t end = output->piece < output->answer.piece_count
-                     ? output->answer.pieces[output->piece].at
-                     : output->answer.frame.length;
-    return end - output->frame_at;
+    size_t end = entry->region < entry->response.region_count
+                     ? entry->response.regions[entry->region].at
+                     : entry->response.frame.length;
+    return end - entry->frame_sent;
 }
 
 static size_t
-bytes_of(const struct api_answer *answer)
+response_bytes(const struct encoded_response *response)
 {
-    size_t bytes = answer->frame.length;
-    for (size_t i = 0; i < answer->piece_count; i++)
-        bytes += answer->pieces[i].slice.bytes;
+    size_t bytes = response->frame.length;
+    for (size_t i = 0; i < response->region_count; i++)
+        bytes += response->regions[i].slice.bytes;
     return bytes;
 }
 
 static size_t
-bytes_left(const struct output *output)
+bytes_left(const struct send_entry *entry)
 {
-    size_t left = output->answer.frame.length - output->frame_at;
-    for (size_t i = output->piece; i < output->answer.piece_count; i++)
-        left += output->answer.pieces[i].slice.bytes;
-    return left - output->piece_at;
+    size_t left = entry->response.frame.length - entry->frame_sent;
+    for (size_t i = entry->region; i < entry->response.region_count; i++)
+        left += entry->response.regions[i].slice.bytes;
+    return left - entry->region_sent;
 }
 
 void
-output_drop(struct connection *c)
+send_queue_pop(struct connection *c)
 {
-    struct output *output = c->first;
-    MUST(output);
-    DL_DELETE(c->first, output);
-    c->output_bytes -= (int64_t)bytes_left(output);
+    struct send_entry *entry = c->first;
+    MUST(entry);
+    DL_DELETE(c->first, entry);
+    c->output_bytes -= (int64_t)bytes_left(entry);
     MUST(c->output_bytes >= 0);
-    quota_release(&c->quota, QUOTA_BYTES, output->charged);
-    api_answer_fini(&output->answer);
-    free(output);
+    resource_limit_release(&c->limits, RESOURCE_BYTES, entry->charged);
+    encoded_response_fini(&entry->response);
+    free(entry);
 }
 
 int
-output_queue(struct connection *c, struct api_answer *answer)
+send_queue_push(struct connection *c, struct encoded_response *response)
 {
-    int64_t bytes = (int64_t)(answer->frame.capacity + sizeof(struct output) +
-                              answer->piece_count * sizeof *answer->pieces);
-    int rc = quota_charge(&c->quota, QUOTA_BYTES, bytes);
+    int64_t bytes = (int64_t)(response->frame.capacity + sizeof(struct send_entry) +
+                              response->region_count * sizeof *response->regions);
+    int rc = resource_limit_charge(&c->limits, RESOURCE_BYTES, bytes);
     if (rc < 0)
         return rc;
-    rc = quota_charge(&c->quota, QUOTA_FDS, answer->fd_count);
-    struct output *output = rc < 0 ? NULL : calloc(1, sizeof *output);
-    if (!output) {
-        quota_release(&c->quota, QUOTA_BYTES, bytes);
+    rc = resource_limit_charge(&c->limits, RESOURCE_FDS, response->fd_count);
+    struct send_entry *entry = rc < 0 ? NULL : calloc(1, sizeof *entry);
+    if (!entry) {
+        resource_limit_release(&c->limits, RESOURCE_BYTES, bytes);
         if (rc == 0)
-            quota_release(&c->quota, QUOTA_FDS, answer->fd_count);
+            resource_limit_release(&c->limits, RESOURCE_FDS, response->fd_count);
         return rc < 0 ? rc : err_no_memory();
     }
-    output->answer = *answer;
-    output->charged = bytes;
-    DL_APPEND(c->first, output);
-    c->output_bytes += (int64_t)bytes_of(answer);
+    entry->response = *response;
+    entry->charged = bytes;
+    DL_APPEND(c->first, entry);
+    c->output_bytes += (int64_t)response_bytes(response);
     if (c->stalled_since_ms < 0)
         c->stalled_since_ms = clock_mono_ms();
     return 0;
@@ -101,28 +101,28 @@ output_queue(struct connection *c, struct api_answer *answer)
 
 /** The first answer has been sent to its last byte. */
 static void
-finish(struct connection *c)
+finish_response(struct connection *c)
 {
-    const struct output *output = c->first;
-    c->closing = c->closing || output->answer.close;
-    passing_note_sent(c, output->answer.fd_count);
-    output_drop(c);
+    const struct send_entry *entry = c->first;
+    c->closing = c->closing || entry->response.close;
+    fd_passing_count_sent(c, entry->response.fd_count);
+    send_queue_pop(c);
 }
 
 /** Counts bytes of frames as sent. */
 static void
-note_frames(struct connection *c, size_t n)
+advance_frames(struct connection *c, size_t n)
 {
-    for (struct output *output = c->first; output; output = c->first) {
-        size_t run = frame_run(output);
+    for (struct send_entry *entry = c->first; entry; entry = c->first) {
+        size_t run = next_run_bytes(entry);
         if (run > n)
             run = n;
-        output->frame_at += run;
+        entry->frame_sent += run;
         c->output_bytes -= (int64_t)run;
         n -= run;
-        if (!is_sent(output))
+        if (!is_sent(entry))
             return;
-        finish(c);
+        finish_response(c);
         if (n == 0)
             return;
     }
@@ -132,76 +132,78 @@ note_frames(struct connection *c, size_t n)
 static ssize_t
 send_frames(struct connection *c)
 {
-    struct iovec parts[IOV_MAX_ONCE];
-    union passing_space space;
-    struct msghdr message = {.msg_iov = parts};
+    struct iovec iov[IOV_MAX_ONCE];
+    union fd_passing_buffer control;
+    struct msghdr message = {.msg_iov = iov};
     bool more = false;
-    for (struct output *at = c->first; at && message.msg_iovlen < IOV_MAX_ONCE && !more;
+    for (struct send_entry *at = c->first; at && message.msg_iovlen < IOV_MAX_ONCE && !more;
          at = at->next) {
-        bool with_fds = at->answer.fd_count > 0 && at->frame_at == 0;
+        bool with_fds = at->response.fd_count > 0 && at->frame_sent == 0;
         if (with_fds && at != c->first)
             break;
         if (with_fds)
-            passing_put(&message, &space, &at->answer);
-        size_t run = frame_run(at);
-        more = at->piece < at->answer.piece_count;
+            fd_passing_attach(&message, &control, &at->response);
+        size_t run = next_run_bytes(at);
+        more = at->region < at->response.region_count;
         if (run > 0)
-            parts[message.msg_iovlen++] = (struct iovec){at->answer.frame.data + at->frame_at, run};
+            iov[message.msg_iovlen++] =
+                (struct iovec){at->response.frame.data + at->frame_sent, run};
     }
     ssize_t n = c->stream.ops->send(&c->stream, &message, more);
     if (n >= 0)
-        note_frames(c, (size_t)n);
+        advance_frames(c, (size_t)n);
     return n;
 }
 
 static ssize_t
-send_piece(struct connection *c)
+send_region(struct connection *c)
 {
-    struct output *output = c->first;
-    const struct log_slice *slice = &output->answer.pieces[output->piece].slice;
-    size_t left = slice->bytes - output->piece_at;
-    ssize_t n = c->stream.ops->send_file(&c->stream, slice->fd,
-        slice->position + (off_t)output->piece_at, left > SEND_BYTES_TURN ? SEND_BYTES_TURN : left);
+    struct send_entry *entry = c->first;
+    const struct log_slice *slice = &entry->response.regions[entry->region].slice;
+    size_t left = slice->bytes - entry->region_sent;
+    ssize_t n =
+        c->stream.ops->send_file(&c->stream, slice->fd, slice->position + (off_t)entry->region_sent,
+            left > SEND_CHUNK_BYTES ? SEND_CHUNK_BYTES : left);
     if (n <= 0)
         return n;
     c->output_bytes -= n;
-    output->piece_at += (size_t)n;
-    if (output->piece_at < slice->bytes)
+    entry->region_sent += (size_t)n;
+    if (entry->region_sent < slice->bytes)
         return n;
-    output->piece++;
-    output->piece_at = 0;
-    if (is_sent(output))
-        finish(c);
+    entry->region++;
+    entry->region_sent = 0;
+    if (is_sent(entry))
+        finish_response(c);
     return n;
 }
 
 /** Whether more may be sent after a call that gave `n`. */
 static bool
-judge(struct connection *c, ssize_t n)
+check_send_result(struct connection *c, ssize_t n)
 {
     if (n > 0)
         return true;
     if (n == 0)
-        connection_break(c, "a segment file has become shorter than its log");
+        connection_fail(c, "a segment file has become shorter than its log");
     else if (errno == EPIPE || errno == ECONNRESET)
         c->broken = true; /* it left: nothing to tell */
     else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)
-        connection_break(c, strerror(errno));
+        connection_fail(c, strerror(errno));
     return n < 0 && errno == EINTR;
 }
 
 void
-output_send(struct connection *c)
+send_queue_flush(struct connection *c)
 {
     ssize_t n = 0;
-    for (ssize_t sent = 0; c->first && !c->broken && sent < SEND_BYTES_TURN; sent += n) {
-        n = piece_is_next(c->first) ? send_piece(c) : send_frames(c);
-        if (!judge(c, n))
+    for (ssize_t sent = 0; c->first && !c->broken && sent < SEND_CHUNK_BYTES; sent += n) {
+        n = region_is_next(c->first) ? send_region(c) : send_frames(c);
+        if (!check_send_result(c, n))
             break;
         if (n < 0)
             n = 0;
         else
-            c->stalled_since_ms = c->heard_ms = clock_mono_ms();
+            c->stalled_since_ms = c->active_ms = clock_mono_ms();
         c->full_sent += n;
     }
     if (!c->first) {

@@ -20,99 +20,101 @@
 #include <unistd.h>
 
 enum {
-    HALL_SHARE = 16, /* all clients together may have so many times client.max.fds under way */
-    ROOM_SHARE = 8,  /* one part in so many is not for those who leave room */
+    SERVER_FDS_FACTOR =
+        16, /* all clients together may have so many times client.max.fds under way */
+    LOCAL_RESERVE_DIVISOR = 8, /* one part in so many is not for those who leave room */
 };
 
 /* ---- the trace ------------------------------------------------------------------------------ */
 
 void
-hall_tell(struct hall *hall, const char *who, const char *what)
+server_log(struct server *server, const char *subject, const char *message)
 {
     int64_t now = clock_mono_ms();
-    int64_t suppressed = log_limit_advance(&hall->log_limit, now);
+    int64_t suppressed = log_limit_advance(&server->log_limit, now);
     if (suppressed > 0)
         trace(TRACE_NOTICE, "%d more such lines were left out", (int)suppressed);
-    if (log_limit_allow(&hall->log_limit, now, TOLD_MAX))
-        trace(TRACE_NOTICE, "%s: %s", who, what);
+    if (log_limit_allow(&server->log_limit, now, LOG_LINES_PER_SECOND))
+        trace(TRACE_NOTICE, "%s: %s", subject, message);
 }
 
 /* ---- accepting ------------------------------------------------------------------------------ */
 
 /** Without fds a client cannot even be turned away: the spare one serves for that. */
 static void
-turn_away(struct hall *hall, int listening_fd)
+reject_without_fds(struct server *server, int listening_fd)
 {
-    hall_tell(hall, "a client was turned away",
+    server_log(server, "a client was turned away",
         "busd is out of file descriptors; raise LimitNOFILE or ulimit -n");
-    if (hall->spare_fd >= 0)
-        close(hall->spare_fd);
+    if (server->spare_fd >= 0)
+        close(server->spare_fd);
     int fd = accept4(listening_fd, NULL, NULL, SOCK_CLOEXEC);
     if (fd >= 0)
         close(fd);
-    hall->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    server->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
 }
 
 int
-hall_accept(struct hall *hall, int listening_fd)
+server_accept(struct server *server, int listening_fd)
 {
     int fd = accept4(listening_fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
     if (fd < 0 && (errno == EMFILE || errno == ENFILE))
-        turn_away(hall, listening_fd);
+        reject_without_fds(server, listening_fd);
     else if (fd < 0 && errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
-        hall_tell(hall, "accepting a client", strerror(errno));
+        server_log(server, "accepting a client", strerror(errno));
     return fd;
 }
 
 bool
-hall_may_greet(struct hall *hall)
+server_may_handshake(struct server *server)
 {
-    int64_t turn_ms = loop_now_ms(hall->options.loop), now_ms = clock_mono_ms();
-    if (turn_ms != hall->greeting_turn_ms) {
-        hall->greeting_turn_ms = turn_ms;
-        hall->greeting_since_ms = now_ms;
+    int64_t iteration_ms = loop_now_ms(server->options.loop), now_ms = clock_mono_ms();
+    if (iteration_ms != server->handshake_iteration_ms) {
+        server->handshake_iteration_ms = iteration_ms;
+        server->handshake_since_ms = now_ms;
     }
-    return now_ms - hall->greeting_since_ms < GREETING_MS;
+    return now_ms - server->handshake_since_ms < HANDSHAKE_BUDGET_MS;
 }
 
 /* ---- parties -------------------------------------------------------------------------------- */
 
-struct party *
-hall_party(
-    struct hall *hall, const struct connection_kind *kind, const uint8_t key[PARTY_KEY_BYTES])
+struct quota_entity *
+server_get_entity(
+    struct server *server, const struct connection_kind *kind, const uint8_t key[ENTITY_KEY_BYTES])
 {
-    static_assert(offsetof(struct party, key) == sizeof kind, "the hash key has no padding");
-    enum { KEY_BYTES = offsetof(struct party, key) + PARTY_KEY_BYTES };
-    struct party probe = {.kind = kind}, *party;
-    memcpy(probe.key, key, PARTY_KEY_BYTES);
-    HASH_FIND(hh, hall->parties, &probe.kind, KEY_BYTES, party);
-    if (party)
-        return party;
-    party = calloc(1, sizeof *party);
-    if (!party) {
+    static_assert(offsetof(struct quota_entity, key) == sizeof kind, "the hash key has no padding");
+    enum { KEY_BYTES = offsetof(struct quota_entity, key) + ENTITY_KEY_BYTES };
+    struct quota_entity probe = {.kind = kind}, *entity;
+    memcpy(probe.key, key, ENTITY_KEY_BYTES);
+    HASH_FIND(hh, server->entities, &probe.kind, KEY_BYTES, entity);
+    if (entity)
+        return entity;
+    entity = calloc(1, sizeof *entity);
+    if (!entity) {
         err_no_memory();
         return NULL;
     }
-    party->kind = kind;
-    memcpy(party->key, key, PARTY_KEY_BYTES);
-    quota_init(&party->quota, kind->party, kind->leaves_room ? &hall->most : &hall->quota);
-    kind->limit(hall->options.settings, party);
-    HASH_ADD(hh, hall->parties, kind, KEY_BYTES, party);
-    if (!hash_added(&party->hh)) {
-        free(party);
+    entity->kind = kind;
+    memcpy(entity->key, key, ENTITY_KEY_BYTES);
+    resource_limit_init(&entity->limits, kind->entity_name,
+        kind->is_remote ? &server->remote_limits : &server->limits);
+    kind->set_limits(server->options.settings, entity);
+    HASH_ADD(hh, server->entities, kind, KEY_BYTES, entity);
+    if (!hash_added(&entity->hh)) {
+        free(entity);
         err_no_memory();
         return NULL;
     }
-    return party;
+    return entity;
 }
 
 void
-hall_forget_party(struct hall *hall, struct party *party)
+server_release_entity(struct server *server, struct quota_entity *entity)
 {
-    if (party->quota.used[QUOTA_CONNECTIONS] > 0)
+    if (entity->limits.used[RESOURCE_CONNECTIONS] > 0)
         return;
-    HASH_DEL(hall->parties, party);
-    free(party);
+    HASH_DEL(server->entities, entity);
+    free(entity);
 }
 
 /* ---- what comes round ----------------------------------------------------------------------- */
@@ -120,21 +122,21 @@ hall_forget_party(struct hall *hall, struct party *party)
 static void
 on_resume(void *context)
 {
-    struct hall *hall = context;
-    struct connection *next = hall->resume;
+    struct server *server = context;
+    struct connection *next = server->resume;
     const struct connection *last = next ? next->resume_prev : NULL;
     /* Visit each queued connection once: one that is queued again comes after `last` and waits for
      * the next loop iteration. No connection is freed before it has been visited. */
     while (next) {
         struct connection *c = next;
         next = c == last ? NULL : c->resume_next;
-        if (share_keeps_place(c)) {
+        if (time_slice_stays_deferred(c)) {
             /* It stays in the queue, before the connections that were served. */
-            loop_post_send(hall->post);
-            connection_settle(c); /* it may have more to send */
+            loop_async_send(server->resume_async);
+            connection_update(c); /* it may have more to send */
             continue;
         }
-        DL_DELETE2(hall->resume, c, resume_prev, resume_next);
+        DL_DELETE2(server->resume, c, resume_prev, resume_next);
         c->resuming = false;
         connection_resume(c);
     }
@@ -142,24 +144,24 @@ on_resume(void *context)
 
 /** Looks whether those that are held have taken their file descriptors. */
 static void
-on_hold(void *context)
+on_fd_poll(void *context)
 {
-    struct hall *hall = context;
-    for (struct connection *c = hall->connections, *next; c; c = next) {
+    struct server *server = context;
+    for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
-        if (c->held_since_ms >= 0)
+        if (c->fd_wait_since_ms >= 0)
             connection_resume(c);
     }
 }
 
 static void
-on_sweep(void *context)
+on_timeout_check(void *context)
 {
-    struct hall *hall = context;
+    struct server *server = context;
     int64_t now = clock_mono_ms();
-    for (struct connection *c = hall->connections, *next; c; c = next) {
+    for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
-        connection_sweep(c, now);
+        connection_check_timeouts(c, now);
     }
 }
 
@@ -167,108 +169,109 @@ on_sweep(void *context)
 
 /** The kernel refuses to send more than a process may have open, unless it is root's. */
 static int64_t
-fds_of_all(const struct settings *settings)
+total_fd_limit(const struct settings *settings)
 {
     struct rlimit files;
-    int64_t most = HALL_SHARE * passing_most(settings);
-    if (getrlimit(RLIMIT_NOFILE, &files) < 0 || files.rlim_cur / 2 >= (rlim_t)most)
-        return most;
+    int64_t max = SERVER_FDS_FACTOR * fd_passing_limit(settings);
+    if (getrlimit(RLIMIT_NOFILE, &files) < 0 || files.rlim_cur / 2 >= (rlim_t)max)
+        return max;
     return (int64_t)(files.rlim_cur / 2);
 }
 
 /** An address costs nothing, so what counts for each of them keeps nobody from taking all. */
 static void
-limit(struct hall *hall, enum quota_kind kind, enum broker_setting setting)
+set_total_limit(struct server *server, enum resource_kind kind, enum broker_setting setting)
 {
-    int64_t most = settings_int(hall->options.settings, setting);
-    quota_limit(&hall->quota, kind, most, setting);
-    quota_limit(&hall->most, kind, most - most / ROOM_SHARE, setting);
+    int64_t max = settings_int(server->options.settings, setting);
+    resource_limit_set(&server->limits, kind, max, setting);
+    resource_limit_set(&server->remote_limits, kind, max - max / LOCAL_RESERVE_DIVISOR, setting);
 }
 
 void
-hall_configure(struct hall *hall)
+server_configure(struct server *server)
 {
-    const struct settings *settings = hall->options.settings;
-    quota_limit(&hall->quota, QUOTA_FDS, fds_of_all(settings), BROKER_CLIENT_MAX_FDS);
-    limit(hall, QUOTA_CONNECTIONS, BROKER_MAX_CONNECTIONS);
-    limit(hall, QUOTA_BYTES, BROKER_CLIENTS_MAX_BYTES);
-    for (struct party *party = hall->parties; party; party = party->hh.next) {
-        party->kind->limit(settings, party);
-        turns_review(party);
+    const struct settings *settings = server->options.settings;
+    resource_limit_set(
+        &server->limits, RESOURCE_FDS, total_fd_limit(settings), BROKER_CLIENT_MAX_FDS);
+    set_total_limit(server, RESOURCE_CONNECTIONS, BROKER_MAX_CONNECTIONS);
+    set_total_limit(server, RESOURCE_BYTES, BROKER_CLIENTS_MAX_BYTES);
+    for (struct quota_entity *entity = server->entities; entity; entity = entity->hh.next) {
+        entity->kind->set_limits(settings, entity);
+        in_flight_limit_changed(entity);
     }
-    for (struct connection *c = hall->connections; c; c = c->next)
+    for (struct connection *c = server->connections; c; c = c->next)
         connection_configure(c);
 }
 
 static int
-start(struct hall *hall)
+create_handles(struct server *server)
 {
-    struct loop *loop = hall->options.loop;
-    int rc = loop_post_new(loop, on_resume, hall, &hall->post);
+    struct loop *loop = server->options.loop;
+    int rc = loop_async_new(loop, on_resume, server, &server->resume_async);
     if (rc == 0)
-        rc = loop_timer_new(loop, on_sweep, hall, &hall->sweep);
+        rc = loop_timer_new(loop, on_timeout_check, server, &server->timeout_timer);
     if (rc == 0)
-        rc = loop_timer_new(loop, on_hold, hall, &hall->hold);
+        rc = loop_timer_new(loop, on_fd_poll, server, &server->fd_poll_timer);
     return rc;
 }
 
 int
-hall_open(const struct hall_options *options, struct hall **hall)
+server_open(const struct server_options *options, struct server **server)
 {
-    *hall = NULL;
-    struct hall *h = calloc(1, sizeof *h);
-    if (!h)
+    *server = NULL;
+    struct server *s = calloc(1, sizeof *s);
+    if (!s)
         return err_no_memory();
-    h->options = *options;
-    h->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
-    quota_init(&h->quota, "busd", NULL);
-    quota_init(&h->most, "everybody over TCP", &h->quota);
-    hall_configure(h);
-    int rc = start(h);
+    s->options = *options;
+    s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
+    resource_limit_init(&s->limits, "busd", NULL);
+    resource_limit_init(&s->remote_limits, "everybody over TCP", &s->limits);
+    server_configure(s);
+    int rc = create_handles(s);
     if (rc < 0)
-        hall_close(&h);
-    *hall = h;
+        server_close(&s);
+    *server = s;
     return rc;
 }
 
 void
-hall_quiesce(struct hall *hall)
+server_quiesce(struct server *server)
 {
-    hall->quiet = true;
-    for (struct connection *c = hall->connections, *next; c; c = next) {
+    server->quiesced = true;
+    for (struct connection *c = server->connections, *next; c; c = next) {
         next = c->next;
-        connection_settle(c);
+        connection_update(c);
     }
 }
 
 bool
-hall_busy(const struct hall *hall)
+server_busy(const struct server *server)
 {
-    for (const struct connection *c = hall->connections; c; c = c->next)
-        if (c->first || c->passed > 0)
+    for (const struct connection *c = server->connections; c; c = c->next)
+        if (c->first || c->pipelined > 0)
             return true;
     return false;
 }
 
 void
-hall_close(struct hall **hall)
+server_close(struct server **server)
 {
-    struct hall *h = *hall;
-    if (!h)
+    struct server *s = *server;
+    if (!s)
         return;
-    while (h->connections)
-        connection_free(h->connections);
-    loop_post_free(&h->post);
-    loop_timer_free(&h->sweep);
-    loop_timer_free(&h->hold);
-    if (h->spare_fd >= 0)
-        close(h->spare_fd);
-    free(h);
-    *hall = NULL;
+    while (s->connections)
+        connection_free(s->connections);
+    loop_async_free(&s->resume_async);
+    loop_timer_free(&s->timeout_timer);
+    loop_timer_free(&s->fd_poll_timer);
+    if (s->spare_fd >= 0)
+        close(s->spare_fd);
+    free(s);
+    *server = NULL;
 }
 
 int
-hall_connections(const struct hall *hall)
+server_connection_count(const struct server *server)
 {
-    return hall->connection_count;
+    return server->connection_count;
 }

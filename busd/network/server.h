@@ -10,33 +10,33 @@
 #include <stdbool.h>
 
 struct api;
-struct hall;
+struct server;
 struct loop;
 struct settings;
 
 /** What the hall needs; all borrowed, and living longer than it. */
-struct hall_options {
+struct server_options {
     struct loop *loop;
     struct api *api;
     const struct settings *settings; /* busd's in force */
 };
 
 /** A hall without clients. Gives `*hall`. 0 or a failure. */
-int hall_open(const struct hall_options *options, struct hall **hall);
+int server_open(const struct server_options *options, struct server **server);
 
 /** Takes in no new requests; answers still go out. */
-void hall_quiesce(struct hall *hall);
+void server_quiesce(struct server *server);
 
 /** Whether answers wait for being sent, or for a flush only. */
-bool hall_busy(const struct hall *hall);
+bool server_busy(const struct server *server);
 
 /** Ends the connections and frees. NULL inside is fine. */
-void hall_close(struct hall **hall);
+void server_close(struct server **server);
 
 /** How many are connected. */
-int hall_connections(const struct hall *hall);
+int server_connection_count(const struct server *server);
 
 /** Takes changed settings into use. */
-void hall_configure(struct hall *hall);
+void server_configure(struct server *server);
 
 #endif

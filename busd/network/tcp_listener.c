@@ -24,31 +24,31 @@ enum {
     TEXT_BYTES = LISTENERS_MAX * (ADDRESS_TEXT_BYTES + 1),
 };
 
-struct listener {
-    struct kafka_door *door;
-    struct listener_spec spec;
-    const struct listener_spec *advertised; /* NULL: where the client has connected to */
-    struct address address;                 /* bound to */
+struct tcp_endpoint {
+    struct tcp_listener *listener;
+    struct endpoint spec;
+    const struct endpoint *advertised; /* NULL: where the client has connected to */
+    struct address address;            /* bound to */
     struct loop_fd *watch;
-    char name[LISTENER_TEXT_BYTES];
+    char name[ENDPOINT_TEXT_BYTES];
     int fd;
 };
 
-struct kafka_door {
-    struct hall *hall;
-    struct listener listeners[LISTENERS_MAX];
-    struct listener_spec advertised[LISTENERS_MAX];
-    struct tls *tls;       /* NULL: no listener has TLS */
-    int count;             /* of those that are open */
-    bool told_blind;       /* that nobody knows who local clients are */
-    char text[TEXT_BYTES]; /* where it listens */
+struct tcp_listener {
+    struct server *server;
+    struct tcp_endpoint endpoints[LISTENERS_MAX];
+    struct endpoint advertised[LISTENERS_MAX];
+    struct tls *tls;            /* NULL: no listener has TLS */
+    int count;                  /* of those that are open */
+    bool logged_no_uid;         /* that nobody knows who local clients are */
+    char addresses[TEXT_BYTES]; /* where it listens */
 };
 
 /** A client at this door. */
-struct remote {
+struct tcp_connection {
     struct connection connection; /* first */
-    const struct listener *listener;
-    struct api_listener told; /* peer.listener */
+    const struct tcp_endpoint *endpoint;
+    struct listener_info info; /* peer.listener */
     struct tls_events events;
     char host[ADDRESS_TEXT_BYTES];
     char address[ADDRESS_TEXT_BYTES + 1];
@@ -58,28 +58,28 @@ struct remote {
 
 /** Who has shown a certificate is whom that names, where nobody is asked for more. */
 static void
-established(void *context, const char *subject)
+on_tls_established(void *context, const char *subject)
 {
-    struct remote *remote = context;
-    if (!subject || remote->told.sasl)
+    struct tcp_connection *tcp = context;
+    if (!subject || tcp->info.sasl)
         return;
-    remote->connection.peer.uid = (uid_t)-1; /* whom the kernel sees is not who it wants to be */
-    snprintf(remote->connection.peer.principal, sizeof remote->connection.peer.principal, "User:%s",
+    tcp->connection.session.uid = (uid_t)-1; /* whom the kernel sees is not who it wants to be */
+    snprintf(tcp->connection.session.principal, sizeof tcp->connection.session.principal, "User:%s",
         strlen(subject) < API_PRINCIPAL_BYTES - sizeof "User:" ? subject : "ANONYMOUS");
 }
 
 static void
-tls_failed(void *context, const char *why)
+on_tls_failed(void *context, const char *why)
 {
-    struct remote *remote = context;
-    connection_break(&remote->connection, why);
+    struct tcp_connection *tcp = context;
+    connection_fail(&tcp->connection, why);
 }
 
 static int
-begin_tls(struct remote *remote)
+begin_tls(struct tcp_connection *tcp)
 {
-    remote->events = (struct tls_events){established, tls_failed, remote};
-    return tls_begin(remote->listener->door->tls, &remote->events, &remote->connection.stream);
+    tcp->events = (struct tls_events){on_tls_established, on_tls_failed, tcp};
+    return tls_begin(tcp->endpoint->listener->tls, &tcp->events, &tcp->connection.stream);
 }
 
 static void
@@ -93,36 +93,36 @@ end_tls(struct connection *c)
 /** What the client is told of this node: what it can reach for sure, unless somebody knows better.
  */
 static int
-tell_listener(struct remote *remote)
+fill_listener_info(struct tcp_connection *tcp)
 {
-    const struct listener *listener = remote->listener;
-    struct address own;
-    int rc = address_own(remote->connection.stream.fd, &own);
+    const struct tcp_endpoint *endpoint = tcp->endpoint;
+    struct address local;
+    int rc = address_local(tcp->connection.stream.fd, &local);
     if (rc < 0)
         return rc;
-    address_host(&own, remote->host);
-    remote->told = (struct api_listener){
-        .name = listener->name,
-        .host = listener->advertised ? listener->advertised->host : remote->host,
-        .port = listener->advertised && listener->advertised->port ? listener->advertised->port
-                                                                   : address_port(&own),
-        .loopback = address_is_loopback(&listener->address),
-        .tls = listener->spec.tls,
-        .sasl = listener->spec.sasl,
+    address_host(&local, tcp->host);
+    tcp->info = (struct listener_info){
+        .name = endpoint->name,
+        .host = endpoint->advertised ? endpoint->advertised->host : tcp->host,
+        .port = endpoint->advertised && endpoint->advertised->port ? endpoint->advertised->port
+                                                                   : address_port(&local),
+        .loopback = address_is_loopback(&endpoint->address),
+        .tls = endpoint->spec.tls,
+        .sasl = endpoint->spec.sasl,
     };
     return 0;
 }
 
 /** Without the kernel's word all local clients are one and the same, which rules may not expect. */
 static void
-tell_blind(struct kafka_door *door)
+warn_uid_unavailable(struct tcp_listener *listener)
 {
-    if (!door->told_blind)
+    if (!listener->logged_no_uid)
         trace(TRACE_WARNING,
             "Kafka clients of this machine are User:ANONYMOUS, whoever they are: %s; a service "
             "needs AF_NETLINK among its RestrictAddressFamilies",
             err_text());
-    door->told_blind = true;
+    listener->logged_no_uid = true;
 }
 
 /**
@@ -130,77 +130,78 @@ tell_blind(struct kafka_door *door)
  * has sent requests and closed before we could see who he is might be somebody who may not.
  */
 static int
-recognise(struct connection *c, struct kafka_door *door)
+identify_local_user(struct connection *c, struct tcp_listener *listener)
 {
     size_t used = strlen(c->name);
     int waiting = 0;
-    int known = c->peer.authenticated ? local_uid_read(c->stream.fd, &c->peer.uid) : 0;
-    if (known == LOCAL_UID_KNOWN) {
-        snprintf(c->name + used, sizeof c->name - used, ", uid %u", (unsigned)c->peer.uid);
+    int known = c->session.authenticated ? tcp_peer_uid_read(c->stream.fd, &c->session.uid) : 0;
+    if (known == TCP_PEER_UID_KNOWN) {
+        snprintf(c->name + used, sizeof c->name - used, ", uid %u", (unsigned)c->session.uid);
         return 0;
     }
-    c->peer.uid = (uid_t)-1;
+    c->session.uid = (uid_t)-1;
     if (known < 0)
-        tell_blind(door);
-    if (known == LOCAL_UID_GONE && (ioctl(c->stream.fd, SIOCINQ, &waiting) < 0 || waiting > 0))
+        warn_uid_unavailable(listener);
+    if (known == TCP_PEER_UID_CLOSED && (ioctl(c->stream.fd, SIOCINQ, &waiting) < 0 || waiting > 0))
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "%s has sent requests and closed: nobody can tell whose they are", c->name);
     return 0;
 }
 
 static int
-admit(struct connection *c, uint8_t key[PARTY_KEY_BYTES])
+identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
 {
-    struct remote *remote = (struct remote *)c;
-    struct address peer;
-    int rc = address_peer(c->stream.fd, &peer);
+    struct tcp_connection *tcp = (struct tcp_connection *)c;
+    struct address client;
+    int rc = address_peer(c->stream.fd, &client);
     if (rc == 0)
-        rc = tell_listener(remote);
+        rc = fill_listener_info(tcp);
     if (rc < 0)
         return rc;
     char host[ADDRESS_TEXT_BYTES];
-    address_text(&peer, c->name);
-    address_host(&peer, host);
-    snprintf(remote->address, sizeof remote->address, "/%s", host);
-    address_key(&peer, key);
-    c->peer.address = remote->address;
-    memcpy(&c->peer.network, key, sizeof c->peer.network);
-    c->peer.listener = &remote->told;
-    c->peer.authenticated = !remote->told.sasl;
-    return recognise(c, remote->listener->door);
+    address_text(&client, c->name);
+    address_host(&client, host);
+    snprintf(tcp->address, sizeof tcp->address, "/%s", host);
+    address_key(&client, key);
+    c->session.address = tcp->address;
+    memcpy(&c->session.network, key, sizeof c->session.network);
+    c->session.listener = &tcp->info;
+    c->session.authenticated = !tcp->info.sasl;
+    return identify_local_user(c, tcp->endpoint->listener);
 }
 
 static void
-limit(const struct settings *settings, struct party *host)
+set_address_limits(const struct settings *settings, struct quota_entity *host)
 {
-    quota_limit(&host->quota, QUOTA_REQUESTS,
+    resource_limit_set(&host->limits, RESOURCE_REQUESTS,
         settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
         BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    quota_limit(&host->quota, QUOTA_CONNECTIONS,
+    resource_limit_set(&host->limits, RESOURCE_CONNECTIONS,
         settings_int(settings, BROKER_MAX_CONNECTIONS_PER_IP), BROKER_MAX_CONNECTIONS_PER_IP);
-    quota_limit(&host->quota, QUOTA_CHECKS, PARTY_CHECKS, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
+    resource_limit_set(&host->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
+        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
     /* One host cannot take what all others need. */
-    quota_limit(&host->quota, QUOTA_BYTES, settings_int(settings, BROKER_CLIENTS_MAX_BYTES) / 2,
-        BROKER_CLIENTS_MAX_BYTES);
+    resource_limit_set(&host->limits, RESOURCE_BYTES,
+        settings_int(settings, BROKER_CLIENTS_MAX_BYTES) / 2, BROKER_CLIENTS_MAX_BYTES);
 }
 
 static const struct connection_kind kind = {
-    .door = API_DOOR_KAFKA,
-    .bytes = sizeof(struct remote),
-    .party = "the address",
+    .listener_kind = API_LISTENER_TCP,
+    .bytes = sizeof(struct tcp_connection),
+    .entity_name = "the address",
     .lingers = true,
-    .leaves_room = true,
-    .admit = admit,
-    .limit = limit,
+    .is_remote = true,
+    .identify = identify_client,
+    .set_limits = set_address_limits,
     .fini = end_tls,
-    .ops = {.answer = connection_answer, .pass = connection_pass},
+    .ops = {.respond = connection_respond, .pipeline = connection_pipeline},
 };
 
 /* ---- accepting ------------------------------------------------------------------------------ */
 
 /** Small answers leave at once; a client that is gone without a word is noticed in the end. */
 static void
-tune(int fd)
+set_socket_options(int fd)
 {
     int on = 1;
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
@@ -208,17 +209,17 @@ tune(int fd)
 }
 
 static int
-take_in(const struct listener *listener, int fd)
+add_connection(const struct tcp_endpoint *endpoint, int fd)
 {
-    struct connection *c = connection_new(listener->door->hall, &kind, fd);
+    struct connection *c = connection_new(endpoint->listener->server, &kind, fd);
     if (!c)
         return -BUS_ERR_NO_MEMORY;
-    struct remote *remote = (struct remote *)c;
-    remote->listener = listener;
-    tune(fd);
+    struct tcp_connection *tcp = (struct tcp_connection *)c;
+    tcp->endpoint = endpoint;
+    set_socket_options(fd);
     int rc = connection_open(c);
-    if (rc == 0 && listener->spec.tls) {
-        rc = begin_tls(remote);
+    if (rc == 0 && endpoint->spec.tls) {
+        rc = begin_tls(tcp);
         if (rc < 0)
             connection_free(c);
     }
@@ -226,24 +227,24 @@ take_in(const struct listener *listener, int fd)
 }
 
 static void
-on_client(void *context, unsigned what)
+on_accept(void *context, unsigned what)
 {
-    struct listener *listener = context;
-    struct hall *hall = listener->door->hall;
+    struct tcp_endpoint *endpoint = context;
+    struct server *server = endpoint->listener->server;
     (void)what;
-    int fd = hall_accept(hall, listener->fd);
-    if (fd >= 0 && take_in(listener, fd) < 0)
-        hall_tell(hall, "a client was turned away", err_text());
+    int fd = server_accept(server, endpoint->fd);
+    if (fd >= 0 && add_connection(endpoint, fd) < 0)
+        server_log(server, "a client was turned away", err_text());
 }
 
 /* ---- listening ------------------------------------------------------------------------------ */
 
 static int
-check(const struct settings *settings, const struct listener *listener)
+check_endpoint_security(const struct settings *settings, const struct tcp_endpoint *endpoint)
 {
     bool certified =
-        listener->spec.tls && settings_int(settings, BROKER_SSL_CLIENT_AUTH) == TLS_CLIENT_REQUIRED;
-    if (listener->spec.sasl || certified || address_is_loopback(&listener->address) ||
+        endpoint->spec.tls && settings_int(settings, BROKER_SSL_CLIENT_AUTH) == TLS_CLIENT_REQUIRED;
+    if (endpoint->spec.sasl || certified || address_is_loopback(&endpoint->address) ||
         settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
@@ -251,7 +252,7 @@ check(const struct settings *settings, const struct listener *listener)
         "SASL_PLAINTEXT:// or SASL_SSL:// or a loopback address, or set "
         "allow.anonymous.remote=true if that is "
         "what you want",
-        listener->name);
+        endpoint->name);
 }
 
 static int
@@ -283,80 +284,82 @@ use_v4(struct address *address)
 
 /** Whether the machine has no IPv6 and nobody has asked for it. */
 static bool
-is_needless(const struct listener *listener, int why)
+is_optional_ipv6(const struct tcp_endpoint *endpoint, int why)
 {
-    const struct kafka_door *door = listener->door;
-    return (why == EADDRNOTAVAIL || why == EAFNOSUPPORT) && door->text[0] != '\0' &&
-           settings_source(door->hall->options.settings, BROKER_LISTENERS) == SETTING_FROM_DEFAULT;
+    const struct tcp_listener *listener = endpoint->listener;
+    return (why == EADDRNOTAVAIL || why == EAFNOSUPPORT) && listener->addresses[0] != '\0' &&
+           settings_source(listener->server->options.settings, BROKER_LISTENERS) ==
+               SETTING_FROM_DEFAULT;
 }
 
 /** A listener that cannot be opened is no reason to leave local clients without their bus. */
 static void
-tell_taken(const struct listener *listener, int why)
+warn_bind_failed(const struct tcp_endpoint *endpoint, int why)
 {
-    const char *remedy = "set listeners to an address that this machine has, or to nothing";
+    const char *hint = "set listeners to an address that this machine has, or to nothing";
     if (why == EADDRINUSE)
-        remedy =
-            "somebody has the port: end that program, or set listeners to another port or, for "
-            "no Kafka clients, to nothing";
+        hint = "somebody has the port: end that program, or set listeners to another port or, for "
+               "no Kafka clients, to nothing";
     else if (why == EACCES)
-        remedy = "set listeners to a port above 1023";
-    trace(is_needless(listener, why) ? TRACE_DEBUG : TRACE_WARNING,
-        "Kafka clients are not served at %s: %s; %s", listener->name, strerror(why), remedy);
+        hint = "set listeners to a port above 1023";
+    trace(is_optional_ipv6(endpoint, why) ? TRACE_DEBUG : TRACE_WARNING,
+        "Kafka clients are not served at %s: %s; %s", endpoint->name, strerror(why), hint);
 }
 
 static int
-listen_at(struct listener *listener)
+listen_at(struct tcp_endpoint *endpoint)
 {
-    struct kafka_door *door = listener->door;
-    bool all = listener->spec.host[0] == '\0';
-    listener->fd = open_socket(&listener->address, all);
-    if (listener->fd < 0 && all && (errno == EAFNOSUPPORT || errno == EADDRNOTAVAIL)) {
-        use_v4(&listener->address);
-        listener->fd = open_socket(&listener->address, all);
+    struct tcp_listener *listener = endpoint->listener;
+    bool all = endpoint->spec.host[0] == '\0';
+    endpoint->fd = open_socket(&endpoint->address, all);
+    if (endpoint->fd < 0 && all && (errno == EAFNOSUPPORT || errno == EADDRNOTAVAIL)) {
+        use_v4(&endpoint->address);
+        endpoint->fd = open_socket(&endpoint->address, all);
     }
-    if (listener->fd < 0) {
-        tell_taken(listener, errno);
+    if (endpoint->fd < 0) {
+        warn_bind_failed(endpoint, errno);
         return 0;
     }
-    int rc = address_own(listener->fd, &listener->address);
+    int rc = address_local(endpoint->fd, &endpoint->address);
     if (rc == 0)
         rc = loop_fd_new(
-            door->hall->options.loop, listener->fd, on_client, listener, &listener->watch);
+            listener->server->options.loop, endpoint->fd, on_accept, endpoint, &endpoint->watch);
     if (rc < 0)
         return rc;
-    loop_fd_want(listener->watch, LOOP_READABLE);
+    loop_fd_set_events(endpoint->watch, LOOP_READABLE);
     char text[ADDRESS_TEXT_BYTES];
-    address_text(&listener->address, text);
-    size_t used = strlen(door->text);
-    snprintf(door->text + used, sizeof door->text - used, "%s%s", used > 0 ? "," : "", text);
+    address_text(&endpoint->address, text);
+    size_t used = strlen(listener->addresses);
+    snprintf(listener->addresses + used, sizeof listener->addresses - used, "%s%s",
+        used > 0 ? "," : "", text);
     return 0;
 }
 
 static int
-add_listener(struct kafka_door *door, const struct listener_spec *spec, int advertised)
+add_endpoint(struct tcp_listener *listener, const struct endpoint *spec, int advertised)
 {
-    struct listener *listener = &door->listeners[door->count++];
-    *listener = (struct listener){.door = door, .spec = *spec, .fd = -1};
-    listener_text(spec, listener->name);
-    if (door->count <= advertised)
-        listener->advertised = &door->advertised[door->count - 1];
-    int rc = address_of(spec, &listener->address);
-    if (rc == 0 && spec->tls && !door->tls)
-        rc = err_prefix(tls_open(door->hall->options.settings, &door->tls), "%s", listener->name);
+    struct tcp_endpoint *endpoint = &listener->endpoints[listener->count++];
+    *endpoint = (struct tcp_endpoint){.listener = listener, .spec = *spec, .fd = -1};
+    endpoint_format(spec, endpoint->name);
+    if (listener->count <= advertised)
+        endpoint->advertised = &listener->advertised[listener->count - 1];
+    int rc = address_resolve(spec, &endpoint->address);
+    if (rc == 0 && spec->tls && !listener->tls)
+        rc = err_prefix(
+            tls_open(listener->server->options.settings, &listener->tls), "%s", endpoint->name);
     if (rc == 0)
-        rc = check(door->hall->options.settings, listener);
-    return rc < 0 ? rc : listen_at(listener);
+        rc = check_endpoint_security(listener->server->options.settings, endpoint);
+    return rc < 0 ? rc : listen_at(endpoint);
 }
 
 static int
-add_listeners(struct kafka_door *door)
+add_endpoints(struct tcp_listener *listener)
 {
-    const struct settings *settings = door->hall->options.settings;
-    struct listener_spec specs[LISTENERS_MAX];
-    int count = listener_parse_list(settings_text(settings, BROKER_LISTENERS), specs);
-    int advertised =
-        listener_parse_list(settings_text(settings, BROKER_ADVERTISED_LISTENERS), door->advertised);
+    const struct settings *settings = listener->server->options.settings;
+    struct endpoint specs[LISTENERS_MAX];
+    int count = endpoint_parse_list(settings_text(settings, BROKER_LISTENERS), specs);
+    int advertised = endpoint_parse_list(
+        settings_text(settings, BROKER_ADVERTISED_LISTENERS), listener->advertised);
     if (count < 0 || advertised < 0)
         return -BUS_ERR_INVALID_CONFIG;
     if (advertised > count)
@@ -364,55 +367,55 @@ add_listeners(struct kafka_door *door)
             "advertised.listeners has %d words, and there are %d listeners", advertised, count);
     int rc = 0;
     for (int i = 0; i < count && rc == 0; i++)
-        rc = add_listener(door, &specs[i], advertised);
+        rc = add_endpoint(listener, &specs[i], advertised);
     return rc;
 }
 
 int
-kafka_door_open(struct hall *hall, struct kafka_door **door)
+tcp_listener_open(struct server *server, struct tcp_listener **listener)
 {
-    *door = NULL;
-    struct kafka_door *d = calloc(1, sizeof *d);
-    if (!d)
+    *listener = NULL;
+    struct tcp_listener *l = calloc(1, sizeof *l);
+    if (!l)
         return err_no_memory();
-    d->hall = hall;
-    int rc = add_listeners(d);
+    l->server = server;
+    int rc = add_endpoints(l);
     if (rc < 0) {
-        kafka_door_close(&d);
+        tcp_listener_close(&l);
         return rc;
     }
-    *door = d;
+    *listener = l;
     return 0;
 }
 
 void
-kafka_door_quiesce(struct kafka_door *door)
+tcp_listener_quiesce(struct tcp_listener *listener)
 {
-    for (int i = 0; i < door->count; i++)
-        loop_fd_free(&door->listeners[i].watch);
+    for (int i = 0; i < listener->count; i++)
+        loop_fd_free(&listener->endpoints[i].watch);
 }
 
 void
-kafka_door_close(struct kafka_door **door)
+tcp_listener_close(struct tcp_listener **listener)
 {
-    struct kafka_door *d = *door;
-    if (!d)
+    struct tcp_listener *l = *listener;
+    if (!l)
         return;
-    kafka_door_quiesce(d);
-    for (int i = 0; i < d->count; i++)
-        if (d->listeners[i].fd >= 0)
-            close(d->listeners[i].fd);
-    tls_close(&d->tls);
-    free(d);
-    *door = NULL;
+    tcp_listener_quiesce(l);
+    for (int i = 0; i < l->count; i++)
+        if (l->endpoints[i].fd >= 0)
+            close(l->endpoints[i].fd);
+    tls_close(&l->tls);
+    free(l);
+    *listener = NULL;
 }
 
 void
-kafka_door_reload(struct kafka_door *door)
+tcp_listener_reload(struct tcp_listener *listener)
 {
-    if (!door->tls)
+    if (!listener->tls)
         return;
-    int rc = tls_reload(door->tls, door->hall->options.settings);
+    int rc = tls_reload(listener->tls, listener->server->options.settings);
     if (rc < 0)
         trace(TRACE_ERROR, "the certificates stay as they are: %s", err_text());
     else
@@ -420,7 +423,7 @@ kafka_door_reload(struct kafka_door *door)
 }
 
 const char *
-kafka_door_text(const struct kafka_door *door)
+tcp_listener_addresses(const struct tcp_listener *listener)
 {
-    return door->text;
+    return listener->addresses;
 }

@@ -9,7 +9,7 @@
 
 #include "network/server.h"
 
-struct kafka_door;
+struct tcp_listener;
 
 /**
  * Listens where the settings `listeners` say, for connections in `hall`, which lives longer. An
@@ -17,18 +17,18 @@ struct kafka_door;
  * must not be opened as it is configured. Gives `*door`. Blocks: for the resolver, when a listener
  * has a name.
  */
-int kafka_door_open(struct hall *hall, struct kafka_door **door);
+int tcp_listener_open(struct server *server, struct tcp_listener **listener);
 
 /** Reads the certificates again, for connections to come; what went wrong is told in the trace. */
-void kafka_door_reload(struct kafka_door *door);
+void tcp_listener_reload(struct tcp_listener *listener);
 
 /** Takes in no new connections. */
-void kafka_door_quiesce(struct kafka_door *door);
+void tcp_listener_quiesce(struct tcp_listener *listener);
 
 /** Closes the listeners, frees; the connections are gone already. NULL inside is fine. */
-void kafka_door_close(struct kafka_door **door);
+void tcp_listener_close(struct tcp_listener **listener);
 
 /** Where it listens: "127.0.0.1:9092,[::1]:9092"; "" is nowhere. Borrowed. */
-const char *kafka_door_text(const struct kafka_door *door);
+const char *tcp_listener_addresses(const struct tcp_listener *listener);
 
 #endif

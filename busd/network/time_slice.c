@@ -5,66 +5,66 @@
 #include "runtime/loop.h"
 
 int64_t
-share_left(const struct connection *c)
+time_slice_remaining_ms(const struct connection *c)
 {
-    struct party *party = c->party;
-    int64_t turn_ms = loop_now_ms(c->hall->options.loop);
-    if (party->turn_ms != turn_ms) {
-        party->turn_ms = turn_ms;
-        party->spent_ms = 0;
+    struct quota_entity *entity = c->entity;
+    int64_t iteration_ms = loop_now_ms(c->server->options.loop);
+    if (entity->iteration_ms != iteration_ms) {
+        entity->iteration_ms = iteration_ms;
+        entity->time_used_ms = 0;
     }
-    return TURN_MS - party->spent_ms;
+    return TIME_BUDGET_MS - entity->time_used_ms;
 }
 
 void
-share_spend(const struct connection *c, int64_t ms)
+time_slice_charge(const struct connection *c, int64_t ms)
 {
-    c->party->spent_ms += ms;
+    c->entity->time_used_ms += ms;
 }
 
 static void
-mark_late(struct connection *c)
+mark_deferred(struct connection *c)
 {
-    if (!c->late)
-        c->party->late++;
-    c->late = true;
+    if (!c->deferred)
+        c->entity->deferred_count++;
+    c->deferred = true;
 }
 
 void
-share_line_up(struct connection *c)
+time_slice_defer(struct connection *c)
 {
-    mark_late(c);
+    mark_deferred(c);
     connection_resume_later(c);
 }
 
 bool
-share_take(struct connection *c)
+time_slice_begin(struct connection *c)
 {
     /* Whoever is in the line may have sent more meanwhile: that is no reason to come first. */
-    bool is_first = c->late && !c->resuming;
-    bool waits = share_left(c) <= 0 || (c->party->late > 0 && !is_first);
+    bool is_first = c->deferred && !c->resuming;
+    bool waits = time_slice_remaining_ms(c) <= 0 || (c->entity->deferred_count > 0 && !is_first);
     if (waits && connection_has_request(c)) {
-        share_line_up(c);
+        time_slice_defer(c);
         return false;
     }
-    share_leave(c);
+    time_slice_clear_deferred(c);
     return true;
 }
 
 bool
-share_keeps_place(struct connection *c)
+time_slice_stays_deferred(struct connection *c)
 {
-    if (share_left(c) > 0 || !connection_has_request(c))
+    if (time_slice_remaining_ms(c) > 0 || !connection_has_request(c))
         return false;
-    mark_late(c);
+    mark_deferred(c);
     return true;
 }
 
 void
-share_leave(struct connection *c)
+time_slice_clear_deferred(struct connection *c)
 {
-    if (c->late)
-        c->party->late--;
-    MUST(c->party->late >= 0);
-    c->late = false;
+    if (c->deferred)
+        c->entity->deferred_count--;
+    MUST(c->entity->deferred_count >= 0);
+    c->deferred = false;
 }

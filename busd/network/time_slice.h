@@ -12,22 +12,22 @@
 #include <stdint.h>
 
 /** How much of this turn is left to the party, ms; may be negative. */
-int64_t share_left(const struct connection *connection);
+int64_t time_slice_remaining_ms(const struct connection *connection);
 
 /** Counts time as used. */
-void share_spend(const struct connection *connection, int64_t ms);
+void time_slice_charge(const struct connection *connection, int64_t ms);
 
 /** Whether requests of the connection may be handled now. False: it stands in the line, and is
  * resumed when it is its turn. */
-bool share_take(struct connection *connection);
+bool time_slice_begin(struct connection *connection);
 
 /** It has more requests than there was time for: it goes to the end of the line. */
-void share_line_up(struct connection *connection);
+void time_slice_defer(struct connection *connection);
 
 /** Whether the connection, whose turn it is, has to keep its place: there is no time left. */
-bool share_keeps_place(struct connection *connection);
+bool time_slice_stays_deferred(struct connection *connection);
 
 /** The connection ends, or wants nothing: nobody waits because of it. */
-void share_leave(struct connection *connection);
+void time_slice_clear_deferred(struct connection *connection);
 
 #endif

@@ -20,18 +20,18 @@
 
 enum {
     BACKLOG = 128,
-    USER_SHARE = 4, /* a user may have so many times client.max.fds under way */
+    USER_FDS_FACTOR = 4, /* a user may have so many times client.max.fds under way */
 };
 
-struct unix_door {
-    struct hall *hall;
+struct unix_listener {
+    struct server *server;
     const char *path;
     struct loop_fd *watch;
     int fd;
 };
 
 /** A client at this door. */
-struct local {
+struct unix_connection {
     struct connection connection; /* first */
     struct loop_fd *kick_watch;
     int kick_fd; /* -1: not made yet */
@@ -40,7 +40,7 @@ struct local {
 /* ---- listening ------------------------------------------------------------------------------ */
 
 static int
-address_of(const char *path, struct sockaddr_un *address)
+make_address(const char *path, struct sockaddr_un *address)
 {
     size_t n = strlen(path);
     *address = (struct sockaddr_un){.sun_family = AF_UNIX};
@@ -68,17 +68,17 @@ is_alive(const struct sockaddr_un *address)
 
 /** Removes what an ended busd left, and nothing else. */
 static int
-clear_path(const struct sockaddr_un *address)
+remove_stale_socket(const struct sockaddr_un *address)
 {
     const char *path = address->sun_path;
-    struct stat about;
-    if (lstat(path, &about) < 0)
+    struct stat st;
+    if (lstat(path, &st) < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "looking at the socket path %s", path);
-    if (!S_ISSOCK(about.st_mode))
+    if (!S_ISSOCK(st.st_mode))
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s exists and is no socket; move it away or choose another --socket", path);
     if (is_alive(address))
-        return err_remedy(err_sys(EADDRINUSE, "listening at %s", path),
+        return err_hint(err_sys(EADDRINUSE, "listening at %s", path),
             "stop the busd that does it already, or choose another --socket");
     return unlink(path) == 0 || errno == ENOENT
                ? 0
@@ -96,7 +96,7 @@ bind_socket(int fd, const struct sockaddr_un *address, mode_t mode)
     int why = errno;
     umask(before);
     if (rc < 0)
-        return err_remedy(err_sys(why, "binding %s", address->sun_path),
+        return err_hint(err_sys(why, "binding %s", address->sun_path),
             "its folder has to exist and to be writable");
     if (chmod(address->sun_path, mode) < 0 || listen(fd, BACKLOG) < 0) {
         rc = err_sys(errno, "listening at %s", address->sun_path);
@@ -110,9 +110,9 @@ static int
 listen_at(const char *path, mode_t mode)
 {
     struct sockaddr_un address;
-    int rc = address_of(path, &address);
+    int rc = make_address(path, &address);
     if (rc == 0)
-        rc = clear_path(&address);
+        rc = remove_stale_socket(&address);
     if (rc < 0)
         return rc;
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
@@ -132,89 +132,92 @@ listen_at(const char *path, mode_t mode)
 static void
 on_kick(void *context, unsigned what)
 {
-    struct local *local = context;
+    struct unix_connection *local = context;
     struct connection *c = &local->connection;
     uint64_t kicks;
-    struct iovec part = {&kicks, sizeof kicks};
+    struct iovec iov = {&kicks, sizeof kicks};
     (void)what;
-    ssize_t n = preadv2(local->kick_fd, &part, 1, -1, RWF_NOWAIT);
+    ssize_t n = preadv2(local->kick_fd, &iov, 1, -1, RWF_NOWAIT);
     if (n < 0 && errno != EAGAIN && errno != EINTR) {
-        connection_break(c, strerror(errno));
-        connection_settle(c);
+        connection_fail(c, strerror(errno));
+        connection_update(c);
         return;
     }
-    if (n > 0 && !c->hall->quiet)
-        api_kicked(c->hall->options.api, &c->peer);
+    if (n > 0 && !c->server->quiesced)
+        api_kicked(c->server->options.api, &c->session);
 }
 
 /** api_peer_ops.kick_fd. */
 static int
-on_kick_fd(struct api_peer *peer)
+on_kick_fd(struct session *session)
 {
-    struct local *local = (struct local *)peer;
+    struct unix_connection *local = (struct unix_connection *)session;
     struct connection *c = &local->connection;
     if (local->kick_fd >= 0)
         return local->kick_fd;
     int fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (fd < 0)
         return err_sys(errno, "%s: eventfd", c->name);
-    int rc = loop_fd_new(c->hall->options.loop, fd, on_kick, local, &local->kick_watch);
+    int rc = loop_fd_new(c->server->options.loop, fd, on_kick, local, &local->kick_watch);
     if (rc < 0) {
         close(fd);
         return rc;
     }
     local->kick_fd = fd;
-    loop_fd_want(local->kick_watch, LOOP_READABLE);
+    loop_fd_set_events(local->kick_watch, LOOP_READABLE);
     return fd;
 }
 
 /* ---- what is special about local clients ---------------------------------------------------- */
 
 static int
-admit(struct connection *c, uint8_t key[PARTY_KEY_BYTES])
+identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
 {
-    int rc = peer_cred_read(c->stream.fd, &c->peer);
+    int rc = peer_cred_read(c->stream.fd, &c->session);
     if (rc < 0)
         return rc;
-    snprintf(c->name, sizeof c->name, "uid %u, pid %d", (unsigned)c->peer.uid, (int)c->peer.pid);
-    c->peer.address = "";
-    c->peer.authenticated = true; /* the kernel vouches for it */
-    memcpy(key, &c->peer.uid, sizeof c->peer.uid);
+    snprintf(
+        c->name, sizeof c->name, "uid %u, pid %d", (unsigned)c->session.uid, (int)c->session.pid);
+    c->session.address = "";
+    c->session.authenticated = true; /* the kernel vouches for it */
+    memcpy(key, &c->session.uid, sizeof c->session.uid);
     return 0;
 }
 
 static void
-limit(const struct settings *settings, struct party *user)
+set_user_limits(const struct settings *settings, struct quota_entity *user)
 {
     uid_t uid;
     memcpy(&uid, user->key, sizeof uid);
-    quota_limit(&user->quota, QUOTA_REQUESTS,
+    resource_limit_set(&user->limits, RESOURCE_REQUESTS,
         settings_int(settings, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER),
         BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    quota_limit(&user->quota, QUOTA_CHECKS, PARTY_CHECKS, BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    quota_limit(&user->quota, QUOTA_CONNECTIONS,
+    resource_limit_set(&user->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
+        BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
+    resource_limit_set(&user->limits, RESOURCE_CONNECTIONS,
         settings_int(settings, BROKER_MAX_CONNECTIONS_PER_USER), BROKER_MAX_CONNECTIONS_PER_USER);
-    quota_limit(
-        &user->quota, QUOTA_FDS, USER_SHARE * passing_most(settings), BROKER_CLIENT_MAX_FDS);
+    resource_limit_set(&user->limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
+        BROKER_CLIENT_MAX_FDS);
     /* One user cannot take what all others need. busd's own and root's count as the system. */
-    bool own = uid == geteuid() || uid == 0;
+    bool privileged = uid == geteuid() || uid == 0;
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
-    quota_limit(&user->quota, QUOTA_BYTES, own ? bytes : bytes / 2, BROKER_CLIENTS_MAX_BYTES);
+    resource_limit_set(
+        &user->limits, RESOURCE_BYTES, privileged ? bytes : bytes / 2, BROKER_CLIENTS_MAX_BYTES);
 }
 
 static void
-configure(struct connection *c)
+configure_connection(struct connection *c)
 {
-    const struct settings *settings = c->hall->options.settings;
-    quota_limit(&c->quota, QUOTA_FDS, passing_most(settings), BROKER_CLIENT_MAX_FDS);
-    quota_limit(&c->quota, QUOTA_ATTACHED, settings_int(settings, BROKER_CLIENT_MAX_ATTACHED),
-        BROKER_CLIENT_MAX_ATTACHED);
+    const struct settings *settings = c->server->options.settings;
+    resource_limit_set(&c->limits, RESOURCE_FDS, fd_passing_limit(settings), BROKER_CLIENT_MAX_FDS);
+    resource_limit_set(&c->limits, RESOURCE_ATTACHMENTS,
+        settings_int(settings, BROKER_CLIENT_MAX_ATTACHED), BROKER_CLIENT_MAX_ATTACHED);
 }
 
 static void
-fini(struct connection *c)
+fini_connection(struct connection *c)
 {
-    struct local *local = (struct local *)c;
+    struct unix_connection *local = (struct unix_connection *)c;
     loop_fd_free(&local->kick_watch);
     if (local->kick_fd >= 0)
         close(local->kick_fd);
@@ -222,79 +225,79 @@ fini(struct connection *c)
 
 /* A client that works in shared memory may say nothing for days. */
 static const struct connection_kind kind = {
-    .door = API_DOOR_UNIX,
-    .bytes = sizeof(struct local),
-    .party = "the user",
+    .listener_kind = API_LISTENER_UNIX,
+    .bytes = sizeof(struct unix_connection),
+    .entity_name = "the user",
     .may_idle = true,
-    .admit = admit,
-    .limit = limit,
-    .configure = configure,
-    .has_room = passing_has_room,
-    .fini = fini,
-    .ops = {.answer = connection_answer, .pass = connection_pass, .kick_fd = on_kick_fd},
+    .identify = identify_client,
+    .set_limits = set_user_limits,
+    .configure = configure_connection,
+    .has_capacity = fd_passing_has_capacity,
+    .fini = fini_connection,
+    .ops = {.respond = connection_respond, .pipeline = connection_pipeline, .kick_fd = on_kick_fd},
 };
 
 /* ---- the door ------------------------------------------------------------------------------- */
 
 static int
-take_in(struct hall *hall, int fd)
+add_connection(struct server *server, int fd)
 {
-    struct connection *c = connection_new(hall, &kind, fd);
+    struct connection *c = connection_new(server, &kind, fd);
     if (!c)
         return -BUS_ERR_NO_MEMORY;
-    ((struct local *)c)->kick_fd = -1;
+    ((struct unix_connection *)c)->kick_fd = -1;
     return connection_open(c);
 }
 
 static void
-on_client(void *context, unsigned what)
+on_accept(void *context, unsigned what)
 {
-    struct unix_door *door = context;
+    struct unix_listener *listener = context;
     (void)what;
-    int fd = hall_accept(door->hall, door->fd);
-    if (fd >= 0 && take_in(door->hall, fd) < 0)
-        hall_tell(door->hall, "a client was turned away", err_text());
+    int fd = server_accept(listener->server, listener->fd);
+    if (fd >= 0 && add_connection(listener->server, fd) < 0)
+        server_log(listener->server, "a client was turned away", err_text());
 }
 
 int
-unix_door_open(struct hall *hall, const char *path, struct unix_door **door)
+unix_listener_open(struct server *server, const char *path, struct unix_listener **listener)
 {
-    *door = NULL;
-    struct unix_door *d = calloc(1, sizeof *d);
-    if (!d)
+    *listener = NULL;
+    struct unix_listener *l = calloc(1, sizeof *l);
+    if (!l)
         return err_no_memory();
-    d->hall = hall;
-    d->path = path;
-    d->fd = listen_at(path, (mode_t)settings_int(hall->options.settings, BROKER_SOCKET_MODE));
-    int rc = d->fd;
+    l->server = server;
+    l->path = path;
+    l->fd = listen_at(path, (mode_t)settings_int(server->options.settings, BROKER_SOCKET_MODE));
+    int rc = l->fd;
     if (rc >= 0)
-        rc = loop_fd_new(hall->options.loop, d->fd, on_client, d, &d->watch);
+        rc = loop_fd_new(server->options.loop, l->fd, on_accept, l, &l->watch);
     if (rc < 0) {
-        unix_door_close(&d);
+        unix_listener_close(&l);
         return rc;
     }
-    loop_fd_want(d->watch, LOOP_READABLE);
-    *door = d;
+    loop_fd_set_events(l->watch, LOOP_READABLE);
+    *listener = l;
     return 0;
 }
 
 void
-unix_door_quiesce(struct unix_door *door)
+unix_listener_quiesce(struct unix_listener *listener)
 {
-    loop_fd_free(&door->watch);
+    loop_fd_free(&listener->watch);
 }
 
 void
-unix_door_close(struct unix_door **door)
+unix_listener_close(struct unix_listener **listener)
 {
-    struct unix_door *d = *door;
-    if (!d)
+    struct unix_listener *l = *listener;
+    if (!l)
         return;
-    loop_fd_free(&d->watch);
-    if (d->fd >= 0) {
-        unlink(d->path);
-        close(d->fd);
+    loop_fd_free(&l->watch);
+    if (l->fd >= 0) {
+        unlink(l->path);
+        close(l->fd);
     }
-    free(d);
-    *door = NULL;
+    free(l);
+    *listener = NULL;
 }

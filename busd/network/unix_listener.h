@@ -9,19 +9,19 @@
 
 #include "network/server.h"
 
-struct unix_door;
+struct unix_listener;
 
 /**
  * Listens at `path`, for connections in `hall`; both live longer. A socket file that nobody answers
  * at is replaced. Failures: SYSTEM with EADDRINUSE (somebody listens there), PERMISSION,
  * INVALID_ARGUMENT. Gives `*door`.
  */
-int unix_door_open(struct hall *hall, const char *path, struct unix_door **door);
+int unix_listener_open(struct server *server, const char *path, struct unix_listener **listener);
 
 /** Takes in no new connections. */
-void unix_door_quiesce(struct unix_door *door);
+void unix_listener_quiesce(struct unix_listener *listener);
 
 /** Removes the socket file, frees. NULL inside is fine. */
-void unix_door_close(struct unix_door **door);
+void unix_listener_close(struct unix_listener **listener);
 
 #endif

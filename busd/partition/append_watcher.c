@@ -16,7 +16,7 @@
 struct watch_item {
     struct watcher *watcher;
     struct wait_set set; /* one entry: the words of the log */
-    struct log_watch *hold;
+    struct log_watch *ref;
     uint32_t generation;
     struct task task; /* wakes `waiters` on the loop; the thread may use it until `ended` */
     struct wait_list *waiters;
@@ -29,13 +29,13 @@ struct watch_item {
 struct watcher {
     struct task_queue *tasks;
     pthread_t thread;
-    pthread_mutex_t lock; /* guards what follows */
-    pthread_cond_t first; /* there is an item, or an end */
+    pthread_mutex_t lock;     /* guards what follows */
+    pthread_cond_t not_empty; /* there is an item, or an end */
     struct watch_item *items;
     int count; /* that have not ended */
     bool changed;
     bool stop;
-    _Atomic uint32_t own; /* bumped with every change, to end a sleep */
+    _Atomic uint32_t wake_word; /* bumped with every change, to end a sleep */
 
     /* For the thread only: the item of each entry of its wait set. */
     struct watch_item *watched[WAIT_WORDS_MAX + 1];
@@ -44,9 +44,9 @@ struct watcher {
 /* ---- the thread ----------------------------------------------------------------------------- */
 
 static void
-let_go(struct watch_item *item)
+free_item(struct watch_item *item)
 {
-    log_watch_end(&item->hold);
+    log_unwatch(&item->ref);
     free(item);
 }
 
@@ -55,12 +55,12 @@ static void
 copy_words(struct watcher *w, struct wait_set *set)
 {
     wait_init(set);
-    wait_add_word(set, &w->own);
+    wait_add_word(set, &w->wake_word);
     for (struct watch_item *item = w->items, *next; item; item = next) {
         next = item->next;
         if (item->ended) {
             DL_DELETE(w->items, item);
-            let_go(item);
+            free_item(item);
             continue;
         }
         w->watched[set->count] = item;
@@ -71,18 +71,18 @@ copy_words(struct watcher *w, struct wait_set *set)
 
 /** Waits until there is something to watch. False: the thread ends. */
 static bool
-next_words(struct watcher *w, struct wait_set *set)
+wait_for_items(struct watcher *w, struct wait_set *set)
 {
     pthread_mutex_lock(&w->lock);
     if (w->changed || w->stop)
         copy_words(w, set);
     while (!w->items && !w->stop) {
-        pthread_cond_wait(&w->first, &w->lock);
+        pthread_cond_wait(&w->not_empty, &w->lock);
         copy_words(w, set);
     }
-    bool go_on = !w->stop;
+    bool running = !w->stop;
     pthread_mutex_unlock(&w->lock);
-    return go_on;
+    return running;
 }
 
 /**
@@ -113,7 +113,7 @@ run(void *context)
     struct watcher *w = context;
     struct wait_set set;
     wait_init(&set);
-    while (next_words(w, &set)) {
+    while (wait_for_items(w, &set)) {
         wait_begin(&set);
         /* Told now and not before wait_begin(): what came until then rang no bell. */
         if (report_appends(w, &set))
@@ -132,7 +132,7 @@ watcher_start(struct task_queue *tasks, struct watcher **watcher)
         return err_no_memory();
     w->tasks = tasks;
     pthread_mutex_init(&w->lock, NULL);
-    pthread_cond_init(&w->first, NULL);
+    pthread_cond_init(&w->not_empty, NULL);
     int errnum = pthread_create(&w->thread, NULL, run, w);
     if (errnum != 0) {
         free(w);
@@ -145,12 +145,12 @@ watcher_start(struct task_queue *tasks, struct watcher **watcher)
 
 /** Called with the lock held; releases it. */
 static void
-tell_thread(struct watcher *w)
+wake_thread_and_unlock(struct watcher *w)
 {
     w->changed = true;
-    pthread_cond_signal(&w->first);
+    pthread_cond_signal(&w->not_empty);
     pthread_mutex_unlock(&w->lock);
-    wait_word_wake(&w->own);
+    wait_word_wake(&w->wake_word);
 }
 
 void
@@ -161,14 +161,14 @@ watcher_stop(struct watcher **watcher)
         return;
     pthread_mutex_lock(&w->lock);
     w->stop = true;
-    tell_thread(w);
+    wake_thread_and_unlock(w);
     pthread_join(w->thread, NULL);
     while (w->items) {
         struct watch_item *item = w->items;
         DL_DELETE(w->items, item);
-        let_go(item);
+        free_item(item);
     }
-    pthread_cond_destroy(&w->first);
+    pthread_cond_destroy(&w->not_empty);
     pthread_mutex_destroy(&w->lock);
     free(w);
     *watcher = NULL;
@@ -183,7 +183,7 @@ wake_waiters(void *context)
 
 int
 watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
-    struct wait_list *waiters, struct watch_item **made)
+    struct wait_list *waiters, struct watch_item **out)
 {
     if (watcher->count == WAIT_WORDS_MAX)
         return err_set(BUS_ERR_LIMIT_REACHED, "%d partitions are watched", watcher->count);
@@ -195,7 +195,7 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
     item->waiters = waiters;
     int rc = task_init(&item->task, watcher->tasks, TASK_SYSTEM, wake_waiters, item);
     if (rc == 0)
-        rc = log_watch(log, &item->set, &item->hold);
+        rc = log_watch(log, &item->set, &item->ref);
     if (rc < 0) {
         task_fini(&item->task);
         free(item);
@@ -204,8 +204,8 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
     pthread_mutex_lock(&watcher->lock);
     DL_PREPEND(watcher->items, item);
     watcher->count++;
-    tell_thread(watcher);
-    *made = item;
+    wake_thread_and_unlock(watcher);
+    *out = item;
     return 0;
 }
 
@@ -225,6 +225,6 @@ watch_item_free(struct watch_item **item)
     (*item)->ended = true;
     task_fini(&(*item)->task);
     w->count--;
-    tell_thread(w);
+    wake_thread_and_unlock(w);
     *item = NULL;
 }

@@ -9,45 +9,48 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 
-enum { SWEEP_LOOKS_MAX = 64 }; /* partitions looked at in one step; one of them is opened at most */
+enum {
+    PARTITIONS_PER_STEP = 64
+}; /* partitions looked at in one step; one of them is opened at most */
 
 /* Goes on to the next partition; NULL behind the last. */
-static const struct cluster_topic *
-next_partition(const struct cluster *cluster, struct api_sweep *sweep, int32_t *partition)
+static const struct topic_image *
+next_partition(const struct metadata_image *image, struct idle_scan *scan, int32_t *partition)
 {
-    const struct cluster_topic *topic = cluster_topic_at(cluster, sweep->topic);
-    while (topic && sweep->partition >= topic->partition_count) {
-        sweep->partition = 0;
-        topic = cluster_topic_at(cluster, ++sweep->topic);
+    const struct topic_image *topic = image_topic_at(image, scan->topic);
+    while (topic && scan->partition >= topic->partition_count) {
+        scan->partition = 0;
+        topic = image_topic_at(image, ++scan->topic);
     }
-    *partition = sweep->partition++;
+    *partition = scan->partition++;
     return topic;
 }
 
 /* Opens the log if it needs it. */
 static bool
-open_old(struct logs *logs, const struct cluster_topic *topic, int32_t partition)
+open_if_due(struct log_cache *cache, const struct topic_image *topic, int32_t partition)
 {
-    struct open_log *log;
-    if (logs_find(logs, topic->id.b, partition) || !logs_is_due(logs, topic, partition))
+    struct cached_log *log;
+    if (log_cache_find(cache, topic->id.b, partition) ||
+        !log_cache_needs_cleanup(cache, topic, partition))
         return false;
-    if (logs_get(logs, topic, partition, &log) < 0)
+    if (log_cache_get(cache, topic, partition, &log) < 0)
         trace(TRACE_WARNING, "looking after %s", err_text());
     return true;
 }
 
 bool
-api_sweep(struct logs *logs, struct api_sweep *sweep)
+api_idle_scan(struct log_cache *cache, struct idle_scan *scan)
 {
-    const struct cluster *cluster = logs->cluster;
-    for (int looks = 0; looks < SWEEP_LOOKS_MAX; looks++) {
+    const struct metadata_image *image = cache->image;
+    for (int i = 0; i < PARTITIONS_PER_STEP; i++) {
         int32_t partition;
-        const struct cluster_topic *topic = next_partition(cluster, sweep, &partition);
+        const struct topic_image *topic = next_partition(image, scan, &partition);
         if (!topic) {
-            *sweep = (struct api_sweep){0};
+            *scan = (struct idle_scan){0};
             return false;
         }
-        if (open_old(logs, topic, partition))
+        if (open_if_due(cache, topic, partition))
             return true;
     }
     return true;

@@ -10,10 +10,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-struct logs;
+struct log_cache;
 
 /** Where a sweep is; zeroed at its start. */
-struct api_sweep {
+struct idle_scan {
     size_t topic;
     int32_t partition;
 };
@@ -22,6 +22,6 @@ struct api_sweep {
  * One step of a sweep over all partitions: opens one that is closed and has something to retain or
  * to compact. Returns whether the sweep is not at its end yet. Blocks: for the disk, to open.
  */
-bool api_sweep(struct logs *logs, struct api_sweep *sweep);
+bool api_idle_scan(struct log_cache *cache, struct idle_scan *scan);
 
 #endif

@@ -17,7 +17,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-static bool reap_flushes(struct logs *logs);
+static bool reap_flushes(struct log_cache *cache);
 
 static void
 on_flushed(void *context)
@@ -26,17 +26,17 @@ on_flushed(void *context)
 }
 
 int
-logs_init(struct logs *logs)
+log_cache_init(struct log_cache *cache)
 {
-    int rc = task_init(&logs->flush_task, logs->tasks, TASK_SYSTEM, on_flushed, logs);
+    int rc = task_init(&cache->flush_task, cache->tasks, TASK_SYSTEM, on_flushed, cache);
     if (rc == 0)
-        rc = removals_init(&logs->removals, logs->tasks);
+        rc = topic_deletions_init(&cache->deletions, cache->tasks);
     if (rc < 0) {
-        task_fini(&logs->flush_task);
+        task_fini(&cache->flush_task);
         return rc;
     }
-    pthread_mutex_init(&logs->lock, NULL);
-    logs->initialized = true;
+    pthread_mutex_init(&cache->lock, NULL);
+    cache->initialized = true;
     return 0;
 }
 
@@ -45,35 +45,35 @@ logs_init(struct logs *logs)
 void
 partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_KEY_BYTES])
 {
-    memcpy(key, topic_id, STORE_ID_BYTES);
-    memcpy(key + STORE_ID_BYTES, &partition, sizeof partition);
+    memcpy(key, topic_id, STORAGE_ID_BYTES);
+    memcpy(key + STORAGE_ID_BYTES, &partition, sizeof partition);
 }
 
 static void
-remove_from_table(struct open_log *log)
+remove_from_table(struct cached_log *log)
 {
-    HASH_DEL(log->logs->table, log);
+    HASH_DEL(log->cache->table, log);
     loop_timer_free(&log->flush.timer);
     wait_list_wake(&log->append_waiters);
     wait_list_wake(&log->flush_waiters);
-    DL_DELETE2(log->logs->oldest, log, older, newer);
-    log->logs->count--;
+    DL_DELETE2(log->cache->oldest, log, older, newer);
+    log->cache->count--;
 }
 
-struct open_log *
-logs_find(struct logs *logs, const uint8_t *topic_id, int32_t partition)
+struct cached_log *
+log_cache_find(struct log_cache *cache, const uint8_t *topic_id, int32_t partition)
 {
     uint8_t key[PARTITION_KEY_BYTES];
-    struct open_log *log;
+    struct cached_log *log;
     partition_key(topic_id, partition, key);
-    HASH_FIND(hh, logs->table, key, sizeof key, log);
+    HASH_FIND(hh, cache->table, key, sizeof key, log);
     return log;
 }
 
 /* ---- opening and closing -------------------------------------------------------------------- */
 
 static uint32_t
-flags_of(const struct settings *settings, const struct cluster_partition *partition)
+flags_of(const struct settings *settings, const struct partition_info *partition)
 {
     uint32_t flags = 0;
     if (settings_int(settings, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME)
@@ -89,11 +89,11 @@ flags_of(const struct settings *settings, const struct cluster_partition *partit
     return flags;
 }
 
-static struct log_rules
-rules_of(const struct settings *settings)
+static struct cleanup_config
+retention_config_of(const struct settings *settings)
 {
-    return (struct log_rules){
-        .remove = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete"),
+    return (struct cleanup_config){
+        .delete_enabled = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete"),
         .compact = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact"),
         .retention_ms = settings_int(settings, TOPIC_RETENTION_MS),
         .retention_bytes = settings_int(settings, TOPIC_RETENTION_BYTES),
@@ -105,16 +105,16 @@ rules_of(const struct settings *settings)
 }
 
 static struct log_options
-options_of(const struct logs *logs, const struct cluster_topic *topic, int32_t index)
+options_of(const struct log_cache *cache, const struct topic_image *topic, int32_t index)
 {
     const struct settings *settings = &topic->settings;
-    const struct cluster_partition *partition = cluster_partition(topic, index);
+    const struct partition_info *partition = image_find_partition(topic, index);
     MUST(partition);
     struct log_options options = {
         .topic = topic->name,
         .partition = index,
         .flags = flags_of(settings, partition),
-        .leader_epoch = cluster_leader_epoch(logs->cluster, partition),
+        .leader_epoch = image_leader_epoch(cache->image, partition),
         .max_message_bytes = (uint32_t)settings_int(settings, TOPIC_MAX_MESSAGE_BYTES),
         .segment_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_BYTES),
         .preallocate_bytes = (uint32_t)settings_int(settings, TOPIC_SEGMENT_PREALLOCATE_BYTES),
@@ -122,44 +122,45 @@ options_of(const struct logs *logs, const struct cluster_topic *topic, int32_t i
         .segment_ms = settings_int(settings, TOPIC_SEGMENT_MS),
         .segment_jitter_ms = settings_int(settings, TOPIC_SEGMENT_JITTER_MS),
     };
-    options.rules = rules_of(settings);
+    options.cleanup = retention_config_of(settings);
     /* What waits for compaction is closed in time for it. */
-    if (options.rules.compact && options.rules.max_lag_ms < options.segment_ms)
-        options.segment_ms = options.rules.max_lag_ms;
-    memcpy(options.topic_id, topic->id.b, STORE_ID_BYTES);
+    if (options.cleanup.compact && options.cleanup.max_lag_ms < options.segment_ms)
+        options.segment_ms = options.cleanup.max_lag_ms;
+    memcpy(options.topic_id, topic->id.b, STORAGE_ID_BYTES);
     return options;
 }
 
 bool
-logs_is_due(const struct logs *logs, const struct cluster_topic *topic, int32_t partition)
+log_cache_needs_cleanup(
+    const struct log_cache *cache, const struct topic_image *topic, int32_t partition)
 {
-    struct log_options options = options_of(logs, topic, partition);
-    return log_is_due(logs->store, &options);
+    struct log_options options = options_of(cache, topic, partition);
+    return log_cleanup_is_due(cache->manager, &options);
 }
 
 enum { FLUSH_MS_MIN = 10 }; /* as of flush.interval.ms */
 
 static void
-flush_in_time(void *context)
+on_flush_timer(void *context)
 {
-    struct open_log *log = context;
+    struct cached_log *log = context;
     struct log_bounds bounds;
     if (log_bounds(log->log, &bounds) == 0 && bounds.state == SHM_STATE_OPEN &&
         bounds.durable_offset < bounds.end_offset)
-        logs_flush(log, bounds.end_offset);
+        log_cache_request_flush(log, bounds.end_offset);
 }
 
 /** Every flush.interval.ms all logs are flushed. One that wants it more often has a timer, since
  * appends in place tell nobody. */
 static void
-time_flushes(struct open_log *log, const struct cluster_topic *topic)
+configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
 {
-    struct logs *logs = log->logs;
+    struct log_cache *cache = log->cache;
     int64_t ms = settings_int(&topic->settings, TOPIC_FLUSH_MS);
     loop_timer_free(&log->flush.timer);
-    if (!logs->loop || ms >= settings_int(&logs->cluster->settings, BROKER_FLUSH_INTERVAL_MS))
+    if (!cache->loop || ms >= settings_int(&cache->image->settings, BROKER_FLUSH_INTERVAL_MS))
         return;
-    if (loop_timer_new(logs->loop, flush_in_time, log, &log->flush.timer) < 0) {
+    if (loop_timer_new(cache->loop, on_flush_timer, log, &log->flush.timer) < 0) {
         trace(TRACE_WARNING, "flush.ms of topic %s: %s", topic->name, err_text());
         return;
     }
@@ -168,7 +169,7 @@ time_flushes(struct open_log *log, const struct cluster_topic *topic)
 }
 
 static void
-close_log(struct open_log *log)
+close_log(struct cached_log *log)
 {
     MUST(log->pins == 0 && !log->flush.running);
     remove_from_table(log);
@@ -179,7 +180,7 @@ close_log(struct open_log *log)
 
 /** Whether the disk has all that it is to have: nobody flushes a log that is closed. */
 static bool
-is_flushed(const struct open_log *log)
+is_flushed(const struct cached_log *log)
 {
     struct log_bounds bounds;
     return log_bounds(log->log, &bounds) < 0 || bounds.state != SHM_STATE_OPEN ||
@@ -187,11 +188,11 @@ is_flushed(const struct open_log *log)
 }
 
 /** The log that was not used for longest, of those that nobody needs; NULL: all are needed. */
-static struct open_log *
-least_needed(const struct logs *logs)
+static struct cached_log *
+find_evictable(const struct log_cache *cache)
 {
-    struct open_log *unflushed = NULL;
-    for (struct open_log *log = logs->oldest; log; log = log->newer) {
+    struct cached_log *unflushed = NULL;
+    for (struct cached_log *log = cache->oldest; log; log = log->newer) {
         if (log->pins > 0)
             continue;
         if (is_flushed(log))
@@ -203,73 +204,73 @@ least_needed(const struct logs *logs)
 }
 
 static int
-make_place(struct logs *logs)
+evict_if_full(struct log_cache *cache)
 {
-    int64_t limit = settings_int(&logs->cluster->settings, BROKER_MAX_OPEN_PARTITIONS);
-    if (logs->count < limit)
+    int64_t limit = settings_int(&cache->image->settings, BROKER_MAX_OPEN_PARTITIONS);
+    if (cache->count < limit)
         return 0;
-    struct open_log *log = least_needed(logs);
+    struct cached_log *log = find_evictable(cache);
     if (!log)
         return err_set(BUS_ERR_LIMIT_REACHED,
-            "%d partitions are open and in use: raise max.open.partitions", logs->count);
+            "%d partitions are open and in use: raise max.open.partitions", cache->count);
     close_log(log);
     return 0;
 }
 
 static int
-open_log(struct logs *logs, const struct cluster_topic *topic, int32_t partition,
-    struct open_log **opened)
+open_cached_log(struct log_cache *cache, const struct topic_image *topic, int32_t partition,
+    struct cached_log **opened)
 {
-    struct log_options options = options_of(logs, topic, partition);
-    struct open_log *log = calloc(1, sizeof *log);
+    struct log_options options = options_of(cache, topic, partition);
+    struct cached_log *log = calloc(1, sizeof *log);
     if (!log)
         return err_no_memory();
-    int rc = log_open(logs->store, &options, &log->log);
+    int rc = log_open(cache->manager, &options, &log->log);
     if (rc < 0) {
         free(log);
         return rc;
     }
-    memcpy(log->topic_id, topic->id.b, STORE_ID_BYTES);
+    memcpy(log->topic_id, topic->id.b, STORAGE_ID_BYTES);
     log->partition = partition;
-    log->logs = logs;
+    log->cache = cache;
     partition_key(log->topic_id, partition, log->key);
-    HASH_ADD(hh, logs->table, key, sizeof log->key, log);
+    HASH_ADD(hh, cache->table, key, sizeof log->key, log);
     if (!hash_added(&log->hh)) {
         log_close(&log->log);
         free(log);
         return err_no_memory();
     }
-    DL_APPEND2(logs->oldest, log, older, newer);
-    logs->count++;
-    time_flushes(log, topic);
+    DL_APPEND2(cache->oldest, log, older, newer);
+    cache->count++;
+    configure_flush_timer(log, topic);
     *opened = log;
     return 0;
 }
 
 int
-logs_get(
-    struct logs *logs, const struct cluster_topic *topic, int32_t partition, struct open_log **log)
+log_cache_get(struct log_cache *cache, const struct topic_image *topic, int32_t partition,
+    struct cached_log **log)
 {
-    *log = logs_find(logs, topic->id.b, partition);
+    *log = log_cache_find(cache, topic->id.b, partition);
     if (*log) {
-        DL_DELETE2(logs->oldest, *log, older, newer);
-        DL_APPEND2(logs->oldest, *log, older, newer);
+        DL_DELETE2(cache->oldest, *log, older, newer);
+        DL_APPEND2(cache->oldest, *log, older, newer);
         return 0;
     }
-    int rc = make_place(logs);
+    int rc = evict_if_full(cache);
     if (rc == 0)
-        rc = open_log(logs, topic, partition, log);
+        rc = open_cached_log(cache, topic, partition, log);
     return err_prefix(rc, "topic %s partition %d", topic->name, partition);
 }
 
 void
-logs_pin(struct open_log *log)
+log_cache_pin(struct cached_log *log)
 {
     log->pins++;
 }
 
 void
-logs_unpin(struct open_log *log)
+log_cache_unpin(struct cached_log *log)
 {
     MUST(log->pins > 0);
     if (--log->pins == 0 && !log->log)
@@ -277,93 +278,93 @@ logs_unpin(struct open_log *log)
 }
 
 void
-logs_fini(struct logs *logs)
+log_cache_fini(struct log_cache *cache)
 {
-    if (!logs->initialized)
+    if (!cache->initialized)
         return;
     do /* the end of a flush may start the next one */
-        worker_drain(logs->flusher);
-    while (reap_flushes(logs));
-    task_fini(&logs->flush_task);
-    removals_fini(&logs->removals);
-    while (logs->oldest)
-        close_log(logs->oldest);
-    pthread_mutex_destroy(&logs->lock);
-    logs->initialized = false;
+        worker_drain(cache->flusher);
+    while (reap_flushes(cache));
+    task_fini(&cache->flush_task);
+    topic_deletions_fini(&cache->deletions);
+    while (cache->oldest)
+        close_log(cache->oldest);
+    pthread_mutex_destroy(&cache->lock);
+    cache->initialized = false;
 }
 
 /* ---- changes of the cluster ----------------------------------------------------------------- */
 
 void
-logs_configure(struct logs *logs, const struct cluster_topic *topic)
+log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
 {
-    for (struct open_log *log = logs->oldest; log; log = log->newer) {
+    for (struct cached_log *log = cache->oldest; log; log = log->newer) {
         struct uuid id;
         memcpy(id.b, log->topic_id, sizeof id.b);
         if (topic && memcmp(topic->id.b, id.b, sizeof id.b) != 0)
             continue;
-        const struct cluster_topic *its = topic ? topic : cluster_topic_of_id(logs->cluster, &id);
-        if (!its)
+        const struct topic_image *owner = topic ? topic : image_find_topic_by_id(cache->image, &id);
+        if (!owner)
             continue;
-        struct log_options options = options_of(logs, its, log->partition);
+        struct log_options options = options_of(cache, owner, log->partition);
         log_configure(log->log, &options);
-        time_flushes(log, its);
+        configure_flush_timer(log, owner);
     }
 }
 
 bool
-logs_alive(const struct open_log *log)
+log_cache_is_live(const struct cached_log *log)
 {
-    return log->log && !log->removal;
+    return log->log && !log->deletion;
 }
 
 /** Leaves the files to the removal. */
 static void
-give_up(struct open_log *log)
+hand_over_to_deletion(struct cached_log *log)
 {
-    removal_take(log->removal, log->partition, log->log);
+    topic_deletion_add_log(log->deletion, log->partition, log->log);
     log->log = NULL;
 }
 
 static void
-delete_open(struct open_log *log, struct removal *removal)
+delete_cached_log(struct cached_log *log, struct topic_deletion *deletion)
 {
     remove_from_table(log);
     watch_item_free(&log->watch);
-    log->removal = removal;
-    log_end(log->log);
+    log->deletion = deletion;
+    log_mark_deleted(log->log);
     if (log->flush.running) {
-        removal_expect(removal, 1);
+        topic_deletion_expect(deletion, 1);
         return;
     }
-    give_up(log);
+    hand_over_to_deletion(log);
     if (log->pins == 0)
         free(log);
 }
 
 void
-logs_delete(struct logs *logs, const struct cluster_topic *topic)
+log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
 {
-    struct removal_note note = removal_note_of(topic);
-    struct removal *removal = removal_new(&logs->removals, &note);
-    MUST(removal); /* see removals_prepare() */
+    struct pending_deletion pending = pending_deletion_from_topic(topic);
+    struct topic_deletion *deletion = topic_deletion_new(&cache->deletions, &pending);
+    MUST(deletion); /* see removals_prepare() */
     for (int32_t i = 0; i < topic->partition_count; i++) {
-        struct open_log *log = logs_find(logs, topic->id.b, i);
+        struct cached_log *log = log_cache_find(cache, topic->id.b, i);
         if (log)
-            delete_open(log, removal);
+            delete_cached_log(log, deletion);
     }
-    removal_start(removal);
-    removals_reap(&logs->removals, 0);
+    topic_deletion_start(deletion);
+    topic_deletions_reap(&cache->deletions, 0);
 }
 
 /* ---- flushes -------------------------------------------------------------------------------- */
 
-enum { FLUSH_PATIENCE_S = 60 }; /* a disk slower than this is asked again */
+enum { FLUSH_TIMEOUT_S = 60 }; /* a disk slower than this is asked again */
 
 static void
-run_flush(struct open_log *log)
+run_flush(struct cached_log *log)
 {
-    int64_t deadline = clock_mono_ns() + FLUSH_PATIENCE_S * INT64_C(1000000000);
+    int64_t deadline = clock_mono_ns() + FLUSH_TIMEOUT_S * INT64_C(1000000000);
     if (log_flush(log->log, log->flush.offset, deadline) < 0)
         trace(TRACE_ERROR, "flush of topic %s partition %d: %s", log_options(log->log)->topic,
             log->partition, err_text());
@@ -373,54 +374,54 @@ run_flush(struct open_log *log)
 static void
 flush_job(void *context)
 {
-    struct open_log *log = context;
-    struct logs *logs = log->logs;
+    struct cached_log *log = context;
+    struct log_cache *cache = log->cache;
     run_flush(log);
-    pthread_mutex_lock(&logs->lock);
-    LL_PREPEND2(logs->flushed, log, flush.next);
-    pthread_mutex_unlock(&logs->lock);
-    task_wake(&logs->flush_task);
+    pthread_mutex_lock(&cache->lock);
+    LL_PREPEND2(cache->flushed, log, flush.next);
+    pthread_mutex_unlock(&cache->lock);
+    task_wake(&cache->flush_task);
 }
 
 static void
-start_flush(struct open_log *log)
+start_flush(struct cached_log *log)
 {
-    log->flush.offset = log->flush.wanted;
-    log->flush.wanted = 0;
-    if (worker_post(log->logs->flusher, flush_job, log) < 0) {
-        log->flush.wanted = log->flush.offset; /* whoever waits asks again at its next look */
+    log->flush.offset = log->flush.target;
+    log->flush.target = 0;
+    if (worker_post(log->cache->flusher, flush_job, log) < 0) {
+        log->flush.target = log->flush.offset; /* whoever waits asks again at its next look */
         return;
     }
     log->flush.running = true;
-    logs_pin(log);
+    log_cache_pin(log);
 }
 
 static void
-end_flush(struct open_log *log)
+end_flush(struct cached_log *log)
 {
     log->flush.running = false;
     wait_list_wake(&log->flush_waiters);
-    if (log->removal) {
-        give_up(log);
-        removal_expect(log->removal, -1);
-        removal_start(log->removal);
-    } else if (log->flush.wanted > 0) {
+    if (log->deletion) {
+        hand_over_to_deletion(log);
+        topic_deletion_expect(log->deletion, -1);
+        topic_deletion_start(log->deletion);
+    } else if (log->flush.target > 0) {
         start_flush(log);
     }
-    logs_unpin(log);
+    log_cache_unpin(log);
 }
 
 /** Completes the flushes that the flusher has finished. Returns true if there were any. */
 static bool
-reap_flushes(struct logs *logs)
+reap_flushes(struct log_cache *cache)
 {
-    pthread_mutex_lock(&logs->lock);
-    struct open_log *log = logs->flushed;
-    logs->flushed = NULL;
-    pthread_mutex_unlock(&logs->lock);
+    pthread_mutex_lock(&cache->lock);
+    struct cached_log *log = cache->flushed;
+    cache->flushed = NULL;
+    pthread_mutex_unlock(&cache->lock);
     bool any = log != NULL;
     while (log) {
-        struct open_log *next = log->flush.next;
+        struct cached_log *next = log->flush.next;
         end_flush(log);
         log = next;
     }
@@ -428,38 +429,38 @@ reap_flushes(struct logs *logs)
 }
 
 bool
-logs_flushes(const struct open_log *log)
+log_cache_flushes_on_ack(const struct cached_log *log)
 {
     uint32_t flags = log_options(log->log)->flags;
     return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
 }
 
 void
-logs_flush(struct open_log *log, int64_t offset)
+log_cache_request_flush(struct cached_log *log, int64_t offset)
 {
     bool covered = log->flush.running && offset <= log->flush.offset;
-    if (!covered && offset > log->flush.wanted)
-        log->flush.wanted = offset;
-    if (log->flush.wanted == 0 || log->flush.running)
+    if (!covered && offset > log->flush.target)
+        log->flush.target = offset;
+    if (log->flush.target == 0 || log->flush.running)
         return;
     start_flush(log);
-    reap_flushes(log->logs); /* an inline worker has finished already */
+    reap_flushes(log->cache); /* an inline worker has finished already */
 }
 
 /* ---- waiting readers ------------------------------------------------------------------------ */
 
 void
-logs_wait_begin(struct open_log *log)
+log_cache_wait_begin(struct cached_log *log)
 {
     log->readers++;
-    logs_pin(log);
+    log_cache_pin(log);
 }
 
 bool
-logs_wait_watched(struct open_log *log)
+log_cache_ensure_watched(struct cached_log *log)
 {
     struct log_bounds bounds;
-    if (!log->logs->watcher || !logs_alive(log) || log_bounds(log->log, &bounds) < 0)
+    if (!log->cache->watcher || !log_cache_is_live(log) || log_bounds(log->log, &bounds) < 0)
         return false;
     if (log->watch && watch_item_generation(log->watch) == bounds.generation)
         return true;
@@ -467,15 +468,15 @@ logs_wait_watched(struct open_log *log)
     if (log->watch)
         wait_list_wake(&log->append_waiters);
     watch_item_free(&log->watch);
-    return watch_item_new(log->logs->watcher, log->log, bounds.generation, &log->append_waiters,
+    return watch_item_new(log->cache->watcher, log->log, bounds.generation, &log->append_waiters,
                &log->watch) == 0;
 }
 
 void
-logs_wait_end(struct open_log *log)
+log_cache_wait_end(struct cached_log *log)
 {
     MUST(log->readers > 0);
     if (--log->readers == 0)
         watch_item_free(&log->watch);
-    logs_unpin(log);
+    log_cache_unpin(log);
 }

@@ -16,15 +16,15 @@
 #include <string.h>
 
 enum {
-    HEAD_BYTES = 8 + 8 + 8,
+    HEADER_BYTES = 8 + 8 + 8,
     LARGE_BYTES = 64 << 10, /* a row of some 500 producers */
     SAVED_BYTES = 4 << 20,  /* in one transaction: LMDB needs room for the old rows and the new */
 };
 
-static struct meta *
-meta_of(const struct producings *p)
+static struct metastore *
+meta_of(const struct producer_trackers *trackers)
 {
-    return p->options.controller->meta;
+    return trackers->options.controller->metastore;
 }
 
 /* ---- loading -------------------------------------------------------------------------------- */
@@ -32,246 +32,254 @@ meta_of(const struct producings *p)
 /** The monotonic clock of then is that of now, or began anew with the machine: then less time
  * seems to have passed than did, and nobody is forgotten too early. */
 static int64_t
-saved_ms(const struct producings *p, const uint8_t *head)
+saved_ms(const struct producer_trackers *trackers, const uint8_t *head)
 {
-    int64_t now_ms = producings_now_ms(p), then_ms = bytes_get_i64(head + 16);
+    int64_t now_ms = trackers_now_ms(trackers), then_ms = bytes_get_i64(head + 16);
     return then_ms >= 0 && then_ms < now_ms ? then_ms : now_ms;
 }
 
 int
-producing_load(struct producings *p, struct producing *one)
+tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
     struct buf value;
-    struct meta_row row = {.key = one->key, .key_bytes = PRODUCING_KEY_BYTES};
+    struct metastore_entry entry = {.key = tracker->key, .key_bytes = TRACKER_KEY_BYTES};
     buf_init(&value);
-    int rc = meta_table_load(meta_of(p), META_PRODUCERS, &row, &value);
-    if (rc == 0 && value.length > HEAD_BYTES) {
-        one->saved_ms = saved_ms(p, value.data);
-        rc = producers_unpack(
-            &one->state, value.data + HEAD_BYTES, value.length - HEAD_BYTES, one->saved_ms);
-        one->loaded = rc == 0;
+    int rc = metastore_table_load(meta_of(trackers), METASTORE_PRODUCERS, &entry, &value);
+    if (rc == 0 && value.length > HEADER_BYTES) {
+        tracker->saved_ms = saved_ms(trackers, value.data);
+        rc = producer_state_unpack(&tracker->state, value.data + HEADER_BYTES,
+            value.length - HEADER_BYTES, tracker->saved_ms);
+        tracker->loaded = rc == 0;
     }
-    if (one->loaded) {
-        one->saved_offset = bytes_get_i64(value.data);
+    if (tracker->loaded) {
+        tracker->saved_offset = bytes_get_i64(value.data);
         /* Behind the durable end the log may have been lost and written anew: read it again. */
-        one->next_offset = one->durable_offset = bytes_get_i64(value.data + 8);
-        one->stored_bytes = value.length;
+        tracker->next_offset = tracker->durable_offset = bytes_get_i64(value.data + 8);
+        tracker->stored_bytes = value.length;
     }
     buf_fini(&value);
-    return rc == META_TABLE_NONE || rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
+    return rc == METASTORE_TABLE_NONE || rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
 
 /** Rows to be written, which point into `bytes` at the end. */
-struct rows {
+struct save_set {
     struct buf bytes; /* keys and values, one behind the other */
-    struct meta_row *rows;
+    struct metastore_entry *entries;
     size_t count, capacity;
-    int64_t room; /* bytes by which all rows in LMDB may grow */
-    bool crowded; /* some were left out */
+    int64_t free_bytes; /* bytes by which all rows in LMDB may grow */
+    bool skipped;       /* some were left out */
 };
 
 /** Appends key and value. 0 or NO_MEMORY. */
 static int
-pack(const struct producings *p, const struct producing *one, struct buf *out)
+pack_snapshot(const struct producer_trackers *trackers, const struct producer_tracker *tracker,
+    struct buf *out)
 {
-    int64_t durable_offset =
-        one->durable_offset < one->next_offset ? one->durable_offset : one->next_offset;
-    uint8_t *head = buf_extend(out, PRODUCING_KEY_BYTES + HEAD_BYTES);
+    int64_t durable_offset = tracker->durable_offset < tracker->next_offset
+                                 ? tracker->durable_offset
+                                 : tracker->next_offset;
+    uint8_t *head = buf_extend(out, TRACKER_KEY_BYTES + HEADER_BYTES);
     if (!head)
         return err_no_memory();
-    memcpy(head, one->key, PRODUCING_KEY_BYTES);
-    head += PRODUCING_KEY_BYTES;
-    bytes_put_i64(head, one->next_offset);
+    memcpy(head, tracker->key, TRACKER_KEY_BYTES);
+    head += TRACKER_KEY_BYTES;
+    bytes_put_i64(head, tracker->next_offset);
     bytes_put_i64(head + 8, durable_offset);
-    bytes_put_i64(head + 16, producings_now_ms(p));
-    return producers_pack(&one->state, producings_now_ms(p), out);
+    bytes_put_i64(head + 16, trackers_now_ms(trackers));
+    return producer_state_pack(&tracker->state, trackers_now_ms(trackers), out);
 }
 
 /** Adds the row that begins at `from` in the bytes. Large ones do not grow where they would take
  * the room of others: anybody can invent producers, and what is not here is read from the log. */
 static int
-add_row(struct producing *one, struct rows *all, size_t from)
+add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
 {
-    if (buf_failed(&all->bytes) || !ARRAY_RESERVE(all->rows, all->capacity, all->count + 1))
+    if (buf_failed(&set->bytes) || !ARRAY_RESERVE(set->entries, set->capacity, set->count + 1))
         return err_no_memory();
-    size_t bytes = all->bytes.length - from - PRODUCING_KEY_BYTES;
-    int64_t growth = (int64_t)bytes - (int64_t)one->stored_bytes;
-    if (growth > all->room && bytes >= LARGE_BYTES) {
-        all->bytes.length = from;
-        all->crowded = true;
+    size_t bytes = set->bytes.length - from - TRACKER_KEY_BYTES;
+    int64_t growth = (int64_t)bytes - (int64_t)tracker->stored_bytes;
+    if (growth > set->free_bytes && bytes >= LARGE_BYTES) {
+        set->bytes.length = from;
+        set->skipped = true;
         return 0;
     }
-    all->room -= growth;
-    all->rows[all->count++] =
-        (struct meta_row){.key_bytes = PRODUCING_KEY_BYTES, .value_bytes = bytes};
-    one->stored_bytes = bytes;
+    set->free_bytes -= growth;
+    set->entries[set->count++] =
+        (struct metastore_entry){.key_bytes = TRACKER_KEY_BYTES, .value_bytes = bytes};
+    tracker->stored_bytes = bytes;
     return 0;
 }
 
 /** Adds the state as it is. Under `lock`. */
 static int
-add(struct producings *p, struct producing *one, struct rows *all)
+add_snapshot(
+    struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
 {
-    size_t from = all->bytes.length;
-    int rc = pack(p, one, &all->bytes);
+    size_t from = set->bytes.length;
+    int rc = pack_snapshot(trackers, tracker, &set->bytes);
     if (rc == 0)
-        rc = add_row(one, all, from);
-    one->changed = false;
-    if (rc < 0 || one->unflushed)
-        producing_changed(p, one);
-    buf_fini(&one->waiting);
+        rc = add_entry(tracker, set, from);
+    tracker->dirty = false;
+    if (rc < 0 || tracker->unflushed)
+        tracker_mark_dirty(trackers, tracker);
+    buf_fini(&tracker->pending);
     return rc;
 }
 
 /** Adds the row that was waiting for the log, if that has come so far, and has the present state
  * wait in its place. Under `lock`. */
 static int
-add_flushed(struct producings *p, struct producing *one, struct rows *all)
+add_durable_snapshot(
+    struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
 {
-    size_t from = all->bytes.length;
+    size_t from = set->bytes.length;
     int rc = 0;
-    producing_changed(p, one);
-    if (one->waiting.length > 0 && one->durable_offset < one->waiting_offset)
+    tracker_mark_dirty(trackers, tracker);
+    if (tracker->pending.length > 0 && tracker->durable_offset < tracker->pending_offset)
         return 0;
-    if (one->waiting.length > 0) {
-        bytes_put_i64(one->waiting.data + PRODUCING_KEY_BYTES + 8, one->waiting_offset);
-        buf_put(&all->bytes, one->waiting.data, one->waiting.length);
-        rc = add_row(one, all, from);
+    if (tracker->pending.length > 0) {
+        bytes_put_i64(tracker->pending.data + TRACKER_KEY_BYTES + 8, tracker->pending_offset);
+        buf_put(&set->bytes, tracker->pending.data, tracker->pending.length);
+        rc = add_entry(tracker, set, from);
     }
-    buf_clear(&one->waiting);
-    one->waiting_offset = one->next_offset;
+    buf_clear(&tracker->pending);
+    tracker->pending_offset = tracker->next_offset;
     if (rc == 0)
-        rc = pack(p, one, &one->waiting);
+        rc = pack_snapshot(trackers, tracker, &tracker->pending);
     if (rc < 0)
-        buf_clear(&one->waiting);
+        buf_clear(&tracker->pending);
     return rc;
 }
 
 /** The older rows may be worth nothing: what they were made of may be gone from the log. */
 static void
-save_again(struct producings *p, const struct rows *all)
+mark_dirty_again(struct producer_trackers *trackers, const struct save_set *set)
 {
-    pthread_mutex_lock(&p->lock);
-    for (size_t i = 0; i < all->count; i++) {
-        struct producing *one = producings_find(p, all->rows[i].key);
-        if (one)
-            producing_changed(p, one);
+    pthread_mutex_lock(&trackers->lock);
+    for (size_t i = 0; i < set->count; i++) {
+        struct producer_tracker *tracker = trackers_find(trackers, set->entries[i].key);
+        if (tracker)
+            tracker_mark_dirty(trackers, tracker);
     }
-    pthread_mutex_unlock(&p->lock);
+    pthread_mutex_unlock(&trackers->lock);
 }
 
 static int
-save_rows(struct producings *p, const struct rows *all)
+write_entries(struct producer_trackers *trackers, const struct save_set *set)
 {
     int rc = 0;
-    for (size_t from = 0, to = 0; rc == 0 && from < all->count; from = to) {
+    for (size_t from = 0, to = 0; rc == 0 && from < set->count; from = to) {
         size_t bytes = 0;
-        while (to < all->count && (to == from || bytes + all->rows[to].value_bytes <= SAVED_BYTES))
-            bytes += all->rows[to++].value_bytes;
-        rc = meta_table_save(meta_of(p), META_PRODUCERS, all->rows + from, to - from);
+        while (
+            to < set->count && (to == from || bytes + set->entries[to].value_bytes <= SAVED_BYTES))
+            bytes += set->entries[to++].value_bytes;
+        rc = metastore_table_save(
+            meta_of(trackers), METASTORE_PRODUCERS, set->entries + from, to - from);
     }
     return rc;
 }
 
 /** Begins to collect. Under `saves`. */
 static int
-begin_rows(struct producings *p, struct rows *all)
+begin_save(struct producer_trackers *trackers, struct save_set *set)
 {
-    int64_t used = meta_table_bytes(meta_of(p), META_PRODUCERS);
-    *all = (struct rows){.room = p->most_bytes - used};
+    int64_t used = metastore_table_bytes(meta_of(trackers), METASTORE_PRODUCERS);
+    *set = (struct save_set){.free_bytes = trackers->max_bytes - used};
     return used < 0 ? (int)used : 0;
 }
 
 static void
-tell_crowded(struct producings *p, const struct rows *all)
+warn_if_skipped(struct producer_trackers *trackers, const struct save_set *set)
 {
-    if (all->crowded && !p->told_crowded)
+    if (set->skipped && !trackers->logged_full)
         trace(TRACE_WARNING,
             "the states of producers fill a quarter of metadata.map.bytes: where very many have "
             "written, the next start reads the log instead");
-    p->told_crowded |= all->crowded;
+    trackers->logged_full |= set->skipped;
 }
 
 /** Writes the rows, unless collecting them has failed, and releases them. Under `saves`. */
 static int
-write_rows(struct producings *p, struct rows *all, int rc)
+finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
 {
-    const uint8_t *at = all->bytes.data;
-    for (size_t i = 0; i < all->count; i++) {
-        all->rows[i].key = at;
-        all->rows[i].value = at + PRODUCING_KEY_BYTES;
-        at += PRODUCING_KEY_BYTES + all->rows[i].value_bytes;
+    const uint8_t *at = set->bytes.data;
+    for (size_t i = 0; i < set->count; i++) {
+        set->entries[i].key = at;
+        set->entries[i].value = at + TRACKER_KEY_BYTES;
+        at += TRACKER_KEY_BYTES + set->entries[i].value_bytes;
     }
-    tell_crowded(p, all);
+    warn_if_skipped(trackers, set);
     if (rc == 0)
-        rc = save_rows(p, all);
+        rc = write_entries(trackers, set);
     if (rc < 0)
-        save_again(p, all);
-    free(all->rows);
-    buf_fini(&all->bytes);
+        mark_dirty_again(trackers, set);
+    free(set->entries);
+    buf_fini(&set->bytes);
     return rc;
 }
 
 /** What was flushed since the last look need not be read again. */
 static void
-note_flushed(void *context, struct log *log)
+update_durable_offset(void *context, struct log *log)
 {
-    struct producings *p = context;
+    struct producer_trackers *trackers = context;
     struct log_bounds bounds;
-    uint8_t key[PRODUCING_KEY_BYTES];
-    producing_key(log, key);
+    uint8_t key[TRACKER_KEY_BYTES];
+    tracker_key(log, key);
     if (log_bounds(log, &bounds) < 0)
         return;
-    pthread_mutex_lock(&p->lock);
-    struct producing *one = producings_find(p, key);
-    if (one && one->changed) {
-        one->durable_offset = bounds.durable_offset;
-        one->unflushed = bounds.durable_offset < one->next_offset;
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = trackers_find(trackers, key);
+    if (tracker && tracker->dirty) {
+        tracker->durable_offset = bounds.durable_offset;
+        tracker->unflushed = bounds.durable_offset < tracker->next_offset;
     }
-    pthread_mutex_unlock(&p->lock);
+    pthread_mutex_unlock(&trackers->lock);
 }
 
 int
-producings_save(struct producings *p, bool last)
+trackers_save(struct producer_trackers *trackers, bool last)
 {
-    struct rows all;
-    pthread_mutex_lock(&p->saves);
-    int rc = begin_rows(p, &all);
-    if (p->options.store)
-        store_each(p->options.store, note_flushed, p);
-    pthread_mutex_lock(&p->lock);
-    for (struct producing *one = p->table; one && rc == 0; one = one->hh.next)
-        if (one->changed) {
-            rc = one->unflushed && !last ? add_flushed(p, one, &all) : add(p, one, &all);
-            one->unflushed = false; /* a log that is closed is not asked again */
+    struct save_set set;
+    pthread_mutex_lock(&trackers->save_lock);
+    int rc = begin_save(trackers, &set);
+    if (trackers->options.manager)
+        log_manager_for_each(trackers->options.manager, update_durable_offset, trackers);
+    pthread_mutex_lock(&trackers->lock);
+    for (struct producer_tracker *tracker = trackers->table; tracker && rc == 0;
+         tracker = tracker->hh.next)
+        if (tracker->dirty) {
+            rc = tracker->unflushed && !last ? add_durable_snapshot(trackers, tracker, &set)
+                                             : add_snapshot(trackers, tracker, &set);
+            tracker->unflushed = false; /* a log that is closed is not asked again */
         }
-    pthread_mutex_unlock(&p->lock);
-    rc = write_rows(p, &all, rc);
-    pthread_mutex_unlock(&p->saves);
+    pthread_mutex_unlock(&trackers->lock);
+    rc = finish_save(trackers, &set, rc);
+    pthread_mutex_unlock(&trackers->save_lock);
     return rc;
 }
 
 int
-producing_keep(struct producings *p, struct log *log)
+tracker_save(struct producer_trackers *trackers, struct log *log)
 {
-    struct rows all;
-    uint8_t key[PRODUCING_KEY_BYTES];
-    producing_key(log, key);
-    pthread_mutex_lock(&p->saves);
-    int rc = begin_rows(p, &all);
-    note_flushed(p, log);
-    pthread_mutex_lock(&p->lock);
-    struct producing *one = producings_find(p, key);
-    if (rc == 0 && one && one->changed) {
-        rc = add(p, one, &all);
-        one->unflushed = false;
+    struct save_set set;
+    uint8_t key[TRACKER_KEY_BYTES];
+    tracker_key(log, key);
+    pthread_mutex_lock(&trackers->save_lock);
+    int rc = begin_save(trackers, &set);
+    update_durable_offset(trackers, log);
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = trackers_find(trackers, key);
+    if (rc == 0 && tracker && tracker->dirty) {
+        rc = add_snapshot(trackers, tracker, &set);
+        tracker->unflushed = false;
     }
-    pthread_mutex_unlock(&p->lock);
-    rc = write_rows(p, &all, rc);
-    pthread_mutex_unlock(&p->saves);
-    if (rc == 0 && all.crowded)
+    pthread_mutex_unlock(&trackers->lock);
+    rc = finish_save(trackers, &set, rc);
+    pthread_mutex_unlock(&trackers->save_lock);
+    if (rc == 0 && set.skipped)
         rc = err_set(BUS_ERR_LIMIT_REACHED, "there is no room for so many producers in LMDB");
     return rc;
 }
@@ -279,21 +287,22 @@ producing_keep(struct producings *p, struct log *log)
 /* ---- the end of a topic --------------------------------------------------------------------- */
 
 int
-producings_drop_rows(struct producings *p, const struct cluster_topic *topic)
+trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic)
 {
     size_t count = (size_t)topic->partition_count;
-    uint8_t(*keys)[PRODUCING_KEY_BYTES] = calloc(count, PRODUCING_KEY_BYTES);
-    struct meta_row *rows = calloc(count, sizeof *rows);
-    for (size_t i = 0; keys && rows && i < count; i++) {
-        memcpy(keys[i], topic->id.b, STORE_ID_BYTES);
-        bytes_put_i32(keys[i] + STORE_ID_BYTES, (int32_t)i);
-        rows[i] = (struct meta_row){.key = keys[i], .key_bytes = PRODUCING_KEY_BYTES};
+    uint8_t(*keys)[TRACKER_KEY_BYTES] = calloc(count, TRACKER_KEY_BYTES);
+    struct metastore_entry *entries = calloc(count, sizeof *entries);
+    for (size_t i = 0; keys && entries && i < count; i++) {
+        memcpy(keys[i], topic->id.b, STORAGE_ID_BYTES);
+        bytes_put_i32(keys[i] + STORAGE_ID_BYTES, (int32_t)i);
+        entries[i] = (struct metastore_entry){.key = keys[i], .key_bytes = TRACKER_KEY_BYTES};
     }
-    pthread_mutex_lock(&p->saves);
-    int rc =
-        keys && rows ? meta_table_save(meta_of(p), META_PRODUCERS, rows, count) : err_no_memory();
-    pthread_mutex_unlock(&p->saves);
+    pthread_mutex_lock(&trackers->save_lock);
+    int rc = keys && entries
+                 ? metastore_table_save(meta_of(trackers), METASTORE_PRODUCERS, entries, count)
+                 : err_no_memory();
+    pthread_mutex_unlock(&trackers->save_lock);
     free(keys);
-    free(rows);
+    free(entries);
     return rc;
 }

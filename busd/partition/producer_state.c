@@ -11,13 +11,13 @@
 #include <string.h>
 
 enum {
-    FORM = 1,
-    HEAD_BYTES = 1 + 4,             /* form, producers */
+    FORMAT_VERSION = 1,
+    HEADER_BYTES = 1 + 4,           /* form, producers */
     PRODUCER_BYTES = 8 + 2 + 8 + 1, /* id, epoch, silence, batches */
     BATCH_BYTES = 4 + 4 + 8 + 8,    /* sequence, delta, offset, time */
 };
 
-struct seen {
+struct recent_batch {
     int32_t first_sequence, last_delta;
     int64_t base_offset, append_time_ms;
 };
@@ -26,32 +26,32 @@ struct producer {
     UT_hash_handle hh;              /* in producers.table */
     struct producer *older, *newer; /* in the order of their last batches */
     int64_t id;
-    int64_t wrote_ms; /* when it wrote last */
+    int64_t last_write_ms; /* when it wrote last */
     int16_t epoch;
-    int count;                            /* of `window`; 0: it is not in the order yet */
-    struct seen window[PRODUCERS_WINDOW]; /* the oldest first */
+    int count; /* of `window`; 0: it is not in the order yet */
+    struct recent_batch window[PRODUCER_STATE_WINDOW]; /* the oldest first */
 };
 
 void
-producers_init(struct producers *producers)
+producer_state_init(struct producer_state *state)
 {
-    *producers = (struct producers){0};
+    *state = (struct producer_state){0};
 }
 
 void
-producers_fini(struct producers *producers)
+producer_state_fini(struct producer_state *state)
 {
-    HASH_CLEAR(hh, producers->table);
-    while (producers->oldest) {
-        struct producer *producer = producers->oldest;
-        producers->oldest = producer->newer;
+    HASH_CLEAR(hh, state->table);
+    while (state->oldest) {
+        struct producer *producer = state->oldest;
+        state->oldest = producer->newer;
         free(producer);
     }
-    producers_init(producers);
+    producer_state_init(state);
 }
 
 int32_t
-producers_sequence(int32_t sequence, int32_t delta)
+sequence_add(int32_t sequence, int32_t delta)
 {
     return (int32_t)(((uint32_t)sequence + (uint32_t)delta) & INT32_MAX);
 }
@@ -59,67 +59,68 @@ producers_sequence(int32_t sequence, int32_t delta)
 /* ---- the table ------------------------------------------------------------------------------ */
 
 static struct producer *
-find(const struct producers *p, int64_t id)
+find_producer(const struct producer_state *p, int64_t id)
 {
     struct producer *producer;
     HASH_FIND(hh, p->table, &id, sizeof id, producer);
     return producer;
 }
 
-static const struct seen *
-last_of(const struct producer *producer)
+static const struct recent_batch *
+last_batch(const struct producer *producer)
 {
     return &producer->window[producer->count - 1];
 }
 
 /** Returns the producer with the most recent batch, or NULL. */
 static struct producer *
-newest_of(const struct producers *p)
+newest_of(const struct producer_state *p)
 {
     return p->oldest ? p->oldest->older : NULL;
 }
 
 /** Returns the previous producer in the order, or NULL for the first. */
 static struct producer *
-older_than(const struct producers *p, const struct producer *producer)
+older_than(const struct producer_state *p, const struct producer *producer)
 {
     return producer == p->oldest ? NULL : producer->older;
 }
 
 /** Takes it out of the order. */
 static void
-leave(struct producers *p, struct producer *producer)
+list_remove(struct producer_state *p, struct producer *producer)
 {
-    if (p->entered == producer)
-        p->entered = older_than(p, producer);
+    if (p->last_inserted == producer)
+        p->last_inserted = older_than(p, producer);
     DL_DELETE2(p->oldest, producer, older, newer);
 }
 
 static bool
-is_behind(const struct producer *producer, const struct producer *other)
+wrote_after(const struct producer *producer, const struct producer *other)
 {
-    return last_of(producer)->base_offset >= last_of(other)->base_offset;
+    return last_batch(producer)->base_offset >= last_batch(other)->base_offset;
 }
 
 /** Puts it in where its last batch belongs: at the end, unless the log is read once more. Then that
  * is shortly behind the one before. */
 static void
-enter(struct producers *p, struct producer *producer)
+list_insert(struct producer_state *p, struct producer *producer)
 {
     struct producer *before = newest_of(p);
-    if (before && !is_behind(producer, before) && p->entered && is_behind(producer, p->entered))
-        for (before = p->entered; is_behind(producer, before->newer);)
+    if (before && !wrote_after(producer, before) && p->last_inserted &&
+        wrote_after(producer, p->last_inserted))
+        for (before = p->last_inserted; wrote_after(producer, before->newer);)
             before = before->newer;
-    while (before && !is_behind(producer, before))
+    while (before && !wrote_after(producer, before))
         before = older_than(p, before);
-    p->entered = producer;
+    p->last_inserted = producer;
     DL_APPEND_ELEM2(p->oldest, before, producer, older, newer);
 }
 
 static void
-drop(struct producers *p, struct producer *producer)
+remove_producer(struct producer_state *p, struct producer *producer)
 {
-    leave(p, producer);
+    list_remove(p, producer);
     HASH_DEL(p->table, producer);
     p->count--;
     free(producer);
@@ -127,13 +128,13 @@ drop(struct producers *p, struct producer *producer)
 
 /** The producer, made if need be: then the one that was silent for longest may have to go. */
 static struct producer *
-get(struct producers *p, int64_t id, int16_t epoch)
+get_producer(struct producer_state *p, int64_t id, int16_t epoch)
 {
-    struct producer *producer = find(p, id);
+    struct producer *producer = find_producer(p, id);
     if (producer)
         return producer;
-    if (p->count >= PRODUCERS_MAX)
-        drop(p, p->oldest);
+    if (p->count >= PRODUCER_STATE_MAX)
+        remove_producer(p, p->oldest);
     producer = calloc(1, sizeof *producer);
     if (!producer) {
         err_no_memory();
@@ -153,14 +154,14 @@ get(struct producers *p, int64_t id, int16_t epoch)
 
 /* ---- the rules ------------------------------------------------------------------------------ */
 
-static const struct seen *
-find_seen(const struct producer *producer, const struct producer_batch *batch)
+static const struct recent_batch *
+find_duplicate(const struct producer *producer, const struct batch_metadata *batch)
 {
     for (int i = 0; i < producer->count; i++) {
-        const struct seen *seen = &producer->window[i];
-        if (producer->epoch == batch->epoch && seen->first_sequence == batch->first_sequence &&
-            seen->last_delta == batch->last_delta)
-            return seen;
+        const struct recent_batch *recent = &producer->window[i];
+        if (producer->epoch == batch->epoch && recent->first_sequence == batch->first_sequence &&
+            recent->last_delta == batch->last_delta)
+            return recent;
     }
     return NULL;
 }
@@ -169,128 +170,129 @@ find_seen(const struct producer *producer, const struct producer_batch *batch)
 static int32_t
 next_sequence(const struct producer *producer)
 {
-    const struct seen *last = last_of(producer);
-    return producers_sequence(producers_sequence(last->first_sequence, last->last_delta), 1);
+    const struct recent_batch *last = last_batch(producer);
+    return sequence_add(sequence_add(last->first_sequence, last->last_delta), 1);
 }
 
 int
-producers_check(const struct producers *producers, const struct producer_batch *batch,
-    struct producer_batch *known)
+producer_state_check(const struct producer_state *state, const struct batch_metadata *batch,
+    struct batch_metadata *original)
 {
-    const struct producer *producer = find(producers, batch->producer_id);
+    const struct producer *producer = find_producer(state, batch->producer_id);
     if (!producer)
-        return PRODUCERS_NEW;
-    const struct seen *seen = find_seen(producer, batch);
-    if (seen) {
-        *known = *batch;
-        known->base_offset = seen->base_offset;
-        known->append_time_ms = seen->append_time_ms;
-        return PRODUCERS_DUPLICATE;
+        return PRODUCER_STATE_NEW;
+    const struct recent_batch *recent = find_duplicate(producer, batch);
+    if (recent) {
+        *original = *batch;
+        original->base_offset = recent->base_offset;
+        original->append_time_ms = recent->append_time_ms;
+        return PRODUCER_STATE_DUPLICATE;
     }
     if (batch->epoch < producer->epoch)
         return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
             "producer %" PRId64 " has epoch %d here, the batch has %d", batch->producer_id,
             producer->epoch, batch->epoch);
-    int32_t wanted = batch->epoch > producer->epoch ? 0 : next_sequence(producer);
-    if (batch->first_sequence != wanted)
+    int32_t expected = batch->epoch > producer->epoch ? 0 : next_sequence(producer);
+    if (batch->first_sequence != expected)
         return err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
             "the batch of producer %" PRId64 " in epoch %d begins with sequence %" PRId32
             ", %" PRId32 " would follow",
-            batch->producer_id, batch->epoch, batch->first_sequence, wanted);
-    return PRODUCERS_NEW;
+            batch->producer_id, batch->epoch, batch->first_sequence, expected);
+    return PRODUCER_STATE_NEW;
 }
 
 static void
-push(struct producer *producer, const struct seen *seen)
+push_batch(struct producer *producer, const struct recent_batch *recent)
 {
-    if (producer->count == PRODUCERS_WINDOW) {
-        for (int i = 1; i < PRODUCERS_WINDOW; i++)
+    if (producer->count == PRODUCER_STATE_WINDOW) {
+        for (int i = 1; i < PRODUCER_STATE_WINDOW; i++)
             producer->window[i - 1] = producer->window[i];
         producer->count--;
     }
-    producer->window[producer->count++] = *seen;
+    producer->window[producer->count++] = *recent;
 }
 
 int
-producers_note(struct producers *producers, const struct producer_batch *batch, int64_t now_ms)
+producer_state_update(
+    struct producer_state *state, const struct batch_metadata *batch, int64_t now_ms)
 {
-    struct producer *producer = get(producers, batch->producer_id, batch->epoch);
+    struct producer *producer = get_producer(state, batch->producer_id, batch->epoch);
     if (!producer)
         return -BUS_ERR_NO_MEMORY;
     /* What is in the log of an older epoch has nothing to say any more; the log is read in its
      * order, so what lies before the newest was taken in already. */
-    bool known = producer->count > 0;
-    if (known &&
-        (batch->epoch < producer->epoch || batch->base_offset <= last_of(producer)->base_offset))
+    bool exists = producer->count > 0;
+    if (exists &&
+        (batch->epoch < producer->epoch || batch->base_offset <= last_batch(producer)->base_offset))
         return 0;
-    if (known)
-        leave(producers, producer);
+    if (exists)
+        list_remove(state, producer);
     if (batch->epoch > producer->epoch)
         producer->count = 0;
     producer->epoch = batch->epoch;
-    producer->wrote_ms = now_ms;
-    struct seen seen = {
+    producer->last_write_ms = now_ms;
+    struct recent_batch recent = {
         batch->first_sequence, batch->last_delta, batch->base_offset, batch->append_time_ms};
-    push(producer, &seen);
-    enter(producers, producer);
+    push_batch(producer, &recent);
+    list_insert(state, producer);
     return 0;
 }
 
 void
-producers_each(const struct producers *producers, int64_t now_ms,
-    void (*each)(void *context, const struct producers_row *row), void *context)
+producer_state_each(const struct producer_state *state, int64_t now_ms,
+    void (*each)(void *context, const struct producer_info *info), void *context)
 {
-    for (const struct producer *at = producers->oldest; at; at = at->newer) {
-        const struct seen *last = last_of(at);
-        const struct producers_row row = {
+    for (const struct producer *at = state->oldest; at; at = at->newer) {
+        const struct recent_batch *last = last_batch(at);
+        const struct producer_info info = {
             .producer_id = at->id,
-            .silent_ms = now_ms - at->wrote_ms,
-            .last_sequence = producers_sequence(last->first_sequence, last->last_delta),
+            .idle_ms = now_ms - at->last_write_ms,
+            .last_sequence = sequence_add(last->first_sequence, last->last_delta),
             .epoch = at->epoch,
         };
-        each(context, &row);
+        each(context, &info);
     }
 }
 
 size_t
-producers_expire(struct producers *producers, int64_t now_ms, int64_t silent_ms)
+producer_state_expire(struct producer_state *state, int64_t now_ms, int64_t idle_ms)
 {
-    size_t before = producers->count;
-    while (producers->oldest && now_ms - producers->oldest->wrote_ms >= silent_ms)
-        drop(producers, producers->oldest);
-    return before - producers->count;
+    size_t before = state->count;
+    while (state->oldest && now_ms - state->oldest->last_write_ms >= idle_ms)
+        remove_producer(state, state->oldest);
+    return before - state->count;
 }
 
 /* ---- whose log it is ------------------------------------------------------------------------ */
 
 bool
-producers_newest(const struct producers *producers, struct producer_batch *newest)
+producer_state_newest(const struct producer_state *state, struct batch_metadata *newest)
 {
-    const struct producer *of = newest_of(producers);
-    const struct seen *last = of ? last_of(of) : NULL;
+    const struct producer *producer = newest_of(state);
+    const struct recent_batch *last = producer ? last_batch(producer) : NULL;
     if (last)
-        *newest = (struct producer_batch){of->id, of->epoch, last->first_sequence, last->last_delta,
-            last->base_offset, last->append_time_ms};
+        *newest = (struct batch_metadata){producer->id, producer->epoch, last->first_sequence,
+            last->last_delta, last->base_offset, last->append_time_ms};
     return last != NULL;
 }
 
 void
-producers_cut(struct producers *producers, int64_t offset)
+producer_state_truncate(struct producer_state *state, int64_t offset)
 {
     struct producer *last;
-    while ((last = newest_of(producers)) && last_of(last)->base_offset >= offset) {
+    while ((last = newest_of(state)) && last_batch(last)->base_offset >= offset) {
         if (last->count == 1) {
-            drop(producers, last);
+            remove_producer(state, last);
             continue;
         }
-        leave(producers, last);
+        list_remove(state, last);
         last->count--;
-        enter(producers, last);
+        list_insert(state, last);
     }
 }
 
 bool
-producers_same(const struct producer_batch *a, const struct producer_batch *b)
+batch_metadata_equal(const struct batch_metadata *a, const struct batch_metadata *b)
 {
     return a->producer_id == b->producer_id && a->epoch == b->epoch &&
            a->first_sequence == b->first_sequence && a->last_delta == b->last_delta &&
@@ -300,14 +302,14 @@ producers_same(const struct producer_batch *a, const struct producer_batch *b)
 /* ---- as bytes ------------------------------------------------------------------------------- */
 
 static void
-pack_one(const struct producer *producer, int64_t now_ms, struct buf *out)
+pack_producer(const struct producer *producer, int64_t now_ms, struct buf *out)
 {
     uint8_t *at = buf_extend(out, PRODUCER_BYTES + (size_t)producer->count * BATCH_BYTES);
     if (!at)
         return;
     bytes_put_i64(at, producer->id);
     bytes_put_i16(at + 8, producer->epoch);
-    bytes_put_i64(at + 10, now_ms - producer->wrote_ms);
+    bytes_put_i64(at + 10, now_ms - producer->last_write_ms);
     at[18] = (uint8_t)producer->count;
     at += PRODUCER_BYTES;
     for (int i = 0; i < producer->count; i++, at += BATCH_BYTES) {
@@ -319,26 +321,27 @@ pack_one(const struct producer *producer, int64_t now_ms, struct buf *out)
 }
 
 int
-producers_pack(const struct producers *producers, int64_t now_ms, struct buf *out)
+producer_state_pack(const struct producer_state *state, int64_t now_ms, struct buf *out)
 {
-    uint8_t *head = buf_extend(out, HEAD_BYTES);
+    uint8_t *head = buf_extend(out, HEADER_BYTES);
     if (head) {
-        head[0] = FORM;
-        bytes_put_u32(head + 1, (uint32_t)producers->count);
+        head[0] = FORMAT_VERSION;
+        bytes_put_u32(head + 1, (uint32_t)state->count);
     }
-    for (const struct producer *at = producers->oldest; at; at = at->newer)
-        pack_one(at, now_ms, out);
+    for (const struct producer *at = state->oldest; at; at = at->newer)
+        pack_producer(at, now_ms, out);
     return buf_failed(out) ? err_no_memory() : 0;
 }
 
 /** Reads `count` batches. False: damaged. */
 static bool
-unpack_window(const uint8_t *at, int count, struct seen *window)
+unpack_window(const uint8_t *at, int count, struct recent_batch *window)
 {
-    for (struct seen *seen = window; seen < window + count; seen++, at += BATCH_BYTES) {
-        *seen = (struct seen){bytes_get_i32(at), bytes_get_i32(at + 4), bytes_get_i64(at + 8),
-            bytes_get_i64(at + 16)};
-        if (seen->first_sequence < 0 || seen->last_delta < 0)
+    for (struct recent_batch *recent = window; recent < window + count;
+         recent++, at += BATCH_BYTES) {
+        *recent = (struct recent_batch){bytes_get_i32(at), bytes_get_i32(at + 4),
+            bytes_get_i64(at + 8), bytes_get_i64(at + 16)};
+        if (recent->first_sequence < 0 || recent->last_delta < 0)
             return false;
     }
     return true;
@@ -346,45 +349,46 @@ unpack_window(const uint8_t *at, int count, struct seen *window)
 
 /** Reads one producer. False: damaged. */
 static bool
-unpack_one(struct producers *p, const uint8_t **at, const uint8_t *end, int64_t now_ms, int *rc)
+unpack_producer(
+    struct producer_state *p, const uint8_t **at, const uint8_t *end, int64_t now_ms, int *rc)
 {
     const uint8_t *head = *at;
-    struct seen window[PRODUCERS_WINDOW];
+    struct recent_batch window[PRODUCER_STATE_WINDOW];
     if (end - head < PRODUCER_BYTES)
         return false;
     int count = head[18];
     int64_t id = bytes_get_i64(head);
-    int64_t silence_ms = bytes_get_i64(head + 10);
+    int64_t idle_ms = bytes_get_i64(head + 10);
     *at += PRODUCER_BYTES;
-    if (id < 0 || count < 1 || count > PRODUCERS_WINDOW || end - *at < count * BATCH_BYTES ||
-        silence_ms < 0 || find(p, id) || p->count >= PRODUCERS_MAX ||
+    if (id < 0 || count < 1 || count > PRODUCER_STATE_WINDOW || end - *at < count * BATCH_BYTES ||
+        idle_ms < 0 || find_producer(p, id) || p->count >= PRODUCER_STATE_MAX ||
         !unpack_window(*at, count, window))
         return false;
     *at += count * BATCH_BYTES;
-    struct producer *producer = get(p, id, bytes_get_i16(head + 8));
+    struct producer *producer = get_producer(p, id, bytes_get_i16(head + 8));
     if (!producer) {
         *rc = -BUS_ERR_NO_MEMORY;
         return true;
     }
-    producer->wrote_ms = now_ms - silence_ms;
+    producer->last_write_ms = now_ms - idle_ms;
     producer->count = count;
     memcpy(producer->window, window, (size_t)count * sizeof *window);
-    enter(p, producer);
+    list_insert(p, producer);
     return true;
 }
 
 int
-producers_unpack(struct producers *producers, const uint8_t *bytes, size_t n, int64_t now_ms)
+producer_state_unpack(struct producer_state *state, const uint8_t *bytes, size_t n, int64_t now_ms)
 {
-    const uint8_t *at = bytes + HEAD_BYTES;
+    const uint8_t *at = bytes + HEADER_BYTES;
     const uint8_t *end = bytes + n;
-    bool good = n >= HEAD_BYTES && bytes[0] == FORM;
-    uint32_t count = good ? bytes_get_u32(bytes + 1) : 0;
+    bool valid = n >= HEADER_BYTES && bytes[0] == FORMAT_VERSION;
+    uint32_t count = valid ? bytes_get_u32(bytes + 1) : 0;
     int rc = 0;
-    for (uint32_t i = 0; i < count && good && rc == 0; i++)
-        good = unpack_one(producers, &at, end, now_ms, &rc);
-    if (good && rc == 0 && at == end)
+    for (uint32_t i = 0; i < count && valid && rc == 0; i++)
+        valid = unpack_producer(state, &at, end, now_ms, &rc);
+    if (valid && rc == 0 && at == end)
         return 0;
-    producers_fini(producers);
+    producer_state_fini(state);
     return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "a state of producers is damaged");
 }

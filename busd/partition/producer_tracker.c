@@ -16,7 +16,7 @@
 enum {
     IDLE_MS = 600000,         /* a partition without traffic is left to LMDB then */
     CATCH_UP_BYTES = 4 << 20, /* read in one turn of the loop */
-    PASS_OVER_AT_ONCE = 1000, /* damaged offsets */
+    CORRUPT_SKIP_MAX = 1000,  /* damaged offsets */
 };
 
 static void
@@ -27,91 +27,93 @@ set_time(_Atomic int64_t *at, int64_t ms)
 }
 
 void
-producings_configure(struct producings *p)
+trackers_configure(struct producer_trackers *trackers)
 {
-    const struct settings *settings = &p->options.controller->cluster.settings;
-    pthread_mutex_lock(&p->lock);
-    p->expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS);
-    p->expiration_check_ms =
+    const struct settings *settings = &trackers->options.controller->image.settings;
+    pthread_mutex_lock(&trackers->lock);
+    trackers->expiration_ms = settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_MS);
+    trackers->expiration_check_ms =
         settings_int(settings, BROKER_PRODUCER_ID_EXPIRATION_CHECK_INTERVAL_MS);
-    p->most_bytes = settings_int(settings, BROKER_METADATA_MAP_BYTES) / PRODUCING_SHARE;
-    pthread_mutex_unlock(&p->lock);
+    trackers->max_bytes = settings_int(settings, BROKER_METADATA_MAP_BYTES) / TRACKER_MAP_DIVISOR;
+    pthread_mutex_unlock(&trackers->lock);
 }
 
 /* ---- the table ------------------------------------------------------------------------------ */
 
 void
-producing_key(const struct log *log, uint8_t key[PRODUCING_KEY_BYTES])
+tracker_key(const struct log *log, uint8_t key[TRACKER_KEY_BYTES])
 {
     const struct log_options *options = log_options(log);
-    memcpy(key, options->topic_id, STORE_ID_BYTES);
-    bytes_put_i32(key + STORE_ID_BYTES, options->partition);
+    memcpy(key, options->topic_id, STORAGE_ID_BYTES);
+    bytes_put_i32(key + STORAGE_ID_BYTES, options->partition);
 }
 
-struct producing *
-producings_find(struct producings *p, const uint8_t key[PRODUCING_KEY_BYTES])
+struct producer_tracker *
+trackers_find(struct producer_trackers *trackers, const uint8_t key[TRACKER_KEY_BYTES])
 {
-    struct producing *one;
-    HASH_FIND(hh, p->table, key, PRODUCING_KEY_BYTES, one);
-    return one;
+    struct producer_tracker *tracker;
+    HASH_FIND(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
+    return tracker;
 }
 
-static struct producing *
-find(struct producings *p, const struct log *log)
+static struct producer_tracker *
+find_tracker(struct producer_trackers *trackers, const struct log *log)
 {
-    uint8_t key[PRODUCING_KEY_BYTES];
-    producing_key(log, key);
-    return producings_find(p, key);
+    uint8_t key[TRACKER_KEY_BYTES];
+    tracker_key(log, key);
+    return trackers_find(trackers, key);
 }
 
 static void
-drop(struct producings *p, struct producing *one)
+remove_tracker(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
-    HASH_DEL(p->table, one);
-    producers_fini(&one->state);
-    buf_fini(&one->waiting);
-    free(one);
+    HASH_DEL(trackers->table, tracker);
+    producer_state_fini(&tracker->state);
+    buf_fini(&tracker->pending);
+    free(tracker);
 }
 
 void
-producing_changed(struct producings *p, struct producing *one)
+tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *tracker)
 {
-    one->changed = true;
-    if (producings_time(&p->due_ms) >= 0)
+    tracker->dirty = true;
+    if (trackers_load_time(&trackers->due_ms) >= 0)
         return;
-    set_time(&p->due_ms, producings_now_ms(p) + PRODUCING_SAVE_MS);
+    set_time(&trackers->due_ms, trackers_now_ms(trackers) + TRACKER_SAVE_MS);
     /* The loop may not have looked for a deadline since, if this is another thread. */
-    task_wake(&p->task);
+    task_wake(&trackers->task);
 }
 
 static int
-get(struct producings *p, const struct log *log, struct producing **found)
+get_tracker(
+    struct producer_trackers *trackers, const struct log *log, struct producer_tracker **found)
 {
-    *found = find(p, log);
+    *found = find_tracker(trackers, log);
     if (*found)
         return 0;
-    struct producing *one = calloc(1, sizeof *one);
-    if (!one)
+    struct producer_tracker *tracker = calloc(1, sizeof *tracker);
+    if (!tracker)
         return err_no_memory();
-    producing_key(log, one->key);
-    producers_init(&one->state);
-    int rc = producing_load(p, one);
+    tracker_key(log, tracker->key);
+    producer_state_init(&tracker->state);
+    int rc = tracker_load(trackers, tracker);
     if (rc == 0) {
-        HASH_ADD(hh, p->table, key, PRODUCING_KEY_BYTES, one);
-        rc = hash_added(&one->hh) ? 0 : err_no_memory();
+        HASH_ADD(hh, trackers->table, key, TRACKER_KEY_BYTES, tracker);
+        rc = hash_added(&tracker->hh) ? 0 : err_no_memory();
     }
     if (rc < 0) {
-        producers_fini(&one->state);
-        free(one);
+        producer_state_fini(&tracker->state);
+        free(tracker);
         return rc;
     }
-    bool shrinks = producers_expire(&one->state, producings_now_ms(p), p->expiration_ms) > 0;
-    *found = one;
+    bool shrinks = producer_state_expire(
+                       &tracker->state, trackers_now_ms(trackers), trackers->expiration_ms) > 0;
+    *found = tracker;
     if (shrinks)
-        producing_changed(p, one);
-    if (producings_time(&p->check_ms) < 0) {
-        set_time(&p->check_ms, producings_now_ms(p) + p->expiration_check_ms);
-        task_wake(&p->task);
+        tracker_mark_dirty(trackers, tracker);
+    if (trackers_load_time(&trackers->check_ms) < 0) {
+        set_time(&trackers->check_ms, trackers_now_ms(trackers) + trackers->expiration_check_ms);
+        task_wake(&trackers->task);
     }
     return 0;
 }
@@ -119,18 +121,18 @@ get(struct producings *p, const struct log *log, struct producing **found)
 /* ---- following the log ---------------------------------------------------------------------- */
 
 static void
-forget(struct producing *one, int64_t next_offset)
+reset_tracker(struct producer_tracker *tracker, int64_t next_offset)
 {
-    producers_fini(&one->state);
-    buf_clear(&one->waiting);
-    one->next_offset = next_offset;
-    one->saved_offset = 0;
+    producer_state_fini(&tracker->state);
+    buf_clear(&tracker->pending);
+    tracker->next_offset = next_offset;
+    tracker->saved_offset = 0;
 }
 
-static struct producer_batch
+static struct batch_metadata
 batch_of(const struct batch_header *header)
 {
-    return (struct producer_batch){
+    return (struct batch_metadata){
         .producer_id = header->producer_id,
         .epoch = header->producer_epoch,
         .first_sequence = header->base_sequence,
@@ -143,35 +145,38 @@ batch_of(const struct batch_header *header)
 /** When a batch was written: what had been there at the last save is as old as that at least, and
  * may be of somebody who is forgotten since. */
 static int64_t
-wrote_ms(const struct producings *p, const struct producing *one, int64_t base_offset)
+estimate_write_ms(const struct producer_trackers *trackers, const struct producer_tracker *tracker,
+    int64_t base_offset)
 {
-    return base_offset < one->saved_offset ? one->saved_ms : producings_now_ms(p);
+    return base_offset < tracker->saved_offset ? tracker->saved_ms : trackers_now_ms(trackers);
 }
 
 static int
-take_batch(struct producings *p, struct producing *one, const struct batch_header *header)
+apply_batch(struct producer_trackers *trackers, struct producer_tracker *tracker,
+    const struct batch_header *header)
 {
-    int64_t then_ms = wrote_ms(p, one, header->base_offset);
+    int64_t then_ms = estimate_write_ms(trackers, tracker, header->base_offset);
     bool counts = header->producer_id >= 0 && header->base_sequence >= 0 &&
                   !(header->attributes & BATCH_ATTR_CONTROL) &&
-                  producings_now_ms(p) - then_ms < p->expiration_ms;
-    one->next_offset = batch_next_offset(header);
-    producing_changed(p, one);
+                  trackers_now_ms(trackers) - then_ms < trackers->expiration_ms;
+    tracker->next_offset = batch_next_offset(header);
+    tracker_mark_dirty(trackers, tracker);
     if (!counts)
         return 0;
-    struct producer_batch batch = batch_of(header);
-    return producers_note(&one->state, &batch, then_ms);
+    struct batch_metadata batch = batch_of(header);
+    return producer_state_update(&tracker->state, &batch, then_ms);
 }
 
 static int
-take_bytes(struct producings *p, struct producing *one, const struct buf *bytes)
+apply_batches(
+    struct producer_trackers *trackers, struct producer_tracker *tracker, const struct buf *bytes)
 {
     struct batch_header header;
     int rc = 0;
     for (size_t at = 0; at < bytes->length && rc == 0; at += batch_bytes(&header)) {
         rc = batch_header_read(bytes->data + at, bytes->length - at, &header);
         if (rc == BATCH_OK)
-            rc = take_batch(p, one, &header);
+            rc = apply_batch(trackers, tracker, &header);
         else if (rc > 0)
             rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a batch is cut short");
     }
@@ -180,9 +185,9 @@ take_bytes(struct producings *p, struct producing *one, const struct buf *bytes)
 
 /** Reads on. 0 or a failure. */
 static int
-read_some(struct producings *p, struct producing *one, struct log *log)
+read_chunk(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
-    struct log_read_options options = {.offset = one->next_offset,
+    struct log_read_options options = {.offset = tracker->next_offset,
         .max_bytes = CATCH_UP_BYTES,
         .isolation = LOG_READ_END,
         .at_least_one = true};
@@ -194,7 +199,7 @@ read_some(struct producings *p, struct producing *one, struct log *log)
     buf_init(&bytes);
     rc = log_slice_copy(&slice, &bytes);
     if (rc == 0)
-        rc = take_bytes(p, one, &bytes);
+        rc = apply_batches(trackers, tracker, &bytes);
     if (rc == 0 && slice.bytes == 0)
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "nothing can be read");
     buf_fini(&bytes);
@@ -204,7 +209,7 @@ read_some(struct producings *p, struct producing *one, struct log *log)
 
 /** Whether this batch is in the log: 1, 0, or a failure. */
 static int
-has_batch(struct log *log, const struct producer_batch *batch)
+has_batch(struct log *log, const struct batch_metadata *batch)
 {
     struct log_read_options options = {.offset = batch->base_offset,
         .max_bytes = 1,
@@ -219,8 +224,8 @@ has_batch(struct log *log, const struct producer_batch *batch)
     buf_init(&bytes);
     rc = log_slice_copy(&slice, &bytes);
     if (rc == 0 && batch_header_read(bytes.data, bytes.length, &header) == BATCH_OK) {
-        struct producer_batch is = batch_of(&header);
-        rc = producers_same(batch, &is);
+        struct batch_metadata actual = batch_of(&header);
+        rc = batch_metadata_equal(batch, &actual);
     }
     buf_fini(&bytes);
     log_slice_release(&slice);
@@ -231,22 +236,22 @@ has_batch(struct log *log, const struct producer_batch *batch)
  * there: what is known of that does not count, and the log is read once more for what those had
  * written before who are forgotten now. */
 static void
-cut(struct producings *p, struct producing *one, const struct log_bounds *bounds,
-    int64_t lost_offset, bool is_fresh)
+truncate_tracker(struct producer_trackers *trackers, struct producer_tracker *tracker,
+    const struct log_bounds *bounds, int64_t lost_offset, bool just_loaded)
 {
-    if (lost_offset > one->next_offset)
-        lost_offset = one->next_offset;
+    if (lost_offset > tracker->next_offset)
+        lost_offset = tracker->next_offset;
     if (lost_offset > bounds->end_offset)
         lost_offset = bounds->end_offset;
     if (lost_offset < bounds->start_offset)
         lost_offset = bounds->start_offset;
-    producers_cut(&one->state, lost_offset);
-    buf_clear(&one->waiting);
-    one->saved_offset = lost_offset;
+    producer_state_truncate(&tracker->state, lost_offset);
+    buf_clear(&tracker->pending);
+    tracker->saved_offset = lost_offset;
     /* Nobody knows when that was written: it counts as young. */
-    if (!is_fresh)
-        one->saved_ms = producings_now_ms(p);
-    one->next_offset = bounds->start_offset;
+    if (!just_loaded)
+        tracker->saved_ms = trackers_now_ms(trackers);
+    tracker->next_offset = bounds->start_offset;
 }
 
 /**
@@ -255,230 +260,236 @@ cut(struct producings *p, struct producing *one, const struct log_bounds *bounds
  * this a batch that is gone would be taken for a repetition, and acknowledged.
  */
 static int
-prove(struct producings *p, struct producing *one, struct log *log, const struct log_bounds *bounds)
+reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *tracker,
+    struct log *log, const struct log_bounds *bounds)
 {
-    bool is_fresh = one->loaded;
-    struct producer_batch newest = {.base_offset = INT64_MAX};
-    int64_t known_offset = one->loaded ? one->saved_offset : one->next_offset;
+    bool just_loaded = tracker->loaded;
+    struct batch_metadata newest = {.base_offset = INT64_MAX};
+    int64_t known_offset = tracker->loaded ? tracker->saved_offset : tracker->next_offset;
     int rc = known_offset <= bounds->end_offset;
-    if (rc == 1 && one->loaded && producers_newest(&one->state, &newest) &&
+    if (rc == 1 && tracker->loaded && producer_state_newest(&tracker->state, &newest) &&
         newest.base_offset >= bounds->start_offset)
         rc = has_batch(log, &newest);
     if (rc < 0)
         return rc;
-    one->loaded = false;
+    tracker->loaded = false;
     if (rc == 0)
-        cut(p, one, bounds, newest.base_offset, is_fresh);
+        truncate_tracker(trackers, tracker, bounds, newest.base_offset, just_loaded);
     /* What was written and removed before it was seen may be of any producer. */
     else if (known_offset < bounds->start_offset)
-        forget(one, bounds->start_offset);
-    if (one->next_offset < bounds->start_offset)
-        one->next_offset = bounds->start_offset;
+        reset_tracker(tracker, bounds->start_offset);
+    if (tracker->next_offset < bounds->start_offset)
+        tracker->next_offset = bounds->start_offset;
     return 0;
 }
 
 /** Takes in what is new. 0 when all of it was, PRODUCING_LATER, or a failure. */
 static int
-catch_up(struct producings *p, struct producing *one, struct log *log)
+catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
     if (rc == 0)
-        rc = prove(p, one, log, &bounds);
+        rc = reconcile_with_log(trackers, tracker, log, &bounds);
     if (rc < 0)
         return rc;
-    one->durable_offset = bounds.durable_offset;
-    if (one->next_offset >= bounds.end_offset)
+    tracker->durable_offset = bounds.durable_offset;
+    if (tracker->next_offset >= bounds.end_offset)
         return 0;
-    rc = read_some(p, one, log);
-    for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < PASS_OVER_AT_ONCE &&
-                    one->next_offset < bounds.end_offset;
+    rc = read_chunk(trackers, tracker, log);
+    for (int i = 0; rc == -BUS_ERR_CORRUPT_MESSAGE && i < CORRUPT_SKIP_MAX &&
+                    tracker->next_offset < bounds.end_offset;
          i++) {
-        one->next_offset++;
-        rc = one->next_offset < bounds.end_offset ? read_some(p, one, log) : 0;
+        tracker->next_offset++;
+        rc = tracker->next_offset < bounds.end_offset ? read_chunk(trackers, tracker, log) : 0;
     }
     if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
-    return one->next_offset < bounds.end_offset ? PRODUCING_LATER : 0;
+    return tracker->next_offset < bounds.end_offset ? TRACKER_CATCHING_UP : 0;
 }
 
 /** The state of a log, with all that is new in it. As producing_look(). */
 static int
-follow(struct producings *p, struct open_log *log, struct producing **one)
+get_current_tracker(
+    struct producer_trackers *trackers, struct cached_log *log, struct producer_tracker **tracker)
 {
-    int rc = get(p, log->log, one);
+    int rc = get_tracker(trackers, log->log, tracker);
     if (rc < 0)
         return rc;
-    (*one)->used_ms = producings_now_ms(p);
-    return catch_up(p, *one, log->log);
+    (*tracker)->used_ms = trackers_now_ms(trackers);
+    return catch_up(trackers, *tracker, log->log);
 }
 
 int
-producing_judge(struct producings *p, struct open_log *log, const struct producer_batch *batch,
-    struct producer_batch *known)
+trackers_check_batch(struct producer_trackers *trackers, struct cached_log *log,
+    const struct batch_metadata *batch, struct batch_metadata *original)
 {
-    struct producing *one;
-    pthread_mutex_lock(&p->lock);
-    int rc = follow(p, log, &one);
+    struct producer_tracker *tracker;
+    pthread_mutex_lock(&trackers->lock);
+    int rc = get_current_tracker(trackers, log, &tracker);
     if (rc == 0)
-        rc = producers_check(&one->state, batch, known);
-    pthread_mutex_unlock(&p->lock);
+        rc = producer_state_check(&tracker->state, batch, original);
+    pthread_mutex_unlock(&trackers->lock);
     return rc;
 }
 
 int
-producing_look(struct producings *p, struct open_log *log,
-    int (*look)(void *context, const struct producers *state), void *context)
+trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
+    int (*inspect)(void *context, const struct producer_state *state), void *context)
 {
-    struct producing *one;
-    pthread_mutex_lock(&p->lock);
-    int rc = follow(p, log, &one);
+    struct producer_tracker *tracker;
+    pthread_mutex_lock(&trackers->lock);
+    int rc = get_current_tracker(trackers, log, &tracker);
     if (rc == 0)
-        rc = look(context, &one->state);
-    pthread_mutex_unlock(&p->lock);
+        rc = inspect(context, &tracker->state);
+    pthread_mutex_unlock(&trackers->lock);
     return rc;
 }
 
 void
-producing_note(struct producings *p, const struct open_log *log, const struct producer_batch *batch)
+trackers_record_append(struct producer_trackers *trackers, const struct cached_log *log,
+    const struct batch_metadata *batch)
 {
-    pthread_mutex_lock(&p->lock);
-    struct producing *one = find(p, log->log);
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = find_tracker(trackers, log->log);
     /* Where a direct producer was faster the log is read, and what is not noted here comes then. */
-    if (one && one->next_offset == batch->base_offset &&
-        producers_note(&one->state, batch, producings_now_ms(p)) == 0) {
-        one->next_offset = batch->base_offset + batch->last_delta + 1;
-        producing_changed(p, one);
+    if (tracker && tracker->next_offset == batch->base_offset &&
+        producer_state_update(&tracker->state, batch, trackers_now_ms(trackers)) == 0) {
+        tracker->next_offset = batch->base_offset + batch->last_delta + 1;
+        tracker_mark_dirty(trackers, tracker);
     }
-    pthread_mutex_unlock(&p->lock);
+    pthread_mutex_unlock(&trackers->lock);
 }
 
 /* ---- what the keeper tells ------------------------------------------------------------------ */
 
 static int64_t
-known(void *context, struct log *log)
+on_scan_start(void *context, struct log *log)
 {
-    struct producings *p = context;
-    struct producing *one = NULL;
+    struct producer_trackers *trackers = context;
+    struct producer_tracker *tracker = NULL;
     struct log_bounds bounds;
-    pthread_mutex_lock(&p->lock);
+    pthread_mutex_lock(&trackers->lock);
     /* Fails for a topic that was deleted: log_end() comes before producings_delete(), so no entry
      * is made for it. And nothing is noted in between that these bounds do not have. */
     int rc = log_bounds(log, &bounds);
     if (rc == 0)
-        rc = get(p, log, &one);
+        rc = get_tracker(trackers, log, &tracker);
     if (rc == 0)
-        rc = prove(p, one, log, &bounds);
-    int64_t offset = rc == 0 ? one->next_offset : -1;
+        rc = reconcile_with_log(trackers, tracker, log, &bounds);
+    int64_t offset = rc == 0 ? tracker->next_offset : -1;
     if (rc == 0)
-        one->used_ms = producings_now_ms(p);
-    pthread_mutex_unlock(&p->lock);
+        tracker->used_ms = trackers_now_ms(trackers);
+    pthread_mutex_unlock(&trackers->lock);
     return offset;
 }
 
 static void
-be_told(void *context, struct log *log, const struct store_told *told)
+on_batch_scanned(void *context, struct log *log, const struct scanned_range *scanned)
 {
-    struct producings *p = context;
-    pthread_mutex_lock(&p->lock);
-    struct producing *one = find(p, log);
-    if (one && told->from <= one->next_offset && told->next_offset > one->next_offset) {
-        if (told->batch && take_batch(p, one, told->batch) < 0)
+    struct producer_trackers *trackers = context;
+    pthread_mutex_lock(&trackers->lock);
+    struct producer_tracker *tracker = find_tracker(trackers, log);
+    if (tracker && scanned->from <= tracker->next_offset &&
+        scanned->next_offset > tracker->next_offset) {
+        if (scanned->batch && apply_batch(trackers, tracker, scanned->batch) < 0)
             trace(TRACE_WARNING, "a producer is not remembered: %s", err_text());
-        one->next_offset = told->next_offset;
-        producing_changed(p, one);
+        tracker->next_offset = scanned->next_offset;
+        tracker_mark_dirty(trackers, tracker);
     }
-    pthread_mutex_unlock(&p->lock);
+    pthread_mutex_unlock(&trackers->lock);
 }
 
 static int
-keep(void *context, struct log *log)
+on_save_requested(void *context, struct log *log)
 {
-    return producing_keep(context, log);
+    return tracker_save(context, log);
 }
 
 /* ---- upkeep --------------------------------------------------------------------------------- */
 
 /** Forgets producers and partitions that have been silent. */
 static void
-expire(struct producings *p)
+expire_idle(struct producer_trackers *trackers)
 {
-    int64_t now = producings_now_ms(p);
+    int64_t now = trackers_now_ms(trackers);
     bool any = false;
-    for (struct producing *one = p->table, *next; one; one = next) {
-        next = one->hh.next;
-        if (producers_expire(&one->state, now, p->expiration_ms))
-            producing_changed(p, one);
-        if (!one->changed && now - one->used_ms >= IDLE_MS)
-            drop(p, one);
+    for (struct producer_tracker *tracker = trackers->table, *next; tracker; tracker = next) {
+        next = tracker->hh.next;
+        if (producer_state_expire(&tracker->state, now, trackers->expiration_ms))
+            tracker_mark_dirty(trackers, tracker);
+        if (!tracker->dirty && now - tracker->used_ms >= IDLE_MS)
+            remove_tracker(trackers, tracker);
         else
             any = true;
     }
-    set_time(&p->check_ms, any ? now + p->expiration_check_ms : INT64_C(-1));
+    set_time(&trackers->check_ms, any ? now + trackers->expiration_check_ms : INT64_C(-1));
 }
 
 /** What fails is tried again. */
 static void
-save_all(struct producings *p, bool last)
+save_all(struct producer_trackers *trackers, bool last)
 {
-    int rc = producings_save(p, last);
-    pthread_mutex_lock(&p->lock);
-    bool tell = rc < 0 && !p->save_failed;
-    p->save_failed = rc < 0;
-    pthread_mutex_unlock(&p->lock);
-    if (tell)
+    int rc = trackers_save(trackers, last);
+    pthread_mutex_lock(&trackers->lock);
+    bool should_log = rc < 0 && !trackers->save_failed;
+    trackers->save_failed = rc < 0;
+    pthread_mutex_unlock(&trackers->lock);
+    if (should_log)
         trace(TRACE_WARNING, "saving the states of producers: %s", err_text());
 }
 
 /** On the worker's thread. */
 static void
-save(void *context)
+save_job(void *context)
 {
     save_all(context, false);
 }
 
 /** Saves what has changed and forgets silent producers, when it is time. */
 static void
-producings_run(struct producings *p)
+trackers_run(struct producer_trackers *trackers)
 {
-    struct worker *flusher = p->options.flusher;
-    int64_t now = producings_now_ms(p);
-    int64_t check_ms = producings_time(&p->check_ms), due_ms = producings_time(&p->due_ms);
+    struct worker *flusher = trackers->options.flusher;
+    int64_t now = trackers_now_ms(trackers);
+    int64_t check_ms = trackers_load_time(&trackers->check_ms),
+            due_ms = trackers_load_time(&trackers->due_ms);
     bool checks = check_ms >= 0 && now >= check_ms, saves = due_ms >= 0 && now >= due_ms;
     if (!checks && !saves)
         return;
-    pthread_mutex_lock(&p->lock);
+    pthread_mutex_lock(&trackers->lock);
     if (checks)
-        expire(p);
+        expire_idle(trackers);
     if (saves)
-        set_time(&p->due_ms, -1);
-    pthread_mutex_unlock(&p->lock);
-    if (saves && worker_post(flusher, save, p) < 0)
-        set_time(&p->due_ms, now + PRODUCING_SAVE_MS);
+        set_time(&trackers->due_ms, -1);
+    pthread_mutex_unlock(&trackers->lock);
+    if (saves && worker_post(flusher, save_job, trackers) < 0)
+        set_time(&trackers->due_ms, now + TRACKER_SAVE_MS);
 }
 
 /** Does the work that is due and schedules the next run. */
 static void
 run_task(void *context)
 {
-    struct producings *p = context;
-    producings_run(p);
-    int64_t due_ms = producings_time(&p->due_ms), check_ms = producings_time(&p->check_ms);
+    struct producer_trackers *trackers = context;
+    trackers_run(trackers);
+    int64_t due_ms = trackers_load_time(&trackers->due_ms),
+            check_ms = trackers_load_time(&trackers->check_ms);
     task_set_deadline(
-        &p->task, due_ms < 0 || (check_ms >= 0 && check_ms < due_ms) ? check_ms : due_ms);
+        &trackers->task, due_ms < 0 || (check_ms >= 0 && check_ms < due_ms) ? check_ms : due_ms);
 }
 
 void
-producings_delete(struct producings *p, const struct cluster_topic *topic)
+trackers_delete_topic(struct producer_trackers *trackers, const struct topic_image *topic)
 {
-    pthread_mutex_lock(&p->lock);
-    for (struct producing *one = p->table, *next; one; one = next) {
-        next = one->hh.next;
-        if (memcmp(one->key, topic->id.b, STORE_ID_BYTES) == 0)
-            drop(p, one);
+    pthread_mutex_lock(&trackers->lock);
+    for (struct producer_tracker *tracker = trackers->table, *next; tracker; tracker = next) {
+        next = tracker->hh.next;
+        if (memcmp(tracker->key, topic->id.b, STORAGE_ID_BYTES) == 0)
+            remove_tracker(trackers, tracker);
     }
-    pthread_mutex_unlock(&p->lock);
-    if (producings_drop_rows(p, topic) < 0)
+    pthread_mutex_unlock(&trackers->lock);
+    if (trackers_delete_snapshots(trackers, topic) < 0)
         trace(TRACE_WARNING, "the states of producers of topic %s stay in LMDB: %s", topic->name,
             err_text());
 }
@@ -486,51 +497,54 @@ producings_delete(struct producings *p, const struct cluster_topic *topic)
 /* ---- the whole ------------------------------------------------------------------------------ */
 
 int
-producings_new(const struct producer_tracker_options *options, struct producings **producings)
+trackers_new(const struct producer_tracker_options *options, struct producer_trackers **out)
 {
-    struct producings *p = calloc(1, sizeof *p);
-    if (!p)
+    struct producer_trackers *trackers = calloc(1, sizeof *trackers);
+    if (!trackers)
         return err_no_memory();
-    int rc = task_init(&p->task, options->tasks, TASK_SYSTEM, run_task, p);
+    int rc = task_init(&trackers->task, options->tasks, TASK_SYSTEM, run_task, trackers);
     if (rc < 0) {
-        free(p);
+        free(trackers);
         return rc;
     }
-    struct store_producers table = {.known = known, .tell = be_told, .keep = keep, .context = p};
-    p->options = *options;
-    set_time(&p->due_ms, -1);
-    set_time(&p->check_ms, -1);
-    pthread_mutex_init(&p->saves, NULL);
-    pthread_mutex_init(&p->lock, NULL);
-    producings_configure(p);
-    if (options->store) /* else there are no logs: a test of the doors */
-        store_set_producers(options->store, &table);
-    *producings = p;
+    struct producer_state_ops table = {.scanned_offset = on_scan_start,
+        .apply = on_batch_scanned,
+        .persist = on_save_requested,
+        .context = trackers};
+    trackers->options = *options;
+    set_time(&trackers->due_ms, -1);
+    set_time(&trackers->check_ms, -1);
+    pthread_mutex_init(&trackers->save_lock, NULL);
+    pthread_mutex_init(&trackers->lock, NULL);
+    trackers_configure(trackers);
+    if (options->manager) /* else there are no logs: a test of the doors */
+        log_manager_set_producer_ops(options->manager, &table);
+    *out = trackers;
     return 0;
 }
 
 void
-producings_settle(struct producings *p)
+trackers_checkpoint(struct producer_trackers *trackers)
 {
-    if (p)
-        save_all(p, true);
+    if (trackers)
+        save_all(trackers, true);
 }
 
 void
-producings_free(struct producings **producings)
+trackers_free(struct producer_trackers **trackers_ptr)
 {
-    struct producings *p = *producings;
-    if (!p)
+    struct producer_trackers *trackers = *trackers_ptr;
+    if (!trackers)
         return;
-    worker_drain(p->options.flusher);
-    if (p->options.store)
-        store_set_producers(p->options.store, NULL);
-    save_all(p, true);
-    while (p->table)
-        drop(p, p->table);
-    task_fini(&p->task);
-    pthread_mutex_destroy(&p->saves);
-    pthread_mutex_destroy(&p->lock);
-    free(p);
-    *producings = NULL;
+    worker_drain(trackers->options.flusher);
+    if (trackers->options.manager)
+        log_manager_set_producer_ops(trackers->options.manager, NULL);
+    save_all(trackers, true);
+    while (trackers->table)
+        remove_tracker(trackers, trackers->table);
+    task_fini(&trackers->task);
+    pthread_mutex_destroy(&trackers->save_lock);
+    pthread_mutex_destroy(&trackers->lock);
+    free(trackers);
+    *trackers_ptr = NULL;
 }

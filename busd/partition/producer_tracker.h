@@ -13,11 +13,11 @@
 #include "partition/producer_state.h"
 
 struct clock_source;
-struct cluster_topic;
+struct topic_image;
 struct controller;
-struct open_log;
-struct producings;
-struct store;
+struct cached_log;
+struct producer_trackers;
+struct log_manager;
 struct task_queue;
 struct worker;
 
@@ -26,47 +26,47 @@ struct producer_tracker_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
     struct controller *controller;
-    struct store *store;
+    struct log_manager *manager;
     struct worker *flusher; /* writes the snapshots */
 };
 
 /** Nothing known yet. Gives *producings. Before the first log is opened. 0 or NO_MEMORY. */
-int producings_new(const struct producer_tracker_options *options, struct producings **producings);
+int trackers_new(const struct producer_tracker_options *options, struct producer_trackers **out);
 
 /** Saves what has changed, while the logs are still open. NULL does nothing. Blocks: for the disk.
  */
-void producings_settle(struct producings *producings);
+void trackers_checkpoint(struct producer_trackers *trackers);
 
 /** Saves what is known and frees. After the last log was closed. Blocks: for the disk. */
-void producings_free(struct producings **producings);
+void trackers_free(struct producer_trackers **trackers_ptr);
 
 /** Outcomes of producing_judge(), beside those of producers_check(), and of producing_look(). */
-enum { PRODUCING_LATER = 2 };
+enum { TRACKER_CATCHING_UP = 2 };
 
 /**
  * Judges a batch before it is appended, as producers_check() does. PRODUCING_LATER: the log has
  * too much that is new for one turn of the loop, ask again in a moment. Other failures as of
  * log_read(), or NO_MEMORY.
  */
-int producing_judge(struct producings *producings, struct open_log *log,
-    const struct producer_batch *batch, struct producer_batch *known);
+int trackers_check_batch(struct producer_trackers *trackers, struct cached_log *log,
+    const struct batch_metadata *batch, struct batch_metadata *original);
 
 /** The batch that was judged last was appended at batch->base_offset. */
-void producing_note(
-    struct producings *producings, const struct open_log *log, const struct producer_batch *batch);
+void trackers_record_append(struct producer_trackers *trackers, const struct cached_log *log,
+    const struct batch_metadata *batch);
 
 /**
  * Shows `look` what is known of the producers of a log, all that it holds taken in. Returns what it
  * returns, PRODUCING_LATER, or a failure as of producing_judge().
  */
-int producing_look(struct producings *producings, struct open_log *log,
-    int (*look)(void *context, const struct producers *state), void *context);
+int trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
+    int (*inspect)(void *context, const struct producer_state *state), void *context);
 
 /** Takes changed settings into use. */
-void producings_configure(struct producings *producings);
+void trackers_configure(struct producer_trackers *trackers);
 
 /** A topic was deleted, and its logs know it: nothing is known of it any more. Blocks: for the
  * disk. */
-void producings_delete(struct producings *producings, const struct cluster_topic *topic);
+void trackers_delete_topic(struct producer_trackers *trackers, const struct topic_image *topic);
 
 #endif

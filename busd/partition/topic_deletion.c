@@ -13,242 +13,244 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { TRY_AGAIN_MS = 1000 };
+enum { RETRY_MS = 1000 };
 
-struct removal {
-    struct removals *removals;
-    struct removal_note note;
+struct topic_deletion {
+    struct topic_deletions *deletions;
+    struct pending_deletion pending;
     struct log **logs; /* owned; by partition, NULL: it is not open */
     int expected;      /* logs that will be given later */
     bool running;      /* a job is out: `logs` are its own */
     bool ended;        /* by the lock: the job is over, `rc` is its outcome */
-    bool told;         /* a failure was traced */
+    bool logged;       /* a failure was traced */
     int rc;
     int64_t retry_ms; /* -1: not yet known, or no need */
-    struct removal *prev, *next;
+    struct topic_deletion *prev, *next;
 };
 
 /* ---- the job: on the remover's thread ------------------------------------------------------- */
 
 static int
-remove_partition(struct removal *removal, int32_t partition)
+delete_partition(struct topic_deletion *deletion, int32_t partition)
 {
-    const struct removal_note *note = &removal->note;
-    if (removal->logs[partition])
-        return log_delete(&removal->logs[partition]);
+    const struct pending_deletion *pending = &deletion->pending;
+    if (deletion->logs[partition])
+        return log_delete(&deletion->logs[partition]);
     struct log_options options = {
-        .topic = note->topic,
+        .topic = pending->topic,
         .partition = partition,
-        .flags = note->memory ? SHM_FLAG_MEMORY : 0,
+        .flags = pending->memory ? SHM_FLAG_MEMORY : 0,
     };
-    memcpy(options.topic_id, note->id.b, sizeof options.topic_id);
-    return log_remove(removal->removals->store, &options);
+    memcpy(options.topic_id, pending->id.b, sizeof options.topic_id);
+    return log_remove(deletion->deletions->manager, &options);
 }
 
 static int
-remove_all(struct removal *removal)
+delete_files(struct topic_deletion *deletion)
 {
     int rc = 0;
-    for (int32_t i = 0; i < removal->note.partition_count; i++) {
-        int failed = remove_partition(removal, i);
+    for (int32_t i = 0; i < deletion->pending.partition_count; i++) {
+        int failed = delete_partition(deletion, i);
         if (failed < 0)
             rc = failed; /* the others go nevertheless: their space may be what is missing */
     }
     if (rc == 0)
-        rc = controller_removed(removal->removals->controller, &removal->note.id);
-    if (rc < 0 && !removal->told)
+        rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
+    if (rc < 0 && !deletion->logged)
         trace(TRACE_ERROR, "removing the deleted topic %s, which is tried again: %s",
-            removal->note.topic, err_text());
-    removal->told = rc < 0;
+            deletion->pending.topic, err_text());
+    deletion->logged = rc < 0;
     return rc;
 }
 
 static void
-run(void *context)
+deletion_job(void *context)
 {
-    struct removal *removal = context;
-    struct removals *removals = removal->removals;
-    int rc = remove_all(removal);
-    pthread_mutex_lock(&removals->lock);
-    removal->rc = rc;
-    removal->ended = true;
-    pthread_mutex_unlock(&removals->lock);
-    task_wake(&removals->task);
+    struct topic_deletion *deletion = context;
+    struct topic_deletions *deletions = deletion->deletions;
+    int rc = delete_files(deletion);
+    pthread_mutex_lock(&deletions->lock);
+    deletion->rc = rc;
+    deletion->ended = true;
+    pthread_mutex_unlock(&deletions->lock);
+    task_wake(&deletions->task);
 }
 
 /* ---- the loop ------------------------------------------------------------------------------- */
 
-static struct removal *
-make(struct removals *removals, const struct removal_note *note)
+static struct topic_deletion *
+alloc_deletion(struct topic_deletions *deletions, const struct pending_deletion *pending)
 {
-    struct removal *removal = calloc(1, sizeof *removal);
-    struct log **logs = calloc((size_t)note->partition_count, sizeof(struct log *));
-    if (!removal || !logs) {
-        free(removal);
+    struct topic_deletion *deletion = calloc(1, sizeof *deletion);
+    struct log **logs = calloc((size_t)pending->partition_count, sizeof(struct log *));
+    if (!deletion || !logs) {
+        free(deletion);
         free(logs);
         return NULL;
     }
-    *removal = (struct removal){
-        .removals = removals,
-        .note = *note,
+    *deletion = (struct topic_deletion){
+        .deletions = deletions,
+        .pending = *pending,
         .logs = logs,
         .retry_ms = -1,
     };
-    return removal;
+    return deletion;
 }
 
 static void
-removal_free(struct removal *removal)
+topic_deletion_free(struct topic_deletion *deletion)
 {
-    for (int32_t i = 0; removal && i < removal->note.partition_count; i++)
-        log_close(&removal->logs[i]);
-    if (removal)
-        free(removal->logs);
-    free(removal);
+    for (int32_t i = 0; deletion && i < deletion->pending.partition_count; i++)
+        log_close(&deletion->logs[i]);
+    if (deletion)
+        free(deletion->logs);
+    free(deletion);
 }
 
 int
-removals_prepare(struct removals *removals, const struct cluster_topic *topic)
+topic_deletions_prepare(struct topic_deletions *deletions, const struct topic_image *topic)
 {
-    struct removal_note note = removal_note_of(topic);
-    removal_free(removals->prepared);
-    removals->prepared = make(removals, &note);
-    return removals->prepared ? 0 : err_no_memory();
+    struct pending_deletion pending = pending_deletion_from_topic(topic);
+    topic_deletion_free(deletions->prepared);
+    deletions->prepared = alloc_deletion(deletions, &pending);
+    return deletions->prepared ? 0 : err_no_memory();
 }
 
-struct removal *
-removal_new(struct removals *removals, const struct removal_note *note)
+struct topic_deletion *
+topic_deletion_new(struct topic_deletions *deletions, const struct pending_deletion *pending)
 {
-    struct removal *removal = removals->prepared;
-    if (removal && memcmp(&removal->note.id, &note->id, sizeof note->id) == 0)
-        removals->prepared = NULL;
+    struct topic_deletion *deletion = deletions->prepared;
+    if (deletion && memcmp(&deletion->pending.id, &pending->id, sizeof pending->id) == 0)
+        deletions->prepared = NULL;
     else
-        removal = make(removals, note);
-    if (!removal)
+        deletion = alloc_deletion(deletions, pending);
+    if (!deletion)
         return NULL;
-    DL_PREPEND(removals->all, removal);
-    return removal;
+    DL_PREPEND(deletions->all, deletion);
+    return deletion;
 }
 
 void
-removal_take(struct removal *removal, int32_t partition, struct log *log)
+topic_deletion_add_log(struct topic_deletion *deletion, int32_t partition, struct log *log)
 {
-    removal->logs[partition] = log;
+    deletion->logs[partition] = log;
 }
 
 void
-removal_expect(struct removal *removal, int logs)
+topic_deletion_expect(struct topic_deletion *deletion, int logs)
 {
-    removal->expected += logs;
+    deletion->expected += logs;
 }
 
 void
-removal_start(struct removal *removal)
+topic_deletion_start(struct topic_deletion *deletion)
 {
-    struct removals *removals = removal->removals;
-    if (removal->expected > 0 || removal->running)
+    struct topic_deletions *deletions = deletion->deletions;
+    if (deletion->expected > 0 || deletion->running)
         return;
-    removal->retry_ms = -1;
-    removal->running = true;
-    if (worker_post(removals->remover, run, removal) < 0) {
-        removal->running = false;
-        removal->retry_ms = 0;
-        task_set_deadline(&removals->task, 0);
+    deletion->retry_ms = -1;
+    deletion->running = true;
+    if (worker_post(deletions->deleter, deletion_job, deletion) < 0) {
+        deletion->running = false;
+        deletion->retry_ms = 0;
+        task_set_deadline(&deletions->task, 0);
     }
 }
 
 static int
-resume(void *context, const struct removal_note *note)
+resume_deletion(void *context, const struct pending_deletion *pending)
 {
-    struct removals *removals = context;
-    return removal_new(removals, note) ? 0 : err_no_memory();
+    struct topic_deletions *deletions = context;
+    return topic_deletion_new(deletions, pending) ? 0 : err_no_memory();
 }
 
 static void
 run_task(void *context)
 {
-    struct removals *removals = context;
-    removals_reap(removals, clock_source_mono_ms(removals->clock));
+    struct topic_deletions *deletions = context;
+    topic_deletions_reap(deletions, clock_source_mono_ms(deletions->clock));
 }
 
 int
-removals_init(struct removals *removals, struct task_queue *tasks)
+topic_deletions_init(struct topic_deletions *deletions, struct task_queue *tasks)
 {
-    int rc = task_init(&removals->task, tasks, TASK_SYSTEM, run_task, removals);
+    int rc = task_init(&deletions->task, tasks, TASK_SYSTEM, run_task, deletions);
     if (rc < 0)
         return rc;
-    pthread_mutex_init(&removals->lock, NULL);
-    if (controller_removals(removals->controller, resume, removals) < 0)
+    pthread_mutex_init(&deletions->lock, NULL);
+    if (controller_each_deletion(deletions->controller, resume_deletion, deletions) < 0)
         trace(TRACE_ERROR, "files of deleted topics stay: %s", err_text());
-    for (struct removal *removal = removals->all; removal; removal = removal->next)
-        removal_start(removal);
+    for (struct topic_deletion *deletion = deletions->all; deletion; deletion = deletion->next)
+        topic_deletion_start(deletion);
     return 0;
 }
 
 void
-removals_fini(struct removals *removals)
+topic_deletions_fini(struct topic_deletions *deletions)
 {
-    worker_drain(removals->remover);
-    while (removals->all) {
-        struct removal *removal = removals->all;
-        DL_DELETE(removals->all, removal);
-        removal_free(removal);
+    worker_drain(deletions->deleter);
+    while (deletions->all) {
+        struct topic_deletion *deletion = deletions->all;
+        DL_DELETE(deletions->all, deletion);
+        topic_deletion_free(deletion);
     }
-    removal_free(removals->prepared);
-    task_fini(&removals->task);
-    pthread_mutex_destroy(&removals->lock);
-    *removals = (struct removals){0};
+    topic_deletion_free(deletions->prepared);
+    task_fini(&deletions->task);
+    pthread_mutex_destroy(&deletions->lock);
+    *deletions = (struct topic_deletions){0};
 }
 
 bool
-removals_hold(const struct removals *removals, const char *topic)
+topic_deletions_contain(const struct topic_deletions *deletions, const char *topic)
 {
-    for (const struct removal *removal = removals->all; removal; removal = removal->next)
-        if (strcmp(removal->note.topic, topic) == 0)
+    for (const struct topic_deletion *deletion = deletions->all; deletion;
+         deletion = deletion->next)
+        if (strcmp(deletion->pending.topic, topic) == 0)
             return true;
     return false;
 }
 
 /** Takes the outcome of a job that has ended. True: the removal is done. */
 static bool
-settle(struct removal *removal, int64_t now_ms)
+collect_result(struct topic_deletion *deletion, int64_t now_ms)
 {
-    pthread_mutex_lock(&removal->removals->lock);
-    bool ended = removal->ended;
-    removal->ended = false;
-    int rc = removal->rc;
-    pthread_mutex_unlock(&removal->removals->lock);
+    pthread_mutex_lock(&deletion->deletions->lock);
+    bool ended = deletion->ended;
+    deletion->ended = false;
+    int rc = deletion->rc;
+    pthread_mutex_unlock(&deletion->deletions->lock);
     if (!ended)
         return false;
-    removal->running = false;
-    removal->retry_ms = now_ms + TRY_AGAIN_MS;
+    deletion->running = false;
+    deletion->retry_ms = now_ms + RETRY_MS;
     return rc == 0;
 }
 
 /** Returns the time of the earliest retry, or -1 if there is none. */
 static int64_t
-removals_deadline_ms(const struct removals *removals)
+topic_deletions_deadline_ms(const struct topic_deletions *deletions)
 {
     int64_t deadline_ms = -1;
-    for (const struct removal *removal = removals->all; removal; removal = removal->next)
-        if (removal->retry_ms >= 0 && (deadline_ms < 0 || removal->retry_ms < deadline_ms))
-            deadline_ms = removal->retry_ms;
+    for (const struct topic_deletion *deletion = deletions->all; deletion;
+         deletion = deletion->next)
+        if (deletion->retry_ms >= 0 && (deadline_ms < 0 || deletion->retry_ms < deadline_ms))
+            deadline_ms = deletion->retry_ms;
     return deadline_ms;
 }
 
 void
-removals_reap(struct removals *removals, int64_t now_ms)
+topic_deletions_reap(struct topic_deletions *deletions, int64_t now_ms)
 {
-    for (struct removal *removal = removals->all, *next; removal; removal = next) {
-        next = removal->next;
-        if (settle(removal, now_ms)) {
-            DL_DELETE(removals->all, removal);
-            removal_free(removal);
-            wait_list_wake(&removals->waiters);
+    for (struct topic_deletion *deletion = deletions->all, *next; deletion; deletion = next) {
+        next = deletion->next;
+        if (collect_result(deletion, now_ms)) {
+            DL_DELETE(deletions->all, deletion);
+            topic_deletion_free(deletion);
+            wait_list_wake(&deletions->waiters);
             continue;
         }
-        if (removal->retry_ms >= 0 && removal->retry_ms <= now_ms)
-            removal_start(removal);
+        if (deletion->retry_ms >= 0 && deletion->retry_ms <= now_ms)
+            topic_deletion_start(deletion);
     }
-    task_set_deadline(&removals->task, removals_deadline_ms(removals));
+    task_set_deadline(&deletions->task, topic_deletions_deadline_ms(deletions));
 }

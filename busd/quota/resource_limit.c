@@ -5,77 +5,78 @@
 
 #include <inttypes.h>
 
-static const char *const kind_names[QUOTA_KINDS] = {
-    [QUOTA_BYTES] = "bytes in flight",
-    [QUOTA_FDS] = "file descriptors under way",
-    [QUOTA_ATTACHED] = "attached partitions",
-    [QUOTA_CONNECTIONS] = "connections",
-    [QUOTA_REQUESTS] = "requests in flight",
-    [QUOTA_CHECKS] = "batches to be checked",
+static const char *const kind_names[RESOURCE_KINDS] = {
+    [RESOURCE_BYTES] = "bytes in flight",
+    [RESOURCE_FDS] = "file descriptors under way",
+    [RESOURCE_ATTACHMENTS] = "attached partitions",
+    [RESOURCE_CONNECTIONS] = "connections",
+    [RESOURCE_REQUESTS] = "requests in flight",
+    [RESOURCE_VALIDATIONS] = "batches to be checked",
 };
 
 void
-quota_init(struct quota *quota, const char *who, struct quota *parent)
+resource_limit_init(struct resource_limit *limits, const char *owner, struct resource_limit *parent)
 {
-    *quota = (struct quota){.who = who, .parent = parent};
-    for (int i = 0; i < QUOTA_KINDS; i++)
-        quota->limit[i] = INT64_MAX;
+    *limits = (struct resource_limit){.owner = owner, .parent = parent};
+    for (int i = 0; i < RESOURCE_KINDS; i++)
+        limits->limit[i] = INT64_MAX;
 }
 
 void
-quota_limit(struct quota *quota, enum quota_kind kind, int64_t limit, enum broker_setting setting)
+resource_limit_set(struct resource_limit *limits, enum resource_kind kind, int64_t limit,
+    enum broker_setting setting)
 {
-    quota->limit[kind] = limit;
-    quota->setting[kind] = setting;
+    limits->limit[kind] = limit;
+    limits->setting[kind] = setting;
 }
 
 /* `used` may be above a limit that was lowered: no sum here that could overflow. */
 static bool
-exceeds(const struct quota *quota, enum quota_kind kind, int64_t amount)
+exceeds(const struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
-    return quota->used[kind] > quota->limit[kind] ||
-           amount > quota->limit[kind] - quota->used[kind];
+    return limits->used[kind] > limits->limit[kind] ||
+           amount > limits->limit[kind] - limits->used[kind];
 }
 
 bool
-quota_has(const struct quota *quota, enum quota_kind kind, int64_t amount)
+resource_limit_allows(const struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
     MUST(amount >= 0);
-    for (const struct quota *at = quota; at; at = at->parent)
+    for (const struct resource_limit *at = limits; at; at = at->parent)
         if (exceeds(at, kind, amount))
             return false;
     return true;
 }
 
 int
-quota_charge(struct quota *quota, enum quota_kind kind, int64_t amount)
+resource_limit_charge(struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
     MUST(amount >= 0);
-    for (const struct quota *at = quota; at; at = at->parent)
+    for (const struct resource_limit *at = limits; at; at = at->parent)
         if (exceeds(at, kind, amount))
             return err_set(BUS_ERR_LIMIT_REACHED,
                 "%s has %" PRId64 " of %" PRId64 " %s and wants %" PRId64
                 " more: the limit is set by %s",
-                at->who, at->used[kind], at->limit[kind], kind_names[kind], amount,
-                setting_table_broker.rows[at->setting[kind]].name);
-    for (struct quota *at = quota; at; at = at->parent)
+                at->owner, at->used[kind], at->limit[kind], kind_names[kind], amount,
+                setting_table_broker.defs[at->setting[kind]].name);
+    for (struct resource_limit *at = limits; at; at = at->parent)
         at->used[kind] += amount;
     return 0;
 }
 
 void
-quota_release(struct quota *quota, enum quota_kind kind, int64_t amount)
+resource_limit_release(struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
     MUST(amount >= 0);
-    for (struct quota *at = quota; at; at = at->parent) {
+    for (struct resource_limit *at = limits; at; at = at->parent) {
         MUST(at->used[kind] >= amount);
         at->used[kind] -= amount;
     }
 }
 
 void
-quota_release_all(struct quota *quota)
+resource_limit_release_all(struct resource_limit *limits)
 {
-    for (int i = 0; i < QUOTA_KINDS; i++)
-        quota_release(quota, (enum quota_kind)i, quota->used[i]);
+    for (int i = 0; i < RESOURCE_KINDS; i++)
+        resource_limit_release(limits, (enum resource_kind)i, limits->used[i]);
 }

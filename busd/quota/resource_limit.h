@@ -13,43 +13,46 @@
 #include <stdint.h>
 
 /** The goods that are counted. */
-enum quota_kind {
-    QUOTA_BYTES,       /* requests and answers in memory */
-    QUOTA_FDS,         /* file descriptors that the client has not taken from its socket yet */
-    QUOTA_ATTACHED,    /* partitions that the client has attached */
-    QUOTA_CONNECTIONS, /* of a user, or of all */
-    QUOTA_REQUESTS,    /* that were handled, or begun, and are not answered yet */
-    QUOTA_CHECKS,      /* large batches that are checked, or wait for that */
-    QUOTA_KINDS
+enum resource_kind {
+    RESOURCE_BYTES,       /* requests and answers in memory */
+    RESOURCE_FDS,         /* file descriptors that the client has not taken from its socket yet */
+    RESOURCE_ATTACHMENTS, /* partitions that the client has attached */
+    RESOURCE_CONNECTIONS, /* of a user, or of all */
+    RESOURCE_REQUESTS,    /* that were handled, or begun, and are not answered yet */
+    RESOURCE_VALIDATIONS, /* large batches that are checked, or wait for that */
+    RESOURCE_KINDS
 };
 
 /** How much one client has and may have. */
-struct quota {
-    int64_t used[QUOTA_KINDS];
-    int64_t limit[QUOTA_KINDS];
-    enum broker_setting setting[QUOTA_KINDS]; /* which each limit follows from */
-    struct quota *parent; /* charged as well: of the user, of all clients; borrowed, may be NULL */
-    const char *who;      /* for error texts; borrowed, static */
+struct resource_limit {
+    int64_t used[RESOURCE_KINDS];
+    int64_t limit[RESOURCE_KINDS];
+    enum broker_setting setting[RESOURCE_KINDS]; /* which each limit follows from */
+    struct resource_limit
+        *parent;       /* charged as well: of the user, of all clients; borrowed, may be NULL */
+    const char *owner; /* for error texts; borrowed, static */
 };
 
 /** A quota with nothing used and no limits (INT64_MAX). */
-void quota_init(struct quota *quota, const char *who, struct quota *parent);
+void resource_limit_init(
+    struct resource_limit *limits, const char *owner, struct resource_limit *parent);
 
 /** Sets one limit and the setting that it follows from; what is in use stays, even above it. */
-void quota_limit(
-    struct quota *quota, enum quota_kind kind, int64_t limit, enum broker_setting setting);
+void resource_limit_set(struct resource_limit *limits, enum resource_kind kind, int64_t limit,
+    enum broker_setting setting);
 
 /** Takes `amount` >= 0 here and from the parents. 0, or LIMIT_REACHED that names kind, limit and
  * setting. */
-int quota_charge(struct quota *quota, enum quota_kind kind, int64_t amount);
+int resource_limit_charge(struct resource_limit *limits, enum resource_kind kind, int64_t amount);
 
 /** Whether a charge would be accepted. */
-bool quota_has(const struct quota *quota, enum quota_kind kind, int64_t amount);
+bool resource_limit_allows(
+    const struct resource_limit *limits, enum resource_kind kind, int64_t amount);
 
 /** Gives back what was charged. */
-void quota_release(struct quota *quota, enum quota_kind kind, int64_t amount);
+void resource_limit_release(struct resource_limit *limits, enum resource_kind kind, int64_t amount);
 
 /** Gives back everything that is in use here, also to the parents. */
-void quota_release_all(struct quota *quota);
+void resource_limit_release_all(struct resource_limit *limits);
 
 #endif

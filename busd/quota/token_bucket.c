@@ -6,22 +6,23 @@
 enum { US_PER_MS = 1000 };
 
 int64_t
-bucket_take(struct bucket *bucket, const struct bucket_size *size, int64_t tokens, int64_t now_ms)
+token_bucket_take(
+    struct token_bucket *bucket, const struct token_rate *rate, int64_t tokens, int64_t now_ms)
 {
-    MUST(tokens >= 0 && size->tokens > 0);
+    MUST(tokens >= 0 && rate->tokens > 0);
     int64_t now_us = now_ms * US_PER_MS;
-    int64_t window_us = size->window_ms * US_PER_MS;
-    int64_t most_us = window_us + size->wait_ms_max * US_PER_MS;
+    int64_t window_us = rate->window_ms * US_PER_MS;
+    int64_t max_us = window_us + rate->wait_ms_max * US_PER_MS;
     /* As a double, since no integer holds all products. */
-    double cost_us = (double)tokens * (double)window_us / (double)size->tokens;
-    int64_t left_us = bucket->full_us > now_us ? bucket->full_us - now_us : 0;
-    left_us = cost_us < (double)(most_us - left_us) ? left_us + (int64_t)cost_us : most_us;
-    bucket->full_us = now_us + left_us;
-    return left_us > window_us ? (left_us - window_us + US_PER_MS - 1) / US_PER_MS : 0;
+    double cost_us = (double)tokens * (double)window_us / (double)rate->tokens;
+    int64_t refill_us = bucket->full_us > now_us ? bucket->full_us - now_us : 0;
+    refill_us = cost_us < (double)(max_us - refill_us) ? refill_us + (int64_t)cost_us : max_us;
+    bucket->full_us = now_us + refill_us;
+    return refill_us > window_us ? (refill_us - window_us + US_PER_MS - 1) / US_PER_MS : 0;
 }
 
 bool
-bucket_is_full(const struct bucket *bucket, int64_t now_ms)
+token_bucket_is_full(const struct token_bucket *bucket, int64_t now_ms)
 {
     return bucket->full_us <= now_ms * US_PER_MS;
 }

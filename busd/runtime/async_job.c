@@ -7,9 +7,9 @@
 #include <pthread.h>
 
 enum progress {
-    ERRAND_RUNNING,
-    ERRAND_DONE,      /* the worker has let go of it */
-    ERRAND_ABANDONED, /* the loop has: the worker frees it */
+    ASYNC_JOB_RUNNING,
+    ASYNC_JOB_DONE,      /* the worker has let go of it */
+    ASYNC_JOB_ABANDONED, /* the loop has: the worker frees it */
 };
 
 /* Guards `progress` of all jobs. It is held while a job wakes its task, so that the task cannot end
@@ -17,10 +17,10 @@ enum progress {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 
 static enum progress
-get_progress(const struct errand *errand)
+get_progress(const struct async_job *job)
 {
     pthread_mutex_lock(&lock);
-    enum progress progress = errand->progress;
+    enum progress progress = job->progress;
     pthread_mutex_unlock(&lock);
     return progress;
 }
@@ -29,46 +29,46 @@ get_progress(const struct errand *errand)
 static void
 run(void *context)
 {
-    struct errand *errand = context;
-    if (get_progress(errand) != ERRAND_ABANDONED)
-        errand->run(errand);
+    struct async_job *job = context;
+    if (get_progress(job) != ASYNC_JOB_ABANDONED)
+        job->run(job);
     pthread_mutex_lock(&lock);
-    bool abandoned = errand->progress == ERRAND_ABANDONED;
-    errand->progress = ERRAND_DONE;
+    bool abandoned = job->progress == ASYNC_JOB_ABANDONED;
+    job->progress = ASYNC_JOB_DONE;
     if (!abandoned)
-        task_wake(errand->task);
+        task_wake(job->task);
     pthread_mutex_unlock(&lock);
     if (abandoned)
-        errand->free(errand);
+        job->free(job);
 }
 
 int
-errand_start(struct errand *errand, struct task *task, struct worker *worker)
+async_job_start(struct async_job *job, struct task *task, struct worker *worker)
 {
     /* No lock is needed while no other thread has the job. */
-    errand->task = task;
-    errand->progress = ERRAND_RUNNING;
-    int rc = worker_post(worker, run, errand);
+    job->task = task;
+    job->progress = ASYNC_JOB_RUNNING;
+    int rc = worker_post(worker, run, job);
     if (rc < 0)
-        errand->progress = ERRAND_DONE;
+        job->progress = ASYNC_JOB_DONE;
     return rc;
 }
 
 bool
-errand_is_done(const struct errand *errand)
+async_job_is_done(const struct async_job *job)
 {
-    return get_progress(errand) == ERRAND_DONE;
+    return get_progress(job) == ASYNC_JOB_DONE;
 }
 
 void
-errand_end(struct errand *errand)
+async_job_release(struct async_job *job)
 {
-    if (!errand)
+    if (!job)
         return;
     pthread_mutex_lock(&lock);
-    bool done = errand->progress == ERRAND_DONE;
-    errand->progress = ERRAND_ABANDONED;
+    bool done = job->progress == ASYNC_JOB_DONE;
+    job->progress = ASYNC_JOB_ABANDONED;
     pthread_mutex_unlock(&lock);
     if (done)
-        errand->free(errand);
+        job->free(job);
 }

@@ -12,9 +12,9 @@
 struct task;
 struct worker;
 
-struct errand {
-    void (*run)(struct errand *errand);  /* on the worker's thread */
-    void (*free)(struct errand *errand); /* on the thread that lets go of it last */
+struct async_job {
+    void (*run)(struct async_job *job);  /* on the worker's thread */
+    void (*free)(struct async_job *job); /* on the thread that lets go of it last */
 
     /* Private. */
     struct task *task; /* woken when the job is done */
@@ -25,12 +25,12 @@ struct errand {
  * Has it run by the worker; `task` is woken when it is done, unless errand_end() came first.
  * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
  */
-int errand_start(struct errand *errand, struct task *task, struct worker *worker);
+int async_job_start(struct async_job *job, struct task *task, struct worker *worker);
 
 /** Whether it is done: what `run` has left behind may be read then. */
-bool errand_is_done(const struct errand *errand);
+bool async_job_is_done(const struct async_job *job);
 
 /** Forgets it, done or not. NULL is fine. */
-void errand_end(struct errand *errand);
+void async_job_release(struct async_job *job);
 
 #endif

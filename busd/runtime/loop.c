@@ -24,7 +24,7 @@ struct loop_fd {
     void *context;
 };
 
-struct loop_post {
+struct loop_async {
     uv_async_t uv;
     void (*run)(void *context);
     void *context;
@@ -64,7 +64,7 @@ loop_free(struct loop **loop)
     if (!*loop)
         return;
     /* Handles that were freed still wait for libuv to let go, which takes a turn or two. */
-    for (int turn = 0; turn < 8 && uv_run(&(*loop)->uv, UV_RUN_NOWAIT) != 0; turn++)
+    for (int i = 0; i < 8 && uv_run(&(*loop)->uv, UV_RUN_NOWAIT) != 0; i++)
         continue;
     MUST(uv_loop_close(&(*loop)->uv) == 0);
     free(*loop);
@@ -84,7 +84,7 @@ loop_stop(struct loop *loop)
 }
 
 void
-loop_turn(struct loop *loop)
+loop_run_once(struct loop *loop)
 {
     uv_run(&loop->uv, UV_RUN_NOWAIT);
 }
@@ -103,7 +103,7 @@ on_closed(uv_handle_t *handle)
 
 /** Every handle of ours has libuv's at its start, so the one address frees both. */
 static void
-let_go(uv_handle_t *handle)
+close_handle(uv_handle_t *handle)
 {
     handle->data = NULL;
     uv_close(handle, on_closed);
@@ -142,8 +142,8 @@ loop_timer_start(struct loop_timer *timer, int64_t after_ms, int64_t repeat_ms)
     uint64_t repeat = repeat_ms > 0 ? (uint64_t)repeat_ms : 0;
     /* libuv counts from the start of the turn, which may be some time ago; loop_now_ms() stays what
      * it is until the next one. */
-    uint64_t now = uv_hrtime() / 1000000, turn = uv_now(timer->uv.loop);
-    uv_timer_start(&timer->uv, on_timer, after + (now > turn ? now - turn : 0), repeat);
+    uint64_t now = uv_hrtime() / 1000000, loop_now = uv_now(timer->uv.loop);
+    uv_timer_start(&timer->uv, on_timer, after + (now > loop_now ? now - loop_now : 0), repeat);
 }
 
 void
@@ -156,7 +156,7 @@ void
 loop_timer_free(struct loop_timer **timer)
 {
     if (*timer)
-        let_go((uv_handle_t *)&(*timer)->uv);
+        close_handle((uv_handle_t *)&(*timer)->uv);
     *timer = NULL;
 }
 
@@ -197,14 +197,14 @@ on_poll(uv_poll_t *uv, int status, int events)
 }
 
 void
-loop_fd_want(struct loop_fd *watch, unsigned what)
+loop_fd_set_events(struct loop_fd *watch, unsigned mask)
 {
     int events = 0;
-    if (what & LOOP_READABLE)
+    if (mask & LOOP_READABLE)
         events |= UV_READABLE;
-    if (what & LOOP_WRITABLE)
+    if (mask & LOOP_WRITABLE)
         events |= UV_WRITABLE;
-    if (what & LOOP_BROKEN)
+    if (mask & LOOP_BROKEN)
         events |= UV_DISCONNECT;
     if (events == 0)
         uv_poll_stop(&watch->uv);
@@ -216,28 +216,29 @@ void
 loop_fd_free(struct loop_fd **watch)
 {
     if (*watch)
-        let_go((uv_handle_t *)&(*watch)->uv);
+        close_handle((uv_handle_t *)&(*watch)->uv);
     *watch = NULL;
 }
 
 /* ---- posts and signals ---------------------------------------------------------------------- */
 
 static void
-on_post(uv_async_t *uv)
+on_async(uv_async_t *uv)
 {
-    struct loop_post *post = uv->data;
-    if (post)
-        post->run(post->context);
+    struct loop_async *async = uv->data;
+    if (async)
+        async->run(async->context);
 }
 
 int
-loop_post_new(struct loop *loop, void (*run)(void *context), void *context, struct loop_post **post)
+loop_async_new(
+    struct loop *loop, void (*run)(void *context), void *context, struct loop_async **async)
 {
-    *post = NULL;
-    struct loop_post *p = calloc(1, sizeof *p);
+    *async = NULL;
+    struct loop_async *p = calloc(1, sizeof *p);
     if (!p)
         return err_no_memory();
-    int rc = uv_async_init(&loop->uv, &p->uv, on_post);
+    int rc = uv_async_init(&loop->uv, &p->uv, on_async);
     if (rc < 0) {
         free(p);
         return uv_error(rc, "a way into the event loop");
@@ -245,22 +246,22 @@ loop_post_new(struct loop *loop, void (*run)(void *context), void *context, stru
     p->uv.data = p;
     p->run = run;
     p->context = context;
-    *post = p;
+    *async = p;
     return 0;
 }
 
 void
-loop_post_send(struct loop_post *post)
+loop_async_send(struct loop_async *async)
 {
-    uv_async_send(&post->uv);
+    uv_async_send(&async->uv);
 }
 
 void
-loop_post_free(struct loop_post **post)
+loop_async_free(struct loop_async **async)
 {
-    if (*post)
-        let_go((uv_handle_t *)&(*post)->uv);
-    *post = NULL;
+    if (*async)
+        close_handle((uv_handle_t *)&(*async)->uv);
+    *async = NULL;
 }
 
 static void
@@ -290,7 +291,7 @@ loop_signal_new(struct loop *loop, int number, void (*run)(void *context), void 
     w->context = context;
     rc = uv_signal_start(&w->uv, on_signal, number);
     if (rc < 0) {
-        let_go((uv_handle_t *)&w->uv);
+        close_handle((uv_handle_t *)&w->uv);
         return uv_error(rc, "watching a signal");
     }
     *watch = w;
@@ -301,6 +302,6 @@ void
 loop_signal_free(struct loop_signal **watch)
 {
     if (*watch)
-        let_go((uv_handle_t *)&(*watch)->uv);
+        close_handle((uv_handle_t *)&(*watch)->uv);
     *watch = NULL;
 }

@@ -27,7 +27,7 @@ void loop_run(struct loop *loop);
 void loop_stop(struct loop *loop);
 
 /** Runs what is due, without waiting. */
-void loop_turn(struct loop *loop);
+void loop_run_once(struct loop *loop);
 
 /** CLOCK_MONOTONIC of the start of this turn, in milliseconds. */
 int64_t loop_now_ms(const struct loop *loop);
@@ -61,22 +61,22 @@ int loop_fd_new(struct loop *loop, int fd, void (*ready)(void *context, unsigned
     void *context, struct loop_fd **watch);
 
 /** Says what to watch for, bits of enum loop_ready; 0 watches nothing. */
-void loop_fd_want(struct loop_fd *watch, unsigned what);
+void loop_fd_set_events(struct loop_fd *watch, unsigned mask);
 
 /** Stops and frees; the file descriptor may be closed afterwards. */
 void loop_fd_free(struct loop_fd **watch);
 
-struct loop_post;
+struct loop_async;
 
 /** A way for other threads to have `run` called on the loop. */
-int loop_post_new(
-    struct loop *loop, void (*run)(void *context), void *context, struct loop_post **post);
+int loop_async_new(
+    struct loop *loop, void (*run)(void *context), void *context, struct loop_async **async);
 
 /** Has it called soon; several sends may become one call. Thread: any. Blocks: no. */
-void loop_post_send(struct loop_post *post);
+void loop_async_send(struct loop_async *async);
 
 /** Stops and frees; no other thread may send any more. */
-void loop_post_free(struct loop_post **post);
+void loop_async_free(struct loop_async **async);
 
 struct loop_signal;
 

@@ -10,7 +10,7 @@
 #include <unistd.h>
 
 enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 }; /* ioprio_set(2) */
-enum { PATIENT_SLICES = 3, NICE_MAX = 19 };
+enum { BACKGROUND_SLICE_FACTOR = 3, NICE_MAX = 19 };
 
 /* struct sched_attr of sched_setattr(2), which glibc has only since 2.41. */
 struct scheduling {
@@ -24,37 +24,37 @@ struct scheduling {
 /* A thread with a shorter time slice may interrupt one with a longer. Older kernels say that the
  * slice is 0. */
 static void
-be_patient(struct scheduling *own)
+lengthen_time_slice(struct scheduling *attr)
 {
-    if (own->policy == SCHED_OTHER)
-        own->runtime_ns *= PATIENT_SLICES;
+    if (attr->policy == SCHED_OTHER)
+        attr->runtime_ns *= BACKGROUND_SLICE_FACTOR;
 }
 
 /* Not SCHED_IDLE: the kernel takes a processor with such a thread for idle and sends it whoever
  * wakes up, also while it is in a system call, or taken away by the host of a virtual machine. */
 static void
-be_nice(struct scheduling *own)
+set_lowest_priority(struct scheduling *attr)
 {
-    if (own->policy != SCHED_IDLE)
-        own->policy = SCHED_BATCH;
-    own->nice = NICE_MAX;
-    own->priority = 0;
+    if (attr->policy != SCHED_IDLE)
+        attr->policy = SCHED_BATCH;
+    attr->nice = NICE_MAX;
+    attr->priority = 0;
 }
 
 int
 priority_lower(enum priority priority)
 {
-    struct scheduling own = {.size = sizeof own};
+    struct scheduling attr = {.size = sizeof attr};
     if (priority == PRIORITY_NORMAL)
         return 0;
-    if (syscall(SYS_sched_getattr, 0, &own, sizeof own, 0) < 0)
+    if (syscall(SYS_sched_getattr, 0, &attr, sizeof attr, 0) < 0)
         return err_sys(errno, "ask for the priority");
-    if (priority == PRIORITY_PATIENT && (own.policy != SCHED_OTHER || own.runtime_ns == 0))
+    if (priority == PRIORITY_BACKGROUND && (attr.policy != SCHED_OTHER || attr.runtime_ns == 0))
         return 0;
-    be_patient(&own);
+    lengthen_time_slice(&attr);
     if (priority == PRIORITY_LOW)
-        be_nice(&own);
-    if (syscall(SYS_sched_setattr, 0, &own, 0) < 0 ||
+        set_lowest_priority(&attr);
+    if (syscall(SYS_sched_setattr, 0, &attr, 0) < 0 ||
         (priority == PRIORITY_LOW &&
             syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0))
         return err_sys(errno, "lower the priority");

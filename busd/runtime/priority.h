@@ -9,7 +9,7 @@ enum priority {
     PRIORITY_NORMAL,
     /* Its full share of the processor, so others may depend on it; but a thread that wakes up goes
      * first. As PRIORITY_NORMAL before Linux 6.12. */
-    PRIORITY_PATIENT,
+    PRIORITY_BACKGROUND,
     /* As that, but of the processor a share of 1.5 % against another thread, and of the disk what
      * nobody else wants. */
     PRIORITY_LOW,

@@ -16,8 +16,8 @@ enum { ARMED_UNKNOWN = -2 }; /* the timer may have fired, so it must be armed ag
 
 struct task_queue {
     struct task_queue_options options;
-    struct loop_post *wakeup; /* calls task_queue_run(); NULL without a loop */
-    struct heap deadlines;    /* has capacity for all tasks */
+    struct loop_async *wakeup; /* calls task_queue_run(); NULL without a loop */
+    struct heap deadlines;     /* has capacity for all tasks */
     size_t task_count;
     uint64_t next_order; /* among equal deadlines, the one that was set first is first */
     uint64_t round;      /* counts the calls of task_queue_run() */
@@ -98,7 +98,7 @@ task_wake(struct task *task)
     task->ready = true;
     pthread_mutex_unlock(&queue->lock);
     if (notify && queue->wakeup)
-        loop_post_send(queue->wakeup);
+        loop_async_send(queue->wakeup);
 }
 
 /* ---- running -------------------------------------------------------------------------------- */
@@ -161,7 +161,7 @@ task_queue_run(struct task_queue *queue)
     pthread_mutex_unlock(&queue->lock);
     /* The backlog waits for the next loop iteration, so that the sockets are served first. */
     if (has_backlog && queue->wakeup)
-        loop_post_send(queue->wakeup);
+        loop_async_send(queue->wakeup);
     queue->has_backlog = has_backlog && !queue->wakeup;
     queue->armed_ms = ARMED_UNKNOWN;
     arm_timer(queue);
@@ -179,7 +179,7 @@ task_queue_new(const struct task_queue_options *options, struct task_queue **que
     struct task_queue *q = calloc(1, sizeof *q);
     if (!q)
         return err_no_memory();
-    int rc = options->loop ? loop_post_new(options->loop, on_wakeup, q, &q->wakeup) : 0;
+    int rc = options->loop ? loop_async_new(options->loop, on_wakeup, q, &q->wakeup) : 0;
     if (rc < 0) {
         free(q);
         return rc;
@@ -198,7 +198,7 @@ task_queue_free(struct task_queue **queue)
     if (!q)
         return;
     MUST(q->task_count == 0);
-    loop_post_free(&q->wakeup);
+    loop_async_free(&q->wakeup);
     heap_fini(&q->deadlines);
     pthread_mutex_destroy(&q->lock);
     free(q);

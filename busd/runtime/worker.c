@@ -26,10 +26,10 @@ struct worker {
     pthread_cond_t work;   /* something to do for the thread */
     pthread_cond_t idle;   /* a job has ended */
     struct job *first;
-    size_t waiting;         /* jobs in the list */
-    uint64_t posted, ended; /* jobs, since the start */
-    int64_t tick_at_ms;     /* CLOCK_MONOTONIC; INT64_MAX never */
-    bool ending;
+    size_t queued;              /* jobs in the list */
+    uint64_t posted, completed; /* jobs, since the start */
+    int64_t tick_at_ms;         /* CLOCK_MONOTONIC; INT64_MAX never */
+    bool stopping;
 };
 
 static int64_t
@@ -44,7 +44,7 @@ next_tick(const struct worker *worker)
 static void
 wait_for_work(struct worker *worker)
 {
-    while (!worker->first && !worker->ending && worker->tick_at_ms > clock_mono_ms()) {
+    while (!worker->first && !worker->stopping && worker->tick_at_ms > clock_mono_ms()) {
         if (worker->tick_at_ms == INT64_MAX) {
             pthread_cond_wait(&worker->work, &worker->mutex);
             continue;
@@ -56,16 +56,16 @@ wait_for_work(struct worker *worker)
 }
 
 static void
-run_first(struct worker *worker)
+run_next_job(struct worker *worker)
 {
     struct job *job = worker->first;
     DL_DELETE(worker->first, job);
-    worker->waiting--;
+    worker->queued--;
     pthread_mutex_unlock(&worker->mutex);
     job->run(job->context);
     free(job);
     pthread_mutex_lock(&worker->mutex);
-    worker->ended++;
+    worker->completed++;
     pthread_cond_broadcast(&worker->idle);
 }
 
@@ -83,9 +83,9 @@ lower_priority(struct worker *worker)
 {
     pthread_mutex_lock(&worker->mutex);
     wait_for_work(worker);
-    bool ending = worker->ending;
+    bool stopping = worker->stopping;
     pthread_mutex_unlock(&worker->mutex);
-    if (!ending && priority_lower(worker->options.priority) < 0)
+    if (!stopping && priority_lower(worker->options.priority) < 0)
         trace(TRACE_WARNING, "%s: %s", worker->options.name, err_text());
 }
 
@@ -99,12 +99,12 @@ run_worker(void *arg)
     for (;;) {
         wait_for_work(worker);
         if (worker->first) {
-            run_first(worker);
-        } else if (worker->ending) {
+            run_next_job(worker);
+        } else if (worker->stopping) {
             break;
         }
         /* Jobs do not keep the tick waiting for ever: it is looked at after each of them. */
-        if (!worker->ending && worker->tick_at_ms <= clock_mono_ms()) {
+        if (!worker->stopping && worker->tick_at_ms <= clock_mono_ms()) {
             worker->tick_at_ms = next_tick(worker);
             run_tick(worker);
         }
@@ -223,11 +223,11 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
         return err_no_memory();
     *job = (struct job){.run = run, .context = context};
     pthread_mutex_lock(&worker->mutex);
-    MUST(!worker->ending);
-    bool full = worker->waiting >= worker->options.jobs_max;
+    MUST(!worker->stopping);
+    bool full = worker->queued >= worker->options.jobs_max;
     if (!full) {
         DL_APPEND(worker->first, job);
-        worker->waiting++;
+        worker->queued++;
         worker->posted++;
         pthread_cond_signal(&worker->work);
     }
@@ -246,20 +246,20 @@ worker_drain(struct worker *worker)
         return;
     pthread_mutex_lock(&worker->mutex);
     uint64_t upto = worker->posted;
-    while (worker->ended < upto)
+    while (worker->completed < upto)
         pthread_cond_wait(&worker->idle, &worker->mutex);
     pthread_mutex_unlock(&worker->mutex);
 }
 
 void
-worker_end(struct worker *worker)
+worker_join(struct worker *worker)
 {
     pthread_mutex_lock(&worker->mutex);
-    bool ended = worker->ending;
-    worker->ending = true;
+    bool joined = worker->stopping;
+    worker->stopping = true;
     pthread_cond_signal(&worker->work);
     pthread_mutex_unlock(&worker->mutex);
-    if (!ended)
+    if (!joined)
         pthread_join(worker->thread, NULL);
 }
 
@@ -268,7 +268,7 @@ worker_stop(struct worker **worker)
 {
     if (!*worker)
         return;
-    worker_end(*worker);
+    worker_join(*worker);
     fini_locks(*worker);
     free(*worker);
     *worker = NULL;

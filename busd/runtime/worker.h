@@ -51,7 +51,7 @@ void worker_drain(struct worker *worker);
 
 /** Runs the jobs that are queued and ends the thread. Others may go on waking it, to no effect.
  * Thread: the one that will call worker_stop(). Blocks. */
-void worker_end(struct worker *worker);
+void worker_join(struct worker *worker);
 
 /** worker_end(), unless that was done; frees, and nulls the pointer, which may be NULL. Blocks. */
 void worker_stop(struct worker **worker);

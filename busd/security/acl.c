@@ -16,19 +16,19 @@
 /* ---- one rule ------------------------------------------------------------------------------- */
 
 struct acl *
-acl_new(const struct uuid *id, const struct acl_rule *rule)
+acl_new(const struct uuid *id, const struct acl_binding *binding)
 {
-    size_t name = strlen(rule->name) + 1, principal = strlen(rule->principal) + 1;
-    size_t host = strlen(rule->host) + 1;
+    size_t name = strlen(binding->name) + 1, principal = strlen(binding->principal) + 1;
+    size_t host = strlen(binding->host) + 1;
     struct acl *acl = malloc(sizeof *acl + name + principal + host);
     if (!acl)
         return NULL;
-    char *space = (char *)(acl + 1);
+    char *strings = (char *)(acl + 1);
     acl->id = *id;
-    acl->rule = *rule;
-    acl->rule.name = memcpy(space, rule->name, name);
-    acl->rule.principal = memcpy(space + name, rule->principal, principal);
-    acl->rule.host = memcpy(space + name + principal, rule->host, host);
+    acl->binding = *binding;
+    acl->binding.name = memcpy(strings, binding->name, name);
+    acl->binding.principal = memcpy(strings + name, binding->principal, principal);
+    acl->binding.host = memcpy(strings + name + principal, binding->host, host);
     return acl;
 }
 
@@ -40,9 +40,9 @@ acl_free(struct acl **acl)
 }
 
 static int
-refuse(const char *why)
+reject_acl(const char *reason)
 {
-    return err_set(BUS_ERR_INVALID_REQUEST, "%s", why);
+    return err_set(BUS_ERR_INVALID_REQUEST, "%s", reason);
 }
 
 static int
@@ -52,7 +52,8 @@ check_principal(const char *principal)
     if (!colon || colon == principal || colon[1] == '\0' ||
         strlen(principal) > ACL_PRINCIPAL_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "the principal \"%.60s\" is none: say User:NAME, or " ACL_EVERYBODY " for everybody",
+            "the principal \"%.60s\" is none: say User:NAME, or " ACL_WILDCARD_PRINCIPAL
+            " for everybody",
             principal ? principal : "");
     return 0;
 }
@@ -61,50 +62,50 @@ int
 acl_check_host(const char *host)
 {
     uint8_t address[sizeof(struct in6_addr)];
-    char usual[INET6_ADDRSTRLEN];
+    char canonical[INET6_ADDRSTRLEN];
     int family = strchr(host, ':') ? AF_INET6 : AF_INET;
     if (strcmp(host, "*") == 0)
         return 0;
     if (inet_pton(family, host, address) != 1)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the host \"%.60s\" of a rule is no numeric address; * stands for all", host);
-    if (strcmp(inet_ntop(family, address, usual, sizeof usual), host) != 0)
+    if (strcmp(inet_ntop(family, address, canonical, sizeof canonical), host) != 0)
         return err_set(
-            BUS_ERR_INVALID_REQUEST, "write the host %.60s of a rule as %s", host, usual);
+            BUS_ERR_INVALID_REQUEST, "write the host %.60s of a rule as %s", host, canonical);
     return 0;
 }
 
 int
-acl_check(const struct acl_rule *rule)
+acl_check(const struct acl_binding *binding)
 {
-    if (rule->resource < ACL_TOPIC || rule->resource > ACL_TRANSACTIONAL_ID)
-        return refuse("a rule is about a topic, a group, the cluster or a transactional id");
-    if (rule->pattern != ACL_LITERAL && rule->pattern != ACL_PREFIXED)
-        return refuse("the pattern of a rule is a literal name or a prefix");
-    if (rule->operation < ACL_ALL || rule->operation > ACL_OPERATION_LAST)
-        return refuse("the operation of a rule is none that there is");
-    if (rule->permission != ACL_DENY && rule->permission != ACL_ALLOW)
-        return refuse("a rule allows or denies");
-    if (!rule->name || !*rule->name || strlen(rule->name) > ACL_NAME_BYTES_MAX)
-        return refuse("the name of the resource is empty or too long");
-    if (rule->resource == ACL_CLUSTER && strcmp(rule->name, ACL_CLUSTER_NAME) != 0)
-        return refuse("the cluster is called " ACL_CLUSTER_NAME " in rules");
-    if (!rule->host || !*rule->host || strlen(rule->host) > ACL_HOST_BYTES_MAX)
-        return refuse("the host of a rule is a numeric address, or * for all");
-    return check_principal(rule->principal);
+    if (binding->resource < ACL_TOPIC || binding->resource > ACL_TRANSACTIONAL_ID)
+        return reject_acl("a rule is about a topic, a group, the cluster or a transactional id");
+    if (binding->pattern != ACL_LITERAL && binding->pattern != ACL_PREFIXED)
+        return reject_acl("the pattern of a rule is a literal name or a prefix");
+    if (binding->operation < ACL_ALL || binding->operation > ACL_OPERATION_LAST)
+        return reject_acl("the operation of a rule is none that there is");
+    if (binding->permission != ACL_DENY && binding->permission != ACL_ALLOW)
+        return reject_acl("a rule allows or denies");
+    if (!binding->name || !*binding->name || strlen(binding->name) > ACL_NAME_BYTES_MAX)
+        return reject_acl("the name of the resource is empty or too long");
+    if (binding->resource == ACL_CLUSTER && strcmp(binding->name, ACL_CLUSTER_NAME) != 0)
+        return reject_acl("the cluster is called " ACL_CLUSTER_NAME " in rules");
+    if (!binding->host || !*binding->host || strlen(binding->host) > ACL_HOST_BYTES_MAX)
+        return reject_acl("the host of a rule is a numeric address, or * for all");
+    return check_principal(binding->principal);
 }
 
 int
-acl_check_filter(const struct acl_rule *filter)
+acl_check_filter(const struct acl_binding *filter)
 {
     if (filter->resource < ACL_RESOURCE_ANY || filter->resource > ACL_TRANSACTIONAL_ID)
-        return refuse("the filter's type of resource is none that there is");
+        return reject_acl("the filter's type of resource is none that there is");
     if (filter->pattern < ACL_PATTERN_ANY || filter->pattern > ACL_PREFIXED)
-        return refuse("the filter's type of pattern is none that there is");
+        return reject_acl("the filter's type of pattern is none that there is");
     if (filter->operation < ACL_OPERATION_ANY || filter->operation > ACL_OPERATION_LAST)
-        return refuse("the filter's operation is none that there is");
+        return reject_acl("the filter's operation is none that there is");
     if (filter->permission < ACL_PERMISSION_ANY || filter->permission > ACL_ALLOW)
-        return refuse("the filter's permission is none that there is");
+        return reject_acl("the filter's permission is none that there is");
     return 0;
 }
 
@@ -146,13 +147,14 @@ acl_resource_name(enum acl_resource resource)
 }
 
 void
-acl_text(const struct acl_rule *rule, char *text, size_t bytes)
+acl_format(const struct acl_binding *binding, char *text, size_t bytes)
 {
     snprintf(text, bytes, "%s %.80s%s%.40s %s on %s %.80s%s",
-        rule->permission == ACL_DENY ? "Deny" : "Allow", rule->principal,
-        strcmp(rule->host, "*") == 0 ? "" : " at ", strcmp(rule->host, "*") == 0 ? "" : rule->host,
-        acl_operation_name(rule->operation), acl_resource_name(rule->resource), rule->name,
-        rule->pattern == ACL_PREFIXED ? "*" : "");
+        binding->permission == ACL_DENY ? "Deny" : "Allow", binding->principal,
+        strcmp(binding->host, "*") == 0 ? "" : " at ",
+        strcmp(binding->host, "*") == 0 ? "" : binding->host,
+        acl_operation_name(binding->operation), acl_resource_name(binding->resource), binding->name,
+        binding->pattern == ACL_PREFIXED ? "*" : "");
 }
 
 /* ---- the set -------------------------------------------------------------------------------- */
@@ -166,20 +168,20 @@ compare_text(const char *a, size_t n, const char *b, size_t m)
 
 /** By resource first: what is asked for lies together. */
 static int
-compare_resource(const struct acl_rule *rule, const struct acl_place *place)
+compare_resource(const struct acl_binding *binding, const struct acl_resource_pattern *key)
 {
-    if (rule->resource != place->resource)
-        return rule->resource < place->resource ? -1 : 1;
-    if (rule->pattern != place->pattern)
-        return rule->pattern < place->pattern ? -1 : 1;
-    return compare_text(rule->name, strlen(rule->name), place->name, place->name_bytes);
+    if (binding->resource != key->resource)
+        return binding->resource < key->resource ? -1 : 1;
+    if (binding->pattern != key->pattern)
+        return binding->pattern < key->pattern ? -1 : 1;
+    return compare_text(binding->name, strlen(binding->name), key->name, key->name_bytes);
 }
 
 static int
-compare(const struct acl_rule *a, const struct acl_rule *b)
+compare(const struct acl_binding *a, const struct acl_binding *b)
 {
-    struct acl_place place = {b->resource, b->pattern, b->name, strlen(b->name)};
-    int order = compare_resource(a, &place);
+    struct acl_resource_pattern key = {b->resource, b->pattern, b->name, strlen(b->name)};
+    int order = compare_resource(a, &key);
     if (order == 0)
         order = strcmp(a->principal, b->principal);
     if (order == 0)
@@ -194,82 +196,82 @@ compare(const struct acl_rule *a, const struct acl_rule *b)
 static int
 follows_resource(const void *key, const void *item)
 {
-    return compare_resource(&(*(struct acl *const *)item)->rule, key) < 0;
+    return compare_resource(&(*(struct acl *const *)item)->binding, key) < 0;
 }
 
 static int
 follows_or_equals_resource(const void *key, const void *item)
 {
-    return compare_resource(&(*(struct acl *const *)item)->rule, key) <= 0;
+    return compare_resource(&(*(struct acl *const *)item)->binding, key) <= 0;
 }
 
 static int
 follows_acl(const void *key, const void *item)
 {
-    return compare(&(*(struct acl *const *)item)->rule, key) < 0;
+    return compare(&(*(struct acl *const *)item)->binding, key) < 0;
 }
 
 size_t
-acl_set_place(const struct acl_set *set, const struct acl_place *place, bool behind)
+acl_set_search(const struct acl_set *set, const struct acl_resource_pattern *key, bool upper)
 {
-    return array_lower_bound(place, set->rules, set->count, sizeof *set->rules,
-        behind ? follows_or_equals_resource : follows_resource);
+    return array_lower_bound(key, set->items, set->count, sizeof *set->items,
+        upper ? follows_or_equals_resource : follows_resource);
 }
 
 /** The place of the first rule that is not below. */
 static size_t
-place_of(const struct acl_set *set, const struct acl_rule *rule)
+lower_bound(const struct acl_set *set, const struct acl_binding *binding)
 {
-    return array_lower_bound(rule, set->rules, set->count, sizeof *set->rules, follows_acl);
+    return array_lower_bound(binding, set->items, set->count, sizeof *set->items, follows_acl);
 }
 
 void
 acl_set_fini(struct acl_set *set)
 {
     for (size_t i = 0; i < set->count; i++)
-        acl_free(&set->rules[i]);
-    free(set->rules);
+        acl_free(&set->items[i]);
+    free(set->items);
     *set = (struct acl_set){0};
 }
 
 int
 acl_set_reserve(struct acl_set *set)
 {
-    return ARRAY_RESERVE(set->rules, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
+    return ARRAY_RESERVE(set->items, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 void
 acl_set_add(struct acl_set *set, struct acl *acl)
 {
     MUST(set->count < set->capacity);
-    size_t at = place_of(set, &acl->rule);
-    memmove(set->rules + at + 1, set->rules + at, (set->count - at) * sizeof set->rules[0]);
-    set->rules[at] = acl;
+    size_t at = lower_bound(set, &acl->binding);
+    memmove(set->items + at + 1, set->items + at, (set->count - at) * sizeof set->items[0]);
+    set->items[at] = acl;
     set->count++;
 }
 
 void
 acl_set_remove(struct acl_set *set, struct acl *acl)
 {
-    size_t at = place_of(set, &acl->rule);
-    MUST(at < set->count && set->rules[at] == acl);
+    size_t at = lower_bound(set, &acl->binding);
+    MUST(at < set->count && set->items[at] == acl);
     set->count--;
-    memmove(set->rules + at, set->rules + at + 1, (set->count - at) * sizeof set->rules[0]);
+    memmove(set->items + at, set->items + at + 1, (set->count - at) * sizeof set->items[0]);
 }
 
 struct acl *
-acl_set_twin(const struct acl_set *set, const struct acl_rule *rule)
+acl_set_find(const struct acl_set *set, const struct acl_binding *binding)
 {
-    size_t at = place_of(set, rule);
-    bool same = at < set->count && compare(&set->rules[at]->rule, rule) == 0;
-    return same ? set->rules[at] : NULL;
+    size_t at = lower_bound(set, binding);
+    bool same = at < set->count && compare(&set->items[at]->binding, binding) == 0;
+    return same ? set->items[at] : NULL;
 }
 
 struct acl *
-acl_set_of_id(const struct acl_set *set, const struct uuid *id)
+acl_set_find_by_id(const struct acl_set *set, const struct uuid *id)
 {
     for (size_t i = 0; i < set->count; i++)
-        if (memcmp(&set->rules[i]->id, id, sizeof *id) == 0)
-            return set->rules[i];
+        if (memcmp(&set->items[i]->id, id, sizeof *id) == 0)
+            return set->items[i];
     return NULL;
 }

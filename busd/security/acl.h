@@ -64,10 +64,10 @@ enum {
 #define ACL_CLUSTER_NAME "kafka-cluster"
 
 /** The principal of a rule that is about everybody. */
-#define ACL_EVERYBODY "User:*"
+#define ACL_WILDCARD_PRINCIPAL "User:*"
 
 /** A rule, or as a filter, in which NULL and the ANY values match everything. Strings borrowed. */
-struct acl_rule {
+struct acl_binding {
     enum acl_resource resource;
     enum acl_pattern pattern;
     const char *name;
@@ -80,11 +80,11 @@ struct acl_rule {
 /** A rule in the set; owns its strings. */
 struct acl {
     struct uuid id;
-    struct acl_rule rule;
+    struct acl_binding binding;
 };
 
 struct acl_set {
-    struct acl **rules; /* owned; sorted by all that the rule says, so there are no two alike */
+    struct acl **items; /* owned; sorted by all that the rule says, so there are no two alike */
     size_t count;
     size_t capacity;
 };
@@ -93,7 +93,7 @@ struct acl_set {
 void acl_set_fini(struct acl_set *set);
 
 /** A copy of a rule on the heap, with an id; NULL without memory. */
-struct acl *acl_new(const struct uuid *id, const struct acl_rule *rule);
+struct acl *acl_new(const struct uuid *id, const struct acl_binding *binding);
 
 /** Frees it; nulls the pointer. NULL inside is fine. */
 void acl_free(struct acl **acl);
@@ -108,13 +108,13 @@ void acl_set_add(struct acl_set *set, struct acl *acl);
 void acl_set_remove(struct acl_set *set, struct acl *acl);
 
 /** The rule that says the same; NULL when there is none. Borrowed. */
-struct acl *acl_set_twin(const struct acl_set *set, const struct acl_rule *rule);
+struct acl *acl_set_find(const struct acl_set *set, const struct acl_binding *binding);
 
 /** The rule of an id; NULL when there is none. Borrowed. */
-struct acl *acl_set_of_id(const struct acl_set *set, const struct uuid *id);
+struct acl *acl_set_find_by_id(const struct acl_set *set, const struct uuid *id);
 
 /** Whether a rule can be one: 0, or INVALID_REQUEST with what is wrong in the text. */
-int acl_check(const struct acl_rule *rule);
+int acl_check(const struct acl_binding *binding);
 
 /**
  * Whether a new rule's host can be that of a client: 0, or INVALID_REQUEST. An address is written
@@ -123,13 +123,13 @@ int acl_check(const struct acl_rule *rule);
 int acl_check_host(const char *host);
 
 /** The same for a filter. */
-int acl_check_filter(const struct acl_rule *filter);
+int acl_check_filter(const struct acl_binding *filter);
 
 /** Whether a filter is about a rule. */
-bool acl_matches(const struct acl_rule *filter, const struct acl_rule *rule);
+bool acl_matches(const struct acl_binding *filter, const struct acl_binding *binding);
 
 /** Somebody wants something. Strings borrowed. */
-struct acl_question {
+struct acl_action {
     const char *principal; /* "User:anna" */
     const char *host;      /* a numeric address */
     enum acl_operation operation;
@@ -138,26 +138,26 @@ struct acl_question {
 };
 
 /** What the rules say to it. */
-enum acl_answer {
-    ACL_SILENT,  /* no rule is about the resource */
-    ACL_ALLOWED, /* a rule allows it, none denies it */
-    ACL_DENIED,  /* a rule denies it, or there are rules about the resource and none allows it */
+enum acl_result {
+    ACL_NO_MATCH, /* no rule is about the resource */
+    ACL_ALLOWED,  /* a rule allows it, none denies it */
+    ACL_DENIED,   /* a rule denies it, or there are rules about the resource and none allows it */
 };
 
 /**
  * Asks all rules. Deny wins; Read, Write, Delete and Alter allow Describe as well, AlterConfigs
  * DescribeConfigs.
  */
-enum acl_answer acl_ask(const struct acl_set *set, const struct acl_question *question);
+enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action *action);
 
 /**
  * Whether some resource of the question's type (its name does not count) is allowed by a rule and
  * not denied by one that covers the whole of it.
  */
-bool acl_ask_any(const struct acl_set *set, const struct acl_question *question);
+bool acl_authorize_any(const struct acl_set *set, const struct acl_action *action);
 
 /** A few words for traces and errors: "Allow User:anna Write on topic orders-*". */
-void acl_text(const struct acl_rule *rule, char *text, size_t bytes);
+void acl_format(const struct acl_binding *binding, char *text, size_t bytes);
 
 /** "Read"; "?" for a number that means nothing. Static. */
 const char *acl_operation_name(enum acl_operation operation);

@@ -7,7 +7,7 @@
 #include "security/acl.h"
 
 /** All rules about one pattern. */
-struct acl_place {
+struct acl_resource_pattern {
     enum acl_resource resource;
     enum acl_pattern pattern;
     const char *name;
@@ -15,6 +15,7 @@ struct acl_place {
 };
 
 /** The index of the first rule there; with `behind`, of the first one behind the last. */
-size_t acl_set_place(const struct acl_set *set, const struct acl_place *place, bool behind);
+size_t acl_set_search(
+    const struct acl_set *set, const struct acl_resource_pattern *key, bool upper);
 
 #endif

@@ -6,30 +6,30 @@
 #include <string.h>
 
 /** What the rules that were looked at have in them. */
-struct findings {
-    bool about;   /* a rule about the resource, whoever it is for */
-    bool allowed; /* what is asked for */
+struct match_result {
+    bool resource_has_acls; /* a rule about the resource, whoever it is for */
+    bool allowed;           /* what is asked for */
     bool denied;
 };
 
 static bool
-names_principal(const struct acl_rule *rule, const struct acl_question *q)
+matches_principal(const struct acl_binding *binding, const struct acl_action *action)
 {
-    return strcmp(rule->principal, ACL_EVERYBODY) == 0 ||
-           strcmp(rule->principal, q->principal) == 0;
+    return strcmp(binding->principal, ACL_WILDCARD_PRINCIPAL) == 0 ||
+           strcmp(binding->principal, action->principal) == 0;
 }
 
 static bool
-names_host(const struct acl_rule *rule, const struct acl_question *q)
+matches_host(const struct acl_binding *binding, const struct acl_action *action)
 {
-    return strcmp(rule->host, "*") == 0 || strcmp(rule->host, q->host) == 0;
+    return strcmp(binding->host, "*") == 0 || strcmp(binding->host, action->host) == 0;
 }
 
 /** Whether to allow one operation allows the other. (To deny it denies nothing else.) */
 static bool
-implies(enum acl_operation allowed, enum acl_operation wanted)
+implies(enum acl_operation allowed, enum acl_operation requested)
 {
-    switch (wanted) {
+    switch (requested) {
     case ACL_DESCRIBE:
         return allowed == ACL_READ || allowed == ACL_WRITE || allowed == ACL_DELETE ||
                allowed == ACL_ALTER;
@@ -41,38 +41,40 @@ implies(enum acl_operation allowed, enum acl_operation wanted)
 }
 
 static bool
-names_operation(const struct acl_rule *rule, enum acl_operation wanted)
+matches_operation(const struct acl_binding *binding, enum acl_operation requested)
 {
-    return rule->operation == ACL_ALL || rule->operation == wanted ||
-           (rule->permission == ACL_ALLOW && implies(rule->operation, wanted));
+    return binding->operation == ACL_ALL || binding->operation == requested ||
+           (binding->permission == ACL_ALLOW && implies(binding->operation, requested));
 }
 
 static bool
-concerns(const struct acl_rule *rule, const struct acl_question *q)
+applies_to_action(const struct acl_binding *binding, const struct acl_action *action)
 {
-    return names_principal(rule, q) && names_host(rule, q) && names_operation(rule, q->operation);
+    return matches_principal(binding, action) && matches_host(binding, action) &&
+           matches_operation(binding, action->operation);
 }
 
 static void
-look(const struct acl_rule *rule, const struct acl_question *q, struct findings *found)
+evaluate_binding(
+    const struct acl_binding *binding, const struct acl_action *action, struct match_result *found)
 {
-    found->about = true;
-    if (!concerns(rule, q))
+    found->resource_has_acls = true;
+    if (!applies_to_action(binding, action))
         return;
-    if (rule->permission == ACL_DENY)
+    if (binding->permission == ACL_DENY)
         found->denied = true;
     else
         found->allowed = true;
 }
 
 static void
-look_at_literal(const struct acl_set *set, const char *name, const struct acl_question *q,
-    struct findings *found)
+evaluate_literals(const struct acl_set *set, const char *name, const struct acl_action *action,
+    struct match_result *found)
 {
-    struct acl_place place = {q->resource, ACL_LITERAL, name, strlen(name)};
-    size_t end = acl_set_place(set, &place, true);
-    for (size_t i = acl_set_place(set, &place, false); i < end; i++)
-        look(&set->rules[i]->rule, q, found);
+    struct acl_resource_pattern key = {action->resource, ACL_LITERAL, name, strlen(name)};
+    size_t end = acl_set_search(set, &key, true);
+    for (size_t i = acl_set_search(set, &key, false); i < end; i++)
+        evaluate_binding(&set->items[i]->binding, action, found);
 }
 
 static size_t
@@ -89,45 +91,47 @@ common_bytes(const char *a, const char *b)
  * none has to be a prefix of that pattern as well: so what they have in common is where to go on.
  */
 static void
-look_at_prefixes(const struct acl_set *set, const struct acl_question *q, struct findings *found)
+evaluate_prefixes(
+    const struct acl_set *set, const struct acl_action *action, struct match_result *found)
 {
-    struct acl_place place = {q->resource, ACL_PREFIXED, q->name, strlen(q->name)};
-    size_t at = acl_set_place(set, &place, true);
+    struct acl_resource_pattern key = {
+        action->resource, ACL_PREFIXED, action->name, strlen(action->name)};
+    size_t at = acl_set_search(set, &key, true);
     while (at > 0) {
-        const struct acl_rule *rule = &set->rules[at - 1]->rule;
-        if (rule->resource != q->resource || rule->pattern != ACL_PREFIXED)
+        const struct acl_binding *binding = &set->items[at - 1]->binding;
+        if (binding->resource != action->resource || binding->pattern != ACL_PREFIXED)
             return;
-        size_t common = common_bytes(rule->name, q->name);
-        if (rule->name[common] == '\0') {
-            look(rule, q, found);
+        size_t common = common_bytes(binding->name, action->name);
+        if (binding->name[common] == '\0') {
+            evaluate_binding(binding, action, found);
             at--;
             continue;
         }
-        place.name_bytes = common;
-        at = acl_set_place(set, &place, true);
+        key.name_bytes = common;
+        at = acl_set_search(set, &key, true);
     }
 }
 
-enum acl_answer
-acl_ask(const struct acl_set *set, const struct acl_question *question)
+enum acl_result
+acl_authorize(const struct acl_set *set, const struct acl_action *action)
 {
-    struct findings found = {0};
+    struct match_result found = {0};
     if (set->count == 0)
-        return ACL_SILENT;
-    look_at_literal(set, question->name, question, &found);
-    if (strcmp(question->name, "*") != 0)
-        look_at_literal(set, "*", question, &found);
-    look_at_prefixes(set, question, &found);
+        return ACL_NO_MATCH;
+    evaluate_literals(set, action->name, action, &found);
+    if (strcmp(action->name, "*") != 0)
+        evaluate_literals(set, "*", action, &found);
+    evaluate_prefixes(set, action, &found);
     if (found.denied)
         return ACL_DENIED;
     if (found.allowed)
         return ACL_ALLOWED;
-    return found.about ? ACL_DENIED : ACL_SILENT;
+    return found.resource_has_acls ? ACL_DENIED : ACL_NO_MATCH;
 }
 
 /** Whether a rule is about all that another one is about. */
 static bool
-covers(const struct acl_rule *wide, const struct acl_rule *narrow)
+covers(const struct acl_binding *wide, const struct acl_binding *narrow)
 {
     if (wide->pattern == ACL_LITERAL)
         return strcmp(wide->name, "*") == 0 ||
@@ -136,51 +140,52 @@ covers(const struct acl_rule *wide, const struct acl_rule *narrow)
 }
 
 static bool
-is_taken_back(const struct acl_set *set, const struct acl_rule *allow, const struct acl_question *q)
+is_overridden(
+    const struct acl_set *set, const struct acl_binding *allow, const struct acl_action *action)
 {
     for (size_t i = 0; i < set->count; i++) {
-        const struct acl_rule *rule = &set->rules[i]->rule;
-        if (rule->resource == q->resource && rule->permission == ACL_DENY && concerns(rule, q) &&
-            covers(rule, allow))
+        const struct acl_binding *binding = &set->items[i]->binding;
+        if (binding->resource == action->resource && binding->permission == ACL_DENY &&
+            applies_to_action(binding, action) && covers(binding, allow))
             return true;
     }
     return false;
 }
 
 bool
-acl_ask_any(const struct acl_set *set, const struct acl_question *question)
+acl_authorize_any(const struct acl_set *set, const struct acl_action *action)
 {
     for (size_t i = 0; i < set->count; i++) {
-        const struct acl_rule *rule = &set->rules[i]->rule;
-        if (rule->resource == question->resource && rule->permission == ACL_ALLOW &&
-            concerns(rule, question) && !is_taken_back(set, rule, question))
+        const struct acl_binding *binding = &set->items[i]->binding;
+        if (binding->resource == action->resource && binding->permission == ACL_ALLOW &&
+            applies_to_action(binding, action) && !is_overridden(set, binding, action))
             return true;
     }
     return false;
 }
 
 static bool
-matches_name(const struct acl_rule *filter, const struct acl_rule *rule)
+matches_name(const struct acl_binding *filter, const struct acl_binding *binding)
 {
     if (filter->pattern != ACL_PATTERN_ANY && filter->pattern != ACL_PATTERN_MATCH &&
-        filter->pattern != rule->pattern)
+        filter->pattern != binding->pattern)
         return false;
-    if (!filter->name || strcmp(filter->name, rule->name) == 0)
+    if (!filter->name || strcmp(filter->name, binding->name) == 0)
         return true;
     if (filter->pattern != ACL_PATTERN_MATCH)
         return false;
-    if (rule->pattern == ACL_LITERAL)
-        return strcmp(rule->name, "*") == 0;
-    return strncmp(filter->name, rule->name, strlen(rule->name)) == 0;
+    if (binding->pattern == ACL_LITERAL)
+        return strcmp(binding->name, "*") == 0;
+    return strncmp(filter->name, binding->name, strlen(binding->name)) == 0;
 }
 
 bool
-acl_matches(const struct acl_rule *filter, const struct acl_rule *rule)
+acl_matches(const struct acl_binding *filter, const struct acl_binding *binding)
 {
-    return (filter->resource == ACL_RESOURCE_ANY || filter->resource == rule->resource) &&
-           matches_name(filter, rule) &&
-           (!filter->principal || strcmp(filter->principal, rule->principal) == 0) &&
-           (!filter->host || strcmp(filter->host, rule->host) == 0) &&
-           (filter->operation == ACL_OPERATION_ANY || filter->operation == rule->operation) &&
-           (filter->permission == ACL_PERMISSION_ANY || filter->permission == rule->permission);
+    return (filter->resource == ACL_RESOURCE_ANY || filter->resource == binding->resource) &&
+           matches_name(filter, binding) &&
+           (!filter->principal || strcmp(filter->principal, binding->principal) == 0) &&
+           (!filter->host || strcmp(filter->host, binding->host) == 0) &&
+           (filter->operation == ACL_OPERATION_ANY || filter->operation == binding->operation) &&
+           (filter->permission == ACL_PERMISSION_ANY || filter->permission == binding->permission);
 }

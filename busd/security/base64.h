@@ -7,10 +7,10 @@
 #include "base/buf.h"
 
 /** Appends `n` bytes as letters, with padding. Thread: any. */
-void base64_put(struct buf *out, const void *bytes, size_t n);
+void base64_encode(struct buf *out, const void *bytes, size_t n);
 
 /** Appends the bytes of `n` letters. 0; INVALID_REQUEST for what base64_put() would not have made;
  * NO_MEMORY. Thread: any. */
-int base64_take(struct buf *out, const char *text, size_t n);
+int base64_decode(struct buf *out, const char *text, size_t n);
 
 #endif

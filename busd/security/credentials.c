@@ -22,43 +22,43 @@ scram_hash(enum scram_mechanism mechanism)
 }
 
 void
-user_row_free(struct user_row **row)
+user_credential_free(struct user_credential **entry)
 {
-    if (!*row)
+    if (!*entry)
         return;
-    crypto_wipe(*row, sizeof **row);
-    free(*row);
-    *row = NULL;
+    crypto_wipe(*entry, sizeof **entry);
+    free(*entry);
+    *entry = NULL;
 }
 
-struct user_row *
-user_row_new(const char *name, const struct scram_credential *credential)
+struct user_credential *
+user_credential_new(const char *name, const struct scram_credential *credential)
 {
     size_t n = strlen(name);
     MUST(n <= USER_NAME_BYTES_MAX);
-    struct user_row *row = calloc(1, sizeof *row);
-    if (!row)
+    struct user_credential *entry = calloc(1, sizeof *entry);
+    if (!entry)
         return NULL;
-    memcpy(row->name, name, n);
-    row->credential = *credential;
-    return row;
+    memcpy(entry->name, name, n);
+    entry->credential = *credential;
+    return entry;
 }
 
 void
 user_set_fini(struct user_set *set)
 {
     for (size_t i = 0; i < set->count; i++)
-        user_row_free(&set->rows[i]);
-    free(set->rows);
+        user_credential_free(&set->entries[i]);
+    free(set->entries);
     *set = (struct user_set){0};
 }
 
 static int
-compare(const struct user_row *row, const char *name, enum scram_mechanism mechanism)
+compare(const struct user_credential *entry, const char *name, enum scram_mechanism mechanism)
 {
-    int order = strcmp(row->name, name);
-    enum scram_mechanism its = row->credential.mechanism;
-    return order ? order : (its > mechanism) - (its < mechanism);
+    int order = strcmp(entry->name, name);
+    enum scram_mechanism entry_mechanism = entry->credential.mechanism;
+    return order ? order : (entry_mechanism > mechanism) - (entry_mechanism < mechanism);
 }
 
 struct credential_key {
@@ -70,65 +70,65 @@ static int
 compare_credential_key(const void *key, const void *item)
 {
     const struct credential_key *k = key;
-    int order = compare(*(struct user_row *const *)item, k->name, k->mechanism);
+    int order = compare(*(struct user_credential *const *)item, k->name, k->mechanism);
     return (order < 0) - (order > 0);
 }
 
 /** The place of the first row that is not below. */
 static size_t
-place_of(const struct user_set *set, const char *name, enum scram_mechanism mechanism)
+lower_bound(const struct user_set *set, const char *name, enum scram_mechanism mechanism)
 {
     const struct credential_key key = {name, mechanism};
     return array_lower_bound(
-        &key, set->rows, set->count, sizeof *set->rows, compare_credential_key);
+        &key, set->entries, set->count, sizeof *set->entries, compare_credential_key);
 }
 
 static bool
 is_at(const struct user_set *set, size_t at, const char *name, enum scram_mechanism mechanism)
 {
-    return at < set->count && compare(set->rows[at], name, mechanism) == 0;
+    return at < set->count && compare(set->entries[at], name, mechanism) == 0;
 }
 
 int
 user_set_reserve(struct user_set *set)
 {
-    return ARRAY_RESERVE(set->rows, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
+    return ARRAY_RESERVE(set->entries, set->capacity, set->count + 1) ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-struct user_row *
-user_set_put(struct user_set *set, struct user_row *row)
+struct user_credential *
+user_set_put(struct user_set *set, struct user_credential *entry)
 {
-    enum scram_mechanism mechanism = row->credential.mechanism;
-    size_t at = place_of(set, row->name, mechanism);
-    if (is_at(set, at, row->name, mechanism)) {
-        struct user_row *old = set->rows[at];
-        set->rows[at] = row;
+    enum scram_mechanism mechanism = entry->credential.mechanism;
+    size_t at = lower_bound(set, entry->name, mechanism);
+    if (is_at(set, at, entry->name, mechanism)) {
+        struct user_credential *old = set->entries[at];
+        set->entries[at] = entry;
         return old;
     }
     MUST(set->count < set->capacity);
-    memmove(set->rows + at + 1, set->rows + at, (set->count - at) * sizeof set->rows[0]);
-    set->rows[at] = row;
+    memmove(set->entries + at + 1, set->entries + at, (set->count - at) * sizeof set->entries[0]);
+    set->entries[at] = entry;
     set->count++;
     return NULL;
 }
 
-struct user_row *
-user_set_take(struct user_set *set, const char *name, enum scram_mechanism mechanism)
+struct user_credential *
+user_set_remove(struct user_set *set, const char *name, enum scram_mechanism mechanism)
 {
-    size_t at = place_of(set, name, mechanism);
+    size_t at = lower_bound(set, name, mechanism);
     if (!is_at(set, at, name, mechanism))
         return NULL;
-    struct user_row *row = set->rows[at];
+    struct user_credential *entry = set->entries[at];
     set->count--;
-    memmove(set->rows + at, set->rows + at + 1, (set->count - at) * sizeof set->rows[0]);
-    return row;
+    memmove(set->entries + at, set->entries + at + 1, (set->count - at) * sizeof set->entries[0]);
+    return entry;
 }
 
-struct user_row *
+struct user_credential *
 user_set_find(const struct user_set *set, const char *name, enum scram_mechanism mechanism)
 {
-    size_t at = place_of(set, name, mechanism);
-    return is_at(set, at, name, mechanism) ? set->rows[at] : NULL;
+    size_t at = lower_bound(set, name, mechanism);
+    return is_at(set, at, name, mechanism) ? set->entries[at] : NULL;
 }
 
 int
@@ -160,7 +160,7 @@ scram_check(const struct scram_credential *credential)
 }
 
 int
-scram_keys(struct scram_credential *credential, const uint8_t *salted)
+scram_derive_keys(struct scram_credential *credential, const uint8_t *salted)
 {
     enum crypto_hash hash = scram_hash(credential->mechanism);
     uint8_t client_key[CRYPTO_BYTES_MAX];

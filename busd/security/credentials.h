@@ -34,13 +34,13 @@ struct scram_credential {
 };
 
 /** One credential of a user; who has two mechanisms is here twice. */
-struct user_row {
+struct user_credential {
     char name[USER_NAME_BYTES_MAX + 1];
     struct scram_credential credential;
 };
 
 struct user_set {
-    struct user_row **rows; /* owned; sorted by name, then mechanism */
+    struct user_credential **entries; /* owned; sorted by name, then mechanism */
     size_t count;
     size_t capacity;
 };
@@ -55,23 +55,24 @@ enum crypto_hash scram_hash(enum scram_mechanism mechanism);
 void user_set_fini(struct user_set *set);
 
 /** Frees a row that is in no set, and wipes it; nulls the pointer. NULL inside is fine. */
-void user_row_free(struct user_row **row);
+void user_credential_free(struct user_credential **entry);
 
 /** A row on the heap; NULL without memory. The name is checked. */
-struct user_row *user_row_new(const char *name, const struct scram_credential *credential);
+struct user_credential *user_credential_new(
+    const char *name, const struct scram_credential *credential);
 
 /** Makes sure that the next put cannot fail. 0 or NO_MEMORY. */
 int user_set_reserve(struct user_set *set);
 
 /** Takes a row, and gives the one that it replaces; NULL: none. Room was reserved. */
-struct user_row *user_set_put(struct user_set *set, struct user_row *row);
+struct user_credential *user_set_put(struct user_set *set, struct user_credential *entry);
 
 /** Takes a row out of the set and gives it to the caller; NULL: there is none. */
-struct user_row *user_set_take(
+struct user_credential *user_set_remove(
     struct user_set *set, const char *name, enum scram_mechanism mechanism);
 
 /** The row of a user and a mechanism; NULL when there is none. Borrowed. */
-struct user_row *user_set_find(
+struct user_credential *user_set_find(
     const struct user_set *set, const char *name, enum scram_mechanism mechanism);
 
 /** Whether somebody can be called so: 0 or UNACCEPTABLE_CREDENTIAL. */
@@ -82,6 +83,6 @@ int scram_check(const struct scram_credential *credential);
 
 /** The two keys that a server keeps, from a salted password as long as the hash. 0, or a failure
  * of libcrypto. */
-int scram_keys(struct scram_credential *credential, const uint8_t *salted);
+int scram_derive_keys(struct scram_credential *credential, const uint8_t *salted);
 
 #endif

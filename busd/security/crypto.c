@@ -10,17 +10,17 @@
 #include <openssl/rand.h>
 
 static const EVP_MD *
-method(enum crypto_hash hash)
+evp_digest(enum crypto_hash hash)
 {
     return hash == CRYPTO_SHA256 ? EVP_sha256() : EVP_sha512();
 }
 
 static int
-failure(const char *what)
+crypto_error(const char *what)
 {
-    char why[120];
-    ERR_error_string_n(ERR_get_error(), why, sizeof why);
-    return err_set(BUS_ERR_SYSTEM, "libcrypto: %s: %s", what, why);
+    char reason[120];
+    ERR_error_string_n(ERR_get_error(), reason, sizeof reason);
+    return err_set(BUS_ERR_SYSTEM, "libcrypto: %s: %s", what, reason);
 }
 
 size_t
@@ -33,7 +33,8 @@ int
 crypto_digest(enum crypto_hash hash, const void *data, size_t n, uint8_t out[CRYPTO_BYTES_MAX])
 {
     unsigned bytes;
-    return EVP_Digest(data, n, out, &bytes, method(hash), NULL) == 1 ? 0 : failure("digest");
+    return EVP_Digest(data, n, out, &bytes, evp_digest(hash), NULL) == 1 ? 0
+                                                                         : crypto_error("digest");
 }
 
 int
@@ -41,17 +42,18 @@ crypto_hmac(enum crypto_hash hash, const void *key, size_t key_bytes, const void
     uint8_t out[CRYPTO_BYTES_MAX])
 {
     unsigned bytes;
-    return HMAC(method(hash), key, (int)key_bytes, data, n, out, &bytes) ? 0 : failure("HMAC");
+    return HMAC(evp_digest(hash), key, (int)key_bytes, data, n, out, &bytes) ? 0
+                                                                             : crypto_error("HMAC");
 }
 
 int
-crypto_salted(
+crypto_pbkdf2(
     enum crypto_hash hash, const struct crypto_password *password, uint8_t out[CRYPTO_BYTES_MAX])
 {
     int rc = PKCS5_PBKDF2_HMAC(password->text, (int)password->bytes, password->salt,
-        (int)password->salt_bytes, password->iterations, method(hash), (int)crypto_bytes(hash),
+        (int)password->salt_bytes, password->iterations, evp_digest(hash), (int)crypto_bytes(hash),
         out);
-    return rc == 1 ? 0 : failure("PBKDF2");
+    return rc == 1 ? 0 : crypto_error("PBKDF2");
 }
 
 bool
@@ -63,7 +65,7 @@ crypto_equal(const void *a, const void *b, size_t n)
 int
 crypto_random(void *bytes, size_t n)
 {
-    return RAND_bytes(bytes, (int)n) == 1 ? 0 : failure("random bytes");
+    return RAND_bytes(bytes, (int)n) == 1 ? 0 : crypto_error("random bytes");
 }
 
 void

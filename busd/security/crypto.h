@@ -38,7 +38,7 @@ struct crypto_password {
 
 /** PBKDF2 over HMAC, as long as the hash. Takes a millisecond per some 2000 iterations. 0, or a
  * failure of the library. */
-int crypto_salted(
+int crypto_pbkdf2(
     enum crypto_hash hash, const struct crypto_password *password, uint8_t out[CRYPTO_BYTES_MAX]);
 
 /** Whether two pieces are equal, in a time that does not tell where they differ. */

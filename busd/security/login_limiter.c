@@ -3,43 +3,44 @@
 
 #include <stddef.h>
 
-static struct bucket_size
-size_of(int64_t per_minute)
+static struct token_rate
+failure_rate(int64_t per_minute)
 {
-    return (struct bucket_size){per_minute, SUSPECT_WINDOW_MS, SUSPECT_WAIT_MS_MAX};
+    return (struct token_rate){per_minute, LOGIN_WINDOW_MS, LOGIN_WAIT_MS_MAX};
 }
 
 /** The row of a network, or the one that it may take. */
 static size_t
-place_of(const struct suspects *suspects, uint64_t network)
+find_slot(const struct login_limiter *limiter, uint64_t network)
 {
-    size_t least = 0;
-    for (size_t i = 0; i < SUSPECTS_MAX; i++) {
-        const struct suspect *row = &suspects->rows[i];
-        if (row->network == network)
+    size_t victim = 0;
+    for (size_t i = 0; i < LOGIN_SOURCES_MAX; i++) {
+        const struct login_source *source = &limiter->sources[i];
+        if (source->network == network)
             return i;
-        if (row->failures.full_us < suspects->rows[least].failures.full_us)
-            least = i;
+        if (source->failures.full_us < limiter->sources[victim].failures.full_us)
+            victim = i;
     }
-    return least;
+    return victim;
 }
 
 int64_t
-suspects_note(struct suspects *suspects, uint64_t network, int64_t per_minute, int64_t now_ms)
+login_limiter_record_failure(
+    struct login_limiter *limiter, uint64_t network, int64_t per_minute, int64_t now_ms)
 {
-    struct suspect *row = &suspects->rows[place_of(suspects, network)];
-    struct bucket_size size = size_of(per_minute);
-    if (row->network != network)
-        *row = (struct suspect){.network = network};
-    return bucket_take(&row->failures, &size, 1, now_ms);
+    struct login_source *source = &limiter->sources[find_slot(limiter, network)];
+    struct token_rate rate = failure_rate(per_minute);
+    if (source->network != network)
+        *source = (struct login_source){.network = network};
+    return token_bucket_take(&source->failures, &rate, 1, now_ms);
 }
 
 int64_t
-suspects_wait_ms(
-    const struct suspects *suspects, uint64_t network, int64_t per_minute, int64_t now_ms)
+login_limiter_wait_ms(
+    const struct login_limiter *limiter, uint64_t network, int64_t per_minute, int64_t now_ms)
 {
-    const struct suspect *row = &suspects->rows[place_of(suspects, network)];
-    struct bucket_size size = size_of(per_minute);
-    struct bucket failures = row->failures;
-    return row->network == network ? bucket_take(&failures, &size, 0, now_ms) : 0;
+    const struct login_source *source = &limiter->sources[find_slot(limiter, network)];
+    struct token_rate rate = failure_rate(per_minute);
+    struct token_bucket failures = source->failures;
+    return source->network == network ? token_bucket_take(&failures, &rate, 0, now_ms) : 0;
 }

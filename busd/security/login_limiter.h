@@ -10,28 +10,28 @@
 #include "quota/token_bucket.h"
 
 enum {
-    SUSPECTS_MAX = 1024, /* beyond that the one that has to wait least is forgotten */
-    SUSPECT_WAIT_MS_MAX = 5000,
-    SUSPECT_WINDOW_MS = 60000,
+    LOGIN_SOURCES_MAX = 1024, /* beyond that the one that has to wait least is forgotten */
+    LOGIN_WAIT_MS_MAX = 5000,
+    LOGIN_WINDOW_MS = 60000,
 };
 
-struct suspect {
+struct login_source {
     uint64_t network; /* an IPv4 address, or the half of an IPv6 one that a site is given */
-    struct bucket failures;
+    struct token_bucket failures;
 };
 
 /** Zeroed: nobody is suspect. */
-struct suspects {
-    struct suspect rows[SUSPECTS_MAX];
+struct login_limiter {
+    struct login_source sources[LOGIN_SOURCES_MAX];
 };
 
 /** Counts a failure; `per_minute` > 0 are free. Returns as suspects_wait_ms(). */
-int64_t suspects_note(
-    struct suspects *suspects, uint64_t network, int64_t per_minute, int64_t now_ms);
+int64_t login_limiter_record_failure(
+    struct login_limiter *limiter, uint64_t network, int64_t per_minute, int64_t now_ms);
 
 /** For how many ms a client from there has to wait before its login is looked at: 0 to
  * SUSPECT_WAIT_MS_MAX. */
-int64_t suspects_wait_ms(
-    const struct suspects *suspects, uint64_t network, int64_t per_minute, int64_t now_ms);
+int64_t login_limiter_wait_ms(
+    const struct login_limiter *limiter, uint64_t network, int64_t per_minute, int64_t now_ms);
 
 #endif

@@ -35,7 +35,7 @@ sasl_name(unsigned mechanism)
 }
 
 unsigned
-sasl_of_name(const char *name)
+sasl_mechanism_from_name(const char *name)
 {
     for (int i = 0; name && i < MECHANISMS; i++)
         if (strcmp(mechanisms[i].name, name) == 0)
@@ -44,22 +44,22 @@ sasl_of_name(const char *name)
 }
 
 int
-sasl_choose(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw)
+sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw)
 {
-    unsigned wanted = sasl_of_name(mechanism);
+    unsigned requested = sasl_mechanism_from_name(mechanism);
     if (sasl->state != SASL_IDLE)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "a SaslHandshake in the middle of an exchange: finish it, or connect again");
-    if ((wanted & offered) == 0)
+    if ((requested & offered) == 0)
         return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
             "the SASL mechanism %.40s is not offered here: choose one of those in the answer",
             mechanism ? mechanism : "(null)");
-    if (sasl->authenticated && wanted != sasl->used)
+    if (sasl->authenticated && requested != sasl->used)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "this connection was authenticated by %s and cannot be renewed by %s",
-            sasl_name(sasl->used), sasl_name(wanted));
+            sasl_name(sasl->used), sasl_name(requested));
     scram_fini(&sasl->scram);
-    sasl->chosen = wanted;
+    sasl->chosen = requested;
     sasl->raw = raw;
     sasl->state = SASL_CHOSEN;
     return 0;
@@ -67,7 +67,7 @@ sasl_choose(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw
 
 /** It is `user`: who was somebody before must be the same one. */
 static int
-admit(struct sasl *sasl, const char *user)
+accept_user(struct sasl *sasl, const char *user)
 {
     if (sasl->authenticated && strcmp(sasl->user, user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
@@ -95,7 +95,7 @@ sasl_password_free(struct sasl_password **password)
 
 /** Takes what goes up to the next NUL. */
 static bool
-take_name(const uint8_t **at, const uint8_t *end, char name[USER_NAME_BYTES_MAX + 1])
+parse_name(const uint8_t **at, const uint8_t *end, char name[USER_NAME_BYTES_MAX + 1])
 {
     const uint8_t *nul = memchr(*at, 0, (size_t)(end - *at));
     if (!nul || nul - *at > USER_NAME_BYTES_MAX)
@@ -106,15 +106,15 @@ take_name(const uint8_t **at, const uint8_t *end, char name[USER_NAME_BYTES_MAX 
 }
 
 static int
-take_plain(const uint8_t *token, size_t n, struct sasl_password *password)
+parse_plain(const uint8_t *token, size_t n, struct sasl_password *password)
 {
-    char acts_for[USER_NAME_BYTES_MAX + 1];
+    char authzid[USER_NAME_BYTES_MAX + 1];
     const uint8_t *at = token, *end = token + n;
-    bool right = take_name(&at, end, acts_for) && take_name(&at, end, password->user) &&
+    bool valid = parse_name(&at, end, authzid) && parse_name(&at, end, password->user) &&
                  password->user[0] && at < end && !memchr(at, 0, (size_t)(end - at));
-    if (!right)
+    if (!valid)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a malformed PLAIN message");
-    if (acts_for[0] && strcmp(acts_for, password->user) != 0)
+    if (authzid[0] && strcmp(authzid, password->user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "User:%.80s may not act for somebody else", password->user);
     password->bytes = (size_t)(end - at);
@@ -124,71 +124,72 @@ take_plain(const uint8_t *token, size_t n, struct sasl_password *password)
 
 /** Who is unknown gets something to be compared with too, so that it takes as long. */
 static int
-find_credential(const struct sasl_world *world, struct sasl_password *password)
+find_credential(const struct sasl_context *context, struct sasl_password *password)
 {
-    const struct scram_server server = {world->nonce, world->secret, world->users};
-    const struct user_row *row = user_set_find(world->users, password->user, SCRAM_SHA_256);
-    if (!row)
-        row = user_set_find(world->users, password->user, SCRAM_SHA_512);
-    password->known = row != NULL;
-    if (!row)
-        return scram_made_up(SCRAM_SHA_256, password->user, &server, &password->credential);
-    password->credential = row->credential;
+    const struct scram_server server = {context->nonce, context->secret, context->users};
+    const struct user_credential *entry =
+        user_set_find(context->users, password->user, SCRAM_SHA_256);
+    if (!entry)
+        entry = user_set_find(context->users, password->user, SCRAM_SHA_512);
+    password->known = entry != NULL;
+    if (!entry)
+        return scram_mock_credential(SCRAM_SHA_256, password->user, &server, &password->credential);
+    password->credential = entry->credential;
     return 0;
 }
 
 static int
-step_plain(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n)
+step_plain(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n)
 {
     MUST(!sasl->password);
     sasl->password = calloc(1, sizeof *sasl->password);
     if (!sasl->password)
         return err_no_memory();
-    int rc = take_plain(token, n, sasl->password);
+    int rc = parse_plain(token, n, sasl->password);
     if (rc == 0)
-        rc = find_credential(world, sasl->password);
+        rc = find_credential(context, sasl->password);
     if (rc < 0) {
         sasl_password_free(&sasl->password);
         return rc;
     }
-    sasl->state = SASL_COMPARING;
-    return SASL_COMPARE;
+    sasl->state = SASL_VERIFYING;
+    return SASL_VERIFY;
 }
 
 int
-sasl_compare(const struct sasl_password *password)
+sasl_verify_password(const struct sasl_password *password)
 {
     const struct scram_credential *credential = &password->credential;
     enum crypto_hash hash = scram_hash(credential->mechanism);
-    struct scram_credential made = *credential;
+    struct scram_credential derived = *credential;
     uint8_t salted[CRYPTO_BYTES_MAX];
-    struct crypto_password given = {password->text, password->bytes, credential->salt,
+    struct crypto_password input = {password->text, password->bytes, credential->salt,
         credential->salt_bytes, credential->iterations};
-    int rc = crypto_salted(hash, &given, salted);
+    int rc = crypto_pbkdf2(hash, &input, salted);
     if (rc == 0)
-        rc = scram_keys(&made, salted);
-    bool right = rc == 0 && password->known &&
-                 crypto_equal(made.stored_key, credential->stored_key, crypto_bytes(hash));
+        rc = scram_derive_keys(&derived, salted);
+    bool valid = rc == 0 && password->known &&
+                 crypto_equal(derived.stored_key, credential->stored_key, crypto_bytes(hash));
     crypto_wipe(salted, sizeof salted);
-    crypto_wipe(&made, sizeof made);
+    crypto_wipe(&derived, sizeof derived);
     if (rc < 0)
         return rc;
-    return right ? 0 : -BUS_ERR_SASL_AUTHENTICATION_FAILED;
+    return valid ? 0 : -BUS_ERR_SASL_AUTHENTICATION_FAILED;
 }
 
 int
-sasl_compared(struct sasl *sasl, const struct sasl_password *password, int rc)
+sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int rc)
 {
-    MUST(sasl->state == SASL_COMPARING);
+    MUST(sasl->state == SASL_VERIFYING);
     if (rc == 0)
-        rc = admit(sasl, password->user);
+        rc = accept_user(sasl, password->user);
     else if (rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED)
         rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "Authentication failed: Invalid username or password");
     else
         rc = err_set((enum bus_err) - rc, "a password could not be compared");
     if (rc < 0)
-        sasl->state = SASL_ENDED;
+        sasl->state = SASL_FAILED;
     return rc;
 }
 
@@ -196,17 +197,18 @@ sasl_compared(struct sasl *sasl, const struct sasl_password *password, int rc)
  */
 
 static int
-step_first(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n,
+step_first(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n,
     struct buf *out)
 {
     struct scram *scram = &sasl->scram;
-    struct scram_server server = {world->nonce, world->secret, world->users};
+    struct scram_server server = {context->nonce, context->secret, context->users};
     scram->mechanism = sasl->chosen == SASL_SCRAM_SHA_256 ? SCRAM_SHA_256 : SCRAM_SHA_512;
     int rc = scram_first(scram, token, n);
     if (rc < 0)
         return rc;
-    const struct user_row *row = user_set_find(world->users, scram->user, scram->mechanism);
-    rc = scram_challenge(scram, row ? &row->credential : NULL, &server, out);
+    const struct user_credential *entry =
+        user_set_find(context->users, scram->user, scram->mechanism);
+    rc = scram_challenge(scram, entry ? &entry->credential : NULL, &server, out);
     if (rc < 0)
         return rc;
     sasl->state = SASL_CHALLENGED;
@@ -218,13 +220,13 @@ step_final(struct sasl *sasl, const uint8_t *token, size_t n, struct buf *out)
 {
     int rc = scram_final(&sasl->scram, token, n, out);
     if (rc == 0)
-        rc = admit(sasl, sasl->scram.user);
+        rc = accept_user(sasl, sasl->scram.user);
     scram_fini(&sasl->scram);
     return rc;
 }
 
 int
-sasl_step(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n,
+sasl_step(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n,
     struct buf *out)
 {
     int rc;
@@ -236,10 +238,10 @@ sasl_step(struct sasl *sasl, const struct sasl_world *world, const uint8_t *toke
     else if (sasl->state != SASL_CHOSEN)
         rc = err_set(BUS_ERR_ILLEGAL_SASL_STATE, "a SASL token without a SaslHandshake before it");
     else if (sasl->chosen == SASL_PLAIN)
-        rc = step_plain(sasl, world, token, n);
+        rc = step_plain(sasl, context, token, n);
     else
-        rc = step_first(sasl, world, token, n, out);
+        rc = step_first(sasl, context, token, n, out);
     if (rc < 0)
-        sasl->state = SASL_ENDED;
+        sasl->state = SASL_FAILED;
     return rc;
 }

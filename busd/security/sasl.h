@@ -24,8 +24,8 @@ enum sasl_state {
     SASL_IDLE = 0,   /* a handshake comes next */
     SASL_CHOSEN,     /* a token comes next: the first one */
     SASL_CHALLENGED, /* a token comes next: the answer to ours */
-    SASL_COMPARING,  /* sasl_compared() comes next */
-    SASL_ENDED,      /* it failed: the connection ends */
+    SASL_VERIFYING,  /* sasl_compared() comes next */
+    SASL_FAILED,     /* it failed: the connection ends */
 };
 
 /** A password that came by PLAIN, and what it is compared with. */
@@ -50,7 +50,7 @@ struct sasl {
 };
 
 /** What the machine looks at. Borrowed. */
-struct sasl_world {
+struct sasl_context {
     const struct user_set *users;
     const uint8_t *secret; /* as in scram_server */
     const char *nonce;     /* as there, for this call */
@@ -63,19 +63,19 @@ void sasl_fini(struct sasl *sasl);
 const char *sasl_name(unsigned mechanism);
 
 /** The bit of a name; 0 for none. */
-unsigned sasl_of_name(const char *name);
+unsigned sasl_mechanism_from_name(const char *name);
 
 /**
  * A handshake: the client wants this mechanism. 0, UNSUPPORTED_SASL_MECHANISM (it may ask for
  * another one), or ILLEGAL_SASL_STATE in the middle of an exchange.
  */
-int sasl_choose(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw);
+int sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw);
 
 /** Outcomes of sasl_step(). */
-enum sasl_outcome {
-    SASL_DONE = 0,    /* `user` is who it says */
-    SASL_MORE = 1,    /* the client has to answer */
-    SASL_COMPARE = 2, /* take `password`, sasl_compare() it and tell by sasl_compared() */
+enum sasl_status {
+    SASL_DONE = 0,   /* `user` is who it says */
+    SASL_MORE = 1,   /* the client has to answer */
+    SASL_VERIFY = 2, /* take `password`, sasl_compare() it and tell by sasl_compared() */
 };
 
 /**
@@ -83,17 +83,17 @@ enum sasl_outcome {
  * the client may see, ILLEGAL_SASL_STATE when no token is due, NO_MEMORY or a failure of libcrypto:
  * then the exchange is over.
  */
-int sasl_step(struct sasl *sasl, const struct sasl_world *world, const uint8_t *token, size_t n,
+int sasl_step(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n,
     struct buf *out);
 
 /**
  * Compares a password, which takes milliseconds. 0, SASL_AUTHENTICATION_FAILED, or a failure of
  * libcrypto. Thread: any.
  */
-int sasl_compare(const struct sasl_password *password);
+int sasl_verify_password(const struct sasl_password *password);
 
 /** Takes the outcome `rc` of sasl_compare(). Returns as sasl_step(), but never SASL_MORE. */
-int sasl_compared(struct sasl *sasl, const struct sasl_password *password, int rc);
+int sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int rc);
 
 /** Wipes and frees; nulls the pointer. NULL inside is fine. */
 void sasl_password_free(struct sasl_password **password);

@@ -30,7 +30,7 @@ scram_fini(struct scram *scram)
 }
 
 static int
-malformed(void)
+fail_malformed(void)
 {
     return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a malformed SCRAM message");
 }
@@ -38,13 +38,13 @@ malformed(void)
 /* ---- reading -------------------------------------------------------------------------------- */
 
 /** Where a reader is in a message. */
-struct reading {
+struct scram_parser {
     const char *at, *end;
 };
 
 /** Takes an attribute, "n=" and what goes up to the next comma; skips the comma. */
 static bool
-take(struct reading *in, char letter, const char **value, size_t *n)
+parse_attribute(struct scram_parser *in, char letter, const char **value, size_t *n)
 {
     if (in->end - in->at < 2 || in->at[0] != letter || in->at[1] != '=')
         return false;
@@ -58,7 +58,7 @@ take(struct reading *in, char letter, const char **value, size_t *n)
 
 /** A name with "=2C" for a comma and "=3D" for an equals sign. */
 static bool
-take_name(const char *value, size_t n, char name[USER_NAME_BYTES_MAX + 1])
+parse_name(const char *value, size_t n, char name[USER_NAME_BYTES_MAX + 1])
 {
     size_t length = 0;
     for (size_t i = 0; i < n; i++) {
@@ -91,16 +91,16 @@ is_nonce(const char *text, size_t n)
 
 /** "n,," or "y,a=name,": no channel binding, and perhaps whom to act for, which is only oneself. */
 static bool
-take_binding(struct reading *in, char acts_for[USER_NAME_BYTES_MAX + 1])
+parse_gs2_header(struct scram_parser *in, char authzid[USER_NAME_BYTES_MAX + 1])
 {
     const char *value;
     size_t n;
-    acts_for[0] = '\0';
+    authzid[0] = '\0';
     if (in->end - in->at < 3 || (in->at[0] != 'n' && in->at[0] != 'y') || in->at[1] != ',')
         return false;
     in->at += 2;
-    if (take(in, 'a', &value, &n))
-        return take_name(value, n, acts_for);
+    if (parse_attribute(in, 'a', &value, &n))
+        return parse_name(value, n, authzid);
     if (in->at[0] != ',')
         return false;
     in->at++;
@@ -110,17 +110,18 @@ take_binding(struct reading *in, char acts_for[USER_NAME_BYTES_MAX + 1])
 int
 scram_first(struct scram *scram, const uint8_t *message, size_t n)
 {
-    struct reading in = {(const char *)message, (const char *)message + n};
-    char acts_for[USER_NAME_BYTES_MAX + 1];
+    struct scram_parser in = {(const char *)message, (const char *)message + n};
+    char authzid[USER_NAME_BYTES_MAX + 1];
     const char *name, *nonce;
     size_t name_bytes, nonce_bytes;
-    if (n > SCRAM_MESSAGE_BYTES_MAX || !take_binding(&in, acts_for))
-        return malformed();
+    if (n > SCRAM_MESSAGE_BYTES_MAX || !parse_gs2_header(&in, authzid))
+        return fail_malformed();
     const char *bare = in.at;
-    if (!take(&in, 'n', &name, &name_bytes) || !take_name(name, name_bytes, scram->user) ||
-        !take(&in, 'r', &nonce, &nonce_bytes) || !is_nonce(nonce, nonce_bytes))
-        return malformed();
-    if (acts_for[0] && strcmp(acts_for, scram->user) != 0)
+    if (!parse_attribute(&in, 'n', &name, &name_bytes) ||
+        !parse_name(name, name_bytes, scram->user) ||
+        !parse_attribute(&in, 'r', &nonce, &nonce_bytes) || !is_nonce(nonce, nonce_bytes))
+        return fail_malformed();
+    if (authzid[0] && strcmp(authzid, scram->user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "User:%.80s may not act for somebody else", scram->user);
     buf_put(&scram->binding, message, (size_t)(bare - (const char *)message));
@@ -137,21 +138,21 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
 /** Somebody who has a credential of this kind, the same one for a number while users stay; NULL:
  * nobody has. */
 static const struct scram_credential *
-find_model(const struct user_set *users, enum scram_mechanism mechanism, uint32_t number)
+find_template(const struct user_set *users, enum scram_mechanism mechanism, uint32_t number)
 {
     uint32_t count = 0;
     for (size_t i = 0; i < users->count; i++)
-        count += users->rows[i]->credential.mechanism == mechanism;
-    uint32_t left = count > 0 ? number % count : 0;
+        count += users->entries[i]->credential.mechanism == mechanism;
+    uint32_t skip = count > 0 ? number % count : 0;
     for (size_t i = 0; count > 0 && i < users->count; i++)
-        if (users->rows[i]->credential.mechanism == mechanism && left-- == 0)
-            return &users->rows[i]->credential;
+        if (users->entries[i]->credential.mechanism == mechanism && skip-- == 0)
+            return &users->entries[i]->credential;
     return NULL;
 }
 
 /** Kafka's own tools salt with letters and digits alone. */
 static bool
-is_text(const struct scram_credential *credential)
+salt_is_base36(const struct scram_credential *credential)
 {
     for (size_t i = 0; i < credential->salt_bytes; i++)
         if (!memchr(digits, credential->salt[i], BASE))
@@ -161,21 +162,21 @@ is_text(const struct scram_credential *credential)
 
 /** As Kafka does it: a number of 130 bits, to the base of 36. Returns how many digits. */
 static size_t
-put_number(uint8_t number[NUMBER_BYTES], uint8_t *out)
+put_base36(uint8_t number[NUMBER_BYTES], uint8_t *out)
 {
     uint8_t text[2 * NUMBER_BYTES];
     size_t first = sizeof text;
     bool any = true;
     for (number[0] &= 3; any;) {
-        unsigned rest = 0;
+        unsigned remainder = 0;
         any = false;
         for (size_t i = 0; i < NUMBER_BYTES; i++) {
-            rest = rest << 8 | number[i];
-            number[i] = (uint8_t)(rest / BASE);
-            rest %= BASE;
+            remainder = remainder << 8 | number[i];
+            number[i] = (uint8_t)(remainder / BASE);
+            remainder %= BASE;
             any |= number[i] != 0;
         }
-        text[--first] = (uint8_t)digits[rest];
+        text[--first] = (uint8_t)digits[remainder];
     }
     memcpy(out, text + first, sizeof text - first);
     return sizeof text - first;
@@ -197,8 +198,8 @@ make_salt(const uint8_t *secret, uint8_t *bytes, struct scram_credential *creden
 }
 
 int
-scram_made_up(enum scram_mechanism mechanism, const char *user, const struct scram_server *server,
-    struct scram_credential *credential)
+scram_mock_credential(enum scram_mechanism mechanism, const char *user,
+    const struct scram_server *server, struct scram_credential *credential)
 {
     uint8_t bytes[CRYPTO_BYTES_MAX];
     *credential = (struct scram_credential){
@@ -208,14 +209,14 @@ scram_made_up(enum scram_mechanism mechanism, const char *user, const struct scr
     if (rc < 0)
         return rc;
     const struct scram_credential *model =
-        find_model(server->users, mechanism, bytes_get_u32(bytes));
+        find_template(server->users, mechanism, bytes_get_u32(bytes));
     if (model) {
         credential->iterations = model->iterations;
         credential->salt_bytes = model->salt_bytes;
     }
     rc = make_salt(server->secret, bytes, credential);
-    if (rc == 0 && model && is_text(model))
-        credential->salt_bytes = put_number(bytes, credential->salt);
+    if (rc == 0 && model && salt_is_base36(model))
+        credential->salt_bytes = put_base36(bytes, credential->salt);
     if (rc == 0)
         rc = crypto_random(credential->stored_key, sizeof credential->stored_key);
     if (rc == 0)
@@ -232,7 +233,7 @@ put_challenge(const struct scram *scram, struct buf *out)
     buf_put(out, "r=", 2);
     buf_put(out, scram->nonce.data, scram->nonce.length);
     buf_put(out, ",s=", 3);
-    base64_put(out, scram->credential.salt, scram->credential.salt_bytes);
+    base64_encode(out, scram->credential.salt, scram->credential.salt_bytes);
     buf_put(out, ",i=", 3);
     buf_put(out, count, (size_t)n);
     return buf_failed(out) ? err_no_memory() : 0;
@@ -244,7 +245,7 @@ scram_challenge(struct scram *scram, const struct scram_credential *credential,
 {
     scram->known = credential != NULL;
     /* For those who are known as well: it has to take as long. */
-    int rc = scram_made_up(scram->mechanism, scram->user, server, &scram->credential);
+    int rc = scram_mock_credential(scram->mechanism, scram->user, server, &scram->credential);
     if (rc < 0)
         return rc;
     if (credential)
@@ -269,33 +270,33 @@ static bool
 is_our_nonce(const struct scram *scram, const char *nonce, size_t n)
 {
     const uint8_t *ours = scram->nonce.data;
-    size_t once_more = scram->client_nonce_bytes;
-    if (n == scram->nonce.length + once_more && memcmp(nonce, ours, once_more) == 0) {
-        nonce += once_more;
-        n -= once_more;
+    size_t prefix_bytes = scram->client_nonce_bytes;
+    if (n == scram->nonce.length + prefix_bytes && memcmp(nonce, ours, prefix_bytes) == 0) {
+        nonce += prefix_bytes;
+        n -= prefix_bytes;
     }
     return n == scram->nonce.length && memcmp(nonce, ours, n) == 0;
 }
 
 /** Whether the client repeats what it and we have said before. */
 static bool
-repeats(const struct scram *scram, struct reading *in)
+check_binding_and_nonce(const struct scram *scram, struct scram_parser *in)
 {
     const char *value;
     size_t n;
     struct buf binding;
-    if (!take(in, 'c', &value, &n))
+    if (!parse_attribute(in, 'c', &value, &n))
         return false;
     buf_init(&binding);
-    bool same = base64_take(&binding, value, n) == 0 && binding.length == scram->binding.length &&
+    bool same = base64_decode(&binding, value, n) == 0 && binding.length == scram->binding.length &&
                 memcmp(binding.data, scram->binding.data, binding.length) == 0;
     buf_fini(&binding);
-    return same && take(in, 'r', &value, &n) && is_our_nonce(scram, value, n);
+    return same && parse_attribute(in, 'r', &value, &n) && is_our_nonce(scram, value, n);
 }
 
 /** The proof is the last attribute: takes it, and gives what stands before its comma. */
 static bool
-take_proof(const uint8_t *message, size_t n, struct buf *proof, size_t *before)
+parse_proof(const uint8_t *message, size_t n, struct buf *proof, size_t *before)
 {
     const char *text = (const char *)message;
     size_t at = n;
@@ -304,7 +305,7 @@ take_proof(const uint8_t *message, size_t n, struct buf *proof, size_t *before)
     if (at == 0 || n - at < 2 || text[at] != 'p' || text[at + 1] != '=')
         return false;
     *before = at - 1;
-    return base64_take(proof, text + at + 2, n - at - 2) == 0;
+    return base64_decode(proof, text + at + 2, n - at - 2) == 0;
 }
 
 /** Whether the proof is one of who knows the key. */
@@ -323,8 +324,8 @@ check_proof(const struct scram *scram, const struct buf *proof)
     crypto_wipe(key, sizeof key);
     if (rc < 0)
         return rc;
-    bool right = crypto_equal(stored, scram->credential.stored_key, n);
-    if (right && scram->known)
+    bool valid = crypto_equal(stored, scram->credential.stored_key, n);
+    if (valid && scram->known)
         return 0;
     return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
         "Authentication failed during authentication due to invalid credentials with SASL "
@@ -343,7 +344,7 @@ put_signature(const struct scram *scram, struct buf *out)
     if (rc < 0)
         return rc;
     buf_put(out, "v=", 2);
-    base64_put(out, signature, n);
+    base64_encode(out, signature, n);
     return buf_failed(out) ? err_no_memory() : 0;
 }
 
@@ -354,12 +355,12 @@ scram_final(struct scram *scram, const uint8_t *message, size_t n, struct buf *o
     size_t before = 0;
     buf_init(&proof);
     int rc = 0;
-    if (n > SCRAM_MESSAGE_BYTES_MAX || !take_proof(message, n, &proof, &before) ||
+    if (n > SCRAM_MESSAGE_BYTES_MAX || !parse_proof(message, n, &proof, &before) ||
         proof.length != crypto_bytes(scram_hash(scram->mechanism)))
-        rc = malformed();
+        rc = fail_malformed();
     if (rc == 0) {
-        struct reading in = {(const char *)message, (const char *)message + before};
-        rc = repeats(scram, &in) ? 0 : malformed();
+        struct scram_parser in = {(const char *)message, (const char *)message + before};
+        rc = check_binding_and_nonce(scram, &in) ? 0 : fail_malformed();
     }
     if (rc == 0) {
         buf_put(&scram->auth, ",", 1);

@@ -52,7 +52,7 @@ int scram_challenge(struct scram *scram, const struct scram_credential *credenti
 
 /** The credential that nobody has the password to, and that an unknown user seems to have: salted
  * as that of some other user, or as busctl does it. 0 or a failure of libcrypto. */
-int scram_made_up(enum scram_mechanism mechanism, const char *user,
+int scram_mock_credential(enum scram_mechanism mechanism, const char *user,
     const struct scram_server *server, struct scram_credential *credential);
 
 /** Takes the client's last message and appends ours. 0: it knows the password.

@@ -6,53 +6,55 @@
 #include <string.h>
 
 static bool
-in_group(const struct access_peer *peer, uint32_t gid)
+in_group(const struct access_client *client, uint32_t gid)
 {
-    for (size_t i = 0; i < peer->gid_count; i++)
-        if (peer->gids[i] == gid)
+    for (size_t i = 0; i < client->gid_count; i++)
+        if (client->gids[i] == gid)
             return true;
     return false;
 }
 
 static bool
-word_admits(
-    const char *word, size_t n, const struct access_peer *peer, const struct access_names *names)
+item_matches(const char *item, size_t n, const struct access_client *client,
+    const struct user_resolver *resolver)
 {
     char name[ACCESS_NAME_BYTES_MAX + 1];
     uint32_t id;
-    enum access_word kind = access_word_parse(word, n, name);
+    enum access_word kind = access_word_parse(item, n, name);
     if (kind == ACCESS_WORD_ANY)
         return true;
     if (kind == ACCESS_WORD_SELF)
-        return peer->is_self;
+        return client->is_self;
     if (kind == ACCESS_WORD_USER)
-        return peer->name ? strcmp(name, peer->name) == 0
-                          : names->uid_of(names->context, name, &id) && id == peer->uid;
+        return client->name ? strcmp(name, client->name) == 0
+                            : resolver->uid_of(resolver->context, name, &id) && id == client->uid;
     if (kind == ACCESS_WORD_GROUP)
-        return names->gid_of(names->context, name, &id) && in_group(peer, id);
+        return resolver->gid_of(resolver->context, name, &id) && in_group(client, id);
     return false;
 }
 
 static bool
-list_admits(const char *list, const struct access_peer *peer, const struct access_names *names)
+list_matches(
+    const char *list, const struct access_client *client, const struct user_resolver *resolver)
 {
     while (*list) {
         size_t n = strcspn(list, ",");
-        if (word_admits(list, n, peer, names))
+        if (item_matches(list, n, client, resolver))
             return true;
         list += n + (list[n] == ',');
     }
     return false;
 }
 
-struct access
-access_of(
-    const struct settings *topic, const struct access_peer *peer, const struct access_names *names)
+struct topic_access
+topic_access_get(const struct settings *topic, const struct access_client *client,
+    const struct user_resolver *resolver)
 {
-    bool direct = list_admits(settings_text(topic, TOPIC_ACCESS_DIRECT), peer, names);
-    return (struct access){
+    bool direct = list_matches(settings_text(topic, TOPIC_ACCESS_DIRECT), client, resolver);
+    return (struct topic_access){
         .direct = direct,
-        .mediated = direct || list_admits(settings_text(topic, TOPIC_ACCESS_WRITE), peer, names),
-        .read = direct || list_admits(settings_text(topic, TOPIC_ACCESS_READ), peer, names),
+        .via_broker =
+            direct || list_matches(settings_text(topic, TOPIC_ACCESS_WRITE), client, resolver),
+        .read = direct || list_matches(settings_text(topic, TOPIC_ACCESS_READ), client, resolver),
     };
 }

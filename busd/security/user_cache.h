@@ -6,24 +6,24 @@
 
 #include "security/topic_access.h"
 
-enum { NAMES_KEPT = 64, NAMES_KEPT_MS = 30000 };
+enum { USER_CACHE_ENTRIES = 64, USER_CACHE_TTL_MS = 30000 };
 
 /** What was asked and answered. */
-struct names {
+struct user_cache {
     struct {
         char name[65];
         bool is_group;
         bool found;
         uint32_t id;
-        int64_t until_ms; /* CLOCK_MONOTONIC; 0: the place is free */
-    } kept[NAMES_KEPT];
-    struct access_names table; /* for access_of() */
+        int64_t expires_ms; /* CLOCK_MONOTONIC; 0: the place is free */
+    } entries[USER_CACHE_ENTRIES];
+    struct user_resolver resolver; /* for access_of() */
 };
 
 /** Nothing is remembered. */
-void names_init(struct names *names);
+void user_cache_init(struct user_cache *cache);
 
 /** Forgets everything: users or groups may have changed. */
-void names_forget(struct names *names);
+void user_cache_clear(struct user_cache *cache);
 
 #endif

@@ -8,61 +8,63 @@
 #include <stdlib.h>
 
 struct bus_compactions {
-    struct conn_reply *reply; /* owned */
+    struct conn_response *response; /* owned */
 };
 
 /* A start fails with a partition. Who only asks is told of those that are well, too. */
 static int
-check_partition(const char *topic, const struct compact_topic_response_partition *row, bool start)
+check_partition(const char *topic, const struct compact_topic_response_partition *item, bool start)
 {
-    if (row->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+    if (item->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "topic %.100s has no partition %d: see " BUSCTL " topic list", topic, row->partition);
+            "topic %.100s has no partition %d: see " BUSCTL " topic list", topic, item->partition);
     if (!start)
         return 0;
-    return err_prefix(conn_refused(row->error_code, NULL), "%.100s-%d", topic, row->partition);
+    return err_prefix(
+        conn_server_error(item->error_code, NULL), "%.100s-%d", topic, item->partition);
 }
 
 /* The first partition that did not go well decides. */
 static int
-check_answer(const char *topic, const struct compact_topic_response *answer, bool start)
+check_response(const char *topic, const struct compact_topic_response *response, bool start)
 {
-    if (answer->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        return metadata_unknown(topic);
-    int rc = conn_refused(answer->error_code, answer->error_message);
+    if (response->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return metadata_unknown_topic_error(topic);
+    int rc = conn_server_error(response->error_code, response->error_message);
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    for (int32_t i = 0; rc == 0 && i < answer->partitions_count; i++)
-        rc = check_partition(topic, &answer->partitions[i], start);
+    for (int32_t i = 0; rc == 0 && i < response->partitions_count; i++)
+        rc = check_partition(topic, &response->partitions[i], start);
     return rc;
 }
 
 /* Gives the reply to the caller when all went well. */
 static int
-ask(struct bus *bus, const char *topic, int32_t partition, bool start, struct conn_reply **reply)
+send_request(struct bus *bus, const char *topic, int32_t partition, bool start,
+    struct conn_response **response)
 {
     struct compact_topic_request request = {.topic = topic,
         .start = start,
         .partitions = &partition,
         .partitions_count = partition == BUS_PARTITION_ANY ? 0 : 1};
     /* To ask twice is to ask once: what is compacted already is not done again. */
-    int rc = conn_call(bus->conn, API_COMPACT_TOPIC, &request, CONN_RESTART | CONN_AGAIN,
-        bus_request_deadline_ns(bus), reply);
+    int rc = conn_call(bus->conn, API_COMPACT_TOPIC, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), response);
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    rc = check_answer(topic, (*reply)->message, start);
+    rc = check_response(topic, (*response)->message, start);
     if (rc < 0)
-        conn_reply_free(reply);
+        conn_response_free(response);
     return rc;
 }
 
 int
 bus_topic_compact(struct bus *bus, const char *topic, int32_t partition)
 {
-    struct conn_reply *reply;
-    int rc = ask(bus, topic, partition, true, &reply);
+    struct conn_response *response;
+    int rc = send_request(bus, topic, partition, true, &response);
     if (rc == 0)
-        conn_reply_free(&reply);
+        conn_response_free(&response);
     return rc;
 }
 
@@ -71,14 +73,14 @@ bus_compactions_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_compactions **compactions)
 {
     *compactions = NULL;
-    struct bus_compactions *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct bus_compactions *snapshot = calloc(1, sizeof *snapshot);
+    if (!snapshot)
         return err_no_memory();
-    int rc = ask(bus, topic, partition, false, &fresh->reply);
+    int rc = send_request(bus, topic, partition, false, &snapshot->response);
     if (rc == 0)
-        *compactions = fresh;
+        *compactions = snapshot;
     else
-        free(fresh);
+        free(snapshot);
     return rc;
 }
 
@@ -88,7 +90,7 @@ bus_compactions_free(struct bus_compactions **compactions)
     struct bus_compactions *old = *compactions;
     *compactions = NULL;
     if (old)
-        conn_reply_free(&old->reply);
+        conn_response_free(&old->response);
     free(old);
 }
 
@@ -96,28 +98,28 @@ int
 bus_compactions_get(
     const struct bus_compactions *compactions, size_t index, struct bus_compaction *compaction)
 {
-    const struct compact_topic_response *answer = compactions->reply->message;
-    if (index >= (size_t)answer->partitions_count)
+    const struct compact_topic_response *response = compactions->response->message;
+    if (index >= (size_t)response->partitions_count)
         return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "there are %d partitions", answer->partitions_count);
-    const struct compact_topic_response_partition *row = &answer->partitions[index];
-    if (row->error_code != 0) {
-        *compaction = (struct bus_compaction){.partition = row->partition,
+            BUS_ERR_INVALID_ARGUMENT, "there are %d partitions", response->partitions_count);
+    const struct compact_topic_response_partition *info = &response->partitions[index];
+    if (info->error_code != 0) {
+        *compaction = (struct bus_compaction){.partition = info->partition,
             .phase = BUS_COMPACTION_UNKNOWN,
             .clean_offset = -1,
-            .failure = bus_err_text(err_of_wire(row->error_code))};
+            .failure = bus_err_text(err_from_wire(info->error_code))};
         return 0;
     }
-    *compaction = (struct bus_compaction){.partition = row->partition,
-        .phase = (enum bus_compaction_phase)row->state,
-        .clean_offset = row->clean_offset,
-        .bytes_done = row->bytes_done,
-        .bytes_total = row->bytes_total,
-        .runs = row->runs,
-        .ended_ms = row->ended_ms,
-        .bytes_before = row->bytes_before,
-        .bytes_after = row->bytes_after,
-        .records_removed = row->records_removed,
-        .failure = row->failure};
+    *compaction = (struct bus_compaction){.partition = info->partition,
+        .phase = (enum bus_compaction_phase)info->state,
+        .clean_offset = info->clean_offset,
+        .bytes_done = info->bytes_done,
+        .bytes_total = info->bytes_total,
+        .runs = info->runs,
+        .ended_ms = info->ended_ms,
+        .bytes_before = info->bytes_before,
+        .bytes_after = info->bytes_after,
+        .records_removed = info->records_removed,
+        .failure = info->failure};
     return 0;
 }

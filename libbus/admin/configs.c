@@ -32,46 +32,47 @@ bus_topic_alter(
         .configs_count = (int32_t)setting_count};
     struct incremental_alter_configs_request request = {
         .resources = &resource, .resources_count = 1};
-    struct conn_reply *reply;
+    struct conn_response *response;
     int rc = conn_call(bus->conn, API_INCREMENTAL_ALTER_CONFIGS, &request,
-        CONN_RESTART | CONN_AGAIN, bus_request_deadline_ns(bus), &reply);
+        CONN_WAIT_RESTART | CONN_RETRY, bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    const struct incremental_alter_configs_response *answer = reply->message;
-    if (answer->responses_count != 1)
+    const struct incremental_alter_configs_response *body = response->message;
+    if (body->responses_count != 1)
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer does not speak of it");
     else
-        rc = conn_refused(answer->responses[0].error_code, answer->responses[0].error_message);
-    conn_reply_free(&reply);
+        rc = conn_server_error(body->responses[0].error_code, body->responses[0].error_message);
+    conn_response_free(&response);
     return err_prefix(rc, "topic %.100s", topic);
 }
 
 struct bus_settings {
-    struct conn_reply *reply; /* owned */
+    struct conn_response *response; /* owned */
     const struct describe_configs_response_result *result;
     bool of_topic;
 };
 
 /* Takes the reply. */
 static int
-settings_of_reply(struct conn_reply *reply, const char *topic, struct bus_settings **settings)
+settings_from_response(
+    struct conn_response *response, const char *topic, struct bus_settings **settings)
 {
-    const struct describe_configs_response *answer = reply->message;
-    struct bus_settings *fresh = calloc(1, sizeof *fresh);
-    int rc = fresh ? 0 : err_no_memory();
-    if (rc == 0 && answer->results_count != 1)
+    const struct describe_configs_response *body = response->message;
+    struct bus_settings *snapshot = calloc(1, sizeof *snapshot);
+    int rc = snapshot ? 0 : err_no_memory();
+    if (rc == 0 && body->results_count != 1)
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd did not tell its settings");
     if (rc == 0)
-        rc = conn_refused(answer->results[0].error_code, answer->results[0].error_message);
+        rc = conn_server_error(body->results[0].error_code, body->results[0].error_message);
     if (rc < 0) {
-        conn_reply_free(&reply);
-        free(fresh);
+        conn_response_free(&response);
+        free(snapshot);
         return topic ? err_prefix(rc, "topic %.100s", topic) : rc;
     }
-    *fresh = (struct bus_settings){
-        .reply = reply, .result = &answer->results[0], .of_topic = topic != NULL};
-    *settings = fresh;
+    *snapshot = (struct bus_settings){
+        .response = response, .result = &body->results[0], .of_topic = topic != NULL};
+    *settings = snapshot;
     return 0;
 }
 
@@ -84,11 +85,11 @@ bus_settings_fetch(struct bus *bus, const char *topic, struct bus_settings **set
         .configuration_keys_count = -1};
     struct describe_configs_request request = {
         .resources = &resource, .resources_count = 1, .include_documentation = true};
-    struct conn_reply *reply;
+    struct conn_response *response;
     *settings = NULL;
-    int rc = conn_call(bus->conn, API_DESCRIBE_CONFIGS, &request, CONN_RESTART | CONN_AGAIN,
-        bus_request_deadline_ns(bus), &reply);
-    return rc < 0 ? rc : settings_of_reply(reply, topic, settings);
+    int rc = conn_call(bus->conn, API_DESCRIBE_CONFIGS, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), &response);
+    return rc < 0 ? rc : settings_from_response(response, topic, settings);
 }
 
 void
@@ -97,7 +98,7 @@ bus_settings_free(struct bus_settings **settings)
     struct bus_settings *old = *settings;
     *settings = NULL;
     if (old)
-        conn_reply_free(&old->reply);
+        conn_response_free(&old->response);
     free(old);
 }
 
@@ -110,7 +111,7 @@ bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_s
     const struct describe_configs_response_result_config *from = &settings->result->configs[index];
     *state = (struct bus_setting_state){.name = from->name,
         .value = from->value ? from->value : "",
-        .text = from->documentation ? from->documentation : "",
+        .description = from->documentation ? from->documentation : "",
         .is_default = settings->of_topic ? from->config_source != SOURCE_TOPIC
                                          : from->config_source == SOURCE_DEFAULT,
         .read_only = from->read_only};
@@ -128,23 +129,23 @@ int
 bus_status(struct bus *bus, struct bus_status *status)
 {
     struct daemon_status_request request = {0};
-    struct conn_reply *reply;
-    int rc = conn_call(bus->conn, API_DAEMON_STATUS, &request, CONN_RESTART | CONN_AGAIN,
-        bus_request_deadline_ns(bus), &reply);
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_DAEMON_STATUS, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return rc;
-    const struct daemon_status_response *answer = reply->message;
-    rc = conn_refused(answer->error_code, answer->error_message);
-    *status = (struct bus_status){.node_id = answer->node_id,
-        .uptime_ms = answer->uptime_ms,
-        .partitions = answer->partitions,
-        .open_partitions = answer->open_partitions,
-        .connections = answer->connections,
-        .memory_bytes = answer->memory_bytes};
-    copy_text(status->version, sizeof status->version, answer->version);
-    copy_text(status->data_folder, sizeof status->data_folder, answer->data_folder);
-    copy_text(status->cluster_id, sizeof status->cluster_id, answer->cluster_id);
-    copy_text(status->listeners, sizeof status->listeners, answer->listeners);
-    conn_reply_free(&reply);
+    const struct daemon_status_response *body = response->message;
+    rc = conn_server_error(body->error_code, body->error_message);
+    *status = (struct bus_status){.node_id = body->node_id,
+        .uptime_ms = body->uptime_ms,
+        .partitions = body->partitions,
+        .open_partitions = body->open_partitions,
+        .connections = body->connections,
+        .memory_bytes = body->memory_bytes};
+    copy_text(status->version, sizeof status->version, body->version);
+    copy_text(status->data_dir, sizeof status->data_dir, body->data_dir);
+    copy_text(status->cluster_id, sizeof status->cluster_id, body->cluster_id);
+    copy_text(status->listeners, sizeof status->listeners, body->listeners);
+    conn_response_free(&response);
     return rc;
 }

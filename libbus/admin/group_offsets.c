@@ -11,13 +11,13 @@
 #include <string.h>
 
 struct bus_commits {
-    struct replies replies;        /* the strings of the rows are in them */
-    struct bus_commit_state *rows; /* owned */
-    size_t count, room;
+    struct response_list responses; /* the strings of the rows are in them */
+    struct bus_commit_state *items; /* owned */
+    size_t count, capacity;
 };
 
 static int
-compare_places(const char *topic, int32_t partition, const char *other, int32_t other_partition)
+compare_partitions(const char *topic, int32_t partition, const char *other, int32_t other_partition)
 {
     int order = strcmp(topic, other);
     return order != 0 ? order : (partition > other_partition) - (partition < other_partition);
@@ -26,9 +26,9 @@ compare_places(const char *topic, int32_t partition, const char *other, int32_t 
 /* ---- what is committed ---------------------------------------------------------------------- */
 
 static int16_t
-fetch_error(const void *answer)
+fetch_error(const void *message)
 {
-    const struct offset_fetch_response *response = answer;
+    const struct offset_fetch_response *response = message;
     for (int32_t i = 0; i < response->groups_count; i++)
         if (response->groups[i].error_code == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
             return BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
@@ -36,11 +36,11 @@ fetch_error(const void *answer)
 }
 
 static int
-add_row(struct bus_commits *commits, const struct bus_commit_state *row)
+add_item(struct bus_commits *commits, const struct bus_commit_state *item)
 {
-    if (!ARRAY_RESERVE(commits->rows, commits->room, commits->count + 1))
+    if (!ARRAY_RESERVE(commits->items, commits->capacity, commits->count + 1))
         return -BUS_ERR_NO_MEMORY;
-    commits->rows[commits->count++] = *row;
+    commits->items[commits->count++] = *item;
     return 0;
 }
 
@@ -48,20 +48,20 @@ static int
 add_partition(struct bus_commits *commits, const char *group, const char *topic,
     const struct offset_fetch_response_group_topic_partition *from)
 {
-    const struct bus_commit_state row = {.group = group,
+    const struct bus_commit_state item = {.group = group,
         .topic = topic,
         .metadata = from->metadata ? from->metadata : "",
         .offset = from->committed_offset,
         .partition = from->partition_index,
         .leader_epoch = from->committed_leader_epoch};
-    return add_row(commits, &row);
+    return add_item(commits, &item);
 }
 
 /* A group that cannot be read has a row as well, which no partition has: one without a topic. */
 static int
-add_refusal(struct bus_commits *commits, const char *group, int16_t error)
+add_group_error(struct bus_commits *commits, const char *group, int16_t error)
 {
-    const struct bus_commit_state row = {.group = group,
+    const struct bus_commit_state item = {.group = group,
         .topic = "",
         .metadata = "",
         .offset = -1,
@@ -71,39 +71,39 @@ add_refusal(struct bus_commits *commits, const char *group, int16_t error)
         .partition = -1,
         .leader_epoch = -1,
         .error = error};
-    return add_row(commits, &row);
+    return add_item(commits, &item);
 }
 
 static bool
-is_refusal(const struct bus_commit_state *row)
+is_group_error(const struct bus_commit_state *item)
 {
-    return row->error != 0 && row->topic[0] == '\0';
+    return item->error != 0 && item->topic[0] == '\0';
 }
 
 /* The failure of the first group that was refused; 0: none was. */
 static int
-first_refusal(const struct bus_commits *commits)
+first_group_error(const struct bus_commits *commits)
 {
     for (size_t i = 0; i < commits->count; i++)
-        if (is_refusal(&commits->rows[i]))
-            return groups_refused(commits->rows[i].group, (int16_t)commits->rows[i].error);
+        if (is_group_error(&commits->items[i]))
+            return group_error(commits->items[i].group, (int16_t)commits->items[i].error);
     return 0;
 }
 
 static int
-by_place(const void *a, const void *b)
+by_partition(const void *a, const void *b)
 {
     const struct bus_commit_state *left = a, *right = b;
-    return compare_places(left->topic, left->partition, right->topic, right->partition);
+    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
 }
 
 static int
-take_group(struct bus_commits *commits, const struct offset_fetch_response_group *group)
+add_group(struct bus_commits *commits, const struct offset_fetch_response_group *group)
 {
     size_t first = commits->count;
     int rc = 0;
     if (group->error_code)
-        return add_refusal(commits, group->group_id, group->error_code);
+        return add_group_error(commits, group->group_id, group->error_code);
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++)
@@ -111,32 +111,32 @@ take_group(struct bus_commits *commits, const struct offset_fetch_response_group
                 rc = add_partition(commits, group->group_id, topic->name, &topic->partitions[j]);
     }
     if (rc == 0 && commits->count > first)
-        qsort(commits->rows + first, commits->count - first, sizeof *commits->rows, by_place);
+        qsort(commits->items + first, commits->count - first, sizeof *commits->items, by_partition);
     return rc;
 }
 
 static int
-fetch_some(struct bus *bus, const char *const *names, size_t count, int64_t deadline_ns,
+fetch_chunk(struct bus *bus, const char *const *names, size_t count, int64_t deadline_ns,
     struct bus_commits *commits)
 {
-    struct offset_fetch_request_group groups[GROUPS_AT_ONCE];
+    struct offset_fetch_request_group groups[GROUPS_PER_REQUEST];
     for (size_t i = 0; i < count; i++)
         groups[i] = (struct offset_fetch_request_group){
             .group_id = names[i], .member_epoch = -1, .topics_count = -1};
     struct offset_fetch_request request = {
         .group_id = "", .topics_count = -1, .groups = groups, .groups_count = (int32_t)count};
-    struct conn_reply *reply;
-    int rc = groups_call(bus, API_OFFSET_FETCH, &request, CONN_RESTART | CONN_AGAIN, fetch_error,
-        deadline_ns, &reply);
+    struct conn_response *response;
+    int rc = groups_call(bus, API_OFFSET_FETCH, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        fetch_error, deadline_ns, &response);
     if (rc == 0)
-        rc = replies_keep(&commits->replies, reply);
+        rc = response_list_add(&commits->responses, response);
     if (rc < 0)
         return rc;
-    const struct offset_fetch_response *answer = reply->message;
+    const struct offset_fetch_response *body = response->message;
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        bool is_told =
-            i < (size_t)answer->groups_count && strcmp(answer->groups[i].group_id, names[i]) == 0;
-        rc = is_told ? take_group(commits, &answer->groups[i]) : groups_no_answer(names[i]);
+        bool has_result =
+            i < (size_t)body->groups_count && strcmp(body->groups[i].group_id, names[i]) == 0;
+        rc = has_result ? add_group(commits, &body->groups[i]) : group_missing_result(names[i]);
     }
     return rc;
 }
@@ -147,18 +147,18 @@ static int
 by_query(const void *a, const void *b)
 {
     const struct bus_offset_query *left = a, *right = b;
-    return compare_places(left->topic, left->partition, right->topic, right->partition);
+    return compare_partitions(left->topic, left->partition, right->topic, right->partition);
 }
 
 /* Each partition once, in order; how many. */
 static size_t
-list_places(const struct bus_commits *commits, struct bus_offset_query *queries)
+list_partitions(const struct bus_commits *commits, struct bus_offset_query *queries)
 {
     size_t count = 0, all = 0;
     for (size_t i = 0; i < commits->count; i++)
-        if (!is_refusal(&commits->rows[i]))
+        if (!is_group_error(&commits->items[i]))
             queries[all++] = (struct bus_offset_query){
-                .topic = commits->rows[i].topic, .partition = commits->rows[i].partition};
+                .topic = commits->items[i].topic, .partition = commits->items[i].partition};
     qsort(queries, all, sizeof *queries, by_query);
     for (size_t i = 0; i < all; i++)
         if (count == 0 || by_query(&queries[count - 1], &queries[i]) != 0)
@@ -167,15 +167,15 @@ list_places(const struct bus_commits *commits, struct bus_offset_query *queries)
 }
 
 static void
-set_ends(struct bus_commit_state *row, const struct bus_offset_query *start,
+set_ends(struct bus_commit_state *item, const struct bus_offset_query *start,
     const struct bus_offset_query *end)
 {
-    row->error = start->error ? start->error : end->error;
-    row->log_start_offset = row->error ? -1 : start->offset;
-    row->end_offset = row->error ? -1 : end->offset;
-    row->lag = end->offset > row->offset ? end->offset - row->offset : 0;
-    if (row->error)
-        row->lag = -1;
+    item->error = start->error ? start->error : end->error;
+    item->log_start_offset = item->error ? -1 : start->offset;
+    item->end_offset = item->error ? -1 : end->offset;
+    item->lag = end->offset > item->offset ? end->offset - item->offset : 0;
+    if (item->error)
+        item->lag = -1;
 }
 
 static int
@@ -186,22 +186,22 @@ find_ends(struct bus *bus, struct bus_commits *commits, int64_t deadline_ns)
     struct bus_offset_query *starts = calloc(commits->count, 2 * sizeof *starts);
     if (!starts)
         return err_no_memory();
-    size_t count = list_places(commits, starts);
+    size_t count = list_partitions(commits, starts);
     struct bus_offset_query *ends = starts + count;
     for (size_t i = 0; i < count; i++) {
         starts[i].timestamp_ms = BUS_OFFSET_BEGINNING;
         ends[i] = starts[i];
         ends[i].timestamp_ms = BUS_OFFSET_END;
     }
-    int rc = count > 0 ? offsets_ask_all(bus, starts, 2 * count, deadline_ns) : 0;
+    int rc = count > 0 ? list_offsets_many(bus, starts, 2 * count, deadline_ns) : 0;
     for (size_t i = 0; rc == 0 && i < commits->count; i++) {
-        const struct bus_offset_query wanted = {
-            .topic = commits->rows[i].topic, .partition = commits->rows[i].partition};
-        if (is_refusal(&commits->rows[i]))
+        const struct bus_offset_query key = {
+            .topic = commits->items[i].topic, .partition = commits->items[i].partition};
+        if (is_group_error(&commits->items[i]))
             continue;
         const struct bus_offset_query *start =
-            bsearch(&wanted, starts, count, sizeof *starts, by_query);
-        set_ends(&commits->rows[i], start, start + count);
+            bsearch(&key, starts, count, sizeof *starts, by_query);
+        set_ends(&commits->items[i], start, start + count);
     }
     free(starts);
     return rc;
@@ -215,21 +215,21 @@ bus_commits_fetch(
 {
     int64_t deadline_ns = bus_request_deadline_ns(bus);
     *commits = NULL;
-    struct bus_commits *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct bus_commits *snapshot = calloc(1, sizeof *snapshot);
+    if (!snapshot)
         return err_no_memory();
     int rc = 0;
-    for (size_t at = 0; rc == 0 && at < count; at += GROUPS_AT_ONCE) {
+    for (size_t at = 0; rc == 0 && at < count; at += GROUPS_PER_REQUEST) {
         size_t left = count - at;
-        rc = fetch_some(
-            bus, groups + at, left < GROUPS_AT_ONCE ? left : GROUPS_AT_ONCE, deadline_ns, fresh);
+        rc = fetch_chunk(bus, groups + at, left < GROUPS_PER_REQUEST ? left : GROUPS_PER_REQUEST,
+            deadline_ns, snapshot);
     }
     if (rc == 0)
-        rc = find_ends(bus, fresh, deadline_ns);
+        rc = find_ends(bus, snapshot, deadline_ns);
     if (rc < 0)
-        bus_commits_free(&fresh);
-    *commits = fresh;
-    return fresh ? first_refusal(fresh) : rc;
+        bus_commits_free(&snapshot);
+    *commits = snapshot;
+    return snapshot ? first_group_error(snapshot) : rc;
 }
 
 void
@@ -239,8 +239,8 @@ bus_commits_free(struct bus_commits **commits)
     *commits = NULL;
     if (!old)
         return;
-    replies_fini(&old->replies);
-    free(old->rows);
+    response_list_fini(&old->responses);
+    free(old->items);
     free(old);
 }
 
@@ -255,6 +255,6 @@ bus_commits_get(const struct bus_commits *commits, size_t index, struct bus_comm
 {
     if (index >= commits->count)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %zu rows", commits->count);
-    *state = commits->rows[index];
+    *state = commits->items[index];
     return 0;
 }

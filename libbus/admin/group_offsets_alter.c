@@ -10,7 +10,7 @@
 enum { NO_GENERATION = -1 }; /* what comes from no member */
 
 /* One request: as many changes as busd is asked to make at once. */
-struct piece {
+struct chunk {
     struct bus *bus;
     const char *group;
     struct bus_commit_change *changes;
@@ -19,53 +19,53 @@ struct piece {
 };
 
 static int
-refuse_all(const struct piece *piece, int16_t wire)
+fail_all(const struct chunk *chunk, int16_t wire)
 {
-    for (size_t i = 0; i < piece->count; i++)
-        piece->changes[i].error = -err_of_wire(wire);
+    for (size_t i = 0; i < chunk->count; i++)
+        chunk->changes[i].error = -err_from_wire(wire);
     return 0;
 }
 
 /* The answer to change number `index`; false when it speaks of another one. */
 static bool
-take_result(const struct piece *piece, size_t index, int32_t partition, int16_t wire)
+record_result(const struct chunk *chunk, size_t index, int32_t partition, int16_t wire)
 {
-    struct bus_commit_change *change = &piece->changes[index];
-    change->error = -err_of_wire(wire);
+    struct bus_commit_change *change = &chunk->changes[index];
+    change->error = -err_from_wire(wire);
     return partition == change->partition;
 }
 
 /* ---- setting -------------------------------------------------------------------------------- */
 
 static int16_t
-commit_error(const void *answer)
+commit_error(const void *message)
 {
-    const struct offset_commit_response *response = answer;
-    bool is_told = response->topics_count > 0 && response->topics[0].partitions_count > 0;
-    return is_told ? response->topics[0].partitions[0].error_code : 0;
+    const struct offset_commit_response *response = message;
+    bool has_result = response->topics_count > 0 && response->topics[0].partitions_count > 0;
+    return has_result ? response->topics[0].partitions[0].error_code : 0;
 }
 
 static int
-take_commit(const struct piece *piece, const struct offset_commit_response *answer)
+parse_commit_response(const struct chunk *chunk, const struct offset_commit_response *response)
 {
-    bool good = answer->topics_count == (int32_t)piece->count;
-    for (size_t i = 0; good && i < piece->count; i++) {
-        const struct offset_commit_response_topic *topic = &answer->topics[i];
-        good = topic->partitions_count == 1 &&
-               take_result(
-                   piece, i, topic->partitions[0].partition_index, topic->partitions[0].error_code);
+    bool ok = response->topics_count == (int32_t)chunk->count;
+    for (size_t i = 0; ok && i < chunk->count; i++) {
+        const struct offset_commit_response_topic *topic = &response->topics[i];
+        ok = topic->partitions_count == 1 &&
+             record_result(
+                 chunk, i, topic->partitions[0].partition_index, topic->partitions[0].error_code);
     }
-    return good ? 0 : groups_no_answer(piece->group);
+    return ok ? 0 : group_missing_result(chunk->group);
 }
 
 /* A topic for each change, so that answers come in the order of the changes. */
 static int
-commit_piece(const struct piece *piece)
+commit_chunk(const struct chunk *chunk)
 {
-    struct offset_commit_request_topic topics[PARTITIONS_AT_ONCE];
-    struct offset_commit_request_topic_partition partitions[PARTITIONS_AT_ONCE];
-    for (size_t i = 0; i < piece->count; i++) {
-        const struct bus_commit_change *change = &piece->changes[i];
+    struct offset_commit_request_topic topics[PARTITIONS_PER_REQUEST];
+    struct offset_commit_request_topic_partition partitions[PARTITIONS_PER_REQUEST];
+    for (size_t i = 0; i < chunk->count; i++) {
+        const struct bus_commit_change *change = &chunk->changes[i];
         partitions[i] =
             (struct offset_commit_request_topic_partition){.partition_index = change->partition,
                 .committed_offset = change->offset,
@@ -74,65 +74,65 @@ commit_piece(const struct piece *piece)
         topics[i] = (struct offset_commit_request_topic){
             .name = change->topic, .partitions = &partitions[i], .partitions_count = 1};
     }
-    struct offset_commit_request request = {.group_id = piece->group,
+    struct offset_commit_request request = {.group_id = chunk->group,
         .generation_id_or_member_epoch = NO_GENERATION,
         .member_id = "",
         .retention_time_ms = -1,
         .topics = topics,
-        .topics_count = (int32_t)piece->count};
-    struct conn_reply *reply;
-    int rc = groups_call(piece->bus, API_OFFSET_COMMIT, &request, CONN_RESTART | CONN_AGAIN,
-        commit_error, piece->deadline_ns, &reply);
+        .topics_count = (int32_t)chunk->count};
+    struct conn_response *response;
+    int rc = groups_call(chunk->bus, API_OFFSET_COMMIT, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        commit_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
-    rc = take_commit(piece, reply->message);
-    conn_reply_free(&reply);
+    rc = parse_commit_response(chunk, response->message);
+    conn_response_free(&response);
     return rc;
 }
 
 /* ---- forgetting ----------------------------------------------------------------------------- */
 
 static int16_t
-delete_error(const void *answer)
+delete_error(const void *message)
 {
-    const struct offset_delete_response *response = answer;
+    const struct offset_delete_response *response = message;
     return response->error_code;
 }
 
 static int
-take_delete(const struct piece *piece, const struct offset_delete_response *answer)
+parse_delete_response(const struct chunk *chunk, const struct offset_delete_response *response)
 {
-    if (answer->error_code != 0)
-        return refuse_all(piece, answer->error_code);
-    bool good = answer->topics_count == (int32_t)piece->count;
-    for (size_t i = 0; good && i < piece->count; i++) {
-        const struct offset_delete_response_topic *topic = &answer->topics[i];
-        good = topic->partitions_count == 1 &&
-               take_result(
-                   piece, i, topic->partitions[0].partition_index, topic->partitions[0].error_code);
+    if (response->error_code != 0)
+        return fail_all(chunk, response->error_code);
+    bool ok = response->topics_count == (int32_t)chunk->count;
+    for (size_t i = 0; ok && i < chunk->count; i++) {
+        const struct offset_delete_response_topic *topic = &response->topics[i];
+        ok = topic->partitions_count == 1 &&
+             record_result(
+                 chunk, i, topic->partitions[0].partition_index, topic->partitions[0].error_code);
     }
-    return good ? 0 : groups_no_answer(piece->group);
+    return ok ? 0 : group_missing_result(chunk->group);
 }
 
 static int
-delete_piece(const struct piece *piece)
+delete_chunk(const struct chunk *chunk)
 {
-    struct offset_delete_request_topic topics[PARTITIONS_AT_ONCE];
-    struct offset_delete_request_topic_partition partitions[PARTITIONS_AT_ONCE];
-    for (size_t i = 0; i < piece->count; i++) {
-        partitions[i].partition_index = piece->changes[i].partition;
+    struct offset_delete_request_topic topics[PARTITIONS_PER_REQUEST];
+    struct offset_delete_request_topic_partition partitions[PARTITIONS_PER_REQUEST];
+    for (size_t i = 0; i < chunk->count; i++) {
+        partitions[i].partition_index = chunk->changes[i].partition;
         topics[i] = (struct offset_delete_request_topic){
-            .name = piece->changes[i].topic, .partitions = &partitions[i], .partitions_count = 1};
+            .name = chunk->changes[i].topic, .partitions = &partitions[i], .partitions_count = 1};
     }
     struct offset_delete_request request = {
-        .group_id = piece->group, .topics = topics, .topics_count = (int32_t)piece->count};
-    struct conn_reply *reply;
-    int rc = groups_call(piece->bus, API_OFFSET_DELETE, &request, CONN_RESTART | CONN_ACTS,
-        delete_error, piece->deadline_ns, &reply);
+        .group_id = chunk->group, .topics = topics, .topics_count = (int32_t)chunk->count};
+    struct conn_response *response;
+    int rc = groups_call(chunk->bus, API_OFFSET_DELETE, &request,
+        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, delete_error, chunk->deadline_ns, &response);
     if (rc < 0)
         return rc;
-    rc = take_delete(piece, reply->message);
-    conn_reply_free(&reply);
+    rc = parse_delete_response(chunk, response->message);
+    conn_response_free(&response);
     return rc;
 }
 
@@ -147,7 +147,7 @@ is_about_group(int32_t error)
 
 /* Tells of the first change that was refused. */
 static int
-tell(const char *group, struct bus_commit_change *changes, size_t count)
+first_error(const char *group, struct bus_commit_change *changes, size_t count)
 {
     const struct bus_commit_change *first = NULL;
     for (size_t i = 0; i < count; i++) {
@@ -161,36 +161,36 @@ tell(const char *group, struct bus_commit_change *changes, size_t count)
         return 0;
     int16_t error = (int16_t)first->error;
     return is_about_group(error)
-               ? groups_refused(group, error)
-               : groups_partition_refused(group, first->topic, first->partition, error);
+               ? group_error(group, error)
+               : group_partition_error(group, first->topic, first->partition, error);
 }
 
 static int
-make_all(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count,
-    int (*make)(const struct piece *piece))
+apply_all(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count,
+    int (*apply)(const struct chunk *chunk))
 {
-    struct piece piece = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
+    struct chunk chunk = {.bus = bus, .group = group, .deadline_ns = bus_request_deadline_ns(bus)};
     for (size_t i = 0; i < count; i++)
         changes[i].error = BUS_ERR_OPERATION_NOT_ATTEMPTED;
-    for (size_t at = 0; at < count; at += piece.count) {
-        piece.changes = changes + at;
-        piece.count = count - at < PARTITIONS_AT_ONCE ? count - at : PARTITIONS_AT_ONCE;
-        int rc = make(&piece);
+    for (size_t at = 0; at < count; at += chunk.count) {
+        chunk.changes = changes + at;
+        chunk.count = count - at < PARTITIONS_PER_REQUEST ? count - at : PARTITIONS_PER_REQUEST;
+        int rc = apply(&chunk);
         if (rc < 0)
             return err_prefix(rc, "group %.200s", group);
     }
-    return tell(group, changes, count);
+    return first_error(group, changes, count);
 }
 
 int
 bus_commits_set(struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count)
 {
-    return make_all(bus, group, changes, count, commit_piece);
+    return apply_all(bus, group, changes, count, commit_chunk);
 }
 
 int
 bus_commits_delete(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count)
 {
-    return make_all(bus, group, changes, count, delete_piece);
+    return apply_all(bus, group, changes, count, delete_chunk);
 }

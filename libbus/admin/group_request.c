@@ -12,47 +12,47 @@
 enum { LOADING_PAUSE_MS = 10 }; /* between two questions to a busd that is still loading */
 
 int
-replies_keep(struct replies *replies, struct conn_reply *reply)
+response_list_add(struct response_list *responses, struct conn_response *response)
 {
-    if (!ARRAY_RESERVE(replies->items, replies->capacity, replies->count + 1)) {
-        conn_reply_free(&reply);
+    if (!ARRAY_RESERVE(responses->items, responses->capacity, responses->count + 1)) {
+        conn_response_free(&response);
         return err_no_memory();
     }
-    replies->items[replies->count++] = reply;
+    responses->items[responses->count++] = response;
     return 0;
 }
 
 void
-replies_fini(struct replies *replies)
+response_list_fini(struct response_list *responses)
 {
-    for (size_t i = 0; i < replies->count; i++)
-        conn_reply_free(&replies->items[i]);
-    free(replies->items);
-    *replies = (struct replies){0};
+    for (size_t i = 0; i < responses->count; i++)
+        conn_response_free(&responses->items[i]);
+    free(responses->items);
+    *responses = (struct response_list){0};
 }
 
 int
 groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flags,
-    int16_t (*error_of)(const void *answer), int64_t deadline_ns, struct conn_reply **reply)
+    int16_t (*error_of)(const void *body), int64_t deadline_ns, struct conn_response **response)
 {
     /* What is loading may be so for long, and the caller may have more to ask. */
     int64_t now_ns = clock_mono_ns();
-    int64_t patience_ns = now_ns + (deadline_ns - now_ns) / 2;
+    int64_t retry_until_ns = now_ns + (deadline_ns - now_ns) / 2;
     for (;;) {
-        int rc = conn_call(bus->conn, api_key, request, flags, deadline_ns, reply);
+        int rc = conn_call(bus->conn, api_key, request, flags, deadline_ns, response);
         if (rc < 0)
             return rc;
-        if (error_of((*reply)->message) != BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
-            clock_mono_ns() >= patience_ns)
+        if (error_of((*response)->message) != BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS ||
+            clock_mono_ns() >= retry_until_ns)
             return 0;
-        conn_reply_free(reply);
+        conn_response_free(response);
         struct timespec pause = {.tv_nsec = LOADING_PAUSE_MS * 1000000};
         nanosleep(&pause, NULL);
     }
 }
 
 int
-groups_refused(const char *group, int16_t wire)
+group_error(const char *group, int16_t wire)
 {
     switch (wire) {
     case BUS_ERR_GROUP_ID_NOT_FOUND:
@@ -70,12 +70,12 @@ groups_refused(const char *group, int16_t wire)
     case BUS_ERR_INVALID_GROUP_ID:
         return err_set(BUS_ERR_INVALID_GROUP_ID, "'%s' cannot be the name of a group", group);
     default:
-        return err_prefix(conn_refused(wire, NULL), "group %.200s", group);
+        return err_prefix(conn_server_error(wire, NULL), "group %.200s", group);
     }
 }
 
 int
-groups_partition_refused(const char *group, const char *topic, int32_t partition, int16_t wire)
+group_partition_error(const char *group, const char *topic, int32_t partition, int16_t wire)
 {
     switch (wire) {
     case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
@@ -88,12 +88,12 @@ groups_partition_refused(const char *group, const char *topic, int32_t partition
             "group %s has members that read topic %s: stop them, then try again", group, topic);
     default:
         return err_prefix(
-            conn_refused(wire, NULL), "group %.100s, %.200s-%d", group, topic, partition);
+            conn_server_error(wire, NULL), "group %.100s, %.200s-%d", group, topic, partition);
     }
 }
 
 int
-groups_no_answer(const char *group)
+group_missing_result(const char *group)
 {
     return err_set(
         BUS_ERR_UNKNOWN_SERVER_ERROR, "group %s: busd's answer does not speak of it", group);

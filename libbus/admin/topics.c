@@ -16,7 +16,7 @@ timeout_of(const struct bus *bus)
 }
 
 static int
-no_answer(const char *topic)
+missing_result(const char *topic)
 {
     return err_set(
         BUS_ERR_UNKNOWN_SERVER_ERROR, "topic %s: busd's answer does not speak of it", topic);
@@ -24,11 +24,11 @@ no_answer(const char *topic)
 
 /* An error of busd's about a topic, with its own words where it gave some. */
 static int
-topic_refused(const char *topic, int16_t wire, const char *text)
+topic_error(const char *topic, int16_t wire, const char *text)
 {
     if (wire == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && !(text && *text))
-        return metadata_unknown(topic);
-    return err_prefix(conn_refused(wire, text), "topic %.100s", topic);
+        return metadata_unknown_topic_error(topic);
+    return err_prefix(conn_server_error(wire, text), "topic %.100s", topic);
 }
 
 int
@@ -41,72 +41,72 @@ bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     for (size_t i = 0; i < setting_count; i++)
         configs[i] = (struct create_topics_request_topic_config){
             .name = settings[i].name, .value = settings[i].value};
-    struct create_topics_request_topic wanted = {.name = topic,
+    struct create_topics_request_topic requested = {.name = topic,
         .num_partitions = partitions,
         .replication_factor = REPLICATION_DEFAULT,
         .configs = configs,
         .configs_count = (int32_t)setting_count};
     struct create_topics_request request = {
-        .topics = &wanted, .topics_count = 1, .timeout_ms = timeout_of(bus)};
-    struct conn_reply *reply;
-    int rc = conn_call(bus->conn, API_CREATE_TOPICS, &request, CONN_RESTART | CONN_ACTS,
-        bus_request_deadline_ns(bus), &reply);
+        .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_CREATE_TOPICS, &request,
+        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
         return err_prefix(rc, "create topic %s", topic);
-    const struct create_topics_response *answer = reply->message;
-    rc = answer->topics_count == 1
-             ? topic_refused(topic, answer->topics[0].error_code, answer->topics[0].error_message)
-             : no_answer(topic);
-    conn_reply_free(&reply);
+    const struct create_topics_response *body = response->message;
+    rc = body->topics_count == 1
+             ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
+             : missing_result(topic);
+    conn_response_free(&response);
     return rc;
 }
 
 int
 bus_topic_delete(struct bus *bus, const char *topic)
 {
-    struct delete_topics_request_topic wanted = {.name = topic};
+    struct delete_topics_request_topic requested = {.name = topic};
     /* Versions up to 5 have the names, later ones the structs; the codec sends what fits. */
-    struct delete_topics_request request = {.topics = &wanted,
+    struct delete_topics_request request = {.topics = &requested,
         .topics_count = 1,
         .topic_names = &topic,
         .topic_names_count = 1,
         .timeout_ms = timeout_of(bus)};
-    struct conn_reply *reply;
-    int rc = conn_call(bus->conn, API_DELETE_TOPICS, &request, CONN_RESTART | CONN_ACTS,
-        bus_request_deadline_ns(bus), &reply);
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_DELETE_TOPICS, &request,
+        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "delete topic %s", topic);
-    const struct delete_topics_response *answer = reply->message;
-    rc = answer->responses_count == 1 ? topic_refused(topic, answer->responses[0].error_code,
-                                            answer->responses[0].error_message)
-                                      : no_answer(topic);
-    conn_reply_free(&reply);
+    const struct delete_topics_response *body = response->message;
+    rc = body->responses_count == 1
+             ? topic_error(topic, body->responses[0].error_code, body->responses[0].error_message)
+             : missing_result(topic);
+    conn_response_free(&response);
     return rc;
 }
 
 int
-bus_topic_grow(struct bus *bus, const char *topic, int32_t partitions)
+bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions)
 {
-    struct create_partitions_request_topic wanted = {
+    struct create_partitions_request_topic requested = {
         .name = topic, .count = partitions, .assignments_count = -1};
     struct create_partitions_request request = {
-        .topics = &wanted, .topics_count = 1, .timeout_ms = timeout_of(bus)};
-    struct conn_reply *reply;
-    int rc = conn_call(bus->conn, API_CREATE_PARTITIONS, &request, CONN_RESTART | CONN_ACTS,
-        bus_request_deadline_ns(bus), &reply);
+        .topics = &requested, .topics_count = 1, .timeout_ms = timeout_of(bus)};
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_CREATE_PARTITIONS, &request,
+        CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
         return err_prefix(rc, "topic %.100s", topic);
-    const struct create_partitions_response *answer = reply->message;
-    rc = answer->results_count == 1
-             ? topic_refused(topic, answer->results[0].error_code, answer->results[0].error_message)
-             : no_answer(topic);
-    conn_reply_free(&reply);
+    const struct create_partitions_response *body = response->message;
+    rc = body->results_count == 1
+             ? topic_error(topic, body->results[0].error_code, body->results[0].error_message)
+             : missing_result(topic);
+    conn_response_free(&response);
     return rc;
 }
 
 struct bus_topics {
-    struct conn_reply *reply; /* owned; the items point into it */
+    struct conn_response *response; /* owned; the items point into it */
     size_t count;
     const struct metadata_response_topic *items[];
 };
@@ -120,43 +120,43 @@ by_name(const void *a, const void *b)
 
 /* Takes the reply. */
 static int
-topics_of_reply(struct conn_reply *reply, const char *topic, struct bus_topics **topics)
+topics_from_response(struct conn_response *response, const char *topic, struct bus_topics **topics)
 {
-    const struct metadata_response *answer = reply->message;
-    struct bus_topics *fresh =
-        calloc(1, sizeof *fresh + (size_t)answer->topics_count * sizeof fresh->items[0]);
-    int rc = fresh ? 0 : err_no_memory();
-    for (int32_t i = 0; rc == 0 && i < answer->topics_count; i++) {
-        const struct metadata_response_topic *item = &answer->topics[i];
+    const struct metadata_response *body = response->message;
+    struct bus_topics *snapshot =
+        calloc(1, sizeof *snapshot + (size_t)body->topics_count * sizeof snapshot->items[0]);
+    int rc = snapshot ? 0 : err_no_memory();
+    for (int32_t i = 0; rc == 0 && i < body->topics_count; i++) {
+        const struct metadata_response_topic *item = &body->topics[i];
         if (topic)
-            rc = topic_refused(topic, item->error_code, NULL);
+            rc = topic_error(topic, item->error_code, NULL);
         if (item->error_code == 0 && item->name)
-            fresh->items[fresh->count++] = item;
+            snapshot->items[snapshot->count++] = item;
     }
-    if (rc == 0 && topic && fresh->count != 1)
-        rc = metadata_unknown(topic);
+    if (rc == 0 && topic && snapshot->count != 1)
+        rc = metadata_unknown_topic_error(topic);
     if (rc < 0) {
-        conn_reply_free(&reply);
-        free(fresh);
+        conn_response_free(&response);
+        free(snapshot);
         return rc;
     }
-    qsort(fresh->items, fresh->count, sizeof fresh->items[0], by_name);
-    fresh->reply = reply;
-    *topics = fresh;
+    qsort(snapshot->items, snapshot->count, sizeof snapshot->items[0], by_name);
+    snapshot->response = response;
+    *topics = snapshot;
     return 0;
 }
 
 int
 bus_topics_fetch(struct bus *bus, const char *topic, struct bus_topics **topics)
 {
-    struct metadata_request_topic wanted = {.name = topic};
+    struct metadata_request_topic requested = {.name = topic};
     struct metadata_request request = {
-        .topics = topic ? &wanted : NULL, .topics_count = topic ? 1 : -1};
-    struct conn_reply *reply;
+        .topics = topic ? &requested : NULL, .topics_count = topic ? 1 : -1};
+    struct conn_response *response;
     *topics = NULL;
-    int rc = conn_call(bus->conn, API_METADATA, &request, CONN_RESTART | CONN_AGAIN,
-        bus_request_deadline_ns(bus), &reply);
-    return rc < 0 ? rc : topics_of_reply(reply, topic, topics);
+    int rc = conn_call(bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        bus_request_deadline_ns(bus), &response);
+    return rc < 0 ? rc : topics_from_response(response, topic, topics);
 }
 
 void
@@ -165,7 +165,7 @@ bus_topics_free(struct bus_topics **topics)
     struct bus_topics *old = *topics;
     *topics = NULL;
     if (old)
-        conn_reply_free(&old->reply);
+        conn_response_free(&old->response);
     free(old);
 }
 
@@ -190,5 +190,5 @@ bus_topics_id(const struct bus_topics *topics, size_t index)
 int32_t
 bus_topics_partitions(const struct bus_topics *topics, size_t index)
 {
-    return index < topics->count ? metadata_count(topics->items[index]) : 0;
+    return index < topics->count ? metadata_partition_count(topics->items[index]) : 0;
 }

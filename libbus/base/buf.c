@@ -31,20 +31,20 @@ buf_clear(struct buf *buf)
 }
 
 int
-buf_reserve(struct buf *buf, size_t more)
+buf_reserve(struct buf *buf, size_t extra)
 {
-    if (buf->limit > 0 && more > buf->limit - buf->length) {
+    if (buf->limit > 0 && extra > buf->limit - buf->length) {
         buf->failed = true;
         return err_set(BUS_ERR_NO_MEMORY, "more than %zu bytes", buf->limit);
     }
-    if (buf->capacity - buf->length >= more)
+    if (buf->capacity - buf->length >= extra)
         return 0;
-    if (more > SIZE_MAX / 2 - buf->length) {
+    if (extra > SIZE_MAX / 2 - buf->length) {
         buf->failed = true;
         return err_no_memory();
     }
     size_t capacity = buf->capacity < CAPACITY_MIN ? CAPACITY_MIN : buf->capacity;
-    while (capacity < buf->length + more)
+    while (capacity < buf->length + extra)
         capacity *= 2;
     uint8_t *data = realloc(buf->data, capacity);
     if (!data) {

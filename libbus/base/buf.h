@@ -27,7 +27,7 @@ void buf_fini(struct buf *buf);
 void buf_clear(struct buf *buf);
 
 /** Room for `more` bytes behind the end. Returns 0 or -BUS_ERR_NO_MEMORY. */
-int buf_reserve(struct buf *buf, size_t more);
+int buf_reserve(struct buf *buf, size_t extra);
 
 /** Appends a copy of `n` bytes. */
 void buf_put(struct buf *buf, const void *bytes, size_t n);

@@ -7,10 +7,10 @@
 #include <unistd.h>
 
 _Noreturn void
-check_failed(const char *what, const char *file, int line)
+check_failed(const char *condition, const char *file, int line)
 {
     char text[256];
-    snprintf(text, sizeof text, "shmbus: %s:%d: invariant broken: %s\n", file, line, what);
+    snprintf(text, sizeof text, "shmbus: %s:%d: invariant broken: %s\n", file, line, condition);
     ssize_t ignored = write(STDERR_FILENO, text, strlen(text));
     (void)ignored;
     abort();

@@ -11,6 +11,6 @@
 #define MUST(x) ((x) ? (void)0 : check_failed(#x, __FILE__, __LINE__))
 
 /** Writes one line to stderr and aborts. Async-signal-safe. */
-_Noreturn void check_failed(const char *what, const char *file, int line);
+_Noreturn void check_failed(const char *condition, const char *file, int line);
 
 #endif

@@ -23,11 +23,11 @@ cpu_relax(void)
 
 /** Starts to fetch the cache line at `at` for writing, without waiting for it. */
 static inline void
-cpu_fetch_to_write(const void *at)
+cpu_prefetch_write(const void *address)
 {
 #if defined(__x86_64__)
     /* The builtin makes this instruction only for processors that are named to the compiler. */
-    __asm__ volatile("prefetchw %0" : : "m"(*(const char *)at));
+    __asm__ volatile("prefetchw %0" : : "m"(*(const char *)address));
 #else
     __builtin_prefetch(at, 1);
 #endif
@@ -39,13 +39,13 @@ cpu_fetch_to_write(const void *at)
  * want the processor, each time costs one of their slices.
  */
 static inline void
-cpu_give_way(int64_t until_ns)
+cpu_yield_until(int64_t until_ns)
 {
     if (clock_mono_ns() < until_ns)
         sched_yield();
 }
 
-enum { CPU_CROWDED_NS = 2000000, CPU_CROWDED_STEPS = 256 };
+enum { CPU_CONTENDED_NS = 2000000, CPU_CONTENDED_STEPS = 256 };
 
 /**
  * The same between the steps of work that may go on for minutes. When the processor did not come
@@ -53,16 +53,16 @@ enum { CPU_CROWDED_NS = 2000000, CPU_CROWDED_STEPS = 256 };
  * counts them down.
  */
 static inline void
-cpu_step_aside(int *kept_steps)
+cpu_yield_adaptive(int *skip_count)
 {
-    if (*kept_steps > 0) {
-        --*kept_steps;
+    if (*skip_count > 0) {
+        --*skip_count;
         return;
     }
     int64_t before_ns = clock_mono_ns();
     sched_yield();
-    if (clock_mono_ns() - before_ns > CPU_CROWDED_NS)
-        *kept_steps = CPU_CROWDED_STEPS;
+    if (clock_mono_ns() - before_ns > CPU_CONTENDED_NS)
+        *skip_count = CPU_CONTENDED_STEPS;
 }
 
 #endif

@@ -9,62 +9,62 @@
 #include <stdio.h>
 #include <string.h>
 
-static _Thread_local char text_of_thread[ERR_TEXT_BYTES_MAX];
+static _Thread_local char thread_message[ERR_TEXT_BYTES_MAX];
 
-struct row {
+struct error_def {
     int code;
     bool retriable;
     const char *name;
     const char *text;
 };
 
-static const struct row rows[] = {
+static const struct error_def error_defs[] = {
 #define X(number, name, retriable, text) {(number), (retriable) != 0, #name, (text)},
 #include <bus/errors.def>
 #undef X
 };
 
-static const struct row *
-row_of(int code)
+static const struct error_def *
+find_error_def(int code)
 {
-    int wanted = code < 0 ? -code : code;
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        if (rows[i].code == wanted)
-            return &rows[i];
+    int number = code < 0 ? -code : code;
+    for (size_t i = 0; i < sizeof error_defs / sizeof error_defs[0]; i++)
+        if (error_defs[i].code == number)
+            return &error_defs[i];
     return NULL;
 }
 
 const char *
 bus_err_name(int code)
 {
-    const struct row *row = row_of(code);
-    return row ? row->name : "UNKNOWN";
+    const struct error_def *def = find_error_def(code);
+    return def ? def->name : "UNKNOWN";
 }
 
 const char *
 bus_err_text(int code)
 {
-    const struct row *row = row_of(code);
-    return row ? row->text : "an unknown error";
+    const struct error_def *def = find_error_def(code);
+    return def ? def->text : "an unknown error";
 }
 
 bool
 bus_err_retriable(int code)
 {
-    const struct row *row = row_of(code);
-    return row && row->retriable;
+    const struct error_def *def = find_error_def(code);
+    return def && def->retriable;
 }
 
 const char *
 bus_error(void)
 {
-    return text_of_thread;
+    return thread_message;
 }
 
 const char *
 err_text(void)
 {
-    return text_of_thread;
+    return thread_message;
 }
 
 int
@@ -73,13 +73,13 @@ err_set(enum bus_err code, const char *format, ...)
     MUST((int)code > 0);
     va_list args;
     va_start(args, format);
-    vsnprintf(text_of_thread, sizeof text_of_thread, format, args);
+    vsnprintf(thread_message, sizeof thread_message, format, args);
     va_end(args);
     return -(int)code;
 }
 
 enum bus_err
-err_of_errno(int errnum)
+err_from_errno(int errnum)
 {
     switch (errnum) {
     case ENOMEM:
@@ -104,9 +104,9 @@ err_of_errno(int errnum)
 
 /* What helps against what the system says; "" when that differs from case to case. */
 static const char *
-remedy_of(int errnum)
+errno_hint(int errnum)
 {
-    switch (err_of_errno(errnum)) {
+    switch (err_from_errno(errnum)) {
     case BUS_ERR_DISK_FULL:
         return ": make space there";
     case BUS_ERR_LIMIT_REACHED:
@@ -121,12 +121,12 @@ err_sys(int errnum, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    int used = vsnprintf(text_of_thread, sizeof text_of_thread, format, args);
+    int used = vsnprintf(thread_message, sizeof thread_message, format, args);
     va_end(args);
     if (used >= 0 && used < ERR_TEXT_BYTES_MAX)
-        snprintf(text_of_thread + used, sizeof text_of_thread - (size_t)used, ": %s%s",
-            strerror(errnum), remedy_of(errnum));
-    return -(int)err_of_errno(errnum);
+        snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %s%s",
+            strerror(errnum), errno_hint(errnum));
+    return -(int)err_from_errno(errnum);
 }
 
 int
@@ -134,38 +134,38 @@ err_prefix(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
-    char below[ERR_TEXT_BYTES_MAX];
-    memcpy(below, text_of_thread, sizeof below);
+    char cause[ERR_TEXT_BYTES_MAX];
+    memcpy(cause, thread_message, sizeof cause);
     va_list args;
     va_start(args, format);
-    int used = vsnprintf(text_of_thread, sizeof text_of_thread, format, args);
+    int used = vsnprintf(thread_message, sizeof thread_message, format, args);
     va_end(args);
     if (used < 0 || used >= ERR_TEXT_BYTES_MAX)
         return rc;
     /* Said on another level already: once is enough. */
-    bool said = strncmp(below, text_of_thread, (size_t)used) == 0 &&
-                (below[used] == ':' || below[used] == ' ');
-    if (said)
-        memcpy(text_of_thread, below, sizeof below);
+    bool has_prefix = strncmp(cause, thread_message, (size_t)used) == 0 &&
+                      (cause[used] == ':' || cause[used] == ' ');
+    if (has_prefix)
+        memcpy(thread_message, cause, sizeof cause);
     else
-        snprintf(text_of_thread + used, sizeof text_of_thread - (size_t)used, ": %.*s",
-            ERR_TEXT_BYTES_MAX - used, below);
+        snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %.*s",
+            ERR_TEXT_BYTES_MAX - used, cause);
     return rc;
 }
 
 int
-err_remedy(int rc, const char *format, ...)
+err_hint(int rc, const char *format, ...)
 {
     if (rc >= 0)
         return rc;
-    char words[ERR_TEXT_BYTES_MAX];
+    char hint[ERR_TEXT_BYTES_MAX];
     va_list args;
     va_start(args, format);
-    vsnprintf(words, sizeof words, format, args);
+    vsnprintf(hint, sizeof hint, format, args);
     va_end(args);
-    int used = (int)strlen(text_of_thread);
-    snprintf(text_of_thread + used, sizeof text_of_thread - (size_t)used, ": %.*s",
-        ERR_TEXT_BYTES_MAX - used, words);
+    int used = (int)strlen(thread_message);
+    snprintf(thread_message + used, sizeof thread_message - (size_t)used, ": %.*s",
+        ERR_TEXT_BYTES_MAX - used, hint);
     return rc;
 }
 
@@ -183,7 +183,7 @@ err_to_wire(int rc)
 }
 
 int
-err_of_wire(int16_t wire)
+err_from_wire(int16_t wire)
 {
     return wire < 0 ? -BUS_ERR_UNKNOWN_SERVER_ERROR : -(int)wire;
 }

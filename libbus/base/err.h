@@ -26,7 +26,7 @@ int err_sys(int errnum, const char *format, ...) __attribute__((format(printf, 2
 int err_prefix(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** Puts ": words" behind the text when rc < 0, for what helps; returns rc. */
-int err_remedy(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
+int err_hint(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 /** As err_set(BUS_ERR_NO_MEMORY, …), for a failed allocation. */
 int err_no_memory(void);
@@ -35,12 +35,12 @@ int err_no_memory(void);
 const char *err_text(void);
 
 /** The code that err_sys() would return for `errnum`, positive. */
-enum bus_err err_of_errno(int errnum);
+enum bus_err err_from_errno(int errnum);
 
 /** The error code of a message for a code of either sign: Kafka's -1 for the unknown error. */
 int16_t err_to_wire(int rc);
 
 /** The negative code for an error code that came in a message; 0 for 0. */
-int err_of_wire(int16_t wire);
+int err_from_wire(int16_t wire);
 
 #endif

@@ -18,7 +18,7 @@ rotate(uint64_t x, int bits)
 }
 
 static void
-mix(struct sip *s, int rounds)
+sip_rounds(struct sip *s, int rounds)
 {
     for (int i = 0; i < rounds; i++) {
         s->v0 += s->v1;
@@ -38,7 +38,7 @@ static void
 absorb(struct sip *s, uint64_t word)
 {
     s->v3 ^= word;
-    mix(s, 2);
+    sip_rounds(s, 2);
     s->v0 ^= word;
 }
 
@@ -66,10 +66,10 @@ siphash128(const uint64_t secret[2], const void *data, size_t bytes, uint64_t ou
         absorb(&s, load_word(p, 8));
     absorb(&s, load_word(p, left) | (uint64_t)bytes << 56);
     s.v2 ^= 0xee;
-    mix(&s, 4);
+    sip_rounds(&s, 4);
     out[0] = s.v0 ^ s.v1 ^ s.v2 ^ s.v3;
     s.v1 ^= 0xdd;
-    mix(&s, 4);
+    sip_rounds(&s, 4);
     out[1] = s.v0 ^ s.v1 ^ s.v2 ^ s.v3;
 }
 

@@ -7,7 +7,7 @@
 #include <string.h>
 
 static size_t
-least(size_t a, size_t b)
+min_size(size_t a, size_t b)
 {
     return a < b ? a : b;
 }
@@ -25,10 +25,10 @@ suggest_distance(const char *a, const char *b)
     for (size_t i = 1; i <= rows; i++) {
         row[0] = i;
         for (size_t j = 1; j <= columns; j++) {
-            row[j] = least(above[j], row[j - 1]) + 1;
-            row[j] = least(row[j], above[j - 1] + (a[i - 1] != b[j - 1]));
+            row[j] = min_size(above[j], row[j - 1]) + 1;
+            row[j] = min_size(row[j], above[j - 1] + (a[i - 1] != b[j - 1]));
             if (i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1])
-                row[j] = least(row[j], before[j - 2] + 1);
+                row[j] = min_size(row[j], before[j - 2] + 1);
         }
         size_t *oldest = before;
         before = above;
@@ -39,16 +39,16 @@ suggest_distance(const char *a, const char *b)
 }
 
 void
-suggest_init(struct suggest *suggest, const char *wanted)
+suggest_init(struct suggest *suggest, const char *input)
 {
     /* Near is: at most a third of the letters are wrong, one in any case. */
-    *suggest = (struct suggest){.wanted = wanted, .distance = strlen(wanted) / 3 + 2};
+    *suggest = (struct suggest){.input = input, .distance = strlen(input) / 3 + 2};
 }
 
 void
 suggest_try(struct suggest *suggest, const char *word)
 {
-    size_t distance = suggest_distance(suggest->wanted, word);
+    size_t distance = suggest_distance(suggest->input, word);
     if (distance < suggest->distance) {
         suggest->distance = distance;
         suggest->best = word;

@@ -9,13 +9,13 @@
 enum { SUGGEST_BYTES_MAX = 63 }; /* longer words are not compared */
 
 struct suggest {
-    const char *wanted; /* borrowed */
-    const char *best;   /* borrowed from suggest_try(); NULL: nothing is near enough */
-    size_t distance;    /* of the best, or one more than what is still near */
+    const char *input; /* borrowed */
+    const char *best;  /* borrowed from suggest_try(); NULL: nothing is near enough */
+    size_t distance;   /* of the best, or one more than what is still near */
 };
 
 /** Starts the search for `wanted`. */
-void suggest_init(struct suggest *suggest, const char *wanted);
+void suggest_init(struct suggest *suggest, const char *input);
 
 /** Takes `word` if it is nearer than the best so far. */
 void suggest_try(struct suggest *suggest, const char *word);

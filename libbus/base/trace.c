@@ -37,7 +37,7 @@ put_prefix(char *line, enum trace_level level)
 
 /** What strangers have put into a line must not look like a line of its own. */
 static void
-keep_printable(char *text, int n)
+replace_control_chars(char *text, int n)
 {
     for (int i = 0; i < n; i++)
         if ((unsigned char)text[i] < ' ' || text[i] == 0x7f)
@@ -53,13 +53,13 @@ trace(enum trace_level level, const char *format, ...)
     int used = put_prefix(line, level);
     va_list args;
     va_start(args, format);
-    int more = vsnprintf(line + used, sizeof line - (size_t)used - 1, format, args);
+    int length = vsnprintf(line + used, sizeof line - (size_t)used - 1, format, args);
     va_end(args);
-    if (more > (int)sizeof line - used - 2)
-        more = (int)sizeof line - used - 2;
-    if (more > 0) {
-        keep_printable(line + used, more);
-        used += more;
+    if (length > (int)sizeof line - used - 2)
+        length = (int)sizeof line - used - 2;
+    if (length > 0) {
+        replace_control_chars(line + used, length);
+        used += length;
     }
     line[used++] = '\n';
     ssize_t ignored = write(STDERR_FILENO, line, (size_t)used);

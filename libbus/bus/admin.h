@@ -38,7 +38,7 @@ int bus_topic_alter(
     struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count);
 
 /** Raises the number of partitions to `partitions`; fails with INVALID_PARTITIONS otherwise. */
-int bus_topic_grow(struct bus *bus, const char *topic, int32_t partitions);
+int bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions);
 
 /** The topics of the bus, a snapshot. */
 struct bus_topics;
@@ -90,7 +90,7 @@ void bus_settings_free(struct bus_settings **settings);
 struct bus_setting_state {
     const char *name;
     const char *value;
-    const char *text; /* documentation */
+    const char *description; /* documentation */
     bool is_default;
     bool read_only;
 };
@@ -128,7 +128,7 @@ int bus_topic_compact(struct bus *bus, const char *topic, int32_t partition);
 enum bus_compaction_phase {
     BUS_COMPACTION_UNKNOWN = -1, /* the partition is out of order: `failure` tells why */
     BUS_COMPACTION_IDLE = 0,
-    BUS_COMPACTION_ASKED = 1,     /* it will begin soon */
+    BUS_COMPACTION_REQUESTED = 1, /* it will begin soon */
     BUS_COMPACTION_READING = 2,   /* looks for the newest record of each key */
     BUS_COMPACTION_REWRITING = 3, /* leaves out the others */
 };
@@ -194,7 +194,7 @@ void bus_sizes_disk(const struct bus_sizes *sizes, int64_t *total_bytes, int64_t
 /** How busd is. */
 struct bus_status {
     char version[32];
-    char data_folder[256];
+    char data_dir[256];
     char cluster_id[64];
     int32_t node_id;
     int64_t uptime_ms;

@@ -16,7 +16,7 @@ extern "C" {
 #define BUS_TIME_NOW INT64_C(-1)         /* the timestamp of the call */
 #define BUS_OFFSET_BEGINNING INT64_C(-2) /* the oldest record kept */
 #define BUS_OFFSET_END INT64_C(-1)       /* behind the newest record */
-#define BUS_OFFSET_MAX_TIME                                                                        \
+#define BUS_OFFSET_MAX_TIMESTAMP                                                                   \
     INT64_C(-3) /* the record with the largest timestamp; first of several */
 
 /** The version of the library as "0.1.0"; static. Thread: any. Blocks: no. */
@@ -50,21 +50,21 @@ const char *bus_config_get(const struct bus_config *config, const char *name);
  * One row of the table of client settings; all strings static. In C++ say `struct bus_config_row`,
  * since a function has the same name.
  */
-struct bus_config_row {
+struct bus_config_info {
     const char *name;
     const char *type; /* "int", "bool", "enum", "string" */
     const char *default_value;
-    const char *range; /* "0..900000", "none|zstd|…", or "" */
-    const char *unit;  /* "bytes", "ms", or "" */
-    const char *scope; /* "client", "producer", "consumer" */
-    const char *text;  /* one sentence */
+    const char *range;       /* "0..900000", "none|zstd|…", or "" */
+    const char *unit;        /* "bytes", "ms", or "" */
+    const char *scope;       /* "client", "producer", "consumer" */
+    const char *description; /* one sentence */
 };
 
 /**
  * Row number `index` from 0; returns 0, or -BUS_ERR_INVALID_ARGUMENT behind the last. Thread: any.
  * Blocks: no.
  */
-int bus_config_row(size_t index, struct bus_config_row *row);
+int bus_config_info(size_t index, struct bus_config_info *info);
 
 /**
  * A connection to busd; producers and consumers share it. It has a thread of its own, which waits

@@ -166,11 +166,12 @@ enum bus_rebalance {
  * functions it may call bus_commit_sync(), bus_commit_offsets(), bus_committed(), bus_position()
  * and, at BUS_ASSIGNED, the seeks. The assignments are borrowed for the call.
  */
-typedef void bus_rebalanced(void *context, struct bus_consumer *consumer, enum bus_rebalance what,
-    const struct bus_assignment *assignments, size_t count);
+typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer,
+    enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);
 
 /** Sets the callback, or NULL. Thread: owner. Blocks: no. */
-void bus_on_rebalance(struct bus_consumer *consumer, bus_rebalanced *rebalanced, void *context);
+void bus_on_rebalance(
+    struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context);
 
 /**
  * Reads these topics as a member of the group `group.id`, which shares the partitions out among its
@@ -220,7 +221,7 @@ int bus_commit_offsets(
  * the calls; it may call what a bus_rebalanced may. The offsets, without those that were left out,
  * are borrowed for the call.
  */
-typedef void bus_commit_done(void *context, struct bus_consumer *consumer, int rc,
+typedef void bus_commit_callback(void *context, struct bus_consumer *consumer, int rc,
     const struct bus_assignment *offsets, size_t count);
 
 /**
@@ -231,7 +232,7 @@ typedef void bus_commit_done(void *context, struct bus_consumer *consumer, int r
  * then. Thread: owner. Blocks: no.
  */
 int bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *offsets,
-    size_t count, bus_commit_done *done, void *context);
+    size_t count, bus_commit_callback *callback, void *context);
 
 /** What the group has committed for a partition; -1: nothing. Thread: owner. Blocks: as there. */
 int bus_committed(

@@ -58,14 +58,14 @@ int bus_groups_member(
     const struct bus_groups *groups, size_t group, size_t index, struct bus_member_state *member);
 
 /** A partition; the name is borrowed from where it came. */
-struct bus_place {
+struct bus_topic_partition {
     const char *topic;
     int32_t partition;
 };
 
 /** Partition number `index` of a member, by topic; -BUS_ERR_INVALID_ARGUMENT behind the last. */
 int bus_groups_assigned(const struct bus_groups *groups, size_t group, size_t member, size_t index,
-    struct bus_place *place);
+    struct bus_topic_partition *partition);
 
 /** The number of the member of group number `group` that has the partition; -1: nobody has. */
 int32_t bus_groups_owner(

@@ -51,7 +51,8 @@ struct bus_message {
  * which does not wait in here: a full buffer is QUEUE_FULL at once. When the record has failed,
  * bus_error() says why.
  */
-typedef void bus_delivered(void *context, void *opaque, const struct bus_delivery *delivery);
+typedef void bus_delivery_callback(
+    void *context, void *opaque, const struct bus_delivery *delivery);
 
 /** Chooses a partition in [0, partitions) for a message without one. Thread: the caller's. */
 typedef int32_t bus_partitioner(
@@ -77,10 +78,10 @@ int bus_producer_close(struct bus_producer **producer, int timeout_ms);
 
 /** Sets the delivery callback, before the first send. Thread: owner. Blocks: no. */
 void bus_producer_on_delivery(
-    struct bus_producer *producer, bus_delivered *delivered, void *context);
+    struct bus_producer *producer, bus_delivery_callback *callback, void *context);
 
 /** Sets the partitioner, before the first send; NULL is Kafka's. Thread: owner. Blocks: no. */
-void bus_producer_partition_by(
+void bus_producer_set_partitioner(
     struct bus_producer *producer, bus_partitioner *partitioner, void *context);
 
 /**
@@ -157,10 +158,10 @@ int bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t
  * Publishes the loan and waits as `acks` says. Fails with EVICTED when it was taken away: the
  * record is not in the log. Thread: the one that borrowed. Blocks: for acks=all, until the flush.
  */
-int bus_commit(struct bus_loan *loan, struct bus_delivery *delivery);
+int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 
 /** Gives the room back unused. Thread: the one that borrowed. Blocks: no. */
-void bus_abort(struct bus_loan *loan);
+void bus_loan_abort(struct bus_loan *loan);
 
 #ifdef __cplusplus
 }

@@ -14,22 +14,22 @@
 enum {
     SEGMENT_WAIT_MS = 500,  /* for a segment without which the caller cannot go on */
     REPLACE_WAIT_MS = 5000, /* for a new control page; busd makes one within milliseconds */
-    REPLACE_PAUSE_MS = 5,
+    REPLACE_RETRY_MS = 5,
     FD_CONTROL = 0, /* the order of the fds of AttachPartition */
-    FD_BELL = 1,
+    FD_DOORBELL = 1,
     FD_KICK = 2,
     FD_LOCK = 3,
 };
 
 void
-attach_init(struct attachment *attachment, struct bus *bus, const char *topic, int32_t partition,
-    enum attach_access access)
+attachment_init(struct attachment *attachment, struct bus *bus, const char *topic,
+    int32_t partition, enum attach_access access)
 {
     *attachment = (struct attachment){.bus = bus,
         .topic = topic,
         .partition = partition,
         .access = access,
-        .epoch_now = conn_epoch_word(bus->conn),
+        .current_epoch = conn_epoch_word(bus->conn),
         .kick_fd = -1,
         .lock_fd = -1};
 }
@@ -42,7 +42,7 @@ close_fd(int *fd)
     *fd = -1;
 }
 
-struct segment_place {
+struct segment_info {
     int64_t seq;
     int64_t base_offset;
     int64_t next_offset;
@@ -52,53 +52,53 @@ struct segment_place {
 
 /* Maps a segment that busd sent. Takes the fd. */
 static int
-map_segment(struct attachment *attachment, int fd, const struct segment_place *place,
+map_segment(struct attachment *attachment, int fd, const struct segment_info *info,
     struct shm_segment **segment)
 {
-    if (place->seq < -1 || place->seq == INT64_MAX || place->capacity < 1 ||
-        place->capacity > SHM_SEGMENT_BYTES_MAX + 1 || place->end > place->capacity) {
+    if (info->seq < -1 || info->seq == INT64_MAX || info->capacity < 1 ||
+        info->capacity > SHM_SEGMENT_BYTES_MAX + 1 || info->end > info->capacity) {
         close(fd);
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd described a segment that cannot be");
     }
     int flags = fcntl(fd, F_GETFL);
     bool writable = attachment->access == ATTACH_WRITE && (flags & O_ACCMODE) == O_RDWR;
-    if (attachment->access == ATTACH_WRITE && !writable && place->seq >= 0) {
+    if (attachment->access == ATTACH_WRITE && !writable && info->seq >= 0) {
         /* A busd that was started meanwhile takes us for a reader until we attach again. */
         close(fd);
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "%s-%d: busd gave a segment for reading only: it has to be attached again",
             attachment->topic, attachment->partition);
     }
-    int rc = shm_segment_open(fd, (size_t)place->capacity, writable, segment);
+    int rc = shm_segment_open(fd, (size_t)info->capacity, writable, segment);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    (*segment)->seq = place->seq;
-    (*segment)->base_offset = place->base_offset;
-    (*segment)->next_offset = place->next_offset;
-    (*segment)->end = place->end > 0 ? (size_t)place->end : 0;
+    (*segment)->seq = info->seq;
+    (*segment)->base_offset = info->base_offset;
+    (*segment)->next_offset = info->next_offset;
+    (*segment)->end = info->end > 0 ? (size_t)info->end : 0;
     return 0;
 }
 
 static int
-segment_of_reply(
-    struct attachment *attachment, struct conn_reply *reply, struct shm_segment **segment)
+map_segment_from_response(
+    struct attachment *attachment, struct conn_response *response, struct shm_segment **segment)
 {
-    const struct open_segment_response *answer = reply->message;
-    int rc = conn_refused(answer->error_code, answer->error_message);
+    const struct open_segment_response *body = response->message;
+    int rc = conn_server_error(body->error_code, body->error_message);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    struct segment_place place = {.seq = answer->seq,
-        .base_offset = answer->base_offset,
-        .next_offset = answer->next_base_offset,
-        .end = answer->bytes,
-        .capacity = answer->capacity};
-    return map_segment(attachment, conn_reply_take_fd(reply, 0), &place, segment);
+    struct segment_info info = {.seq = body->seq,
+        .base_offset = body->base_offset,
+        .next_offset = body->next_base_offset,
+        .end = body->bytes,
+        .capacity = body->capacity};
+    return map_segment(attachment, conn_response_take_fd(response, 0), &info, segment);
 }
 
 static struct open_segment_request
 segment_request(const struct attachment *attachment, int64_t seq, int64_t offset)
 {
-    return (struct open_segment_request){.topic_id = attachment->view_topic,
+    return (struct open_segment_request){.topic_id = attachment->view_topic_id,
         .partition = attachment->partition,
         .generation = (int32_t)attachment->generation,
         .seq = seq,
@@ -108,91 +108,91 @@ segment_request(const struct attachment *attachment, int64_t seq, int64_t offset
 
 /* The connection's thread leaves the answer here; the owner maps it when it looks. */
 static void
-segment_arrived(void *context, int rc, struct conn_reply *reply)
+on_prefetch_response(void *context, int rc, struct conn_response *response)
 {
     struct attachment *attachment = context;
     if (rc < 0)
-        atomic_store_explicit(&attachment->lost, true, memory_order_release);
+        atomic_store_explicit(&attachment->prefetch_failed, true, memory_order_release);
     else
         /* Release: pairs with the exchange in take_arrived(). */
-        atomic_store_explicit(&attachment->arrived, reply, memory_order_release);
+        atomic_store_explicit(&attachment->prefetch_response, response, memory_order_release);
 }
 
 static void
-ask_ahead(struct attachment *attachment, int64_t seq)
+start_prefetch(struct attachment *attachment, int64_t seq)
 {
-    if (attachment->asked || clock_mono_ns() < attachment->retry_ns)
+    if (attachment->prefetching || clock_mono_ns() < attachment->retry_ns)
         return;
     struct open_segment_request request = segment_request(attachment, seq, -1);
-    attachment->asked = true;
-    int rc = conn_start(attachment->bus->conn, API_OPEN_SEGMENT, &request, segment_arrived,
-        attachment, &attachment->call);
+    attachment->prefetching = true;
+    int rc = conn_start(attachment->bus->conn, API_OPEN_SEGMENT, &request, on_prefetch_response,
+        attachment, &attachment->prefetch_call);
     if (rc < 0) {
-        attachment->asked = false;
+        attachment->prefetching = false;
         attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
     }
 }
 
 /* The segment that was asked for ahead, if it is there: 0, or -1 when there is none. */
 static int
-take_arrived(struct attachment *attachment, struct shm_segment **segment)
+take_prefetched(struct attachment *attachment, struct shm_segment **segment)
 {
-    if (!attachment->asked)
+    if (!attachment->prefetching)
         return -1;
     /* Acquire: pairs with segment_arrived(). */
-    struct conn_reply *reply =
-        atomic_exchange_explicit(&attachment->arrived, NULL, memory_order_acquire);
-    if (!reply) {
-        if (!atomic_exchange_explicit(&attachment->lost, false, memory_order_acquire))
+    struct conn_response *response =
+        atomic_exchange_explicit(&attachment->prefetch_response, NULL, memory_order_acquire);
+    if (!response) {
+        if (!atomic_exchange_explicit(&attachment->prefetch_failed, false, memory_order_acquire))
             return -1;
-        attachment->asked = false;
+        attachment->prefetching = false;
         attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
         return -1;
     }
-    attachment->asked = false;
-    int rc = segment_of_reply(attachment, reply, segment);
-    conn_reply_free(&reply);
+    attachment->prefetching = false;
+    int rc = map_segment_from_response(attachment, response, segment);
+    conn_response_free(&response);
     if (rc < 0)
         attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
     return rc < 0 ? -1 : 0;
 }
 
 static void
-forget_asked(struct attachment *attachment)
+cancel_prefetch(struct attachment *attachment)
 {
-    if (!attachment->asked)
+    if (!attachment->prefetching)
         return;
-    conn_cancel(attachment->bus->conn, attachment->call);
-    struct conn_reply *reply =
-        atomic_exchange_explicit(&attachment->arrived, NULL, memory_order_acquire);
-    conn_reply_free(&reply);
-    atomic_store_explicit(&attachment->lost, false, memory_order_relaxed);
-    attachment->asked = false;
+    conn_cancel(attachment->bus->conn, attachment->prefetch_call);
+    struct conn_response *response =
+        atomic_exchange_explicit(&attachment->prefetch_response, NULL, memory_order_acquire);
+    conn_response_free(&response);
+    atomic_store_explicit(&attachment->prefetch_failed, false, memory_order_relaxed);
+    attachment->prefetching = false;
 }
 
 static int
-ask_now(struct attachment *attachment, int64_t seq, int64_t offset, struct shm_segment **segment,
-    uint32_t *position)
+request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
+    struct shm_segment **segment, uint32_t *position)
 {
     struct open_segment_request request = segment_request(attachment, seq, offset);
-    struct conn_reply *reply;
+    struct conn_response *response;
     int64_t deadline_ns = clock_mono_ns() + SEGMENT_WAIT_MS * INT64_C(1000000);
     int rc = conn_call(
-        attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_AGAIN, deadline_ns, &reply);
+        attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(
             rc, "a segment of %s-%d is needed", attachment->topic, attachment->partition);
-    rc = segment_of_reply(attachment, reply, segment);
-    const struct open_segment_response *answer = reply->message;
-    if (rc == 0 && position && answer->position >= 0 && answer->position <= answer->capacity)
-        *position = (uint32_t)answer->position;
-    conn_reply_free(&reply);
+    rc = map_segment_from_response(attachment, response, segment);
+    const struct open_segment_response *body = response->message;
+    if (rc == 0 && position && body->position >= 0 && body->position <= body->capacity)
+        *position = (uint32_t)body->position;
+    conn_response_free(&response);
     return rc;
 }
 
 /* Whether a failure says that busd cannot be asked now. */
 static bool
-is_away(int rc)
+is_unreachable(int rc)
 {
     return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION ||
            rc == -BUS_ERR_REQUEST_TIMED_OUT;
@@ -217,19 +217,19 @@ find_mapped(struct attachment *attachment, int64_t offset, struct shm_segment **
 }
 
 static int
-ask_for_offset(
+open_segment_at_offset(
     struct attachment *attachment, int64_t offset, struct shm_segment **segment, uint32_t *position)
 {
-    int rc = ask_now(attachment, -1, offset, segment, position);
-    return is_away(rc) && find_mapped(attachment, offset, segment) ? 0 : rc;
+    int rc = request_segment(attachment, -1, offset, segment, position);
+    return is_unreachable(rc) && find_mapped(attachment, offset, segment) ? 0 : rc;
 }
 
 /* What was asked for ahead and came late, when the log had rolled on to it or over it. */
 static void
-keep_late(struct shm_partition *view, struct shm_segment *segment)
+keep_late_prefetch(struct shm_partition *view, struct shm_segment *segment)
 {
-    const struct shm_segment *known = view->segments[(uint64_t)segment->seq % SHM_SLOTS];
-    if (segment->seq >= 0 && (!known || known->seq < segment->seq))
+    const struct shm_segment *cached = view->segments[(uint64_t)segment->seq % SHM_SLOTS];
+    if (segment->seq >= 0 && (!cached || cached->seq < segment->seq))
         shm_partition_add(view, segment);
     else
         shm_segment_unref(&segment);
@@ -244,17 +244,17 @@ source_open(
     if (position)
         *position = 0;
     if (seq < 0)
-        return ask_for_offset(attachment, offset, segment, position);
-    if (take_arrived(attachment, segment) == 0) {
+        return open_segment_at_offset(attachment, offset, segment, position);
+    if (take_prefetched(attachment, segment) == 0) {
         if ((*segment)->seq == seq)
             return 0;
-        keep_late(&attachment->view, *segment);
+        keep_late_prefetch(&attachment->view, *segment);
     }
     int64_t active =
         atomic_load_explicit(&attachment->view.control->active_seq, memory_order_relaxed);
     if (seq <= active)
-        return ask_now(attachment, seq, offset, segment, NULL);
-    ask_ahead(attachment, seq);
+        return request_segment(attachment, seq, offset, segment, NULL);
+    start_prefetch(attachment, seq);
     return -BUS_ERR_DAEMON_UNAVAILABLE;
 }
 
@@ -276,18 +276,20 @@ make_nonblocking(int fd)
 }
 
 static int
-add_segments(struct attachment *attachment, struct conn_reply *reply, struct shm_partition *view)
+add_segments(
+    struct attachment *attachment, struct conn_response *response, struct shm_partition *view)
 {
-    const struct attach_partition_response *answer = reply->message;
-    int fd_index = answer->access == ATTACH_WRITE ? 4 : 2;
-    for (int32_t i = 0; i < answer->segments_count; i++) {
-        struct segment_place place = {.seq = answer->segments[i].seq,
-            .base_offset = answer->segments[i].base_offset,
+    const struct attach_partition_response *body = response->message;
+    int fd_index = body->access == ATTACH_WRITE ? 4 : 2;
+    for (int32_t i = 0; i < body->segments_count; i++) {
+        struct segment_info info = {.seq = body->segments[i].seq,
+            .base_offset = body->segments[i].base_offset,
             .next_offset = -1,
             .end = -1,
-            .capacity = answer->segments[i].reserved_bytes};
+            .capacity = body->segments[i].reserved_bytes};
         struct shm_segment *segment;
-        int rc = map_segment(attachment, conn_reply_take_fd(reply, fd_index + i), &place, &segment);
+        int rc =
+            map_segment(attachment, conn_response_take_fd(response, fd_index + i), &info, &segment);
         if (rc < 0)
             return rc;
         if (segment->seq >= 0)
@@ -301,42 +303,42 @@ add_segments(struct attachment *attachment, struct conn_reply *reply, struct shm
 /* A first attachment, or another generation: maps everything anew. What was mapped before stays
  * until all of the new is there: somebody may be playing with it. */
 static int
-map_view(struct attachment *attachment, struct conn_reply *reply)
+map_view(struct attachment *attachment, struct conn_response *response)
 {
-    const struct attach_partition_response *answer = reply->message;
-    struct shm_partition fresh;
-    struct shm_partition_fds fds = {.control = conn_reply_take_fd(reply, FD_CONTROL),
-        .bell = conn_reply_take_fd(reply, FD_BELL)};
+    const struct attach_partition_response *body = response->message;
+    struct shm_partition new_view;
+    struct shm_partition_fds fds = {.control = conn_response_take_fd(response, FD_CONTROL),
+        .doorbell = conn_response_take_fd(response, FD_DOORBELL)};
     struct shm_source source = {.open = source_open,
         .kick = attachment->access == ATTACH_WRITE ? source_kick : NULL,
         .context = attachment};
-    int rc = shm_partition_init(&fresh, fds, attachment->access == ATTACH_WRITE, answer->topic_id.b,
-        attachment->partition, source);
+    int rc = shm_partition_init(&new_view, fds, attachment->access == ATTACH_WRITE,
+        body->topic_id.b, attachment->partition, source);
     if (rc == -BUS_ERR_LAYOUT_VERSION)
         /* busd has the same, or it would have refused the request. */
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the layout version in the control page is damaged");
     if (rc == 0) {
-        rc = add_segments(attachment, reply, &fresh);
+        rc = add_segments(attachment, response, &new_view);
         if (rc < 0)
-            shm_partition_fini(&fresh);
+            shm_partition_fini(&new_view);
     }
     if (rc == 0)
-        rc = shm_partition_move(&attachment->view, &fresh);
+        rc = shm_partition_move(&attachment->view, &new_view);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
     attachment->mapped = true;
-    attachment->view_topic = answer->topic_id;
-    attachment->generation = (uint32_t)answer->generation;
+    attachment->view_topic_id = body->topic_id;
+    attachment->generation = (uint32_t)body->generation;
     return 0;
 }
 
 static void
-forget_topic(struct attachment *attachment)
+unregister_topic(struct attachment *attachment)
 {
-    if (!attachment->known)
+    if (!attachment->registered)
         return;
-    attachment->known = false;
-    if (!bus_use_end(attachment->bus, &attachment->topic_id, attachment->partition))
+    attachment->registered = false;
+    if (!attachment_ref_release(attachment->bus, &attachment->topic_id, attachment->partition))
         return;
     struct detach_partition_request request = {
         .topic_id = attachment->topic_id, .partition = attachment->partition};
@@ -344,98 +346,98 @@ forget_topic(struct attachment *attachment)
 }
 
 static int
-note_topic(struct attachment *attachment, const struct uuid *topic_id)
+register_topic(struct attachment *attachment, const struct uuid *topic_id)
 {
     bool same = memcmp(&attachment->topic_id, topic_id, sizeof *topic_id) == 0;
-    if (attachment->known && same)
+    if (attachment->registered && same)
         return 0;
-    if (attachment->known && attachment->access == ATTACH_READ)
+    if (attachment->registered && attachment->access == ATTACH_READ)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s was deleted and created anew: assign it again to read the new one",
             attachment->topic);
-    int rc = bus_use_begin(attachment->bus, topic_id, attachment->partition);
+    int rc = attachment_ref_acquire(attachment->bus, topic_id, attachment->partition);
     if (rc < 0)
         return rc;
-    forget_asked(attachment);
-    forget_topic(attachment);
+    cancel_prefetch(attachment);
+    unregister_topic(attachment);
     attachment->topic_id = *topic_id;
-    attachment->known = true;
+    attachment->registered = true;
     return 0;
 }
 
 static int
-use_reply(struct attachment *attachment, struct conn_reply *reply)
+apply_attach_response(struct attachment *attachment, struct conn_response *response)
 {
-    const struct attach_partition_response *answer = reply->message;
-    int rc = conn_refused(answer->error_code, answer->error_message);
+    const struct attach_partition_response *body = response->message;
+    int rc = conn_server_error(body->error_code, body->error_message);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    if (attachment->access == ATTACH_WRITE && answer->access != ATTACH_WRITE)
-        return ATTACH_MEDIATED;
-    if (answer->access < (int8_t)attachment->access)
+    if (attachment->access == ATTACH_WRITE && body->access != ATTACH_WRITE)
+        return ATTACH_VIA_BROKER;
+    if (body->access < (int8_t)attachment->access)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "no permission to read topic %s",
             attachment->topic);
-    rc = note_topic(attachment, &answer->topic_id);
+    rc = register_topic(attachment, &body->topic_id);
     if (rc < 0)
         return rc;
     if (attachment->access == ATTACH_WRITE) {
         close_fd(&attachment->kick_fd);
-        attachment->kick_fd = conn_reply_take_fd(reply, FD_KICK);
+        attachment->kick_fd = conn_response_take_fd(response, FD_KICK);
         make_nonblocking(attachment->kick_fd);
         int old_lock = attachment->lock_fd;
-        attachment->lock_fd = conn_reply_take_fd(reply, FD_LOCK);
+        attachment->lock_fd = conn_response_take_fd(response, FD_LOCK);
         close_fd(&old_lock);
     }
     /* Generations are counted within a topic: one that was created anew begins with 1 again. */
-    if (attachment->mapped && attachment->generation == (uint32_t)answer->generation &&
-        memcmp(&attachment->view_topic, &answer->topic_id, sizeof answer->topic_id) == 0)
+    if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
+        memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0)
         return ATTACH_DONE;
-    forget_asked(attachment);
+    cancel_prefetch(attachment);
     bool first = !attachment->mapped;
-    rc = map_view(attachment, reply);
+    rc = map_view(attachment, response);
     return rc < 0 || first ? rc : ATTACH_CHANGED;
 }
 
 static int
-renew(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
+attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
 {
     struct attach_partition_request request = {.topic_name = attachment->topic,
         .partition = attachment->partition,
         .access = (int8_t)attachment->access,
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
-    struct conn_reply *reply;
+    struct conn_response *response;
     /* What is mapped serves on, so when busd dies in between, nobody waits for the next one. */
     if (flags & CONN_WAIT)
-        flags |= CONN_AGAIN;
+        flags |= CONN_RETRY;
     int rc = conn_call(
-        attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &reply);
+        attachment->bus->conn, API_ATTACH_PARTITION, &request, flags, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", attachment->topic, attachment->partition);
-    rc = use_reply(attachment, reply);
-    conn_reply_free(&reply);
+    rc = apply_attach_response(attachment, response);
+    conn_response_free(&response);
     if (rc >= 0)
         attachment->epoch = epoch;
     return rc;
 }
 
 int
-attach_renew(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
+attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
 {
     int64_t until_ns = clock_mono_ns() + REPLACE_WAIT_MS * INT64_C(1000000);
     for (;;) {
-        int rc = renew(attachment, flags, deadline_ns);
+        int rc = attach_once(attachment, flags, deadline_ns);
         int64_t now_ns = clock_mono_ns();
         if (rc != -BUS_ERR_PARTITION_OFFLINE || !(flags & CONN_WAIT) || now_ns >= until_ns ||
             now_ns >= deadline_ns)
             return rc;
-        struct timespec pause = {.tv_nsec = REPLACE_PAUSE_MS * 1000000};
+        struct timespec pause = {.tv_nsec = REPLACE_RETRY_MS * 1000000};
         nanosleep(&pause, NULL);
     }
 }
 
 void
-attach_prefetch(struct attachment *attachment)
+attachment_prefetch(struct attachment *attachment)
 {
     if (!attachment->mapped)
         return;
@@ -444,21 +446,21 @@ attach_prefetch(struct attachment *attachment)
     if (active < 0 || active == INT64_MAX)
         return; /* damage, which the next look at the page tells */
     int64_t next = active + 1;
-    const struct shm_segment *known = view->segments[(uint64_t)next % SHM_SLOTS];
+    const struct shm_segment *cached = view->segments[(uint64_t)next % SHM_SLOTS];
     struct shm_tail spare;
     struct shm_segment *segment;
-    if ((!known || known->seq != next) && shm_slot_read(view->control, next, &spare))
+    if ((!cached || cached->seq != next) && shm_slot_read(view->control, next, &spare))
         (void)shm_partition_segment(view, next, &segment);
 }
 
 void
-attach_fini(struct attachment *attachment)
+attachment_fini(struct attachment *attachment)
 {
-    forget_asked(attachment);
+    cancel_prefetch(attachment);
     if (attachment->mapped)
         shm_partition_fini(&attachment->view);
     attachment->mapped = false;
     close_fd(&attachment->kick_fd);
     close_fd(&attachment->lock_fd);
-    forget_topic(attachment);
+    unregister_topic(attachment);
 }

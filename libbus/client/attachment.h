@@ -14,10 +14,10 @@
 enum attach_access { ATTACH_READ = 1, ATTACH_WRITE = 2 };
 
 /** Outcomes. */
-enum attach_outcome {
-    ATTACH_DONE = 0,     /* the view is there; after a renewal: the same generation as before */
-    ATTACH_MEDIATED = 1, /* writing goes through Produce; there is no view */
-    ATTACH_CHANGED = 2,  /* after a renewal: a new generation in the same view; cursors must seek */
+enum attach_status {
+    ATTACH_DONE = 0,       /* the view is there; after a renewal: the same generation as before */
+    ATTACH_VIA_BROKER = 1, /* writing goes through Produce; there is no view */
+    ATTACH_CHANGED = 2, /* after a renewal: a new generation in the same view; cursors must seek */
 };
 
 struct attachment {
@@ -27,23 +27,24 @@ struct attachment {
     enum attach_access access;
     struct uuid topic_id;
     uint32_t generation;
-    uint32_t epoch;                    /* of the connection that knows about us */
-    const _Atomic uint32_t *epoch_now; /* of the connection that there is */
-    bool mapped;                       /* `view` is valid */
-    struct uuid view_topic;            /* that `view` and `generation` are of */
-    bool known;                        /* topic_id is valid, and counted in the bus */
+    uint32_t epoch;                        /* of the connection that knows about us */
+    const _Atomic uint32_t *current_epoch; /* of the connection that there is */
+    bool mapped;                           /* `view` is valid */
+    struct uuid view_topic_id;             /* that `view` and `generation` are of */
+    bool registered;                       /* topic_id is valid, and counted in the bus */
     struct shm_partition view;
     int kick_fd;      /* eventfd that asks busd for room; -1 none */
     int lock_fd;      /* tells busd, by its flock, that a writer lives; -1 none */
     int64_t retry_ns; /* no renewal before this time, after one failed */
-    bool asked;       /* a segment was asked for ahead; `call` is under way */
-    uint64_t call;
-    _Atomic(struct conn_reply *) arrived; /* its answer, put here by the connection's thread */
-    _Atomic bool lost;                    /* or it failed */
+    bool prefetching; /* a segment was asked for ahead; `call` is under way */
+    uint64_t prefetch_call;
+    _Atomic(struct conn_response *)
+        prefetch_response;        /* its answer, put here by the connection's thread */
+    _Atomic bool prefetch_failed; /* or it failed */
 };
 
 /** Nothing attached yet. `topic` is borrowed. */
-void attach_init(struct attachment *attachment, struct bus *bus, const char *topic,
+void attachment_init(struct attachment *attachment, struct bus *bus, const char *topic,
     int32_t partition, enum attach_access access);
 
 /**
@@ -53,18 +54,19 @@ void attach_init(struct attachment *attachment, struct bus *bus, const char *top
  * LIMIT_REACHED, DAEMON_UNAVAILABLE, PARTITION_OFFLINE while a damaged control page is replaced,
  * for which CONN_WAIT waits some seconds; the old view is then kept. Blocks: until `deadline_ns`.
  */
-int attach_renew(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
+int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
 /** Whether busd was restarted since, so that attach_renew() is due. Two loads. */
 static inline bool
-attach_stale(const struct attachment *attachment)
+attachment_is_stale(const struct attachment *attachment)
 {
-    return attachment->epoch != atomic_load_explicit(attachment->epoch_now, memory_order_relaxed);
+    return attachment->epoch !=
+           atomic_load_explicit(attachment->current_epoch, memory_order_relaxed);
 }
 
 /** Whether the generation is over: then a lock that does not move is the zombie's for ever. */
 static inline bool
-attach_fenced(const struct attachment *attachment)
+attachment_is_fenced(const struct attachment *attachment)
 {
     /* Acquire: pairs with shm_fence(). */
     return atomic_load_explicit(&attachment->view.control->state, memory_order_acquire) ==
@@ -75,9 +77,9 @@ attach_fenced(const struct attachment *attachment)
  * If busd has a spare segment ready that the view lacks, asks for it without waiting, or takes in
  * the answer, so that the next roll works while busd is away. A few loads when there is nothing.
  */
-void attach_prefetch(struct attachment *attachment);
+void attachment_prefetch(struct attachment *attachment);
 
 /** Detaches. The view's memory is gone. Also after attach_init() alone. Blocks: no. */
-void attach_fini(struct attachment *attachment);
+void attachment_fini(struct attachment *attachment);
 
 #endif

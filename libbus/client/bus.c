@@ -20,76 +20,77 @@ bus_version(void)
 
 /* A folder under /tmp that somebody else made could hold anybody's socket. */
 static bool
-owned_by_us(const char *folder)
+is_trusted_dir(const char *dir)
 {
     struct stat status;
-    return lstat(folder, &status) == 0 && S_ISDIR(status.st_mode) &&
+    return lstat(dir, &status) == 0 && S_ISDIR(status.st_mode) &&
            (status.st_uid == geteuid() || status.st_uid == 0);
 }
 
-enum { FOLDER_BYTES_MAX = 200 };
+enum { DIR_BYTES_MAX = 200 };
 
 /* The usual places, in the order in which they are tried; empty ones are left out. */
-struct places {
+struct socket_paths {
     char paths[3][SETTINGS_STRING_BYTES_MAX];
     int count;
 };
 
 static void
-add_place(struct places *places, const char *folder)
+add_candidate(struct socket_paths *candidates, const char *dir)
 {
-    snprintf(places->paths[places->count++], SETTINGS_STRING_BYTES_MAX, "%.200s/bus.sock", folder);
+    snprintf(
+        candidates->paths[candidates->count++], SETTINGS_STRING_BYTES_MAX, "%.200s/bus.sock", dir);
 }
 
 static void
-usual_places(struct places *places)
+default_socket_paths(struct socket_paths *candidates)
 {
-    char folder[FOLDER_BYTES_MAX];
+    char dir[DIR_BYTES_MAX];
     const char *runtime = getenv("XDG_RUNTIME_DIR");
-    places->count = 0;
+    candidates->count = 0;
     if (geteuid() == 0)
-        add_place(places, "/run/shmbus");
-    if (runtime && *runtime == '/' && strlen(runtime) < sizeof folder - sizeof "/shmbus") {
-        snprintf(folder, sizeof folder, "%s/shmbus", runtime);
-        add_place(places, folder);
+        add_candidate(candidates, "/run/shmbus");
+    if (runtime && *runtime == '/' && strlen(runtime) < sizeof dir - sizeof "/shmbus") {
+        snprintf(dir, sizeof dir, "%s/shmbus", runtime);
+        add_candidate(candidates, dir);
     }
-    snprintf(folder, sizeof folder, "/tmp/shmbus-%u", (unsigned)geteuid());
-    if (owned_by_us(folder))
-        add_place(places, folder);
+    snprintf(dir, sizeof dir, "/tmp/shmbus-%u", (unsigned)geteuid());
+    if (is_trusted_dir(dir))
+        add_candidate(candidates, dir);
     if (geteuid() != 0)
-        add_place(places, "/run/shmbus");
+        add_candidate(candidates, "/run/shmbus");
 }
 
 /* Without a socket.path: the first usual place where something is; else the first, for the text. */
 static void
 find_socket(char path[SETTINGS_STRING_BYTES_MAX])
 {
-    struct places places;
+    struct socket_paths candidates;
     if (*path)
         return;
-    usual_places(&places);
-    int use = 0;
-    while (use < places.count && access(places.paths[use], F_OK) != 0)
-        use++;
-    memcpy(path, places.paths[use < places.count ? use : 0], SETTINGS_STRING_BYTES_MAX);
+    default_socket_paths(&candidates);
+    int index = 0;
+    while (index < candidates.count && access(candidates.paths[index], F_OK) != 0)
+        index++;
+    memcpy(path, candidates.paths[index < candidates.count ? index : 0], SETTINGS_STRING_BYTES_MAX);
 }
 
 int
 bus_open(const struct bus_config *config, struct bus **bus)
 {
-    struct bus *fresh = calloc(1, sizeof *fresh);
+    struct bus *created = calloc(1, sizeof *created);
     *bus = NULL;
-    if (!fresh)
+    if (!created)
         return err_no_memory();
-    settings_of(config, &fresh->settings);
-    find_socket(fresh->settings.socket_path);
-    int rc = conn_open(&fresh->settings, &fresh->conn);
+    settings_from_config(config, &created->settings);
+    find_socket(created->settings.socket_path);
+    int rc = conn_open(&created->settings, &created->conn);
     if (rc < 0) {
-        free(fresh);
+        free(created);
         return rc == -BUS_ERR_NETWORK_EXCEPTION ? -BUS_ERR_DAEMON_UNAVAILABLE : rc;
     }
-    pthread_mutex_init(&fresh->uses_lock, NULL);
-    *bus = fresh;
+    pthread_mutex_init(&created->attachment_refs_lock, NULL);
+    *bus = created;
     return 0;
 }
 
@@ -101,19 +102,19 @@ bus_close(struct bus **bus)
     if (!old)
         return;
     conn_close(&old->conn);
-    while (old->uses) {
-        struct bus_use *use = old->uses;
-        HASH_DEL(old->uses, use);
-        free(use);
+    while (old->attachment_refs) {
+        struct attachment_ref *ref = old->attachment_refs;
+        HASH_DEL(old->attachment_refs, ref);
+        free(ref);
     }
-    pthread_mutex_destroy(&old->uses_lock);
+    pthread_mutex_destroy(&old->attachment_refs_lock);
     free(old);
 }
 
 bool
 bus_connected(const struct bus *bus)
 {
-    return conn_up(bus->conn);
+    return conn_is_connected(bus->conn);
 }
 
 int64_t
@@ -123,37 +124,37 @@ bus_request_deadline_ns(const struct bus *bus)
 }
 
 int
-bus_use_begin(struct bus *bus, const struct uuid *topic_id, int32_t partition)
+attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
     const struct bus_use_key key = {*topic_id, partition};
-    struct bus_use *use;
-    pthread_mutex_lock(&bus->uses_lock);
-    HASH_FIND(hh, bus->uses, &key, sizeof key, use);
-    if (!use && (use = calloc(1, sizeof *use))) {
-        use->key = key;
-        HASH_ADD(hh, bus->uses, key, sizeof key, use);
+    struct attachment_ref *ref;
+    pthread_mutex_lock(&bus->attachment_refs_lock);
+    HASH_FIND(hh, bus->attachment_refs, &key, sizeof key, ref);
+    if (!ref && (ref = calloc(1, sizeof *ref))) {
+        ref->key = key;
+        HASH_ADD(hh, bus->attachment_refs, key, sizeof key, ref);
     }
-    bool added = use && hash_added(&use->hh);
+    bool added = ref && hash_added(&ref->hh);
     if (added)
-        use->count++;
+        ref->count++;
     else
-        free(use);
-    pthread_mutex_unlock(&bus->uses_lock);
+        free(ref);
+    pthread_mutex_unlock(&bus->attachment_refs_lock);
     return added ? 0 : err_no_memory();
 }
 
 bool
-bus_use_end(struct bus *bus, const struct uuid *topic_id, int32_t partition)
+attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition)
 {
     const struct bus_use_key key = {*topic_id, partition};
-    struct bus_use *use;
-    pthread_mutex_lock(&bus->uses_lock);
-    HASH_FIND(hh, bus->uses, &key, sizeof key, use);
-    bool last = use && --use->count == 0;
+    struct attachment_ref *ref;
+    pthread_mutex_lock(&bus->attachment_refs_lock);
+    HASH_FIND(hh, bus->attachment_refs, &key, sizeof key, ref);
+    bool last = ref && --ref->count == 0;
     if (last) {
-        HASH_DEL(bus->uses, use);
-        free(use);
+        HASH_DEL(bus->attachment_refs, ref);
+        free(ref);
     }
-    pthread_mutex_unlock(&bus->uses_lock);
+    pthread_mutex_unlock(&bus->attachment_refs_lock);
     return last;
 }

@@ -12,7 +12,7 @@
 #include <pthread.h>
 
 /* How many attachments this bus has of a partition: busd keeps one for all of them. */
-struct bus_use {
+struct attachment_ref {
     UT_hash_handle hh;
     struct bus_use_key {
         struct uuid topic_id;
@@ -24,17 +24,17 @@ struct bus_use {
 struct bus {
     struct settings settings;
     struct conn *conn;
-    pthread_mutex_t uses_lock;
-    struct bus_use *uses; /* hash table */
+    pthread_mutex_t attachment_refs_lock;
+    struct attachment_ref *attachment_refs; /* hash table */
 };
 
 /** CLOCK_MONOTONIC of now plus the request timeout of the bus. */
 int64_t bus_request_deadline_ns(const struct bus *bus);
 
 /** Counts an attachment. Returns 0 or NO_MEMORY. Thread: any. */
-int bus_use_begin(struct bus *bus, const struct uuid *topic_id, int32_t partition);
+int attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
 /** Ends one; true when it was the last and busd should be told. Thread: any. */
-bool bus_use_end(struct bus *bus, const struct uuid *topic_id, int32_t partition);
+bool attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
 #endif

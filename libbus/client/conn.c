@@ -14,14 +14,14 @@
 #include <unistd.h>
 
 enum {
-    RESTART_TRIES = 5, /* with the longest pause between them: for CONN_RESTART */
+    RESTART_ATTEMPTS = 5, /* with the longest pause between them: for CONN_RESTART */
 };
 
 void
-conn_reply_free(struct conn_reply **reply)
+conn_response_free(struct conn_response **response)
 {
-    struct conn_reply *old = *reply;
-    *reply = NULL;
+    struct conn_response *old = *response;
+    *response = NULL;
     if (!old)
         return;
     for (int i = 0; i < old->fd_count; i++)
@@ -33,19 +33,19 @@ conn_reply_free(struct conn_reply **reply)
 }
 
 int
-conn_reply_take_fd(struct conn_reply *reply, int index)
+conn_response_take_fd(struct conn_response *response, int index)
 {
-    if (index >= reply->fd_count)
+    if (index >= response->fd_count)
         return -1;
-    int fd = reply->fds[index];
-    reply->fds[index] = -1;
+    int fd = response->fds[index];
+    response->fds[index] = -1;
     return fd;
 }
 
 int
-conn_refused(int16_t wire, const char *text)
+conn_server_error(int16_t wire, const char *text)
 {
-    int rc = err_of_wire(wire);
+    int rc = err_from_wire(wire);
     if (rc == 0)
         return 0;
     return err_set((enum bus_err) - rc, "%s", text && *text ? text : bus_err_text(rc));
@@ -63,7 +63,7 @@ init_sync(struct conn *conn)
 }
 
 static void
-release(struct conn *conn)
+conn_free(struct conn *conn)
 {
     if (conn->fd >= 0)
         close(conn->fd);
@@ -96,26 +96,26 @@ start_thread(struct conn *conn)
 int
 conn_open(const struct settings *settings, struct conn **conn)
 {
-    struct conn *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct conn *created = calloc(1, sizeof *created);
+    if (!created)
         return err_no_memory();
-    fresh->settings = *settings;
-    fresh->fd = -1;
-    fresh->random = (uint64_t)clock_mono_ns() | 1;
-    buf_init(&fresh->out);
-    frame_reader_init(&fresh->reader, FRAME_BYTES_MAX);
-    init_sync(fresh);
-    fresh->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    fresh->stop_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    int rc = fresh->wake_fd < 0 || fresh->stop_fd < 0 ? err_sys(errno, "make an eventfd")
-                                                      : conn_dial(fresh);
+    created->settings = *settings;
+    created->fd = -1;
+    created->random = (uint64_t)clock_mono_ns() | 1;
+    buf_init(&created->out);
+    frame_reader_init(&created->reader, FRAME_BYTES_MAX);
+    init_sync(created);
+    created->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    created->stop_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    int rc = created->wake_fd < 0 || created->stop_fd < 0 ? err_sys(errno, "make an eventfd")
+                                                          : conn_connect(created);
     if (rc == 0)
-        rc = start_thread(fresh);
+        rc = start_thread(created);
     if (rc < 0) {
-        release(fresh);
+        conn_free(created);
         return rc;
     }
-    *conn = fresh;
+    *conn = created;
     return 0;
 }
 
@@ -132,13 +132,13 @@ conn_close(struct conn **conn)
     eventfd_write(old->stop_fd, 1);
     conn_wake(old);
     pthread_join(old->thread, NULL);
-    release(old);
+    conn_free(old);
 }
 
 bool
-conn_up(const struct conn *conn)
+conn_is_connected(const struct conn *conn)
 {
-    return atomic_load_explicit(&conn->up, memory_order_relaxed);
+    return atomic_load_explicit(&conn->connected, memory_order_relaxed);
 }
 
 int64_t
@@ -172,9 +172,9 @@ conn_wake(struct conn *conn)
 }
 
 static int
-down(const struct conn *conn)
+disconnected_error(const struct conn *conn)
 {
-    return err_set((enum bus_err) - conn->down_rc, "%s", conn->down_text);
+    return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
 }
 
 /* Encodes the request behind what waits already. Lock held. */
@@ -182,9 +182,9 @@ static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
     if (conn->fd < 0)
-        return down(conn);
+        return disconnected_error(conn);
     const struct api_info *api = api_find(api_key);
-    int16_t version = conn->versions.use[api - api_table];
+    int16_t version = conn->versions.version[api - api_table];
     if (version < 0)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "busd at %s does not know %s as this libbus does: run the same version of both",
@@ -194,7 +194,7 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
         .correlation_id = conn->next_correlation,
         .client_id = conn->settings.client_id};
     conn_compact(conn);
-    call->starts_at = conn->sent + (conn->out.length - conn->out_at);
+    call->stream_offset = conn->sent + (conn->out.length - conn->out_at);
     size_t start = frame_begin(&conn->out);
     request_header_encode(&conn->out, api, &header);
     int rc = wire_encode(api->request, version, request, &conn->out);
@@ -218,7 +218,7 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
 
 /* Sends at once what the socket takes; the thread sends the rest. Lock held. */
 static void
-push(struct conn *conn)
+start_sending(struct conn *conn)
 {
     conn_write(conn);
     if (conn->out_at < conn->out.length)
@@ -226,13 +226,13 @@ push(struct conn *conn)
 }
 
 int
-conn_start(struct conn *conn, int16_t api_key, const void *request, conn_done *done, void *context,
-    uint64_t *id)
+conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callback *callback,
+    void *context, uint64_t *id)
 {
     struct call *call = calloc(1, sizeof *call);
     if (!call)
         return err_no_memory();
-    call->done = done;
+    call->callback = callback;
     call->context = context;
     pthread_mutex_lock(&conn->lock);
     int rc = enqueue(conn, api_key, request, call);
@@ -241,7 +241,7 @@ conn_start(struct conn *conn, int16_t api_key, const void *request, conn_done *d
         if (id)
             *id = call->id;
         DL_APPEND(conn->head, call);
-        push(conn);
+        start_sending(conn);
     }
     pthread_mutex_unlock(&conn->lock);
     if (rc < 0)
@@ -255,7 +255,7 @@ conn_cancel(struct conn *conn, uint64_t id)
     pthread_mutex_lock(&conn->lock);
     for (struct call *call = conn->head; call; call = call->next)
         if (call->id == id)
-            call->done = NULL;
+            call->callback = NULL;
     pthread_mutex_unlock(&conn->lock);
 }
 
@@ -272,10 +272,10 @@ conn_await(struct conn *conn, int64_t deadline_ns)
     int rc = 0;
     pthread_mutex_lock(&conn->lock);
     while (conn->fd < 0 && rc == 0) {
-        conn->hurry = true;
+        conn->urgent = true;
         conn_wake(conn);
         if (pthread_cond_timedwait(&conn->changed, &conn->lock, &until) == ETIMEDOUT)
-            rc = conn->fd < 0 ? down(conn) : 0;
+            rc = conn->fd < 0 ? disconnected_error(conn) : 0;
     }
     pthread_mutex_unlock(&conn->lock);
     return rc;
@@ -284,24 +284,24 @@ conn_await(struct conn *conn, int64_t deadline_ns)
 /* A thread that waits for its answer; the callback fills it under the connection's lock. */
 struct waiter {
     pthread_mutex_t lock;
-    pthread_cond_t told;
+    pthread_cond_t completed;
     bool done;
     int rc;
-    struct conn_reply *reply;
+    struct conn_response *response;
     char text[ERR_TEXT_BYTES_MAX];
 };
 
 static void
-tell_waiter(void *context, int rc, struct conn_reply *reply)
+complete_waiter(void *context, int rc, struct conn_response *response)
 {
     struct waiter *waiter = context;
     pthread_mutex_lock(&waiter->lock);
     waiter->rc = rc;
-    waiter->reply = reply;
+    waiter->response = response;
     if (rc < 0)
         memcpy(waiter->text, err_text(), sizeof waiter->text);
     waiter->done = true;
-    pthread_cond_signal(&waiter->told);
+    pthread_cond_signal(&waiter->completed);
     pthread_mutex_unlock(&waiter->lock);
 }
 
@@ -310,7 +310,8 @@ wait_until(struct waiter *waiter, int64_t deadline_ns)
 {
     struct timespec until = timespec_of(deadline_ns);
     pthread_mutex_lock(&waiter->lock);
-    while (!waiter->done && pthread_cond_timedwait(&waiter->told, &waiter->lock, &until) == 0) {
+    while (
+        !waiter->done && pthread_cond_timedwait(&waiter->completed, &waiter->lock, &until) == 0) {
     }
     pthread_mutex_unlock(&waiter->lock);
 }
@@ -321,19 +322,19 @@ waiter_init(struct waiter *waiter)
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&waiter->told, &monotonic);
+    pthread_cond_init(&waiter->completed, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&waiter->lock, NULL);
 }
 
 static int
 call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadline_ns,
-    struct conn_reply **reply)
+    struct conn_response **response)
 {
     struct waiter waiter = {0};
     uint64_t id;
     waiter_init(&waiter);
-    int rc = conn_start(conn, api_key, request, tell_waiter, &waiter, &id);
+    int rc = conn_start(conn, api_key, request, complete_waiter, &waiter, &id);
     if (rc == 0) {
         wait_until(&waiter, deadline_ns);
         /* After this nobody writes to the waiter any more. */
@@ -344,16 +345,16 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
         else if (waiter.rc < 0)
             rc = err_set((enum bus_err) - waiter.rc, "%s", waiter.text);
         else
-            *reply = waiter.reply;
+            *response = waiter.response;
     }
-    pthread_cond_destroy(&waiter.told);
+    pthread_cond_destroy(&waiter.completed);
     pthread_mutex_destroy(&waiter.lock);
     return rc;
 }
 
 /* Only the caller can find out what has happened. */
 static int
-outcome_unknown(int rc)
+indeterminate_error(int rc)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
@@ -363,20 +364,21 @@ outcome_unknown(int rc)
 
 int
 conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flags,
-    int64_t deadline_ns, struct conn_reply **reply)
+    int64_t deadline_ns, struct conn_response **response)
 {
     for (;;) {
-        int rc = call_once(conn, api_key, request, deadline_ns, reply);
-        bool wait = rc == -BUS_ERR_DAEMON_UNAVAILABLE && (flags & (CONN_WAIT | CONN_RESTART)) != 0;
+        int rc = call_once(conn, api_key, request, deadline_ns, response);
+        bool wait =
+            rc == -BUS_ERR_DAEMON_UNAVAILABLE && (flags & (CONN_WAIT | CONN_WAIT_RESTART)) != 0;
         bool broken = rc == -BUS_ERR_NETWORK_EXCEPTION;
-        if ((flags & CONN_ACTS) && (broken || rc == -BUS_ERR_REQUEST_TIMED_OUT))
-            return outcome_unknown(rc);
-        if (!wait && !(broken && (flags & CONN_AGAIN)))
+        if ((flags & CONN_NOT_IDEMPOTENT) && (broken || rc == -BUS_ERR_REQUEST_TIMED_OUT))
+            return indeterminate_error(rc);
+        if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
         int64_t until_ns =
-            clock_mono_ns() + conn->settings.reconnect_backoff_max_ms * RESTART_TRIES * 1000000;
+            clock_mono_ns() + conn->settings.reconnect_backoff_max_ms * RESTART_ATTEMPTS * 1000000;
         rc = conn_await(
-            conn, (flags & CONN_RESTART) && until_ns < deadline_ns ? until_ns : deadline_ns);
+            conn, (flags & CONN_WAIT_RESTART) && until_ns < deadline_ns ? until_ns : deadline_ns);
         if (rc < 0)
             return rc;
     }

@@ -20,7 +20,7 @@ enum { CONN_FDS_MAX = 64 }; /* fds that one answer may bring */
 struct conn;
 
 /** An answer: the decoded message and its file descriptors. */
-struct conn_reply {
+struct conn_response {
     void *message;         /* the response struct of the API; lives in the arena */
     int fds[CONN_FDS_MAX]; /* owned; -1 where taken */
     int fd_count;          /* how many came */
@@ -29,24 +29,25 @@ struct conn_reply {
 };
 
 /** Releases a reply and closes the fds that nobody took. Nulls the pointer; NULL is accepted. */
-void conn_reply_free(struct conn_reply **reply);
+void conn_response_free(struct conn_response **response);
 
 /** Takes fd number `index` out of the reply: the caller owns it then. -1 when there is none. */
-int conn_reply_take_fd(struct conn_reply *reply, int index);
+int conn_response_take_fd(struct conn_response *response, int index);
 
 /**
  * Told once about a call that conn_start() accepted, unless it was cancelled. On success `rc` is 0
  * and the callee owns `reply`; else `rc` is negative, `reply` NULL and the error text set. Runs on
  * the connection's thread under its lock: it may take leaf locks only, and no conn_ function.
  */
-typedef void conn_done(void *context, int rc, struct conn_reply *reply);
+typedef void conn_callback(void *context, int rc, struct conn_response *response);
 
 /** Flags of conn_call(). */
 enum {
-    CONN_WAIT = 1,    /* while busd is away, wait for it until the deadline */
-    CONN_AGAIN = 2,   /* the request may be repeated when the connection breaks */
-    CONN_RESTART = 4, /* as CONN_WAIT, but for the time of a restart: 5 reconnect.backoff.max.ms */
-    CONN_ACTS = 8,    /* it changes things: a failure tells when that may have happened */
+    CONN_WAIT = 1,  /* while busd is away, wait for it until the deadline */
+    CONN_RETRY = 2, /* the request may be repeated when the connection breaks */
+    CONN_WAIT_RESTART =
+        4, /* as CONN_WAIT, but for the time of a restart: 5 reconnect.backoff.max.ms */
+    CONN_NOT_IDEMPOTENT = 8, /* it changes things: a failure tells when that may have happened */
 };
 
 /**
@@ -60,7 +61,7 @@ int conn_open(const struct settings *settings, struct conn **conn);
 void conn_close(struct conn **conn);
 
 /** Whether there is a connection now. Thread: any. Blocks: no. */
-bool conn_up(const struct conn *conn);
+bool conn_is_connected(const struct conn *conn);
 
 /** When there was no busd at the last try to connect, CLOCK_MONOTONIC in milliseconds; 0: there was
  * one each time, if it could answer or not. Thread: any. Blocks: no. */
@@ -84,7 +85,7 @@ const char *conn_path(const struct conn *conn);
  * UNSUPPORTED_VERSION (this busd does not have the API), what the encoder refuses. Thread: any.
  * Blocks: no.
  */
-int conn_start(struct conn *conn, int16_t api_key, const void *request, conn_done *done,
+int conn_start(struct conn *conn, int16_t api_key, const void *request, conn_callback *callback,
     void *context, uint64_t *call);
 
 /**
@@ -99,7 +100,7 @@ void conn_cancel(struct conn *conn, uint64_t call);
  * Thread: any. Blocks: until the deadline.
  */
 int conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flags,
-    int64_t deadline_ns, struct conn_reply **reply);
+    int64_t deadline_ns, struct conn_response **response);
 
 /**
  * Waits until there is a connection. Returns 0 or DAEMON_UNAVAILABLE. Thread: any. Blocks: until
@@ -108,6 +109,6 @@ int conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned 
 int conn_await(struct conn *conn, int64_t deadline_ns);
 
 /** Turns an error code of busd's, with its text when it gave one, into a failure; 0 stays 0. */
-int conn_refused(int16_t wire, const char *text);
+int conn_server_error(int16_t wire, const char *text);
 
 #endif

@@ -19,38 +19,38 @@
 #include <unistd.h>
 
 enum {
-    GREETING_BYTES_MAX = 1 << 20,
-    GREETING_VERSION = 3, /* of ApiVersions: any busd knows it */
-    BUSY_PAUSE_MS = 2,    /* between two tries while busd's queue of connections is full */
+    HANDSHAKE_BYTES_MAX = 1 << 20,
+    HANDSHAKE_VERSION = 3, /* of ApiVersions: any busd knows it */
+    BACKLOG_RETRY_MS = 2,  /* between two tries while busd's queue of connections is full */
 };
 
 /** The folder on the way to `path` that does not let us in: the innermost that can be seen. */
 static int
-explain_folder(const char *path)
+dir_permission_error(const char *path)
 {
-    char folder[sizeof((struct sockaddr_un *)0)->sun_path];
+    char dir[sizeof((struct sockaddr_un *)0)->sun_path];
     struct stat status;
-    snprintf(folder, sizeof folder, "%s", path);
-    for (char *slash; (slash = strrchr(folder, '/')) && slash > folder;) {
+    snprintf(dir, sizeof dir, "%s", path);
+    for (char *slash; (slash = strrchr(dir, '/')) && slash > dir;) {
         *slash = '\0';
-        if (stat(folder, &status) == 0)
+        if (stat(dir, &status) == 0)
             return err_set(BUS_ERR_PERMISSION,
                 "no permission to connect to %s: the folder %s is closed by its owner (uid %u); "
                 "become that user, or start busd with another socket.path",
-                path, folder, (unsigned)status.st_uid);
+                path, dir, (unsigned)status.st_uid);
     }
     return err_set(BUS_ERR_PERMISSION,
         "no permission to connect to %s: start busd with another socket.path", path);
 }
 
 static int
-explain_permission(const char *path)
+permission_error(const char *path)
 {
     struct stat status;
     struct group group, *found = NULL;
     char names[4096];
     if (stat(path, &status) < 0)
-        return explain_folder(path);
+        return dir_permission_error(path);
     if (!(status.st_mode & S_IWGRP))
         return err_set(BUS_ERR_PERMISSION,
             "no permission to connect to %s: only its owner (uid %u) has it; become that user, or "
@@ -67,10 +67,10 @@ explain_permission(const char *path)
 }
 
 static int
-explain(const char *path, int errnum)
+connect_error(const char *path, int errnum)
 {
     if (errnum == EACCES || errnum == EPERM)
-        return explain_permission(path);
+        return permission_error(path);
     if (errnum == EAGAIN)
         return err_set(BUS_ERR_TIMED_OUT,
             "busd at %s takes no connections: it stands still, or has too much to do", path);
@@ -92,14 +92,14 @@ connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
             return errno;
         if (clock_mono_ns() >= deadline_ns)
             return EAGAIN;
-        struct timespec pause = {.tv_nsec = BUSY_PAUSE_MS * 1000000};
+        struct timespec pause = {.tv_nsec = BACKLOG_RETRY_MS * 1000000};
         nanosleep(&pause, NULL);
     }
     return 0;
 }
 
 int
-dial_socket(const char *path, int64_t deadline_ns)
+conn_open_socket(const char *path, int64_t deadline_ns)
 {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     size_t length = strlen(path);
@@ -115,12 +115,12 @@ dial_socket(const char *path, int64_t deadline_ns)
     if (errnum == 0)
         return fd;
     close(fd);
-    return explain(path, errnum);
+    return connect_error(path, errnum);
 }
 
 /* Waits for `events` on the socket. */
 static int
-await(int fd, short events, int abort_fd, int64_t deadline_ns)
+wait_for_socket(int fd, short events, int abort_fd, int64_t deadline_ns)
 {
     struct pollfd polled[2] = {{.fd = fd, .events = events}, {.fd = abort_fd, .events = POLLIN}};
     for (;;) {
@@ -140,7 +140,7 @@ await(int fd, short events, int abort_fd, int64_t deadline_ns)
 /* Not DAEMON_UNAVAILABLE: whoever turns clients away is there, and may give others what a member of
  * a group has. */
 static int
-gone(void)
+closed_error(void)
 {
     return err_set(BUS_ERR_NETWORK_EXCEPTION,
         "busd closed the connection while it was made: its trace tells why");
@@ -152,10 +152,10 @@ send_all(int fd, const struct buf *out, int abort_fd, int64_t deadline_ns)
     for (size_t at = 0; at < out->length;) {
         ssize_t n = send(fd, out->data + at, out->length - at, MSG_NOSIGNAL);
         if (n < 0 && errno != EAGAIN && errno != EINTR)
-            return gone();
+            return closed_error();
         if (n > 0)
             at += (size_t)n;
-        int rc = n < 0 ? await(fd, POLLOUT, abort_fd, deadline_ns) : 0;
+        int rc = n < 0 ? wait_for_socket(fd, POLLOUT, abort_fd, deadline_ns) : 0;
         if (rc < 0)
             return rc;
     }
@@ -168,77 +168,77 @@ receive_frame(int fd, struct frame_reader *reader, int abort_fd, int64_t deadlin
 {
     for (;;) {
         int rc = frame_reader_next(reader, frame, bytes);
-        if (rc != FRAME_WANTED)
+        if (rc != FRAME_INCOMPLETE)
             return rc < 0 ? err_prefix(rc, "busd's greeting") : 0;
-        rc = await(fd, POLLIN, abort_fd, deadline_ns);
+        rc = wait_for_socket(fd, POLLIN, abort_fd, deadline_ns);
         if (rc < 0)
             return rc;
-        size_t room;
-        uint8_t *space = frame_reader_space(reader, &room);
+        size_t available;
+        uint8_t *space = frame_reader_space(reader, &available);
         if (!space)
             return -BUS_ERR_NO_MEMORY;
-        ssize_t n = recv(fd, space, room, 0);
+        ssize_t n = recv(fd, space, available, 0);
         if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR))
-            return gone();
+            return closed_error();
         if (n > 0)
             frame_reader_filled(reader, (size_t)n);
     }
 }
 
 static void
-choose(const struct api_versions_response *theirs, struct dial_versions *versions)
+choose_versions(const struct api_versions_response *response, struct negotiated_versions *versions)
 {
-    MUST(api_table_count <= DIAL_APIS_MAX);
-    for (size_t i = 0; i < DIAL_APIS_MAX; i++)
-        versions->use[i] = -1;
-    for (int32_t i = 0; i < theirs->api_keys_count; i++) {
-        const struct api_info *api = api_find(theirs->api_keys[i].api_key);
+    MUST(api_table_count <= CONN_APIS_MAX);
+    for (size_t i = 0; i < CONN_APIS_MAX; i++)
+        versions->version[i] = -1;
+    for (int32_t i = 0; i < response->api_keys_count; i++) {
+        const struct api_info *api = api_find(response->api_keys[i].api_key);
         if (!api)
             continue;
-        int16_t low = theirs->api_keys[i].min_version, high = theirs->api_keys[i].max_version;
-        int16_t use = high < api->max ? high : api->max;
-        if (use >= low && use >= api->min)
-            versions->use[api - api_table] = use;
+        int16_t low = response->api_keys[i].min_version, high = response->api_keys[i].max_version;
+        int16_t version = high < api->max ? high : api->max;
+        if (version >= low && version >= api->min)
+            versions->version[api - api_table] = version;
     }
 }
 
 static int
-understand(const uint8_t *frame, size_t bytes, struct dial_versions *versions)
+parse_api_versions(const uint8_t *frame, size_t bytes, struct negotiated_versions *versions)
 {
     const struct api_info *api = api_find(API_API_VERSIONS);
     int32_t correlation;
-    int body = response_header_decode(api, GREETING_VERSION, frame, bytes, &correlation);
+    int body = response_header_decode(api, HANDSHAKE_VERSION, frame, bytes, &correlation);
     if (body < 0)
         return err_prefix(body, "busd's greeting");
     struct arena arena;
-    arena_init(&arena, GREETING_BYTES_MAX);
+    arena_init(&arena, HANDSHAKE_BYTES_MAX);
     struct api_versions_response response;
     int rc = wire_decode(
-        api->response, GREETING_VERSION, frame + body, bytes - (size_t)body, &response, &arena);
+        api->response, HANDSHAKE_VERSION, frame + body, bytes - (size_t)body, &response, &arena);
     if (rc == 0 && (correlation != 0 || response.error_code != 0))
         rc = err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "what listens here is no busd that this libbus understands (error %d)",
             response.error_code);
     if (rc == 0)
-        choose(&response, versions);
+        choose_versions(&response, versions);
     arena_fini(&arena);
     return err_prefix(rc, "busd's greeting");
 }
 
 int
-dial_greet(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
-    struct dial_versions *versions)
+conn_negotiate_versions(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
+    struct negotiated_versions *versions)
 {
     const struct api_info *api = api_find(API_API_VERSIONS);
     struct api_versions_request request = {
         .client_software_name = "libbus", .client_software_version = bus_version()};
     struct request_header header = {
-        .api_key = API_API_VERSIONS, .api_version = GREETING_VERSION, .client_id = client_id};
+        .api_key = API_API_VERSIONS, .api_version = HANDSHAKE_VERSION, .client_id = client_id};
     struct buf out;
     buf_init(&out);
     size_t start = frame_begin(&out);
     request_header_encode(&out, api, &header);
-    int rc = wire_encode(api->request, GREETING_VERSION, &request, &out);
+    int rc = wire_encode(api->request, HANDSHAKE_VERSION, &request, &out);
     if (rc == 0)
         rc = frame_end(&out, start, 0);
     if (rc == 0)
@@ -247,12 +247,12 @@ dial_greet(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
     if (rc < 0)
         return rc;
     struct frame_reader reader;
-    frame_reader_init(&reader, GREETING_BYTES_MAX);
+    frame_reader_init(&reader, HANDSHAKE_BYTES_MAX);
     const uint8_t *frame;
     size_t bytes;
     rc = receive_frame(fd, &reader, abort_fd, deadline_ns, &frame, &bytes);
     if (rc == 0)
-        rc = understand(frame, bytes, versions);
+        rc = parse_api_versions(frame, bytes, versions);
     frame_reader_fini(&reader);
     return rc;
 }

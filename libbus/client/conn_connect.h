@@ -7,24 +7,24 @@
 #include "client/settings.h"
 #include "protocol/apis.h"
 
-enum { DIAL_APIS_MAX = 64 };
+enum { CONN_APIS_MAX = 64 };
 
 /** The version to use for each row of api_table; -1: busd does not have the API. */
-struct dial_versions {
-    int16_t use[DIAL_APIS_MAX];
+struct negotiated_versions {
+    int16_t version[CONN_APIS_MAX];
 };
 
 /**
  * Connects to the socket. Returns the fd, nonblocking, owned by the caller, or DAEMON_UNAVAILABLE,
  * PERMISSION (each naming the remedy), TIMED_OUT or SYSTEM. Blocks: until `deadline_ns`.
  */
-int dial_socket(const char *path, int64_t deadline_ns);
+int conn_open_socket(const char *path, int64_t deadline_ns);
 
 /**
  * Asks for the versions on a fresh connection. Returns 0 or a failure. `abort_fd` (-1: none)
  * becoming readable ends it early. Blocks: until `deadline_ns`.
  */
-int dial_greet(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
-    struct dial_versions *versions);
+int conn_negotiate_versions(int fd, const char *client_id, int abort_fd, int64_t deadline_ns,
+    struct negotiated_versions *versions);
 
 #endif

@@ -16,18 +16,18 @@
 struct call {
     struct call *prev, *next;
     uint64_t id;
-    uint64_t starts_at; /* its first byte, counted over the life of the connection */
+    uint64_t stream_offset; /* its first byte, counted over the life of the connection */
     int32_t correlation;
     int16_t version;
     const struct api_info *api;
-    conn_done *done; /* NULL: cancelled */
+    conn_callback *callback; /* NULL: cancelled */
     void *context;
 };
 
 struct conn {
     struct settings settings;
     _Atomic uint32_t epoch;
-    _Atomic bool up;
+    _Atomic bool connected;
     _Atomic int64_t absent_ms; /* when nobody listened last, monotonic; 0 never */
 
     pthread_mutex_t lock;   /* all below but what is the thread's */
@@ -36,16 +36,16 @@ struct conn {
     int wake_fd;            /* eventfd: the thread shall look */
     int stop_fd;            /* eventfd: the thread shall end, even while it dials */
     bool stopping;
-    bool hurry; /* somebody waits for the connection */
+    bool urgent; /* somebody waits for the connection */
     struct buf out;
     size_t out_at;     /* bytes of `out` already sent */
     uint64_t sent;     /* bytes sent since the connection was made */
     struct call *head; /* calls in the order of the wire */
     uint64_t next_id;
     int32_t next_correlation;
-    struct dial_versions versions;
-    int down_rc; /* why there is no connection, and in words */
-    char down_text[ERR_TEXT_BYTES_MAX];
+    struct negotiated_versions versions;
+    int last_error; /* why there is no connection, and in words */
+    char last_error_text[ERR_TEXT_BYTES_MAX];
 
     /* The thread's own. */
     pthread_t thread;
@@ -53,7 +53,7 @@ struct conn {
     int fds[CONN_FDS_MAX]; /* arrived, not yet given to an answer */
     int fd_count;
     bool fds_lost; /* the kernel could not deliver some: no free number */
-    int64_t pause_ms;
+    int64_t backoff_ms;
     uint64_t random;
 };
 
@@ -67,7 +67,7 @@ void conn_wake(struct conn *conn);
 void conn_write(struct conn *conn);
 
 /** Dials and greets; on success sets fd, versions, epoch. Lock not held. Blocks: setup timeout. */
-int conn_dial(struct conn *conn);
+int conn_connect(struct conn *conn);
 
 /** Gives up the room of what was sent when that is much of `out`. Lock held. */
 void conn_compact(struct conn *conn);
@@ -76,6 +76,6 @@ void conn_compact(struct conn *conn);
 void conn_fail_calls(struct conn *conn);
 
 /** Remembers the failure `rc`, with this thread's error text, as the reason for being down. */
-void conn_note_down(struct conn *conn, int rc);
+void conn_record_error(struct conn *conn, int rc);
 
 #endif

@@ -13,28 +13,29 @@
 #include <unistd.h>
 
 enum {
-    ANSWER_MEMORY_MAX = 256 * 1024 * 1024, /* what one decoded answer may take */
-    OUT_BYTES_KEPT = 1 << 20,              /* an empty send buffer gives back more than this */
-    OUT_BYTES_COMPACT = 1 << 16,           /* sent, before the rest is moved to the front */
+    RESPONSE_MEMORY_MAX = 256 * 1024 * 1024, /* what one decoded answer may take */
+    OUT_RETAIN_BYTES = 1 << 20,              /* an empty send buffer gives back more than this */
+    OUT_BYTES_COMPACT = 1 << 16,             /* sent, before the rest is moved to the front */
 };
 
 void
-conn_note_down(struct conn *conn, int rc)
+conn_record_error(struct conn *conn, int rc)
 {
-    conn->down_rc = rc;
-    memcpy(conn->down_text, err_text(), sizeof conn->down_text);
+    conn->last_error = rc;
+    memcpy(conn->last_error_text, err_text(), sizeof conn->last_error_text);
 }
 
 int
-conn_dial(struct conn *conn)
+conn_connect(struct conn *conn)
 {
     const struct settings *settings = &conn->settings;
     int64_t deadline_ns = clock_mono_ns() + settings->connection_setup_timeout_ms * 1000000;
-    struct dial_versions versions;
-    int fd = dial_socket(settings->socket_path, deadline_ns);
+    struct negotiated_versions versions;
+    int fd = conn_open_socket(settings->socket_path, deadline_ns);
     if (fd < 0)
         return fd;
-    int rc = dial_greet(fd, settings->client_id, conn->stop_fd, deadline_ns, &versions);
+    int rc =
+        conn_negotiate_versions(fd, settings->client_id, conn->stop_fd, deadline_ns, &versions);
     if (rc < 0) {
         close(fd);
         return rc;
@@ -43,9 +44,9 @@ conn_dial(struct conn *conn)
     conn->fd = fd;
     conn->versions = versions;
     conn->sent = 0;
-    conn->pause_ms = 0;
+    conn->backoff_ms = 0;
     atomic_fetch_add_explicit(&conn->epoch, 1, memory_order_relaxed);
-    atomic_store_explicit(&conn->up, true, memory_order_relaxed);
+    atomic_store_explicit(&conn->connected, true, memory_order_relaxed);
     pthread_cond_broadcast(&conn->changed);
     pthread_mutex_unlock(&conn->lock);
     return 0;
@@ -66,7 +67,7 @@ conn_write(struct conn *conn)
         conn->sent += (uint64_t)n;
     }
     conn->out_at = 0;
-    if (out->capacity > OUT_BYTES_KEPT)
+    if (out->capacity > OUT_RETAIN_BYTES)
         buf_fini(out);
     else
         buf_clear(out);
@@ -93,13 +94,13 @@ conn_fail_calls(struct conn *conn)
         int rc;
         if (conn->stopping)
             rc = err_set(BUS_ERR_DAEMON_UNAVAILABLE, "the bus is being closed");
-        else if (call->starts_at >= conn->sent)
-            rc = err_set((enum bus_err) - conn->down_rc, "%s", conn->down_text);
+        else if (call->stream_offset >= conn->sent)
+            rc = err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
         else
             rc = err_set(
                 BUS_ERR_NETWORK_EXCEPTION, "busd went away before it answered %s", call->api->name);
-        if (call->done)
-            call->done(call->context, rc, NULL);
+        if (call->callback)
+            call->callback(call->context, rc, NULL);
         free(call);
         call = next;
     }
@@ -107,7 +108,7 @@ conn_fail_calls(struct conn *conn)
 
 /* How many fds an answer brings: what its fields promise (see kafka.messages). */
 static int
-fds_promised(const struct api_info *api, const void *message)
+expected_fd_count(const struct api_info *api, const void *message)
 {
     if (api->key == API_ATTACH_PARTITION) {
         const struct attach_partition_response *attach = message;
@@ -122,28 +123,29 @@ fds_promised(const struct api_info *api, const void *message)
 
 /* Moves the fds that belong to the answer from the connection to it. */
 static int
-take_fds(struct conn *conn, const struct api_info *api, struct conn_reply *reply)
+take_fds(struct conn *conn, const struct api_info *api, struct conn_response *response)
 {
-    int wanted = fds_promised(api, reply->message);
-    if (wanted == 0)
+    int expected = expected_fd_count(api, response->message);
+    if (expected == 0)
         return 0;
-    if (wanted > conn->fd_count && conn->fds_lost) {
+    if (expected > conn->fd_count && conn->fds_lost) {
         conn->fds_lost = false;
         return err_set(BUS_ERR_LIMIT_REACHED,
             "no file descriptors left for the partition: raise the limit (ulimit -n)");
     }
-    if (wanted > conn->fd_count)
+    if (expected > conn->fd_count)
         return err_set(
             BUS_ERR_NETWORK_EXCEPTION, "busd answered %s without its file descriptors", api->name);
-    memcpy(reply->fds, conn->fds, (size_t)wanted * sizeof(int));
-    reply->fd_count = wanted;
-    conn->fd_count -= wanted;
-    memmove(conn->fds, conn->fds + wanted, (size_t)conn->fd_count * sizeof(int));
+    memcpy(response->fds, conn->fds, (size_t)expected * sizeof(int));
+    response->fd_count = expected;
+    conn->fd_count -= expected;
+    memmove(conn->fds, conn->fds + expected, (size_t)conn->fd_count * sizeof(int));
     return 0;
 }
 
 static int
-decode(const struct call *call, const uint8_t *frame, size_t bytes, struct conn_reply **out)
+decode_response(
+    const struct call *call, const uint8_t *frame, size_t bytes, struct conn_response **out)
 {
     int32_t correlation;
     int body = response_header_decode(call->api, call->version, frame, bytes, &correlation);
@@ -151,27 +153,27 @@ decode(const struct call *call, const uint8_t *frame, size_t bytes, struct conn_
         return body;
     if (correlation != call->correlation)
         return err_set(BUS_ERR_INVALID_REQUEST, "an answer came out of order");
-    struct conn_reply *reply = calloc(1, sizeof *reply);
-    if (!reply)
+    struct conn_response *response = calloc(1, sizeof *response);
+    if (!response)
         return err_no_memory();
-    arena_init(&reply->arena, ANSWER_MEMORY_MAX);
-    reply->frame = malloc(bytes);
-    reply->message = arena_alloc(&reply->arena, call->api->response->size);
-    int rc = reply->frame && reply->message ? 0 : err_no_memory();
+    arena_init(&response->arena, RESPONSE_MEMORY_MAX);
+    response->frame = malloc(bytes);
+    response->message = arena_alloc(&response->arena, call->api->response->size);
+    int rc = response->frame && response->message ? 0 : err_no_memory();
     if (rc == 0) {
-        memcpy(reply->frame, frame, bytes);
-        rc = wire_decode(call->api->response, call->version, reply->frame + body,
-            bytes - (size_t)body, reply->message, &reply->arena);
+        memcpy(response->frame, frame, bytes);
+        rc = wire_decode(call->api->response, call->version, response->frame + body,
+            bytes - (size_t)body, response->message, &response->arena);
     }
     if (rc < 0)
-        conn_reply_free(&reply);
-    *out = reply;
+        conn_response_free(&response);
+    *out = response;
     return rc;
 }
 
 /* Gives a frame to the call that waits longest. A failure ends the connection. */
 static int
-answer(struct conn *conn, const uint8_t *frame, size_t bytes)
+dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
 {
     pthread_mutex_lock(&conn->lock);
     struct call *call = conn->head;
@@ -179,21 +181,21 @@ answer(struct conn *conn, const uint8_t *frame, size_t bytes)
     if (!call)
         return err_set(BUS_ERR_INVALID_REQUEST, "an answer came that nobody asked for");
     /* Only this thread removes calls, and nobody changes these fields. */
-    struct conn_reply *reply;
-    int rc = decode(call, frame, bytes, &reply);
+    struct conn_response *response;
+    int rc = decode_response(call, frame, bytes, &response);
     if (rc < 0)
         return err_prefix(rc, "busd's answer to %s", call->api->name);
-    rc = take_fds(conn, call->api, reply);
+    rc = take_fds(conn, call->api, response);
     if (rc < 0)
-        conn_reply_free(&reply);
+        conn_response_free(&response);
     pthread_mutex_lock(&conn->lock);
     DL_DELETE(conn->head, call);
-    if (call->done) {
-        call->done(call->context, rc, reply);
-        reply = NULL;
+    if (call->callback) {
+        call->callback(call->context, rc, response);
+        response = NULL;
     }
     pthread_mutex_unlock(&conn->lock);
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     free(call);
     /* Without its fds an answer is none, and who asks again shall not go round in circles. */
     return rc == -BUS_ERR_NETWORK_EXCEPTION ? rc : 0;
@@ -231,16 +233,16 @@ collect_fds(struct conn *conn, struct msghdr *message)
 static int
 receive(struct conn *conn)
 {
-    size_t room;
-    uint8_t *space = frame_reader_space(&conn->reader, &room);
+    size_t available;
+    uint8_t *space = frame_reader_space(&conn->reader, &available);
     if (!space)
         return -BUS_ERR_NO_MEMORY;
     union {
         struct cmsghdr align;
         char bytes[CMSG_SPACE(sizeof(int) * CONN_FDS_MAX)];
     } control;
-    struct iovec part = {.iov_base = space, .iov_len = room};
-    struct msghdr message = {.msg_iov = &part,
+    struct iovec iov = {.iov_base = space, .iov_len = available};
+    struct msghdr message = {.msg_iov = &iov,
         .msg_iovlen = 1,
         .msg_control = control.bytes,
         .msg_controllen = sizeof control.bytes};
@@ -256,7 +258,7 @@ receive(struct conn *conn)
     size_t bytes;
     int rc;
     while ((rc = frame_reader_next(&conn->reader, &frame, &bytes)) == FRAME_READY) {
-        rc = answer(conn, frame, bytes);
+        rc = dispatch_response(conn, frame, bytes);
         if (rc < 0)
             return rc;
     }
@@ -274,15 +276,15 @@ disconnect(struct conn *conn, int rc)
     if (rc != -BUS_ERR_DAEMON_UNAVAILABLE)
         err_prefix(rc, "connection to busd lost");
     pthread_mutex_lock(&conn->lock);
-    atomic_store_explicit(&conn->up, false, memory_order_relaxed);
-    conn_note_down(conn, -BUS_ERR_DAEMON_UNAVAILABLE);
+    atomic_store_explicit(&conn->connected, false, memory_order_relaxed);
+    conn_record_error(conn, -BUS_ERR_DAEMON_UNAVAILABLE);
     close(conn->fd);
     conn->fd = -1;
     conn_fail_calls(conn);
     buf_clear(&conn->out);
     conn->out_at = 0;
     conn->next_correlation = 0;
-    conn->hurry = true; /* a restarted busd is there at once */
+    conn->urgent = true; /* a restarted busd is there at once */
     pthread_mutex_unlock(&conn->lock);
     close_fds(conn);
     conn->fds_lost = false;
@@ -291,12 +293,12 @@ disconnect(struct conn *conn, int rc)
 
 /* Between 75 % and 125 % of the pause, so that many clients do not come all at once. */
 static int64_t
-jitter_ms(struct conn *conn, int64_t pause_ms)
+jitter_ms(struct conn *conn, int64_t backoff_ms)
 {
     conn->random ^= conn->random << 13;
     conn->random ^= conn->random >> 7;
     conn->random ^= conn->random << 17;
-    return pause_ms * (int64_t)(75 + conn->random % 51) / 100;
+    return backoff_ms * (int64_t)(75 + conn->random % 51) / 100;
 }
 
 static void
@@ -308,22 +310,22 @@ drain_wake(struct conn *conn)
 
 /* The pause before the next try: doubled each time, cut to the shortest when somebody waits. */
 static void
-pause_before_dial(struct conn *conn)
+wait_backoff(struct conn *conn)
 {
     const struct settings *settings = &conn->settings;
-    int64_t longer = conn->pause_ms ? conn->pause_ms * 2 : settings->reconnect_backoff_ms;
-    conn->pause_ms =
+    int64_t longer = conn->backoff_ms ? conn->backoff_ms * 2 : settings->reconnect_backoff_ms;
+    conn->backoff_ms =
         longer < settings->reconnect_backoff_max_ms ? longer : settings->reconnect_backoff_max_ms;
     int64_t start_ns = clock_mono_ns();
     int64_t shortest_ns = start_ns + jitter_ms(conn, settings->reconnect_backoff_ms) * 1000000;
-    int64_t until_ns = start_ns + jitter_ms(conn, conn->pause_ms) * 1000000;
+    int64_t until_ns = start_ns + jitter_ms(conn, conn->backoff_ms) * 1000000;
     for (;;) {
         drain_wake(conn);
         pthread_mutex_lock(&conn->lock);
-        bool stopping = conn->stopping, hurry = conn->hurry;
-        conn->hurry = false;
+        bool stopping = conn->stopping, urgent = conn->urgent;
+        conn->urgent = false;
         pthread_mutex_unlock(&conn->lock);
-        if (hurry && shortest_ns < until_ns)
+        if (urgent && shortest_ns < until_ns)
             until_ns = shortest_ns;
         int64_t left_ns = until_ns - clock_mono_ns();
         if (stopping || left_ns <= 0)
@@ -337,28 +339,28 @@ pause_before_dial(struct conn *conn)
 static void
 reconnect(struct conn *conn)
 {
-    pause_before_dial(conn);
+    wait_backoff(conn);
     pthread_mutex_lock(&conn->lock);
     bool stopping = conn->stopping;
     pthread_mutex_unlock(&conn->lock);
     if (stopping)
         return;
-    int rc = conn_dial(conn);
+    int rc = conn_connect(conn);
     if (rc == 0)
         return;
     /* Relaxed: a time alone. */
     if (rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         atomic_store_explicit(&conn->absent_ms, clock_mono_ms(), memory_order_relaxed);
     pthread_mutex_lock(&conn->lock);
-    bool passes = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_NETWORK_EXCEPTION;
-    conn_note_down(conn, passes ? -BUS_ERR_DAEMON_UNAVAILABLE : rc);
+    bool transient = rc == -BUS_ERR_TIMED_OUT || rc == -BUS_ERR_NETWORK_EXCEPTION;
+    conn_record_error(conn, transient ? -BUS_ERR_DAEMON_UNAVAILABLE : rc);
     pthread_cond_broadcast(&conn->changed);
     pthread_mutex_unlock(&conn->lock);
 }
 
 /* Waits for the socket and for callers, and does what there is to do. */
 static void
-turn(struct conn *conn)
+poll_once(struct conn *conn)
 {
     pthread_mutex_lock(&conn->lock);
     bool wants_to_send = conn->out_at < conn->out.length;
@@ -397,7 +399,7 @@ conn_run(void *arg)
         if (conn->fd < 0)
             reconnect(conn);
         else
-            turn(conn);
+            poll_once(conn);
     }
     pthread_mutex_lock(&conn->lock);
     conn_fail_calls(conn);

@@ -12,18 +12,18 @@
 enum { READ_DURABLE = 2 }; /* beside Kafka's levels: api/data/isolation.h */
 
 static int
-partition_refused(const char *topic, int32_t partition, int16_t wire)
+partition_error(const char *topic, int32_t partition, int16_t wire)
 {
     if (wire == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s has no partition %d, or is not there: see " BUSCTL " topic list", topic,
             partition);
-    return err_prefix(conn_refused(wire, NULL), "%s-%d", topic, partition);
+    return err_prefix(conn_server_error(wire, NULL), "%s-%d", topic, partition);
 }
 
 int
-offsets_ask(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
-    struct offset_found *found)
+list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
+    struct offset_result *found)
 {
     struct list_offsets_request_topic_partition partition = {.partition_index = query->partition,
         .current_leader_epoch = -1,
@@ -35,23 +35,23 @@ offsets_ask(struct bus *bus, const struct offset_query *query, int64_t deadline_
         .topics = &topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
-    struct conn_reply *reply;
-    int rc = conn_call(
-        bus->conn, API_LIST_OFFSETS, &request, CONN_RESTART | CONN_AGAIN, deadline_ns, &reply);
+    struct conn_response *response;
+    int rc = conn_call(bus->conn, API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY,
+        deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", query->topic, query->partition);
-    const struct list_offsets_response *answer = reply->message;
-    if (answer->topics_count != 1 || answer->topics[0].partitions_count != 1) {
+    const struct list_offsets_response *body = response->message;
+    if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: busd's answer does not speak of it",
             query->topic, query->partition);
     } else {
-        const struct list_offsets_response_topic_partition *one = &answer->topics[0].partitions[0];
-        rc = partition_refused(query->topic, query->partition, one->error_code);
-        *found = (struct offset_found){.offset = one->offset,
-            .timestamp_ms = one->timestamp,
-            .leader_epoch = one->leader_epoch};
+        const struct list_offsets_response_topic_partition *entry = &body->topics[0].partitions[0];
+        rc = partition_error(query->topic, query->partition, entry->error_code);
+        *found = (struct offset_result){.offset = entry->offset,
+            .timestamp_ms = entry->timestamp,
+            .leader_epoch = entry->leader_epoch};
     }
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     return rc;
 }
 
@@ -59,12 +59,12 @@ int
 bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t timestamp_ms,
     int64_t *offset, int64_t *found_ms)
 {
-    if (timestamp_ms < BUS_OFFSET_MAX_TIME)
+    if (timestamp_ms < BUS_OFFSET_MAX_TIMESTAMP)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not a time", (long long)timestamp_ms);
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
-    struct offset_found found;
-    int rc = offsets_ask(bus, &query, bus_request_deadline_ns(bus), &found);
+    struct offset_result found;
+    int rc = list_offsets(bus, &query, bus_request_deadline_ns(bus), &found);
     if (rc < 0)
         return rc;
     *offset = found.offset;
@@ -75,7 +75,7 @@ bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t t
 
 /* The offsets as the shared page has them. */
 static int
-state_of_page(struct attachment *attachment, struct bus_partition_state *state)
+state_from_page(struct attachment *attachment, struct bus_partition_state *state)
 {
     const struct shm_control *control = attachment->view.control;
     struct shm_tail tail;
@@ -93,18 +93,18 @@ state_of_page(struct attachment *attachment, struct bus_partition_state *state)
 
 /* For those who may not map the partition: what busd tells everybody. */
 static int
-state_by_asking(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+state_from_list_offsets(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
 {
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = BUS_OFFSET_BEGINNING};
-    struct offset_found found;
-    int rc = offsets_ask(bus, &query, deadline_ns, &found);
+    struct offset_result found;
+    int rc = list_offsets(bus, &query, deadline_ns, &found);
     if (rc < 0)
         return rc;
     state->log_start_offset = found.offset;
     query.timestamp_ms = BUS_OFFSET_END;
-    rc = offsets_ask(bus, &query, deadline_ns, &found);
+    rc = list_offsets(bus, &query, deadline_ns, &found);
     if (rc < 0)
         return rc;
     state->end_offset = found.offset;
@@ -116,26 +116,26 @@ static int
 find_leader(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
 {
-    struct metadata_request_topic wanted = {.name = topic};
-    struct metadata_request request = {.topics = &wanted, .topics_count = 1};
-    struct conn_reply *reply;
+    struct metadata_request_topic request_topic = {.name = topic};
+    struct metadata_request request = {.topics = &request_topic, .topics_count = 1};
+    struct conn_response *response;
     int rc = conn_call(
-        bus->conn, API_METADATA, &request, CONN_RESTART | CONN_AGAIN, deadline_ns, &reply);
+        bus->conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "topic %s", topic);
-    const struct metadata_response *answer = reply->message;
-    rc = partition_refused(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    if (answer->topics_count == 1 && answer->topics[0].error_code != 0)
-        rc = partition_refused(topic, partition, answer->topics[0].error_code);
-    for (int32_t i = 0; answer->topics_count == 1 && i < answer->topics[0].partitions_count; i++) {
-        const struct metadata_response_topic_partition *one = &answer->topics[0].partitions[i];
-        if (one->partition_index != partition)
+    const struct metadata_response *body = response->message;
+    rc = partition_error(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    if (body->topics_count == 1 && body->topics[0].error_code != 0)
+        rc = partition_error(topic, partition, body->topics[0].error_code);
+    for (int32_t i = 0; body->topics_count == 1 && i < body->topics[0].partitions_count; i++) {
+        const struct metadata_response_topic_partition *entry = &body->topics[0].partitions[i];
+        if (entry->partition_index != partition)
             continue;
-        state->leader = one->leader_id;
-        state->leader_epoch = one->leader_epoch;
+        state->leader = entry->leader_id;
+        state->leader_epoch = entry->leader_epoch;
         rc = 0;
     }
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     return rc;
 }
 
@@ -153,20 +153,20 @@ bus_partition_state(
     if (rc < 0)
         return rc;
     struct attachment attachment;
-    attach_init(&attachment, bus, topic, partition, ATTACH_READ);
-    rc = attach_renew(&attachment, CONN_RESTART | CONN_AGAIN, deadline_ns);
+    attachment_init(&attachment, bus, topic, partition, ATTACH_READ);
+    rc = attachment_attach(&attachment, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
     if (rc == ATTACH_DONE)
-        rc = state_of_page(&attachment, state);
-    attach_fini(&attachment);
+        rc = state_from_page(&attachment, state);
+    attachment_fini(&attachment);
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
-        rc = state_by_asking(bus, topic, partition, deadline_ns, state);
+        rc = state_from_list_offsets(bus, topic, partition, deadline_ns, state);
     return rc;
 }
 
 /* busd's answer has a number and no words. A range is asked for, and left out if that fails. */
 static int
-delete_refused(struct bus *bus, const char *topic, int32_t partition, int64_t offset, int16_t wire,
-    int64_t deadline_ns)
+delete_records_error(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
+    int16_t wire, int64_t deadline_ns)
 {
     struct bus_partition_state state;
     if (wire == BUS_ERR_POLICY_VIOLATION)
@@ -177,8 +177,8 @@ delete_refused(struct bus *bus, const char *topic, int32_t partition, int64_t of
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s belongs to busd: nobody else deletes records of it", topic);
     bool outside = wire == BUS_ERR_OFFSET_OUT_OF_RANGE;
-    if (!outside || state_by_asking(bus, topic, partition, deadline_ns, &state) < 0)
-        return partition_refused(topic, partition, wire);
+    if (!outside || state_from_list_offsets(bus, topic, partition, deadline_ns, &state) < 0)
+        return partition_error(topic, partition, wire);
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
         "%s-%d has the offsets %lld to %lld, not %lld: name one of these, or BUS_OFFSET_END "
         "(-1) to delete all",
@@ -190,31 +190,32 @@ int
 bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
     int64_t *log_start_offset)
 {
-    struct delete_records_request_topic_partition one = {
+    struct delete_records_request_topic_partition entry = {
         .partition_index = partition, .offset = offset};
-    struct delete_records_request_topic wanted = {
-        .name = topic, .partitions = &one, .partitions_count = 1};
-    struct delete_records_request request = {.topics = &wanted,
+    struct delete_records_request_topic request_topic = {
+        .name = topic, .partitions = &entry, .partitions_count = 1};
+    struct delete_records_request request = {.topics = &request_topic,
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
-    struct conn_reply *reply;
+    struct conn_response *response;
     /* A second time it would also take what came in between. */
-    unsigned flags = CONN_RESTART | (offset == BUS_OFFSET_END ? CONN_ACTS : CONN_AGAIN);
+    unsigned flags =
+        CONN_WAIT_RESTART | (offset == BUS_OFFSET_END ? CONN_NOT_IDEMPOTENT : CONN_RETRY);
     int64_t deadline_ns = bus_request_deadline_ns(bus);
-    int rc = conn_call(bus->conn, API_DELETE_RECORDS, &request, flags, deadline_ns, &reply);
+    int rc = conn_call(bus->conn, API_DELETE_RECORDS, &request, flags, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(rc, "%s-%d", topic, partition);
-    const struct delete_records_response *answer = reply->message;
-    if (answer->topics_count != 1 || answer->topics[0].partitions_count != 1) {
+    const struct delete_records_response *body = response->message;
+    if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: busd's answer does not speak of it",
             topic, partition);
     } else {
         const struct delete_records_response_topic_partition *result =
-            &answer->topics[0].partitions[0];
-        rc = delete_refused(bus, topic, partition, offset, result->error_code, deadline_ns);
+            &body->topics[0].partitions[0];
+        rc = delete_records_error(bus, topic, partition, offset, result->error_code, deadline_ns);
         if (rc == 0 && log_start_offset)
             *log_start_offset = result->low_watermark;
     }
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     return rc;
 }

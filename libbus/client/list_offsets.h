@@ -15,18 +15,18 @@ struct offset_query {
     bool durable;         /* the end of what is on stable storage */
 };
 
-struct offset_found {
+struct offset_result {
     int64_t offset;       /* -1: no record is that young */
     int64_t timestamp_ms; /* -1 where there is none */
     int32_t leader_epoch; /* -1 unknown */
 };
 
 /** Asks ListOffsets. Fails with those of conn_call() and what busd refuses. Blocks: as there. */
-int offsets_ask(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
-    struct offset_found *found);
+int list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
+    struct offset_result *found);
 
 /** As bus_offsets_find(), until a deadline. */
-int offsets_ask_all(
+int list_offsets_many(
     struct bus *bus, struct bus_offset_query *queries, size_t count, int64_t deadline_ns);
 
 #endif

@@ -20,9 +20,9 @@ int metadata_find(struct bus *bus, const char *name, bool create, int64_t deadli
     struct metadata_topic *topic);
 
 /** The failure for a topic that does not exist, with the remedy in its text. */
-int metadata_unknown(const char *name);
+int metadata_unknown_topic_error(const char *name);
 
 /** The number of partitions of a topic in a Metadata answer. */
-int32_t metadata_count(const struct metadata_response_topic *topic);
+int32_t metadata_partition_count(const struct metadata_response_topic *topic);
 
 #endif

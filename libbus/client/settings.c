@@ -13,19 +13,19 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum row_type { ROW_INT, ROW_BOOL, ROW_ENUM, ROW_STRING };
+enum setting_type { SETTING_TYPE_INT, SETTING_TYPE_BOOL, SETTING_TYPE_ENUM, SETTING_TYPE_STRING };
 
-struct row {
+struct setting_def {
     const char *name;
-    const char *text_default;
+    const char *default_value;
     const char *unit;
     const char *scope;
     const char *choices;
-    const char *text;
+    const char *description;
     const char *range;
     size_t offset; /* of the member in struct settings */
     int64_t min, max;
-    enum row_type type;
+    enum setting_type type;
 };
 
 #define SCOPE_CLIENT "client"
@@ -37,58 +37,58 @@ struct row {
 #define RANGE_ENUM(min, max, choices) choices
 #define RANGE_STRING(min, max, choices) ""
 
-static const struct row rows[] = {
+static const struct setting_def setting_defs[] = {
 #define X(row_name, field, kind, value, low, high, row_unit, row_scope, row_choices, row_text)     \
     {.name = row_name,                                                                             \
-        .text_default = value,                                                                     \
+        .default_value = value,                                                                    \
         .unit = row_unit,                                                                          \
         .scope = SCOPE_##row_scope,                                                                \
         .choices = row_choices,                                                                    \
-        .text = row_text,                                                                          \
+        .description = row_text,                                                                   \
         .range = RANGE_##kind(low, high, row_choices),                                             \
         .offset = offsetof(struct settings, field),                                                \
         .min = low,                                                                                \
         .max = high,                                                                               \
-        .type = ROW_##kind},
+        .type = SETTING_TYPE_##kind},
 #include "client/client.def"
 #undef X
 };
 
-enum { ROWS = sizeof rows / sizeof rows[0] };
+enum { SETTING_DEF_COUNT = sizeof setting_defs / sizeof setting_defs[0] };
 
 struct bus_config {
     struct settings settings;
-    char texts[ROWS][SETTINGS_STRING_BYTES_MAX]; /* the values in force, row by row */
+    char texts[SETTING_DEF_COUNT][SETTINGS_STRING_BYTES_MAX]; /* the values in force, row by row */
 };
 
-static const struct row *
-row_find(const char *name)
+static const struct setting_def *
+find_setting(const char *name)
 {
-    for (size_t i = 0; i < ROWS; i++)
-        if (strcmp(rows[i].name, name) == 0)
-            return &rows[i];
+    for (size_t i = 0; i < SETTING_DEF_COUNT; i++)
+        if (strcmp(setting_defs[i].name, name) == 0)
+            return &setting_defs[i];
     return NULL;
 }
 
 static void *
-member(struct settings *settings, const struct row *row)
+setting_field(struct settings *settings, const struct setting_def *def)
 {
-    return (char *)settings + row->offset;
+    return (char *)settings + def->offset;
 }
 
 static int
-refuse(const struct row *row, const char *value)
+reject_value(const struct setting_def *def, const char *value)
 {
-    if (row->type == ROW_STRING)
+    if (def->type == SETTING_TYPE_STRING)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s: longer than %" PRId64 " characters: give a shorter one", row->name, row->max);
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%s\" is not in %s%s%s", row->name, value,
-        row->range, *row->unit ? " " : "", row->unit);
+            "%s: longer than %" PRId64 " characters: give a shorter one", def->name, def->max);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%s\" is not in %s%s%s", def->name, value,
+        def->range, *def->unit ? " " : "", def->unit);
 }
 
 /* What a suffix multiplies by; 0 when the unit knows no such suffix. */
 static int64_t
-factor_of(const char *unit, const char *suffix)
+suffix_factor(const char *unit, const char *suffix)
 {
     static const struct {
         const char *unit, *suffix;
@@ -113,28 +113,28 @@ factor_of(const char *unit, const char *suffix)
 }
 
 static int
-parse_int(const struct row *row, const char *value, int64_t *out)
+parse_int(const struct setting_def *def, const char *value, int64_t *out)
 {
     char *end;
     if (!isdigit((unsigned char)*value) && *value != '-')
-        return refuse(row, value);
+        return reject_value(def, value);
     errno = 0;
     long long number = strtoll(value, &end, 10);
-    int64_t factor = end == value ? 0 : factor_of(row->unit, end);
+    int64_t factor = end == value ? 0 : suffix_factor(def->unit, end);
     int64_t result;
     if (errno != 0 || factor == 0 || __builtin_mul_overflow((int64_t)number, factor, &result) ||
-        result < row->min || result > row->max)
-        return refuse(row, value);
+        result < def->min || result > def->max)
+        return reject_value(def, value);
     *out = result;
     return 0;
 }
 
 static int
-parse_bool(const struct row *row, const char *value, bool *out)
+parse_bool(const struct setting_def *def, const char *value, bool *out)
 {
     bool yes = strcasecmp(value, "true") == 0;
     if (!yes && strcasecmp(value, "false") != 0)
-        return refuse(row, value);
+        return reject_value(def, value);
     *out = yes;
     return 0;
 }
@@ -147,12 +147,12 @@ choice_length(const char *at)
 }
 
 static int
-parse_enum(const struct row *row, const char *value, int *out)
+parse_enum(const struct setting_def *def, const char *value, int *out)
 {
-    if (row->offset == offsetof(struct settings, acks) && strcmp(value, "-1") == 0)
+    if (def->offset == offsetof(struct settings, acks) && strcmp(value, "-1") == 0)
         value = "all";
     int number = 0;
-    for (const char *at = row->choices; *at; number++) {
+    for (const char *at = def->choices; *at; number++) {
         size_t length = choice_length(at);
         if (strlen(value) == length && strncasecmp(at, value, length) == 0) {
             *out = number;
@@ -161,30 +161,30 @@ parse_enum(const struct row *row, const char *value, int *out)
         at += length;
         at += *at == '|';
     }
-    return refuse(row, value);
+    return reject_value(def, value);
 }
 
 static int
-parse(const struct row *row, const char *value, struct settings *settings)
+parse(const struct setting_def *def, const char *value, struct settings *settings)
 {
-    switch (row->type) {
-    case ROW_INT:
-        return parse_int(row, value, member(settings, row));
-    case ROW_BOOL:
-        return parse_bool(row, value, member(settings, row));
-    case ROW_ENUM:
-        return parse_enum(row, value, member(settings, row));
+    switch (def->type) {
+    case SETTING_TYPE_INT:
+        return parse_int(def, value, setting_field(settings, def));
+    case SETTING_TYPE_BOOL:
+        return parse_bool(def, value, setting_field(settings, def));
+    case SETTING_TYPE_ENUM:
+        return parse_enum(def, value, setting_field(settings, def));
     default:
-        if (strlen(value) > (size_t)row->max)
-            return refuse(row, value);
-        memcpy(member(settings, row), value, strlen(value) + 1);
+        if (strlen(value) > (size_t)def->max)
+            return reject_value(def, value);
+        memcpy(setting_field(settings, def), value, strlen(value) + 1);
         return 0;
     }
 }
 
 /* What one row alone cannot tell. */
 static int
-check_together(const struct settings *settings)
+validate_settings(const struct settings *settings)
 {
     if (!codec_available(settings->compression_type))
         return err_set(BUS_ERR_INVALID_CONFIG,
@@ -196,17 +196,17 @@ check_together(const struct settings *settings)
 }
 
 static void
-defaults(struct settings *settings)
+set_defaults(struct settings *settings)
 {
     memset(settings, 0, sizeof *settings);
-    for (size_t i = 0; i < ROWS; i++)
-        MUST(parse(&rows[i], rows[i].text_default, settings) == 0);
+    for (size_t i = 0; i < SETTING_DEF_COUNT; i++)
+        MUST(parse(&setting_defs[i], setting_defs[i].default_value, settings) == 0);
 }
 
 static void
-choice_text(const struct row *row, int number, char *text)
+choice_text(const struct setting_def *def, int number, char *text)
 {
-    const char *at = row->choices;
+    const char *at = def->choices;
     while (number-- > 0)
         at += choice_length(at) + 1;
     snprintf(text, SETTINGS_STRING_BYTES_MAX, "%.*s", (int)choice_length(at), at);
@@ -214,33 +214,33 @@ choice_text(const struct row *row, int number, char *text)
 
 /* Writes the value of a row in its one spelling. */
 static void
-render(struct bus_config *config, const struct row *row)
+format_value(struct bus_config *config, const struct setting_def *def)
 {
-    const void *value = member(&config->settings, row);
-    char *text = config->texts[row - rows];
-    switch (row->type) {
-    case ROW_INT:
+    const void *value = setting_field(&config->settings, def);
+    char *text = config->texts[def - setting_defs];
+    switch (def->type) {
+    case SETTING_TYPE_INT:
         snprintf(text, SETTINGS_STRING_BYTES_MAX, "%" PRId64, *(const int64_t *)value);
         break;
-    case ROW_BOOL:
+    case SETTING_TYPE_BOOL:
         snprintf(text, SETTINGS_STRING_BYTES_MAX, "%s", *(const bool *)value ? "true" : "false");
         break;
-    case ROW_ENUM:
-        choice_text(row, *(const int *)value, text);
+    case SETTING_TYPE_ENUM:
+        choice_text(def, *(const int *)value, text);
         break;
-    case ROW_STRING:
+    case SETTING_TYPE_STRING:
         memcpy(text, value, SETTINGS_STRING_BYTES_MAX);
         break;
     }
 }
 
 void
-settings_of(const struct bus_config *config, struct settings *settings)
+settings_from_config(const struct bus_config *config, struct settings *settings)
 {
     if (config)
         *settings = config->settings;
     else
-        defaults(settings);
+        set_defaults(settings);
 }
 
 struct bus_config *
@@ -251,9 +251,9 @@ bus_config_new(void)
         err_no_memory();
         return NULL;
     }
-    defaults(&config->settings);
-    for (size_t i = 0; i < ROWS; i++)
-        render(config, &rows[i]);
+    set_defaults(&config->settings);
+    for (size_t i = 0; i < SETTING_DEF_COUNT; i++)
+        format_value(config, &setting_defs[i]);
     return config;
 }
 
@@ -267,40 +267,40 @@ bus_config_free(struct bus_config **config)
 int
 bus_config_set(struct bus_config *config, const char *name, const char *value)
 {
-    const struct row *row = row_find(name);
-    if (!row)
+    const struct setting_def *def = find_setting(name);
+    if (!def)
         return err_set(BUS_ERR_INVALID_CONFIG, "no such setting: %s; see libbus(3)", name);
     struct settings changed = config->settings;
-    int rc = parse(row, value, &changed);
+    int rc = parse(def, value, &changed);
     if (rc == 0)
-        rc = check_together(&changed);
+        rc = validate_settings(&changed);
     if (rc < 0)
         return rc;
     config->settings = changed;
-    render(config, row);
+    format_value(config, def);
     return 0;
 }
 
 const char *
 bus_config_get(const struct bus_config *config, const char *name)
 {
-    const struct row *row = row_find(name);
-    return row ? config->texts[row - rows] : NULL;
+    const struct setting_def *def = find_setting(name);
+    return def ? config->texts[def - setting_defs] : NULL;
 }
 
 int
-bus_config_row(size_t index, struct bus_config_row *row)
+bus_config_info(size_t index, struct bus_config_info *info)
 {
     static const char *const type_names[] = {"int", "bool", "enum", "string"};
-    if (index >= ROWS)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %d settings", ROWS);
-    const struct row *from = &rows[index];
-    *row = (struct bus_config_row){.name = from->name,
+    if (index >= SETTING_DEF_COUNT)
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %d settings", SETTING_DEF_COUNT);
+    const struct setting_def *from = &setting_defs[index];
+    *info = (struct bus_config_info){.name = from->name,
         .type = type_names[from->type],
-        .default_value = from->text_default,
+        .default_value = from->default_value,
         .range = from->range,
         .unit = from->unit,
         .scope = from->scope,
-        .text = from->text};
+        .description = from->description};
     return 0;
 }

@@ -36,6 +36,6 @@ struct settings {
 };
 
 /** The settings of `config`, or the defaults when it is NULL. Thread: any. Blocks: no. */
-void settings_of(const struct bus_config *config, struct settings *settings);
+void settings_from_config(const struct bus_config *config, struct settings *settings);
 
 #endif

@@ -19,7 +19,7 @@ void autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *unt
  * Before these parts are given up. A failure is no reason to keep them, and is not told. Blocks:
  * until `deadline_ns`.
  */
-void autocommit_last(
-    struct bus_consumer *consumer, struct part *const *parts, size_t count, int64_t deadline_ns);
+void autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
+    size_t count, int64_t deadline_ns);
 
 #endif

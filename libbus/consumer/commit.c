@@ -20,20 +20,20 @@ struct commit {
     struct bus_consumer *consumer;
     uint64_t call;
     int32_t generation;
-    bus_commit_done *done; /* may be NULL */
+    bus_commit_callback *done; /* may be NULL */
     void *context;
-    uint64_t number;       /* of note_sent(); 0: nothing was */
-    int left_out;          /* why an offset was, in words in `text`; or 0 */
-    _Atomic bool answered; /* what follows is there */
-    int rc;                /* without a reply: why, and in words */
+    uint64_t seq;              /* of note_sent(); 0: nothing was */
+    int filter_error;          /* why an offset was, in words in `text`; or 0 */
+    _Atomic bool has_response; /* what follows is there */
+    int rc;                    /* without a reply: why, and in words */
     char text[ERR_TEXT_BYTES_MAX];
-    struct conn_reply *reply; /* owned */
+    struct conn_response *response; /* owned */
     size_t count;
     struct bus_assignment offsets[]; /* sorted; the topics' names lie behind it */
 };
 
 /* A request and what it consists of. */
-struct draft {
+struct commit_request {
     struct offset_commit_request request;
     struct arena arena;
     char id[MEMBER_ID_BYTES_MAX];
@@ -82,48 +82,49 @@ fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_requ
     const struct bus_assignment *sorted, size_t count)
 {
     for (size_t i = 0; count > 0 && i < consumer->count; i++) {
-        const struct part *part = consumer->parts[i];
-        struct bus_assignment key = {part->topic, part->partition, 0};
+        const struct partition_reader *reader = consumer->readers[i];
+        struct bus_assignment key = {reader->topic, reader->partition, 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
         /* The partitions of all topics are one array. */
         if (found)
-            request->topics[0].partitions[found - sorted].committed_leader_epoch = part_epoch(part);
+            request->topics[0].partitions[found - sorted].committed_leader_epoch =
+                reader_leader_epoch(reader);
     }
 }
 
 /* Sorts the list and makes the request of it; draft_fini() in any case. */
 static int
-draft_init(struct draft *draft, const struct bus_consumer *consumer, struct bus_assignment *list,
-    size_t count)
+commit_request_init(struct commit_request *commit_req, const struct bus_consumer *consumer,
+    struct bus_assignment *list, size_t count)
 {
     const char *instance = consumer->settings.group_instance_id;
-    arena_init(&draft->arena, COMMIT_BYTES_MAX);
-    draft->id[0] = '\0';
-    draft->request = (struct offset_commit_request){.group_id = consumer->settings.group_id,
+    arena_init(&commit_req->arena, COMMIT_BYTES_MAX);
+    commit_req->id[0] = '\0';
+    commit_req->request = (struct offset_commit_request){.group_id = consumer->settings.group_id,
         .generation_id_or_member_epoch = -1,
-        .member_id = draft->id,
+        .member_id = commit_req->id,
         .retention_time_ms = -1};
     if (consumer->membership) {
-        membership_identity(
-            consumer->membership, draft->id, &draft->request.generation_id_or_member_epoch);
-        draft->request.group_instance_id = *instance ? instance : NULL;
+        membership_identity(consumer->membership, commit_req->id,
+            &commit_req->request.generation_id_or_member_epoch);
+        commit_req->request.group_instance_id = *instance ? instance : NULL;
         /* Without a generation it would pass for somebody from outside. */
-        if (draft->request.generation_id_or_member_epoch < 0)
+        if (commit_req->request.generation_id_or_member_epoch < 0)
             return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
                 "the consumer is not in group %s at this moment: go on with bus_poll()",
-                draft->request.group_id);
+                commit_req->request.group_id);
     }
     qsort(list, count, sizeof *list, by_partition);
-    int rc = fill_request(&draft->request, list, count, &draft->arena);
+    int rc = fill_request(&commit_req->request, list, count, &commit_req->arena);
     if (rc == 0)
-        fill_epochs(consumer, &draft->request, list, count);
+        fill_epochs(consumer, &commit_req->request, list, count);
     return rc;
 }
 
 static void
-draft_fini(struct draft *draft)
+commit_request_fini(struct commit_request *commit_req)
 {
-    arena_fini(&draft->arena);
+    arena_fini(&commit_req->arena);
 }
 
 static int
@@ -138,14 +139,14 @@ check_group(const struct bus_consumer *consumer)
 
 /* The first error of the answer. */
 static int16_t
-error_of(const struct offset_commit_response *answer, const char **topic, int32_t *partition)
+first_error(const struct offset_commit_response *response, const char **topic, int32_t *partition)
 {
-    for (int32_t i = 0; i < answer->topics_count; i++) {
-        for (int32_t j = 0; j < answer->topics[i].partitions_count; j++) {
-            *topic = answer->topics[i].name;
-            *partition = answer->topics[i].partitions[j].partition_index;
-            if (answer->topics[i].partitions[j].error_code != 0)
-                return answer->topics[i].partitions[j].error_code;
+    for (int32_t i = 0; i < response->topics_count; i++) {
+        for (int32_t j = 0; j < response->topics[i].partitions_count; j++) {
+            *topic = response->topics[i].name;
+            *partition = response->topics[i].partitions[j].partition_index;
+            if (response->topics[i].partitions[j].error_code != 0)
+                return response->topics[i].partitions[j].error_code;
         }
     }
     return 0;
@@ -153,49 +154,49 @@ error_of(const struct offset_commit_response *answer, const char **topic, int32_
 
 /* What the answer to a commit of `generation` says. */
 static int
-judge(
-    struct bus_consumer *consumer, int32_t generation, const struct offset_commit_response *answer)
+check_response(struct bus_consumer *consumer, int32_t generation,
+    const struct offset_commit_response *response)
 {
     const char *topic = "", *group = consumer->settings.group_id;
     int32_t partition = -1;
-    int16_t error = error_of(answer, &topic, &partition);
+    int16_t error = first_error(response, &topic, &partition);
     if (consumer->membership)
-        error = membership_commit_answered(consumer->membership, generation, error);
+        error = membership_on_commit_response(consumer->membership, generation, error);
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS)
         return err_set(BUS_ERR_REBALANCE_IN_PROGRESS,
             "group %s is being rebalanced: go on with bus_poll(), then commit again", group);
-    return err_prefix(conn_refused(error, NULL), "group %s, %s-%d", group, topic, partition);
+    return err_prefix(conn_server_error(error, NULL), "group %s, %s-%d", group, topic, partition);
 }
 
 /* What is stored of these parts is not known while a commit is under way. Gives it its number. */
 static uint64_t
-note_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, size_t count)
+record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, size_t count)
 {
-    uint64_t number = ++consumer->commits.numbered;
+    uint64_t seq = ++consumer->commits.last_seq;
     for (size_t i = 0; i < consumer->count; i++) {
-        struct part *part = consumer->parts[i];
-        struct bus_assignment key = {part->topic, part->partition, 0};
+        struct partition_reader *reader = consumer->readers[i];
+        struct bus_assignment key = {reader->topic, reader->partition, 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
         if (!found)
             continue;
-        part->committed = -1;
-        part->sent = found->offset;
-        part->commit = number;
+        reader->committed = -1;
+        reader->sent = found->offset;
+        reader->commit_seq = seq;
     }
-    return number;
+    return seq;
 }
 
 /* Only the last commit of a part says what is stored, in whatever order answers are read; after a
  * failure nobody can say. */
 static void
-note_answer(struct bus_consumer *consumer, uint64_t number, int rc)
+record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
     for (size_t i = 0; i < consumer->count; i++) {
-        struct part *part = consumer->parts[i];
-        if (part->commit != number)
+        struct partition_reader *reader = consumer->readers[i];
+        if (reader->commit_seq != seq)
             continue;
-        part->committed = rc == 0 ? part->sent : -1;
-        part->sent = -1;
+        reader->committed = rc == 0 ? reader->sent : -1;
+        reader->sent = -1;
     }
 }
 
@@ -205,59 +206,60 @@ static int
 commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t count,
     unsigned flags, int64_t deadline_ns)
 {
-    struct draft draft;
-    struct conn_reply *reply = NULL;
+    struct commit_request commit_req;
+    struct conn_response *response = NULL;
     if (count == 0)
         return 0;
-    int rc = draft_init(&draft, consumer, list, count);
-    uint64_t number = note_sent(consumer, list, count);
+    int rc = commit_request_init(&commit_req, consumer, list, count);
+    uint64_t seq = record_sent(consumer, list, count);
     if (rc == 0)
-        rc = err_prefix(conn_call(consumer->bus->conn, API_OFFSET_COMMIT, &draft.request,
-                            flags | CONN_AGAIN, deadline_ns, &reply),
-            "group %s", draft.request.group_id);
+        rc = err_prefix(conn_call(consumer->bus->conn, API_OFFSET_COMMIT, &commit_req.request,
+                            flags | CONN_RETRY, deadline_ns, &response),
+            "group %s", commit_req.request.group_id);
     if (rc == 0)
-        rc = judge(consumer, draft.request.generation_id_or_member_epoch, reply->message);
-    note_answer(consumer, number, rc);
-    conn_reply_free(&reply);
-    draft_fini(&draft);
+        rc = check_response(
+            consumer, commit_req.request.generation_id_or_member_epoch, response->message);
+    record_result(consumer, seq, rc);
+    conn_response_free(&response);
+    commit_request_fini(&commit_req);
     return rc;
 }
 
 static bool
-is_wanted(const struct part *part, enum commit_what what)
+should_commit(const struct partition_reader *reader, enum commit_scope scope)
 {
-    if (part->lacks_position || part_is_deleted(part))
+    if (reader->lacks_position || reader_is_deleted(reader))
         return false;
-    if (what == COMMIT_UNSENT && part->position == part->sent)
+    if (scope == COMMIT_UNSENT && reader->position == reader->sent)
         return false;
-    if (what == COMMIT_ALL || part->position != part->committed)
+    if (scope == COMMIT_ALL || reader->position != reader->committed)
         return true;
-    const struct attachment *attachment = &part->attachment;
-    return what == COMMIT_CURRENT && conn_up(attachment->bus->conn) && !attach_stale(attachment) &&
-           !part_is_over(part);
+    const struct attachment *attachment = &reader->attachment;
+    return scope == COMMIT_CURRENT && conn_is_connected(attachment->bus->conn) &&
+           !attachment_is_stale(attachment) && !reader_is_fenced(reader);
 }
 
 static size_t
-list_positions(
-    struct part *const *parts, size_t count, enum commit_what what, struct bus_assignment *list)
+list_positions(struct partition_reader *const *readers, size_t count, enum commit_scope scope,
+    struct bus_assignment *list)
 {
     size_t used = 0;
     for (size_t i = 0; i < count; i++)
-        if (is_wanted(parts[i], what))
-            list[used++] = (struct bus_assignment){.topic = parts[i]->topic,
-                .partition = parts[i]->partition,
-                .offset = parts[i]->position};
+        if (should_commit(readers[i], scope))
+            list[used++] = (struct bus_assignment){.topic = readers[i]->topic,
+                .partition = readers[i]->partition,
+                .offset = readers[i]->position};
     return used;
 }
 
 int
-commit_parts(struct bus_consumer *consumer, struct part *const *parts, size_t count,
-    enum commit_what what, unsigned flags, int64_t deadline_ns)
+commit_positions(struct bus_consumer *consumer, struct partition_reader *const *readers,
+    size_t count, enum commit_scope scope, unsigned flags, int64_t deadline_ns)
 {
     struct bus_assignment *list = calloc(count + 1, sizeof *list);
     if (!list)
         return err_no_memory();
-    size_t used = list_positions(parts, count, what, list);
+    size_t used = list_positions(readers, count, scope, list);
     int rc = commit_list(consumer, list, used, flags, deadline_ns);
     free(list);
     return rc;
@@ -268,8 +270,8 @@ bus_commit_sync(struct bus_consumer *consumer)
 {
     int rc = check_group(consumer);
     if (rc == 0)
-        rc = commit_parts(consumer, consumer->parts, consumer->count, COMMIT_ALL, CONN_RESTART,
-            consumer_deadline_ns(consumer));
+        rc = commit_positions(consumer, consumer->readers, consumer->count, COMMIT_ALL,
+            CONN_WAIT_RESTART, consumer_deadline_ns(consumer));
     return rc;
 }
 
@@ -277,17 +279,17 @@ int
 bus_commit_offsets(
     struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count)
 {
-    struct commit_choice choice;
+    struct filtered_offsets filtered;
     int rc = check_group(consumer);
     if (rc == 0)
-        rc = commit_choose(consumer, offsets, count, &choice);
+        rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
         return rc;
     rc = commit_list(
-        consumer, choice.list, choice.count, CONN_RESTART, consumer_deadline_ns(consumer));
-    free(choice.list);
-    return rc == 0 && choice.failure < 0
-               ? err_set((enum bus_err) - choice.failure, "%s", choice.text)
+        consumer, filtered.list, filtered.count, CONN_WAIT_RESTART, consumer_deadline_ns(consumer));
+    free(filtered.list);
+    return rc == 0 && filtered.failure < 0
+               ? err_set((enum bus_err) - filtered.failure, "%s", filtered.text)
                : rc;
 }
 
@@ -295,24 +297,24 @@ bus_commit_offsets(
 
 /* Runs on the connection's thread. */
 static void
-on_answer(void *context, int rc, struct conn_reply *reply)
+on_response(void *context, int rc, struct conn_response *response)
 {
     struct commit *commit = context;
     commit->rc = rc;
-    commit->reply = reply;
+    commit->response = response;
     if (rc < 0)
         memcpy(commit->text, err_text(), sizeof commit->text);
     /* The commit may be gone as soon as it is seen to be answered. */
     struct bus_consumer *consumer = commit->consumer;
     /* Release: pairs with the acquire of is_answered(). */
-    atomic_store_explicit(&commit->answered, true, memory_order_release);
+    atomic_store_explicit(&commit->has_response, true, memory_order_release);
     wait_word_wake(&consumer->group_word);
 }
 
 static bool
-is_answered(const struct commit *commit)
+has_response(const struct commit *commit)
 {
-    return atomic_load_explicit(&commit->answered, memory_order_acquire);
+    return atomic_load_explicit(&commit->has_response, memory_order_acquire);
 }
 
 static struct commit *
@@ -342,43 +344,43 @@ commit_new(struct bus_consumer *consumer, const struct bus_assignment *offsets, 
 static int
 send_commit(struct commit *commit)
 {
-    struct draft draft;
+    struct commit_request commit_req;
     struct bus_consumer *consumer = commit->consumer;
-    int rc = draft_init(&draft, consumer, commit->offsets, commit->count);
-    commit->generation = draft.request.generation_id_or_member_epoch;
-    commit->number = note_sent(consumer, commit->offsets, commit->count);
+    int rc = commit_request_init(&commit_req, consumer, commit->offsets, commit->count);
+    commit->generation = commit_req.request.generation_id_or_member_epoch;
+    commit->seq = record_sent(consumer, commit->offsets, commit->count);
     if (rc == 0)
-        rc = err_prefix(conn_start(consumer->bus->conn, API_OFFSET_COMMIT, &draft.request,
-                            on_answer, commit, &commit->call),
-            "group %s", draft.request.group_id);
+        rc = err_prefix(conn_start(consumer->bus->conn, API_OFFSET_COMMIT, &commit_req.request,
+                            on_response, commit, &commit->call),
+            "group %s", commit_req.request.group_id);
     if (rc < 0)
-        note_answer(consumer, commit->number, rc);
-    draft_fini(&draft);
+        record_result(consumer, commit->seq, rc);
+    commit_request_fini(&commit_req);
     return rc;
 }
 
 /* Takes the list for the call. With nothing to store it is answered at once. */
 static int
-begin_list(struct bus_consumer *consumer, const struct commit_choice *choice, bus_commit_done *done,
-    void *context)
+enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *filtered,
+    bus_commit_callback *done, void *context)
 {
-    size_t count = choice->count;
-    struct commits *commits = &consumer->commits;
-    if (commits->count >= COMMITS_UNDER_WAY_MAX)
+    size_t count = filtered->count;
+    struct commit_queue *commits = &consumer->commits;
+    if (commits->count >= COMMITS_IN_FLIGHT_MAX)
         return err_set(
             BUS_ERR_QUEUE_FULL, "%d commits are under way: go on with bus_poll()", commits->count);
-    struct commit *commit = commit_new(consumer, choice->list, count);
+    struct commit *commit = commit_new(consumer, filtered->list, count);
     if (!commit)
         return -BUS_ERR_NO_MEMORY;
-    commit->left_out = choice->failure;
-    memcpy(commit->text, choice->text, sizeof commit->text);
+    commit->filter_error = filtered->failure;
+    memcpy(commit->text, filtered->text, sizeof commit->text);
     commit->done = done;
     commit->context = context;
     int rc = 0;
     if (count > 0)
         rc = send_commit(commit);
     else
-        on_answer(commit, 0, NULL);
+        on_response(commit, 0, NULL);
     if (rc < 0) {
         free(commit);
         return rc;
@@ -389,65 +391,65 @@ begin_list(struct bus_consumer *consumer, const struct commit_choice *choice, bu
 }
 
 int
-commit_begin(
-    struct bus_consumer *consumer, enum commit_what what, bus_commit_done *done, void *context)
+commit_positions_async(struct bus_consumer *consumer, enum commit_scope scope,
+    bus_commit_callback *done, void *context)
 {
-    struct commit_choice choice = {.list = calloc(consumer->count + 1, sizeof *choice.list)};
-    if (!choice.list)
+    struct filtered_offsets filtered = {.list = calloc(consumer->count + 1, sizeof *filtered.list)};
+    if (!filtered.list)
         return err_no_memory();
-    choice.count = list_positions(consumer->parts, consumer->count, what, choice.list);
-    int rc = choice.count > 0 || done ? begin_list(consumer, &choice, done, context) : 0;
-    free(choice.list);
+    filtered.count = list_positions(consumer->readers, consumer->count, scope, filtered.list);
+    int rc = filtered.count > 0 || done ? enqueue_commit(consumer, &filtered, done, context) : 0;
+    free(filtered.list);
     return rc;
 }
 
 int
 bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count,
-    bus_commit_done *done, void *context)
+    bus_commit_callback *callback, void *context)
 {
-    struct commit_choice choice;
+    struct filtered_offsets filtered;
     int rc = check_group(consumer);
     if (rc == 0 && !offsets)
-        return commit_begin(consumer, COMMIT_ALL, done, context);
+        return commit_positions_async(consumer, COMMIT_ALL, callback, context);
     if (rc == 0)
-        rc = commit_choose(consumer, offsets, count, &choice);
+        rc = commit_filter(consumer, offsets, count, &filtered);
     if (rc < 0)
         return rc;
-    if (choice.count == 0 && choice.failure < 0)
-        rc = err_set((enum bus_err) - choice.failure, "%s", choice.text);
+    if (filtered.count == 0 && filtered.failure < 0)
+        rc = err_set((enum bus_err) - filtered.failure, "%s", filtered.text);
     else
-        rc = begin_list(consumer, &choice, done, context);
-    free(choice.list);
+        rc = enqueue_commit(consumer, &filtered, callback, context);
+    free(filtered.list);
     return rc;
 }
 
 /* The answer to a commit wakes the poll: after a failure the next automatic one would follow at
  * once where auto.commit.interval.ms is 0, and so on without end. */
 static void
-hold_back(struct bus_consumer *consumer)
+delay_autocommit(struct bus_consumer *consumer)
 {
     int64_t until_ms = clock_mono_ms() + consumer->bus->settings.retry_backoff_ms + 1;
-    if (consumer->commit_ms < until_ms)
-        consumer->commit_ms = until_ms;
+    if (consumer->next_commit_ms < until_ms)
+        consumer->next_commit_ms = until_ms;
 }
 
 static void
-call_done(const struct commit *commit, int rc)
+run_callback(const struct commit *commit, int rc)
 {
     struct bus_consumer *consumer = commit->consumer;
-    bool polls = membership_interrupt(consumer->membership);
+    bool in_poll = membership_poll_suspend(consumer->membership);
     commit->done(commit->context, consumer, rc, commit->offsets, commit->count);
-    if (polls)
-        membership_enter(consumer->membership);
+    if (in_poll)
+        membership_poll_begin(consumer->membership);
 }
 
 /* Ends the first commit of the list. */
 static void
-tell_first(struct bus_consumer *consumer)
+complete_first(struct bus_consumer *consumer)
 {
-    struct commits *commits = &consumer->commits;
+    struct commit_queue *commits = &consumer->commits;
     struct commit *commit = commits->first;
-    MUST(commits->count > 0 && is_answered(commit));
+    MUST(commits->count > 0 && has_response(commit));
     DL_DELETE(commits->first, commit);
     commits->count--;
     /* The connection's thread may still be on its way out of on_answer(). */
@@ -455,31 +457,31 @@ tell_first(struct bus_consumer *consumer)
     int rc = commit->rc;
     if (rc < 0)
         err_set((enum bus_err) - rc, "%s", commit->text);
-    else if (commit->reply)
-        rc = judge(consumer, commit->generation, commit->reply->message);
+    else if (commit->response)
+        rc = check_response(consumer, commit->generation, commit->response->message);
     if (rc < 0)
-        hold_back(consumer);
+        delay_autocommit(consumer);
     if (commit->count > 0)
-        note_answer(consumer, commit->number, rc);
-    if (rc == 0 && commit->left_out < 0)
-        rc = err_set((enum bus_err) - commit->left_out, "%s", commit->text);
+        record_result(consumer, commit->seq, rc);
+    if (rc == 0 && commit->filter_error < 0)
+        rc = err_set((enum bus_err) - commit->filter_error, "%s", commit->text);
     if (commit->done)
-        call_done(commit, rc);
-    conn_reply_free(&commit->reply);
+        run_callback(commit, rc);
+    conn_response_free(&commit->response);
     free(commit);
 }
 
 bool
-commits_tell(struct bus_consumer *consumer)
+commit_queue_dispatch(struct bus_consumer *consumer)
 {
     bool any = false;
-    for (; consumer->commits.first && is_answered(consumer->commits.first); any = true)
-        tell_first(consumer);
+    for (; consumer->commits.first && has_response(consumer->commits.first); any = true)
+        complete_first(consumer);
     return any;
 }
 
 void
-commits_finish(struct bus_consumer *consumer, int64_t deadline_ns)
+commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
 {
     struct wait_set set;
     while (consumer->commits.first) {
@@ -487,14 +489,14 @@ commits_finish(struct bus_consumer *consumer, int64_t deadline_ns)
         wait_init(&set);
         wait_add_word(&set, &consumer->group_word);
         wait_begin(&set);
-        if (is_answered(first)) {
-            tell_first(consumer);
+        if (has_response(first)) {
+            complete_first(consumer);
         } else if (clock_mono_ns() < deadline_ns) {
             wait_sleep(&set, deadline_ns);
         } else {
             conn_cancel(consumer->bus->conn, first->call);
-            if (!is_answered(first))
-                on_answer(first,
+            if (!has_response(first))
+                on_response(first,
                     err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not answer the commit in time"),
                     NULL);
         }

@@ -7,11 +7,11 @@
 
 #include <string.h>
 
-enum { FIND_BYTES_MAX = 64 << 20 };
+enum { FETCH_BYTES_MAX = 64 << 20 };
 
 /* Runs of one topic after each other make one entry; a topic may have several, that is no harm. */
 static int
-fill_group(struct offset_fetch_request_group *group, const struct bus_assignment *wanted,
+fill_group(struct offset_fetch_request_group *group, const struct bus_assignment *offsets,
     size_t count, struct arena *arena)
 {
     struct offset_fetch_request_group_topic *topics = arena_array(arena, count, sizeof *topics);
@@ -19,10 +19,10 @@ fill_group(struct offset_fetch_request_group *group, const struct bus_assignment
     if (!topics || !numbers)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < count; i++) {
-        numbers[i] = wanted[i].partition;
-        if (i == 0 || strcmp(wanted[i].topic, wanted[i - 1].topic) != 0)
+        numbers[i] = offsets[i].partition;
+        if (i == 0 || strcmp(offsets[i].topic, offsets[i - 1].topic) != 0)
             topics[group->topics_count++] = (struct offset_fetch_request_group_topic){
-                .name = wanted[i].topic, .partition_indexes = &numbers[i]};
+                .name = offsets[i].topic, .partition_indexes = &numbers[i]};
         topics[group->topics_count - 1].partition_indexes_count++;
     }
     group->topics = topics;
@@ -30,7 +30,7 @@ fill_group(struct offset_fetch_request_group *group, const struct bus_assignment
 }
 
 static int
-unexpected(void)
+unexpected_response(void)
 {
     return err_set(
         BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer does not speak of what it was asked for");
@@ -38,42 +38,43 @@ unexpected(void)
 
 /* The answer has the order of the request. */
 static int
-read_found(const struct offset_fetch_response *answer, struct bus_assignment *wanted,
+parse_offsets(const struct offset_fetch_response *response, struct bus_assignment *offsets,
     int32_t *epochs, size_t count)
 {
-    if (answer->groups_count != 1)
-        return unexpected();
-    const struct offset_fetch_response_group *group = &answer->groups[0];
-    int rc = conn_refused(group->error_code, NULL);
+    if (response->groups_count != 1)
+        return unexpected_response();
+    const struct offset_fetch_response_group *group = &response->groups[0];
+    int rc = conn_server_error(group->error_code, NULL);
     size_t at = 0;
     for (int32_t i = 0; rc == 0 && i < group->topics_count; i++) {
         const struct offset_fetch_response_group_topic *topic = &group->topics[i];
         for (int32_t j = 0; rc == 0 && j < topic->partitions_count; j++, at++) {
-            const struct offset_fetch_response_group_topic_partition *one = &topic->partitions[j];
-            if (at >= count || one->partition_index != wanted[at].partition ||
-                strcmp(topic->name, wanted[at].topic) != 0)
-                return unexpected();
-            rc = err_prefix(conn_refused(one->error_code, NULL), "%s-%d", wanted[at].topic,
-                wanted[at].partition);
+            const struct offset_fetch_response_group_topic_partition *result =
+                &topic->partitions[j];
+            if (at >= count || result->partition_index != offsets[at].partition ||
+                strcmp(topic->name, offsets[at].topic) != 0)
+                return unexpected_response();
+            rc = err_prefix(conn_server_error(result->error_code, NULL), "%s-%d", offsets[at].topic,
+                offsets[at].partition);
             /* Other clients commit -1 and -2 for "wherever auto.offset.reset says". */
-            wanted[at].offset = one->committed_offset < 0 ? -1 : one->committed_offset;
-            epochs[at] = one->committed_offset < 0 ? -1 : one->committed_leader_epoch;
+            offsets[at].offset = result->committed_offset < 0 ? -1 : result->committed_offset;
+            epochs[at] = result->committed_offset < 0 ? -1 : result->committed_leader_epoch;
         }
     }
-    return rc < 0 || at == count ? rc : unexpected();
+    return rc < 0 || at == count ? rc : unexpected_response();
 }
 
 static int
-ask(struct bus_consumer *consumer, const struct offset_fetch_request *request,
-    struct bus_assignment *wanted, int32_t *epochs, size_t count, int64_t deadline_ns)
+fetch_offsets(struct bus_consumer *consumer, const struct offset_fetch_request *request,
+    struct bus_assignment *offsets, int32_t *epochs, size_t count, int64_t deadline_ns)
 {
-    struct conn_reply *reply;
-    int rc = conn_call(consumer->bus->conn, API_OFFSET_FETCH, request, CONN_RESTART | CONN_AGAIN,
-        deadline_ns, &reply);
+    struct conn_response *response;
+    int rc = conn_call(consumer->bus->conn, API_OFFSET_FETCH, request,
+        CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return rc;
-    rc = read_found(reply->message, wanted, epochs, count);
-    conn_reply_free(&reply);
+    rc = parse_offsets(response->message, offsets, epochs, count);
+    conn_response_free(&response);
     return rc;
 }
 
@@ -85,8 +86,8 @@ ask(struct bus_consumer *consumer, const struct offset_fetch_request *request,
  * of the older epoch is where it has to go on (KIP-320).
  */
 static int
-fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_assignment *wanted,
-    const int32_t *epochs, size_t count, bool is_first, struct arena *arena)
+fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_assignment *offsets,
+    const int32_t *epochs, size_t count, bool first_pass, struct arena *arena)
 {
     struct offset_for_leader_epoch_request_topic *topics =
         arena_array(arena, count, sizeof *topics);
@@ -100,11 +101,11 @@ fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_as
         /* busd refuses an epoch that has passed: so the first question tells whether there is need
          * for a second one. */
         partitions[i] = (struct offset_for_leader_epoch_request_topic_partition){
-            .partition = wanted[i].partition,
-            .current_leader_epoch = is_first ? epochs[i] : -1,
+            .partition = offsets[i].partition,
+            .current_leader_epoch = first_pass ? epochs[i] : -1,
             .leader_epoch = epochs[i]};
         topics[request->topics_count++] = (struct offset_for_leader_epoch_request_topic){
-            .topic = wanted[i].topic, .partitions = &partitions[i], .partitions_count = 1};
+            .topic = offsets[i].topic, .partitions = &partitions[i], .partitions_count = 1};
     }
     request->topics = topics;
     return 0;
@@ -112,49 +113,49 @@ fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_as
 
 /* Leaves the epochs of those that are to be asked about once more. */
 static int
-read_ends(const struct offset_for_leader_epoch_response *answer, struct bus_assignment *wanted,
-    int32_t *epochs, size_t count, bool is_first)
+parse_epoch_ends(const struct offset_for_leader_epoch_response *response,
+    struct bus_assignment *offsets, int32_t *epochs, size_t count, bool first_pass)
 {
     int32_t at = 0;
     for (size_t i = 0; i < count; i++) {
         if (epochs[i] < 0)
             continue;
-        if (at == answer->topics_count || answer->topics[at].partitions_count != 1)
-            return unexpected();
-        const struct offset_for_leader_epoch_response_topic_partition *one =
-            &answer->topics[at++].partitions[0];
-        if (!is_first && one->error_code == 0 && one->end_offset >= 0 &&
-            one->end_offset < wanted[i].offset)
-            wanted[i].offset = one->end_offset;
-        if (one->error_code != BUS_ERR_FENCED_LEADER_EPOCH)
+        if (at == response->topics_count || response->topics[at].partitions_count != 1)
+            return unexpected_response();
+        const struct offset_for_leader_epoch_response_topic_partition *result =
+            &response->topics[at++].partitions[0];
+        if (!first_pass && result->error_code == 0 && result->end_offset >= 0 &&
+            result->end_offset < offsets[i].offset)
+            offsets[i].offset = result->end_offset;
+        if (result->error_code != BUS_ERR_FENCED_LEADER_EPOCH)
             epochs[i] = -1;
     }
     return 0;
 }
 
 static int
-look_at_ends(struct bus_consumer *consumer, struct bus_assignment *wanted, int32_t *epochs,
-    size_t count, bool is_first, int64_t deadline_ns)
+check_truncation(struct bus_consumer *consumer, struct bus_assignment *offsets, int32_t *epochs,
+    size_t count, bool first_pass, int64_t deadline_ns)
 {
     struct offset_for_leader_epoch_request request = {.replica_id = -1};
-    struct conn_reply *reply = NULL;
+    struct conn_response *response = NULL;
     struct arena arena;
-    arena_init(&arena, FIND_BYTES_MAX);
-    int rc = fill_epochs(&request, wanted, epochs, count, is_first, &arena);
+    arena_init(&arena, FETCH_BYTES_MAX);
+    int rc = fill_epochs(&request, offsets, epochs, count, first_pass, &arena);
     if (rc == 0 && request.topics_count > 0) {
         rc = conn_call(consumer->bus->conn, API_OFFSET_FOR_LEADER_EPOCH, &request,
-            CONN_RESTART | CONN_AGAIN, deadline_ns, &reply);
+            CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, &response);
         if (rc == 0)
-            rc = read_ends(reply->message, wanted, epochs, count, is_first);
-        conn_reply_free(&reply);
+            rc = parse_epoch_ends(response->message, offsets, epochs, count, first_pass);
+        conn_response_free(&response);
     }
     arena_fini(&arena);
     return rc;
 }
 
 int
-commit_find(
-    struct bus_consumer *consumer, struct bus_assignment *wanted, size_t count, int64_t deadline_ns)
+commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, size_t count,
+    int64_t deadline_ns)
 {
     struct offset_fetch_request_group group = {
         .group_id = consumer->settings.group_id, .member_epoch = -1};
@@ -162,13 +163,13 @@ commit_find(
     struct arena arena;
     if (count == 0)
         return 0;
-    arena_init(&arena, FIND_BYTES_MAX);
+    arena_init(&arena, FETCH_BYTES_MAX);
     int32_t *epochs = arena_array(&arena, count, sizeof *epochs);
-    int rc = epochs ? fill_group(&group, wanted, count, &arena) : -BUS_ERR_NO_MEMORY;
+    int rc = epochs ? fill_group(&group, offsets, count, &arena) : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
-        rc = ask(consumer, &request, wanted, epochs, count, deadline_ns);
-    for (int look = 0; look < 2 && rc == 0; look++)
-        rc = look_at_ends(consumer, wanted, epochs, count, look == 0, deadline_ns);
+        rc = fetch_offsets(consumer, &request, offsets, epochs, count, deadline_ns);
+    for (int pass = 0; pass < 2 && rc == 0; pass++)
+        rc = check_truncation(consumer, offsets, epochs, count, pass == 0, deadline_ns);
     arena_fini(&arena);
     return err_prefix(rc, "group %s", group.group_id);
 }
@@ -176,11 +177,11 @@ commit_find(
 int
 bus_committed(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
-    struct bus_assignment wanted = {topic, partition, -1};
+    struct bus_assignment committed = {topic, partition, -1};
     if (!*consumer->settings.group_id)
         return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
-    int rc = commit_find(consumer, &wanted, 1, consumer_deadline_ns(consumer));
+    int rc = commit_fetch(consumer, &committed, 1, consumer_deadline_ns(consumer));
     if (rc == 0)
-        *offset = wanted.offset;
+        *offset = committed.offset;
     return rc;
 }

@@ -8,7 +8,7 @@
 #include "consumer/consumer.h"
 
 /** The offsets without those of deleted topics, and of partitions that have no position yet. */
-struct commit_choice {
+struct filtered_offsets {
     struct bus_assignment *list; /* owned; the names are borrowed */
     size_t count;
     int failure; /* why the first was left out of which the application must hear; or 0 */
@@ -17,7 +17,7 @@ struct commit_choice {
 
 /** Fails, with nothing to free, when the application could know that the call is wrong. Blocks: no.
  */
-int commit_choose(const struct bus_consumer *consumer, const struct bus_assignment *offsets,
-    size_t count, struct commit_choice *choice);
+int commit_filter(const struct bus_consumer *consumer, const struct bus_assignment *offsets,
+    size_t count, struct filtered_offsets *filtered);
 
 #endif

@@ -9,10 +9,10 @@
 struct commit;
 
 /** All zero is empty. Only the owner's thread changes it. */
-struct commits {
+struct commit_queue {
     struct commit *first; /* owned; in the order of the calls */
     int count;
-    uint64_t numbered; /* so many were sent, those that were waited for too */
+    uint64_t last_seq; /* so many were sent, those that were waited for too */
 };
 
 #endif

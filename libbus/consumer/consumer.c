@@ -21,23 +21,25 @@ enum { END_WAIT_MS = 500 }; /* for busd, to tell the end of a log */
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
 {
-    struct bus_consumer *fresh = calloc(1, sizeof *fresh);
+    struct bus_consumer *new_consumer = calloc(1, sizeof *new_consumer);
     *consumer = NULL;
-    if (!fresh)
+    if (!new_consumer)
         return err_no_memory();
-    settings_of(config, &fresh->settings);
-    fresh->bus = bus;
-    fresh->isolation = fresh->settings.isolation_level == SETTING_READ_DURABLE ? CURSOR_DURABLE
-                                                                               : CURSOR_UNCOMMITTED;
+    settings_from_config(config, &new_consumer->settings);
+    new_consumer->bus = bus;
+    new_consumer->isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
+                                  ? CURSOR_DURABLE
+                                  : CURSOR_UNCOMMITTED;
     /* With one processor the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
-        fresh->settings.spin_us = 0;
-    fresh->spin_ns = fresh->settings.spin_us * 1000;
-    fresh->commits_by_itself = fresh->settings.enable_auto_commit && *fresh->settings.group_id;
-    fresh->event_fd = -1;
-    pthread_mutex_init(&fresh->lock, NULL);
-    pthread_cond_init(&fresh->armed_now, NULL);
-    *consumer = fresh;
+        new_consumer->settings.spin_us = 0;
+    new_consumer->spin_ns = new_consumer->settings.spin_us * 1000;
+    new_consumer->auto_commit =
+        new_consumer->settings.enable_auto_commit && *new_consumer->settings.group_id;
+    new_consumer->event_fd = -1;
+    pthread_mutex_init(&new_consumer->lock, NULL);
+    pthread_cond_init(&new_consumer->armed_cond, NULL);
+    *consumer = new_consumer;
     return 0;
 }
 
@@ -50,11 +52,11 @@ consumer_deadline_ns(const struct bus_consumer *consumer)
 }
 
 static void
-free_parts(struct part **parts, size_t count)
+free_readers(struct partition_reader **readers, size_t count)
 {
-    for (size_t i = 0; parts && i < count; i++)
-        part_free(&parts[i]);
-    free(parts);
+    for (size_t i = 0; readers && i < count; i++)
+        reader_free(&readers[i]);
+    free(readers);
 }
 
 void
@@ -66,14 +68,14 @@ bus_consumer_close(struct bus_consumer **consumer)
     int64_t deadline_ns = consumer_deadline_ns(old);
     /* Callbacks may use what the caller has in *consumer. */
     if (!old->membership)
-        autocommit_last(old, old->parts, old->count, deadline_ns);
+        autocommit_final(old, old->readers, old->count, deadline_ns);
     else if (bus_unsubscribe(old) < 0)
         membership_stop(&old->membership);
-    commits_finish(old, deadline_ns);
+    commit_queue_drain(old, deadline_ns);
     *consumer = NULL;
-    watch_stop(old);
-    free_parts(old->parts, old->count);
-    pthread_cond_destroy(&old->armed_now);
+    fd_watcher_stop(old);
+    free_readers(old->readers, old->count);
+    pthread_cond_destroy(&old->armed_cond);
     pthread_mutex_destroy(&old->lock);
     free(old);
 }
@@ -81,35 +83,35 @@ bus_consumer_close(struct bus_consumer **consumer)
 static int
 check_assignments(const struct bus_assignment *assignments, size_t count)
 {
-    if (count > CONSUMER_PARTS_MAX)
+    if (count > CONSUMER_PARTITIONS_MAX)
         return err_set(
-            BUS_ERR_LIMIT_REACHED, "a consumer has at most %d partitions", CONSUMER_PARTS_MAX);
+            BUS_ERR_LIMIT_REACHED, "a consumer has at most %d partitions", CONSUMER_PARTITIONS_MAX);
     for (size_t i = 0; i < count; i++) {
-        const struct bus_assignment *one = &assignments[i];
-        if (one->partition < 0 || one->offset < BUS_OFFSET_BEGINNING)
-            return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d at offset %lld cannot be", one->topic,
-                one->partition, (long long)one->offset);
+        const struct bus_assignment *assignment = &assignments[i];
+        if (assignment->partition < 0 || assignment->offset < BUS_OFFSET_BEGINNING)
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d at offset %lld cannot be",
+                assignment->topic, assignment->partition, (long long)assignment->offset);
         for (size_t j = 0; j < i; j++)
-            if (assignments[j].partition == one->partition &&
-                strcmp(assignments[j].topic, one->topic) == 0)
-                return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice", one->topic,
-                    one->partition);
+            if (assignments[j].partition == assignment->partition &&
+                strcmp(assignments[j].topic, assignment->topic) == 0)
+                return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d is assigned twice",
+                    assignment->topic, assignment->partition);
     }
     return 0;
 }
 
 static int
-open_parts(const struct bus_consumer *consumer, const struct bus_assignment *assignments,
-    struct part **parts, size_t count)
+open_readers(const struct bus_consumer *consumer, const struct bus_assignment *assignments,
+    struct partition_reader **readers, size_t count)
 {
     int64_t deadline_ns = consumer_deadline_ns(consumer);
     bool strict = consumer->settings.auto_offset_reset == SETTING_RESET_NONE;
     for (size_t i = 0; i < count; i++) {
-        const struct bus_assignment *one = &assignments[i];
-        parts[i] = part_new(consumer->bus, one->topic, one->partition);
-        if (!parts[i])
+        const struct bus_assignment *assignment = &assignments[i];
+        readers[i] = reader_new(consumer->bus, assignment->topic, assignment->partition);
+        if (!readers[i])
             return -BUS_ERR_NO_MEMORY;
-        int rc = part_open(parts[i], consumer, one->offset, strict, deadline_ns);
+        int rc = reader_open(readers[i], consumer, assignment->offset, strict, deadline_ns);
         if (rc < 0)
             return rc;
     }
@@ -125,34 +127,34 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
             "the consumer has subscribed, so its group assigns: call bus_unsubscribe() first");
     if (rc < 0)
         return rc;
-    struct part **parts = calloc(count + 1, sizeof *parts);
-    if (!parts)
+    struct partition_reader **readers = calloc(count + 1, sizeof *readers);
+    if (!readers)
         return err_no_memory();
-    rc = open_parts(consumer, assignments, parts, count);
+    rc = open_readers(consumer, assignments, readers, count);
     if (rc < 0) {
-        free_parts(parts, count);
+        free_readers(readers, count);
         return rc;
     }
-    autocommit_last(consumer, consumer->parts, consumer->count, consumer_deadline_ns(consumer));
+    autocommit_final(consumer, consumer->readers, consumer->count, consumer_deadline_ns(consumer));
     autocommit_start(consumer);
-    watch_enter(consumer);
-    struct part **old = consumer->parts;
+    fd_watcher_lock(consumer);
+    struct partition_reader **old = consumer->readers;
     size_t old_count = consumer->count;
-    consumer->parts = parts;
+    consumer->readers = readers;
     consumer->count = count;
-    consumer->turn = 0;
-    watch_leave_changed(consumer);
-    free_parts(old, old_count);
+    consumer->next_index = 0;
+    fd_watcher_unlock_and_wake(consumer);
+    free_readers(old, old_count);
     return 0;
 }
 
 int
-consumer_find_part(
-    const struct bus_consumer *consumer, const char *topic, int32_t partition, struct part **part)
+consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
+    struct partition_reader **reader)
 {
     for (size_t i = 0; i < consumer->count; i++) {
-        *part = consumer->parts[i];
-        if ((*part)->partition == partition && strcmp((*part)->topic, topic) == 0)
+        *reader = consumer->readers[i];
+        if ((*reader)->partition == partition && strcmp((*reader)->topic, topic) == 0)
             return 0;
     }
     return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
@@ -161,18 +163,18 @@ consumer_find_part(
 /* The control page tells it, unless the log has got a new one, as it does when a writer was put
  * out: then busd is asked, since to attach that one would end what the last poll has given. */
 static int
-find_end(const struct part *part, const struct bus_consumer *consumer, int64_t *end)
+find_end(const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
 {
-    int rc = part_end(part, consumer, end);
-    if (rc < 0 || !part_is_over(part))
+    int rc = reader_end_offset(reader, consumer, end);
+    if (rc < 0 || !reader_is_fenced(reader))
         return rc;
-    struct offset_query query = {.topic = part->topic,
-        .partition = part->partition,
+    struct offset_query query = {.topic = reader->topic,
+        .partition = reader->partition,
         .timestamp_ms = -1,
         .durable = consumer->isolation == CURSOR_DURABLE};
-    struct offset_found found;
+    struct offset_result found;
     int64_t deadline_ns = clock_mono_ns() + END_WAIT_MS * INT64_C(1000000);
-    if (offsets_ask(consumer->bus, &query, deadline_ns, &found) == 0 && found.offset > *end)
+    if (list_offsets(consumer->bus, &query, deadline_ns, &found) == 0 && found.offset > *end)
         *end = found.offset;
     return 0;
 }
@@ -180,15 +182,15 @@ find_end(const struct part *part, const struct bus_consumer *consumer, int64_t *
 int
 bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset)
 {
-    struct part *part;
-    int rc = consumer_find_part(consumer, topic, partition, &part);
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && offset == BUS_OFFSET_END)
-        rc = find_end(part, consumer, &offset);
+        rc = find_end(reader, consumer, &offset);
     if (rc < 0)
         return rc;
-    watch_enter(consumer);
-    rc = part_seek(part, consumer, offset);
-    watch_leave_changed(consumer);
+    fd_watcher_lock(consumer);
+    rc = reader_seek(reader, consumer, offset);
+    fd_watcher_unlock_and_wake(consumer);
     return rc;
 }
 
@@ -196,19 +198,19 @@ int
 bus_seek_time(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t timestamp_ms)
 {
-    struct part *part;
-    int rc = consumer_find_part(consumer, topic, partition, &part);
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && timestamp_ms < 0)
         rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not a time", (long long)timestamp_ms);
     if (rc < 0)
         return rc;
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
-    struct offset_found found;
+    struct offset_result found;
     int64_t end; /* before the question: what is written behind it is young enough */
-    rc = find_end(part, consumer, &end);
+    rc = find_end(reader, consumer, &end);
     if (rc == 0)
-        rc = offsets_ask(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
+        rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
     if (rc < 0)
         return rc;
     return bus_seek(consumer, topic, partition, found.offset < 0 ? end : found.offset);
@@ -217,35 +219,35 @@ bus_seek_time(
 int
 bus_position(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
-    struct part *part;
-    int rc = consumer_find_part(consumer, topic, partition, &part);
-    if (rc == 0 && part->lacks_position)
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
+    if (rc == 0 && reader->lacks_position)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s-%d has no position: the group has committed nothing, and auto.offset.reset=none",
             topic, partition);
     if (rc == 0)
-        *offset = part->position;
+        *offset = reader->position;
     return rc;
 }
 
 int
 bus_end_offset(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset)
 {
-    struct part *part;
-    int rc = consumer_find_part(consumer, topic, partition, &part);
-    return rc < 0 ? rc : find_end(part, consumer, offset);
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
+    return rc < 0 ? rc : find_end(reader, consumer, offset);
 }
 
 static int
 set_paused(struct bus_consumer *consumer, const char *topic, int32_t partition, bool paused)
 {
-    struct part *part;
-    int rc = consumer_find_part(consumer, topic, partition, &part);
+    struct partition_reader *reader;
+    int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc < 0)
         return rc;
-    watch_enter(consumer);
-    part->paused = paused;
-    watch_leave_changed(consumer);
+    fd_watcher_lock(consumer);
+    reader->paused = paused;
+    fd_watcher_unlock_and_wake(consumer);
     return 0;
 }
 
@@ -284,14 +286,15 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
 }
 
 int
-consumer_round(struct bus_consumer *consumer, struct bus_record *records, int max)
+consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max)
 {
     size_t count = consumer->count;
     for (size_t i = 0; i < count; i++) {
-        struct part *part = consumer->parts[consumer->turn];
-        if (++consumer->turn >= count)
-            consumer->turn = 0;
-        int rc = part->paused ? part_follow(part) : part_read(part, consumer, records, max);
+        struct partition_reader *reader = consumer->readers[consumer->next_index];
+        if (++consumer->next_index >= count)
+            consumer->next_index = 0;
+        int rc =
+            reader->paused ? reader_refresh(reader) : reader_read(reader, consumer, records, max);
         if (rc != 0)
             return rc;
     }
@@ -308,35 +311,35 @@ poll_deadline_ns(int timeout_ms)
 }
 
 static int
-poll_parts(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
+poll_readers(struct bus_consumer *consumer, struct bus_record *records, int max, bool wait,
     int64_t deadline_ns)
 {
-    watch_enter(consumer);
-    int rc = consumer_round(consumer, records, max);
+    fd_watcher_lock(consumer);
+    int rc = consumer_read_next(consumer, records, max);
     if (rc == 0 && wait)
         rc = consumer_wait(consumer, records, max, deadline_ns);
     else if (rc == 0)
-        consumer_prepare(consumer);
-    if (rc == 0 && __builtin_expect(consumer->watched, 0))
-        watch_arm(consumer);
-    watch_leave(consumer);
+        consumer_prefetch(consumer);
+    if (rc == 0 && __builtin_expect(consumer->has_watcher, 0))
+        fd_watcher_arm(consumer);
+    fd_watcher_unlock(consumer);
     return rc;
 }
 
 void
-consumer_heard_call(struct bus_consumer *consumer)
+consumer_ack_notification(struct bus_consumer *consumer)
 {
-    watch_enter(consumer);
+    fd_watcher_lock(consumer);
     consumer->group_seen = atomic_load_explicit(&consumer->group_word, memory_order_acquire);
-    watch_leave(consumer);
+    fd_watcher_unlock(consumer);
 }
 
 /* The same as membership_poll() for partitions that were assigned. */
 static void
-poll_alone(struct bus_consumer *consumer, int64_t *until_ns)
+poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
 {
-    if (consumer_is_called(consumer))
-        consumer_heard_call(consumer);
+    if (consumer_is_notified(consumer))
+        consumer_ack_notification(consumer);
     autocommit_poll(consumer, clock_mono_ms(), until_ns);
 }
 
@@ -345,29 +348,29 @@ static int
 poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 {
     int rc = 0;
-    commits_tell(consumer); /* which may tell that the partitions are lost */
+    commit_queue_dispatch(consumer); /* which may tell that the partitions are lost */
     /* Once more after a callback, which may have taken so long that the member is out. */
     do {
         if (consumer->membership)
             rc = membership_poll(consumer->membership, until_ns);
         else
-            poll_alone(consumer, until_ns);
-    } while (commits_tell(consumer) && rc == 0);
+            poll_standalone(consumer, until_ns);
+    } while (commit_queue_dispatch(consumer) && rc == 0);
     return rc;
 }
 
 /* A member is told once that a topic is gone; then its group takes the partition away. */
 static void
-note_failure(struct bus_consumer *consumer, int rc)
+check_topic_deleted(struct bus_consumer *consumer, int rc)
 {
     if (consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        membership_miss(consumer->membership);
+        membership_on_topic_deleted(consumer->membership);
 }
 
 /* The member's thread is about to find out what became of the partitions: nothing is read until
  * then. */
 static void
-rest(void)
+pause_briefly(void)
 {
     struct timespec pause = {.tv_nsec = 1000000};
     nanosleep(&pause, NULL);
@@ -375,12 +378,12 @@ rest(void)
 
 /* As a poll that has found nothing. */
 static void
-arm(struct bus_consumer *consumer)
+arm_fd(struct bus_consumer *consumer)
 {
-    watch_enter(consumer);
-    if (consumer->watched)
-        watch_arm(consumer);
-    watch_leave(consumer);
+    fd_watcher_lock(consumer);
+    if (consumer->has_watcher)
+        fd_watcher_arm(consumer);
+    fd_watcher_unlock(consumer);
 }
 
 static int
@@ -393,14 +396,14 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
         if (rc < 0)
             return rc;
         if (rc > 0) {
-            rest();
+            pause_briefly();
             if (wait && !consumer_is_woken(consumer) && clock_mono_ns() < deadline_ns)
                 continue;
-            arm(consumer);
+            arm_fd(consumer);
             return 0;
         }
-        rc = poll_parts(consumer, records, max, wait, until_ns);
-        note_failure(consumer, rc);
+        rc = poll_readers(consumer, records, max, wait, until_ns);
+        check_topic_deleted(consumer, rc);
         if (rc != 0 || !wait || consumer_is_woken(consumer) || clock_mono_ns() >= deadline_ns)
             return rc;
     }
@@ -408,7 +411,7 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
 
 /* What bus_wakeup() asks for is done by a waiting poll that returns nothing. */
 static int
-heed_wakeup(struct bus_consumer *consumer, bool wait, int rc)
+consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 {
     if (rc == 0 && wait)
         consumer->wake_seen = atomic_load_explicit(&consumer->wake, memory_order_relaxed);
@@ -427,15 +430,16 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
     /* Also when the last commit was answered, so that its call is acknowledged. */
-    if (!membership && !consumer->commits_by_itself && !consumer->commits.first &&
-        !consumer_is_called(consumer))
-        return heed_wakeup(consumer, wait, poll_parts(consumer, records, max, wait, deadline_ns));
+    if (!membership && !consumer->auto_commit && !consumer->commits.first &&
+        !consumer_is_notified(consumer))
+        return consume_wakeup(
+            consumer, wait, poll_readers(consumer, records, max, wait, deadline_ns));
     if (membership)
-        membership_enter(membership);
+        membership_poll_begin(membership);
     int rc = poll_with_group(consumer, records, max, wait, deadline_ns);
     if (membership)
-        membership_leave(membership);
-    return heed_wakeup(consumer, wait, rc);
+        membership_poll_end(membership);
+    return consume_wakeup(consumer, wait, rc);
 }
 
 void

@@ -17,9 +17,9 @@
 enum { SLEEP_MAX_MS = 1000 };
 
 void
-watch_leave_changed(struct bus_consumer *consumer)
+fd_watcher_unlock_and_wake(struct bus_consumer *consumer)
 {
-    if (!consumer->watched)
+    if (!consumer->has_watcher)
         return;
     pthread_mutex_unlock(&consumer->lock);
     wait_word_wake(&consumer->watch_word);
@@ -33,7 +33,7 @@ set_alarm(struct bus_consumer *consumer)
 }
 
 void
-watch_arm(struct bus_consumer *consumer)
+fd_watcher_arm(struct bus_consumer *consumer)
 {
     set_alarm(consumer);
     if (consumer->armed)
@@ -41,7 +41,7 @@ watch_arm(struct bus_consumer *consumer)
     eventfd_t count;
     eventfd_read(consumer->event_fd, &count); /* it may not have been readable */
     consumer->armed = true;
-    pthread_cond_signal(&consumer->armed_now);
+    pthread_cond_signal(&consumer->armed_cond);
 }
 
 static void
@@ -52,13 +52,13 @@ raise_event(struct bus_consumer *consumer)
 }
 
 static void *
-watch(void *arg)
+watcher_main(void *arg)
 {
     struct bus_consumer *consumer = arg;
     pthread_mutex_lock(&consumer->lock);
     while (!consumer->stopping) {
         if (!consumer->armed) {
-            pthread_cond_wait(&consumer->armed_now, &consumer->lock);
+            pthread_cond_wait(&consumer->armed_cond, &consumer->lock);
             continue;
         }
         struct wait_set set;
@@ -66,16 +66,16 @@ watch(void *arg)
         int64_t until_ns = now_ns + SLEEP_MAX_MS * INT64_C(1000000);
         wait_init(&set);
         wait_add_word(&set, &consumer->watch_word);
-        bool whole = consumer_wait_set(consumer, &set);
+        bool complete = consumer_wait_set(consumer, &set);
         wait_begin(&set);
         if (now_ns >= consumer->alarm_ns || consumer_ready(consumer, now_ns, &until_ns)) {
             raise_event(consumer);
             continue;
         }
-        consumer_prepare(consumer);
+        consumer_prefetch(consumer);
         if (consumer->alarm_ns < until_ns)
             until_ns = consumer->alarm_ns;
-        if (!whole)
+        if (!complete)
             until_ns = now_ns + INT64_C(2000000);
         pthread_mutex_unlock(&consumer->lock);
         wait_sleep(&set, until_ns);
@@ -86,7 +86,7 @@ watch(void *arg)
 }
 
 static int
-watch_start(struct bus_consumer *consumer)
+fd_watcher_start(struct bus_consumer *consumer)
 {
     sigset_t all, old;
     consumer->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
@@ -97,22 +97,22 @@ watch_start(struct bus_consumer *consumer)
     sigfillset(&all);
     sigdelset(&all, SIGBUS); /* shm/guard.h */
     pthread_sigmask(SIG_SETMASK, &all, &old);
-    int errnum = pthread_create(&consumer->watcher, NULL, watch, consumer);
+    int errnum = pthread_create(&consumer->watcher, NULL, watcher_main, consumer);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
     if (errnum != 0) {
         close(consumer->event_fd);
         consumer->event_fd = -1;
         return err_sys(errnum, "start the watcher of the consumer");
     }
-    consumer->watched = true;
+    consumer->has_watcher = true;
     return 0;
 }
 
 int
 bus_consumer_fd(struct bus_consumer *consumer)
 {
-    if (!consumer->watched) {
-        int rc = watch_start(consumer);
+    if (!consumer->has_watcher) {
+        int rc = fd_watcher_start(consumer);
         if (rc < 0)
             return rc;
     }
@@ -120,16 +120,16 @@ bus_consumer_fd(struct bus_consumer *consumer)
 }
 
 void
-watch_stop(struct bus_consumer *consumer)
+fd_watcher_stop(struct bus_consumer *consumer)
 {
-    if (!consumer->watched)
+    if (!consumer->has_watcher)
         return;
     pthread_mutex_lock(&consumer->lock);
     consumer->stopping = true;
-    pthread_cond_signal(&consumer->armed_now);
+    pthread_cond_signal(&consumer->armed_cond);
     pthread_mutex_unlock(&consumer->lock);
     wait_word_wake(&consumer->watch_word);
     pthread_join(consumer->watcher, NULL);
-    consumer->watched = false;
+    consumer->has_watcher = false;
     close(consumer->event_fd);
 }

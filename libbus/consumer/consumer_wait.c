@@ -6,31 +6,32 @@
 #include "consumer/consumer.h"
 
 enum {
-    SPIN_MIN_NS = 1000,  /* so that success can still be noticed */
-    SPIN_PROBE = 64,     /* every so many waits the whole of spin.us is tried again */
-    TURNS_PER_LOOK = 16, /* of the spin, between two looks at the clock */
-    SHORT_SLEEP_MS = 2,  /* where the wait set does not hold all partitions */
-    FALSE_ALARM_MS = 5,  /* rest of a partition that seems ready but gives nothing */
+    SPIN_MIN_NS = 1000,        /* so that success can still be noticed */
+    SPIN_PROBE = 64,           /* every so many waits the whole of spin.us is tried again */
+    SPINS_PER_CLOCK_READ = 16, /* of the spin, between two looks at the clock */
+    SHORT_SLEEP_MS = 2,        /* where the wait set does not hold all partitions */
+    FALSE_ALARM_MS = 5,        /* rest of a partition that seems ready but gives nothing */
 };
 
 /* When the part is to be looked at again, if that is before `next_ns`. */
 static void
-lower_to_retry(const struct part *part, int64_t *next_ns)
+lower_to_retry(const struct partition_reader *reader, int64_t *next_ns)
 {
-    if (!part->paused && !part->gone && part->retry_ns != 0 && part->retry_ns < *next_ns)
-        *next_ns = part->retry_ns;
+    if (!reader->paused && !reader->deletion_reported && reader->retry_ns != 0 &&
+        reader->retry_ns < *next_ns)
+        *next_ns = reader->retry_ns;
 }
 
 bool
 consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns)
 {
-    if (consumer_is_called(consumer))
+    if (consumer_is_notified(consumer))
         return true;
     for (size_t i = 0; i < consumer->count; i++) {
-        const struct part *part = consumer->parts[i];
-        if (part_ready(part, now_ns))
+        const struct partition_reader *reader = consumer->readers[i];
+        if (reader_ready(reader, now_ns))
             return true;
-        lower_to_retry(part, next_ns);
+        lower_to_retry(reader, next_ns);
     }
     return false;
 }
@@ -38,32 +39,32 @@ consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *nex
 bool
 consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set)
 {
-    bool whole = wait_add_word(set, &consumer->group_word);
-    for (size_t i = 0; i < consumer->count && whole; i++) {
-        const struct part *part = consumer->parts[i];
-        const struct shm_partition *view = &part->attachment.view;
-        if (part->paused)
+    bool complete = wait_add_word(set, &consumer->group_word);
+    for (size_t i = 0; i < consumer->count && complete; i++) {
+        const struct partition_reader *reader = consumer->readers[i];
+        const struct shm_partition *view = &reader->attachment.view;
+        if (reader->paused)
             continue;
-        whole = wait_add(set, view);
-        if (whole && consumer->isolation == CURSOR_DURABLE)
-            whole = wait_add_word(set, &view->control->durable_seq);
+        complete = wait_add(set, view);
+        if (complete && consumer->isolation == CURSOR_DURABLE)
+            complete = wait_add_word(set, &view->control->durable_seq);
     }
-    return whole;
+    return complete;
 }
 
 /* Reads if anything is ready. What seems ready and gives nothing rests, or we would never sleep. */
 static int
-look(struct bus_consumer *consumer, struct bus_record *records, int max, int64_t *next_ns)
+read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max, int64_t *next_ns)
 {
     int64_t now_ns = clock_mono_ns();
     if (!consumer_ready(consumer, now_ns, next_ns))
         return 0;
-    int rc = consumer_round(consumer, records, max);
+    int rc = consumer_read_next(consumer, records, max);
     for (size_t i = 0; rc == 0 && i < consumer->count; i++) {
-        struct part *part = consumer->parts[i];
-        if (part_ready(part, now_ns))
-            part->retry_ns = now_ns + FALSE_ALARM_MS * 1000000;
-        lower_to_retry(part, next_ns);
+        struct partition_reader *reader = consumer->readers[i];
+        if (reader_ready(reader, now_ns))
+            reader->retry_ns = now_ns + FALSE_ALARM_MS * 1000000;
+        lower_to_retry(reader, next_ns);
     }
     return rc;
 }
@@ -73,8 +74,8 @@ static bool
 any_ready(const struct bus_consumer *consumer)
 {
     for (size_t i = 0; i < consumer->count; i++) {
-        const struct part *part = consumer->parts[i];
-        if (part->retry_ns == 0 && part_ready(part, 0))
+        const struct partition_reader *reader = consumer->readers[i];
+        if (reader->retry_ns == 0 && reader_ready(reader, 0))
             return true;
     }
     return false;
@@ -84,23 +85,23 @@ any_ready(const struct bus_consumer *consumer)
 static int
 spin(struct bus_consumer *consumer, int64_t deadline_ns)
 {
-    int64_t most_ns = consumer->settings.spin_us * 1000;
-    if (most_ns == 0)
+    int64_t max_ns = consumer->settings.spin_us * 1000;
+    if (max_ns == 0)
         return 0;
-    int64_t budget_ns = ++consumer->waits % SPIN_PROBE == 0 ? most_ns : consumer->spin_ns;
+    int64_t budget_ns = ++consumer->waits % SPIN_PROBE == 0 ? max_ns : consumer->spin_ns;
     int64_t until_ns = clock_mono_ns() + budget_ns;
     if (until_ns > deadline_ns)
         until_ns = deadline_ns;
     do {
-        for (int i = 0; i < TURNS_PER_LOOK; i++) {
+        for (int i = 0; i < SPINS_PER_CLOCK_READ; i++) {
             if (any_ready(consumer)) {
                 int64_t longer_ns = consumer->spin_ns * 2 + SPIN_MIN_NS;
-                consumer->spin_ns = longer_ns < most_ns ? longer_ns : most_ns;
+                consumer->spin_ns = longer_ns < max_ns ? longer_ns : max_ns;
                 return 1;
             }
             cpu_relax();
         }
-        if (consumer_is_woken(consumer) || consumer_is_called(consumer))
+        if (consumer_is_woken(consumer) || consumer_is_notified(consumer))
             return 0;
     } while (clock_mono_ns() < until_ns);
     consumer->spin_ns = consumer->spin_ns / 2 > SPIN_MIN_NS ? consumer->spin_ns / 2 : SPIN_MIN_NS;
@@ -108,14 +109,14 @@ spin(struct bus_consumer *consumer, int64_t deadline_ns)
 }
 
 void
-consumer_prepare(struct bus_consumer *consumer)
+consumer_prefetch(struct bus_consumer *consumer)
 {
     for (size_t i = 0; i < consumer->count; i++) {
-        struct attachment *attachment = &consumer->parts[i]->attachment;
-        const struct shm_segment *segment = consumer->parts[i]->cursor.segment;
-        attach_prefetch(attachment);
+        struct attachment *attachment = &consumer->readers[i]->attachment;
+        const struct shm_segment *segment = consumer->readers[i]->cursor.segment;
+        attachment_prefetch(attachment);
         if (segment)
-            shm_partition_let_go(&attachment->view, segment->seq);
+            shm_partition_release_segments(&attachment->view, segment->seq);
     }
 }
 
@@ -133,26 +134,26 @@ consumer_wait(
 {
     struct wait_set set;
     if (spin(consumer, deadline_ns) == 1 && !is_late(consumer, deadline_ns)) {
-        int rc = consumer_round(consumer, records, max);
+        int rc = consumer_read_next(consumer, records, max);
         if (rc != 0)
             return rc;
     }
     for (;;) {
         int64_t until_ns = deadline_ns;
-        consumer_prepare(consumer);
+        consumer_prefetch(consumer);
         wait_init(&set);
         wait_add_word(&set, &consumer->wake);
-        bool whole = consumer_wait_set(consumer, &set);
+        bool complete = consumer_wait_set(consumer, &set);
         wait_begin(&set);
         if (is_late(consumer, deadline_ns))
             return 0;
-        int rc = look(consumer, records, max, &until_ns);
-        if (rc != 0 || consumer_is_called(consumer) || consumer_is_woken(consumer))
+        int rc = read_if_ready(consumer, records, max, &until_ns);
+        if (rc != 0 || consumer_is_notified(consumer) || consumer_is_woken(consumer))
             return rc;
         int64_t now_ns = clock_mono_ns();
         if (now_ns >= deadline_ns)
             return 0;
-        if (!whole && until_ns > now_ns + SHORT_SLEEP_MS * 1000000)
+        if (!complete && until_ns > now_ns + SHORT_SLEEP_MS * 1000000)
             until_ns = now_ns + SHORT_SLEEP_MS * 1000000;
         wait_sleep(&set, until_ns);
     }

@@ -11,49 +11,49 @@
 #include <string.h>
 
 enum {
-    RETRY_MS_MIN = 10,          /* whoever refuses at once is not asked all the time */
-    PATIENCE_MS_MIN = 100,      /* for an answer, though everything is lost already */
-    LEAVE_MS = 2000,            /* for the answer to LeaveGroup */
-    ANSWER_MS = 10000,          /* for any answer, beyond what busd may hold it back */
-    SHARE_BYTES_MAX = 64 << 20, /* of one member's share */
+    RETRY_MS_MIN = 10,               /* whoever refuses at once is not asked all the time */
+    TIMEOUT_MS_MIN = 100,            /* for an answer, though everything is lost already */
+    LEAVE_TIMEOUT_MS = 2000,         /* for the answer to LeaveGroup */
+    RESPONSE_TIMEOUT_MS = 10000,     /* for any answer, beyond what busd may hold it back */
+    ASSIGNMENT_BYTES_MAX = 64 << 20, /* of one member's share */
 };
 
 /* The application shall look: in a bus_poll() that sleeps, or through the fd. */
 static void
-call_application(struct membership *membership)
+notify_application(struct membership *membership)
 {
     wait_word_wake(&membership->consumer->group_word);
 }
 
 /* What the application has to see in its next poll. Lock held. */
 static bool
-concerns_application(const struct membership *membership)
+needs_application(const struct membership *membership)
 {
     const struct member *member = &membership->member;
-    return member->duty != MEMBER_DUTY_NONE || member->state == MEMBER_FAILED ||
+    return member->pending_action != MEMBER_ACTION_NONE || member->state == MEMBER_FAILED ||
            member->state == MEMBER_IDLE;
 }
 
 /* After what the application has done itself: its next poll begins with what comes of it, however
  * late the thread wakes up. Lock held. */
 static void
-call_at_once(struct membership *membership)
+notify_if_needed(struct membership *membership)
 {
-    if (concerns_application(membership) && !membership->called) {
-        membership->called = true;
-        call_application(membership);
+    if (needs_application(membership) && !membership->notified) {
+        membership->notified = true;
+        notify_application(membership);
     }
     pthread_cond_signal(&membership->changed);
 }
 
 static void
-on_answer(void *context, int rc, struct conn_reply *reply)
+on_response(void *context, int rc, struct conn_response *response)
 {
     struct membership *membership = context;
     (void)rc; /* without a reply: broken */
     pthread_mutex_lock(&membership->lock);
-    membership->answered = true;
-    membership->answer = reply;
+    membership->has_response = true;
+    membership->response = response;
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
 }
@@ -66,11 +66,11 @@ wait_until_ns(struct membership *membership, int64_t until_ns)
 }
 
 /* What a failure to ask tells of the coordinator. */
-static struct conn_reply *
-note_absence(struct membership *membership, int64_t absent_ms)
+static struct conn_response *
+record_coordinator_down(struct membership *membership, int64_t absent_ms)
 {
     pthread_mutex_lock(&membership->lock);
-    member_unserved(&membership->member, absent_ms);
+    member_on_coordinator_down(&membership->member, absent_ms);
     pthread_mutex_unlock(&membership->lock);
     return NULL;
 }
@@ -81,32 +81,32 @@ note_absence(struct membership *membership, int64_t absent_ms)
  * cannot know what busd did meanwhile. Lock held.
  */
 static void
-lend(struct membership *membership, int64_t now_ms)
+publish_lease(struct membership *membership, int64_t now_ms)
 {
     const struct member *member = &membership->member;
     int64_t lease_ms = member_lease_ms(member);
-    if (member->duty == MEMBER_DUTY_LOSE)
+    if (member->pending_action == MEMBER_ACTION_LOST)
         lease_ms = 0;
-    else if (lease_ms == INT64_MAX && member->holds && member->generation >= 0)
-        lease_ms = now_ms + member->rules.session_ms;
+    else if (lease_ms == INT64_MAX && member->owns_partitions && member->generation >= 0)
+        lease_ms = now_ms + member->config.session_ms;
     atomic_store_explicit(&membership->lease_ms, lease_ms, memory_order_relaxed);
 }
 
 /* Lock held. */
 static void
-await_answer(struct membership *membership, int64_t until_ns)
+await_response(struct membership *membership, int64_t until_ns)
 {
     const struct settings *settings = &membership->settings;
     int64_t before_ms = membership->awake_ms;
-    while (!membership->answered && !membership->stopping && clock_mono_ns() < until_ns) {
+    while (!membership->has_response && !membership->stopping && clock_mono_ns() < until_ns) {
         int64_t now_ms = clock_mono_ms(), pause_ms = settings->heartbeat_interval_ms;
         if (now_ms - before_ms < settings->session_timeout_ms) {
             membership->awake_ms = now_ms;
-            lend(membership, now_ms);
+            publish_lease(membership, now_ms);
         } else {
             /* After a long sleep the answer may be there, and is read in a moment; if it is not,
              * busd still holds the request, and the session with it. */
-            pause_ms = PATIENCE_MS_MIN;
+            pause_ms = TIMEOUT_MS_MIN;
         }
         before_ms = now_ms;
         int64_t next_ns = clock_mono_ns() + pause_ms * 1000000;
@@ -114,43 +114,44 @@ await_answer(struct membership *membership, int64_t until_ns)
     }
 }
 
-struct conn_reply *
-membership_ask(struct membership *membership, int16_t api_key, const void *request,
-    int64_t patience_ms, bool *was_sent)
+struct conn_response *
+membership_request(struct membership *membership, int16_t api_key, const void *request,
+    int64_t timeout_ms, bool *was_sent)
 {
     uint64_t call;
-    int64_t until_ns = clock_mono_ns() + patience_ms * 1000000;
+    int64_t until_ns = clock_mono_ns() + timeout_ms * 1000000;
     *was_sent = false;
     int rc = membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
     if (rc < 0)
-        return note_absence(membership, rc == -BUS_ERR_DAEMON_UNAVAILABLE ? clock_mono_ms() : 0);
-    membership->answered = false;
-    membership->answer = NULL;
-    if (conn_start(membership->conn, api_key, request, on_answer, membership, &call) < 0)
-        return note_absence(membership, conn_absent_ms(membership->conn));
+        return record_coordinator_down(
+            membership, rc == -BUS_ERR_DAEMON_UNAVAILABLE ? clock_mono_ms() : 0);
+    membership->has_response = false;
+    membership->response = NULL;
+    if (conn_start(membership->conn, api_key, request, on_response, membership, &call) < 0)
+        return record_coordinator_down(membership, conn_absent_ms(membership->conn));
     *was_sent = true;
     pthread_mutex_lock(&membership->lock);
     membership->awake_ms = clock_mono_ms();
-    await_answer(membership, until_ns);
+    await_response(membership, until_ns);
     pthread_mutex_unlock(&membership->lock);
     /* After this nobody writes to the answer any more. */
     conn_cancel(membership->conn, call);
-    if (!membership->answered)
+    if (!membership->has_response)
         conn_close(&membership->conn); /* busd may still hold the request */
-    struct conn_reply *reply = membership->answer;
-    membership->answer = NULL;
-    return reply;
+    struct conn_response *response = membership->response;
+    membership->response = NULL;
+    return response;
 }
 
 /* For an answer that busd gives at once: no longer than until everything is lost anyway. */
 static int64_t
-short_patience_ms(struct membership *membership)
+heartbeat_timeout_ms(struct membership *membership)
 {
     int64_t left_ms = atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     left_ms -= clock_mono_ms();
-    if (left_ms > ANSWER_MS)
-        return ANSWER_MS;
-    return left_ms > PATIENCE_MS_MIN ? left_ms : PATIENCE_MS_MIN;
+    if (left_ms > RESPONSE_TIMEOUT_MS)
+        return RESPONSE_TIMEOUT_MS;
+    return left_ms > TIMEOUT_MS_MIN ? left_ms : TIMEOUT_MS_MIN;
 }
 
 static const char *
@@ -169,10 +170,10 @@ put_protocols(struct membership *membership, struct buf bufs[ASSIGN_STRATEGIES],
     int rc = 0;
     for (int i = 0; rc == 0 && i < membership->strategy_count; i++) {
         enum assign_strategy strategy = membership->strategies[i];
-        bool tells = strategy == ASSIGN_STICKY || membership->member.rules.is_cooperative;
-        rc = assign_put_subscription(strategy, (const char *const *)membership->topics,
-            membership->topic_count, tells ? &membership->held : &none,
-            tells ? membership->share_generation : -1, &bufs[i]);
+        bool sends_owned = strategy == ASSIGN_STICKY || membership->member.config.is_cooperative;
+        rc = assign_encode_subscription(strategy, (const char *const *)membership->topics,
+            membership->topic_count, sends_owned ? &membership->owned : &none,
+            sends_owned ? membership->assignment_generation : -1, &bufs[i]);
         protocols[i] = (struct join_group_request_protocol){
             .name = assign_name(strategy), .metadata = {bufs[i].data, (int32_t)bufs[i].length}};
     }
@@ -180,22 +181,22 @@ put_protocols(struct membership *membership, struct buf bufs[ASSIGN_STRATEGIES],
 }
 
 static int16_t
-note_joined(struct membership *membership, const struct join_group_response *answer)
+record_join(struct membership *membership, const struct join_group_response *response)
 {
-    int found = answer->protocol_name
-                    ? assign_find(answer->protocol_name, strlen(answer->protocol_name))
+    int found = response->protocol_name
+                    ? assign_find(response->protocol_name, strlen(response->protocol_name))
                     : -1;
-    if (answer->error_code != 0)
-        return answer->error_code;
+    if (response->error_code != 0)
+        return response->error_code;
     if (found < 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
-    membership->in_use = (enum assign_strategy)found;
-    membership->skips_assignment = answer->skip_assignment;
+    membership->strategy = (enum assign_strategy)found;
+    membership->skips_assignment = response->skip_assignment;
     arena_fini(&membership->plan_arena);
     membership->plan = NULL;
     membership->plan_count = 0;
-    membership->wanted = NULL;
-    membership->wanted_count = 0;
+    membership->group_topics = NULL;
+    membership->group_topic_count = 0;
     return 0;
 }
 
@@ -221,67 +222,68 @@ send_join(struct membership *membership)
         .protocols = protocols,
         .protocols_count = membership->strategy_count};
     bool was_sent = false;
-    struct conn_reply *reply = NULL;
+    struct conn_response *response = NULL;
     if (rc == 0)
-        reply = membership_ask(membership, API_JOIN_GROUP, &request,
-            2 * settings->max_poll_interval_ms + ANSWER_MS, &was_sent);
+        response = membership_request(membership, API_JOIN_GROUP, &request,
+            2 * settings->max_poll_interval_ms + RESPONSE_TIMEOUT_MS, &was_sent);
     for (int i = 0; i < ASSIGN_STRATEGIES; i++)
         buf_fini(&bufs[i]);
     pthread_mutex_lock(&membership->lock);
-    if (reply) {
-        const struct join_group_response *answer = reply->message;
-        int16_t error = note_joined(membership, answer);
-        bool leads = error == 0 && strcmp(answer->leader, answer->member_id) == 0;
+    if (response) {
+        const struct join_group_response *body = response->message;
+        int16_t error = record_join(membership, body);
+        bool leads = error == 0 && strcmp(body->leader, body->member_id) == 0;
         /* The session runs since the answer left, which was not before this thread last waited. */
-        member_joined(&membership->member, membership->awake_ms, error, answer->member_id,
-            answer->generation_id, leads);
-        conn_reply_free(&membership->joined);
+        member_on_join_response(&membership->member, membership->awake_ms, error, body->member_id,
+            body->generation_id, leads);
+        conn_response_free(&membership->join_response);
         if (leads)
-            membership->joined = reply;
+            membership->join_response = response;
         else
-            conn_reply_free(&reply);
+            conn_response_free(&response);
     } else {
-        member_broken(&membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
+        member_on_disconnect(
+            &membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
     }
     pthread_mutex_unlock(&membership->lock);
 }
 
 static void
-do_lead(struct membership *membership)
+lead_rebalance(struct membership *membership)
 {
-    int rc = membership_lead(membership);
+    int rc = membership_compute_assignment(membership);
     pthread_mutex_lock(&membership->lock);
-    member_informed(&membership->member, clock_mono_ms(), rc == 0);
+    member_on_metadata(&membership->member, clock_mono_ms(), rc == 0);
     pthread_mutex_unlock(&membership->lock);
 }
 
 static void
-do_look(struct membership *membership)
+check_topics(struct membership *membership)
 {
-    bool changed = membership_look(membership);
+    bool changed = membership_topics_changed(membership);
     pthread_mutex_lock(&membership->lock);
-    member_looked(&membership->member, clock_mono_ms(), changed);
+    member_on_topic_check(&membership->member, clock_mono_ms(), changed);
     pthread_mutex_unlock(&membership->lock);
 }
 
 /* Lock held. */
 static int16_t
-note_share(struct membership *membership, const struct sync_group_response *answer)
+record_assignment(struct membership *membership, const struct sync_group_response *response)
 {
-    if (answer->error_code != 0)
-        return answer->error_code;
+    if (response->error_code != 0)
+        return response->error_code;
     struct arena arena;
     struct assign_list list;
-    arena_init(&arena, SHARE_BYTES_MAX);
-    if (assign_get_share(answer->assignment, &arena, &list) < 0) {
+    arena_init(&arena, ASSIGNMENT_BYTES_MAX);
+    if (assign_decode_assignment(response->assignment, &arena, &list) < 0) {
         arena_fini(&arena);
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
     }
-    arena_fini(&membership->share_arena);
-    membership->share_arena = arena;
-    membership->share = list;
-    membership->held = (struct assign_list){0};
-    membership->share_generation = membership->member.generation;
+    arena_fini(&membership->assignment_arena);
+    membership->assignment_arena = arena;
+    membership->assignment = list;
+    membership->owned = (struct assign_list){0};
+    membership->assignment_generation = membership->member.generation;
     return 0;
 }
 
@@ -297,20 +299,21 @@ send_sync(struct membership *membership)
         .member_id = id,
         .group_instance_id = instance_of(membership),
         .protocol_type = "consumer",
-        .protocol_name = assign_name(membership->in_use),
+        .protocol_name = assign_name(membership->strategy),
         .assignments = membership->plan,
         .assignments_count = membership->plan_count};
     bool was_sent;
-    struct conn_reply *reply = membership_ask(membership, API_SYNC_GROUP, &request,
-        settings->max_poll_interval_ms + ANSWER_MS, &was_sent);
+    struct conn_response *response = membership_request(membership, API_SYNC_GROUP, &request,
+        settings->max_poll_interval_ms + RESPONSE_TIMEOUT_MS, &was_sent);
     pthread_mutex_lock(&membership->lock);
-    if (reply)
-        member_synced(
-            &membership->member, membership->awake_ms, note_share(membership, reply->message));
+    if (response)
+        member_on_sync_response(&membership->member, membership->awake_ms,
+            record_assignment(membership, response->message));
     else
-        member_broken(&membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
+        member_on_disconnect(
+            &membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
     pthread_mutex_unlock(&membership->lock);
-    conn_reply_free(&reply);
+    conn_response_free(&response);
 }
 
 static void
@@ -324,17 +327,18 @@ send_heartbeat(struct membership *membership)
         .member_id = id,
         .group_instance_id = instance_of(membership)};
     bool was_sent;
-    struct conn_reply *reply = membership_ask(
-        membership, API_HEARTBEAT, &request, short_patience_ms(membership), &was_sent);
+    struct conn_response *response = membership_request(
+        membership, API_HEARTBEAT, &request, heartbeat_timeout_ms(membership), &was_sent);
     pthread_mutex_lock(&membership->lock);
-    if (reply) {
-        const struct heartbeat_response *answer = reply->message;
-        member_beaten(&membership->member, clock_mono_ms(), answer->error_code);
+    if (response) {
+        const struct heartbeat_response *body = response->message;
+        member_on_heartbeat_response(&membership->member, clock_mono_ms(), body->error_code);
     } else {
-        member_broken(&membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
+        member_on_disconnect(
+            &membership->member, clock_mono_ms(), was_sent ? membership->awake_ms : -1);
     }
     pthread_mutex_unlock(&membership->lock);
-    conn_reply_free(&reply);
+    conn_response_free(&response);
 }
 
 static void
@@ -359,34 +363,34 @@ send_leave(struct membership *membership)
     membership_identity(membership, id, &generation);
     leave_request(membership, id, &member, &request);
     bool was_sent;
-    struct conn_reply *reply =
-        membership_ask(membership, API_LEAVE_GROUP, &request, ANSWER_MS, &was_sent);
-    conn_reply_free(&reply);
+    struct conn_response *response =
+        membership_request(membership, API_LEAVE_GROUP, &request, RESPONSE_TIMEOUT_MS, &was_sent);
+    conn_response_free(&response);
     pthread_mutex_lock(&membership->lock);
-    member_left(&membership->member);
+    member_on_leave_response(&membership->member);
     pthread_mutex_unlock(&membership->lock);
 }
 
 static void
-perform(struct membership *membership, enum member_ask what)
+send_request(struct membership *membership, enum member_request kind)
 {
-    switch (what) {
-    case MEMBER_ASK_JOIN:
+    switch (kind) {
+    case MEMBER_SEND_JOIN:
         send_join(membership);
         break;
-    case MEMBER_ASK_METADATA:
-        do_lead(membership);
+    case MEMBER_SEND_METADATA:
+        lead_rebalance(membership);
         break;
-    case MEMBER_ASK_SYNC:
+    case MEMBER_SEND_SYNC:
         send_sync(membership);
         break;
-    case MEMBER_ASK_HEARTBEAT:
+    case MEMBER_SEND_HEARTBEAT:
         send_heartbeat(membership);
         break;
-    case MEMBER_ASK_LOOK:
-        do_look(membership);
+    case MEMBER_SEND_TOPIC_CHECK:
+        check_topics(membership);
         break;
-    case MEMBER_ASK_LEAVE:
+    case MEMBER_SEND_LEAVE:
         send_leave(membership);
         break;
     default:
@@ -410,14 +414,14 @@ wait_until_ms(struct membership *membership, int64_t until_ms)
  * group. Gives when that is.
  */
 static int64_t
-nudge(struct membership *membership, int64_t polled_ms)
+remind_to_poll(struct membership *membership, int64_t polled_ms)
 {
     const struct settings *settings = &membership->settings;
     int64_t wait_ms = settings->max_poll_interval_ms / 2;
     if (settings->enable_auto_commit && settings->auto_commit_interval_ms > 0 &&
         settings->auto_commit_interval_ms < wait_ms)
         wait_ms = settings->auto_commit_interval_ms;
-    if (polled_ms == membership->nudged_ms)
+    if (polled_ms == membership->reminded_ms)
         return INT64_MAX;
     int64_t now_ms = clock_mono_ms(), retry_ms = membership_retry_ms(membership);
     if (polled_ms == INT64_MAX) /* it tries again by itself, but may end before that */
@@ -425,42 +429,42 @@ nudge(struct membership *membership, int64_t polled_ms)
     int64_t due_ms = retry_ms < polled_ms + wait_ms ? retry_ms : polled_ms + wait_ms;
     if (now_ms < due_ms)
         return due_ms;
-    membership->nudged_ms = polled_ms;
-    call_application(membership);
+    membership->reminded_ms = polled_ms;
+    notify_application(membership);
     return INT64_MAX;
 }
 
 /* Does what is due, or waits for it. Lock held. */
 static void
-turn(struct membership *membership)
+run_once(struct membership *membership)
 {
     int64_t until_ms;
     int64_t polled_ms = atomic_load_explicit(&membership->polled_ms, memory_order_relaxed);
-    int64_t nudge_ms = nudge(membership, polled_ms);
+    int64_t remind_ms = remind_to_poll(membership, polled_ms);
     membership->member.polled_ms = polled_ms;
     int64_t now_ms = clock_mono_ms();
-    enum member_ask what = member_next(&membership->member, now_ms, &until_ms);
-    lend(membership, now_ms);
-    if (what != MEMBER_ASK_NOTHING) {
+    enum member_request kind = member_next(&membership->member, now_ms, &until_ms);
+    publish_lease(membership, now_ms);
+    if (kind != MEMBER_SEND_NOTHING) {
         pthread_mutex_unlock(&membership->lock);
-        perform(membership, what);
+        send_request(membership, kind);
         pthread_mutex_lock(&membership->lock);
-    } else if (concerns_application(membership) != membership->called) {
-        membership->called = !membership->called;
-        if (membership->called)
-            call_application(membership);
+    } else if (needs_application(membership) != membership->notified) {
+        membership->notified = !membership->notified;
+        if (membership->notified)
+            notify_application(membership);
     } else {
-        wait_until_ms(membership, nudge_ms < until_ms ? nudge_ms : until_ms);
+        wait_until_ms(membership, remind_ms < until_ms ? remind_ms : until_ms);
     }
 }
 
 static void *
-run(void *arg)
+membership_main(void *arg)
 {
     struct membership *membership = arg;
     pthread_mutex_lock(&membership->lock);
     while (!membership->stopping)
-        turn(membership);
+        run_once(membership);
     pthread_mutex_unlock(&membership->lock);
     return NULL;
 }
@@ -480,18 +484,19 @@ membership_is_lost(struct membership *membership)
 {
     pthread_mutex_lock(&membership->lock);
     const struct member *member = &membership->member;
-    bool is_lost = member->duty == MEMBER_DUTY_LOSE || clock_mono_ms() >= member_lease_ms(member);
+    bool is_lost =
+        member->pending_action == MEMBER_ACTION_LOST || clock_mono_ms() >= member_lease_ms(member);
     pthread_mutex_unlock(&membership->lock);
     return is_lost;
 }
 
 int16_t
-membership_commit_answered(struct membership *membership, int32_t generation, int16_t error)
+membership_on_commit_response(struct membership *membership, int32_t generation, int16_t error)
 {
     pthread_mutex_lock(&membership->lock);
-    member_committed(&membership->member, clock_mono_ms(), generation, error);
+    member_on_commit_response(&membership->member, clock_mono_ms(), generation, error);
     bool is_lost = membership->member.generation < 0;
-    call_at_once(membership);
+    notify_if_needed(membership);
     pthread_mutex_unlock(&membership->lock);
     return error == BUS_ERR_ILLEGAL_GENERATION && !is_lost ? BUS_ERR_REBALANCE_IN_PROGRESS : error;
 }
@@ -521,19 +526,19 @@ membership_subscribe(struct membership *membership, const char *const *topics, s
     membership->topic_count = count;
     membership->failure = 0;
     member_subscribe(&membership->member, clock_mono_ms());
-    call_at_once(membership);
+    notify_if_needed(membership);
     pthread_mutex_unlock(&membership->lock);
     return 0;
 }
 
 static void
-release(struct membership *membership)
+membership_free(struct membership *membership)
 {
     conn_close(&membership->conn);
-    conn_reply_free(&membership->joined);
-    conn_reply_free(&membership->answer);
+    conn_response_free(&membership->join_response);
+    conn_response_free(&membership->response);
     arena_fini(&membership->plan_arena);
-    arena_fini(&membership->share_arena);
+    arena_fini(&membership->assignment_arena);
     free_topics(membership->topics, membership->topic_count);
     pthread_cond_destroy(&membership->changed);
     pthread_mutex_destroy(&membership->lock);
@@ -542,93 +547,95 @@ release(struct membership *membership)
 
 /* The consumer's own settings; socket and patience are the bus's. */
 static int
-init(struct membership *fresh, struct bus_consumer *consumer)
+membership_init(struct membership *membership, struct bus_consumer *consumer)
 {
     pthread_condattr_t monotonic;
-    fresh->consumer = consumer;
-    fresh->settings = consumer->settings;
+    membership->consumer = consumer;
+    membership->settings = consumer->settings;
     const struct settings *bus = &consumer->bus->settings;
-    memcpy(fresh->settings.socket_path, bus->socket_path, sizeof bus->socket_path);
-    memcpy(fresh->settings.client_id, bus->client_id, sizeof bus->client_id);
-    fresh->settings.request_timeout_ms = bus->request_timeout_ms;
-    fresh->settings.connection_setup_timeout_ms = bus->connection_setup_timeout_ms;
-    fresh->settings.reconnect_backoff_ms = bus->reconnect_backoff_ms;
+    memcpy(membership->settings.socket_path, bus->socket_path, sizeof bus->socket_path);
+    memcpy(membership->settings.client_id, bus->client_id, sizeof bus->client_id);
+    membership->settings.request_timeout_ms = bus->request_timeout_ms;
+    membership->settings.connection_setup_timeout_ms = bus->connection_setup_timeout_ms;
+    membership->settings.reconnect_backoff_ms = bus->reconnect_backoff_ms;
     /* While nobody listens the session goes on, so that has to be seen again and again. */
-    int64_t often_ms = fresh->settings.session_timeout_ms / 4;
-    fresh->settings.reconnect_backoff_max_ms =
-        bus->reconnect_backoff_max_ms < often_ms ? bus->reconnect_backoff_max_ms : often_ms;
-    fresh->share_generation = -1;
-    atomic_init(&fresh->retry_ms, INT64_MAX);
-    fresh->taken_generation = -1;
-    atomic_init(&fresh->polled_ms, clock_mono_ms());
-    atomic_init(&fresh->lease_ms, INT64_MAX);
-    arena_init(&fresh->plan_arena, PLAN_BYTES_MAX);
-    arena_init(&fresh->share_arena, SHARE_BYTES_MAX);
-    pthread_mutex_init(&fresh->lock, NULL);
+    int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
+    membership->settings.reconnect_backoff_max_ms =
+        bus->reconnect_backoff_max_ms < quarter_session_ms ? bus->reconnect_backoff_max_ms
+                                                           : quarter_session_ms;
+    membership->assignment_generation = -1;
+    atomic_init(&membership->retry_ms, INT64_MAX);
+    membership->applied_generation = -1;
+    atomic_init(&membership->polled_ms, clock_mono_ms());
+    atomic_init(&membership->lease_ms, INT64_MAX);
+    arena_init(&membership->plan_arena, PLAN_BYTES_MAX);
+    arena_init(&membership->assignment_arena, ASSIGNMENT_BYTES_MAX);
+    pthread_mutex_init(&membership->lock, NULL);
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&fresh->changed, &monotonic);
+    pthread_cond_init(&membership->changed, &monotonic);
     pthread_condattr_destroy(&monotonic);
-    fresh->strategy_count =
-        assign_parse(fresh->settings.partition_assignment_strategy, fresh->strategies);
-    if (fresh->strategy_count < 0)
-        return fresh->strategy_count;
-    if (fresh->settings.heartbeat_interval_ms >= fresh->settings.session_timeout_ms)
+    membership->strategy_count =
+        assign_parse(membership->settings.partition_assignment_strategy, membership->strategies);
+    if (membership->strategy_count < 0)
+        return membership->strategy_count;
+    if (membership->settings.heartbeat_interval_ms >= membership->settings.session_timeout_ms)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "heartbeat.interval.ms=%lld is to be less than session.timeout.ms=%lld, a third of it "
             "or so: the session would end between two heartbeats",
-            (long long)fresh->settings.heartbeat_interval_ms,
-            (long long)fresh->settings.session_timeout_ms);
-    int64_t retry_ms = fresh->settings.retry_backoff_ms;
-    struct member_rules rules = {.session_ms = fresh->settings.session_timeout_ms,
-        .heartbeat_ms = fresh->settings.heartbeat_interval_ms,
-        .poll_ms = fresh->settings.max_poll_interval_ms,
+            (long long)membership->settings.heartbeat_interval_ms,
+            (long long)membership->settings.session_timeout_ms);
+    int64_t retry_ms = membership->settings.retry_backoff_ms;
+    struct member_config config = {.session_ms = membership->settings.session_timeout_ms,
+        .heartbeat_ms = membership->settings.heartbeat_interval_ms,
+        .poll_ms = membership->settings.max_poll_interval_ms,
         .retry_ms = retry_ms > RETRY_MS_MIN ? retry_ms : RETRY_MS_MIN,
-        .look_ms = fresh->settings.metadata_max_age_ms < bus->metadata_max_age_ms
-                       ? fresh->settings.metadata_max_age_ms
-                       : bus->metadata_max_age_ms,
-        .is_static = instance_of(fresh) != NULL,
-        .is_cooperative = fresh->strategy_count == 1 && fresh->strategies[0] == ASSIGN_COOPERATIVE};
-    member_init(&fresh->member, &rules);
-    return conn_open(&fresh->settings, &fresh->conn);
+        .topic_check_ms = membership->settings.metadata_max_age_ms < bus->metadata_max_age_ms
+                              ? membership->settings.metadata_max_age_ms
+                              : bus->metadata_max_age_ms,
+        .is_static = instance_of(membership) != NULL,
+        .is_cooperative =
+            membership->strategy_count == 1 && membership->strategies[0] == ASSIGN_COOPERATIVE};
+    member_init(&membership->member, &config);
+    return conn_open(&membership->settings, &membership->conn);
 }
 
 int
 membership_start(struct bus_consumer *consumer, const char *const *topics, size_t count)
 {
-    struct membership *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct membership *membership = calloc(1, sizeof *membership);
+    if (!membership)
         return err_no_memory();
-    int rc = init(fresh, consumer);
+    int rc = membership_init(membership, consumer);
     if (rc == 0)
-        rc = membership_subscribe(fresh, topics, count);
+        rc = membership_subscribe(membership, topics, count);
     if (rc == 0) {
         sigset_t all, old;
         sigfillset(&all);
         sigdelset(&all, SIGBUS); /* shm/guard.h */
         pthread_sigmask(SIG_SETMASK, &all, &old);
-        int errnum = pthread_create(&fresh->thread, NULL, run, fresh);
+        int errnum = pthread_create(&membership->thread, NULL, membership_main, membership);
         pthread_sigmask(SIG_SETMASK, &old, NULL);
         rc = errnum == 0 ? 0 : err_sys(errnum, "start the thread of the group member");
     }
     if (rc < 0) {
-        release(fresh);
+        membership_free(membership);
         return rc;
     }
-    consumer->membership = fresh;
+    consumer->membership = membership;
     return 0;
 }
 
 static void
-tell_leaving(struct membership *membership)
+send_final_leave(struct membership *membership)
 {
     struct leave_group_request_member member;
     struct leave_group_request request;
-    struct conn_reply *reply;
+    struct conn_response *response;
     leave_request(membership, membership->member.id, &member, &request);
     if (conn_call(membership->consumer->bus->conn, API_LEAVE_GROUP, &request, 0,
-            clock_mono_ns() + LEAVE_MS * INT64_C(1000000), &reply) == 0)
-        conn_reply_free(&reply);
+            clock_mono_ns() + LEAVE_TIMEOUT_MS * INT64_C(1000000), &response) == 0)
+        conn_response_free(&response);
 }
 
 void
@@ -644,6 +651,6 @@ membership_stop(struct membership **membership)
     pthread_mutex_unlock(&old->lock);
     pthread_join(old->thread, NULL);
     if (member_leave(&old->member))
-        tell_leaving(old);
-    release(old);
+        send_final_leave(old);
+    membership_free(old);
 }

@@ -12,9 +12,9 @@
 #define DIGEST_PRIME UINT64_C(0x100000001b3)
 
 enum {
-    LOOK_BYTES_MAX = 128 << 20,
+    METADATA_BYTES_MAX = 128 << 20,
     SUBSCRIPTIONS_BYTES_MAX = PLAN_BYTES_MAX / 4, /* the rest is for what follows from them */
-    NAMES_AT_ONCE = 5000, /* busd refuses a request for far more topics than it has */
+    TOPICS_PER_REQUEST = 5000, /* busd refuses a request for far more topics than it has */
 };
 
 static int
@@ -57,34 +57,34 @@ digest(uint64_t *hash, const void *bytes, size_t n)
 
 /* Asks for `count` of the wanted topics, from number `first` on. */
 static int
-ask_for(struct membership *membership, struct metadata_request_topic *wanted, size_t first,
+fetch_topics(struct membership *membership, struct metadata_request_topic *requested, size_t first,
     size_t count, struct assign_topic *topics, uint64_t *hash)
 {
-    const char **names = membership->wanted + first;
+    const char **names = membership->group_topics + first;
     for (size_t i = 0; i < count; i++)
-        wanted[i].name = topics[first + i].name = names[i];
-    struct metadata_request request = {.topics = wanted,
+        requested[i].name = topics[first + i].name = names[i];
+    struct metadata_request request = {.topics = requested,
         .topics_count = (int32_t)count,
         .allow_auto_topic_creation = membership->settings.allow_auto_create_topics};
     bool was_sent;
-    struct conn_reply *reply = membership_ask(
+    struct conn_response *response = membership_request(
         membership, API_METADATA, &request, membership->settings.request_timeout_ms, &was_sent);
-    if (!reply)
+    if (!response)
         return -BUS_ERR_DAEMON_UNAVAILABLE;
-    const struct metadata_response *answer = reply->message;
-    for (int32_t i = 0; i < answer->topics_count; i++) {
-        const struct metadata_response_topic *one = &answer->topics[i];
+    const struct metadata_response *body = response->message;
+    for (int32_t i = 0; i < body->topics_count; i++) {
+        const struct metadata_response_topic *topic = &body->topics[i];
         const char **at =
-            one->name ? bsearch(&one->name, names, count, sizeof *names, by_name) : NULL;
-        if (!at || one->error_code != 0)
+            topic->name ? bsearch(&topic->name, names, count, sizeof *names, by_name) : NULL;
+        if (!at || topic->error_code != 0)
             continue;
-        int32_t partitions = metadata_count(one);
-        topics[at - membership->wanted].partitions = partitions;
-        digest(hash, one->name, strlen(one->name) + 1);
-        digest(hash, &one->topic_id, sizeof one->topic_id);
+        int32_t partitions = metadata_partition_count(topic);
+        topics[at - membership->group_topics].partitions = partitions;
+        digest(hash, topic->name, strlen(topic->name) + 1);
+        digest(hash, &topic->topic_id, sizeof topic->topic_id);
         digest(hash, &partitions, sizeof partitions);
     }
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     return 0;
 }
 
@@ -93,35 +93,35 @@ static int
 count_partitions(struct membership *membership, struct arena *arena, struct assign_topic **topics,
     uint64_t *hash)
 {
-    size_t count = membership->wanted_count;
-    struct metadata_request_topic *wanted =
-        arena_array(arena, count < NAMES_AT_ONCE ? count : NAMES_AT_ONCE, sizeof *wanted);
+    size_t count = membership->group_topic_count;
+    struct metadata_request_topic *requested = arena_array(
+        arena, count < TOPICS_PER_REQUEST ? count : TOPICS_PER_REQUEST, sizeof *requested);
     *topics = arena_array(arena, count, sizeof **topics);
     *hash = DIGEST_SEED;
-    if (!wanted || !*topics)
+    if (!requested || !*topics)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t at = 0; at < count; at += NAMES_AT_ONCE) {
-        size_t some = count - at < NAMES_AT_ONCE ? count - at : NAMES_AT_ONCE;
-        int rc = ask_for(membership, wanted, at, some, *topics, hash);
+    for (size_t at = 0; at < count; at += TOPICS_PER_REQUEST) {
+        size_t chunk = count - at < TOPICS_PER_REQUEST ? count - at : TOPICS_PER_REQUEST;
+        int rc = fetch_topics(membership, requested, at, chunk, *topics, hash);
         if (rc < 0)
             return rc;
     }
-    bool misses = false;
+    bool any_missing = false;
     for (size_t i = 0; i < count; i++)
-        misses |= (*topics)[i].partitions < 1;
+        any_missing |= (*topics)[i].partitions < 1;
     pthread_mutex_lock(&membership->lock);
-    member_missing(&membership->member, misses);
+    member_set_topic_missing(&membership->member, any_missing);
     pthread_mutex_unlock(&membership->lock);
     return 0;
 }
 
 bool
-membership_look(struct membership *membership)
+membership_topics_changed(struct membership *membership)
 {
     struct arena arena;
     struct assign_topic *topics;
     uint64_t hash;
-    arena_init(&arena, LOOK_BYTES_MAX);
+    arena_init(&arena, METADATA_BYTES_MAX);
     int rc = count_partitions(membership, &arena, &topics, &hash);
     arena_fini(&arena);
     return rc == 0 && hash != membership->topics_digest;
@@ -134,18 +134,18 @@ put_plan(struct membership *membership, const struct assign_member *members, siz
     membership->plan = arena_array(arena, count, sizeof *membership->plan);
     int rc = membership->plan ? 0 : -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; rc == 0 && i < count; i++) {
-        struct buf share;
-        buf_init(&share);
-        rc = assign_put_share(&members[i].share, &share);
-        uint8_t *copy = rc == 0 ? arena_alloc(arena, share.length) : NULL;
+        struct buf assignment;
+        buf_init(&assignment);
+        rc = assign_encode_assignment(&members[i].assignment, &assignment);
+        uint8_t *copy = rc == 0 ? arena_alloc(arena, assignment.length) : NULL;
         if (copy) {
-            memcpy(copy, share.data, share.length);
+            memcpy(copy, assignment.data, assignment.length);
             membership->plan[i] = (struct sync_group_request_assignment){
-                .member_id = members[i].id, .assignment = {copy, (int32_t)share.length}};
+                .member_id = members[i].id, .assignment = {copy, (int32_t)assignment.length}};
         } else if (rc == 0) {
             rc = -BUS_ERR_NO_MEMORY;
         }
-        buf_fini(&share);
+        buf_fini(&assignment);
     }
     membership->plan_count = rc == 0 ? (int32_t)count : 0;
     return rc;
@@ -162,7 +162,7 @@ by_size(const void *a, const void *b)
 static int
 get_members(struct membership *membership, struct assign_member **members)
 {
-    const struct join_group_response *joined = membership->joined->message;
+    const struct join_group_response *joined = membership->join_response->message;
     struct arena *arena = &membership->plan_arena;
     size_t count = (size_t)joined->members_count;
     *members = arena_array(arena, count, sizeof **members);
@@ -173,23 +173,23 @@ get_members(struct membership *membership, struct assign_member **members)
     if (arena->limit - arena->used > SUBSCRIPTIONS_BYTES_MAX)
         arena->limit = arena->used + SUBSCRIPTIONS_BYTES_MAX;
     for (size_t i = 0; i < count; i++) {
-        struct assign_member *one = &(*members)[i];
-        one->id = joined->members[i].member_id;
-        one->instance_id = joined->members[i].group_instance_id;
-        int rc =
-            assign_get_subscription(membership->in_use, joined->members[i].metadata, arena, one);
+        struct assign_member *member = &(*members)[i];
+        member->id = joined->members[i].member_id;
+        member->instance_id = joined->members[i].group_instance_id;
+        int rc = assign_decode_subscription(
+            membership->strategy, joined->members[i].metadata, arena, member);
         /* Whoever cannot be understood gets nothing; the others go on. */
         if (rc < 0)
-            *one = (struct assign_member){.id = one->id, .instance_id = one->instance_id};
+            *member = (struct assign_member){.id = member->id, .instance_id = member->instance_id};
     }
     arena->limit = PLAN_BYTES_MAX;
-    return arena->starved ? err_no_memory() : 0;
+    return arena->out_of_memory ? err_no_memory() : 0;
 }
 
 int
-membership_lead(struct membership *membership)
+membership_compute_assignment(struct membership *membership)
 {
-    const struct join_group_response *joined = membership->joined->message;
+    const struct join_group_response *joined = membership->join_response->message;
     struct arena *arena = &membership->plan_arena;
     size_t count = (size_t)joined->members_count;
     struct assign_member *members;
@@ -197,12 +197,14 @@ membership_lead(struct membership *membership)
     arena_reset(arena);
     int rc = get_members(membership, &members);
     if (rc == 0)
-        rc = all_topics(members, count, arena, &membership->wanted, &membership->wanted_count);
+        rc = all_topics(
+            members, count, arena, &membership->group_topics, &membership->group_topic_count);
     if (rc == 0)
         rc = count_partitions(membership, arena, &topics, &membership->topics_digest);
     /* A static member that came back leads again, but all have their partitions already. */
     if (rc < 0 || membership->skips_assignment)
         return rc;
-    rc = assign_solve(membership->in_use, members, count, topics, membership->wanted_count, arena);
+    rc = assign_solve(
+        membership->strategy, members, count, topics, membership->group_topic_count, arena);
     return rc < 0 ? rc : put_plan(membership, members, count);
 }

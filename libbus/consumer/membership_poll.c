@@ -13,24 +13,24 @@
 enum { RETRY_MS = 1000 }; /* between two tries at a partition that cannot be opened */
 
 void
-membership_enter(struct membership *membership)
+membership_poll_begin(struct membership *membership)
 {
     atomic_store_explicit(&membership->polled_ms, INT64_MAX, memory_order_relaxed);
 }
 
 void
-membership_leave(struct membership *membership)
+membership_poll_end(struct membership *membership)
 {
     atomic_store_explicit(&membership->polled_ms, clock_mono_ms(), memory_order_relaxed);
 }
 
 bool
-membership_interrupt(struct membership *membership)
+membership_poll_suspend(struct membership *membership)
 {
     if (!membership ||
         atomic_load_explicit(&membership->polled_ms, memory_order_relaxed) != INT64_MAX)
         return false;
-    membership_leave(membership);
+    membership_poll_end(membership);
     return true;
 }
 
@@ -46,7 +46,7 @@ list_topics(const struct membership *membership, char *text, size_t size)
 }
 
 static int
-refused(const struct membership *membership, int rc)
+rejection_error(const struct membership *membership, int rc)
 {
     char topics[200];
     const struct settings *settings = &membership->settings;
@@ -85,13 +85,13 @@ refused(const struct membership *membership, int rc)
 
 /* `joins_again`: what went may be waited for by another member. */
 static int
-take(struct membership *membership, bool joins_again)
+apply_assignment(struct membership *membership, bool rejoin)
 {
-    bool gave_up, missing;
-    int rc = membership_take(membership, &gave_up, &missing);
+    bool revoked, missing;
+    int rc = membership_apply_assignment(membership, &revoked, &missing);
     membership_retry_at(membership, missing ? clock_mono_ms() + RETRY_MS : INT64_MAX);
     pthread_mutex_lock(&membership->lock);
-    member_taken(&membership->member, clock_mono_ms(), gave_up && joins_again);
+    member_on_assigned(&membership->member, clock_mono_ms(), revoked && rejoin);
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
     return rc;
@@ -105,56 +105,57 @@ retry_missing(struct membership *membership, int64_t now_ms)
         return;
     membership_retry_at(membership, now_ms + RETRY_MS);
     pthread_mutex_lock(&membership->lock);
-    bool again = member_take_again(&membership->member);
+    bool again = member_retry_assign(&membership->member);
     pthread_mutex_unlock(&membership->lock);
     if (again)
-        take(membership, false);
+        apply_assignment(membership, false);
 }
 
 /* What the member wants of the application now. */
-static enum member_duty
-look(struct membership *membership, int64_t now_ms)
+static enum member_action
+get_pending_action(struct membership *membership, int64_t now_ms)
 {
     struct member *member = &membership->member;
     pthread_mutex_lock(&membership->lock);
     enum member_state before = member->state;
-    member_polled(member, now_ms, INT64_MAX);
+    member_on_poll(member, now_ms, INT64_MAX);
     if (member->state != before)
         pthread_cond_signal(&membership->changed);
     /* What is lost needs no lease, and the thread may be busy for long. */
     if (member->generation < 0)
         atomic_store_explicit(&membership->lease_ms, INT64_MAX, memory_order_relaxed);
-    membership->called = false;
+    membership->notified = false;
     membership->failure = member->state == MEMBER_FAILED ? member->failure : 0;
-    enum member_duty duty = member->duty;
+    enum member_action action = member->pending_action;
     pthread_mutex_unlock(&membership->lock);
-    return duty;
+    return action;
 }
 
 /* What could not be given up for want of memory must not be read either: the next poll begins with
  * it. */
 static int
-lose(struct membership *membership)
+drop_lost_partitions(struct membership *membership)
 {
-    int rc = membership_give_up(membership, BUS_LOST);
+    int rc = membership_revoke_all(membership, BUS_LOST);
     if (rc < 0)
         atomic_store_explicit(&membership->lease_ms, 0, memory_order_relaxed);
     return rc;
 }
 
 static int
-do_duty(struct membership *membership, int64_t now_ms)
+run_pending_action(struct membership *membership, int64_t now_ms)
 {
-    enum member_duty duty = look(membership, now_ms);
+    enum member_action action = get_pending_action(membership, now_ms);
     int rc = 0;
-    if (duty == MEMBER_DUTY_TAKE) {
-        rc = take(membership, true);
-        duty = look(membership, now_ms); /* of an old subscription it is given up at once */
+    if (action == MEMBER_ACTION_ASSIGN) {
+        rc = apply_assignment(membership, true);
+        action = get_pending_action(
+            membership, now_ms); /* of an old subscription it is given up at once */
     }
-    if (rc == 0 && duty == MEMBER_DUTY_REVOKE)
-        rc = membership_give_up(membership, BUS_REVOKED);
-    else if (rc == 0 && duty == MEMBER_DUTY_LOSE)
-        rc = lose(membership);
+    if (rc == 0 && action == MEMBER_ACTION_REVOKE)
+        rc = membership_revoke_all(membership, BUS_REVOKED);
+    else if (rc == 0 && action == MEMBER_ACTION_LOST)
+        rc = drop_lost_partitions(membership);
     return rc;
 }
 
@@ -172,13 +173,13 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     int64_t now_ms = clock_mono_ms();
     bool expired = now_ms >= atomic_load_explicit(&membership->lease_ms, memory_order_relaxed);
     int rc = 0;
-    if (expired || consumer_is_called(consumer)) {
-        consumer_heard_call(consumer);
-        rc = do_duty(membership, now_ms);
+    if (expired || consumer_is_notified(consumer)) {
+        consumer_ack_notification(consumer);
+        rc = run_pending_action(membership, now_ms);
         now_ms = clock_mono_ms(); /* callbacks take their time */
     }
     if (rc == 0 && membership->failure < 0)
-        rc = refused(membership, membership->failure);
+        rc = rejection_error(membership, membership->failure);
     if (rc < 0)
         return rc;
     retry_missing(membership, now_ms);
@@ -190,12 +191,12 @@ membership_poll(struct membership *membership, int64_t *until_ns)
 }
 
 void
-membership_miss(struct membership *membership)
+membership_on_topic_deleted(struct membership *membership)
 {
     int64_t now_ms = clock_mono_ms();
     membership_retry_at(membership, now_ms + RETRY_MS);
     pthread_mutex_lock(&membership->lock);
-    member_look_now(&membership->member, now_ms);
+    member_check_topics_now(&membership->member, now_ms);
     pthread_cond_signal(&membership->changed);
     pthread_mutex_unlock(&membership->lock);
 }

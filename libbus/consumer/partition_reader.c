@@ -8,56 +8,56 @@
 #include <string.h>
 
 enum {
-    BUSD_WAIT_MS = 500, /* for busd's answer inside of a poll */
-    RETRY_MS = 20,      /* before the next look at a partition that busd must help with */
-    FOLLOW_MS = 1000,   /* the same while it is paused */
+    BUSD_WAIT_MS = 500,     /* for busd's answer inside of a poll */
+    RETRY_MS = 20,          /* before the next look at a partition that busd must help with */
+    PAUSED_RETRY_MS = 1000, /* the same while it is paused */
 };
 
-struct part *
-part_new(struct bus *bus, const char *topic, int32_t partition)
+struct partition_reader *
+reader_new(struct bus *bus, const char *topic, int32_t partition)
 {
-    struct part *part = calloc(1, sizeof *part);
+    struct partition_reader *reader = calloc(1, sizeof *reader);
     char *name = strdup(topic);
-    if (!part || !name) {
-        free(part);
+    if (!reader || !name) {
+        free(reader);
         free(name);
         err_no_memory();
         return NULL;
     }
-    part->topic = name;
-    part->partition = partition;
-    part->committed = part->sent = -1;
-    attach_init(&part->attachment, bus, name, partition, ATTACH_READ);
-    buf_init(&part->packed);
-    buf_init(&part->unpacked);
-    return part;
+    reader->topic = name;
+    reader->partition = partition;
+    reader->committed = reader->sent = -1;
+    attachment_init(&reader->attachment, bus, name, partition, ATTACH_READ);
+    buf_init(&reader->compressed);
+    buf_init(&reader->decompressed);
+    return reader;
 }
 
 void
-part_free(struct part **part)
+reader_free(struct partition_reader **reader)
 {
-    struct part *old = *part;
-    *part = NULL;
+    struct partition_reader *old = *reader;
+    *reader = NULL;
     if (!old)
         return;
     cursor_fini(&old->cursor);
-    attach_fini(&old->attachment);
-    buf_fini(&old->packed);
-    buf_fini(&old->unpacked);
+    attachment_fini(&old->attachment);
+    buf_fini(&old->compressed);
+    buf_fini(&old->decompressed);
     free(old->topic);
     free(old);
 }
 
 static const struct shm_control *
-control_of(const struct part *part)
+control_of(const struct partition_reader *reader)
 {
-    return part->attachment.view.control;
+    return reader->attachment.view.control;
 }
 
 int32_t
-part_epoch(const struct part *part)
+reader_leader_epoch(const struct partition_reader *reader)
 {
-    const struct shm_control *control = control_of(part);
+    const struct shm_control *control = control_of(reader);
     /* Relaxed: whoever reads on at the position is in this epoch or a later one. */
     int32_t epoch =
         control ? atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) : -1;
@@ -65,116 +65,118 @@ part_epoch(const struct part *part)
 }
 
 bool
-part_is_deleted(const struct part *part)
+reader_is_deleted(const struct partition_reader *reader)
 {
-    const struct shm_control *control = control_of(part);
+    const struct shm_control *control = control_of(reader);
     /* Acquire: pairs with shm_fence(). */
-    return part->deleted || (control && atomic_load_explicit(&control->state,
-                                            memory_order_acquire) == SHM_STATE_DELETED);
+    return reader->deleted || (control && atomic_load_explicit(&control->state,
+                                              memory_order_acquire) == SHM_STATE_DELETED);
 }
 
 bool
-part_is_over(const struct part *part)
+reader_is_fenced(const struct partition_reader *reader)
 {
-    const struct shm_control *control = control_of(part);
+    const struct shm_control *control = control_of(reader);
     /* Acquire: pairs with shm_fence(). */
     return control &&
            atomic_load_explicit(&control->state, memory_order_acquire) == SHM_STATE_FENCED;
 }
 
 static int64_t
-start_of(const struct part *part)
+log_start_offset(const struct partition_reader *reader)
 {
-    return atomic_load_explicit(&control_of(part)->log_start_offset, memory_order_relaxed);
+    return atomic_load_explicit(&control_of(reader)->log_start_offset, memory_order_relaxed);
 }
 
 int
-part_end(const struct part *part, const struct bus_consumer *consumer, int64_t *end)
+reader_end_offset(
+    const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
 {
     struct shm_tail tail;
-    int rc = shm_partition_tail(&part->attachment.view, &tail);
+    int rc = shm_partition_tail(&reader->attachment.view, &tail);
     if (rc < 0)
-        return err_prefix(rc, "%s-%d", part->topic, part->partition);
-    uint32_t flags = atomic_load_explicit(&control_of(part)->flags, memory_order_relaxed);
+        return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
+    uint32_t flags = atomic_load_explicit(&control_of(reader)->flags, memory_order_relaxed);
     *end = tail.end_offset;
     /* Acquire: pairs with the leader's release when the followers have the batch. */
-    int64_t high = atomic_load_explicit(&control_of(part)->high_watermark, memory_order_acquire);
+    int64_t high = atomic_load_explicit(&control_of(reader)->high_watermark, memory_order_acquire);
     if ((flags & SHM_FLAG_REPLICATED) && high < *end)
         *end = high;
-    int64_t durable = shm_durable_offset(&part->attachment.view);
+    int64_t durable = shm_durable_offset(&reader->attachment.view);
     if (consumer->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY) && durable < *end)
         *end = durable;
     return 0;
 }
 
 static void
-go_to(struct part *part, int64_t offset)
+set_position(struct partition_reader *reader, int64_t offset)
 {
-    part->in_batch = false;
-    part->broken = false;
-    part->lacks_position = false;
-    part->position = offset;
-    part->retry_ns = 0;
-    cursor_seek(&part->cursor, offset);
+    reader->in_batch = false;
+    reader->corrupt = false;
+    reader->lacks_position = false;
+    reader->position = offset;
+    reader->retry_ns = 0;
+    cursor_seek(&reader->cursor, offset);
 }
 
 int
-part_seek(struct part *part, const struct bus_consumer *consumer, int64_t offset)
+reader_seek(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset)
 {
     int64_t end;
-    int rc = part_end(part, consumer, &end);
+    int rc = reader_end_offset(reader, consumer, &end);
     if (rc < 0)
         return rc;
     if (offset == BUS_OFFSET_BEGINNING)
-        offset = start_of(part);
+        offset = log_start_offset(reader);
     else if (offset == BUS_OFFSET_END)
         offset = end;
     else if (offset < 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not an offset", (long long)offset);
-    go_to(part, offset);
+    set_position(reader, offset);
     return 0;
 }
 
 static int
-check_range(const struct part *part)
+check_range(const struct partition_reader *reader)
 {
     struct shm_tail tail;
-    int rc = shm_partition_tail(&part->attachment.view, &tail);
-    if (rc < 0 || (part->position >= start_of(part) && part->position <= tail.end_offset))
+    int rc = shm_partition_tail(&reader->attachment.view, &tail);
+    if (rc < 0 ||
+        (reader->position >= log_start_offset(reader) && reader->position <= tail.end_offset))
         return rc;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "%s-%d has the offsets %lld to %lld, not %lld",
-        part->topic, part->partition, (long long)start_of(part), (long long)tail.end_offset,
-        (long long)part->position);
+        reader->topic, reader->partition, (long long)log_start_offset(reader),
+        (long long)tail.end_offset, (long long)reader->position);
 }
 
 int
-part_open(struct part *part, const struct bus_consumer *consumer, int64_t offset, bool strict,
-    int64_t deadline_ns)
+reader_open(struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset,
+    bool strict, int64_t deadline_ns)
 {
-    int rc = attach_renew(&part->attachment, CONN_WAIT, deadline_ns);
+    int rc = attachment_attach(&reader->attachment, CONN_WAIT, deadline_ns);
     if (rc < 0)
         return rc;
-    cursor_init(&part->cursor, &part->attachment.view, 0, consumer->isolation);
+    cursor_init(&reader->cursor, &reader->attachment.view, 0, consumer->isolation);
     struct shm_tail tail;
-    rc = shm_partition_tail(&part->attachment.view, &tail);
+    rc = shm_partition_tail(&reader->attachment.view, &tail);
     if (rc < 0)
-        return err_prefix(rc, "%s-%d", part->topic, part->partition);
-    part->fresh_from = tail.end_offset;
-    rc = part_seek(part, consumer, offset);
-    return rc == 0 && strict ? check_range(part) : rc;
+        return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
+    reader->live_from = tail.end_offset;
+    rc = reader_seek(reader, consumer, offset);
+    return rc == 0 && strict ? check_range(reader) : rc;
 }
 
 /* busd could not help now: the part rests a little. */
 static int
-rest(struct part *part)
+back_off(struct partition_reader *reader)
 {
-    part->retry_ns = clock_mono_ns() + RETRY_MS * INT64_C(1000000);
+    reader->retry_ns = clock_mono_ns() + RETRY_MS * INT64_C(1000000);
     return 0;
 }
 
 /* Whether a failure may pass by itself, so that a poll need not tell of it. */
 static bool
-passes(int rc)
+is_transient(int rc)
 {
     switch (-rc) {
     case BUS_ERR_DAEMON_UNAVAILABLE:
@@ -191,106 +193,106 @@ passes(int rc)
 
 /* A failure that the application must hear of; the part does not keep the others waiting. */
 static int
-tell(struct part *part, int rc)
+report_error(struct partition_reader *reader, int rc)
 {
-    rest(part);
-    return err_prefix(rc, "%s-%d", part->topic, part->partition);
+    back_off(reader);
+    return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
 }
 
 /* The generation is over (`fenced`), or busd is a new process. 1: go on; 0: rest; or a failure. */
 static int
-renew(struct part *part, bool fenced)
+reattach(struct partition_reader *reader, bool fenced)
 {
     int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * INT64_C(1000000);
-    int rc = attach_renew(&part->attachment, 0, deadline_ns);
+    int rc = attachment_attach(&reader->attachment, 0, deadline_ns);
     if (rc == ATTACH_CHANGED) {
-        go_to(part, part->position);
+        set_position(reader, reader->position);
         return 1;
     }
-    bool in_order = rc == ATTACH_DONE && !fenced;
-    if (in_order)
+    bool unchanged = rc == ATTACH_DONE && !fenced;
+    if (unchanged)
         return 1;
-    rest(part);
-    return rc < 0 && !passes(rc) ? rc : 0;
+    back_off(reader);
+    return rc < 0 && !is_transient(rc) ? rc : 0;
 }
 
 /* The position is outside the log. 1: reset by the policy, or the log goes on with another control
  * page; 0: a writer has scribbled on the bounds of the log, which busd sets right; or a failure. */
 static int
-reset(struct part *part, const struct bus_consumer *consumer)
+reset_position(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
     struct shm_tail tail = {0};
-    int64_t start = start_of(part);
-    bool known = shm_partition_tail(&part->attachment.view, &tail) == 0;
-    bool is_further = part->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
-    if (known && (start > tail.end_offset || is_further))
-        return renew(part, true);
-    if (known && part->position >= start && part->position <= tail.end_offset)
+    int64_t start = log_start_offset(reader);
+    bool known = shm_partition_tail(&reader->attachment.view, &tail) == 0;
+    bool past_fenced_end = reader->position > tail.end_offset && tail.state == SHM_STATE_FENCED;
+    if (known && (start > tail.end_offset || past_fenced_end))
+        return reattach(reader, true);
+    if (known && reader->position >= start && reader->position <= tail.end_offset)
         return 1;
     if (consumer->settings.auto_offset_reset == SETTING_RESET_NONE)
-        return tell(part, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+        return report_error(reader, -BUS_ERR_OFFSET_OUT_OF_RANGE);
     bool earliest = consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST;
-    int rc = part_seek(part, consumer, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
-    return rc < 0 ? tell(part, rc) : 1;
+    int rc = reader_seek(reader, consumer, earliest ? BUS_OFFSET_BEGINNING : BUS_OFFSET_END);
+    return rc < 0 ? report_error(reader, rc) : 1;
 }
 
 /* A batch that did not verify stays where it is: the next read comes back to it. */
 static int
-damaged(struct part *part, int64_t next_offset, int rc)
+report_corrupt_batch(struct partition_reader *reader, int64_t next_offset, int rc)
 {
-    int64_t position = part->position;
+    int64_t position = reader->position;
     if (rc != -BUS_ERR_NO_MEMORY)
         err_prefix(rc, "damaged batch at offset %lld, go on behind it at %lld", (long long)position,
             (long long)next_offset);
-    go_to(part, position);
-    return tell(part, rc);
+    set_position(reader, position);
+    return report_error(reader, rc);
 }
 
 /* Starts on a batch. 1: it has records; 0: it has none for us; or a failure. */
 static int
-begin_batch(struct part *part, const struct bus_consumer *consumer, const uint8_t *bytes,
-    const struct batch_header *header)
+begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer,
+    const uint8_t *bytes, const struct batch_header *header)
 {
     size_t size = batch_bytes(header);
     int64_t next = batch_next_offset(header);
     int check = consumer->settings.check_crcs;
     int rc = 0;
-    part->batch_next = next;
+    reader->batch_next = next;
     if ((header->attributes & BATCH_ATTR_CONTROL) || header->count == 0) {
-        part->position = next;
+        reader->position = next;
         return 0;
     }
     if (batch_codec(header) != 0) {
         /* A co-writer must not change the bytes under the decompressor. */
-        buf_clear(&part->packed);
-        buf_put(&part->packed, bytes, size);
-        if (buf_failed(&part->packed))
-            return damaged(part, next, err_no_memory());
-        bytes = part->packed.data;
+        buf_clear(&reader->compressed);
+        buf_put(&reader->compressed, bytes, size);
+        if (buf_failed(&reader->compressed))
+            return report_corrupt_batch(reader, next, err_no_memory());
+        bytes = reader->compressed.data;
     }
     if ((check == SETTING_CRCS_TRUE ||
-            (check == SETTING_CRCS_AUTO && header->base_offset < part->fresh_from)) &&
+            (check == SETTING_CRCS_AUTO && header->base_offset < reader->live_from)) &&
         !batch_crc_ok(bytes, size))
         rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "its checksum is wrong");
     if (rc == 0)
-        rc = batch_iter_init(&part->iter, bytes, size, header, &part->unpacked,
+        rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
             (size_t)consumer->settings.max_unpacked_batch_bytes);
     if (rc < 0)
-        return damaged(part, next, rc);
-    part->in_batch = true;
+        return report_corrupt_batch(reader, next, rc);
+    reader->in_batch = true;
     return 1;
 }
 
 /* Damaged data may be that of a generation that is over, where somebody scribbles. Keeps the text.
  */
 static bool
-moved_on(struct part *part)
+try_next_generation(struct partition_reader *reader)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * INT64_C(1000000);
-    if (attach_renew(&part->attachment, 0, deadline_ns) == ATTACH_CHANGED) {
-        go_to(part, part->position);
+    if (attachment_attach(&reader->attachment, 0, deadline_ns) == ATTACH_CHANGED) {
+        set_position(reader, reader->position);
         return true;
     }
     err_set(BUS_ERR_CORRUPT_MESSAGE, "%s", text);
@@ -299,49 +301,51 @@ moved_on(struct part *part)
 
 /* Finds the next batch. 1: there it is; 0: none now; or a failure. */
 static int
-next_batch(struct part *part, const struct bus_consumer *consumer)
+next_batch(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
-    if (__builtin_expect(part->retry_ns != 0, 0)) {
-        if (clock_mono_ns() < part->retry_ns)
+    if (__builtin_expect(reader->retry_ns != 0, 0)) {
+        if (clock_mono_ns() < reader->retry_ns)
             return 0;
-        part->retry_ns = 0;
+        reader->retry_ns = 0;
     }
-    if (__builtin_expect(part->lacks_position, 0))
-        return tell(part, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-                              "the group has committed nothing, and auto.offset.reset=none: seek"));
-    if (__builtin_expect(attach_stale(&part->attachment), 0)) {
-        int rc = renew(part, false);
+    if (__builtin_expect(reader->lacks_position, 0))
+        return report_error(
+            reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+                        "the group has committed nothing, and auto.offset.reset=none: seek"));
+    if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
+        int rc = reattach(reader, false);
         if (rc < 0)
             return rc;
     }
     for (;;) {
         const uint8_t *bytes;
         struct batch_header header;
-        int rc = cursor_next(&part->cursor, &bytes, &header);
+        int rc = cursor_next(&reader->cursor, &bytes, &header);
         if (rc == CURSOR_EMPTY)
             return 0;
         if (rc == CURSOR_BATCH)
-            rc = begin_batch(part, consumer, bytes, &header);
+            rc = begin_batch(reader, consumer, bytes, &header);
         else if (rc == CURSOR_FENCED)
-            rc = renew(part, true);
+            rc = reattach(reader, true);
         else if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
-            rc = reset(part, consumer);
+            rc = reset_position(reader, consumer);
         else if (rc == -BUS_ERR_NOT_LEADER_OR_FOLLOWER || rc == -BUS_ERR_UNKNOWN_TOPIC_ID)
-            rc = renew(part, true);
+            rc = reattach(reader, true);
         else if (rc != -BUS_ERR_CORRUPT_MESSAGE)
-            return passes(rc) ? rest(part) : tell(part, rc);
+            return is_transient(rc) ? back_off(reader) : report_error(reader, rc);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-            rc = moved_on(part) ? 0 : tell(part, rc);
-        if (rc < 0 || part->in_batch || part->retry_ns != 0)
-            return part->in_batch ? 1 : rc;
+            rc = try_next_generation(reader) ? 0 : report_error(reader, rc);
+        if (rc < 0 || reader->in_batch || reader->retry_ns != 0)
+            return reader->in_batch ? 1 : rc;
     }
 }
 
 static void
-give(const struct part *part, const struct record *from, struct bus_record *to)
+export_record(
+    const struct partition_reader *reader, const struct record *from, struct bus_record *to)
 {
-    to->topic = part->topic;
-    to->partition = part->partition;
+    to->topic = reader->topic;
+    to->partition = reader->partition;
     to->header_count = from->header_count;
     to->offset = from->offset;
     to->timestamp_ms = from->timestamp;
@@ -356,81 +360,82 @@ give(const struct part *part, const struct record *from, struct bus_record *to)
 
 /* Records of the batch under way. Their number; 0: it was used up without one; or a failure. */
 static int
-take_records(struct part *part, struct bus_record *records, int max)
+take_records(struct partition_reader *reader, struct bus_record *records, int max)
 {
     int taken = 0;
     int rc = 1;
-    int64_t position = part->position;
+    int64_t position = reader->position;
     struct record record;
     while (taken < max) {
-        rc = batch_iter_next(&part->iter, &record);
+        rc = batch_iter_next(&reader->iter, &record);
         if (__builtin_expect(rc <= 0, 0))
             break;
         if (__builtin_expect(record.offset < position, 0))
             continue;
-        give(part, &record, &records[taken++]);
+        export_record(reader, &record, &records[taken++]);
     }
     if (taken > 0)
-        part->position = records[taken - 1].offset + 1;
+        reader->position = records[taken - 1].offset + 1;
     if (rc < 0 && taken > 0) {
-        part->broken = true; /* what was good is given out first */
+        reader->corrupt = true; /* what was good is given out first */
         return taken;
     }
     if (rc < 0)
-        return damaged(part, part->batch_next, rc);
+        return report_corrupt_batch(reader, reader->batch_next, rc);
     /* A batch that was just used up ends here, so that positions are right without another poll. */
-    if (rc == 0 || part->iter.left == 0) {
-        part->in_batch = false;
-        if (part->batch_next > part->position)
-            part->position = part->batch_next;
+    if (rc == 0 || reader->iter.remaining == 0) {
+        reader->in_batch = false;
+        if (reader->batch_next > reader->position)
+            reader->position = reader->batch_next;
     }
     return taken;
 }
 
 int
-part_read(
-    struct part *part, const struct bus_consumer *consumer, struct bus_record *records, int max)
+reader_read(struct partition_reader *reader, const struct bus_consumer *consumer,
+    struct bus_record *records, int max)
 {
-    if (__builtin_expect(part->gone, 0))
+    if (__builtin_expect(reader->deletion_reported, 0))
         return 0;
     for (;;) {
-        if (part->broken)
-            return damaged(
-                part, part->batch_next, err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
-        if (!part->in_batch) {
-            int rc = next_batch(part, consumer);
+        if (reader->corrupt)
+            return report_corrupt_batch(reader, reader->batch_next,
+                err_set(BUS_ERR_CORRUPT_MESSAGE, "a record is malformed"));
+        if (!reader->in_batch) {
+            int rc = next_batch(reader, consumer);
             if (rc != 0)
-                part->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-            part->gone = consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+                reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+            reader->deletion_reported =
+                consumer->membership && rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
             if (rc <= 0)
                 return rc;
         }
-        int taken = take_records(part, records, max);
+        int taken = take_records(reader, records, max);
         if (taken != 0)
             return taken;
     }
 }
 
 int
-part_follow(struct part *part)
+reader_refresh(struct partition_reader *reader)
 {
-    bool over = part_is_over(part);
-    if (!(over || attach_stale(&part->attachment)) || part->deleted || part->lacks_position ||
-        clock_mono_ns() < part->follow_ns)
+    bool fenced = reader_is_fenced(reader);
+    if (!(fenced || attachment_is_stale(&reader->attachment)) || reader->deleted ||
+        reader->lacks_position || clock_mono_ns() < reader->next_refresh_ns)
         return 0;
-    int rc = renew(part, over);
-    part->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    part->follow_ns = rc > 0 ? 0 : clock_mono_ns() + FOLLOW_MS * INT64_C(1000000);
+    int rc = reattach(reader, fenced);
+    reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    reader->next_refresh_ns = rc > 0 ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * INT64_C(1000000);
     return 0;
 }
 
 bool
-part_ready(const struct part *part, int64_t now_ns)
+reader_ready(const struct partition_reader *reader, int64_t now_ns)
 {
-    if (part->paused || part->gone)
+    if (reader->paused || reader->deletion_reported)
         return false;
-    if (part->retry_ns != 0)
-        return part->retry_ns <= now_ns;
-    return part->in_batch || cursor_ready(&part->cursor) || attach_stale(&part->attachment) ||
-           part->lacks_position;
+    if (reader->retry_ns != 0)
+        return reader->retry_ns <= now_ns;
+    return reader->in_batch || cursor_ready(&reader->cursor) ||
+           attachment_is_stale(&reader->attachment) || reader->lacks_position;
 }

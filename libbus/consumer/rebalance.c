@@ -13,69 +13,71 @@
 enum { OPEN_WAIT_MS = 500 }; /* for busd, for one partition */
 
 /* Partitions, and room for what the callback is told of them. */
-struct parts {
-    struct part **items;
-    struct bus_assignment *told;
+struct reader_list {
+    struct partition_reader **items;
+    struct bus_assignment *callback_args;
     size_t count;
 };
 
-struct change {
-    struct parts kept, gone, fresh;
+struct assignment_change {
+    struct reader_list kept, revoked, added;
     int failure; /* the first that does not pass, and in words */
     char text[ERR_TEXT_BYTES_MAX];
     bool missing; /* something could not be opened */
 };
 
 static int
-parts_init(struct parts *parts, size_t most)
+reader_list_init(struct reader_list *list, size_t max)
 {
-    parts->count = 0;
-    parts->items = calloc(most + 1, sizeof *parts->items);
-    parts->told = calloc(most + 1, sizeof *parts->told);
-    return parts->items && parts->told ? 0 : err_no_memory();
+    list->count = 0;
+    list->items = calloc(max + 1, sizeof *list->items);
+    list->callback_args = calloc(max + 1, sizeof *list->callback_args);
+    return list->items && list->callback_args ? 0 : err_no_memory();
 }
 
 static void
-parts_fini(struct parts *parts)
+reader_list_fini(struct reader_list *list)
 {
-    free(parts->items);
-    free(parts->told);
+    free(list->items);
+    free(list->callback_args);
 }
 
 static void
-parts_add(struct parts *parts, struct part *part)
+reader_list_add(struct reader_list *list, struct partition_reader *reader)
 {
-    parts->items[parts->count++] = part;
+    list->items[list->count++] = reader;
 }
 
 static void
-tell(struct bus_consumer *consumer, enum bus_rebalance what, const struct parts *parts)
+run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struct reader_list *list)
 {
-    if (!consumer->rebalanced || parts->count == 0)
+    if (!consumer->rebalanced || list->count == 0)
         return;
-    for (size_t i = 0; i < parts->count; i++)
-        parts->told[i] = (struct bus_assignment){.topic = parts->items[i]->topic,
-            .partition = parts->items[i]->partition,
-            .offset = parts->items[i]->lacks_position ? -1 : parts->items[i]->position};
-    bool polls = membership_interrupt(consumer->membership);
-    consumer->rebalanced(consumer->rebalanced_context, consumer, what, parts->told, parts->count);
-    if (polls)
-        membership_enter(consumer->membership);
+    for (size_t i = 0; i < list->count; i++)
+        list->callback_args[i] = (struct bus_assignment){.topic = list->items[i]->topic,
+            .partition = list->items[i]->partition,
+            .offset = list->items[i]->lacks_position ? -1 : list->items[i]->position};
+    bool in_poll = membership_poll_suspend(consumer->membership);
+    consumer->rebalanced(
+        consumer->rebalanced_context, consumer, what, list->callback_args, list->count);
+    if (in_poll)
+        membership_poll_begin(consumer->membership);
 }
 
 /* Replaces the parts, whose array is taken; those given up are closed. */
 static void
-install(struct bus_consumer *consumer, struct parts *parts, const struct parts *gone)
+install_readers(
+    struct bus_consumer *consumer, struct reader_list *list, const struct reader_list *revoked)
 {
-    struct part **before = consumer->parts;
-    watch_enter(consumer);
-    consumer->parts = parts->items;
-    consumer->count = parts->count;
-    consumer->turn = 0;
-    watch_leave_changed(consumer);
-    parts->items = NULL;
-    for (size_t i = 0; i < gone->count; i++)
-        part_free(&gone->items[i]);
+    struct partition_reader **before = consumer->readers;
+    fd_watcher_lock(consumer);
+    consumer->readers = list->items;
+    consumer->count = list->count;
+    consumer->next_index = 0;
+    fd_watcher_unlock_and_wake(consumer);
+    list->items = NULL;
+    for (size_t i = 0; i < revoked->count; i++)
+        reader_free(&revoked->items[i]);
     free(before);
 }
 
@@ -84,61 +86,62 @@ install(struct bus_consumer *consumer, struct parts *parts, const struct parts *
  * would come too late when this member has joined anew.
  */
 static void
-revoke(struct membership *membership, const struct parts *parts)
+revoke_readers(struct membership *membership, const struct reader_list *list)
 {
-    if (parts->count == 0)
+    if (list->count == 0)
         return;
     int64_t deadline_ns = consumer_deadline_ns(membership->consumer);
-    autocommit_last(membership->consumer, parts->items, parts->count, deadline_ns);
-    tell(membership->consumer, BUS_REVOKED, parts);
-    commits_finish(membership->consumer, deadline_ns);
+    autocommit_final(membership->consumer, list->items, list->count, deadline_ns);
+    run_callback(membership->consumer, BUS_REVOKED, list);
+    commit_queue_drain(membership->consumer, deadline_ns);
 }
 
 int
-membership_give_up(struct membership *membership, enum bus_rebalance what)
+membership_revoke_all(struct membership *membership, enum bus_rebalance what)
 {
     struct bus_consumer *consumer = membership->consumer;
-    struct parts all, none;
-    int rc = parts_init(&all, consumer->count);
-    if (parts_init(&none, 0) < 0)
+    struct reader_list all, none;
+    int rc = reader_list_init(&all, consumer->count);
+    if (reader_list_init(&none, 0) < 0)
         rc = -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; rc == 0 && i < consumer->count; i++)
-        parts_add(&all, consumer->parts[i]);
+        reader_list_add(&all, consumer->readers[i]);
     if (rc == 0) {
         if (what == BUS_REVOKED)
-            revoke(membership, &all);
+            revoke_readers(membership, &all);
         else
-            tell(consumer, what, &all);
-        install(consumer, &none, &all);
+            run_callback(consumer, what, &all);
+        install_readers(consumer, &none, &all);
         membership_retry_at(membership, INT64_MAX);
-        membership->taken_generation = -1;
+        membership->applied_generation = -1;
         pthread_mutex_lock(&membership->lock);
         if (what == BUS_REVOKED) {
-            member_revoked(&membership->member, clock_mono_ms());
+            member_on_revoked(&membership->member, clock_mono_ms());
         } else {
-            member_lost(&membership->member);
-            membership->share.count = membership->held.count = 0;
-            membership->share_generation = -1;
+            member_on_lost(&membership->member);
+            membership->assignment.count = membership->owned.count = 0;
+            membership->assignment_generation = -1;
         }
         pthread_cond_signal(&membership->changed);
         pthread_mutex_unlock(&membership->lock);
     }
-    parts_fini(&all);
-    parts_fini(&none);
+    reader_list_fini(&all);
+    reader_list_fini(&none);
     return rc;
 }
 
 /* A partition whose topic is gone may be there again under the same name. */
 static bool
-has_part(const struct bus_consumer *consumer, const struct assign_partition *one)
+has_reader(const struct bus_consumer *consumer, const struct assign_partition *entry)
 {
-    struct part *part;
-    return consumer_find_part(consumer, one->topic, one->partition, &part) == 0 && !part->gone;
+    struct partition_reader *reader;
+    return consumer_find_reader(consumer, entry->topic, entry->partition, &reader) == 0 &&
+           !reader->deletion_reported;
 }
 
 /* What busd cannot do just now. */
 static bool
-passes(int rc)
+is_transient(int rc)
 {
     return rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION ||
            rc == -BUS_ERR_REQUEST_TIMED_OUT || rc == -BUS_ERR_LEADER_NOT_AVAILABLE ||
@@ -154,30 +157,31 @@ open_deadline_ns(void)
 
 /* Opens a partition where the group has stopped reading it. */
 static int
-open_part(struct bus_consumer *consumer, const struct bus_assignment *one, struct part **part)
+open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
+    struct partition_reader **reader)
 {
     int reset = consumer->settings.auto_offset_reset;
-    int64_t offset = one->offset >= 0                  ? one->offset
+    int64_t offset = entry->offset >= 0                ? entry->offset
                      : reset == SETTING_RESET_EARLIEST ? BUS_OFFSET_BEGINNING
                                                        : BUS_OFFSET_END;
-    *part = part_new(consumer->bus, one->topic, one->partition);
-    if (!*part)
+    *reader = reader_new(consumer->bus, entry->topic, entry->partition);
+    if (!*reader)
         return -BUS_ERR_NO_MEMORY;
-    int rc = part_open(*part, consumer, offset, false, open_deadline_ns());
+    int rc = reader_open(*reader, consumer, offset, false, open_deadline_ns());
     if (rc < 0) {
-        part_free(part);
-        return err_prefix(rc, "%s-%d", one->topic, one->partition);
+        reader_free(reader);
+        return err_prefix(rc, "%s-%d", entry->topic, entry->partition);
     }
-    (*part)->committed = one->offset;
-    (*part)->lacks_position = one->offset < 0 && reset == SETTING_RESET_NONE;
+    (*reader)->committed = entry->offset;
+    (*reader)->lacks_position = entry->offset < 0 && reset == SETTING_RESET_NONE;
     return 0;
 }
 
 static void
-note_failure(struct change *change, int rc)
+record_failure(struct assignment_change *change, int rc)
 {
     change->missing = true;
-    if (change->failure < 0 || passes(rc))
+    if (change->failure < 0 || is_transient(rc))
         return;
     change->failure = rc;
     memcpy(change->text, err_text(), sizeof change->text);
@@ -185,111 +189,111 @@ note_failure(struct change *change, int rc)
 
 /* Opens what is new; what does not open is left out. */
 static void
-open_fresh(struct membership *membership, struct change *change)
+open_added(struct membership *membership, struct assignment_change *change)
 {
     struct bus_consumer *consumer = membership->consumer;
-    const struct assign_list *share = &membership->share;
-    struct bus_assignment *wanted = change->fresh.told;
+    const struct assign_list *assignment = &membership->assignment;
+    struct bus_assignment *offsets = change->added.callback_args;
     size_t count = 0;
-    for (size_t i = 0; i < share->count; i++)
-        if (!has_part(consumer, &share->items[i]))
-            wanted[count++] = (struct bus_assignment){
-                share->items[i].topic, share->items[i].partition, BUS_OFFSET_END};
-    int rc = commit_find(consumer, wanted, count, open_deadline_ns());
+    for (size_t i = 0; i < assignment->count; i++)
+        if (!has_reader(consumer, &assignment->items[i]))
+            offsets[count++] = (struct bus_assignment){
+                assignment->items[i].topic, assignment->items[i].partition, BUS_OFFSET_END};
+    int rc = commit_fetch(consumer, offsets, count, open_deadline_ns());
     if (rc < 0) {
-        note_failure(change, rc);
+        record_failure(change, rc);
         return;
     }
     for (size_t i = 0; i < count; i++) {
-        struct part *part;
-        rc = open_part(consumer, &wanted[i], &part);
+        struct partition_reader *reader;
+        rc = open_reader(consumer, &offsets[i], &reader);
         if (rc == 0)
-            parts_add(&change->fresh, part);
+            reader_list_add(&change->added, reader);
         else
-            note_failure(change, rc);
+            record_failure(change, rc);
     }
 }
 
 static int
-change_init(struct change *change, const struct membership *membership)
+change_init(struct assignment_change *change, const struct membership *membership)
 {
-    size_t have = membership->consumer->count, get = membership->share.count;
-    *change = (struct change){0};
-    int rc = parts_init(&change->kept, have + get);
+    size_t have = membership->consumer->count, get = membership->assignment.count;
+    *change = (struct assignment_change){0};
+    int rc = reader_list_init(&change->kept, have + get);
     if (rc == 0)
-        rc = parts_init(&change->gone, have);
-    return rc < 0 ? rc : parts_init(&change->fresh, get);
+        rc = reader_list_init(&change->revoked, have);
+    return rc < 0 ? rc : reader_list_init(&change->added, get);
 }
 
 static bool
-was_reopened(const struct change *change, const struct part *part)
+was_reopened(const struct assignment_change *change, const struct partition_reader *reader)
 {
-    for (size_t i = 0; i < change->fresh.count; i++)
-        if (change->fresh.items[i]->partition == part->partition &&
-            strcmp(change->fresh.items[i]->topic, part->topic) == 0)
+    for (size_t i = 0; i < change->added.count; i++)
+        if (change->added.items[i]->partition == reader->partition &&
+            strcmp(change->added.items[i]->topic, reader->topic) == 0)
             return true;
     return false;
 }
 
 static void
-carry_out(struct membership *membership, struct change *change)
+apply_change(struct membership *membership, struct assignment_change *change)
 {
     struct bus_consumer *consumer = membership->consumer;
     for (size_t i = 0; i < consumer->count; i++) {
-        struct part *part = consumer->parts[i];
-        bool stays = assign_has(&membership->share, part->topic, part->partition) &&
-                     !was_reopened(change, part);
-        parts_add(stays ? &change->kept : &change->gone, part);
+        struct partition_reader *reader = consumer->readers[i];
+        bool stays = assign_has(&membership->assignment, reader->topic, reader->partition) &&
+                     !was_reopened(change, reader);
+        reader_list_add(stays ? &change->kept : &change->revoked, reader);
     }
-    if (change->gone.count == 0 && change->fresh.count == 0)
+    if (change->revoked.count == 0 && change->added.count == 0)
         return;
-    revoke(membership, &change->gone);
-    for (size_t i = 0; i < change->fresh.count; i++)
-        parts_add(&change->kept, change->fresh.items[i]);
-    install(consumer, &change->kept, &change->gone);
-    tell(consumer, BUS_ASSIGNED, &change->fresh);
+    revoke_readers(membership, &change->revoked);
+    for (size_t i = 0; i < change->added.count; i++)
+        reader_list_add(&change->kept, change->added.items[i]);
+    install_readers(consumer, &change->kept, &change->revoked);
+    run_callback(consumer, BUS_ASSIGNED, &change->added);
 }
 
 /* The leader is told of no others: it would wait until this member gives them up. */
 static int
-note_held(struct membership *membership)
+record_owned(struct membership *membership)
 {
-    const struct assign_list *share = &membership->share;
-    struct assign_partition *items = membership->held.items;
+    const struct assign_list *assignment = &membership->assignment;
+    struct assign_partition *items = membership->owned.items;
     size_t count = 0;
     if (!items) /* once for each share */
-        items = arena_array(&membership->share_arena, share->count, sizeof *items);
+        items = arena_array(&membership->assignment_arena, assignment->count, sizeof *items);
     if (!items)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < share->count; i++)
-        if (has_part(membership->consumer, &share->items[i]))
-            items[count++] = share->items[i];
-    membership->held = (struct assign_list){.items = items, .count = count};
+    for (size_t i = 0; i < assignment->count; i++)
+        if (has_reader(membership->consumer, &assignment->items[i]))
+            items[count++] = assignment->items[i];
+    membership->owned = (struct assign_list){.items = items, .count = count};
     return 0;
 }
 
 /* While there is a share to be taken the member's thread does not touch it. */
 int
-membership_take(struct membership *membership, bool *gave_up, bool *missing)
+membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing)
 {
-    struct change change;
-    *gave_up = false;
+    struct assignment_change change;
+    *revoked = false;
     *missing = true;
     int rc = change_init(&change, membership);
     if (rc == 0) {
-        open_fresh(membership, &change);
-        membership->taken_generation = membership->share_generation;
-        carry_out(membership, &change);
+        open_added(membership, &change);
+        membership->applied_generation = membership->assignment_generation;
+        apply_change(membership, &change);
         if (change.missing && membership->consumer->count == 0)
-            membership->taken_generation = -1;
-        rc = note_held(membership);
-        *gave_up = change.gone.count > 0;
+            membership->applied_generation = -1;
+        rc = record_owned(membership);
+        *revoked = change.revoked.count > 0;
         *missing = change.missing;
         if (change.failure < 0)
             rc = err_set((enum bus_err) - change.failure, "%s", change.text);
     }
-    parts_fini(&change.kept);
-    parts_fini(&change.gone);
-    parts_fini(&change.fresh);
+    reader_list_fini(&change.kept);
+    reader_list_fini(&change.revoked);
+    reader_list_fini(&change.added);
     return rc;
 }

@@ -9,9 +9,9 @@
 enum { TOPICS_MAX = 1000 };
 
 void
-bus_on_rebalance(struct bus_consumer *consumer, bus_rebalanced *rebalanced, void *context)
+bus_on_rebalance(struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context)
 {
-    consumer->rebalanced = rebalanced;
+    consumer->rebalanced = callback;
     consumer->rebalanced_context = context;
 }
 
@@ -37,11 +37,11 @@ bus_unsubscribe(struct bus_consumer *consumer)
 {
     if (!consumer->membership)
         return 0;
-    int rc = membership_give_up(
+    int rc = membership_revoke_all(
         consumer->membership, membership_is_lost(consumer->membership) ? BUS_LOST : BUS_REVOKED);
     if (rc < 0)
         return rc;
-    commits_finish(consumer, consumer_deadline_ns(consumer));
+    commit_queue_drain(consumer, consumer_deadline_ns(consumer));
     membership_stop(&consumer->membership);
     return 0;
 }
@@ -55,5 +55,5 @@ bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size)
         membership_identity(consumer->membership, id, &generation);
     if (size > 0)
         snprintf(member_id, size, "%s", id);
-    return consumer->membership ? consumer->membership->taken_generation : -1;
+    return consumer->membership ? consumer->membership->applied_generation : -1;
 }

@@ -9,7 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { NOBODY = -1 };
+enum { NONE = -1 };
 
 struct slot {
     int32_t topic;
@@ -29,10 +29,10 @@ struct work {
     int32_t topic_count;
     struct slot *slots;
     int32_t slot_count;
-    bool *wants;    /* [member × topic] */
-    int32_t *load;  /* of each member */
-    int32_t *heads; /* the first slot of each */
-    int32_t *ranks; /* members, the least loaded first */
+    bool *subscribes; /* [member × topic] */
+    int32_t *load;    /* of each member */
+    int32_t *heads;   /* the first slot of each */
+    int32_t *ranks;   /* members, the least loaded first */
 };
 
 static const char *const names[ASSIGN_STRATEGIES] = {
@@ -64,10 +64,10 @@ assign_parse(const char *text, enum assign_strategy strategies[ASSIGN_STRATEGIES
     for (const char *at = text;; at++) {
         size_t n = strcspn(at, ",");
         int found = assign_find(at, n);
-        bool again = false;
+        bool duplicate = false;
         for (int i = 0; i < count; i++)
-            again = again || (int)strategies[i] == found;
-        if (found < 0 || again)
+            duplicate = duplicate || (int)strategies[i] == found;
+        if (found < 0 || duplicate)
             return err_set(BUS_ERR_INVALID_CONFIG,
                 "partition.assignment.strategy: \"%s\" is not a list of range, roundrobin, sticky, "
                 "cooperative-sticky, each once, with commas between them",
@@ -113,13 +113,13 @@ topic_number(const struct work *work, const char *name)
     struct assign_topic key = {.name = name};
     const struct assign_topic *found =
         bsearch(&key, work->topics, (size_t)work->topic_count, sizeof key, by_name);
-    return found ? (int32_t)(found - work->topics) : NOBODY;
+    return found ? (int32_t)(found - work->topics) : NONE;
 }
 
 static bool
-wants(const struct work *work, int32_t member, int32_t topic)
+subscribes(const struct work *work, int32_t member, int32_t topic)
 {
-    return work->wants[(size_t)member * (size_t)work->topic_count + (size_t)topic];
+    return work->subscribes[(size_t)member * (size_t)work->topic_count + (size_t)topic];
 }
 
 static int
@@ -146,7 +146,7 @@ init_topics(struct work *work, const struct assign_topic *topics, size_t count, 
     for (int32_t i = 0; i < work->topic_count; i++)
         for (int32_t p = 0; p < work->topics[i].partitions; p++)
             work->slots[work->slot_count++] =
-                (struct slot){.topic = i, .partition = p, .owner = NOBODY, .claimant = NOBODY};
+                (struct slot){.topic = i, .partition = p, .owner = NONE, .claimant = NONE};
     return 0;
 }
 
@@ -154,83 +154,84 @@ static int
 init_members(struct work *work, struct assign_member *members, size_t count, struct arena *arena)
 {
     work->members = arena_array(arena, count, sizeof *work->members);
-    work->wants = arena_array(arena, count, (size_t)work->topic_count * sizeof *work->wants);
+    work->subscribes =
+        arena_array(arena, count, (size_t)work->topic_count * sizeof *work->subscribes);
     work->load = arena_array(arena, count, sizeof *work->load);
     work->heads = arena_array(arena, count, sizeof *work->heads);
     work->ranks = arena_array(arena, count, sizeof *work->ranks);
-    if (!work->members || !work->wants || !work->load || !work->heads || !work->ranks)
+    if (!work->members || !work->subscribes || !work->load || !work->heads || !work->ranks)
         return -BUS_ERR_NO_MEMORY;
     work->member_count = (int32_t)count;
     for (size_t i = 0; i < count; i++)
         work->members[i] = &members[i];
     qsort(work->members, count, sizeof(struct assign_member *), by_member);
     for (size_t i = 0; i < count; i++) {
-        work->heads[i] = NOBODY;
+        work->heads[i] = NONE;
         for (size_t t = 0; t < work->members[i]->topic_count; t++) {
             int32_t topic = topic_number(work, work->members[i]->topics[t]);
-            if (topic != NOBODY)
-                work->wants[i * (size_t)work->topic_count + (size_t)topic] = true;
+            if (topic != NONE)
+                work->subscribes[i * (size_t)work->topic_count + (size_t)topic] = true;
         }
     }
     return 0;
 }
 
 static void
-give(struct work *work, int32_t at, int32_t member)
+assign_slot(struct work *work, int32_t at, int32_t member)
 {
     struct slot *slot = &work->slots[at];
     slot->owner = member;
-    slot->previous = NOBODY;
+    slot->previous = NONE;
     slot->next = work->heads[member];
-    if (slot->next != NOBODY)
+    if (slot->next != NONE)
         work->slots[slot->next].previous = at;
     work->heads[member] = at;
     work->load[member]++;
 }
 
 static void
-take(struct work *work, int32_t at)
+unassign_slot(struct work *work, int32_t at)
 {
     struct slot *slot = &work->slots[at];
-    if (slot->previous != NOBODY)
+    if (slot->previous != NONE)
         work->slots[slot->previous].next = slot->next;
     else
         work->heads[slot->owner] = slot->next;
-    if (slot->next != NOBODY)
+    if (slot->next != NONE)
         work->slots[slot->next].previous = slot->previous;
     work->load[slot->owner]--;
-    slot->owner = NOBODY;
+    slot->owner = NONE;
 }
 
 static void
-range(struct work *work)
+assign_range(struct work *work)
 {
     for (int32_t t = 0; t < work->topic_count; t++) {
-        int32_t readers = 0, at = work->starts[t], nth = 0;
+        int32_t subscribers = 0, at = work->starts[t], nth = 0;
         for (int32_t m = 0; m < work->member_count; m++)
-            readers += wants(work, m, t);
+            subscribers += subscribes(work, m, t);
         for (int32_t m = 0; m < work->member_count; m++) {
-            if (!wants(work, m, t))
+            if (!subscribes(work, m, t))
                 continue;
-            int32_t count = work->topics[t].partitions / readers;
-            count += nth++ < work->topics[t].partitions % readers;
+            int32_t count = work->topics[t].partitions / subscribers;
+            count += nth++ < work->topics[t].partitions % subscribers;
             while (count-- > 0)
-                give(work, at++, m);
+                assign_slot(work, at++, m);
         }
     }
 }
 
 static void
-round_robin(struct work *work)
+assign_round_robin(struct work *work)
 {
-    int32_t turn = 0;
+    int32_t next_index = 0;
     for (int32_t at = 0; at < work->slot_count; at++) {
         for (int32_t tries = 0; tries < work->member_count; tries++) {
-            int32_t m = turn;
-            turn = (turn + 1) % work->member_count;
-            if (!wants(work, m, work->slots[at].topic))
+            int32_t m = next_index;
+            next_index = (next_index + 1) % work->member_count;
+            if (!subscribes(work, m, work->slots[at].topic))
                 continue;
-            give(work, at, m);
+            assign_slot(work, at, m);
             break;
         }
     }
@@ -240,29 +241,29 @@ round_robin(struct work *work)
 static int32_t
 claimed_slot(const struct work *work, int32_t m, size_t nth)
 {
-    const struct assign_partition *had = &work->members[m]->owned.items[nth];
-    int32_t topic = topic_number(work, had->topic);
-    if (topic == NOBODY || had->partition < 0 || had->partition >= work->topics[topic].partitions)
-        return NOBODY;
-    return work->starts[topic] + had->partition;
+    const struct assign_partition *owned = &work->members[m]->owned.items[nth];
+    int32_t topic = topic_number(work, owned->topic);
+    if (topic == NONE || owned->partition < 0 || owned->partition >= work->topics[topic].partitions)
+        return NONE;
+    return work->starts[topic] + owned->partition;
 }
 
 /* Of two who say that they had a partition the younger generation is right. */
 static void
-note_claims(struct work *work)
+record_claims(struct work *work)
 {
     for (int32_t m = 0; m < work->member_count; m++) {
         const struct assign_member *member = work->members[m];
         for (size_t i = 0; i < member->owned.count; i++) {
             int32_t at = claimed_slot(work, m, i);
-            if (at == NOBODY || work->slots[at].claimant == m)
+            if (at == NONE || work->slots[at].claimant == m)
                 continue;
             struct slot *slot = &work->slots[at];
             if (!slot->is_claimed || member->generation > slot->generation) {
                 slot->claimant = m;
                 slot->generation = member->generation;
             } else if (member->generation == slot->generation) {
-                slot->claimant = NOBODY;
+                slot->claimant = NONE;
             }
             slot->is_claimed = true;
         }
@@ -274,37 +275,37 @@ keep_claims(struct work *work)
 {
     for (int32_t at = 0; at < work->slot_count; at++) {
         const struct slot *slot = &work->slots[at];
-        if (slot->claimant != NOBODY && wants(work, slot->claimant, slot->topic))
-            give(work, at, slot->claimant);
+        if (slot->claimant != NONE && subscribes(work, slot->claimant, slot->topic))
+            assign_slot(work, at, slot->claimant);
     }
 }
 
 /* The member with the least that wants the topic. */
 static int32_t
-least(const struct work *work, int32_t topic)
+least_loaded(const struct work *work, int32_t topic)
 {
-    int32_t best = NOBODY;
+    int32_t best = NONE;
     for (int32_t m = 0; m < work->member_count; m++)
-        if (wants(work, m, topic) && (best == NOBODY || work->load[m] < work->load[best]))
+        if (subscribes(work, m, topic) && (best == NONE || work->load[m] < work->load[best]))
             best = m;
     return best;
 }
 
 /* Topics that few can read come first: for the others there is more choice. */
 static void
-give_rest(struct work *work)
+assign_remaining(struct work *work)
 {
-    for (int32_t readers = 1; readers <= work->member_count; readers++) {
+    for (int32_t subscribers = 1; subscribers <= work->member_count; subscribers++) {
         for (int32_t t = 0; t < work->topic_count; t++) {
             int32_t count = 0;
             for (int32_t m = 0; m < work->member_count; m++)
-                count += wants(work, m, t);
-            if (count != readers)
+                count += subscribes(work, m, t);
+            if (count != subscribers)
                 continue;
             for (int32_t at = work->starts[t]; at < work->starts[t] + work->topics[t].partitions;
                  at++)
-                if (work->slots[at].owner == NOBODY)
-                    give(work, at, least(work, t));
+                if (work->slots[at].owner == NONE)
+                    assign_slot(work, at, least_loaded(work, t));
         }
     }
 }
@@ -323,11 +324,11 @@ by_load(const void *a, const void *b, void *context)
 static bool
 move_one(struct work *work, int32_t from, int32_t to)
 {
-    for (int32_t at = work->heads[from]; at != NOBODY; at = work->slots[at].next) {
-        if (!wants(work, to, work->slots[at].topic))
+    for (int32_t at = work->heads[from]; at != NONE; at = work->slots[at].next) {
+        if (!subscribes(work, to, work->slots[at].topic))
             continue;
-        take(work, at);
-        give(work, at, to);
+        unassign_slot(work, at);
+        assign_slot(work, at, to);
         return true;
     }
     return false;
@@ -335,7 +336,7 @@ move_one(struct work *work, int32_t from, int32_t to)
 
 /* Moves one partition from the fullest member that can give to the emptiest that can take it. */
 static bool
-improve(struct work *work)
+balance_step(struct work *work)
 {
     for (int32_t m = 0; m < work->member_count; m++)
         work->ranks[m] = m;
@@ -354,23 +355,23 @@ improve(struct work *work)
 }
 
 static void
-sticky(struct work *work)
+assign_sticky(struct work *work)
 {
-    note_claims(work);
+    record_claims(work);
     keep_claims(work);
-    give_rest(work);
-    while (improve(work)) {
+    assign_remaining(work);
+    while (balance_step(work)) {
     }
 }
 
 /* What another member still reads, or may read, is not given out in this generation. */
 static void
-withhold(struct work *work)
+withhold_moved(struct work *work)
 {
     for (int32_t at = 0; at < work->slot_count; at++) {
         const struct slot *slot = &work->slots[at];
-        if (slot->owner != NOBODY && slot->is_claimed && slot->claimant != slot->owner)
-            take(work, at);
+        if (slot->owner != NONE && slot->is_claimed && slot->claimant != slot->owner)
+            unassign_slot(work, at);
     }
 }
 
@@ -378,18 +379,18 @@ static int
 fill_shares(struct work *work, struct arena *arena)
 {
     for (int32_t m = 0; m < work->member_count; m++) {
-        struct assign_list *share = &work->members[m]->share;
-        share->count = 0;
-        share->items = arena_array(arena, (size_t)work->load[m], sizeof *share->items);
-        if (!share->items)
+        struct assign_list *assignment = &work->members[m]->assignment;
+        assignment->count = 0;
+        assignment->items = arena_array(arena, (size_t)work->load[m], sizeof *assignment->items);
+        if (!assignment->items)
             return -BUS_ERR_NO_MEMORY;
     }
     for (int32_t at = 0; at < work->slot_count; at++) {
         const struct slot *slot = &work->slots[at];
-        if (slot->owner == NOBODY)
+        if (slot->owner == NONE)
             continue;
-        struct assign_list *share = &work->members[slot->owner]->share;
-        share->items[share->count++] = (struct assign_partition){
+        struct assign_list *assignment = &work->members[slot->owner]->assignment;
+        assignment->items[assignment->count++] = (struct assign_partition){
             .topic = work->topics[slot->topic].name, .partition = slot->partition};
     }
     return 0;
@@ -406,12 +407,12 @@ assign_solve(enum assign_strategy strategy, struct assign_member *members, size_
     if (rc < 0)
         return rc;
     if (strategy == ASSIGN_RANGE)
-        range(&work);
+        assign_range(&work);
     else if (strategy == ASSIGN_ROUNDROBIN)
-        round_robin(&work);
+        assign_round_robin(&work);
     else
-        sticky(&work);
+        assign_sticky(&work);
     if (strategy == ASSIGN_COOPERATIVE)
-        withhold(&work);
+        withhold_moved(&work);
     return fill_shares(&work, arena);
 }

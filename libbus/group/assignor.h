@@ -54,9 +54,9 @@ struct assign_member {
     const char *instance_id; /* NULL: a dynamic member */
     const char **topics;     /* what it subscribes to */
     size_t topic_count;
-    struct assign_list owned; /* what it had, for the sticky strategies */
-    int32_t generation;       /* in which it had that; -1 unknown */
-    struct assign_list share; /* the result */
+    struct assign_list owned;      /* what it had, for the sticky strategies */
+    int32_t generation;            /* in which it had that; -1 unknown */
+    struct assign_list assignment; /* the result */
 };
 
 /**
@@ -70,20 +70,21 @@ int assign_solve(enum assign_strategy strategy, struct assign_member *members, s
  * Appends what a member tells the leader: ConsumerProtocolSubscription v3. `owned` is what it has,
  * or for ASSIGN_STICKY what it had in `generation`. Returns 0 or NO_MEMORY.
  */
-int assign_put_subscription(enum assign_strategy strategy, const char *const *topics,
+int assign_encode_subscription(enum assign_strategy strategy, const char *const *topics,
     size_t topic_count, const struct assign_list *owned, int32_t generation, struct buf *out);
 
 /**
  * Reads what another member told, v0 to v3, into topics, owned and generation of `member`. Fails
  * with INVALID_REQUEST when it is no such message, or NO_MEMORY.
  */
-int assign_get_subscription(enum assign_strategy strategy, struct bytes data, struct arena *arena,
-    struct assign_member *member);
+int assign_decode_subscription(enum assign_strategy strategy, struct bytes data,
+    struct arena *arena, struct assign_member *member);
 
 /** Appends a share: ConsumerProtocolAssignment v3. Returns 0 or NO_MEMORY. */
-int assign_put_share(const struct assign_list *share, struct buf *out);
+int assign_encode_assignment(const struct assign_list *assignment, struct buf *out);
 
 /** Reads a share, v0 to v3; no bytes are an empty one. Fails as assign_get_subscription(). */
-int assign_get_share(struct bytes data, struct arena *arena, struct assign_list *share);
+int assign_decode_assignment(
+    struct bytes data, struct arena *arena, struct assign_list *assignment);
 
 #endif

@@ -17,16 +17,17 @@ enum {
 };
 
 /* A topic and its partitions; the three messages have each a struct of their own for that. */
-struct run {
+struct topic_partitions {
     const char *topic;
     int32_t *partitions;
     int32_t partitions_count;
 };
 
-_Static_assert(
-    sizeof(struct run) == sizeof(struct sticky_user_data_topic) &&
-        sizeof(struct run) == sizeof(struct consumer_protocol_subscription_owned_partition) &&
-        sizeof(struct run) == sizeof(struct consumer_protocol_assignment_assigned_partition),
+_Static_assert(sizeof(struct topic_partitions) == sizeof(struct sticky_user_data_topic) &&
+                   sizeof(struct topic_partitions) ==
+                       sizeof(struct consumer_protocol_subscription_owned_partition) &&
+                   sizeof(struct topic_partitions) ==
+                       sizeof(struct consumer_protocol_assignment_assigned_partition),
     "the same shape");
 
 static int
@@ -41,9 +42,10 @@ by_topic(const void *a, const void *b)
 
 /* The list by topics. */
 static int
-runs_of(const struct assign_list *list, struct arena *arena, void **runs, int32_t *run_count)
+group_by_topic(
+    const struct assign_list *list, struct arena *arena, void **topics, int32_t *topic_count)
 {
-    struct run *out = arena_array(arena, list->count, sizeof *out);
+    struct topic_partitions *out = arena_array(arena, list->count, sizeof *out);
     struct assign_partition *sorted = arena_array(arena, list->count, sizeof *sorted);
     int32_t *numbers = arena_array(arena, list->count, sizeof *numbers);
     if (!out || !sorted || !numbers)
@@ -55,29 +57,30 @@ runs_of(const struct assign_list *list, struct arena *arena, void **runs, int32_
     for (size_t i = 0; i < list->count; i++) {
         numbers[i] = sorted[i].partition;
         if (i == 0 || strcmp(sorted[i].topic, sorted[i - 1].topic) != 0)
-            out[count++] = (struct run){.topic = sorted[i].topic, .partitions = &numbers[i]};
+            out[count++] =
+                (struct topic_partitions){.topic = sorted[i].topic, .partitions = &numbers[i]};
         out[count - 1].partitions_count++;
     }
-    *runs = out;
-    *run_count = count;
+    *topics = out;
+    *topic_count = count;
     return 0;
 }
 
 static int
-list_of(const void *from, int32_t run_count, struct arena *arena, struct assign_list *list)
+flatten(const void *from, int32_t topic_count, struct arena *arena, struct assign_list *list)
 {
-    const struct run *runs = from;
+    const struct topic_partitions *topics = from;
     size_t total = 0;
-    for (int32_t i = 0; i < run_count; i++)
-        total += (size_t)runs[i].partitions_count;
+    for (int32_t i = 0; i < topic_count; i++)
+        total += (size_t)topics[i].partitions_count;
     list->count = 0;
     list->items = arena_array(arena, total, sizeof *list->items);
     if (!list->items)
         return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < run_count; i++)
-        for (int32_t j = 0; j < runs[i].partitions_count; j++)
+    for (int32_t i = 0; i < topic_count; i++)
+        for (int32_t j = 0; j < topics[i].partitions_count; j++)
             list->items[list->count++] = (struct assign_partition){
-                .topic = runs[i].topic, .partition = runs[i].partitions[j]};
+                .topic = topics[i].topic, .partition = topics[i].partitions[j]};
     return 0;
 }
 
@@ -98,7 +101,7 @@ get_versioned(const struct schema *schema, struct bytes data, struct arena *aren
         return err_set(BUS_ERR_INVALID_REQUEST, "a message of a group's member is cut off");
     /* A later version goes on behind what we know, as Kafka's ConsumerProtocol promises. */
     int16_t version = bytes_get_i16(data.data);
-    return wire_decode_first(schema, version < schema->max ? version : schema->max,
+    return wire_decode_prefix(schema, version < schema->max ? version : schema->max,
         data.data + VERSION_BYTES, (size_t)(data.len - VERSION_BYTES), message, arena);
 }
 
@@ -107,9 +110,9 @@ put_sticky(
     const struct assign_list *owned, int32_t generation, struct arena *arena, struct buf *out)
 {
     struct sticky_user_data data = {.generation = generation};
-    void *runs;
-    int rc = runs_of(owned, arena, &runs, &data.previous_assignment_count);
-    data.previous_assignment = runs;
+    void *topics;
+    int rc = group_by_topic(owned, arena, &topics, &data.previous_assignment_count);
+    data.previous_assignment = topics;
     return rc < 0 ? rc : wire_encode(&sticky_user_data_schema, 1, &data, out);
 }
 
@@ -125,11 +128,11 @@ put_subscription(enum assign_strategy strategy, struct consumer_protocol_subscri
         rc = generation ? 0 : -BUS_ERR_NO_MEMORY;
         if (generation)
             bytes_put_i32(generation, message->generation_id);
-        void *runs;
+        void *topics;
         if (rc == 0)
-            rc = runs_of(owned, arena, &runs, &message->owned_partitions_count);
+            rc = group_by_topic(owned, arena, &topics, &message->owned_partitions_count);
         if (rc == 0)
-            message->owned_partitions = runs;
+            message->owned_partitions = topics;
     }
     if (rc < 0)
         return rc;
@@ -139,7 +142,7 @@ put_subscription(enum assign_strategy strategy, struct consumer_protocol_subscri
 }
 
 int
-assign_put_subscription(enum assign_strategy strategy, const char *const *topics,
+assign_encode_subscription(enum assign_strategy strategy, const char *const *topics,
     size_t topic_count, const struct assign_list *owned, int32_t generation, struct buf *out)
 {
     struct arena arena;
@@ -172,11 +175,11 @@ get_sticky(struct bytes user, struct arena *arena, struct assign_member *member)
     if (rc < 0)
         return rc == -BUS_ERR_NO_MEMORY ? rc : 0;
     member->generation = data.generation;
-    return list_of(data.previous_assignment, data.previous_assignment_count, arena, &member->owned);
+    return flatten(data.previous_assignment, data.previous_assignment_count, arena, &member->owned);
 }
 
 int
-assign_get_subscription(enum assign_strategy strategy, struct bytes data, struct arena *arena,
+assign_decode_subscription(enum assign_strategy strategy, struct bytes data, struct arena *arena,
     struct assign_member *member)
 {
     struct consumer_protocol_subscription message;
@@ -195,19 +198,19 @@ assign_get_subscription(enum assign_strategy strategy, struct bytes data, struct
         return get_sticky(message.user_data, arena, member);
     if (member->generation < 0 && message.user_data.len == GENERATION_BYTES)
         member->generation = bytes_get_i32(message.user_data.data);
-    return list_of(message.owned_partitions, message.owned_partitions_count, arena, &member->owned);
+    return flatten(message.owned_partitions, message.owned_partitions_count, arena, &member->owned);
 }
 
 int
-assign_put_share(const struct assign_list *share, struct buf *out)
+assign_encode_assignment(const struct assign_list *assignment, struct buf *out)
 {
     struct arena arena;
     struct consumer_protocol_assignment message = {.user_data = {NULL, -1}};
-    void *runs;
+    void *topics;
     arena_init(&arena, ARENA_BYTES_MAX);
-    int rc = runs_of(share, &arena, &runs, &message.assigned_partitions_count);
+    int rc = group_by_topic(assignment, &arena, &topics, &message.assigned_partitions_count);
     if (rc == 0) {
-        message.assigned_partitions = runs;
+        message.assigned_partitions = topics;
         rc = put_versioned(&consumer_protocol_assignment_schema, &message, out);
     }
     arena_fini(&arena);
@@ -215,14 +218,14 @@ assign_put_share(const struct assign_list *share, struct buf *out)
 }
 
 int
-assign_get_share(struct bytes data, struct arena *arena, struct assign_list *share)
+assign_decode_assignment(struct bytes data, struct arena *arena, struct assign_list *assignment)
 {
     struct consumer_protocol_assignment message;
-    *share = (struct assign_list){0};
+    *assignment = (struct assign_list){0};
     if (data.len <= 0)
         return 0;
     int rc = get_versioned(&consumer_protocol_assignment_schema, data, arena, &message);
     return rc < 0 ? rc
-                  : list_of(message.assigned_partitions, message.assigned_partitions_count, arena,
-                        share);
+                  : flatten(message.assigned_partitions, message.assigned_partitions_count, arena,
+                        assignment);
 }

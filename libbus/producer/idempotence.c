@@ -21,21 +21,21 @@ enum {
 };
 
 static bool
-is_possible(const struct settings *settings)
+settings_allow_idempotence(const struct settings *settings)
 {
     return settings->acks == SETTING_ACKS_ALL && settings->max_in_flight <= IN_FLIGHT_MAX &&
            settings->retries > 0;
 }
 
 int
-identity_init(struct bus_producer *producer)
+idempotence_init(struct bus_producer *producer)
 {
     const struct settings *settings = &producer->settings;
-    bool possible = is_possible(settings);
+    bool possible = settings_allow_idempotence(settings);
     producer->producer_id = -1;
     bool off = settings->enable_idempotence == SETTING_IDEMPOTENCE_FALSE || !possible;
     atomic_store_explicit(
-        &producer->identity, off ? IDENTITY_OFF : IDENTITY_WANTED, memory_order_relaxed);
+        &producer->idempotence, off ? IDEMPOTENCE_OFF : IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
     if (settings->enable_idempotence != SETTING_IDEMPOTENCE_TRUE || possible)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
@@ -46,63 +46,64 @@ identity_init(struct bus_producer *producer)
 
 /* Takes what busd gave, unless another lane was faster. */
 static void
-settle(struct bus_producer *producer, int64_t id, enum identity_state state)
+publish_id(struct bus_producer *producer, int64_t id, enum idempotence_state state)
 {
     pthread_mutex_lock(&producer->lock);
-    if (atomic_load_explicit(&producer->identity, memory_order_relaxed) == IDENTITY_WANTED) {
+    if (atomic_load_explicit(&producer->idempotence, memory_order_relaxed) ==
+        IDEMPOTENCE_NEEDS_ID) {
         producer->producer_id = id;
         /* Release: pairs with the load in fetch(); the id is there. */
-        atomic_store_explicit(&producer->identity, state, memory_order_release);
+        atomic_store_explicit(&producer->idempotence, state, memory_order_release);
     }
     pthread_mutex_unlock(&producer->lock);
 }
 
 /* Sees to an id for lanes that have none. */
 static int
-fetch(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
+fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
 {
     /* Acquire: pairs with the store in settle(). */
-    if (atomic_load_explicit(&producer->identity, memory_order_acquire) != IDENTITY_WANTED)
+    if (atomic_load_explicit(&producer->idempotence, memory_order_acquire) != IDEMPOTENCE_NEEDS_ID)
         return 0;
     struct init_producer_id_request request = {.producer_id = -1, .producer_epoch = -1};
-    struct conn_reply *reply;
-    int rc = conn_call(producer->bus->conn, API_INIT_PRODUCER_ID, &request, flags | CONN_AGAIN,
-        deadline_ns, &reply);
+    struct conn_response *response;
+    int rc = conn_call(producer->bus->conn, API_INIT_PRODUCER_ID, &request, flags | CONN_RETRY,
+        deadline_ns, &response);
     /* A busd from before idempotence: what nobody has asked for is done without. */
     if (rc == -BUS_ERR_UNSUPPORTED_VERSION &&
         producer->settings.enable_idempotence == SETTING_IDEMPOTENCE_AUTO) {
-        settle(producer, -1, IDENTITY_OFF);
+        publish_id(producer, -1, IDEMPOTENCE_OFF);
         return 0;
     }
     if (rc < 0)
         return err_prefix(rc, "asking for a producer id");
-    const struct init_producer_id_response *answer = reply->message;
-    rc = conn_refused(answer->error_code, NULL);
-    if (rc == 0 && answer->producer_id < 0)
+    const struct init_producer_id_response *body = response->message;
+    rc = conn_server_error(body->error_code, NULL);
+    if (rc == 0 && body->producer_id < 0)
         rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer has no id");
     if (rc == 0)
-        settle(producer, answer->producer_id, IDENTITY_KNOWN);
-    conn_reply_free(&reply);
+        publish_id(producer, body->producer_id, IDEMPOTENCE_HAS_ID);
+    conn_response_free(&response);
     return err_prefix(rc, "asking for a producer id");
 }
 
 static bool
-has_numbers(const struct lane *lane)
+is_idempotent(const struct partition_writer *writer)
 {
-    return lane->producer_id >= 0;
+    return writer->producer_id >= 0;
 }
 
 int
-identity_get(struct lane *lane, unsigned flags, int64_t deadline_ns)
+idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    struct bus_producer *producer = lane->topic->producer;
-    if (has_numbers(lane))
+    struct bus_producer *producer = writer->topic->producer;
+    if (is_idempotent(writer))
         return 0;
-    int rc = fetch(producer, flags, deadline_ns);
+    int rc = fetch_id(producer, flags, deadline_ns);
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&producer->lock);
-    lane->producer_id = producer->producer_id;
+    writer->producer_id = producer->producer_id;
     pthread_mutex_unlock(&producer->lock);
     return 0;
 }
@@ -110,26 +111,27 @@ identity_get(struct lane *lane, unsigned flags, int64_t deadline_ns)
 /* ---- numbers -------------------------------------------------------------------------------- */
 
 void
-identity_stamp(struct lane *lane)
+idempotence_stamp(struct partition_writer *writer)
 {
-    if (has_numbers(lane))
-        builder_set_producer(&lane->builder, lane->producer_id, lane->epoch, lane->sequence);
+    if (is_idempotent(writer))
+        builder_set_producer(
+            &writer->builder, writer->producer_id, writer->epoch, writer->sequence);
 }
 
 void
-identity_stamp_bytes(const struct lane *lane, uint8_t *batch)
+idempotence_stamp_bytes(const struct partition_writer *writer, uint8_t *bytes)
 {
-    if (!has_numbers(lane))
+    if (!is_idempotent(writer))
         return;
-    bytes_put_i64(batch + BATCH_AT_PRODUCER_ID, lane->producer_id);
-    bytes_put_i16(batch + BATCH_AT_PRODUCER_EPOCH, lane->epoch);
-    bytes_put_i32(batch + BATCH_AT_BASE_SEQUENCE, lane->sequence);
+    bytes_put_i64(bytes + BATCH_AT_PRODUCER_ID, writer->producer_id);
+    bytes_put_i16(bytes + BATCH_AT_PRODUCER_EPOCH, writer->epoch);
+    bytes_put_i32(bytes + BATCH_AT_BASE_SEQUENCE, writer->sequence);
 }
 
 void
-identity_advance(struct lane *lane, uint32_t records)
+idempotence_advance(struct partition_writer *writer, uint32_t records)
 {
-    lane->sequence = (int32_t)(((uint32_t)lane->sequence + records) & INT32_MAX);
+    writer->sequence = (int32_t)(((uint32_t)writer->sequence + records) & INT32_MAX);
 }
 
 /* ---- answers -------------------------------------------------------------------------------- */
@@ -138,117 +140,119 @@ identity_advance(struct lane *lane, uint32_t records)
  * batch on its way beside the first, it could come in alone, and the first would then be out of
  * order although the second is in the log. */
 int64_t
-identity_in_flight_max(const struct lane *lane)
+idempotence_in_flight_max(const struct partition_writer *writer)
 {
-    return has_numbers(lane) && !lane->known ? 1 : lane->topic->producer->settings.max_in_flight;
+    return is_idempotent(writer) && !writer->id_accepted
+               ? 1
+               : writer->topic->producer->settings.max_in_flight;
 }
 
 void
-identity_accepted(struct lane *lane)
+idempotence_batch_accepted(struct partition_writer *writer)
 {
-    lane->known = has_numbers(lane);
+    writer->id_accepted = is_idempotent(writer);
 }
 
 /* Whether something of the lane that was sent before is still on its way. */
 static bool
-is_first(const struct parcel *parcel)
+is_oldest_unsent(const struct producer_batch *batch)
 {
-    const struct parcel *at = parcel->lane->queue;
-    while (at != parcel && at->state != PARCEL_WAITING && at->state != PARCEL_IN_FLIGHT)
+    const struct producer_batch *at = batch->writer->queue;
+    while (at != batch && at->state != BATCH_WAITING && at->state != BATCH_IN_FLIGHT)
         at = at->next;
-    return at == parcel;
+    return at == batch;
 }
 
 bool
-identity_may_retry(struct parcel *parcel, int rc)
+idempotence_may_retry(struct producer_batch *batch, int rc)
 {
-    if (!has_numbers(parcel->lane))
+    if (!is_idempotent(batch->writer))
         return false;
     if (rc != -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER) {
         /* A log that is being repaired may have it. */
-        bool again = parcel->unknown && rc == -BUS_ERR_PARTITION_OFFLINE;
-        parcel->unknown = true;
+        bool again = batch->indeterminate && rc == -BUS_ERR_PARTITION_OFFLINE;
+        batch->indeterminate = true;
         return again;
     }
-    if (is_first(parcel))
-        parcel->lane->renumber = true;
+    if (is_oldest_unsent(batch))
+        batch->writer->needs_resequence = true;
     return true;
 }
 
 void
-identity_doubt(struct parcel *parcel)
+idempotence_mark_indeterminate(struct producer_batch *batch)
 {
-    struct lane *lane = parcel->lane;
-    parcel->unknown = has_numbers(lane);
+    struct partition_writer *writer = batch->writer;
+    batch->indeterminate = is_idempotent(writer);
     /* By a new number busd would not know it; if one is due, busd says so. */
-    lane->renumber = lane->renumber && !parcel->unknown;
+    writer->needs_resequence = writer->needs_resequence && !batch->indeterminate;
 }
 
 void
-identity_give_up(struct lane *lane)
+idempotence_batch_failed(struct partition_writer *writer)
 {
     /* Of what is on its way busd has to tell whether it is in the log: see above. */
-    if (has_numbers(lane) && lane->unsent == 0)
-        lane->renumber = true;
+    if (is_idempotent(writer) && writer->unsent == 0)
+        writer->needs_resequence = true;
 }
 
 /* An id has so many epochs; the next id has them all again. */
 static int
-change_id(struct lane *lane)
+change_id(struct partition_writer *writer)
 {
-    struct bus_producer *producer = lane->topic->producer;
-    int64_t old = lane->producer_id;
+    struct bus_producer *producer = writer->topic->producer;
+    int64_t old = writer->producer_id;
     pthread_mutex_lock(&producer->lock);
     if (producer->producer_id == old)
-        atomic_store_explicit(&producer->identity, IDENTITY_WANTED, memory_order_relaxed);
+        atomic_store_explicit(&producer->idempotence, IDEMPOTENCE_NEEDS_ID, memory_order_relaxed);
     pthread_mutex_unlock(&producer->lock);
-    lane->producer_id = -1;
-    lane->known = false;
-    int rc = identity_get(lane, 0, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
+    writer->producer_id = -1;
+    writer->id_accepted = false;
+    int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
     if (rc < 0)
-        lane->producer_id = old;
+        writer->producer_id = old;
     return rc;
 }
 
 static int
-next_epoch(struct lane *lane)
+next_epoch(struct partition_writer *writer)
 {
-    int32_t epoch = lane->epoch + 1;
+    int32_t epoch = writer->epoch + 1;
     if (epoch > INT16_MAX) {
-        int rc = change_id(lane);
+        int rc = change_id(writer);
         if (rc < 0)
             return rc;
         epoch = 0;
     }
-    lane->epoch = (int16_t)epoch;
-    lane->sequence = 0;
+    writer->epoch = (int16_t)epoch;
+    writer->sequence = 0;
     return 0;
 }
 
 /* Gives a batch that waits the lane's next number. */
 static void
-number(struct lane *lane, struct parcel *parcel)
+assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
 {
-    identity_stamp_bytes(lane, parcel->bytes);
-    batch_seal(parcel->bytes, parcel->size);
-    parcel->unknown = false;
-    identity_advance(lane, parcel->records);
+    idempotence_stamp_bytes(writer, batch->bytes);
+    batch_seal(batch->bytes, batch->size);
+    batch->indeterminate = false;
+    idempotence_advance(writer, batch->records);
 }
 
 bool
-identity_settle(struct lane *lane)
+idempotence_resequence(struct partition_writer *writer)
 {
-    if (!lane->renumber)
+    if (!writer->needs_resequence)
         return true;
-    if (lane->in_flight > 0)
+    if (writer->in_flight > 0)
         return false;
-    if (next_epoch(lane) < 0) {
-        sender_wake(lane, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
+    if (next_epoch(writer) < 0) {
+        sender_wake(writer, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
         return false;
     }
-    lane->renumber = false;
-    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next)
-        if (parcel->state == PARCEL_WAITING)
-            number(lane, parcel);
+    writer->needs_resequence = false;
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
+        if (batch->state == BATCH_WAITING)
+            assign_sequence(writer, batch);
     return true;
 }

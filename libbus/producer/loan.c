@@ -12,26 +12,26 @@
 
 enum {
     LOCK_WAIT_MS = 20, /* for the append lock, before the stall is reported */
-    ROOM_PAUSE_MS = 2, /* between two tries */
-    RENEW_WAIT_MS = 500,
+    SPACE_POLL_MS = 2, /* between two tries */
+    REATTACH_WAIT_MS = 500,
 };
 
 /* Outcome of try_room(). */
-enum { ROOM_LATER = 1 };
+enum { RESERVE_RETRY = 1 };
 
 /* What lies behind bus_loan.owner. A direct loan holds the lane's lock and the append lock. */
 struct loan {
-    struct lane *lane;
+    struct partition_writer *writer;
     bool direct;
-    bool keyless;
-    struct append_loan room; /* direct */
-    uint8_t *bytes;          /* the batch: in the log, or owned */
+    bool has_null_key;
+    struct append_loan reservation; /* direct */
+    uint8_t *bytes;                 /* the batch: in the log, or owned */
     size_t size;
     int64_t timestamp_ms;
 };
 
 static int
-wrong_size(size_t key_size, size_t value_size)
+check_size(size_t key_size, size_t value_size)
 {
     if (key_size <= INT32_MAX / 2 && value_size <= INT32_MAX / 2)
         return 0;
@@ -39,9 +39,9 @@ wrong_size(size_t key_size, size_t value_size)
 }
 
 static void
-rest(void)
+sleep_before_retry(void)
 {
-    struct timespec pause = {.tv_nsec = ROOM_PAUSE_MS * 1000000};
+    struct timespec pause = {.tv_nsec = SPACE_POLL_MS * 1000000};
     nanosleep(&pause, NULL);
 }
 
@@ -61,104 +61,105 @@ write_frame(const struct loan *loan, const void *key, size_t key_size, size_t va
 
 /* One try for room in the log. 0: there it is; ROOM_LATER: another may help; or a failure. */
 static int
-try_room(struct loan *loan)
+try_reserve(struct loan *loan)
 {
-    struct lane *lane = loan->lane;
-    if (loan->keyless && lane_is_compacted(lane))
-        return lane_refuse_keyless(lane);
+    struct partition_writer *writer = loan->writer;
+    if (loan->has_null_key && writer_is_compacted(writer))
+        return writer_reject_null_key(writer);
     int64_t now_ns = clock_mono_ns();
     int rc = shm_loan_begin(
-        &lane->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * 1000000, &loan->room);
-    if (rc == APPEND_BUSY && attach_fenced(&lane->attachment))
+        &writer->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * 1000000, &loan->reservation);
+    if (rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment))
         rc = APPEND_FENCED;
     switch (rc) {
     case APPEND_DONE:
-        loan->bytes = loan->room.bytes;
+        loan->bytes = loan->reservation.bytes;
         return 0;
-    case APPEND_NO_ROOM:
+    case APPEND_NO_SPACE:
         err_set(BUS_ERR_DISK_FULL, "no room in the log: the disk is full, or busd is away");
-        return ROOM_LATER;
+        return RESERVE_RETRY;
     case APPEND_BUSY:
-        lane_report_stall(lane);
+        writer_report_stall(writer);
         err_set(BUS_ERR_REQUEST_TIMED_OUT, "another writer holds the append lock");
-        return ROOM_LATER;
+        return RESERVE_RETRY;
     case APPEND_FENCED:
     case -BUS_ERR_NOT_LEADER_OR_FOLLOWER:
     case -BUS_ERR_UNKNOWN_TOPIC_ID:
     case -BUS_ERR_CORRUPT_MESSAGE:
-        rc = lane_renew(lane, now_ns + RENEW_WAIT_MS * INT64_C(1000000));
+        rc = writer_reattach(writer, now_ns + REATTACH_WAIT_MS * INT64_C(1000000));
         break;
     default:
         break;
     }
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        lane->mode = LANE_CLOSED; /* the next call finds the one that was created anew */
-    return rc == 0 || !lane_is_final(rc) ? ROOM_LATER : rc;
+        writer->mode = WRITE_CLOSED; /* the next call finds the one that was created anew */
+    return rc == 0 || !writer_error_is_final(rc) ? RESERVE_RETRY : rc;
 }
 
 /* Waits until nothing of this lane is left to send, so that the loan's record keeps its place. */
 static int
-await_queue(struct lane *lane, int64_t deadline_ns)
+await_queue(struct partition_writer *writer, int64_t deadline_ns)
 {
-    while (lane->unsent > 0) {
+    while (writer->unsent > 0) {
         if (clock_mono_ns() >= deadline_ns)
             return err_set(BUS_ERR_QUEUE_FULL, "earlier records still wait for the log");
-        pthread_mutex_unlock(&lane->lock);
-        rest();
-        pthread_mutex_lock(&lane->lock);
+        pthread_mutex_unlock(&writer->lock);
+        sleep_before_retry();
+        pthread_mutex_lock(&writer->lock);
     }
     return 0;
 }
 
 /* Room in the log, the lane's lock held before and after. */
 static int
-lend_direct(struct loan *loan)
+reserve_in_log(struct loan *loan)
 {
-    struct lane *lane = loan->lane;
-    int64_t deadline_ns = clock_mono_ns() + lane->topic->producer->settings.max_block_ms * 1000000;
+    struct partition_writer *writer = loan->writer;
+    int64_t deadline_ns =
+        clock_mono_ns() + writer->topic->producer->settings.max_block_ms * 1000000;
     int rc;
     for (;;) {
-        rc = await_queue(lane, deadline_ns);
+        rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;
-        lane_refresh(lane, producer_coarse_ns()); /* busd may be back */
-        rc = lane->mode == LANE_DIRECT ? try_room(loan) : 0;
-        if (rc != ROOM_LATER || clock_mono_ns() >= deadline_ns)
+        writer_refresh(writer, producer_coarse_ns()); /* busd may be back */
+        rc = writer->mode == WRITE_DIRECT ? try_reserve(loan) : 0;
+        if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
-        pthread_mutex_unlock(&lane->lock);
-        rest();
-        pthread_mutex_lock(&lane->lock);
+        pthread_mutex_unlock(&writer->lock);
+        sleep_before_retry();
+        pthread_mutex_lock(&writer->lock);
     }
-    if (rc == ROOM_LATER)
-        return err_prefix(-BUS_ERR_QUEUE_FULL, "%s-%d", lane->topic->name, lane->partition);
-    loan->direct = rc == 0 && lane->mode == LANE_DIRECT;
+    if (rc == RESERVE_RETRY)
+        return err_prefix(-BUS_ERR_QUEUE_FULL, "%s-%d", writer->topic->name, writer->partition);
+    loan->direct = rc == 0 && writer->mode == WRITE_DIRECT;
     return rc;
 }
 
 static int
-choose(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size)
+choose_partition(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size)
 {
     struct bus_message message = {.partition = partition, .key = key, .key_size = key_size};
-    return send_choose(topic, &message);
+    return send_choose_partition(topic, &message);
 }
 
 /* Fills a loan that has its lane, locked. On success the lock stays with a direct loan. */
 static int
-lend(struct loan *loan, const void *key, size_t key_size, size_t value_size)
+allocate_loan(struct loan *loan, const void *key, size_t key_size, size_t value_size)
 {
-    struct lane *lane = loan->lane;
-    lane_send(lane); /* what was sent before goes before */
+    struct partition_writer *writer = loan->writer;
+    writer_send(writer); /* what was sent before goes before */
     /* The rule that would refuse it may have gone since. */
-    if (!key && lane->needs_key)
-        lane_renew_rules(lane);
-    int failed = lane_look_at_rules(lane);
+    if (!key && writer->needs_key)
+        writer_invalidate_limits(writer);
+    int failed = writer_update_limits(writer);
     if (failed < 0)
         return failed;
-    loan->keyless = !key;
+    loan->has_null_key = !key;
     loan->size = batch_single_bytes(key ? (int32_t)key_size : -1, (int32_t)value_size);
-    int rc = lane->mode == LANE_DIRECT ? lend_direct(loan) : 0;
+    int rc = writer->mode == WRITE_DIRECT ? reserve_in_log(loan) : 0;
     if (rc < 0)
-        return err_prefix(rc, "%s-%d", lane->topic->name, lane->partition);
+        return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
     if (!loan->direct)
         loan->bytes = malloc(loan->size);
     return loan->bytes ? 0 : err_no_memory();
@@ -169,29 +170,29 @@ bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key
     size_t value_size, struct bus_loan *loan)
 {
     *loan = (struct bus_loan){0};
-    int rc = wrong_size(key_size, value_size);
-    int chosen = rc < 0 ? rc : choose(topic, partition, key, key_size);
+    int rc = check_size(key_size, value_size);
+    int chosen = rc < 0 ? rc : choose_partition(topic, partition, key, key_size);
     if (chosen < 0)
         return chosen;
-    struct loan *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct loan *state = calloc(1, sizeof *state);
+    if (!state)
         return err_no_memory();
-    rc = send_enter(topic, chosen, &fresh->lane);
+    rc = send_lock_writer(topic, chosen, &state->writer);
     if (rc < 0) {
-        free(fresh);
+        free(state);
         return rc;
     }
-    rc = lend(fresh, key, key_size, value_size);
-    if (rc < 0 || !fresh->direct)
-        pthread_mutex_unlock(&fresh->lane->lock);
+    rc = allocate_loan(state, key, key_size, value_size);
+    if (rc < 0 || !state->direct)
+        pthread_mutex_unlock(&state->writer->lock);
     if (rc < 0) {
-        free(fresh);
+        free(state);
         return rc;
     }
-    fresh->timestamp_ms = clock_wall_coarse_ms();
-    size_t value_at = write_frame(fresh, key, key_size, value_size);
+    state->timestamp_ms = clock_wall_coarse_ms();
+    size_t value_at = write_frame(state, key, key_size, value_size);
     *loan = (struct bus_loan){
-        .value = fresh->bytes + value_at, .value_size = value_size, .owner = fresh};
+        .value = state->bytes + value_at, .value_size = value_size, .owner = state};
     return 0;
 }
 
@@ -199,71 +200,71 @@ bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key
 static int
 commit_direct(struct loan *loan, struct bus_delivery *delivery)
 {
-    struct lane *lane = loan->lane;
-    int64_t offset = loan->room.base_offset;
-    identity_stamp_bytes(lane, loan->bytes);
+    struct partition_writer *writer = loan->writer;
+    int64_t offset = loan->reservation.base_offset;
+    idempotence_stamp_bytes(writer, loan->bytes);
     batch_single_finish(loan->bytes, loan->size);
-    batch_patch(loan->bytes, offset, loan->room.leader_epoch);
-    if (loan->room.log_append_time) {
+    batch_patch(loan->bytes, offset, loan->reservation.leader_epoch);
+    if (loan->reservation.log_append_time) {
         loan->timestamp_ms = clock_wall_ms();
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
-    int rc = shm_loan_commit(&lane->attachment.view, &loan->room, 1);
-    identity_advance(lane, 1); /* also on a failure: a repair of the log may find the batch */
+    int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
+    idempotence_advance(writer, 1); /* also on a failure: a repair of the log may find the batch */
     if (rc == 0)
-        lane_appended(lane, offset + 1, producer_coarse_ns());
-    bool flush = rc == 0 && lane_must_flush(lane);
-    pthread_mutex_unlock(&lane->lock);
-    *delivery = (struct bus_delivery){.partition = lane->partition,
+        writer_appended(writer, offset + 1, producer_coarse_ns());
+    bool flush = rc == 0 && writer_must_flush(writer);
+    pthread_mutex_unlock(&writer->lock);
+    *delivery = (struct bus_delivery){.partition = writer->partition,
         .offset = rc == 0 ? offset : -1,
         .timestamp_ms = loan->timestamp_ms};
     if (flush)
-        rc = send_flush(lane, offset + 1);
-    return err_prefix(rc, "%s-%d", lane->topic->name, lane->partition);
+        rc = send_flush(writer, offset + 1);
+    return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
 }
 
 /* Sends private room through the queue of the lane, as a batch that is built already. */
 static int
-commit_mediated(struct loan *loan, struct bus_delivery *delivery)
+commit_via_broker(struct loan *loan, struct bus_delivery *delivery)
 {
-    struct lane *lane = loan->lane;
-    struct bus_producer *producer = lane->topic->producer;
+    struct partition_writer *writer = loan->writer;
+    struct bus_producer *producer = writer->topic->producer;
     struct send_waiter waiter = {.done = false};
     int rc = sender_start(producer);
     if (rc < 0)
         return rc;
-    pthread_mutex_lock(&lane->lock);
-    lane_send(lane);
-    struct parcel *parcel = parcel_add(lane, PARCEL_WAITING);
-    if (parcel) {
-        identity_stamp_bytes(lane, loan->bytes);
-        identity_advance(lane, 1);
+    pthread_mutex_lock(&writer->lock);
+    writer_send(writer);
+    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
+    if (batch) {
+        idempotence_stamp_bytes(writer, loan->bytes);
+        idempotence_advance(writer, 1);
         batch_single_finish(loan->bytes, loan->size);
-        parcel_load(parcel, loan->bytes, loan->size);
-        parcel->records = 1;
-        parcel->keyless = loan->keyless;
-        parcel->timestamp_ms = loan->timestamp_ms;
-        parcel->waiter = &waiter;
+        producer_batch_set_bytes(batch, loan->bytes, loan->size);
+        batch->records = 1;
+        batch->has_null_key = loan->has_null_key;
+        batch->timestamp_ms = loan->timestamp_ms;
+        batch->waiter = &waiter;
         loan->bytes = NULL;
-        sender_wake(lane, 0);
+        sender_wake(writer, 0);
     }
-    pthread_mutex_unlock(&lane->lock);
-    return parcel ? send_await(producer, &waiter, delivery) : -BUS_ERR_NO_MEMORY;
+    pthread_mutex_unlock(&writer->lock);
+    return batch ? send_await(producer, &waiter, delivery) : -BUS_ERR_NO_MEMORY;
 }
 
 int
-bus_commit(struct bus_loan *loan, struct bus_delivery *delivery)
+bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
 {
-    struct loan *old = loan->owner;
+    struct loan *state = loan->owner;
     *loan = (struct bus_loan){0};
-    if (!old)
+    if (!state)
         return err_set(BUS_ERR_WRONG_STATE, "this loan is over");
-    struct bus_producer *producer = old->lane->topic->producer;
-    struct bus_delivery result = {.partition = old->lane->partition, .offset = -1};
-    int rc = old->direct ? commit_direct(old, &result) : commit_mediated(old, &result);
-    if (!old->direct)
-        free(old->bytes);
-    free(old);
+    struct bus_producer *producer = state->writer->topic->producer;
+    struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
+    int rc = state->direct ? commit_direct(state, &result) : commit_via_broker(state, &result);
+    if (!state->direct)
+        free(state->bytes);
+    free(state);
     producer_deliver(producer);
     if (rc < 0)
         result.offset = -1;
@@ -274,17 +275,17 @@ bus_commit(struct bus_loan *loan, struct bus_delivery *delivery)
 }
 
 void
-bus_abort(struct bus_loan *loan)
+bus_loan_abort(struct bus_loan *loan)
 {
-    struct loan *old = loan->owner;
+    struct loan *state = loan->owner;
     *loan = (struct bus_loan){0};
-    if (!old)
+    if (!state)
         return;
-    if (old->direct) {
-        shm_loan_abort(&old->lane->attachment.view, &old->room);
-        pthread_mutex_unlock(&old->lane->lock);
+    if (state->direct) {
+        shm_loan_abort(&state->writer->attachment.view, &state->reservation);
+        pthread_mutex_unlock(&state->writer->lock);
     } else {
-        free(old->bytes);
+        free(state->bytes);
     }
-    free(old);
+    free(state);
 }

@@ -7,11 +7,11 @@
 #include <string.h>
 
 enum {
-    LOCK_WAIT_MS = 20,   /* for the append lock, before the stall is reported */
-    RENEW_WAIT_MS = 500, /* for busd's answer, while others wait for the lane */
-    ROOM_WAIT_MS = 20,   /* for room, in the sending thread: busd reserves it in a few ms */
-    ROOM_PAUSE_US = 100, /* between two looks for it */
-    NOTES_MIN = 64,
+    LOCK_WAIT_MS = 20,      /* for the append lock, before the stall is reported */
+    REATTACH_WAIT_MS = 500, /* for busd's answer, while others wait for the lane */
+    SPACE_WAIT_MS = 20,     /* for room, in the sending thread: busd reserves it in a few ms */
+    SPACE_POLL_US = 100,    /* between two looks for it */
+    CONTEXTS_MIN = 64,
     HEADERS_ON_STACK = 16,
 };
 
@@ -23,173 +23,174 @@ producer_coarse_ns(void)
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
 }
 
-static struct lane *
-lane_new(struct bus_topic *topic, int32_t partition)
+static struct partition_writer *
+writer_new(struct bus_topic *topic, int32_t partition)
 {
-    struct lane *lane = calloc(1, sizeof *lane);
-    if (!lane) {
+    struct partition_writer *writer = calloc(1, sizeof *writer);
+    if (!writer) {
         err_no_memory();
         return NULL;
     }
     struct bus *bus = topic->producer->bus;
-    lane->topic = topic;
-    lane->partition = partition;
-    lane->producer_id = -1;
-    lane->ask_request = true;
-    pthread_mutex_init(&lane->lock, NULL);
-    pthread_mutex_init(&lane->flush_lock, NULL);
-    attach_init(&lane->attachment, bus, topic->name, partition, ATTACH_WRITE);
-    attach_init(&lane->flusher, bus, topic->name, partition, ATTACH_WRITE);
-    return lane;
+    writer->topic = topic;
+    writer->partition = partition;
+    writer->producer_id = -1;
+    writer->max_request_stale = true;
+    pthread_mutex_init(&writer->lock, NULL);
+    pthread_mutex_init(&writer->flush_lock, NULL);
+    attachment_init(&writer->attachment, bus, topic->name, partition, ATTACH_WRITE);
+    attachment_init(&writer->flush_attachment, bus, topic->name, partition, ATTACH_WRITE);
+    return writer;
 }
 
 void
-lane_free(struct lane **lane)
+writer_free(struct partition_writer **writer)
 {
-    struct lane *old = *lane;
-    *lane = NULL;
+    struct partition_writer *old = *writer;
+    *writer = NULL;
     if (!old)
         return;
-    attach_fini(&old->flusher);
-    attach_fini(&old->attachment);
+    attachment_fini(&old->flush_attachment);
+    attachment_fini(&old->attachment);
     builder_fini(&old->builder);
-    free(old->notes);
+    free(old->contexts);
     pthread_mutex_destroy(&old->flush_lock);
     pthread_mutex_destroy(&old->lock);
     free(old);
 }
 
-struct lane *
-lane_get(struct bus_topic *topic, int32_t partition)
+struct partition_writer *
+writer_get(struct bus_topic *topic, int32_t partition)
 {
     /* Acquire: pairs with the release below. */
-    struct lane *lane = atomic_load_explicit(&topic->lanes[partition], memory_order_acquire);
-    if (lane)
-        return lane;
+    struct partition_writer *writer =
+        atomic_load_explicit(&topic->writers[partition], memory_order_acquire);
+    if (writer)
+        return writer;
     pthread_mutex_lock(&topic->producer->lock);
-    lane = atomic_load_explicit(&topic->lanes[partition], memory_order_relaxed);
-    if (!lane) {
-        lane = lane_new(topic, partition);
-        atomic_store_explicit(&topic->lanes[partition], lane, memory_order_release);
+    writer = atomic_load_explicit(&topic->writers[partition], memory_order_relaxed);
+    if (!writer) {
+        writer = writer_new(topic, partition);
+        atomic_store_explicit(&topic->writers[partition], writer, memory_order_release);
         /* Release: pairs with the acquire in producer.c's for_each_lane(). */
-        if (lane && partition >= atomic_load_explicit(&topic->lanes_end, memory_order_relaxed))
-            atomic_store_explicit(&topic->lanes_end, partition + 1, memory_order_release);
+        if (writer && partition >= atomic_load_explicit(&topic->writers_end, memory_order_relaxed))
+            atomic_store_explicit(&topic->writers_end, partition + 1, memory_order_release);
     }
     pthread_mutex_unlock(&topic->producer->lock);
-    return lane;
+    return writer;
 }
 
 static const struct settings *
-settings(const struct lane *lane)
+settings(const struct partition_writer *writer)
 {
-    return &lane->topic->producer->settings;
+    return &writer->topic->producer->settings;
 }
 
 static uint32_t
-control_flags(const struct lane *lane)
+control_flags(const struct partition_writer *writer)
 {
-    return atomic_load_explicit(&lane->attachment.view.control->flags, memory_order_relaxed);
+    return atomic_load_explicit(&writer->attachment.view.control->flags, memory_order_relaxed);
 }
 
 bool
-lane_must_flush(const struct lane *lane)
+writer_must_flush(const struct partition_writer *writer)
 {
-    if (settings(lane)->acks != SETTING_ACKS_ALL || lane->mode != LANE_DIRECT)
+    if (settings(writer)->acks != SETTING_ACKS_ALL || writer->mode != WRITE_DIRECT)
         return false;
-    uint32_t flags = control_flags(lane);
+    uint32_t flags = control_flags(writer);
     return (flags & SHM_FLAG_FLUSH_ON_ACK) && !(flags & SHM_FLAG_MEMORY);
 }
 
 static int
-open_mediated(struct lane *lane, unsigned flags, int64_t deadline_ns)
+open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     /* The builder may hold a batch: the next one follows the rules of this way. */
-    if (lane->mode != LANE_MEDIATED)
-        lane->ask_request = lane->ask_rules = true;
-    lane->mode = LANE_MEDIATED;
-    lane->try_direct_ns = producer_coarse_ns() + settings(lane)->metadata_max_age_ms * 1000000;
-    int rc = lane->built ? 0 : lane_ask_rules(lane, flags, deadline_ns);
+    if (writer->mode != WRITE_VIA_BROKER)
+        writer->max_request_stale = writer->limits_stale = true;
+    writer->mode = WRITE_VIA_BROKER;
+    writer->try_direct_ns = producer_coarse_ns() + settings(writer)->metadata_max_age_ms * 1000000;
+    int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
     if (rc < 0)
-        lane->mode = LANE_CLOSED;
-    lane->needs_key = false; /* busd looks at the keys itself */
+        writer->mode = WRITE_CLOSED;
+    writer->needs_key = false; /* busd looks at the keys itself */
     return rc;
 }
 
 static int
-open_direct(struct lane *lane, unsigned flags, int64_t deadline_ns)
+open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    lane->mode = LANE_DIRECT;
+    writer->mode = WRITE_DIRECT;
     /* Attached while busd is there, so that a flush works when it is away. */
-    int rc = lane_must_flush(lane) ? lane_flush_prepare(lane, flags, deadline_ns) : 0;
-    if (rc >= 0 && !lane->built)
-        rc = lane_look_at_rules(lane);
+    int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
+    if (rc >= 0 && !writer->has_builder)
+        rc = writer_update_limits(writer);
     if (rc < 0)
-        lane->mode = LANE_CLOSED;
+        writer->mode = WRITE_CLOSED;
     return rc;
 }
 
 /* Attaches; whoever flushes for the lane hears of a view that is another one, or is there again. */
 static int
-view(struct lane *lane, unsigned flags, int64_t deadline_ns)
+attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    struct uuid before = lane->attachment.topic_id;
-    bool first = !lane->attachment.mapped, known = lane->attachment.known;
-    int rc = attach_renew(&lane->attachment, flags, deadline_ns);
+    struct uuid before = writer->attachment.topic_id;
+    bool first = !writer->attachment.mapped, known = writer->attachment.registered;
+    int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
         /* Release: pairs with the load in lane_flush.c. */
-        atomic_fetch_add_explicit(&lane->views, 1, memory_order_release);
-    if (known && memcmp(&before, &lane->attachment.topic_id, sizeof before) != 0)
-        lane->flush_end = 0; /* what was not flushed went with the topic */
+        atomic_fetch_add_explicit(&writer->view_version, 1, memory_order_release);
+    if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
+        writer->flush_end = 0; /* what was not flushed went with the topic */
     return rc;
 }
 
 int
-lane_open(struct lane *lane, unsigned flags, int64_t deadline_ns)
+writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    if (atomic_load_explicit(&lane->topic->producer->closing, memory_order_relaxed))
+    if (atomic_load_explicit(&writer->topic->producer->closing, memory_order_relaxed))
         return err_set(BUS_ERR_WRONG_STATE, "the producer is being closed");
-    int rc = identity_get(lane, flags, deadline_ns);
+    int rc = idempotence_acquire_id(writer, flags, deadline_ns);
     if (rc < 0)
         return rc;
-    if (settings(lane)->direct == SETTING_DIRECT_NEVER)
-        return open_mediated(lane, flags, deadline_ns);
-    rc = view(lane, flags, deadline_ns);
+    if (settings(writer)->direct == SETTING_DIRECT_NEVER)
+        return open_via_broker(writer, flags, deadline_ns);
+    rc = attach_view(writer, flags, deadline_ns);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        topic_refresh(lane->topic, clock_mono_ns()); /* it may have been made anew, with fewer */
+        topic_refresh(writer->topic, clock_mono_ns()); /* it may have been made anew, with fewer */
     if (rc < 0)
         return rc;
-    return rc == ATTACH_MEDIATED ? open_mediated(lane, flags, deadline_ns)
-                                 : open_direct(lane, flags, deadline_ns);
+    return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
+                                   : open_direct(writer, flags, deadline_ns);
 }
 
 int
-lane_renew(struct lane *lane, int64_t deadline_ns)
+writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 {
-    int rc = view(lane, 0, deadline_ns);
+    int rc = attach_view(writer, 0, deadline_ns);
     if (rc < 0) {
-        lane->attachment.retry_ns = producer_coarse_ns() + RENEW_WAIT_MS * 1000000;
+        writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * 1000000;
         return rc;
     }
-    if (rc == ATTACH_CHANGED && lane_must_flush(lane))
-        (void)lane_flush_prepare(lane, 0, deadline_ns); /* else the next flush does it */
-    if (rc != ATTACH_MEDIATED)
+    if (rc == ATTACH_CHANGED && writer_must_flush(writer))
+        (void)writer_flush_prepare(writer, 0, deadline_ns); /* else the next flush does it */
+    if (rc != ATTACH_VIA_BROKER)
         return 0;
-    attach_fini(&lane->attachment);
-    attach_init(&lane->attachment, lane->topic->producer->bus, lane->topic->name, lane->partition,
-        ATTACH_WRITE);
-    return open_mediated(lane, 0, deadline_ns);
+    attachment_fini(&writer->attachment);
+    attachment_init(&writer->attachment, writer->topic->producer->bus, writer->topic->name,
+        writer->partition, ATTACH_WRITE);
+    return open_via_broker(writer, 0, deadline_ns);
 }
 
 void
-lane_refresh(struct lane *lane, int64_t now_ns)
+writer_refresh(struct partition_writer *writer, int64_t now_ns)
 {
-    struct attachment *attachment = &lane->attachment;
-    if (__builtin_expect(attach_stale(attachment), 0) && now_ns >= attachment->retry_ns)
-        (void)lane_renew(lane, clock_mono_ns() + RENEW_WAIT_MS * 1000000);
+    struct attachment *attachment = &writer->attachment;
+    if (__builtin_expect(attachment_is_stale(attachment), 0) && now_ns >= attachment->retry_ns)
+        (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * 1000000);
 }
 
 bool
-lane_is_final(int rc)
+writer_error_is_final(int rc)
 {
     switch (-rc) {
     case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
@@ -206,71 +207,72 @@ lane_is_final(int rc)
 }
 
 void
-lane_report_stall(struct lane *lane)
+writer_report_stall(struct partition_writer *writer)
 {
-    const struct attachment *attachment = &lane->attachment;
+    const struct attachment *attachment = &writer->attachment;
     struct report_stall_request request = {.topic_id = attachment->topic_id,
-        .partition = lane->partition,
+        .partition = writer->partition,
         .generation = (int32_t)attachment->generation,
         .owner = (int32_t)atomic_load_explicit(
             &attachment->view.control->append_lock, memory_order_relaxed)};
     (void)conn_start(
-        lane->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
+        writer->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
 }
 
 /* The spare is mapped while busd is there to give it: a roll must not need busd. Nor must a flush
  * after the roll. */
 static void
-look_ahead(struct lane *lane)
+prefetch_segments(struct partition_writer *writer)
 {
-    struct shm_partition *view = &lane->attachment.view;
-    attach_prefetch(&lane->attachment);
-    bool gone = shm_partition_let_go(view, INT64_MAX);
-    if (__builtin_expect(gone || view->added != lane->flusher_added, 0))
-        lane_flush_keep_up(lane);
+    struct shm_partition *attach_view = &writer->attachment.view;
+    attachment_prefetch(&writer->attachment);
+    bool released = shm_partition_release_segments(attach_view, INT64_MAX);
+    if (__builtin_expect(released || attach_view->added != writer->flush_view_added, 0))
+        writer_flush_sync_segments(writer);
 }
 
 void
-lane_appended(struct lane *lane, int64_t end, int64_t now_ns)
+writer_appended(struct partition_writer *writer, int64_t end, int64_t now_ns)
 {
-    lane->no_room_ns = 0;
-    if (lane_must_flush(lane))
-        lane->flush_end = end;
-    topic_refresh_when_due(lane->topic, now_ns);
-    look_ahead(lane);
+    writer->log_full_since_ns = 0;
+    if (writer_must_flush(writer))
+        writer->flush_end = end;
+    topic_refresh_when_due(writer->topic, now_ns);
+    prefetch_segments(writer);
 }
 
 int
-lane_append(
-    struct lane *lane, const struct append_batch *batch, bool keyless, struct append_result *result)
+writer_append(struct partition_writer *writer, const struct append_batch *batch, bool has_null_key,
+    struct append_result *result)
 {
     int64_t now_ns = producer_coarse_ns();
-    lane_refresh(lane, now_ns);
-    if (lane->mode != LANE_DIRECT)
+    writer_refresh(writer, now_ns);
+    if (writer->mode != WRITE_DIRECT)
         return APPEND_FENCED;
-    if (keyless && lane_is_compacted(lane))
-        return lane_refuse_keyless(lane);
-    int rc = shm_append(&lane->attachment.view, batch, now_ns + LOCK_WAIT_MS * 1000000, result);
+    if (has_null_key && writer_is_compacted(writer))
+        return writer_reject_null_key(writer);
+    int rc = shm_append(&writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * 1000000, result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
-        lane_appended(lane, result->base_offset + batch->offsets, now_ns);
-    return rc == APPEND_BUSY && attach_fenced(&lane->attachment) ? APPEND_FENCED : rc;
+        writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
+    return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
 }
 
 /* ---- records into the batch ----------------------------------------------------------------- */
 
 static int
-grow_notes(struct lane *lane)
+grow_contexts(struct partition_writer *writer)
 {
-    size_t count = lane->note_capacity ? lane->note_capacity + 1 : NOTES_MIN;
-    return ARRAY_RESERVE(lane->notes, lane->note_capacity, count) ? 0 : -BUS_ERR_NO_MEMORY;
+    size_t count = writer->context_capacity ? writer->context_capacity + 1 : CONTEXTS_MIN;
+    return ARRAY_RESERVE(writer->contexts, writer->context_capacity, count) ? 0
+                                                                            : -BUS_ERR_NO_MEMORY;
 }
 
 /* A header is a name and a value with lengths to the builder. */
 static int
-append_with_headers(
-    struct lane *lane, const struct bus_message *message, struct builder_record *record)
+append_with_headers(struct partition_writer *writer, const struct bus_message *message,
+    struct builder_record *record)
 {
-    struct builder_header few[HEADERS_ON_STACK], *headers = few;
+    struct builder_header stack_headers[HEADERS_ON_STACK], *headers = stack_headers;
     if (message->header_count > INT32_MAX)
         return err_set(
             BUS_ERR_INVALID_ARGUMENT, "a record with %zu headers", message->header_count);
@@ -292,195 +294,201 @@ append_with_headers(
     record->headers = headers;
     record->header_count = (int32_t)message->header_count;
     if (rc == 0)
-        rc = builder_append(&lane->builder, record);
-    if (headers != few)
+        rc = builder_append(&writer->builder, record);
+    if (headers != stack_headers)
         free(headers);
     return rc;
 }
 
 static int
-refuse(const struct lane *lane, const struct bus_message *message)
+reject_record(const struct partition_writer *writer, const struct bus_message *message)
 {
-    if (!message->key && lane->needs_key)
-        return lane_refuse_keyless(lane);
+    if (!message->key && writer->needs_key)
+        return writer_reject_null_key(writer);
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a record of more than 2 GiB");
 }
 
 /* The first record of a batch: when must it go? */
 static void
-begin_linger(struct lane *lane)
+begin_linger(struct partition_writer *writer)
 {
-    int64_t linger_ns = lane->topic->producer->linger_ns;
+    int64_t linger_ns = writer->topic->producer->linger_ns;
     if (linger_ns == 0)
         return;
-    lane->linger_ns = producer_coarse_ns() + linger_ns;
-    if (sender_start(lane->topic->producer) == 0)
-        sender_wake(lane, lane->linger_ns);
+    writer->linger_deadline_ns = producer_coarse_ns() + linger_ns;
+    if (sender_start(writer->topic->producer) == 0)
+        sender_wake(writer, writer->linger_deadline_ns);
 }
 
 /* 0, BUILDER_FULL or a failure. */
 static inline int
-put(struct lane *lane, const struct bus_message *message, int64_t timestamp_ms)
+try_add_record(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
 {
-    int rc = builder_count(&lane->builder) == 0 ? lane_look_at_rules(lane) : 0;
+    int rc = builder_count(&writer->builder) == 0 ? writer_update_limits(writer) : 0;
     if (rc < 0)
         return rc;
-    if (__builtin_expect((!message->key && lane->needs_key) || message->key_size > INT32_MAX ||
+    if (__builtin_expect((!message->key && writer->needs_key) || message->key_size > INT32_MAX ||
                              message->value_size > INT32_MAX,
             0))
-        return refuse(lane, message);
+        return reject_record(writer, message);
     struct builder_record record = {.ts = timestamp_ms,
         .key = message->key,
         .key_bytes = message->key ? (int32_t)message->key_size : -1,
         .value = message->value,
         .value_bytes = message->value ? (int32_t)message->value_size : -1};
-    bool noted = lane->topic->producer->delivered != NULL;
-    if (noted && (size_t)builder_count(&lane->builder) >= lane->note_capacity &&
-        grow_notes(lane) < 0)
+    bool has_callback = writer->topic->producer->delivered != NULL;
+    if (has_callback && (size_t)builder_count(&writer->builder) >= writer->context_capacity &&
+        grow_contexts(writer) < 0)
         return -BUS_ERR_NO_MEMORY;
     rc = __builtin_expect(message->header_count == 0, 1)
-             ? builder_append(&lane->builder, &record)
-             : append_with_headers(lane, message, &record);
+             ? builder_append(&writer->builder, &record)
+             : append_with_headers(writer, message, &record);
     if (__builtin_expect(rc != BUILDER_OK, 0))
-        return err_prefix(rc, "%s-%d", lane->topic->name, lane->partition);
-    lane->keyless |= !message->key;
-    if (noted)
-        lane->notes[builder_count(&lane->builder) - 1] =
-            (struct note){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
-    if (__builtin_expect(builder_count(&lane->builder) == 1, 0))
-        begin_linger(lane);
+        return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
+    writer->has_null_key |= !message->key;
+    if (has_callback)
+        writer->contexts[builder_count(&writer->builder) - 1] =
+            (struct record_context){.opaque = message->opaque, .timestamp_ms = timestamp_ms};
+    if (__builtin_expect(builder_count(&writer->builder) == 1, 0))
+        begin_linger(writer);
     return 0;
 }
 
 int
-lane_put(struct lane *lane, const struct bus_message *message, int64_t timestamp_ms)
+writer_add_record(
+    struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
 {
-    int rc = put(lane, message, timestamp_ms);
+    int rc = try_add_record(writer, message, timestamp_ms);
     if (__builtin_expect(rc == 0, 1))
         return 0;
-    bool ruled_out = rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_INVALID_RECORD;
-    if (rc != BUILDER_FULL && !ruled_out)
+    bool violates_limits = rc == -BUS_ERR_MESSAGE_TOO_LARGE || rc == -BUS_ERR_INVALID_RECORD;
+    if (rc != BUILDER_FULL && !violates_limits)
         return rc;
-    lane_send(lane);
-    if (ruled_out) /* by rules that may have changed since */
-        lane_renew_rules(lane);
-    return put(lane, message, timestamp_ms);
+    writer_send(writer);
+    if (violates_limits) /* by rules that may have changed since */
+        writer_invalidate_limits(writer);
+    return try_add_record(writer, message, timestamp_ms);
 }
 
 /* ---- batches on their way ------------------------------------------------------------------- */
 
 /* The records of the batch in the builder as a parcel; `told`: with their notes, for the callback.
  */
-static struct parcel *
-wrap(struct lane *lane, bool told)
+static struct producer_batch *
+batch_from_builder(struct partition_writer *writer, bool with_contexts)
 {
-    struct note *fresh = told ? malloc(NOTES_MIN * sizeof *fresh) : NULL;
-    if (told && !fresh) {
+    struct record_context *new_contexts =
+        with_contexts ? malloc(CONTEXTS_MIN * sizeof *new_contexts) : NULL;
+    if (with_contexts && !new_contexts) {
         err_no_memory();
         return NULL;
     }
-    struct parcel *parcel = parcel_add(lane, PARCEL_WAITING);
-    if (!parcel) {
-        free(fresh);
+    struct producer_batch *batch = producer_batch_new(writer, BATCH_WAITING);
+    if (!batch) {
+        free(new_contexts);
         return NULL;
     }
-    parcel->records = (uint32_t)builder_count(&lane->builder);
-    parcel->timestamp_ms = lane->builder.base_timestamp;
-    if (told) {
-        parcel_charge(parcel, sizeof *parcel + lane->note_capacity * sizeof *fresh);
-        parcel->notes = lane->notes;
-        lane->notes = fresh;
-        lane->note_capacity = NOTES_MIN;
+    batch->records = (uint32_t)builder_count(&writer->builder);
+    batch->timestamp_ms = writer->builder.base_timestamp;
+    if (with_contexts) {
+        producer_batch_charge(
+            batch, sizeof *batch + writer->context_capacity * sizeof *new_contexts);
+        batch->contexts = writer->contexts;
+        writer->contexts = new_contexts;
+        writer->context_capacity = CONTEXTS_MIN;
     }
-    return parcel;
+    return batch;
 }
 
 /* The batch cannot be sent. Returns rc for the one who waits. */
 static int
-give_up(struct lane *lane, int rc, struct send_waiter *waiter)
+fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
 {
-    struct bus_producer *producer = lane->topic->producer;
+    struct bus_producer *producer = writer->topic->producer;
     if (waiter)
         return rc;
-    struct parcel *parcel = producer->delivered ? wrap(lane, true) : NULL;
-    if (parcel)
-        parcel_finish(parcel, rc);
+    struct producer_batch *batch = producer->delivered ? batch_from_builder(writer, true) : NULL;
+    if (batch)
+        producer_batch_complete(batch, rc);
     else
-        producer_note_error(producer, rc);
-    parcel_collect(lane);
+        producer_record_error(producer, rc);
+    writer_collect_batches(writer);
     return rc;
 }
 
 /* The batch is in the log: who must hear of it? */
 static int
-appended(struct lane *lane, const struct append_result *result, struct send_waiter *waiter,
-    struct bus_delivery *delivery)
+report_appended(struct partition_writer *writer, const struct append_result *result,
+    struct send_waiter *waiter, struct bus_delivery *delivery)
 {
-    struct bus_producer *producer = lane->topic->producer;
-    identity_advance(lane, (uint32_t)builder_count(&lane->builder));
+    struct bus_producer *producer = writer->topic->producer;
+    idempotence_advance(writer, (uint32_t)builder_count(&writer->builder));
     if (waiter) {
-        *delivery = (struct bus_delivery){.partition = lane->partition,
+        *delivery = (struct bus_delivery){.partition = writer->partition,
             .offset = result->base_offset,
             .timestamp_ms = result->log_append_time_ms >= 0 ? result->log_append_time_ms
-                                                            : lane->builder.base_timestamp};
+                                                            : writer->builder.base_timestamp};
         return 0;
     }
     if (!producer->delivered)
         return 0;
-    bool flush = lane_must_flush(lane);
+    bool flush = writer_must_flush(writer);
     int rc = flush ? sender_start(producer) : 0;
-    struct parcel *parcel = rc == 0 ? wrap(lane, true) : NULL;
-    if (!parcel)
-        return give_up(lane, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
-    parcel_appended(parcel, result);
+    struct producer_batch *batch = rc == 0 ? batch_from_builder(writer, true) : NULL;
+    if (!batch)
+        return fail_batch(writer, rc < 0 ? rc : -BUS_ERR_NO_MEMORY, NULL);
+    producer_batch_appended(batch, result);
     if (flush)
-        sender_wake(lane, 0);
+        sender_wake(writer, 0);
     else
-        parcel_finish(parcel, 0);
-    parcel_collect(lane);
+        producer_batch_complete(batch, 0);
+    writer_collect_batches(writer);
     return 0;
 }
 
 /* Hands the batch to the sender, after a first try that came to `tried`. */
 static int
-queue(struct lane *lane, const void *bytes, size_t size, int tried, struct send_waiter *waiter)
+queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
+    struct send_waiter *waiter)
 {
-    struct bus_producer *producer = lane->topic->producer;
+    struct bus_producer *producer = writer->topic->producer;
     int rc = sender_start(producer);
     if (rc < 0)
-        return give_up(lane, rc, waiter);
+        return fail_batch(writer, rc, waiter);
     uint8_t *copy = malloc(size);
-    struct parcel *parcel = copy ? wrap(lane, !waiter && producer->delivered) : NULL;
-    if (!parcel) {
+    struct producer_batch *batch =
+        copy ? batch_from_builder(writer, !waiter && producer->delivered) : NULL;
+    if (!batch) {
         free(copy);
-        return give_up(lane, err_no_memory(), waiter);
+        return fail_batch(writer, err_no_memory(), waiter);
     }
     memcpy(copy, bytes, size);
-    identity_advance(lane, (uint32_t)builder_count(&lane->builder));
-    parcel_load(parcel, copy, size);
-    parcel->keyless = lane->keyless;
-    parcel->waiter = waiter;
-    if (tried == APPEND_UNSURE)
-        identity_doubt(parcel);
-    sender_wake(lane, 0);
-    return LANE_QUEUED;
+    idempotence_advance(writer, (uint32_t)builder_count(&writer->builder));
+    producer_batch_set_bytes(batch, copy, size);
+    batch->has_null_key = writer->has_null_key;
+    batch->waiter = waiter;
+    if (append_rc == APPEND_INDETERMINATE)
+        idempotence_mark_indeterminate(batch);
+    sender_wake(writer, 0);
+    return WRITER_QUEUED;
 }
 
 /* The next records without key go elsewhere. */
 static void
-move_sticky(struct lane *lane)
+move_sticky(struct partition_writer *writer)
 {
-    struct bus_topic *topic = lane->topic;
-    int32_t seen = lane->partition;
+    struct bus_topic *topic = writer->topic;
+    int32_t seen = writer->partition;
     int32_t count = atomic_load_explicit(&topic->partitions, memory_order_relaxed);
     if (count > 1 && atomic_load_explicit(&topic->sticky, memory_order_relaxed) == seen)
         atomic_compare_exchange_strong_explicit(&topic->sticky, &seen,
-            (lane->partition + 1) % count, memory_order_relaxed, memory_order_relaxed);
+            (writer->partition + 1) % count, memory_order_relaxed, memory_order_relaxed);
 }
 
 /* Failures of a first try after which a second would end the same. */
 static bool
-is_hopeless(int rc)
+is_permanent_error(int rc)
 {
     switch (-rc) {
     case BUS_ERR_INVALID_RECORD:
@@ -497,83 +505,88 @@ is_hopeless(int rc)
 /* A producer may be faster than busd reserves space. A short wait is cheaper than the way over the
  * sender, and slows down whom it should. */
 static int
-append_patiently(struct lane *lane, const struct append_batch *batch, struct append_result *result)
+append_with_retry(
+    struct partition_writer *writer, const struct append_batch *batch, struct append_result *result)
 {
-    int rc = lane_append(lane, batch, lane->keyless, result);
-    if (__builtin_expect(rc != APPEND_NO_ROOM, 1) || lane->no_room_ns)
+    int rc = writer_append(writer, batch, writer->has_null_key, result);
+    if (__builtin_expect(rc != APPEND_NO_SPACE, 1) || writer->log_full_since_ns)
         return rc;
-    int64_t wait_ms = settings(lane)->max_block_ms;
+    int64_t wait_ms = settings(writer)->max_block_ms;
     int64_t until_ns =
-        clock_mono_ns() + (wait_ms < ROOM_WAIT_MS ? wait_ms : ROOM_WAIT_MS) * 1000000;
-    while (rc == APPEND_NO_ROOM && clock_mono_ns() < until_ns) {
-        struct timespec pause = {.tv_nsec = ROOM_PAUSE_US * 1000};
+        clock_mono_ns() + (wait_ms < SPACE_WAIT_MS ? wait_ms : SPACE_WAIT_MS) * 1000000;
+    while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
+        struct timespec pause = {.tv_nsec = SPACE_POLL_US * 1000};
         nanosleep(&pause, NULL);
-        rc = lane_append(lane, batch, lane->keyless, result);
+        rc = writer_append(writer, batch, writer->has_null_key, result);
     }
     return rc;
 }
 
 static int
-dispatch(struct lane *lane, struct send_waiter *waiter, struct bus_delivery *delivery)
+dispatch_batch(
+    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
     const void *bytes;
     size_t size;
-    identity_stamp(lane);
-    int rc = builder_finish(&lane->builder, &bytes, &size);
+    idempotence_stamp(writer);
+    int rc = builder_finish(&writer->builder, &bytes, &size);
     if (rc < 0)
-        return give_up(lane, rc, waiter);
-    if (lane->mode != LANE_DIRECT || lane->unsent > 0)
-        return queue(lane, bytes, size, 0, waiter);
+        return fail_batch(writer, rc, waiter);
+    if (writer->mode != WRITE_DIRECT || writer->unsent > 0)
+        return queue_batch(writer, bytes, size, 0, waiter);
     struct append_batch batch = {.bytes = bytes,
         .size_bytes = size,
-        .offsets = (uint32_t)builder_count(&lane->builder),
-        .flush = lane_must_flush(lane)};
+        .offset_count = (uint32_t)builder_count(&writer->builder),
+        .flush = writer_must_flush(writer)};
     struct append_result result;
-    rc = append_patiently(lane, &batch, &result);
+    rc = append_with_retry(writer, &batch, &result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
-        return appended(lane, &result, waiter, delivery);
-    if (rc < 0 && is_hopeless(rc))
-        return give_up(lane, err_prefix(rc, "%s-%d", lane->topic->name, lane->partition), waiter);
-    return queue(lane, bytes, size, rc, waiter);
+        return report_appended(writer, &result, waiter, delivery);
+    if (rc < 0 && is_permanent_error(rc))
+        return fail_batch(
+            writer, err_prefix(rc, "%s-%d", writer->topic->name, writer->partition), waiter);
+    return queue_batch(writer, bytes, size, rc, waiter);
 }
 
 int
-lane_send_waiting(struct lane *lane, struct send_waiter *waiter, struct bus_delivery *delivery)
+writer_send_with_waiter(
+    struct partition_writer *writer, struct send_waiter *waiter, struct bus_delivery *delivery)
 {
-    int rc = dispatch(lane, waiter, delivery);
-    move_sticky(lane);
-    lane->linger_ns = 0;
-    lane->keyless = false;
-    builder_reset(&lane->builder, &lane->topic->producer->builder_options);
+    int rc = dispatch_batch(writer, waiter, delivery);
+    move_sticky(writer);
+    writer->linger_deadline_ns = 0;
+    writer->has_null_key = false;
+    builder_reset(&writer->builder, &writer->topic->producer->builder_options);
     return rc;
 }
 
 void
-lane_send(struct lane *lane)
+writer_send(struct partition_writer *writer)
 {
-    if (lane->built && builder_count(&lane->builder) > 0)
-        (void)lane_send_waiting(lane, NULL, NULL);
+    if (writer->has_builder && builder_count(&writer->builder) > 0)
+        (void)writer_send_with_waiter(writer, NULL, NULL);
 }
 
 int
-lane_abandon(struct lane *lane)
+writer_abandon(struct partition_writer *writer)
 {
-    struct bus_producer *producer = lane->topic->producer;
+    struct bus_producer *producer = writer->topic->producer;
     int rc = 0;
-    lane->mode = LANE_CLOSED;
-    int late = err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before it was delivered",
-        lane->topic->name, lane->partition);
-    for (struct parcel *parcel = lane->queue; parcel; parcel = parcel->next) {
-        if (parcel->state == PARCEL_IN_FLIGHT)
-            conn_cancel(producer->bus->conn, parcel->call);
-        if (parcel->state != PARCEL_DONE)
-            parcel_finish(parcel, rc = late);
+    writer->mode = WRITE_CLOSED;
+    int timeout_rc =
+        err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before it was delivered",
+            writer->topic->name, writer->partition);
+    for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
+        if (batch->state == BATCH_IN_FLIGHT)
+            conn_cancel(producer->bus->conn, batch->call);
+        if (batch->state != BATCH_DONE)
+            producer_batch_complete(batch, rc = timeout_rc);
     }
     /* What a callback has sent while we were closing. */
-    if (lane->built && builder_count(&lane->builder) > 0) {
-        rc = give_up(lane, late, NULL);
-        builder_reset(&lane->builder, &producer->builder_options);
+    if (writer->has_builder && builder_count(&writer->builder) > 0) {
+        rc = fail_batch(writer, timeout_rc, NULL);
+        builder_reset(&writer->builder, &producer->builder_options);
     }
-    parcel_collect(lane);
+    writer_collect_batches(writer);
     return rc;
 }

@@ -14,7 +14,7 @@ init_sync(struct bus_producer *producer)
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
-    pthread_cond_init(&producer->moved, &monotonic);
+    pthread_cond_init(&producer->progress, &monotonic);
     pthread_cond_init(&producer->work, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&producer->lock, NULL);
@@ -23,41 +23,42 @@ init_sync(struct bus_producer *producer)
 int
 bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_producer **producer)
 {
-    struct bus_producer *fresh = calloc(1, sizeof *fresh);
+    struct bus_producer *new_producer = calloc(1, sizeof *new_producer);
     *producer = NULL;
-    if (!fresh)
+    if (!new_producer)
         return err_no_memory();
-    settings_of(config, &fresh->settings);
-    int rc =
-        codec_level_check(fresh->settings.compression_type, (int)fresh->settings.compression_level);
+    settings_from_config(config, &new_producer->settings);
+    int rc = codec_level_check(
+        new_producer->settings.compression_type, (int)new_producer->settings.compression_level);
     if (rc < 0) {
-        free(fresh);
+        free(new_producer);
         return err_prefix(rc, "compression.level");
     }
-    rc = identity_init(fresh);
+    rc = idempotence_init(new_producer);
     if (rc < 0) {
-        free(fresh);
+        free(new_producer);
         return rc;
     }
-    fresh->bus = bus;
-    fresh->linger_ns = fresh->settings.linger_ms * 1000000;
-    fresh->builder_options = BUILDER_OPTIONS_PLAIN;
-    fresh->builder_options.codec = fresh->settings.compression_type;
-    fresh->builder_options.level = (int)fresh->settings.compression_level;
-    init_sync(fresh);
-    *producer = fresh;
+    new_producer->bus = bus;
+    new_producer->linger_ns = new_producer->settings.linger_ms * 1000000;
+    new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
+    new_producer->builder_options.codec = new_producer->settings.compression_type;
+    new_producer->builder_options.level = (int)new_producer->settings.compression_level;
+    init_sync(new_producer);
+    *producer = new_producer;
     return 0;
 }
 
 void
-bus_producer_on_delivery(struct bus_producer *producer, bus_delivered *delivered, void *context)
+bus_producer_on_delivery(
+    struct bus_producer *producer, bus_delivery_callback *callback, void *context)
 {
-    producer->delivered = delivered;
+    producer->delivered = callback;
     producer->delivered_context = context;
 }
 
 void
-bus_producer_partition_by(
+bus_producer_set_partitioner(
     struct bus_producer *producer, bus_partitioner *partitioner, void *context)
 {
     producer->partitioner = partitioner;
@@ -69,8 +70,8 @@ bus_producer_partition_by(
 /* Calls `visit` for every lane. Returns the first failure: one lane's trouble is not the others'.
  */
 static int
-for_each_lane(struct bus_producer *producer, int (*visit)(struct lane *lane, int64_t deadline_ns),
-    int64_t deadline_ns)
+for_each_writer(struct bus_producer *producer,
+    int (*visit)(struct partition_writer *writer, int64_t deadline_ns), int64_t deadline_ns)
 {
     pthread_mutex_lock(&producer->lock);
     struct bus_topic *topic = producer->topics;
@@ -79,10 +80,11 @@ for_each_lane(struct bus_producer *producer, int (*visit)(struct lane *lane, int
     int first = 0;
     /* Topics are added in front and never removed, so the rest of the list does not change. */
     for (; topic; topic = topic->next) {
-        int32_t end = atomic_load_explicit(&topic->lanes_end, memory_order_acquire);
+        int32_t end = atomic_load_explicit(&topic->writers_end, memory_order_acquire);
         for (int32_t i = 0; i < end; i++) {
-            struct lane *lane = atomic_load_explicit(&topic->lanes[i], memory_order_acquire);
-            int rc = lane ? visit(lane, deadline_ns) : 0;
+            struct partition_writer *writer =
+                atomic_load_explicit(&topic->writers[i], memory_order_acquire);
+            int rc = writer ? visit(writer, deadline_ns) : 0;
             if (rc < 0 && first == 0) {
                 first = rc;
                 memcpy(text, err_text(), sizeof text);
@@ -93,60 +95,60 @@ for_each_lane(struct bus_producer *producer, int (*visit)(struct lane *lane, int
 }
 
 static int
-send_lane(struct lane *lane, int64_t deadline_ns)
+send_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
     (void)deadline_ns;
-    pthread_mutex_lock(&lane->lock);
-    lane_send(lane);
-    pthread_mutex_unlock(&lane->lock);
+    pthread_mutex_lock(&writer->lock);
+    writer_send(writer);
+    pthread_mutex_unlock(&writer->lock);
     return 0;
 }
 
 static int
-not_in_time(const struct lane *lane)
+flush_timed_out(const struct partition_writer *writer)
 {
-    return err_set(BUS_ERR_TIMED_OUT, "%s-%d: records are still on their way", lane->topic->name,
-        lane->partition);
+    return err_set(BUS_ERR_TIMED_OUT, "%s-%d: records are still on their way", writer->topic->name,
+        writer->partition);
 }
 
 static int
-await_parcels(struct lane *lane, uint64_t created, int64_t deadline_ns)
+await_batches(struct partition_writer *writer, uint64_t created, int64_t deadline_ns)
 {
-    struct bus_producer *producer = lane->topic->producer;
+    struct bus_producer *producer = writer->topic->producer;
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
     int errnum = 0;
     pthread_mutex_lock(&producer->lock);
-    while (lane->delivered < created && errnum != ETIMEDOUT)
-        errnum = pthread_cond_timedwait(&producer->moved, &producer->lock, &until);
-    bool done = lane->delivered >= created;
+    while (writer->batches_delivered < created && errnum != ETIMEDOUT)
+        errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);
+    bool done = writer->batches_delivered >= created;
     pthread_mutex_unlock(&producer->lock);
-    return done ? 0 : not_in_time(lane);
+    return done ? 0 : flush_timed_out(writer);
 }
 
 /* Waits for what the lane had sent when the flush came by. */
 static int
-finish_lane(struct lane *lane, int64_t deadline_ns)
+await_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
-    pthread_mutex_lock(&lane->lock);
-    uint64_t created = lane->created;
-    pthread_mutex_unlock(&lane->lock);
-    producer_deliver(lane->topic->producer);
-    int rc = await_parcels(lane, created, deadline_ns);
+    pthread_mutex_lock(&writer->lock);
+    uint64_t created = writer->batches_created;
+    pthread_mutex_unlock(&writer->lock);
+    producer_deliver(writer->topic->producer);
+    int rc = await_batches(writer, created, deadline_ns);
     if (rc < 0)
         return rc;
-    pthread_mutex_lock(&lane->lock);
-    int64_t end = lane->flush_end;
-    pthread_mutex_unlock(&lane->lock);
-    rc = end > 0 ? lane_flush(lane, end, deadline_ns) : 0;
+    pthread_mutex_lock(&writer->lock);
+    int64_t end = writer->flush_end;
+    pthread_mutex_unlock(&writer->lock);
+    rc = end > 0 ? writer_flush(writer, end, deadline_ns) : 0;
     if (rc != -BUS_ERR_TIMED_OUT) {
         /* It is told once; and of another log, made anew, this end says nothing. */
-        pthread_mutex_lock(&lane->lock);
-        if (lane->flush_end == end)
-            lane->flush_end = 0;
-        pthread_mutex_unlock(&lane->lock);
+        pthread_mutex_lock(&writer->lock);
+        if (writer->flush_end == end)
+            writer->flush_end = 0;
+        pthread_mutex_unlock(&writer->lock);
         if (rc < 0) /* another partition may be what this flush tells of */
-            producer_note_error(lane->topic->producer, rc);
+            producer_record_error(writer->topic->producer, rc);
     }
     return rc;
 }
@@ -161,35 +163,35 @@ int
 bus_flush(struct bus_producer *producer, int timeout_ms)
 {
     int64_t deadline_ns = deadline_of(timeout_ms);
-    for_each_lane(producer, send_lane, deadline_ns);
-    int rc = for_each_lane(producer, finish_lane, deadline_ns);
+    for_each_writer(producer, send_writer, deadline_ns);
+    int rc = for_each_writer(producer, await_writer, deadline_ns);
     if (rc == -BUS_ERR_TIMED_OUT)
         return rc;
-    char text[ERR_TEXT_BYTES_MAX];
-    memcpy(text, err_text(), sizeof text);
+    char description[ERR_TEXT_BYTES_MAX];
+    memcpy(description, err_text(), sizeof description);
     pthread_mutex_lock(&producer->lock);
     if (rc == 0) {
         rc = producer->first_error;
-        memcpy(text, producer->first_text, sizeof text);
+        memcpy(description, producer->first_error_text, sizeof description);
     }
     producer->first_error = 0; /* the same one, as a rule: it is told once */
     pthread_mutex_unlock(&producer->lock);
-    return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", text);
+    return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", description);
 }
 
 /* What is not done when the producer closes never will be. The sender has ended. */
 static int
-abandon_lane(struct lane *lane, int64_t deadline_ns)
+abandon_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
     (void)deadline_ns;
-    pthread_mutex_lock(&lane->lock);
-    int rc = lane_abandon(lane);
-    pthread_mutex_unlock(&lane->lock);
+    pthread_mutex_lock(&writer->lock);
+    int rc = writer_abandon(writer);
+    pthread_mutex_unlock(&writer->lock);
     return rc;
 }
 
 static void
-release(struct bus_producer *producer)
+producer_free(struct bus_producer *producer)
 {
     while (producer->topics) {
         struct bus_topic *next = producer->topics->next;
@@ -197,7 +199,7 @@ release(struct bus_producer *producer)
         producer->topics = next;
     }
     pthread_cond_destroy(&producer->work);
-    pthread_cond_destroy(&producer->moved);
+    pthread_cond_destroy(&producer->progress);
     pthread_mutex_destroy(&producer->lock);
     free(producer);
 }
@@ -210,17 +212,17 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
     if (!old)
         return 0;
     int rc = bus_flush(old, timeout_ms);
-    char text[ERR_TEXT_BYTES_MAX];
-    memcpy(text, err_text(), sizeof text);
+    char description[ERR_TEXT_BYTES_MAX];
+    memcpy(description, err_text(), sizeof description);
     /* A callback may still send: that fails from here on. */
     atomic_store_explicit(&old->closing, true, memory_order_relaxed);
     sender_stop(old);
-    int late = for_each_lane(old, abandon_lane, 0);
-    if (late < 0 && rc == 0) {
-        rc = late;
-        memcpy(text, err_text(), sizeof text);
+    int abandon_rc = for_each_writer(old, abandon_writer, 0);
+    if (abandon_rc < 0 && rc == 0) {
+        rc = abandon_rc;
+        memcpy(description, err_text(), sizeof description);
     }
     producer_deliver(old);
-    release(old);
-    return rc < 0 ? err_set((enum bus_err) - rc, "%s", text) : 0;
+    producer_free(old);
+    return rc < 0 ? err_set((enum bus_err) - rc, "%s", description) : 0;
 }

@@ -9,115 +9,115 @@
 #include <string.h>
 
 static bool
-is_unsent(enum parcel_state state)
+is_unsent(enum batch_state state)
 {
-    return state == PARCEL_WAITING || state == PARCEL_IN_FLIGHT;
+    return state == BATCH_WAITING || state == BATCH_IN_FLIGHT;
 }
 
-struct parcel *
-parcel_add(struct lane *lane, enum parcel_state state)
+struct producer_batch *
+producer_batch_new(struct partition_writer *writer, enum batch_state state)
 {
-    struct parcel *parcel = calloc(1, sizeof *parcel);
-    if (!parcel) {
+    struct producer_batch *batch = calloc(1, sizeof *batch);
+    if (!batch) {
         err_no_memory();
         return NULL;
     }
-    parcel->lane = lane;
-    parcel->state = state;
-    parcel->base_offset = -1;
-    parcel->log_append_time_ms = -1;
-    parcel->deadline_ns =
-        producer_coarse_ns() + lane->topic->producer->settings.delivery_timeout_ms * 1000000;
-    DL_APPEND(lane->queue, parcel);
-    lane->unsent += is_unsent(state);
-    lane->in_flight += state == PARCEL_IN_FLIGHT;
-    lane->created++;
-    return parcel;
+    batch->writer = writer;
+    batch->state = state;
+    batch->base_offset = -1;
+    batch->log_append_time_ms = -1;
+    batch->deadline_ns =
+        producer_coarse_ns() + writer->topic->producer->settings.delivery_timeout_ms * 1000000;
+    DL_APPEND(writer->queue, batch);
+    writer->unsent += is_unsent(state);
+    writer->in_flight += state == BATCH_IN_FLIGHT;
+    writer->batches_created++;
+    return batch;
 }
 
 void
-parcel_set(struct parcel *parcel, enum parcel_state state)
+producer_batch_set_state(struct producer_batch *batch, enum batch_state state)
 {
-    struct lane *lane = parcel->lane;
-    lane->unsent += is_unsent(state) - is_unsent(parcel->state);
-    lane->in_flight += (state == PARCEL_IN_FLIGHT) - (parcel->state == PARCEL_IN_FLIGHT);
-    MUST(lane->in_flight >= 0 && lane->in_flight <= lane->unsent);
-    parcel->state = state;
+    struct partition_writer *writer = batch->writer;
+    writer->unsent += is_unsent(state) - is_unsent(batch->state);
+    writer->in_flight += (state == BATCH_IN_FLIGHT) - (batch->state == BATCH_IN_FLIGHT);
+    MUST(writer->in_flight >= 0 && writer->in_flight <= writer->unsent);
+    batch->state = state;
 }
 
 void
-parcel_charge(struct parcel *parcel, size_t bytes)
+producer_batch_charge(struct producer_batch *batch, size_t bytes)
 {
-    struct bus_producer *producer = parcel->lane->topic->producer;
-    parcel->charged += bytes;
+    struct bus_producer *producer = batch->writer->topic->producer;
+    batch->charged += bytes;
     atomic_fetch_add_explicit(&producer->queued_bytes, bytes, memory_order_relaxed);
 }
 
 static void
-discharge(struct parcel *parcel, size_t bytes)
+uncharge(struct producer_batch *batch, size_t bytes)
 {
-    struct bus_producer *producer = parcel->lane->topic->producer;
-    MUST(bytes <= parcel->charged);
-    parcel->charged -= bytes;
+    struct bus_producer *producer = batch->writer->topic->producer;
+    MUST(bytes <= batch->charged);
+    batch->charged -= bytes;
     atomic_fetch_sub_explicit(&producer->queued_bytes, bytes, memory_order_relaxed);
 }
 
 void
-parcel_load(struct parcel *parcel, uint8_t *bytes, size_t size)
+producer_batch_set_bytes(struct producer_batch *batch, uint8_t *bytes, size_t size)
 {
-    MUST(!parcel->bytes);
-    parcel->bytes = bytes;
-    parcel->size = size;
-    parcel_charge(parcel, size);
+    MUST(!batch->bytes);
+    batch->bytes = bytes;
+    batch->size = size;
+    producer_batch_charge(batch, size);
 }
 
 /* The memory of a batch comes back; those who wait for room hear of it. */
 static void
-drop_bytes(struct parcel *parcel)
+drop_bytes(struct producer_batch *batch)
 {
-    if (!parcel->bytes)
+    if (!batch->bytes)
         return;
-    struct bus_producer *producer = parcel->lane->topic->producer;
-    free(parcel->bytes);
-    parcel->bytes = NULL;
-    discharge(parcel, parcel->size);
+    struct bus_producer *producer = batch->writer->topic->producer;
+    free(batch->bytes);
+    batch->bytes = NULL;
+    uncharge(batch, batch->size);
     pthread_mutex_lock(&producer->lock);
-    pthread_cond_broadcast(&producer->moved);
+    pthread_cond_broadcast(&producer->progress);
     pthread_mutex_unlock(&producer->lock);
 }
 
 void
-parcel_appended(struct parcel *parcel, const struct append_result *result)
+producer_batch_appended(struct producer_batch *batch, const struct append_result *result)
 {
-    parcel->base_offset = result->base_offset;
-    parcel->log_append_time_ms = result->log_append_time_ms;
-    drop_bytes(parcel);
-    parcel_set(parcel, PARCEL_APPENDED);
+    batch->base_offset = result->base_offset;
+    batch->log_append_time_ms = result->log_append_time_ms;
+    drop_bytes(batch);
+    producer_batch_set_state(batch, BATCH_APPENDED);
 }
 
 void
-parcel_finish(struct parcel *parcel, int rc)
+producer_batch_complete(struct producer_batch *batch, int rc)
 {
-    parcel->rc = rc;
+    batch->rc = rc;
     if (rc < 0) {
-        free(parcel->text);
-        parcel->text = strdup(err_text());
-        parcel->base_offset = -1;
+        free(batch->error_text);
+        batch->error_text = strdup(err_text());
+        batch->base_offset = -1;
     }
-    drop_bytes(parcel);
-    parcel_set(parcel, PARCEL_DONE);
+    drop_bytes(batch);
+    producer_batch_set_state(batch, BATCH_DONE);
 }
 
 static int64_t
-time_of(const struct parcel *parcel, int64_t own_ms)
+delivery_timestamp(const struct producer_batch *batch, int64_t own_ms)
 {
-    return parcel->log_append_time_ms >= 0 ? parcel->log_append_time_ms : own_ms;
+    return batch->log_append_time_ms >= 0 ? batch->log_append_time_ms : own_ms;
 }
 
 static const char *
-text_of(const struct parcel *parcel)
+error_text(const struct producer_batch *batch)
 {
-    return parcel->text ? parcel->text : bus_err_text(parcel->rc);
+    return batch->error_text ? batch->error_text : bus_err_text(batch->rc);
 }
 
 /* Keeps the first error since the last flush. producer->lock held. */
@@ -127,12 +127,12 @@ keep_error(struct bus_producer *producer, int rc, const char *text)
     if (rc == 0 || producer->first_error != 0)
         return;
     producer->first_error = rc;
-    memset(producer->first_text, 0, sizeof producer->first_text);
-    memcpy(producer->first_text, text, strnlen(text, sizeof producer->first_text - 1));
+    memset(producer->first_error_text, 0, sizeof producer->first_error_text);
+    memcpy(producer->first_error_text, text, strnlen(text, sizeof producer->first_error_text - 1));
 }
 
 void
-producer_note_error(struct bus_producer *producer, int rc)
+producer_record_error(struct bus_producer *producer, int rc)
 {
     pthread_mutex_lock(&producer->lock);
     keep_error(producer, rc, err_text());
@@ -140,68 +140,68 @@ producer_note_error(struct bus_producer *producer, int rc)
 }
 
 static void
-tell_waiter(const struct parcel *parcel)
+notify_waiter(const struct producer_batch *batch)
 {
-    struct send_waiter *waiter = parcel->waiter;
-    waiter->rc = parcel->rc;
-    waiter->delivery = (struct bus_delivery){.error = parcel->rc,
-        .partition = parcel->lane->partition,
-        .offset = parcel->base_offset,
-        .timestamp_ms = time_of(parcel, parcel->timestamp_ms)};
-    const char *text = parcel->rc < 0 ? text_of(parcel) : "";
-    size_t length = strnlen(text, sizeof waiter->text - 1);
-    memcpy(waiter->text, text, length);
-    waiter->text[length] = '\0';
+    struct send_waiter *waiter = batch->waiter;
+    waiter->rc = batch->rc;
+    waiter->delivery = (struct bus_delivery){.error = batch->rc,
+        .partition = batch->writer->partition,
+        .offset = batch->base_offset,
+        .timestamp_ms = delivery_timestamp(batch, batch->timestamp_ms)};
+    const char *text = batch->rc < 0 ? error_text(batch) : "";
+    size_t length = strnlen(text, sizeof waiter->error_text - 1);
+    memcpy(waiter->error_text, text, length);
+    waiter->error_text[length] = '\0';
     waiter->done = true;
 }
 
 static void
-parcel_free(struct parcel *parcel)
+batch_free(struct producer_batch *batch)
 {
-    MUST(!parcel->bytes);
-    discharge(parcel, parcel->charged);
-    conn_reply_free(&parcel->reply);
-    free(parcel->notes);
-    free(parcel->text);
-    free(parcel);
+    MUST(!batch->bytes);
+    uncharge(batch, batch->charged);
+    conn_response_free(&batch->response);
+    free(batch->contexts);
+    free(batch->error_text);
+    free(batch);
 }
 
 void
-parcel_collect(struct lane *lane)
+writer_collect_batches(struct partition_writer *writer)
 {
-    struct bus_producer *producer = lane->topic->producer;
-    if (!lane->queue || lane->queue->state != PARCEL_DONE)
+    struct bus_producer *producer = writer->topic->producer;
+    if (!writer->queue || writer->queue->state != BATCH_DONE)
         return;
     pthread_mutex_lock(&producer->lock);
-    while (lane->queue && lane->queue->state == PARCEL_DONE) {
-        struct parcel *parcel = lane->queue;
-        DL_DELETE(lane->queue, parcel);
-        if (parcel->waiter)
-            tell_waiter(parcel);
+    while (writer->queue && writer->queue->state == BATCH_DONE) {
+        struct producer_batch *batch = writer->queue;
+        DL_DELETE(writer->queue, batch);
+        if (batch->waiter)
+            notify_waiter(batch);
         else
-            keep_error(producer, parcel->rc, parcel->rc < 0 ? text_of(parcel) : "");
-        if (parcel->notes) {
-            DL_APPEND(producer->finished, parcel);
+            keep_error(producer, batch->rc, batch->rc < 0 ? error_text(batch) : "");
+        if (batch->contexts) {
+            DL_APPEND(producer->completed, batch);
         } else {
-            lane->delivered++;
-            parcel_free(parcel);
+            writer->batches_delivered++;
+            batch_free(batch);
         }
     }
-    pthread_cond_broadcast(&producer->moved);
+    pthread_cond_broadcast(&producer->progress);
     pthread_mutex_unlock(&producer->lock);
 }
 
 static void
-tell_callback(struct bus_producer *producer, const struct parcel *parcel)
+run_callbacks(struct bus_producer *producer, const struct producer_batch *batch)
 {
-    for (uint32_t i = 0; i < parcel->records; i++) {
-        struct bus_delivery delivery = {.error = parcel->rc,
-            .partition = parcel->lane->partition,
-            .offset = parcel->base_offset < 0 ? -1 : parcel->base_offset + i,
-            .timestamp_ms = time_of(parcel, parcel->notes[i].timestamp_ms)};
-        if (parcel->rc < 0)
-            err_set((enum bus_err) - parcel->rc, "%s", text_of(parcel));
-        producer->delivered(producer->delivered_context, parcel->notes[i].opaque, &delivery);
+    for (uint32_t i = 0; i < batch->records; i++) {
+        struct bus_delivery delivery = {.error = batch->rc,
+            .partition = batch->writer->partition,
+            .offset = batch->base_offset < 0 ? -1 : batch->base_offset + i,
+            .timestamp_ms = delivery_timestamp(batch, batch->contexts[i].timestamp_ms)};
+        if (batch->rc < 0)
+            err_set((enum bus_err) - batch->rc, "%s", error_text(batch));
+        producer->delivered(producer->delivered_context, batch->contexts[i].opaque, &delivery);
     }
 }
 
@@ -214,28 +214,29 @@ producer_deliver(struct bus_producer *producer)
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     pthread_mutex_lock(&producer->lock);
-    bool mine = !producer->delivering;
-    const struct parcel *last = producer->finished ? producer->finished->prev : NULL;
+    bool may_deliver = !producer->delivering;
+    const struct producer_batch *last = producer->completed ? producer->completed->prev : NULL;
     /* At last the closing thread tells all: nobody can send any more. */
     bool all = producer->stopping && !producer->sender_started;
-    while (mine && producer->finished && (last || all)) {
-        struct parcel *parcel = producer->finished;
-        if (parcel == last)
+    while (may_deliver && producer->completed && (last || all)) {
+        struct producer_batch *batch = producer->completed;
+        if (batch == last)
             last = NULL;
-        DL_DELETE(producer->finished, parcel);
+        DL_DELETE(producer->completed, batch);
         producer->delivering = true;
         producer->deliverer = pthread_self();
         pthread_mutex_unlock(&producer->lock);
-        tell_callback(producer, parcel);
+        run_callbacks(producer, batch);
         pthread_mutex_lock(&producer->lock);
-        parcel->lane->delivered++;
-        parcel_free(parcel);
-        pthread_cond_broadcast(&producer->moved);
+        batch->writer->batches_delivered++;
+        batch_free(batch);
+        pthread_cond_broadcast(&producer->progress);
     }
-    if (mine)
+    if (may_deliver)
         producer->delivering = false;
     /* A callback that sends the next record each time would keep the caller for ever. */
-    struct lane *left = mine && producer->finished ? producer->finished->lane : NULL;
+    struct partition_writer *left =
+        may_deliver && producer->completed ? producer->completed->writer : NULL;
     pthread_mutex_unlock(&producer->lock);
     if (left && sender_start(producer) == 0)
         sender_wake(left, 0);
@@ -251,7 +252,7 @@ inside_callback(const struct bus_producer *producer)
 }
 
 int
-producer_await_room(struct bus_producer *producer)
+producer_await_buffer(struct bus_producer *producer)
 {
     size_t limit = (size_t)producer->settings.buffer_memory;
     producer_deliver(producer); /* what is done and not told yet takes up room as well */
@@ -262,7 +263,7 @@ producer_await_room(struct bus_producer *producer)
     bool waits = producer->settings.max_block_ms > 0 && !inside_callback(producer);
     while (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) >= limit && waits &&
            errnum != ETIMEDOUT)
-        errnum = pthread_cond_timedwait(&producer->moved, &producer->lock, &until);
+        errnum = pthread_cond_timedwait(&producer->progress, &producer->lock, &until);
     pthread_mutex_unlock(&producer->lock);
     if (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) < limit)
         return 0;

@@ -10,8 +10,8 @@
 #include <string.h>
 
 enum {
-    LOOK_MS = 1000,     /* between two looks for a partition that a message names */
-    ATTACH_AT_ONCE = 16 /* a topic with up to so many partitions is attached as a whole */
+    LOOKUP_INTERVAL_MS = 1000, /* between two looks for a partition that a message names */
+    EAGER_ATTACH_MAX = 16      /* a topic with up to so many partitions is attached as a whole */
 };
 
 static struct bus_topic *
@@ -28,11 +28,12 @@ topic_free(struct bus_topic *topic)
 {
     if (topic->refresh_call)
         conn_cancel(topic->producer->bus->conn, topic->refresh_call);
-    for (int32_t i = 0; topic->lanes && i < PRODUCER_PARTITIONS_MAX; i++) {
-        struct lane *lane = atomic_load_explicit(&topic->lanes[i], memory_order_relaxed);
-        lane_free(&lane);
+    for (int32_t i = 0; topic->writers && i < PRODUCER_PARTITIONS_MAX; i++) {
+        struct partition_writer *writer =
+            atomic_load_explicit(&topic->writers[i], memory_order_relaxed);
+        writer_free(&writer);
     }
-    free(topic->lanes);
+    free(topic->writers);
     free(topic->name);
     free(topic);
 }
@@ -55,8 +56,8 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
     }
     topic->producer = producer;
     topic->name = strdup(name);
-    topic->lanes = calloc(PRODUCER_PARTITIONS_MAX, sizeof topic->lanes[0]);
-    if (!topic->name || !topic->lanes) {
+    topic->writers = calloc(PRODUCER_PARTITIONS_MAX, sizeof topic->writers[0]);
+    if (!topic->name || !topic->writers) {
         topic_free(topic);
         err_no_memory();
         return NULL;
@@ -73,20 +74,20 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
 
 /* Adds the topic, unless another thread was faster. Takes `fresh`. */
 static int
-add_topic(struct bus_producer *producer, struct bus_topic *fresh, struct bus_topic **topic)
+add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus_topic **topic)
 {
     pthread_mutex_lock(&producer->lock);
-    struct bus_topic *known = find_topic(producer, fresh->name);
+    struct bus_topic *known = find_topic(producer, new_topic->name);
     bool full = !known && producer->topic_count >= PRODUCER_TOPICS_MAX;
     if (!known && !full) {
-        LL_PREPEND(producer->topics, fresh);
+        LL_PREPEND(producer->topics, new_topic);
         producer->topic_count++;
-        known = fresh;
-        fresh = NULL;
+        known = new_topic;
+        new_topic = NULL;
     }
     pthread_mutex_unlock(&producer->lock);
-    if (fresh)
-        topic_free(fresh);
+    if (new_topic)
+        topic_free(new_topic);
     if (full)
         return err_set(
             BUS_ERR_LIMIT_REACHED, "a producer has at most %d topics", PRODUCER_TOPICS_MAX);
@@ -96,20 +97,21 @@ add_topic(struct bus_producer *producer, struct bus_topic *fresh, struct bus_top
 
 /* How many partitions a producer makes of what busd says. */
 static int32_t
-within_limit(int32_t partitions)
+clamp_partitions(int32_t partitions)
 {
     return partitions < PRODUCER_PARTITIONS_MAX ? partitions : PRODUCER_PARTITIONS_MAX;
 }
 
 static int
-look_up(struct bus_producer *producer, const char *name, int64_t deadline_ns, int32_t *partitions)
+fetch_partition_count(
+    struct bus_producer *producer, const char *name, int64_t deadline_ns, int32_t *partitions)
 {
     struct metadata_topic found;
     int rc = metadata_find(
         producer->bus, name, producer->settings.allow_auto_create_topics, deadline_ns, &found);
     if (rc < 0)
         return rc;
-    *partitions = within_limit(found.partitions);
+    *partitions = clamp_partitions(found.partitions);
     return 0;
 }
 
@@ -120,14 +122,14 @@ attach_all(struct bus_topic *topic, int64_t deadline_ns)
 {
     int32_t count = bus_topic_partitions(topic);
     bool direct = topic->producer->settings.direct != SETTING_DIRECT_NEVER;
-    for (int32_t i = 0; i < count && count <= ATTACH_AT_ONCE && direct; i++) {
-        struct lane *lane = lane_get(topic, i);
-        if (!lane)
+    for (int32_t i = 0; i < count && count <= EAGER_ATTACH_MAX && direct; i++) {
+        struct partition_writer *writer = writer_get(topic, i);
+        if (!writer)
             return;
-        pthread_mutex_lock(&lane->lock);
-        int rc = lane->mode == LANE_CLOSED ? lane_open(lane, 0, deadline_ns) : 0;
-        direct = rc >= 0 && lane->mode == LANE_DIRECT;
-        pthread_mutex_unlock(&lane->lock);
+        pthread_mutex_lock(&writer->lock);
+        int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, 0, deadline_ns) : 0;
+        direct = rc >= 0 && writer->mode == WRITE_DIRECT;
+        pthread_mutex_unlock(&writer->lock);
     }
 }
 
@@ -141,13 +143,13 @@ bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_t
         return 0;
     int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
     int32_t partitions;
-    int rc = look_up(producer, name, deadline_ns, &partitions);
+    int rc = fetch_partition_count(producer, name, deadline_ns, &partitions);
     if (rc < 0)
         return rc;
-    struct bus_topic *fresh = topic_new(producer, name, partitions);
-    if (!fresh)
+    struct bus_topic *new_topic = topic_new(producer, name, partitions);
+    if (!new_topic)
         return -BUS_ERR_NO_MEMORY;
-    rc = add_topic(producer, fresh, topic);
+    rc = add_topic(producer, new_topic, topic);
     if (rc == 0)
         attach_all(*topic, deadline_ns);
     return rc;
@@ -164,7 +166,7 @@ bus_topic_partitions(const struct bus_topic *topic)
 static void
 set_partitions(struct bus_topic *topic, int32_t partitions)
 {
-    int32_t count = within_limit(partitions);
+    int32_t count = clamp_partitions(partitions);
     if (count < 1)
         return;
     atomic_store_explicit(&topic->partitions, count, memory_order_relaxed);
@@ -173,14 +175,14 @@ set_partitions(struct bus_topic *topic, int32_t partitions)
 }
 
 int
-topic_look(struct bus_topic *topic, int32_t partition)
+topic_find_partition(struct bus_topic *topic, int32_t partition)
 {
     struct bus_producer *producer = topic->producer;
     int64_t now_ns = clock_mono_ns();
-    int64_t not_before_ns = atomic_load_explicit(&topic->look_ns, memory_order_relaxed);
+    int64_t not_before_ns = atomic_load_explicit(&topic->next_lookup_ns, memory_order_relaxed);
     if (partition < PRODUCER_PARTITIONS_MAX && now_ns >= not_before_ns) {
-        atomic_store_explicit(
-            &topic->look_ns, now_ns + LOOK_MS * INT64_C(1000000), memory_order_relaxed);
+        atomic_store_explicit(&topic->next_lookup_ns,
+            now_ns + LOOKUP_INTERVAL_MS * INT64_C(1000000), memory_order_relaxed);
         struct metadata_topic found;
         int rc = metadata_find(
             producer->bus, topic->name, false, bus_request_deadline_ns(producer->bus), &found);
@@ -198,15 +200,15 @@ topic_look(struct bus_topic *topic, int32_t partition)
 
 /* Runs on the connection's thread. */
 static void
-refreshed(void *context, int rc, struct conn_reply *reply)
+on_metadata(void *context, int rc, struct conn_response *response)
 {
     struct bus_topic *topic = context;
     if (rc == 0) {
-        const struct metadata_response *answer = reply->message;
-        if (answer->topics_count == 1 && answer->topics[0].error_code == 0)
-            set_partitions(topic, metadata_count(&answer->topics[0]));
+        const struct metadata_response *body = response->message;
+        if (body->topics_count == 1 && body->topics[0].error_code == 0)
+            set_partitions(topic, metadata_partition_count(&body->topics[0]));
     }
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     /* Release: pairs with the exchange in topic_refresh(). */
     atomic_store_explicit(&topic->refreshing, false, memory_order_release);
 }
@@ -215,15 +217,15 @@ void
 topic_refresh(struct bus_topic *topic, int64_t now_ns)
 {
     struct bus_producer *producer = topic->producer;
-    struct metadata_request_topic wanted = {.name = topic->name};
-    struct metadata_request request = {.topics = &wanted, .topics_count = 1};
+    struct metadata_request_topic requested = {.name = topic->name};
+    struct metadata_request request = {.topics = &requested, .topics_count = 1};
     atomic_store_explicit(
         &topic->refresh_ns, next_refresh_ns(producer, now_ns), memory_order_relaxed);
     /* Acquire: pairs with the store in refreshed(): the last call is over. */
     if (atomic_exchange_explicit(&topic->refreshing, true, memory_order_acquire))
         return;
     int rc = conn_start(
-        producer->bus->conn, API_METADATA, &request, refreshed, topic, &topic->refresh_call);
+        producer->bus->conn, API_METADATA, &request, on_metadata, topic, &topic->refresh_call);
     if (rc < 0)
         atomic_store_explicit(&topic->refreshing, false, memory_order_release);
 }

@@ -7,7 +7,7 @@
 #include "record/murmur2.h"
 
 enum {
-    TOUCHED_MAX = 64, /* lanes of one call whose batches are left open until its end */
+    USED_WRITERS_MAX = 64, /* lanes of one call whose batches are left open until its end */
 };
 
 /* ---- partitions ----------------------------------------------------------------------------- */
@@ -26,13 +26,13 @@ choose_by_callback(struct bus_topic *topic, const struct bus_message *message, i
 }
 
 int
-send_choose(struct bus_topic *topic, const struct bus_message *message)
+send_choose_partition(struct bus_topic *topic, const struct bus_message *message)
 {
     int32_t count = bus_topic_partitions(topic);
     if (message->partition >= 0) {
         if (__builtin_expect(message->partition < count, 1))
             return message->partition;
-        int rc = topic_look(topic, message->partition);
+        int rc = topic_find_partition(topic, message->partition);
         return rc < 0 ? rc : message->partition;
     }
     if (message->partition != BUS_PARTITION_ANY)
@@ -48,32 +48,32 @@ send_choose(struct bus_topic *topic, const struct bus_message *message)
 
 /* Attaches, within the time that a send may block; 0: not while busd is away. */
 static int
-open_lane(struct lane *lane)
+open_writer(struct partition_writer *writer)
 {
-    const struct bus_producer *producer = lane->topic->producer;
+    const struct bus_producer *producer = writer->topic->producer;
     int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
     int64_t block_ns = producer->settings.max_block_ms * 1000000;
     if (block_ns == 0)
-        return lane_open(lane, 0, deadline_ns);
+        return writer_open(writer, 0, deadline_ns);
     block_ns += clock_mono_ns();
-    return lane_open(lane, CONN_WAIT, block_ns < deadline_ns ? block_ns : deadline_ns);
+    return writer_open(writer, CONN_WAIT, block_ns < deadline_ns ? block_ns : deadline_ns);
 }
 
 int
-send_enter(struct bus_topic *topic, int32_t partition, struct lane **lane)
+send_lock_writer(struct bus_topic *topic, int32_t partition, struct partition_writer **writer)
 {
-    struct lane *found = lane_get(topic, partition);
+    struct partition_writer *found = writer_get(topic, partition);
     if (!found)
         return -BUS_ERR_NO_MEMORY;
     pthread_mutex_lock(&found->lock);
-    if (__builtin_expect(found->mode == LANE_CLOSED || !found->built, 0)) {
-        int rc = open_lane(found);
+    if (__builtin_expect(found->mode == WRITE_CLOSED || !found->has_builder, 0)) {
+        int rc = open_writer(found);
         if (rc < 0) {
             pthread_mutex_unlock(&found->lock);
             return rc;
         }
     }
-    *lane = found;
+    *writer = found;
     return 0;
 }
 
@@ -103,91 +103,91 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
 /* ---- one call ------------------------------------------------------------------------------- */
 
 /* The lanes that a call has put records into. */
-struct touched {
-    struct lane *held; /* locked; NULL none */
-    struct lane *open[TOUCHED_MAX];
+struct used_writers {
+    struct partition_writer *held; /* locked; NULL none */
+    struct partition_writer *open[USED_WRITERS_MAX];
     int count;
 };
 
 static void
-leave(struct touched *touched, bool linger)
+unlock_writer(struct used_writers *used, bool linger)
 {
-    struct lane *lane = touched->held;
-    touched->held = NULL;
+    struct partition_writer *writer = used->held;
+    used->held = NULL;
     if (!linger) {
         bool known = false;
-        for (int i = 0; i < touched->count && !known; i++)
-            known = touched->open[i] == lane;
-        if (!known && touched->count == TOUCHED_MAX)
-            lane_send(lane);
+        for (int i = 0; i < used->count && !known; i++)
+            known = used->open[i] == writer;
+        if (!known && used->count == USED_WRITERS_MAX)
+            writer_send(writer);
         else if (!known)
-            touched->open[touched->count++] = lane;
+            used->open[used->count++] = writer;
     }
-    pthread_mutex_unlock(&lane->lock);
+    pthread_mutex_unlock(&writer->lock);
 }
 
 /* The end of a call: without linger, every batch that it left open goes now. */
 static void
-finish(struct touched *touched, bool linger)
+finish_call(struct used_writers *used, bool linger)
 {
-    if (touched->held && !linger)
-        lane_send(touched->held);
-    struct lane *last = touched->held;
+    if (used->held && !linger)
+        writer_send(used->held);
+    struct partition_writer *last = used->held;
     if (last)
         pthread_mutex_unlock(&last->lock);
-    for (int i = 0; i < touched->count; i++) {
-        struct lane *lane = touched->open[i];
-        if (lane == last)
+    for (int i = 0; i < used->count; i++) {
+        struct partition_writer *writer = used->open[i];
+        if (writer == last)
             continue;
-        pthread_mutex_lock(&lane->lock);
-        lane_send(lane);
-        pthread_mutex_unlock(&lane->lock);
+        pthread_mutex_lock(&writer->lock);
+        writer_send(writer);
+        pthread_mutex_unlock(&writer->lock);
     }
 }
 
 static int
-put_one(struct bus_topic *topic, const struct bus_message *message, struct touched *touched,
+put_one(struct bus_topic *topic, const struct bus_message *message, struct used_writers *used,
     int64_t *now_ms)
 {
     struct bus_producer *producer = topic->producer;
     bool linger = producer->linger_ns != 0;
     int64_t timestamp_ms;
     int rc = send_timestamp(message, now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose(topic, message);
+    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
     if (partition < 0)
         return partition;
     if (__builtin_expect(memory_is_full(producer), 0)) {
-        if (touched->held)
-            leave(touched, linger);
-        rc = producer_await_room(producer);
+        if (used->held)
+            unlock_writer(used, linger);
+        rc = producer_await_buffer(producer);
         if (rc < 0)
             return rc;
     }
-    if (!touched->held || touched->held->partition != partition) {
-        if (touched->held)
-            leave(touched, linger);
-        rc = send_enter(topic, partition, &touched->held);
+    if (!used->held || used->held->partition != partition) {
+        if (used->held)
+            unlock_writer(used, linger);
+        rc = send_lock_writer(topic, partition, &used->held);
         if (rc < 0)
             return rc;
     }
-    return lane_put(touched->held, message, timestamp_ms);
+    return writer_add_record(used->held, message, timestamp_ms);
 }
 
 int
 bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count)
 {
-    struct touched touched;
-    touched.held = NULL;
-    touched.count = 0;
+    struct used_writers used;
+    used.held = NULL;
+    used.count = 0;
     int64_t now_ms = 0;
     int rc = 0, taken = 0;
     while (taken < count) {
-        rc = put_one(topic, &messages[taken], &touched, &now_ms);
+        rc = put_one(topic, &messages[taken], &used, &now_ms);
         if (__builtin_expect(rc < 0, 0))
             break;
         taken++;
     }
-    finish(&touched, topic->producer->linger_ns != 0);
+    finish_call(&used, topic->producer->linger_ns != 0);
     if (topic->producer->delivered)
         producer_deliver(topic->producer);
     return taken > 0 || count <= 0 ? taken : rc;
@@ -198,20 +198,20 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
 {
     struct bus_producer *producer = topic->producer;
     int64_t now_ms = 0, timestamp_ms;
-    struct lane *lane;
+    struct partition_writer *writer;
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose(topic, message);
+    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
     if (partition < 0)
         return partition;
-    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_room(producer)) < 0)
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
-    rc = send_enter(topic, partition, &lane);
+    rc = send_lock_writer(topic, partition, &writer);
     if (rc < 0)
         return rc;
-    rc = lane_put(lane, message, timestamp_ms);
+    rc = writer_add_record(writer, message, timestamp_ms);
     if (producer->linger_ns == 0)
-        lane_send(lane);
-    pthread_mutex_unlock(&lane->lock);
+        writer_send(writer);
+    pthread_mutex_unlock(&writer->lock);
     if (producer->delivered)
         producer_deliver(producer);
     return rc;
@@ -225,17 +225,17 @@ send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus
     producer_deliver(producer);
     pthread_mutex_lock(&producer->lock);
     while (!waiter->done)
-        pthread_cond_wait(&producer->moved, &producer->lock);
+        pthread_cond_wait(&producer->progress, &producer->lock);
     pthread_mutex_unlock(&producer->lock);
     *delivery = waiter->delivery;
-    return waiter->rc < 0 ? err_set((enum bus_err) - waiter->rc, "%s", waiter->text) : 0;
+    return waiter->rc < 0 ? err_set((enum bus_err) - waiter->rc, "%s", waiter->error_text) : 0;
 }
 
 int
-send_flush(struct lane *lane, int64_t end)
+send_flush(struct partition_writer *writer, int64_t end)
 {
-    int64_t wait_ns = lane->topic->producer->settings.delivery_timeout_ms * 1000000;
-    int rc = lane_flush(lane, end, clock_mono_ns() + wait_ns);
+    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * 1000000;
+    int rc = writer_flush(writer, end, clock_mono_ns() + wait_ns);
     return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
 }
 
@@ -245,29 +245,29 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     struct bus_producer *producer = topic->producer;
     struct send_waiter *waiter = NULL, slow;
     struct bus_delivery result = {.partition = -1, .offset = -1, .timestamp_ms = -1};
-    struct lane *lane;
+    struct partition_writer *writer;
     int64_t now_ms = 0, timestamp_ms;
     int rc = send_timestamp(message, &now_ms, &timestamp_ms);
-    int partition = rc < 0 ? rc : send_choose(topic, message);
+    int partition = rc < 0 ? rc : send_choose_partition(topic, message);
     if (partition < 0)
         return partition;
-    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_room(producer)) < 0)
+    if (__builtin_expect(memory_is_full(producer), 0) && (rc = producer_await_buffer(producer)) < 0)
         return rc;
-    rc = send_enter(topic, partition, &lane);
+    rc = send_lock_writer(topic, partition, &writer);
     if (rc < 0)
         return rc;
-    lane_send(lane); /* what was sent before goes before */
+    writer_send(writer); /* what was sent before goes before */
     slow.done = false;
     waiter = &slow;
-    rc = lane_put(lane, message, timestamp_ms);
+    rc = writer_add_record(writer, message, timestamp_ms);
     if (rc == 0)
-        rc = lane_send_waiting(lane, waiter, &result);
-    bool flush = rc == 0 && lane_must_flush(lane);
-    pthread_mutex_unlock(&lane->lock);
-    if (rc == LANE_QUEUED)
+        rc = writer_send_with_waiter(writer, waiter, &result);
+    bool flush = rc == 0 && writer_must_flush(writer);
+    pthread_mutex_unlock(&writer->lock);
+    if (rc == WRITER_QUEUED)
         rc = send_await(producer, waiter, &result);
     else if (flush)
-        rc = send_flush(lane, result.offset + 1);
+        rc = send_flush(writer, result.offset + 1);
     if (rc < 0)
         result.offset = -1;
     if (producer->delivered)

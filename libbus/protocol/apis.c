@@ -4,9 +4,9 @@
 #include <stdlib.h>
 
 static int
-compare_key(const void *key, const void *row)
+compare_key(const void *key, const void *entry)
 {
-    return *(const int16_t *)key - ((const struct api_info *)row)->key;
+    return *(const int16_t *)key - ((const struct api_info *)entry)->key;
 }
 
 const struct api_info *
@@ -16,7 +16,7 @@ api_find(int16_t key)
 }
 
 bool
-api_serves(const struct api_info *api, int16_t version)
+api_supports_version(const struct api_info *api, int16_t version)
 {
     return version >= api->min && version <= api->max;
 }

@@ -9,9 +9,9 @@
 
 /** The doors through which an API may be called; bits of api_info.doors. */
 enum {
-    API_DOOR_UNIX = 1,
-    API_DOOR_KAFKA = 2,
-    API_DOOR_PEER = 4,
+    API_LISTENER_UNIX = 1,
+    API_LISTENER_TCP = 2,
+    API_LISTENER_PEER = 4,
 };
 
 struct api_info {
@@ -22,7 +22,7 @@ struct api_info {
     int16_t flexible_from; /* SCHEMA_NEVER: none is flexible */
     const struct schema *request;
     const struct schema *response;
-    unsigned doors;
+    unsigned listeners;
 };
 
 /** All rows, `api_table_count` of them, sorted by key. */
@@ -33,6 +33,6 @@ extern const size_t api_table_count;
 const struct api_info *api_find(int16_t key);
 
 /** Whether `version` of the API is served. Thread: any. Blocks: no. */
-bool api_serves(const struct api_info *api, int16_t version);
+bool api_supports_version(const struct api_info *api, int16_t version);
 
 #endif

@@ -60,7 +60,7 @@ arena_reset(struct arena *arena)
             free(chunk);
     }
     arena->used = 0;
-    arena->starved = false;
+    arena->out_of_memory = false;
     if (!kept)
         return;
     kept->next = NULL;
@@ -81,7 +81,7 @@ add_chunk(struct arena *arena, size_t n)
         capacity = n;
     struct arena_chunk *chunk = malloc(sizeof *chunk + capacity);
     if (!chunk) {
-        arena->starved = true;
+        arena->out_of_memory = true;
         err_no_memory();
         return NULL;
     }

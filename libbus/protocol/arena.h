@@ -15,7 +15,7 @@ struct arena {
     struct arena_chunk *chunks; /* owned; the newest first */
     size_t used;                /* bytes handed out since init or reset, with padding */
     size_t limit;               /* bytes; `used` never passes it */
-    bool starved; /* since init or reset the system has refused what the limit allowed */
+    bool out_of_memory; /* since init or reset the system has refused what the limit allowed */
 };
 
 /** An empty arena that hands out at most `limit` bytes; allocates nothing. */

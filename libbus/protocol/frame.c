@@ -60,9 +60,9 @@ skip_tags(const uint8_t *p, size_t n)
 }
 
 static int
-malformed(const char *what)
+malformed(const char *reason)
 {
-    return err_set(BUS_ERR_INVALID_REQUEST, "%s", what);
+    return err_set(BUS_ERR_INVALID_REQUEST, "%s", reason);
 }
 
 /* The client id: a string with a length of two bytes in every version. Returns its bytes. */

@@ -71,7 +71,7 @@ struct frame_reader {
     size_t start, end;      /* the bytes not yet given out as frames */
     size_t capacity;        /* bytes allocated */
     size_t frame_bytes_max; /* a larger frame is refused before memory is taken for it */
-    size_t kept;            /* an empty reader gives back more than this; 64 KiB unless set */
+    size_t retain_bytes;    /* an empty reader gives back more than this; 64 KiB unless set */
 };
 
 /** A reader without bytes; allocates nothing. `frame_bytes_max` is at most FRAME_BYTES_MAX. */
@@ -89,10 +89,10 @@ uint8_t *frame_reader_space(struct frame_reader *reader, size_t *n);
 
 /** Gives the memory back that frames have left behind, if no bytes wait and it is more than `kept`.
  * Frames that it gave are gone then. */
-void frame_reader_trim(struct frame_reader *reader, size_t kept);
+void frame_reader_trim(struct frame_reader *reader, size_t retain_bytes);
 
 /** Bytes that have come and were not given out as frames. */
-size_t frame_reader_waiting(const struct frame_reader *reader);
+size_t frame_reader_buffered(const struct frame_reader *reader);
 
 /** Says that the first `n` bytes of the space have been filled. */
 void frame_reader_filled(struct frame_reader *reader, size_t n);
@@ -101,11 +101,11 @@ void frame_reader_filled(struct frame_reader *reader, size_t n);
 bool frame_reader_ready(const struct frame_reader *reader);
 
 /** The API key of the request that frame_reader_next() would give; -1 when there is none. */
-int frame_reader_key(const struct frame_reader *reader);
+int frame_reader_peek_api_key(const struct frame_reader *reader);
 
 /** What frame_reader_next() found. */
-enum frame_outcome {
-    FRAME_WANTED = 0, /* no whole frame yet: more bytes are needed */
+enum frame_status {
+    FRAME_INCOMPLETE = 0, /* no whole frame yet: more bytes are needed */
     FRAME_READY = 1,
 };
 

@@ -10,14 +10,15 @@
 
 enum {
     SPACE_BYTES_MIN = 4096, /* the least room worth a system call */
-    KEPT_BYTES = 64 * 1024,
+    RETAIN_BYTES = 64 * 1024,
 };
 
 void
 frame_reader_init(struct frame_reader *reader, size_t frame_bytes_max)
 {
     MUST(frame_bytes_max <= FRAME_BYTES_MAX);
-    *reader = (struct frame_reader){.frame_bytes_max = frame_bytes_max, .kept = KEPT_BYTES};
+    *reader =
+        (struct frame_reader){.frame_bytes_max = frame_bytes_max, .retain_bytes = RETAIN_BYTES};
 }
 
 void
@@ -29,15 +30,15 @@ frame_reader_fini(struct frame_reader *reader)
 }
 
 size_t
-frame_reader_waiting(const struct frame_reader *reader)
+frame_reader_buffered(const struct frame_reader *reader)
 {
     return reader->end - reader->start;
 }
 
 void
-frame_reader_trim(struct frame_reader *reader, size_t kept)
+frame_reader_trim(struct frame_reader *reader, size_t retain_bytes)
 {
-    if (frame_reader_waiting(reader) == 0 && reader->capacity > kept)
+    if (frame_reader_buffered(reader) == 0 && reader->capacity > retain_bytes)
         frame_reader_fini(reader);
 }
 
@@ -45,8 +46,8 @@ frame_reader_trim(struct frame_reader *reader, size_t kept)
 static void
 compact(struct frame_reader *reader)
 {
-    frame_reader_trim(reader, reader->kept);
-    size_t n = frame_reader_waiting(reader);
+    frame_reader_trim(reader, reader->retain_bytes);
+    size_t n = frame_reader_buffered(reader);
     if (reader->start == 0)
         return;
     memmove(reader->data, reader->data + reader->start, n);
@@ -82,17 +83,17 @@ frame_reader_filled(struct frame_reader *reader, size_t n)
 bool
 frame_reader_ready(const struct frame_reader *reader)
 {
-    size_t waiting = frame_reader_waiting(reader);
-    if (waiting < FRAME_PREFIX_BYTES)
+    size_t buffered = frame_reader_buffered(reader);
+    if (buffered < FRAME_PREFIX_BYTES)
         return false;
     uint32_t size = bytes_get_u32(reader->data + reader->start);
-    return size > reader->frame_bytes_max || waiting - FRAME_PREFIX_BYTES >= size;
+    return size > reader->frame_bytes_max || buffered - FRAME_PREFIX_BYTES >= size;
 }
 
 int
-frame_reader_key(const struct frame_reader *reader)
+frame_reader_peek_api_key(const struct frame_reader *reader)
 {
-    if (!frame_reader_ready(reader) || frame_reader_waiting(reader) < FRAME_PREFIX_BYTES + 2)
+    if (!frame_reader_ready(reader) || frame_reader_buffered(reader) < FRAME_PREFIX_BYTES + 2)
         return -1;
     return (uint16_t)bytes_get_i16(reader->data + reader->start + FRAME_PREFIX_BYTES);
 }
@@ -101,7 +102,7 @@ int
 frame_reader_next(struct frame_reader *reader, const uint8_t **frame, size_t *n)
 {
     if (!frame_reader_ready(reader))
-        return FRAME_WANTED;
+        return FRAME_INCOMPLETE;
     const uint8_t *p = reader->data + reader->start;
     uint32_t size = bytes_get_u32(p);
     if (size > reader->frame_bytes_max)

@@ -12,7 +12,7 @@ import re
 import sys
 
 NEVER = 32767  # SCHEMA_NEVER
-LISTENERS = {"unix": "API_DOOR_UNIX", "tcp": "API_DOOR_KAFKA", "peer": "API_DOOR_PEER"}
+LISTENERS = {"unix": "API_LISTENER_UNIX", "tcp": "API_LISTENER_TCP", "peer": "API_LISTENER_PEER"}
 TYPES = {  # notation: (FIELD_ suffix, C type, minimum default, maximum default)
     "b": ("BOOL", "bool ", 0, 1),
     "i8": ("I8", "int8_t ", -(2**7), 2**7 - 1),
@@ -359,7 +359,7 @@ def source(apis, data):
             f" .flexible_from = {api.flexible},\n"
             f"        .request = &{api.request.struct}_schema,"
             f" .response = &{api.response.struct}_schema,\n"
-            f"        .doors = {listeners}}},"
+            f"        .listeners = {listeners}}},"
         )
     out.append("};\n")
     out.append("const size_t api_table_count = sizeof api_table / sizeof api_table[0];")

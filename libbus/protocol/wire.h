@@ -46,7 +46,7 @@ int wire_decode(const struct schema *schema, int16_t version, const uint8_t *p, 
     struct arena *arena);
 
 /** The same for bytes that may go on behind the message. */
-int wire_decode_first(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
+int wire_decode_prefix(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
     void *out, struct arena *arena);
 
 /**

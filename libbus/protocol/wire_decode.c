@@ -20,23 +20,23 @@ struct decoder {
 static int decode_struct(struct decoder *d, const struct schema *schema, void *out);
 
 static size_t
-left(const struct decoder *d)
+remaining(const struct decoder *d)
 {
     return (size_t)(d->end - d->p);
 }
 
 static int
-malformed(const struct decoder *d, const char *name, const char *what)
+malformed(const struct decoder *d, const char *name, const char *reason)
 {
     return err_set(
-        BUS_ERR_INVALID_REQUEST, "%s %s at byte %zu", name, what, (size_t)(d->p - d->start));
+        BUS_ERR_INVALID_REQUEST, "%s %s at byte %zu", name, reason, (size_t)(d->p - d->start));
 }
 
 /* The next `n` bytes, or NULL when the message is shorter. */
 static const uint8_t *
-take(struct decoder *d, size_t n)
+consume(struct decoder *d, size_t n)
 {
-    if (n > left(d))
+    if (n > remaining(d))
         return NULL;
     const uint8_t *p = d->p;
     d->p += n;
@@ -46,7 +46,7 @@ take(struct decoder *d, size_t n)
 static int
 read_varint(struct decoder *d, const char *name, uint32_t *value)
 {
-    size_t used = uvarint_get(d->p, left(d), value);
+    size_t used = uvarint_get(d->p, remaining(d), value);
     if (used == 0)
         return malformed(d, name, "has no valid varint");
     d->p += used;
@@ -63,18 +63,18 @@ read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t 
 {
     int64_t n;
     if (d->flexible) {
-        uint32_t more;
-        int rc = read_varint(d, field->name, &more);
+        uint32_t length_plus_one;
+        int rc = read_varint(d, field->name, &length_plus_one);
         if (rc < 0)
             return rc;
-        n = (int64_t)more - 1;
+        n = (int64_t)length_plus_one - 1;
     } else {
-        const uint8_t *p = take(d, bytes);
+        const uint8_t *p = consume(d, bytes);
         if (!p)
             return malformed(d, field->name, "is cut off");
         n = bytes == sizeof(int16_t) ? bytes_get_i16(p) : bytes_get_i32(p);
     }
-    if (n < -1 || (n >= 0 && (uint64_t)n > left(d)) || n > INT32_MAX)
+    if (n < -1 || (n >= 0 && (uint64_t)n > remaining(d)) || n > INT32_MAX)
         return malformed(d, field->name, "is longer than the message");
     if (n == -1 && !field_nullable(field, d->version))
         return malformed(d, field->name, "is null");
@@ -107,7 +107,7 @@ decode_string(struct decoder *d, const struct field *field, const char **out)
         return 0;
     if (length > WIRE_STRING_BYTES_MAX)
         return malformed(d, field->name, "is longer than 32767 bytes");
-    const uint8_t *p = take(d, (size_t)length);
+    const uint8_t *p = consume(d, (size_t)length);
     if (!memchr(p, 0, (size_t)length))
         *out = arena_string(d->arena, p, (size_t)length);
     else if (field->holds_nul)
@@ -126,7 +126,7 @@ decode_bytes(struct decoder *d, const struct field *field, struct bytes *out)
         return rc;
     *out = (struct bytes){NULL, length};
     if (length >= 0)
-        out->data = take(d, (size_t)length);
+        out->data = consume(d, (size_t)length);
     return 0;
 }
 
@@ -144,7 +144,7 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
         [FIELD_UUID] = 16,
     };
     size_t n = sizes[field->type];
-    const uint8_t *p = take(d, n);
+    const uint8_t *p = consume(d, n);
     if (!p)
         return malformed(d, field->name, "is cut off");
     if (field->type == FIELD_BOOL) {
@@ -169,7 +169,7 @@ static int
 decode_pointer(struct decoder *d, const struct field *field, void *member)
 {
     if (field->tag < 0) {
-        const uint8_t *p = take(d, 1);
+        const uint8_t *p = consume(d, 1);
         if (!p)
             return malformed(d, field->name, "is cut off");
         if ((int8_t)*p < 0)
@@ -257,7 +257,7 @@ decode_tag(struct decoder *d, const struct schema *schema, int64_t *previous, vo
         return rc;
     if ((int64_t)tag <= *previous)
         return malformed(d, "tag", "does not ascend");
-    if (size > left(d))
+    if (size > remaining(d))
         return malformed(d, "tagged field", "is longer than the message");
     *previous = tag;
     const struct field *field = find_tag(d, schema, tag);
@@ -314,7 +314,7 @@ decode(const struct schema *schema, struct decoder *d, bool whole, void *out)
 }
 
 static struct decoder
-decoder_of(int16_t version, const uint8_t *p, size_t n, struct arena *arena)
+make_decoder(int16_t version, const uint8_t *p, size_t n, struct arena *arena)
 {
     return (struct decoder){
         .start = p,
@@ -329,14 +329,14 @@ int
 wire_decode(const struct schema *schema, int16_t version, const uint8_t *p, size_t n, void *out,
     struct arena *arena)
 {
-    struct decoder d = decoder_of(version, p, n, arena);
+    struct decoder d = make_decoder(version, p, n, arena);
     return decode(schema, &d, true, out);
 }
 
 int
-wire_decode_first(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
+wire_decode_prefix(const struct schema *schema, int16_t version, const uint8_t *p, size_t n,
     void *out, struct arena *arena)
 {
-    struct decoder d = decoder_of(version, p, n, arena);
+    struct decoder d = make_decoder(version, p, n, arena);
     return decode(schema, &d, false, out);
 }

@@ -176,7 +176,7 @@ encode_value(struct encoder *e, const struct field *field, const void *in)
 }
 
 static int32_t
-count_of(const struct field *field, const void *in)
+array_count(const struct field *field, const void *in)
 {
     return *(const int32_t *)((const char *)in + field->count_offset);
 }
@@ -189,7 +189,7 @@ encode_field(struct encoder *e, const struct field *field, const void *in)
         encode_value(e, field, member);
         return;
     }
-    int32_t count = count_of(field, in);
+    int32_t count = array_count(field, in);
     const char *items = member_pointer(member);
     size_t size = field_size(field);
     put_length(e, field, sizeof(int32_t), count);
@@ -198,7 +198,7 @@ encode_field(struct encoder *e, const struct field *field, const void *in)
 }
 
 static int64_t
-integer_of(const struct field *field, const void *member)
+integer_value(const struct field *field, const void *member)
 {
     switch (field->type) {
     case FIELD_BOOL:
@@ -224,7 +224,7 @@ is_default(const struct field *field, const void *in)
     static const double zero;
     const char *member = (const char *)in + field->offset;
     if (field->array)
-        return count_of(field, in) <= 0;
+        return array_count(field, in) <= 0;
     switch (field->type) {
     case FIELD_STR: {
         const char *text = member_pointer(member);
@@ -240,7 +240,7 @@ is_default(const struct field *field, const void *in)
     case FIELD_F64:
         return memcmp(member, &zero, sizeof zero) == 0;
     default:
-        return integer_of(field, member) == field->value;
+        return integer_value(field, member) == field->value;
     }
 }
 
@@ -263,7 +263,7 @@ encode_tag(struct encoder *e, const struct field *field, const void *in)
 }
 
 static bool
-tag_wanted(const struct encoder *e, const struct field *field, const void *in)
+should_encode_tag(const struct encoder *e, const struct field *field, const void *in)
 {
     return field->tag >= 0 && field_present(field, e->version) && !is_default(field, in);
 }
@@ -273,10 +273,10 @@ encode_tags(struct encoder *e, const struct schema *schema, const void *in)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < schema->field_count; i++)
-        count += tag_wanted(e, &schema->fields[i], in);
+        count += should_encode_tag(e, &schema->fields[i], in);
     put_varint(e, count);
     for (uint32_t i = 0; i < schema->field_count && e->rc == 0; i++)
-        if (tag_wanted(e, &schema->fields[i], in))
+        if (should_encode_tag(e, &schema->fields[i], in))
             encode_tag(e, &schema->fields[i], in);
 }
 

@@ -5,9 +5,9 @@
 #include "record/codec.h"
 
 static int
-refuse_record(int32_t index, const char *why)
+reject_record(int32_t index, const char *reason)
 {
-    return err_set(BUS_ERR_INVALID_RECORD, "record %d: %s", index, why);
+    return err_set(BUS_ERR_INVALID_RECORD, "record %d: %s", index, reason);
 }
 
 /* The rules of BATCH_VERIFY_PRODUCE that the header alone tells. */
@@ -41,12 +41,12 @@ check_headers(const struct record *record, int32_t index)
 
 /* `largest` NULL: no timestamp may be above the header's; else it follows them. */
 static int
-check_time(const struct record *record, int32_t index, const struct batch_header *h, unsigned flags,
-    int64_t *largest)
+check_timestamp(const struct record *record, int32_t index, const struct batch_header *h,
+    unsigned flags, int64_t *max_seen)
 {
-    if (largest && record->timestamp > *largest)
-        *largest = record->timestamp;
-    if (largest || record->timestamp <= h->max_timestamp)
+    if (max_seen && record->timestamp > *max_seen)
+        *max_seen = record->timestamp;
+    if (max_seen || record->timestamp <= h->max_timestamp)
         return 0;
     return err_set(
         flags & BATCH_VERIFY_PRODUCE ? BUS_ERR_INVALID_TIMESTAMP : BUS_ERR_CORRUPT_MESSAGE,
@@ -56,23 +56,24 @@ check_time(const struct record *record, int32_t index, const struct batch_header
 
 static int
 check_record(const struct record *record, int32_t index, const struct batch_header *h,
-    unsigned flags, int64_t *largest)
+    unsigned flags, int64_t *max_seen)
 {
     /* A producer's batch has as many records as offsets and the iterator demands rising deltas up
      * to the last, so they are contiguous. */
     if ((flags & BATCH_VERIFY_KEYS) && record->key_bytes < 0)
-        return refuse_record(index, "has no key, and a compacted topic needs one");
-    int rc = check_time(record, index, h, flags, largest);
+        return reject_record(index, "has no key, and a compacted topic needs one");
+    int rc = check_timestamp(record, index, h, flags, max_seen);
     return rc < 0 || record->header_count == 0 ? rc : check_headers(record, index);
 }
 
 static int
-check_records(struct batch_iter *it, const struct batch_header *h, unsigned flags, int64_t *largest)
+check_records(
+    struct batch_iter *it, const struct batch_header *h, unsigned flags, int64_t *max_seen)
 {
     struct record record;
     int rc;
     for (int32_t index = 0; (rc = batch_iter_next(it, &record)) > 0; index++) {
-        rc = check_record(&record, index, h, flags, largest);
+        rc = check_record(&record, index, h, flags, max_seen);
         if (rc < 0)
             return rc;
     }
@@ -81,7 +82,7 @@ check_records(struct batch_iter *it, const struct batch_header *h, unsigned flag
 
 /* The bytes do not change here, so a decoder needs no copy of them. */
 static int
-begin(struct batch_iter *it, const uint8_t *p, size_t bytes, const struct batch_header *h,
+start_iteration(struct batch_iter *it, const uint8_t *p, size_t bytes, const struct batch_header *h,
     struct buf *scratch, size_t decompressed_max)
 {
     int codec = batch_codec(h);
@@ -98,17 +99,17 @@ begin(struct batch_iter *it, const uint8_t *p, size_t bytes, const struct batch_
 
 static int
 verify(const void *p, size_t bytes, const struct batch_header *h, struct buf *scratch,
-    size_t decompressed_max, unsigned flags, int64_t *largest)
+    size_t decompressed_max, unsigned flags, int64_t *max_seen)
 {
-    if (!(flags & BATCH_VERIFY_SUMMED) && !batch_crc_ok(p, bytes))
+    if (!(flags & BATCH_VERIFY_SKIP_CRC) && !batch_crc_ok(p, bytes))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch at offset %lld: the checksum does not match",
             (long long)h->base_offset);
     int rc = flags & BATCH_VERIFY_PRODUCE ? check_produce(h) : 0;
     if (rc < 0)
         return rc;
     struct batch_iter it;
-    rc = begin(&it, p, bytes, h, scratch, decompressed_max);
-    return rc < 0 ? rc : check_records(&it, h, flags, largest);
+    rc = start_iteration(&it, p, bytes, h, scratch, decompressed_max);
+    return rc < 0 ? rc : check_records(&it, h, flags, max_seen);
 }
 
 int

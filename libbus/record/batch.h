@@ -12,9 +12,9 @@
 
 /** Flags of batch_verify(). */
 enum {
-    BATCH_VERIFY_PRODUCE = 1, /* the rules for a batch that a client sends */
-    BATCH_VERIFY_KEYS = 2,    /* every record has a key: the topic is compacted */
-    BATCH_VERIFY_SUMMED = 4,  /* the checksum was right already, and the bytes are private */
+    BATCH_VERIFY_PRODUCE = 1,  /* the rules for a batch that a client sends */
+    BATCH_VERIFY_KEYS = 2,     /* every record has a key: the topic is compacted */
+    BATCH_VERIFY_SKIP_CRC = 4, /* the checksum was right already, and the bytes are private */
 };
 
 /**

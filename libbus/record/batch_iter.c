@@ -6,16 +6,16 @@
 
 /* A decoder may read a byte twice, so it gets a copy that nobody else can write to. */
 static int
-decompress(
-    int codec, const uint8_t *packed, size_t packed_bytes, size_t limit_bytes, struct buf *scratch)
+decompress(int codec, const uint8_t *compressed, size_t compressed_bytes, size_t limit_bytes,
+    struct buf *scratch)
 {
     struct buf copy;
     buf_init(&copy);
-    buf_put(&copy, packed, packed_bytes);
+    buf_put(&copy, compressed, compressed_bytes);
     buf_clear(scratch);
     int rc = buf_failed(&copy)
                  ? err_no_memory()
-                 : codec_decompress(codec, copy.data, packed_bytes, limit_bytes, scratch);
+                 : codec_decompress(codec, copy.data, compressed_bytes, limit_bytes, scratch);
     buf_fini(&copy);
     return rc;
 }
@@ -52,7 +52,7 @@ batch_iter_over(
         .base_timestamp = h->base_timestamp,
         .append_timestamp = h->max_timestamp,
         .count = h->count,
-        .left = h->count,
+        .remaining = h->count,
         .previous_delta = -1,
         .last_delta = h->last_offset_delta,
         .log_append = (h->attributes & BATCH_ATTR_LOG_APPEND) != 0,
@@ -70,7 +70,7 @@ batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
             : begin_records(it, (const uint8_t *)batch + BATCH_HEADER_BYTES,
                   bytes - BATCH_HEADER_BYTES, h, scratch, decompressed_max);
     if (rc < 0) {
-        it->left = 0;
+        it->remaining = 0;
         it->at = it->end;
     }
     return rc;
@@ -79,13 +79,13 @@ batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
 void
 batch_iter_corrupt(struct batch_iter *it)
 {
-    if (it->left == 0)
+    if (it->remaining == 0)
         err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: %td bytes follow the last of %d records",
             it->end - it->at, it->count);
     else
         err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: record %d of %d is malformed",
-            it->count - it->left, it->count);
-    it->left = 0;
+            it->count - it->remaining, it->count);
+    it->remaining = 0;
     it->at = it->end;
 }
 
@@ -93,14 +93,14 @@ static int
 header_corrupt(const struct record *record, const struct record_header_cursor *cursor)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "header %d of %d at offset %lld is malformed",
-        cursor->given, record->header_count, (long long)record->offset);
+        cursor->index, record->header_count, (long long)record->offset);
 }
 
 int
 record_header_next(
     const struct record *record, struct record_header_cursor *cursor, struct record_header *out)
 {
-    if (cursor->given >= record->header_count)
+    if (cursor->index >= record->header_count)
         return cursor->at == record->headers_bytes ? 0 : header_corrupt(record, cursor);
     const uint8_t *p = record->headers + cursor->at;
     const uint8_t *end = record->headers + record->headers_bytes;
@@ -108,6 +108,6 @@ record_header_next(
         !batch_iter_bytes(&p, end, &out->value, &out->value_bytes))
         return header_corrupt(record, cursor);
     cursor->at = (size_t)(p - record->headers);
-    cursor->given++;
+    cursor->index++;
     return 1;
 }

@@ -35,7 +35,7 @@ struct batch_iter {
     int64_t base_timestamp;
     int64_t append_timestamp; /* of every record, with log_append */
     int32_t count;            /* records in the batch */
-    int32_t left;             /* records not yet given */
+    int32_t remaining;        /* records not yet given */
     int32_t previous_delta;   /* offset delta of the record given last; -1 before the first */
     int32_t last_delta;
     bool log_append;
@@ -132,9 +132,9 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
 static inline int
 batch_iter_next(struct batch_iter *it, struct record *out)
 {
-    if (__builtin_expect(it->left > 0, 1)) {
+    if (__builtin_expect(it->remaining > 0, 1)) {
         if (__builtin_expect(batch_iter_decode(it, out), 1)) {
-            it->left--;
+            it->remaining--;
             return 1;
         }
     } else if (it->at == it->end) {
@@ -155,7 +155,7 @@ struct record_header {
 /** Where record_header_next() is; zeroed at the start. */
 struct record_header_cursor {
     size_t at;     /* bytes */
-    int32_t given; /* headers */
+    int32_t index; /* headers */
 };
 
 /**

@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 static void
-builder_empty(struct batch_builder *b)
+builder_clear(struct batch_builder *b)
 {
     b->at = b->data + BATCH_HEADER_BYTES;
     b->limit = b->data + b->capacity_bytes;
@@ -48,8 +48,8 @@ builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_bytes)
     b->capacity_bytes = capacity_bytes;
     b->max_bytes = max_bytes;
     b->options = BUILDER_OPTIONS_PLAIN;
-    buf_init(&b->packed);
-    builder_empty(b);
+    buf_init(&b->compressed);
+    builder_clear(b);
     return 0;
 }
 
@@ -57,7 +57,7 @@ void
 builder_fini(struct batch_builder *b)
 {
     free(b->data);
-    buf_fini(&b->packed);
+    buf_fini(&b->compressed);
     *b = (struct batch_builder){0};
 }
 
@@ -72,7 +72,7 @@ builder_reset(struct batch_builder *b, const struct builder_options *options)
             b->data = data;
     }
     b->options = *options;
-    builder_empty(b);
+    builder_clear(b);
 }
 
 void
@@ -144,7 +144,7 @@ put_headers(uint8_t *p, const struct builder_record *r)
 
 /* Room for a record of `bytes`: in the capacity, or beyond it for the first. */
 static int
-builder_room(struct batch_builder *b, size_t bytes)
+builder_reserve(struct batch_builder *b, size_t bytes)
 {
     if (bytes == 0 || bytes > b->max_bytes - BATCH_HEADER_BYTES)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
@@ -165,7 +165,7 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
         return rc;
     if (b->count == 0)
         b->base_timestamp = b->max_timestamp = r->ts;
-    rc = builder_room(b, record_measure(b, r, headers_bytes));
+    rc = builder_reserve(b, record_measure(b, r, headers_bytes));
     if (rc != BUILDER_OK)
         return rc;
     uint8_t *p = builder_encode(b, r, headers_bytes);
@@ -197,13 +197,13 @@ builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
 
 /* Fills `packed` with room for the header and the compressed records. */
 static int
-builder_pack(struct batch_builder *b)
+builder_compress(struct batch_builder *b)
 {
-    buf_clear(&b->packed);
-    if (!buf_extend(&b->packed, BATCH_HEADER_BYTES))
+    buf_clear(&b->compressed);
+    if (!buf_extend(&b->compressed, BATCH_HEADER_BYTES))
         return err_no_memory();
     return codec_compress(b->options.codec, b->options.level, b->data + BATCH_HEADER_BYTES,
-        builder_bytes(b) - BATCH_HEADER_BYTES, &b->packed);
+        builder_bytes(b) - BATCH_HEADER_BYTES, &b->compressed);
 }
 
 int
@@ -216,12 +216,12 @@ builder_finish(struct batch_builder *b, const void **batch, size_t *bytes)
     uint8_t *p = b->data;
     size_t n = builder_bytes(b);
     if (codec != CODEC_NONE) {
-        int rc = builder_pack(b);
+        int rc = builder_compress(b);
         if (rc < 0)
             return rc;
-        if (b->packed.length < n) {
-            p = b->packed.data;
-            n = b->packed.length;
+        if (b->compressed.length < n) {
+            p = b->compressed.data;
+            n = b->compressed.length;
         } else {
             codec = CODEC_NONE;
         }

@@ -69,7 +69,7 @@ struct batch_builder {
     int64_t base_timestamp;
     int64_t max_timestamp;
     struct builder_options options;
-    struct buf packed; /* the finished batch when it is compressed */
+    struct buf compressed; /* the finished batch when it is compressed */
 };
 
 /**
@@ -153,9 +153,9 @@ builder_append(struct batch_builder *b, const struct builder_record *r)
 {
     size_t key = r->key_bytes > 0 ? (size_t)r->key_bytes : 0;
     size_t value = r->value_bytes > 0 ? (size_t)r->value_bytes : 0;
-    size_t room = (size_t)(b->limit - b->at);
+    size_t available = (size_t)(b->limit - b->at);
     if (__builtin_expect(r->header_count != 0 || b->count == 0 ||
-                             room < BUILDER_RECORD_OVERHEAD_MAX + key + value,
+                             available < BUILDER_RECORD_OVERHEAD_MAX + key + value,
             0))
         return builder_append_slow(b, r);
     uint8_t *end = builder_encode(b, r, 1);

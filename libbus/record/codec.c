@@ -11,7 +11,7 @@
 #include <pthread.h>
 
 /* What a decoder gets for a start; many batches fit. */
-enum { ROOM_BYTES_MIN = 16 * 1024 };
+enum { OUTPUT_BYTES_MIN = 16 * 1024 };
 
 static const struct {
     const char *name;
@@ -55,7 +55,7 @@ codec_name(int codec)
 }
 
 static int
-refuse_absent(int codec)
+unsupported_error(int codec)
 {
     return err_set(
         BUS_ERR_UNSUPPORTED_CODEC, "codec %s (%d) is not in this build", codec_name(codec), codec);
@@ -65,7 +65,7 @@ int
 codec_level_check(int codec, int level)
 {
     if (!codec_available(codec))
-        return refuse_absent(codec);
+        return unsupported_error(codec);
     if (level == 0)
         return 0;
     const struct codec_impl *impl = codecs[codec].impl;
@@ -99,7 +99,7 @@ int
 codec_compress(int codec, int level, const void *bytes, size_t n, struct buf *out)
 {
     if (!codec_available(codec))
-        return refuse_absent(codec);
+        return unsupported_error(codec);
     if (n > INT32_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "%s: %zu bytes are more than a batch can hold",
             codec_name(codec), n);
@@ -115,7 +115,7 @@ int
 codec_decompress(int codec, const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (!codec_available(codec))
-        return refuse_absent(codec);
+        return unsupported_error(codec);
     if (n > INT32_MAX)
         return codec_corrupt(codec_name(codec), "the input is longer than a batch");
     if (limit_bytes > INT32_MAX)
@@ -133,9 +133,9 @@ codec_decompress(int codec, const void *bytes, size_t n, size_t limit_bytes, str
 }
 
 int
-codec_corrupt(const char *codec, const char *why)
+codec_corrupt(const char *codec, const char *reason)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s: %s", codec, why);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s: %s", codec, reason);
 }
 
 int
@@ -154,19 +154,19 @@ codec_too_large(size_t limit_bytes)
 }
 
 int
-codec_sink_room(struct codec_sink *sink, size_t *room)
+codec_sink_reserve(struct codec_sink *sink, size_t *available)
 {
     int rc = codec_sink_check(sink);
     if (rc < 0)
         return rc;
     size_t done = sink->out->length - sink->start;
-    size_t most = sink->limit_bytes - done + 1;
-    size_t want = done < ROOM_BYTES_MIN ? ROOM_BYTES_MIN : done;
-    rc = buf_reserve(sink->out, want < most ? want : most);
+    size_t max_bytes = sink->limit_bytes - done + 1;
+    size_t goal = done < OUTPUT_BYTES_MIN ? OUTPUT_BYTES_MIN : done;
+    rc = buf_reserve(sink->out, goal < max_bytes ? goal : max_bytes);
     if (rc < 0)
         return rc;
     size_t spare = sink->out->capacity - sink->out->length;
-    *room = spare < most ? spare : most;
+    *available = spare < max_bytes ? spare : max_bytes;
     return 0;
 }
 
@@ -183,7 +183,7 @@ static bool thread_key_exists;
 static pthread_once_t thread_key_once = PTHREAD_ONCE_INIT;
 
 static void
-thread_ends(void *marker)
+on_thread_exit(void *marker)
 {
     (void)marker;
     codec_thread_fini();
@@ -192,11 +192,11 @@ thread_ends(void *marker)
 static void
 thread_key_create(void)
 {
-    thread_key_exists = pthread_key_create(&thread_key, thread_ends) == 0;
+    thread_key_exists = pthread_key_create(&thread_key, on_thread_exit) == 0;
 }
 
 void
-codec_thread_keeps(void)
+codec_thread_register_cleanup(void)
 {
     /* Without a key (a process has 1024 of them) a thread that ends leaks its working memory,
      * which is better than not to compress. */

@@ -41,7 +41,7 @@ deflater_prepare(int level)
 static int
 gzip_compress(int level, const void *bytes, size_t n, struct buf *out)
 {
-    codec_thread_keeps();
+    codec_thread_register_cleanup();
     if (deflater_prepare(level == 0 ? Z_DEFAULT_COMPRESSION : level) != Z_OK)
         return err_no_memory();
     size_t bound = deflateBound(&deflater, n);
@@ -62,14 +62,14 @@ gzip_compress(int level, const void *bytes, size_t n, struct buf *out)
 static int
 inflate_step(struct codec_sink *sink)
 {
-    size_t room;
-    int rc = codec_sink_room(sink, &room);
+    size_t available;
+    int rc = codec_sink_reserve(sink, &available);
     if (rc < 0)
         return rc;
     inflater.next_out = sink->out->data + sink->out->length;
-    inflater.avail_out = (uInt)room;
+    inflater.avail_out = (uInt)available;
     int status = inflate(&inflater, Z_NO_FLUSH);
-    sink->out->length += room - inflater.avail_out;
+    sink->out->length += available - inflater.avail_out;
     if (status == Z_STREAM_END && inflater.avail_in > 0)
         return inflateReset(&inflater) == Z_OK ? 0 : codec_corrupt("gzip", "reset failed");
     if (status == Z_STREAM_END)
@@ -84,7 +84,7 @@ inflate_step(struct codec_sink *sink)
 static int
 gzip_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
-    codec_thread_keeps();
+    codec_thread_register_cleanup();
     if (!inflater_ready)
         inflater = (z_stream){0};
     int status = inflater_ready ? inflateReset(&inflater) : inflateInit2(&inflater, WINDOW_GZIP);

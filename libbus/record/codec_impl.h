@@ -40,7 +40,7 @@ struct codec_sink {
  * a decoder can show that the limit is exceeded. Returns 0, -BUS_ERR_MESSAGE_TOO_LARGE when it was,
  * or -BUS_ERR_NO_MEMORY.
  */
-int codec_sink_room(struct codec_sink *sink, size_t *room);
+int codec_sink_reserve(struct codec_sink *sink, size_t *available);
 
 /** -BUS_ERR_MESSAGE_TOO_LARGE when more than the limit came out, else 0. */
 int codec_sink_check(const struct codec_sink *sink);
@@ -49,9 +49,9 @@ int codec_sink_check(const struct codec_sink *sink);
 int codec_too_large(size_t limit_bytes);
 
 /** Sets "CODEC: WHY" and returns -BUS_ERR_CORRUPT_MESSAGE. */
-int codec_corrupt(const char *codec, const char *why);
+int codec_corrupt(const char *codec, const char *reason);
 
 /** For a codec about to keep something for this thread: has it released when the thread ends. */
-void codec_thread_keeps(void);
+void codec_thread_register_cleanup(void);
 
 #endif

@@ -49,11 +49,11 @@ decompress_stream(const uint8_t *at, size_t n, struct codec_sink *sink)
     size_t hint;
     bool filled;
     do {
-        size_t room;
-        int rc = codec_sink_room(sink, &room);
+        size_t available;
+        int rc = codec_sink_reserve(sink, &available);
         if (rc < 0)
             return rc;
-        size_t produced = room;
+        size_t produced = available;
         size_t consumed = n;
         hint = LZ4F_decompress(
             decompressor, sink->out->data + sink->out->length, &produced, at, &consumed, NULL);
@@ -62,7 +62,7 @@ decompress_stream(const uint8_t *at, size_t n, struct codec_sink *sink)
         sink->out->length += produced;
         at += consumed;
         n -= consumed;
-        filled = produced == room;
+        filled = produced == available;
         if (consumed == 0 && produced == 0)
             break;
     } while (n > 0 || (hint > 0 && filled));
@@ -76,7 +76,7 @@ lz4_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (n == 0)
         return codec_corrupt("lz4", "nothing there");
-    codec_thread_keeps();
+    codec_thread_register_cleanup();
     if (!decompressor && LZ4F_isError(LZ4F_createDecompressionContext(&decompressor, LZ4F_VERSION)))
         return err_no_memory();
     LZ4F_resetDecompressionContext(decompressor);

@@ -16,25 +16,25 @@
 #include <snappy-c.h>
 
 enum {
-    MARK_BYTES = 8,
+    MAGIC_BYTES = 8,
     FRAME_HEADER_BYTES = 16,
     FRAME_VERSION = 1,
     BLOCK_BYTES = 32 * 1024, /* before compression, snappy-java's default */
 };
 
-static const char mark[MARK_BYTES] = "\x82SNAPPY";
+static const char magic[MAGIC_BYTES] = "\x82SNAPPY";
 
 static int
 compress_block(const char *bytes, size_t n, struct buf *out)
 {
-    size_t room = snappy_max_compressed_length(n);
-    if (buf_reserve(out, sizeof(uint32_t) + room) < 0)
+    size_t available = snappy_max_compressed_length(n);
+    if (buf_reserve(out, sizeof(uint32_t) + available) < 0)
         return err_no_memory();
     uint8_t *at = out->data + out->length;
-    if (snappy_compress(bytes, n, (char *)at + sizeof(uint32_t), &room) != SNAPPY_OK)
+    if (snappy_compress(bytes, n, (char *)at + sizeof(uint32_t), &available) != SNAPPY_OK)
         return err_no_memory();
-    bytes_put_u32(at, (uint32_t)room);
-    out->length += sizeof(uint32_t) + room;
+    bytes_put_u32(at, (uint32_t)available);
+    out->length += sizeof(uint32_t) + available;
     return 0;
 }
 
@@ -45,17 +45,17 @@ compress_xerial(int level, const void *bytes, size_t n, struct buf *out)
     uint8_t *header = buf_extend(out, FRAME_HEADER_BYTES);
     if (!header)
         return err_no_memory();
-    memcpy(header, mark, MARK_BYTES);
-    bytes_put_u32(header + MARK_BYTES, FRAME_VERSION);
-    bytes_put_u32(header + MARK_BYTES + 4, FRAME_VERSION);
+    memcpy(header, magic, MAGIC_BYTES);
+    bytes_put_u32(header + MAGIC_BYTES, FRAME_VERSION);
+    bytes_put_u32(header + MAGIC_BYTES + 4, FRAME_VERSION);
     const char *at = bytes;
     while (n > 0) {
-        size_t piece = n < BLOCK_BYTES ? n : BLOCK_BYTES;
-        int rc = compress_block(at, piece, out);
+        size_t block_bytes = n < BLOCK_BYTES ? n : BLOCK_BYTES;
+        int rc = compress_block(at, block_bytes, out);
         if (rc < 0)
             return rc;
-        at += piece;
-        n -= piece;
+        at += block_bytes;
+        n -= block_bytes;
     }
     return 0;
 }
@@ -98,7 +98,7 @@ static int
 decompress_any(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     struct codec_sink sink = {out, out->length, limit_bytes};
-    if (n >= FRAME_HEADER_BYTES && memcmp(bytes, mark, MARK_BYTES) == 0)
+    if (n >= FRAME_HEADER_BYTES && memcmp(bytes, magic, MAGIC_BYTES) == 0)
         return decompress_xerial(
             (const uint8_t *)bytes + FRAME_HEADER_BYTES, n - FRAME_HEADER_BYTES, &sink);
     return decompress_block(bytes, n, &sink);

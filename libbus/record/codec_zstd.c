@@ -6,7 +6,7 @@
 #include <zstd.h>
 #include <zstd_errors.h>
 
-enum { KEPT_BYTES_MAX = 16 << 20 }; /* by a context between two batches */
+enum { CONTEXT_BYTES_MAX = 16 << 20 }; /* by a context between two batches */
 
 /* Making a context costs far more than a small batch does. */
 static _Thread_local ZSTD_CCtx *compressor;
@@ -15,7 +15,7 @@ static _Thread_local ZSTD_DCtx *decompressor;
 static int
 zstd_compress(int level, const void *bytes, size_t n, struct buf *out)
 {
-    codec_thread_keeps();
+    codec_thread_register_cleanup();
     if (!compressor)
         compressor = ZSTD_createCCtx();
     size_t bound = ZSTD_compressBound(n);
@@ -56,22 +56,22 @@ decompress_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *o
 {
     struct codec_sink sink = {out, out->length, limit_bytes};
     ZSTD_inBuffer in = {bytes, n, 0};
-    size_t rest;
+    size_t pending;
     bool filled;
     ZSTD_DCtx_reset(decompressor, ZSTD_reset_session_only);
     do {
-        size_t room;
-        int rc = codec_sink_room(&sink, &room);
+        size_t available;
+        int rc = codec_sink_reserve(&sink, &available);
         if (rc < 0)
             return rc;
-        ZSTD_outBuffer to = {out->data + out->length, room, 0};
-        rest = ZSTD_decompressStream(decompressor, &to, &in);
-        if (ZSTD_isError(rest))
-            return zstd_failed(rest);
+        ZSTD_outBuffer to = {out->data + out->length, available, 0};
+        pending = ZSTD_decompressStream(decompressor, &to, &in);
+        if (ZSTD_isError(pending))
+            return zstd_failed(pending);
         out->length += to.pos;
-        filled = to.pos == room;
-    } while (in.pos < n || (rest > 0 && filled));
-    if (rest > 0)
+        filled = to.pos == available;
+    } while (in.pos < n || (pending > 0 && filled));
+    if (pending > 0)
         return codec_corrupt("zstd", "the frame is cut short");
     return codec_sink_check(&sink);
 }
@@ -81,7 +81,7 @@ decompress_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *o
 static void
 drop_large_window(void)
 {
-    if (ZSTD_sizeof_DCtx(decompressor) <= KEPT_BYTES_MAX)
+    if (ZSTD_sizeof_DCtx(decompressor) <= CONTEXT_BYTES_MAX)
         return;
     ZSTD_freeDCtx(decompressor);
     decompressor = NULL;
@@ -100,7 +100,7 @@ zstd_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out
 {
     if (n == 0)
         return codec_corrupt("zstd", "nothing there");
-    codec_thread_keeps();
+    codec_thread_register_cleanup();
     if (!decompressor)
         decompressor = ZSTD_createDCtx();
     if (!decompressor)

@@ -18,7 +18,7 @@
 #endif
 
 enum {
-    PIECE_BYTES_MAX = 1 << 30, /* ISA-L counts bytes in an int */
+    CHUNK_BYTES_MAX = 1 << 30, /* ISA-L counts bytes in an int */
     SHORT_BYTES_MAX = 256,
 };
 
@@ -58,8 +58,8 @@ crc32c_extend(uint32_t crc, const void *p, size_t n)
     if (n <= SHORT_BYTES_MAX && __builtin_cpu_supports("sse4.2"))
         return ~extend_short(crc, at, n);
 #endif
-    for (; n > PIECE_BYTES_MAX; n -= PIECE_BYTES_MAX, at += PIECE_BYTES_MAX)
-        crc = crc32_iscsi(at, PIECE_BYTES_MAX, crc);
+    for (; n > CHUNK_BYTES_MAX; n -= CHUNK_BYTES_MAX, at += CHUNK_BYTES_MAX)
+        crc = crc32_iscsi(at, CHUNK_BYTES_MAX, crc);
     return ~crc32_iscsi(at, (int)n, crc);
 }
 

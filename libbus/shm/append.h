@@ -7,19 +7,20 @@
 #include "shm/partition.h"
 
 /** Outcomes; the caller must handle each. */
-enum append_outcome {
+enum append_status {
     APPEND_DONE = 0,
-    APPEND_FENCED = 1,  /* this generation is over: attach again and retry; nothing was written */
-    APPEND_NO_ROOM = 2, /* the reservation is used up; busd was kicked: wait on it and retry */
-    APPEND_BUSY = 3,    /* the lock was not free by the deadline: report a stall and retry */
-    APPEND_UNSURE = 4,  /* as FENCED, but it was written: a busd that repairs the log may find it */
+    APPEND_FENCED = 1,   /* this generation is over: attach again and retry; nothing was written */
+    APPEND_NO_SPACE = 2, /* the reservation is used up; busd was kicked: wait on it and retry */
+    APPEND_BUSY = 3,     /* the lock was not free by the deadline: report a stall and retry */
+    APPEND_INDETERMINATE =
+        4, /* as FENCED, but it was written: a busd that repairs the log may find it */
 };
 
 struct append_batch {
-    const void *bytes; /* a complete RecordBatch v2; borrowed, not changed */
-    size_t size_bytes; /* at least BATCH_HEADER_BYTES */
-    uint32_t offsets;  /* lastOffsetDelta + 1 */
-    bool flush;        /* shm_flush() follows: chooses the way that is cheaper to flush */
+    const void *bytes;     /* a complete RecordBatch v2; borrowed, not changed */
+    size_t size_bytes;     /* at least BATCH_HEADER_BYTES */
+    uint32_t offset_count; /* lastOffsetDelta + 1 */
+    bool flush;            /* shm_flush() follows: chooses the way that is cheaper to flush */
 };
 
 /** What an append tells. */
@@ -63,7 +64,7 @@ int shm_loan_begin(
  * Publishes the batch that the caller built in the loan (its CRC, offset and epoch right).
  * Returns 0 or -BUS_ERR_EVICTED when the loan was taken away: nothing was published.
  */
-int shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t offsets);
+int shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t offset_count);
 
 /** Gives the room back; nothing was published. */
 void shm_loan_abort(struct shm_partition *view, struct append_loan *loan);

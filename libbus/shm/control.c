@@ -36,7 +36,7 @@ object_create(const char *name, void **page)
 
 /* The page has no readers yet: they get its fd only after this. So relaxed stores will do. */
 static void
-control_fill(struct shm_control *control, const struct shm_control_options *options)
+control_init(struct shm_control *control, const struct shm_control_options *options)
 {
     control->layout = SHM_LAYOUT_VERSION;
     control->partition = options->partition;
@@ -63,19 +63,19 @@ shm_control_create(const char *name, const struct shm_control_options *options)
     int fd = object_create(name, &page);
     if (fd < 0)
         return fd;
-    control_fill(page, options);
+    control_init(page, options);
     munmap(page, SHM_PAGE_BYTES);
     return fd;
 }
 
 int
-shm_bell_create(const char *name)
+shm_doorbell_create(const char *name)
 {
     void *page;
     int fd = object_create(name, &page);
     if (fd < 0)
         return fd;
-    ((struct shm_bell *)page)->magic = SHM_BELL_MAGIC;
+    ((struct shm_doorbell *)page)->magic = SHM_DOORBELL_MAGIC;
     munmap(page, SHM_PAGE_BYTES);
     return fd;
 }
@@ -144,10 +144,10 @@ shm_boot_id(uint8_t boot_id[SHM_ID_BYTES])
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return err_sys(errno, "open %s", path);
-    ssize_t got = read(fd, text, sizeof text - 1);
+    ssize_t length = read(fd, text, sizeof text - 1);
     close(fd);
     int digits = 0;
-    for (ssize_t i = 0; i < got && digits < 2 * SHM_ID_BYTES; i++) {
+    for (ssize_t i = 0; i < length && digits < 2 * SHM_ID_BYTES; i++) {
         int digit = hex_digit(text[i]);
         if (digit < 0)
             continue;

@@ -15,22 +15,22 @@
 #include <stddef.h>
 #include <stdint.h>
 
-#define SHM_CONTROL_MAGIC UINT64_C(0x6c74632d73756273) /* "sbus-ctl" in memory */
-#define SHM_BELL_MAGIC UINT64_C(0x6c65622d73756273)    /* "sbus-bel" */
+#define SHM_CONTROL_MAGIC UINT64_C(0x6c74632d73756273)  /* "sbus-ctl" in memory */
+#define SHM_DOORBELL_MAGIC UINT64_C(0x6c65622d73756273) /* "sbus-bel" */
 
 enum {
     SHM_LAYOUT_VERSION = 1,
     SHM_PAGE_BYTES = 4096,
-    SHM_SLOTS = 8,           /* segments that a control page knows: slot = seq % SHM_SLOTS */
-    SHM_ID_BYTES = 16,       /* topic id, boot id */
-    SHM_SLEEP_BOUND_MS = 50, /* nobody sleeps longer without looking again */
+    SHM_SLOTS = 8,         /* segments that a control page knows: slot = seq % SHM_SLOTS */
+    SHM_ID_BYTES = 16,     /* topic id, boot id */
+    SHM_SLEEP_MAX_MS = 50, /* nobody sleeps longer without looking again */
 };
 
 #define SHM_SEGMENT_BYTES_MAX INT64_C(0x7fffffff) /* positions are 31 bits, as in Kafka's index */
 
 /* `ask_at`: behind every position, so that one writer asks for all; with the size of his batch, if
  * there is no room for it. */
-#define SHM_ASKED UINT32_C(0x80000000)
+#define SHM_PREALLOC_REQUESTED UINT32_C(0x80000000)
 
 /** `control.state`. Anything else is damage. */
 enum shm_state {
@@ -48,7 +48,7 @@ enum shm_flag {
     SHM_FLAG_MEMORY = 4,          /* storage.type=memory: nothing to flush */
     SHM_FLAG_FLUSH_ON_ACK = 8,    /* acks=all waits for the flush */
     SHM_FLAG_COMPACTED = 16,      /* every record needs a key */
-    SHM_FLAG_HOLES = 32,          /* offsets may be missing: it is compacted, or was */
+    SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may be missing: it is compacted, or was */
 };
 
 /* `published`: one word says how far a segment may be read, and which offset comes next. */
@@ -100,7 +100,7 @@ struct shm_control {
     _Atomic int64_t durable_offset; /* every offset below is on stable storage */
     _Atomic uint32_t durable_seq;   /* those who wait for a flush sleep here */
     _Atomic uint32_t flush_lock;
-    _Atomic uint32_t flush_turn; /* flushes that have begun, by whoever holds flush_lock */
+    _Atomic uint32_t flush_seq; /* flushes that have begun, by whoever holds flush_lock */
     uint8_t unused5[4];
     _Atomic int64_t flush_expected; /* the end that the log will have when all those whom the last
                                        flush woke have appended again; a guess */
@@ -112,7 +112,7 @@ struct shm_control {
     uint8_t unused6[48];
 
     /* What busd is asked to do; it looks after a kick. */
-    _Atomic uint32_t ask_at; /* whose batch ends behind this position asks for room */
+    _Atomic uint32_t prealloc_trigger; /* whose batch ends behind this position asks for room */
     uint8_t unused7[60];
 
     struct shm_slot slots[SHM_SLOTS];
@@ -120,7 +120,7 @@ struct shm_control {
 
 /** Shared with everybody; the worst that scribbling here, or cutting the object off, does is a
  * needless wake-up call or a sleep of SHM_SLEEP_BOUND_MS. */
-struct shm_bell {
+struct shm_doorbell {
     uint64_t magic; /* for people who look at /dev/shm: no reader may make others refuse the page */
     uint8_t unused[56];
     _Atomic uint32_t sleeping; /* 1: somebody may sleep on wake_seq */
@@ -135,10 +135,10 @@ static_assert(offsetof(struct shm_control, active_seq) == 192, "layout of versio
 static_assert(offsetof(struct shm_control, wake_seq) == 256, "layout of version 1");
 static_assert(offsetof(struct shm_control, durable_offset) == 320, "layout of version 1");
 static_assert(offsetof(struct shm_control, high_watermark) == 384, "layout of version 1");
-static_assert(offsetof(struct shm_control, ask_at) == 448, "layout of version 1");
+static_assert(offsetof(struct shm_control, prealloc_trigger) == 448, "layout of version 1");
 static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1");
 static_assert(sizeof(struct shm_control) <= SHM_PAGE_BYTES, "one page");
-static_assert(sizeof(struct shm_bell) <= SHM_PAGE_BYTES, "one page");
+static_assert(sizeof(struct shm_doorbell) <= SHM_PAGE_BYTES, "one page");
 
 /** What makes a control page. */
 struct shm_control_options {
@@ -164,7 +164,7 @@ struct shm_control_options {
 int shm_control_create(const char *name, const struct shm_control_options *options);
 
 /** Creates the bell object `name`. Returns its fd or a failure. */
-int shm_bell_create(const char *name);
+int shm_doorbell_create(const char *name);
 
 /** What shm_object_open() returns when there is no object of the name. */
 enum { SHM_OBJECT_NONE = -2000 };

@@ -4,10 +4,10 @@
 #include "base/err.h"
 
 enum {
-    REFRESHES_MAX = 64, /* more than the segments that a reader can cross in one call */
-    LARGE_BYTES = 4096, /* of a batch */
-    LINE_BYTES = 64,    /* of the cache */
-    LINES_AHEAD = 3,    /* a batch of one short record */
+    REFRESHES_MAX = 64,       /* more than the segments that a reader can cross in one call */
+    LARGE_BATCH_BYTES = 4096, /* of a batch */
+    CACHE_LINE_BYTES = 64,    /* of the cache */
+    PREFETCH_LINES = 3,       /* a batch of one short record */
 };
 
 /* Internal outcome of the steps below: go round again. */
@@ -32,7 +32,7 @@ cursor_seek(struct cursor *cursor, int64_t offset)
     shm_segment_unref(&cursor->segment);
     cursor->offset = offset;
     cursor->position = cursor->end = 0;
-    cursor->end_offset = cursor->needed = 0;
+    cursor->end_offset = cursor->required_offset = 0;
 }
 
 /* The offset that readers of this isolation stop at. */
@@ -93,7 +93,7 @@ locate(struct cursor *cursor)
 
 /* Behind the end of a segment: on to the next. */
 static int
-move_on(struct cursor *cursor, int64_t next_offset)
+next_segment(struct cursor *cursor, int64_t next_offset)
 {
     int64_t seq = cursor->segment->seq;
     shm_segment_unref(&cursor->segment);
@@ -113,7 +113,7 @@ move_on(struct cursor *cursor, int64_t next_offset)
 }
 
 static bool
-is_over(const struct cursor *cursor)
+generation_ended(const struct cursor *cursor)
 {
     /* Acquire: pairs with the store in shm_fence(). A page that was scribbled on, or cut off and so
      * zeroed, has a state that there is not. */
@@ -125,7 +125,7 @@ is_over(const struct cursor *cursor)
 static int
 end_of_generation(const struct cursor *cursor)
 {
-    if (!is_over(cursor))
+    if (!generation_ended(cursor))
         return CURSOR_EMPTY;
     if (atomic_load_explicit(&cursor->view->control->state, memory_order_relaxed) ==
         SHM_STATE_DELETED)
@@ -138,17 +138,17 @@ end_of_generation(const struct cursor *cursor)
 static void
 prefetch(const struct shm_segment *segment, uint32_t position)
 {
-    for (uint32_t line = 0; line < LINES_AHEAD; line++)
-        __builtin_prefetch(segment->bytes + position + line * LINE_BYTES);
+    for (uint32_t line = 0; line < PREFETCH_LINES; line++)
+        __builtin_prefetch(segment->bytes + position + line * CACHE_LINE_BYTES);
 }
 
 /* There is time now for the pages of records to come. Not of large batches: the kernel gives those
  * large pages when they are written, but not where a reader was there first. */
 static void
-prepare(struct cursor *cursor, uint32_t limit)
+prefault_ahead(struct cursor *cursor, uint32_t limit)
 {
-    if (cursor->last_bytes < LARGE_BYTES)
-        shm_segment_bring_in(cursor->segment, cursor->position, limit);
+    if (cursor->last_bytes < LARGE_BATCH_BYTES)
+        shm_segment_prefault(cursor->segment, cursor->position, limit);
 }
 
 /* Everything known was read: looks at the shared words for more. */
@@ -160,7 +160,7 @@ refresh(struct cursor *cursor)
         return locate(cursor);
     if (segment->next_offset >= 0) {
         if (cursor->position >= segment->end)
-            return move_on(cursor, segment->next_offset);
+            return next_segment(cursor, segment->next_offset);
         cursor->end = (uint32_t)segment->end;
         cursor->end_offset = segment->next_offset;
         return AGAIN;
@@ -181,22 +181,22 @@ refresh(struct cursor *cursor)
         return AGAIN;
     }
     if (!tail.sealed) {
-        prepare(cursor, tail.limit);
+        prefault_ahead(cursor, tail.limit);
         return end_of_generation(cursor);
     }
     /* Acquire: pairs with append.c's advance(). */
     if (atomic_load_explicit(&cursor->view->control->active_seq, memory_order_acquire) >
         segment->seq)
-        return move_on(cursor, tail.end_offset);
+        return next_segment(cursor, tail.end_offset);
     return end_of_generation(cursor);
 }
 
 static int
-damage(struct cursor *cursor, const char *what)
+corruption_error(struct cursor *cursor, const char *reason)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "damaged data at offset %lld (position %u of the segment): %s; seek behind it to go on",
-        (long long)cursor->offset, cursor->position, what);
+        (long long)cursor->offset, cursor->position, reason);
 }
 
 static bool
@@ -204,35 +204,35 @@ is_compacted(const struct cursor *cursor)
 {
     const struct shm_control *control = cursor->view->control;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
-    return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_HOLES)) != 0;
+    return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
 }
 
 /* The batch at the position, if it is whole, plausible and visible. */
 static int
-parse(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
+read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
 {
     struct shm_segment *segment = cursor->segment;
     /* The next segment takes over, whatever an evicted writer may have left behind the end. */
     if (segment->next_offset >= 0 && cursor->offset >= segment->next_offset)
-        return move_on(cursor, segment->next_offset);
+        return next_segment(cursor, segment->next_offset);
     /* Retention, or DeleteRecords: the segment stays mapped, and would go on for ever. */
     int64_t log_start =
         atomic_load_explicit(&cursor->view->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < log_start)
         return out_of_range(cursor, log_start, cursor->end_offset);
-    shm_segment_bring_in(segment, cursor->position, cursor->end);
+    shm_segment_prefault(segment, cursor->position, cursor->end);
     const uint8_t *start = segment->bytes + cursor->position;
     int rc = batch_header_read(start, cursor->end - cursor->position, header);
-    if (segment->damaged)
-        return damage(cursor, "a page of the file is missing");
+    if (segment->corrupt)
+        return corruption_error(cursor, "a page of the file is missing");
     if (rc != BATCH_OK)
-        return damage(cursor, rc < 0 ? err_text() : "the batch is cut off");
+        return corruption_error(cursor, rc < 0 ? err_text() : "the batch is cut off");
     /* No checksum covers the base offset. Only compaction leaves holes between batches. */
     int64_t next = batch_next_offset(header);
-    bool hole = header->base_offset > cursor->offset && !is_compacted(cursor);
-    if (next > cursor->end_offset || segment->base_offset > header->base_offset || hole)
-        return damage(cursor, "its offset does not belong here");
-    cursor->needed = next;
+    bool gap = header->base_offset > cursor->offset && !is_compacted(cursor);
+    if (next > cursor->end_offset || segment->base_offset > header->base_offset || gap)
+        return corruption_error(cursor, "its offset does not belong here");
+    cursor->required_offset = next;
     if (next > cursor->offset && next > visible_end(cursor))
         return CURSOR_EMPTY;
     cursor->last_bytes = (uint32_t)batch_bytes(header);
@@ -252,7 +252,7 @@ cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *h
     for (int refreshes = 0; refreshes < REFRESHES_MAX;) {
         int rc;
         if (cursor->segment && cursor->position < cursor->end) {
-            rc = parse(cursor, bytes, header);
+            rc = read_batch(cursor, bytes, header);
         } else {
             rc = refresh(cursor);
             refreshes++;
@@ -268,7 +268,7 @@ static bool
 is_visible(const struct cursor *cursor)
 {
     int64_t end = visible_end(cursor);
-    return end > cursor->offset && end >= cursor->needed;
+    return end > cursor->offset && end >= cursor->required_offset;
 }
 
 bool
@@ -285,7 +285,7 @@ cursor_ready(const struct cursor *cursor)
         return true;
     if (tail.position > cursor->position)
         return is_visible(cursor);
-    if (is_over(cursor) || tail.position < cursor->position)
+    if (generation_ended(cursor) || tail.position < cursor->position)
         return true;
     /* Acquire: pairs with advance(). */
     return tail.sealed &&

@@ -8,7 +8,7 @@
 #include "shm/partition.h"
 
 /** Outcomes of cursor_next(). */
-enum cursor_outcome {
+enum cursor_status {
     CURSOR_EMPTY = 0, /* nothing visible behind the position */
     CURSOR_BATCH = 1,
     CURSOR_FENCED = 2, /* this generation ends here, or its page is damaged: attach again, then seek
@@ -29,7 +29,7 @@ struct cursor {
     uint32_t end;                /* bytes of the segment known to be readable */
     uint32_t last_bytes;         /* size of the batch before the position */
     int64_t end_offset;          /* the offset at `end` */
-    int64_t needed;              /* must be visible before the batch at `position` is given */
+    int64_t required_offset;     /* must be visible before the batch at `position` is given */
     enum cursor_isolation isolation;
 };
 

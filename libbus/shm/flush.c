@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 enum {
-    TURN_MS = 20,       /* a wait is cut, since the one who flushes may have died */
+    WAIT_MAX_MS = 20,   /* a wait is cut, since the one who flushes may have died */
     QUIET_NS = 30000,   /* who was woken and has not appended by then is not waited for */
     GATHER_NS = 150000, /* nobody is waited for longer, whatever the page says */
     BYPASS_MS = 2000,   /* a flush that takes longer is done again by those who wait */
@@ -65,7 +65,7 @@ sync_failed(struct shm_partition *view)
 {
     int rc = err_sys(errno, "flush a segment");
     uint32_t state = shm_go_offline(view);
-    view->failed_late |=
+    view->late_flush_failure |=
         state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE && state != SHM_STATE_DELETED;
     err_prefix(rc, "the partition goes offline, since a failed flush cannot be repeated");
     return -BUS_ERR_KAFKA_STORAGE_ERROR;
@@ -73,8 +73,8 @@ sync_failed(struct shm_partition *view)
 
 /* The oldest segment with a slot that is not flushed yet; *all: nothing older is without. */
 static int64_t
-first_dirty(
-    const struct shm_partition *view, int64_t durable, const struct shm_tail *tail, bool *all)
+first_dirty_segment(
+    const struct shm_partition *view, int64_t durable, const struct shm_tail *tail, bool *complete)
 {
     int64_t first = tail->seq, base_offset = tail->base_offset;
     struct shm_tail older;
@@ -83,13 +83,13 @@ first_dirty(
         base_offset = older.base_offset;
         first--;
     }
-    *all = base_offset <= durable;
+    *complete = base_offset <= durable;
     return first;
 }
 
 /* The active segment by now. Acquire: pairs with append.c's advance(). */
 static int64_t
-newest(const struct shm_partition *view)
+active_segment_seq(const struct shm_partition *view)
 {
     return atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
 }
@@ -100,18 +100,19 @@ newest(const struct shm_partition *view)
 static int
 sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail *tail)
 {
-    bool all;
-    for (int64_t seq = first_dirty(view, durable, tail, &all); seq <= tail->seq; seq++) {
+    bool complete;
+    for (int64_t seq = first_dirty_segment(view, durable, tail, &complete); seq <= tail->seq;
+         seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(view, seq, &segment);
         /* Retention was faster than any flush: what is gone needs none. */
-        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < newest(view))
+        if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < active_segment_seq(view))
             continue;
         if (rc < 0)
             return rc;
-        if ((!all && syncfs(segment->fd) < 0) || fdatasync(segment->fd) < 0)
+        if ((!complete && syncfs(segment->fd) < 0) || fdatasync(segment->fd) < 0)
             return sync_failed(view);
-        all = true;
+        complete = true;
     }
     return 0;
 }
@@ -119,7 +120,7 @@ sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail
 /* Those whom the last flush woke come back with their next batches at once, often. To let them join
  * this flush makes groups twice as large: else they would be the next, while these are on disk. */
 static void
-gather(const struct shm_partition *view)
+gather_writers(const struct shm_partition *view)
 {
     struct shm_tail tail;
     int64_t seen = -1, now_ns = clock_mono_ns();
@@ -139,9 +140,9 @@ gather(const struct shm_partition *view)
 
 /* The bit of the futex on which those sleep whom this flush will serve. */
 static uint32_t
-bit_of(uint32_t turn)
+futex_bit(uint32_t flush_seq)
 {
-    return UINT32_C(1) << turn % 32;
+    return UINT32_C(1) << flush_seq % 32;
 }
 
 /* One flush, up to the tail. The state is looked at behind it: what a source gave after the end of
@@ -168,14 +169,15 @@ flush_now(struct shm_partition *view, int64_t offset, struct shm_tail *tail)
 /* Wakes those who slept until the end of flush number `turn`, and of those who came meanwhile one,
  * who will find the lock free and flush for them. Returns how many had been waiting. */
 static long
-wake_served(struct shm_control *control, uint32_t turn)
+wake_flush_waiters(struct shm_control *control, uint32_t flush_seq)
 {
     _Atomic uint32_t *word = &control->durable_seq;
     /* Release: pairs with the acquire in shm_flush(). */
     atomic_fetch_add_explicit(word, 1, memory_order_release);
-    long served = syscall(SYS_futex, word, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, bit_of(turn));
-    syscall(SYS_futex, word, FUTEX_WAKE_BITSET, 1, NULL, NULL, bit_of(turn + 1));
-    return served;
+    long woken =
+        syscall(SYS_futex, word, FUTEX_WAKE_BITSET, INT_MAX, NULL, NULL, futex_bit(flush_seq));
+    syscall(SYS_futex, word, FUTEX_WAKE_BITSET, 1, NULL, NULL, futex_bit(flush_seq + 1));
+    return woken;
 }
 
 /* One flush under the lock. */
@@ -184,25 +186,26 @@ flush_locked(struct shm_partition *view, int64_t offset)
 {
     struct shm_control *control = view->control;
     struct shm_tail tail, later;
-    gather(view);
+    gather_writers(view);
     int64_t before = shm_durable_offset(view);
     /* Seq_cst: who read the number before it grew had appended before, and the look at the tail
      * that follows sees that. Where a processor lets that look overtake, somebody sleeps for
      * TURN_MS. */
-    uint32_t turn = atomic_fetch_add_explicit(&control->flush_turn, 1, memory_order_seq_cst) + 1;
+    uint32_t flush_seq =
+        atomic_fetch_add_explicit(&control->flush_seq, 1, memory_order_seq_cst) + 1;
     int rc = flush_now(view, offset, &tail);
     shm_unlock(&control->flush_lock);
-    long served = wake_served(control, turn);
-    bool again = rc == 0 && served > 0 && shm_partition_tail(view, &later) == 0;
+    long woken = wake_flush_waiters(control, flush_seq);
+    bool expect_more = rc == 0 && woken > 0 && shm_partition_tail(view, &later) == 0;
     atomic_store_explicit(&control->flush_expected,
-        again ? later.end_offset + (tail.end_offset - before) : 0, memory_order_relaxed);
+        expect_more ? later.end_offset + (tail.end_offset - before) : 0, memory_order_relaxed);
     shm_wake(view);
     return rc;
 }
 
 /* One flush without the lock, beside one that takes too long. */
 static int
-flush_beside(struct shm_partition *view, int64_t offset)
+flush_unlocked(struct shm_partition *view, int64_t offset)
 {
     struct shm_tail tail;
     int rc = flush_now(view, offset, &tail);
@@ -212,24 +215,26 @@ flush_beside(struct shm_partition *view, int64_t offset)
 }
 
 static void
-sleep_until_flushed(struct shm_partition *view, uint32_t seen, uint32_t turn, int64_t deadline_ns)
+sleep_until_flushed(
+    struct shm_partition *view, uint32_t seen, uint32_t flush_seq, int64_t deadline_ns)
 {
-    int64_t until_ns = clock_mono_ns() + TURN_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + WAIT_MAX_MS * INT64_C(1000000);
     if (deadline_ns < until_ns)
         until_ns = deadline_ns;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
     syscall(SYS_futex, &view->control->durable_seq, FUTEX_WAIT_BITSET, seen, &until, NULL,
-        bit_of(turn));
+        futex_bit(flush_seq));
 }
 
 /* Whoever was woken to begin the next flush and does not begin it wakes another one. */
 static int
-leave(struct shm_control *control, uint32_t turn, int outcome)
+pass_wakeup(struct shm_control *control, uint32_t flush_seq, int status)
 {
     /* Relaxed: at worst somebody is woken in vain, or sleeps until the end of his TURN_MS. */
-    if (atomic_load_explicit(&control->flush_turn, memory_order_relaxed) == turn - 1)
-        syscall(SYS_futex, &control->durable_seq, FUTEX_WAKE_BITSET, 1, NULL, NULL, bit_of(turn));
-    return outcome;
+    if (atomic_load_explicit(&control->flush_seq, memory_order_relaxed) == flush_seq - 1)
+        syscall(SYS_futex, &control->durable_seq, FUTEX_WAKE_BITSET, 1, NULL, NULL,
+            futex_bit(flush_seq));
+    return status;
 }
 
 int
@@ -239,28 +244,29 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
     if (atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY)
         return FLUSH_DONE;
     int64_t bypass_ns = clock_mono_ns() + BYPASS_MS * INT64_C(1000000);
-    uint32_t slept = 0; /* until the end of this flush; 0: not at all */
+    uint32_t awaited_seq = 0; /* until the end of this flush; 0: not at all */
     for (;;) {
         /* Acquire: pairs with wake_served(); noted before the look at the offset. */
         uint32_t seen = atomic_load_explicit(&control->durable_seq, memory_order_acquire);
         /* The next flush to begin takes in what we appended. Seq_cst: see flush_locked(). */
-        uint32_t turn = atomic_load_explicit(&control->flush_turn, memory_order_seq_cst) + 1;
+        uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_seq_cst) + 1;
         if (shm_durable_offset(view) >= offset)
-            return slept ? leave(control, slept, FLUSH_DONE) : FLUSH_DONE;
+            return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_DONE) : FLUSH_DONE;
         int rc = check_state(control);
         if (rc != 0)
             return rc;
-        enum shm_lock_outcome lock = shm_lock_try(&control->flush_lock);
+        enum shm_lock_status lock = shm_lock_try(&control->flush_lock);
         bool locked = lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED;
         int64_t now_ns = clock_mono_ns();
         if (locked || lock == SHM_LOCK_NESTED || now_ns >= bypass_ns) {
-            rc = locked ? flush_locked(view, offset) : flush_beside(view, offset);
+            rc = locked ? flush_locked(view, offset) : flush_unlocked(view, offset);
             if (rc != 0 || shm_durable_offset(view) >= offset)
                 return rc;
         }
         if (now_ns >= deadline_ns)
-            return slept ? leave(control, slept, FLUSH_TIMED_OUT) : FLUSH_TIMED_OUT;
-        sleep_until_flushed(view, seen, turn, deadline_ns);
-        slept = turn;
+            return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_TIMED_OUT)
+                               : FLUSH_TIMED_OUT;
+        sleep_until_flushed(view, seen, flush_seq, deadline_ns);
+        awaited_seq = flush_seq;
     }
 }

@@ -7,7 +7,7 @@
 #include "shm/partition.h"
 
 /** Outcomes of shm_flush(). */
-enum flush_outcome {
+enum flush_status {
     FLUSH_DONE = 0,
     FLUSH_TIMED_OUT = 1,
     FLUSH_FENCED = 2, /* the generation ended first: attach again and ask there */

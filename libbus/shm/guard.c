@@ -16,14 +16,14 @@
 struct region {
     _Atomic uintptr_t start;
     _Atomic size_t bytes;
-    _Atomic bool *_Atomic damaged;
+    _Atomic bool *_Atomic corrupt;
 };
 
 /* A copy of a region. */
 struct mapping {
     uintptr_t start;
     size_t bytes;
-    _Atomic bool *damaged;
+    _Atomic bool *corrupt;
 };
 
 enum { CHUNK_REGIONS = 256, CHUNKS_MAX = GUARD_REGIONS_MAX / CHUNK_REGIONS };
@@ -41,7 +41,7 @@ region_read(struct region *region, struct mapping *mapping)
 {
     mapping->start = atomic_load_explicit(&region->start, memory_order_acquire);
     mapping->bytes = atomic_load_explicit(&region->bytes, memory_order_acquire);
-    mapping->damaged = atomic_load_explicit(&region->damaged, memory_order_acquire);
+    mapping->corrupt = atomic_load_explicit(&region->corrupt, memory_order_acquire);
     return mapping->start != 0 &&
            atomic_load_explicit(&region->start, memory_order_relaxed) == mapping->start;
 }
@@ -63,7 +63,7 @@ region_at(uintptr_t address, struct mapping *mapping)
 }
 
 static void
-pass_on(int number, siginfo_t *info, void *context)
+forward_signal(int number, siginfo_t *info, void *context)
 {
     bool is_fault = info->si_code > 0;
     if (previous.sa_handler == SIG_IGN && !is_fault)
@@ -81,18 +81,18 @@ pass_on(int number, siginfo_t *info, void *context)
 }
 
 static void
-on_bus_error(int number, siginfo_t *info, void *context)
+on_sigbus(int number, siginfo_t *info, void *context)
 {
     int saved_errno = errno;
     struct mapping mapping;
     /* A signal that was sent has no address: there its sender wrote what he liked. */
     if (info->si_code <= 0 || !region_at((uintptr_t)info->si_addr, &mapping)) {
-        pass_on(number, info, context);
+        forward_signal(number, info, context);
         errno = saved_errno;
         return;
     }
     /* Relaxed: the pages are zeros for everybody, whether this is seen or not. */
-    atomic_store_explicit(mapping.damaged, true, memory_order_relaxed);
+    atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
     /* The address is our own mapping, so the conversion gives back the pointer it came from. */
     void *zeros = mmap((void *)mapping.start, mapping.bytes, PROT_READ | PROT_WRITE,
         MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
@@ -114,10 +114,10 @@ unlock_regions(void)
 }
 
 static void
-install(void)
+install_handler(void)
 {
     struct sigaction action = {.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER};
-    action.sa_sigaction = on_bus_error;
+    action.sa_sigaction = on_sigbus;
     sigemptyset(&action.sa_mask);
     sigaction(SIGBUS, &action, &previous);
     /* The child of a fork must not find the mutex held by a thread that it does not have. */
@@ -126,16 +126,16 @@ install(void)
 }
 
 static struct region *
-free_region(void)
+find_free_region(void)
 {
     for (int c = 0; c < CHUNKS_MAX; c++) {
         struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_relaxed);
         if (!chunk) {
-            void *fresh = mmap(NULL, CHUNK_REGIONS * sizeof *chunk, PROT_READ | PROT_WRITE,
+            void *memory = mmap(NULL, CHUNK_REGIONS * sizeof *chunk, PROT_READ | PROT_WRITE,
                 MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-            if (fresh == MAP_FAILED)
+            if (memory == MAP_FAILED)
                 return NULL;
-            chunk = fresh;
+            chunk = memory;
             /* Release: the handler sees zeroed regions behind the pointer. */
             atomic_store_explicit(&chunks[c], chunk, memory_order_release);
         }
@@ -147,16 +147,16 @@ free_region(void)
 }
 
 int
-guard_add(void *start, size_t bytes, _Atomic bool *damaged)
+guard_add(void *start, size_t bytes, _Atomic bool *corrupt)
 {
     pthread_mutex_lock(&mutex);
     if (!installed)
-        install();
-    struct region *region = free_region();
+        install_handler();
+    struct region *region = find_free_region();
     if (region) {
         /* Release, all three: pairs with region_read(). */
         atomic_store_explicit(&region->bytes, bytes, memory_order_release);
-        atomic_store_explicit(&region->damaged, damaged, memory_order_release);
+        atomic_store_explicit(&region->corrupt, corrupt, memory_order_release);
         atomic_store_explicit(&region->start, (uintptr_t)start, memory_order_release);
     }
     pthread_mutex_unlock(&mutex);

@@ -23,7 +23,7 @@ enum {
 static _Thread_local struct {
     uint32_t tid;
     struct robust_list_head *head;
-    struct robust_list_head alone;
+    struct robust_list_head fallback_head;
 } self;
 
 static pthread_once_t once = PTHREAD_ONCE_INIT;
@@ -31,20 +31,20 @@ static pthread_once_t once = PTHREAD_ONCE_INIT;
 /* Tells the kernel which word this thread is about to take, holds, or is about to release. The
  * kernel reads the field only when the thread is dead, so compiler order is all that is needed. */
 static void
-announce(_Atomic uint32_t *word)
+set_pending(_Atomic uint32_t *word)
 {
     *(void *volatile *)&self.head->list_op_pending = (char *)word - self.head->futex_offset;
     atomic_signal_fence(memory_order_seq_cst);
 }
 
 static bool
-another_announced(void)
+has_pending(void)
 {
     return *(void *volatile *)&self.head->list_op_pending != NULL;
 }
 
 static void
-withdraw(void)
+clear_pending(void)
 {
     atomic_signal_fence(memory_order_seq_cst);
     *(void *volatile *)&self.head->list_op_pending = NULL;
@@ -53,38 +53,38 @@ withdraw(void)
 /* The child of a fork is a thread with another id; a lock that its parent held is not the child's.
  */
 static void
-forget_self(void)
+reset_after_fork(void)
 {
     if (self.head)
-        withdraw();
+        clear_pending();
     self.tid = 0;
 }
 
 static void
-watch_forks(void)
+register_atfork(void)
 {
-    pthread_atfork(NULL, NULL, forget_self);
+    pthread_atfork(NULL, NULL, reset_after_fork);
 }
 
 static void
-know_self(void)
+init_self(void)
 {
     size_t bytes = 0;
-    pthread_once(&once, watch_forks);
+    pthread_once(&once, register_atfork);
     long rc = syscall(SYS_get_robust_list, 0, &self.head, &bytes);
     if (rc < 0 || bytes != sizeof *self.head || !self.head)
-        self.head = &self.alone;
+        self.head = &self.fallback_head;
     self.tid = (uint32_t)gettid();
 }
 
 /* Takes a word that is free or whose owner died; `waiters` is kept so that the unlock wakes. The
  * acquire pairs with the release in shm_unlock(). */
 static bool
-take(_Atomic uint32_t *word, uint32_t seen, uint32_t waiters)
+try_acquire(_Atomic uint32_t *word, uint32_t seen, uint32_t waiters)
 {
-    uint32_t mine = self.tid | waiters | (seen & FUTEX_WAITERS);
+    uint32_t locked = self.tid | waiters | (seen & FUTEX_WAITERS);
     return atomic_compare_exchange_strong_explicit(
-        word, &seen, mine, memory_order_acquire, memory_order_relaxed);
+        word, &seen, locked, memory_order_acquire, memory_order_relaxed);
 }
 
 static bool
@@ -93,8 +93,8 @@ is_free(uint32_t value)
     return (value & FUTEX_TID_MASK) == 0;
 }
 
-static enum shm_lock_outcome
-outcome_of(uint32_t seen)
+static enum shm_lock_status
+acquired_status(uint32_t seen)
 {
     return seen & FUTEX_OWNER_DIED ? SHM_LOCK_OWNER_DIED : SHM_LOCK_TAKEN;
 }
@@ -111,15 +111,15 @@ sleep_on(_Atomic uint32_t *word, uint32_t value, int64_t deadline_ns)
     syscall(SYS_futex, word, FUTEX_WAIT, value, &left, NULL, 0);
 }
 
-static enum shm_lock_outcome
-lock_slowly(_Atomic uint32_t *word, int64_t deadline_ns)
+static enum shm_lock_status
+lock_slow(_Atomic uint32_t *word, int64_t deadline_ns)
 {
     uint32_t waiters = 0;
-    for (unsigned turn = 0;; turn++) {
+    for (unsigned spins = 0;; spins++) {
         uint32_t seen = atomic_load_explicit(word, memory_order_relaxed);
-        if (is_free(seen) && take(word, seen, waiters))
-            return outcome_of(seen);
-        if (turn < SPINS_BEFORE_SLEEP) {
+        if (is_free(seen) && try_acquire(word, seen, waiters))
+            return acquired_status(seen);
+        if (spins < SPINS_BEFORE_SLEEP) {
             cpu_relax();
             continue;
         }
@@ -138,34 +138,34 @@ lock_slowly(_Atomic uint32_t *word, int64_t deadline_ns)
     }
 }
 
-enum shm_lock_outcome
+enum shm_lock_status
 shm_lock(_Atomic uint32_t *word, int64_t deadline_ns)
 {
     if (self.tid == 0)
-        know_self();
-    if (another_announced())
+        init_self();
+    if (has_pending())
         return SHM_LOCK_NESTED;
-    announce(word);
-    if (take(word, 0, 0))
+    set_pending(word);
+    if (try_acquire(word, 0, 0))
         return SHM_LOCK_TAKEN;
-    enum shm_lock_outcome outcome = lock_slowly(word, deadline_ns);
-    if (outcome == SHM_LOCK_TIMED_OUT)
-        withdraw();
-    return outcome;
+    enum shm_lock_status status = lock_slow(word, deadline_ns);
+    if (status == SHM_LOCK_TIMED_OUT)
+        clear_pending();
+    return status;
 }
 
-enum shm_lock_outcome
+enum shm_lock_status
 shm_lock_try(_Atomic uint32_t *word)
 {
     if (self.tid == 0)
-        know_self();
-    if (another_announced())
+        init_self();
+    if (has_pending())
         return SHM_LOCK_NESTED;
-    announce(word);
+    set_pending(word);
     uint32_t seen = atomic_load_explicit(word, memory_order_relaxed);
-    if (is_free(seen) && take(word, seen, 0))
-        return outcome_of(seen);
-    withdraw();
+    if (is_free(seen) && try_acquire(word, seen, 0))
+        return acquired_status(seen);
+    clear_pending();
     return SHM_LOCK_TIMED_OUT;
 }
 
@@ -182,7 +182,7 @@ shm_unlock(_Atomic uint32_t *word)
         if (seen & FUTEX_WAITERS)
             syscall(SYS_futex, word, FUTEX_WAKE, 1, NULL, NULL, 0);
     }
-    withdraw();
+    clear_pending();
 }
 
 uint32_t

@@ -20,7 +20,7 @@
 #include <stdint.h>
 
 /** Outcomes of shm_lock(). */
-enum shm_lock_outcome {
+enum shm_lock_status {
     SHM_LOCK_TAKEN = 0,
     SHM_LOCK_OWNER_DIED = 1, /* taken from a dead owner: what it protects may be half done */
     SHM_LOCK_TIMED_OUT = 2,
@@ -31,10 +31,10 @@ enum shm_lock_outcome {
  * Takes the lock, spinning a little and then sleeping until `deadline_ns` (CLOCK_MONOTONIC).
  * Thread: any. Blocks: until the deadline. Whatever the word holds, this returns in time.
  */
-enum shm_lock_outcome shm_lock(_Atomic uint32_t *word, int64_t deadline_ns);
+enum shm_lock_status shm_lock(_Atomic uint32_t *word, int64_t deadline_ns);
 
 /** Tries once, without waiting. SHM_LOCK_TIMED_OUT when it is held. */
-enum shm_lock_outcome shm_lock_try(_Atomic uint32_t *word);
+enum shm_lock_status shm_lock_try(_Atomic uint32_t *word);
 
 /** Releases the lock, if this thread still has it; a word that was taken away is left alone. */
 void shm_unlock(_Atomic uint32_t *word);

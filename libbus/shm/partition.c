@@ -14,32 +14,32 @@
 /* A control page that is too short is refused here; what is cut off later is the guard's business.
  * A bell may have been cut off by any reader, who must not keep others away: it is made whole. */
 static int
-page_check(int fd, bool is_bell, const char *what)
+page_check(int fd, bool is_doorbell, const char *what)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "look at the %s page", what);
     if (status.st_size >= SHM_PAGE_BYTES)
         return 0;
-    if (!is_bell)
+    if (!is_doorbell)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is cut off", what);
     return ftruncate(fd, SHM_PAGE_BYTES) < 0 ? err_sys(errno, "make the %s page whole", what) : 0;
 }
 
 /* Maps one page of `fd` under the guard. */
 static int
-page_map(int fd, bool writable, const char *what, _Atomic bool *damaged, void **page)
+page_map(int fd, bool writable, const char *what, _Atomic bool *corrupt, void **page)
 {
     int protection = writable ? PROT_READ | PROT_WRITE : PROT_READ;
-    void *fresh = mmap(NULL, SHM_PAGE_BYTES, protection, MAP_SHARED, fd, 0);
-    if (fresh == MAP_FAILED)
+    void *mapping = mmap(NULL, SHM_PAGE_BYTES, protection, MAP_SHARED, fd, 0);
+    if (mapping == MAP_FAILED)
         return err_sys(errno, "map the %s page", what);
-    int rc = guard_add(fresh, SHM_PAGE_BYTES, damaged);
+    int rc = guard_add(mapping, SHM_PAGE_BYTES, corrupt);
     if (rc < 0) {
-        munmap(fresh, SHM_PAGE_BYTES);
+        munmap(mapping, SHM_PAGE_BYTES);
         return rc;
     }
-    *page = fresh;
+    *page = mapping;
     return 0;
 }
 
@@ -57,20 +57,20 @@ shm_partition_init(struct shm_partition *view, struct shm_partition_fds fds, boo
     const uint8_t *topic_id, int32_t partition, struct shm_source source)
 {
     *view = (struct shm_partition){.writable = writable, .source = source};
-    void *control = NULL, *bell = NULL;
+    void *control = NULL, *doorbell = NULL;
     int rc = page_check(fds.control, false, "control");
     if (rc == 0)
-        rc = page_map(fds.control, writable, "control", &view->damaged, &control);
+        rc = page_map(fds.control, writable, "control", &view->corrupt, &control);
     if (rc == 0)
-        rc = page_check(fds.bell, true, "bell");
+        rc = page_check(fds.doorbell, true, "bell");
     if (rc == 0)
-        rc = page_map(fds.bell, true, "bell", &view->deaf, &bell);
+        rc = page_map(fds.doorbell, true, "bell", &view->doorbell_lost, &doorbell);
     close(fds.control);
-    close(fds.bell);
+    close(fds.doorbell);
     if (rc == 0)
         rc = shm_control_check(control, topic_id, partition);
     view->control = control;
-    view->bell = bell;
+    view->doorbell = doorbell;
     if (rc < 0)
         shm_partition_fini(view);
     return rc;
@@ -82,25 +82,25 @@ shm_partition_fini(struct shm_partition *view)
     for (int i = 0; i < SHM_SLOTS; i++)
         shm_segment_unref(&view->segments[i]);
     page_unmap(view->control);
-    page_unmap(view->bell);
+    page_unmap(view->doorbell);
     view->control = NULL;
-    view->bell = NULL;
+    view->doorbell = NULL;
 }
 
 /* The guard knows where `damaged` of each page is. */
 static int
-page_move(void *page, _Atomic bool *damaged)
+page_move(void *page, _Atomic bool *corrupt)
 {
     guard_remove(page);
-    return guard_add(page, SHM_PAGE_BYTES, damaged);
+    return guard_add(page, SHM_PAGE_BYTES, corrupt);
 }
 
 int
 shm_partition_move(struct shm_partition *to, struct shm_partition *from)
 {
-    int rc = page_move(from->control, &to->damaged);
+    int rc = page_move(from->control, &to->corrupt);
     if (rc == 0)
-        rc = page_move(from->bell, &to->deaf);
+        rc = page_move(from->doorbell, &to->doorbell_lost);
     if (rc < 0) {
         shm_partition_fini(from);
         return rc;
@@ -115,9 +115,9 @@ void
 shm_partition_add(struct shm_partition *view, struct shm_segment *segment)
 {
     MUST(segment->seq >= 0);
-    struct shm_segment **place = &view->segments[segment->seq % SHM_SLOTS];
-    shm_segment_unref(place);
-    *place = segment;
+    struct shm_segment **slot = &view->segments[segment->seq % SHM_SLOTS];
+    shm_segment_unref(slot);
+    *slot = segment;
     view->added++;
     if (segment->seq < view->first_held) {
         view->first_held = segment->seq;
@@ -137,7 +137,7 @@ needed_until(const struct shm_control *control, int64_t seq)
 }
 
 bool
-shm_partition_let_go(struct shm_partition *view, int64_t below)
+shm_partition_release_segments(struct shm_partition *view, int64_t below)
 {
     /* Acquire: pairs with append.c's advance(); the slots know where the closed segments end. */
     int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
@@ -147,7 +147,7 @@ shm_partition_let_go(struct shm_partition *view, int64_t below)
         below = active;
     if (__builtin_expect(view->first_held >= below || durable < view->held_until, 1))
         return false;
-    bool any = false;
+    bool released = false;
     view->first_held = below;
     view->held_until = 0;
     for (int i = 0; i < SHM_SLOTS; i++) {
@@ -157,7 +157,7 @@ shm_partition_let_go(struct shm_partition *view, int64_t below)
         int64_t until = needed_until(view->control, segment->seq);
         if (until <= durable) {
             shm_segment_unref(&view->segments[i]);
-            any = true;
+            released = true;
             continue;
         }
         if (segment->seq < view->first_held)
@@ -165,28 +165,28 @@ shm_partition_let_go(struct shm_partition *view, int64_t below)
         if (view->held_until == 0 || until < view->held_until)
             view->held_until = until;
     }
-    return any;
+    return released;
 }
 
 int
 shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segment **segment)
 {
-    struct shm_segment *known = view->segments[(uint64_t)seq % SHM_SLOTS];
-    if (known && known->seq == seq) {
-        *segment = known;
+    struct shm_segment *cached = view->segments[(uint64_t)seq % SHM_SLOTS];
+    if (cached && cached->seq == seq) {
+        *segment = cached;
         return 0;
     }
-    struct shm_segment *fresh;
+    struct shm_segment *opened;
     uint32_t position = 0;
-    int rc = view->source.open(view->source.context, seq, -1, &fresh, &position);
+    int rc = view->source.open(view->source.context, seq, -1, &opened, &position);
     if (rc < 0)
         return rc;
-    if (fresh->seq != seq) {
-        shm_segment_unref(&fresh);
+    if (opened->seq != seq) {
+        shm_segment_unref(&opened);
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "another segment came than the one asked for");
     }
-    shm_partition_add(view, fresh);
-    *segment = fresh;
+    shm_partition_add(view, opened);
+    *segment = opened;
     return 0;
 }
 
@@ -228,7 +228,7 @@ shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail)
     *tail = (struct shm_tail){0};
     bool found = false;
     /* A second look when the log rolled on between the two reads. */
-    for (int turn = 0; turn < SHM_SLOTS && !found; turn++) {
+    for (int attempt = 0; attempt < SHM_SLOTS && !found; attempt++) {
         /* Acquire: pairs with the release in append.c's advance(); the base offset is set. */
         int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_acquire);
         found = shm_slot_read(control, seq, tail);
@@ -237,7 +237,7 @@ shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail)
      * state. Acquire: the spare is read behind both. */
     uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
     if (!found || !is_sane(tail) || state < SHM_STATE_OPEN || state > SHM_STATE_DELETED ||
-        view->damaged)
+        view->corrupt)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is damaged");
     tail->state = (enum shm_state)state;
     struct shm_tail spare;

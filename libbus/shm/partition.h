@@ -26,11 +26,12 @@ struct shm_source {
 
 struct shm_partition {
     struct shm_control *control; /* const to readers: the mapping is read-only */
-    struct shm_bell *bell;
-    bool writable;        /* control and segments are mapped for writing */
-    _Atomic bool damaged; /* set by the guard: the control page is lost */
-    _Atomic bool deaf;    /* or the bell is: sleeps last until their bound */
-    bool failed_late; /* a flush failed after the generation had ended: its heir is to be told */
+    struct shm_doorbell *doorbell;
+    bool writable;              /* control and segments are mapped for writing */
+    _Atomic bool corrupt;       /* set by the guard: the control page is lost */
+    _Atomic bool doorbell_lost; /* or the bell is: sleeps last until their bound */
+    bool late_flush_failure;    /* a flush failed after the generation had ended: its heir is to be
+                                   told */
     struct shm_segment *segments[SHM_SLOTS]; /* slot → segment or NULL; a reference each */
     uint32_t added;                          /* segments that have ever come into the slots */
     int64_t first_held;                      /* no segment with a lower number is in the slots */
@@ -40,8 +41,8 @@ struct shm_partition {
 
 /** The fds of a view. */
 struct shm_partition_fds {
-    int control; /* taken */
-    int bell;    /* taken */
+    int control;  /* taken */
+    int doorbell; /* taken */
 };
 
 /**
@@ -74,7 +75,7 @@ int shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_se
  * which takes milliseconds; that should be busd. Returns whether there were any. Thread: the view's
  * user, outside of append, cursor and loan.
  */
-bool shm_partition_let_go(struct shm_partition *view, int64_t below);
+bool shm_partition_release_segments(struct shm_partition *view, int64_t below);
 
 /** Where the log ends and how it stands; all values were read once and checked. */
 struct shm_tail {

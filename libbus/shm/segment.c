@@ -14,7 +14,7 @@
 
 enum {
     PAGE_BYTES = 4096,
-    AHEAD_BYTES_MAX = 1024 * 1024, /* half of it is brought in at once */
+    PREFAULT_BYTES_MAX = 1024 * 1024, /* half of it is brought in at once */
 };
 
 #ifndef MADV_POPULATE_READ
@@ -23,12 +23,12 @@ enum {
 #endif
 
 static int
-refuse_map(size_t capacity, int errnum)
+mmap_error(size_t capacity, int errnum)
 {
     int rc = err_sys(errnum, "map a segment of %zu bytes", capacity);
     if (errnum != ENOMEM)
         return rc;
-    return err_remedy(
+    return err_hint(
         rc, "raise ulimit -v, or vm.max_map_count if this process maps very many partitions");
 }
 
@@ -38,9 +38,9 @@ map(struct shm_segment *segment)
     int protection = segment->writable ? PROT_READ | PROT_WRITE : PROT_READ;
     void *bytes = mmap(NULL, segment->capacity, protection, MAP_SHARED, segment->fd, 0);
     if (bytes == MAP_FAILED)
-        return refuse_map(segment->capacity, errno);
+        return mmap_error(segment->capacity, errno);
     segment->bytes = bytes;
-    int rc = guard_add(bytes, segment->capacity, &segment->damaged);
+    int rc = guard_add(bytes, segment->capacity, &segment->corrupt);
     if (rc < 0)
         munmap(bytes, segment->capacity);
     return rc;
@@ -48,7 +48,7 @@ map(struct shm_segment *segment)
 
 /* Beyond RLIMIT_FSIZE pwrite() does not only fail: the kernel sends SIGXFSZ. */
 static bool
-is_within_limit(size_t capacity)
+fits_file_size_limit(size_t capacity)
 {
     struct rlimit limit;
     return getrlimit(RLIMIT_FSIZE, &limit) == 0 && capacity <= limit.rlim_cur;
@@ -57,12 +57,12 @@ is_within_limit(size_t capacity)
 int
 shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **segment)
 {
-    struct shm_segment *fresh = calloc(1, sizeof *fresh);
-    if (!fresh) {
+    struct shm_segment *created = calloc(1, sizeof *created);
+    if (!created) {
         close(fd);
         return err_no_memory();
     }
-    *fresh = (struct shm_segment){.seq = -1,
+    *created = (struct shm_segment){.seq = -1,
         .base_offset = -1,
         .next_offset = -1,
         .capacity = (capacity + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1),
@@ -70,14 +70,14 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
         .fd = fd,
         .references = 1,
         .writable = writable,
-        .by_write = writable && is_within_limit(capacity)};
-    int rc = map(fresh);
+        .can_pwrite = writable && fits_file_size_limit(capacity)};
+    int rc = map(created);
     if (rc < 0) {
         close(fd);
-        free(fresh);
+        free(created);
         return rc;
     }
-    *segment = fresh;
+    *segment = created;
     return 0;
 }
 
@@ -124,19 +124,19 @@ populate(struct shm_segment *segment, size_t from, size_t until)
 }
 
 static size_t
-smaller(size_t a, size_t b)
+min_size(size_t a, size_t b)
 {
     return a < b ? a : b;
 }
 
 bool
-shm_segment_bring_in(struct shm_segment *segment, size_t position, size_t room)
+shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit)
 {
-    segment->first_use = smaller(segment->first_use, position);
-    size_t ahead = smaller(position - segment->first_use + PAGE_BYTES, AHEAD_BYTES_MAX);
-    room = smaller(room, segment->capacity);
-    if (position + ahead / 2 <= segment->populated || segment->populated >= room)
+    segment->first_use = min_size(segment->first_use, position);
+    size_t ahead = min_size(position - segment->first_use + PAGE_BYTES, PREFAULT_BYTES_MAX);
+    limit = min_size(limit, segment->capacity);
+    if (position + ahead / 2 <= segment->populated || segment->populated >= limit)
         return false;
-    populate(segment, position, smaller(position + ahead, room));
+    populate(segment, position, min_size(position + ahead, limit));
     return true;
 }

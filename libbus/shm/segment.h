@@ -22,8 +22,8 @@ struct shm_segment {
     int fd;                 /* owned */
     _Atomic int references; /* views and cursors of this process, in any thread */
     bool writable;
-    bool by_write;        /* pwrite() is possible too: no limit on file sizes is in its way */
-    _Atomic bool damaged; /* set by the guard when a page was missing */
+    bool can_pwrite;      /* pwrite() is possible too: no limit on file sizes is in its way */
+    _Atomic bool corrupt; /* set by the guard when a page was missing */
 };
 
 /**
@@ -44,6 +44,6 @@ struct shm_segment *shm_segment_ref(struct shm_segment *segment);
  * Returns whether there was something to do. Thread: the segment's user. Blocks: for the faults, of
  * 1 MiB at most.
  */
-bool shm_segment_bring_in(struct shm_segment *segment, size_t position, size_t room);
+bool shm_segment_prefault(struct shm_segment *segment, size_t position, size_t limit);
 
 #endif

@@ -15,7 +15,7 @@
 #define SYS_futex_waitv 449
 #endif
 
-enum { FALLBACK_TURN_MS = 2 }; /* where one call cannot watch all the words */
+enum { FALLBACK_POLL_MS = 2 }; /* where one call cannot watch all the words */
 
 void
 wait_word_wake(_Atomic uint32_t *word)
@@ -31,9 +31,9 @@ shm_wake(struct shm_partition *view)
 {
     /* Seq_cst: in one total order with publish() or raise_durable() before, and with the flag and
      * the look of a sleeper. */
-    if (atomic_load_explicit(&view->bell->sleeping, memory_order_seq_cst) == 0)
+    if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0)
         return;
-    atomic_store_explicit(&view->bell->sleeping, 0, memory_order_seq_cst);
+    atomic_store_explicit(&view->doorbell->sleeping, 0, memory_order_seq_cst);
     wait_word_wake(&view->control->wake_seq);
 }
 
@@ -49,7 +49,7 @@ wait_add(struct wait_set *set, const struct shm_partition *view)
     if (set->count >= WAIT_WORDS_MAX)
         return false;
     set->entries[set->count].word = &view->control->wake_seq;
-    set->entries[set->count].sleeping = &view->bell->sleeping;
+    set->entries[set->count].sleeping = &view->doorbell->sleeping;
     set->count++;
     return true;
 }
@@ -112,7 +112,7 @@ void
 wait_sleep(struct wait_set *set, int64_t deadline_ns)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t bound_ns = now_ns + SHM_SLEEP_BOUND_MS * INT64_C(1000000);
+    int64_t bound_ns = now_ns + SHM_SLEEP_MAX_MS * INT64_C(1000000);
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;
@@ -125,7 +125,7 @@ wait_sleep(struct wait_set *set, int64_t deadline_ns)
                errno != ETIMEDOUT) {
         /* A kernel before 5.16, or a sandbox that refuses what it does not know: the first word
          * alone, in short turns. */
-        bound_ns = now_ns + FALLBACK_TURN_MS * INT64_C(1000000);
+        bound_ns = now_ns + FALLBACK_POLL_MS * INT64_C(1000000);
         sleep_on_one(set, until_ns < bound_ns ? until_ns : bound_ns);
     }
 }

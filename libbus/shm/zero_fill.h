@@ -8,13 +8,13 @@
 #include "shm/partition.h"
 
 /** Outcomes of shm_fill(). */
-enum fill_outcome {
-    FILL_DONE = 0,
-    FILL_NOT_NOW = 1, /* the segment is no longer the active one, or the lock was not free */
+enum zero_fill_status {
+    ZERO_FILL_DONE = 0,
+    ZERO_FILL_SKIPPED = 1, /* the segment is no longer the active one, or the lock was not free */
 };
 
 /** What to fill: bytes [from, until) of segment `seq`, open as `fd` for writing (borrowed). */
-struct fill_range {
+struct zero_fill_range {
     int64_t seq;
     size_t from;
     size_t until;
@@ -27,6 +27,7 @@ struct fill_range {
  * range small, others wait meanwhile. Failures: those of pwrite(); CORRUPT_MESSAGE when the control
  * page is damaged. Blocks: for the lock until `deadline_ns` (CLOCK_MONOTONIC), for the page cache.
  */
-int shm_fill(struct shm_partition *view, const struct fill_range *range, int64_t deadline_ns);
+int shm_zero_fill(
+    struct shm_partition *view, const struct zero_fill_range *range, int64_t deadline_ns);
 
 #endif

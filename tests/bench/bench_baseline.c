@@ -22,11 +22,11 @@
 
 enum {
     FILE_BYTES = 512 << 20,
-    PIECE_BYTES = 1 << 20,   /* of zeros, written ahead as busd does it */
-    STEP_BYTES = 512 * 1024, /* pages brought in at once */
-    HEADER_BYTES = 61,       /* RecordBatch v2 */
-    CHECKED_FROM = 21,       /* what its checksum covers */
-    RECORD_BYTES = 9 + 100,  /* lengths, deltas, value */
+    ZERO_CHUNK_BYTES = 1 << 20, /* of zeros, written ahead as busd does it */
+    STEP_BYTES = 512 * 1024,    /* pages brought in at once */
+    HEADER_BYTES = 61,          /* RecordBatch v2 */
+    CHECKED_FROM = 21,          /* what its checksum covers */
+    RECORD_BYTES = 9 + 100,     /* lengths, deltas, value */
     BATCH_BYTES = HEADER_BYTES + RECORD_BYTES,
     BATCHES = FILE_BYTES / BATCH_BYTES,
     RUNS = 5,
@@ -39,7 +39,7 @@ struct shared {
 
 struct variant {
     const char *name;
-    bool reader, touched, sum;
+    bool reader, prefaulted, sum;
 };
 
 static void
@@ -52,15 +52,15 @@ must(bool good, const char *what)
 }
 
 static int
-make_file(const char *folder)
+make_file(const char *dir)
 {
-    static const char zeros[PIECE_BYTES];
+    static const char zeros[ZERO_CHUNK_BYTES];
     char path[4096];
-    snprintf(path, sizeof path, "%s/bench-least-XXXXXX", folder);
+    snprintf(path, sizeof path, "%s/bench-least-XXXXXX", dir);
     int fd = mkstemp(path);
     must(fd >= 0, "bench_least: make a file");
     unlink(path);
-    for (int64_t at = 0; at < FILE_BYTES; at += PIECE_BYTES)
+    for (int64_t at = 0; at < FILE_BYTES; at += ZERO_CHUNK_BYTES)
         must(pwrite(fd, zeros, sizeof zeros, at) == sizeof zeros, "bench_least: write the file");
     return fd;
 }
@@ -68,7 +68,7 @@ make_file(const char *folder)
 static void
 append(struct shared *shared, uint8_t *bytes, uint8_t *batch, int64_t i, bool sum)
 {
-    uint32_t nobody = 0;
+    uint32_t unlocked = 0;
     uint8_t *at = bytes + i * BATCH_BYTES;
     if (sum) {
         uint32_t crc = crc32c(batch + CHECKED_FROM, BATCH_BYTES - CHECKED_FROM);
@@ -76,8 +76,8 @@ append(struct shared *shared, uint8_t *bytes, uint8_t *batch, int64_t i, bool su
     }
     /* Acquire: as a lock that somebody else could have had. */
     while (!atomic_compare_exchange_strong_explicit(
-        &shared->lock, &nobody, 1, memory_order_acquire, memory_order_relaxed))
-        nobody = 0;
+        &shared->lock, &unlocked, 1, memory_order_acquire, memory_order_relaxed))
+        unlocked = 0;
     memcpy(at, batch, BATCH_BYTES);
     memcpy(at, &i, sizeof i);
     /* Release: pairs with the acquire in follow(). */
@@ -87,7 +87,7 @@ append(struct shared *shared, uint8_t *bytes, uint8_t *batch, int64_t i, bool su
 }
 
 static void
-follow(struct shared *shared, const uint8_t *bytes)
+read_tail(struct shared *shared, const uint8_t *bytes)
 {
     uint64_t sum = 0;
     for (int64_t at = 0; at < BATCHES;) {
@@ -109,19 +109,19 @@ run(int fd, const struct variant *variant)
     pid_t child = variant->reader ? fork() : -1;
     uint8_t *bytes = mmap(NULL, FILE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     must(shared != MAP_FAILED && bytes != MAP_FAILED, "bench_least: mmap");
-    figures_pin(child == 0 ? 1 : 0);
+    pin_to_cpu(child == 0 ? 1 : 0);
     if (child == 0) {
-        follow(shared, bytes);
+        read_tail(shared, bytes);
         _exit(0);
     }
-    int64_t brought = 0;
-    if (variant->touched)
+    int64_t populated = 0;
+    if (variant->prefaulted)
         must(madvise(bytes, FILE_BYTES, MADV_POPULATE_WRITE) == 0, "bench_least: madvise");
     int64_t start = clock_mono_ns();
     for (int64_t i = 0; i < BATCHES; i++) {
-        if (!variant->touched && (i + 1) * BATCH_BYTES > brought && brought < FILE_BYTES) {
-            madvise(bytes + brought, STEP_BYTES, MADV_POPULATE_WRITE);
-            brought += STEP_BYTES;
+        if (!variant->prefaulted && (i + 1) * BATCH_BYTES > populated && populated < FILE_BYTES) {
+            madvise(bytes + populated, STEP_BYTES, MADV_POPULATE_WRITE);
+            populated += STEP_BYTES;
         }
         append(shared, bytes, batch, i, variant->sum);
     }
@@ -148,7 +148,7 @@ main(int argc, char **argv)
         double rates[RUNS];
         for (int j = 0; j < RUNS; j++)
             rates[j] = run(fd, &variants[i]);
-        printf("%-30s %6.2f M/s\n", variants[i].name, figures_median(rates, RUNS) / 1e6);
+        printf("%-30s %6.2f M/s\n", variants[i].name, results_median(rates, RUNS) / 1e6);
     }
     close(fd);
     return 0;

@@ -30,14 +30,14 @@ enum {
     BATCH_RECORDS = 64,
     SEGMENT_BYTES = 128 << 20,
     MAP_BYTES = 128 << 20,
-    FLOOR_BYTES = 1 << 20
+    BASELINE_BLOCK_BYTES = 1 << 20
 };
 
 static char data[256];
-static struct store *store;
+static struct log_manager *manager;
 static struct log *opened;
-static struct store_checkpoint saved;
-static bool known;
+static struct log_checkpoint saved;
+static bool has_checkpoint;
 static bool *used; /* of each key */
 static int64_t superseded;
 
@@ -49,21 +49,21 @@ die(const char *what)
 }
 
 static int
-load(void *context, const uint8_t *topic_id, int32_t partition, struct store_checkpoint *checkpoint)
+load(void *context, const uint8_t *topic_id, int32_t partition, struct log_checkpoint *checkpoint)
 {
     (void)context;
     (void)topic_id;
     (void)partition;
     *checkpoint = saved;
-    return known ? 0 : STORE_CHECKPOINT_NONE;
+    return has_checkpoint ? 0 : CHECKPOINT_NONE;
 }
 
 static int
-save(void *context, const struct store_checkpoint *checkpoints, size_t count)
+save(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     (void)context;
     saved = checkpoints[count - 1];
-    known = true;
+    has_checkpoint = true;
     return 0;
 }
 
@@ -73,19 +73,19 @@ drop(void *context, const uint8_t *topic_id, int32_t partition)
     (void)context;
     (void)topic_id;
     (void)partition;
-    known = false;
+    has_checkpoint = false;
     return 0;
 }
 
 static void
-start(const char *folder)
+start(const char *dir)
 {
-    snprintf(data, sizeof data, "%s/bench-clean-XXXXXX", folder);
+    snprintf(data, sizeof data, "%s/bench-clean-XXXXXX", dir);
     if (!mkdtemp(data)) {
         perror(data);
         exit(1);
     }
-    struct store_options options = {.data = data,
+    struct log_manager_options options = {.data_dir = data,
         .checkpoints = {.load = load, .save = save, .drop = drop},
         .append_lock_timeout_ms = 100};
     struct log_options settings = {.topic = "bench",
@@ -95,9 +95,9 @@ start(const char *folder)
         .segment_bytes = SEGMENT_BYTES,
         .preallocate_bytes = 16 << 20,
         .index_interval_bytes = 4096,
-        .rules = {
+        .cleanup = {
             .compact = true, .retention_ms = -1, .retention_bytes = -1, .max_lag_ms = INT64_MAX}};
-    if (store_open(&options, &store) < 0 || log_open(store, &settings, &opened) < 0)
+    if (log_manager_open(&options, &manager) < 0 || log_open(manager, &settings, &opened) < 0)
         die("open");
 }
 
@@ -137,7 +137,7 @@ append_batch(struct batch_builder *builder, uint64_t first, uint64_t keys, size_
         if (builder_append(builder, &record) != BUILDER_OK)
             die("build");
     }
-    struct append_batch batch = {.offsets = BATCH_RECORDS};
+    struct append_batch batch = {.offset_count = BATCH_RECORDS};
     struct append_result result;
     if (builder_finish(builder, &batch.bytes, &batch.size_bytes) < 0 ||
         log_append(opened, &batch, 1000, &result) != LOG_APPENDED)
@@ -163,13 +163,13 @@ fill_log(int64_t bytes, size_t value_bytes, int codec)
         builder_reset(&builder, &options);
         append_batch(&builder, i, keys, value_bytes);
         if (i % (BATCH_RECORDS * 64) == 0)
-            store_service(store, true);
+            log_manager_maintain(manager, true);
     }
     builder_fini(&builder);
     free(used);
-    while (store_service(store, true) > 0)
+    while (log_manager_maintain(manager, true) > 0)
         continue;
-    if (store_flush(store) < 0 || store_flush(store) < 0)
+    if (log_manager_flush(manager) < 0 || log_manager_flush(manager) < 0)
         die("flush");
     log_usage(opened, &usage);
     return usage.bytes;
@@ -201,24 +201,24 @@ own_kib(void)
 static void
 compact(int64_t bytes, int64_t value_bytes)
 {
-    struct store_upkeep upkeep = {
-        .dedupe_bytes = MAP_BYTES, .bytes_per_second_max = INT64_MAX, .clean = true};
-    struct log_cleaning_status status;
+    struct maintenance_config maintenance = {
+        .dedupe_bytes = MAP_BYTES, .bytes_per_second_max = INT64_MAX, .cleaner_enabled = true};
+    struct log_compaction_status status;
     int64_t wall = 0, cpu = 0;
-    long before_kib = own_kib(), most_kib = 0;
-    store_configure(store, &upkeep);
-    if (log_compact(opened) < 0)
+    long before_kib = own_kib(), max_kib = 0;
+    log_manager_configure(manager, &maintenance);
+    if (log_request_compaction(opened) < 0)
         die("compact");
     do {
-        store_service(store, true);
-        store_flush(store);
+        log_manager_maintain(manager, true);
+        log_manager_flush(manager);
         int64_t wall_ns = clock_mono_ns(), began_ns = cpu_ns();
-        store_clean(store);
+        log_manager_compact(manager);
         cpu += cpu_ns() - began_ns;
         wall += clock_mono_ns() - wall_ns;
-        log_cleaning_status(opened, &status);
+        log_compaction_status(opened, &status);
         long now_kib = own_kib();
-        most_kib = now_kib > most_kib ? now_kib : most_kib;
+        max_kib = now_kib > max_kib ? now_kib : max_kib;
     } while (status.runs == 0);
     if (status.records_dropped != superseded) {
         fprintf(stderr, "bench_clean: %" PRId64 " records were removed, of %" PRId64 "\n",
@@ -231,24 +231,24 @@ compact(int64_t bytes, int64_t value_bytes)
         status.records_dropped);
     printf("of values         %8.0f MB/s   unpacked\n", (double)value_bytes * 1e3 / (double)wall);
     printf("of processor time %8.0f MB/s\n", (double)bytes * 1e3 / (double)cpu);
-    printf("memory            %8ld KiB more than before\n", most_kib - before_kib);
+    printf("memory            %8ld KiB more than before\n", max_kib - before_kib);
 }
 
 /* Writes and flushes as many bytes as were read twice and written once. */
 static void
-measure_floor(int64_t bytes)
+measure_baseline(int64_t bytes)
 {
-    static char block[FLOOR_BYTES];
+    static char block[BASELINE_BLOCK_BYTES];
     char path[300];
     snprintf(path, sizeof path, "%s/floor", data);
     int fd = open(path, O_RDWR | O_CREAT, 0600);
     int64_t began_ns = clock_mono_ns();
-    for (int64_t at = 0; at < bytes / 2; at += FLOOR_BYTES)
+    for (int64_t at = 0; at < bytes / 2; at += BASELINE_BLOCK_BYTES)
         if (pwrite(fd, block, sizeof block, at) < 0)
             die("write");
     fdatasync(fd);
-    for (int turn = 0; turn < 4; turn++)
-        for (int64_t at = 0; at < bytes / 2; at += FLOOR_BYTES)
+    for (int pass = 0; pass < 4; pass++)
+        for (int64_t at = 0; at < bytes / 2; at += BASELINE_BLOCK_BYTES)
             if (pread(fd, block, sizeof block, at) < 0)
                 die("read");
     printf("floor             %8.0f MB/s   the same reads and writes, with one flush\n",
@@ -268,21 +268,21 @@ remove_one(const char *path, const struct stat *status, int type, struct FTW *ft
 int
 main(int argc, char **argv)
 {
-    const char *folder = argc > 1 ? argv[1] : "/tmp";
+    const char *dir = argc > 1 ? argv[1] : "/tmp";
     int64_t mib = argc > 2 ? strtol(argv[2], NULL, 10) : 512;
     size_t value_bytes = argc > 3 ? strtoul(argv[3], NULL, 10) : 1024;
-    int codec = argc > 4 ? codec_of_name(argv[4]) : CODEC_NONE;
+    int codec = argc > 4 ? codec_from_name(argv[4]) : CODEC_NONE;
     if (mib < 1 || value_bytes < 1 || value_bytes > 60000 || codec < 0) {
         fprintf(stderr, "usage: bench_clean [FOLDER [MIB [VALUE_BYTES [CODEC]]]]\n");
         return 2;
     }
-    start(folder);
+    start(dir);
     int64_t bytes = fill_log(mib << 20, value_bytes, codec);
     compact(bytes, mib << 20);
-    measure_floor(bytes);
+    measure_baseline(bytes);
     if (log_delete(&opened) < 0)
         die("delete");
-    store_close(&store);
+    log_manager_close(&manager);
     nftw(data, remove_one, 8, FTW_DEPTH | FTW_PHYS);
     return 0;
 }

@@ -108,10 +108,10 @@ run(struct commit *commit, int fd, int processes)
 
 /* Blocks that are there and written, as the keeper of busd prepares them. */
 static int
-make_file(const char *folder)
+make_file(const char *dir)
 {
     static const char zeros[1 << 20];
-    must(chdir(folder) == 0, "bench_commit: folder");
+    must(chdir(dir) == 0, "bench_commit: folder");
     char name[] = "bench-commit-XXXXXX";
     int fd = mkstemp(name);
     must(fd >= 0, "bench_commit: make a file");
@@ -135,7 +135,7 @@ main(int argc, char **argv)
         double rate[RUNS];
         for (int j = 0; j < RUNS; j++)
             rate[j] = run(commit, fd, processes[i]);
-        double median = figures_median(rate, RUNS);
+        double median = results_median(rate, RUNS);
         printf("%2d processes, 1 KiB each      %6.0f records/s  %5.1f MB/s\n", processes[i], median,
             median * RECORD_BYTES / 1e6);
     }

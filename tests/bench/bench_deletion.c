@@ -87,7 +87,7 @@ append(struct probe *probe)
 }
 
 static void
-ask(struct probe *probe)
+query_end_offset(struct probe *probe)
 {
     int64_t offset, found_ms;
     check(bus_offset_find(probe->bus, large, 0, BUS_OFFSET_END, &offset, &found_ms), "ask");
@@ -139,16 +139,16 @@ report(const char *name, struct probe *probe)
 }
 
 static void
-measure(const char *name, struct probe *writer, struct probe *asker)
+measure(const char *name, struct probe *writer, struct probe *requester)
 {
     pthread_t thread;
-    if (pthread_create(&thread, NULL, probe_run, asker) != 0)
+    if (pthread_create(&thread, NULL, probe_run, requester) != 0)
         abort();
     probe_run(writer);
     pthread_join(thread, NULL);
     printf("%-10s", name);
     report("append", writer);
-    report("request", asker);
+    report("request", requester);
     printf("\n");
     fflush(stdout);
 }
@@ -156,7 +156,7 @@ measure(const char *name, struct probe *writer, struct probe *asker)
 int
 main(int argc, char **argv)
 {
-    static struct probe writer = {.act = append}, asker = {.act = ask};
+    static struct probe writer = {.act = append}, requester = {.act = query_end_offset};
     const struct bus_setting compact = {"cleanup.policy", "compact"};
     int64_t start;
     if (argc != 2) {
@@ -164,24 +164,24 @@ main(int argc, char **argv)
         return 2;
     }
     probe_open(&writer, argv[1]);
-    probe_open(&asker, argv[1]);
+    probe_open(&requester, argv[1]);
     probe_write_to(&writer, stream);
-    probe_write_to(&asker, large);
+    probe_write_to(&requester, large);
     for (int i = 0; i < (DELETED_SEGMENTS + COMPACTED_SEGMENTS) * SEGMENT_RECORDS; i++)
-        send_key(&asker, i / KEY_RECORDS);
-    bus_producer_close(&asker.producer, 1000);
-    measure("settling", &writer, &asker);
-    measure("alone", &writer, &asker);
-    check(bus_records_delete(asker.bus, large, 0, DELETED_SEGMENTS * SEGMENT_RECORDS, &start),
+        send_key(&requester, i / KEY_RECORDS);
+    bus_producer_close(&requester.producer, 1000);
+    measure("settling", &writer, &requester);
+    measure("alone", &writer, &requester);
+    check(bus_records_delete(requester.bus, large, 0, DELETED_SEGMENTS * SEGMENT_RECORDS, &start),
         "delete records");
-    measure("deletion", &writer, &asker);
-    check(bus_topic_alter(asker.bus, large, &compact, 1), "alter");
-    check(bus_topic_compact(asker.bus, large, 0), "compact");
-    measure("compaction", &writer, &asker);
+    measure("deletion", &writer, &requester);
+    check(bus_topic_alter(requester.bus, large, &compact, 1), "alter");
+    check(bus_topic_compact(requester.bus, large, 0), "compact");
+    measure("compaction", &writer, &requester);
     bus_producer_close(&writer.producer, 1000);
-    check(bus_topic_delete(asker.bus, large), large);
-    check(bus_topic_delete(asker.bus, stream), stream);
+    check(bus_topic_delete(requester.bus, large), large);
+    check(bus_topic_delete(requester.bus, stream), stream);
     bus_close(&writer.bus);
-    bus_close(&asker.bus);
+    bus_close(&requester.bus);
     return 0;
 }

@@ -28,17 +28,17 @@ enum {
     MEMBERS = 6,
     RECORDS = 100,
     POLL_MS = 1000,
-    LOOK_NS = 100000,
-    PATIENCE_S = 120
+    CHECK_INTERVAL_NS = 100000,
+    TIMEOUT_S = 120
 };
 
-struct seat {
+struct member_slot {
     pid_t process; /* 0: nobody */
-    int had;       /* partitions before the event, a bit each */
+    int previous;  /* partitions before the event, a bit each */
 };
 
 static _Atomic int *owned; /* of each seat, in shared memory */
-static struct seat seats[MEMBERS];
+static struct member_slot slots[MEMBERS];
 static const char *socket_path, *session_ms = "6000", *heartbeat_ms = "500";
 static const char topic[] = "bench-groups";
 static volatile sig_atomic_t stopping;
@@ -92,7 +92,7 @@ set(struct bus_config *config, const char *name, const char *value)
 }
 
 _Noreturn static void
-be_member(_Atomic int *mine, const char *strategy)
+run_member(_Atomic int *mine, const char *strategy)
 {
     static struct bus_record records[RECORDS];
     const char *const topics[] = {topic};
@@ -120,24 +120,24 @@ be_member(_Atomic int *mine, const char *strategy)
 /* ---- the group ------------------------------------------------------------------------------- */
 
 static void
-join(int seat, const char *strategy)
+join(int slot, const char *strategy)
 {
     fflush(stdout);
     pid_t process = fork();
     if (process == 0)
-        be_member(&owned[seat], strategy);
+        run_member(&owned[slot], strategy);
     if (process < 0)
         exit(1);
-    seats[seat].process = process;
+    slots[slot].process = process;
 }
 
 static void
-part(int seat, int number)
+stop_member(int slot, int number)
 {
-    kill(seats[seat].process, number);
-    seats[seat] = (struct seat){0};
+    kill(slots[slot].process, number);
+    slots[slot] = (struct member_slot){0};
     if (number == SIGKILL)
-        atomic_store(&owned[seat], 0);
+        atomic_store(&owned[slot], 0);
 }
 
 static bool
@@ -146,7 +146,7 @@ is_balanced(int members)
     int all = 0, total = 0;
     for (int i = 0; i < MEMBERS; i++) {
         int mine = atomic_load(&owned[i]), count = __builtin_popcount((unsigned)mine);
-        bool fair = seats[i].process ? count >= PARTITIONS / members &&
+        bool fair = slots[i].process ? count >= PARTITIONS / members &&
                                            count <= (PARTITIONS + members - 1) / members
                                      : count == 0;
         if (!fair)
@@ -158,7 +158,7 @@ is_balanced(int members)
 }
 
 static int
-readers(void)
+assigned_mask(void)
 {
     int all = 0;
     for (int i = 0; i < MEMBERS; i++)
@@ -168,31 +168,31 @@ readers(void)
 
 /* Looks on until all is shared out; prints how long that took, and how long what stays stood. */
 static void
-watch(const char *event, int members, int64_t from_us)
+measure_rebalance(const char *event, int members, int64_t from_us)
 {
-    static const struct timespec pause = {.tv_nsec = LOOK_NS};
+    static const struct timespec pause = {.tv_nsec = CHECK_INTERVAL_NS};
     int64_t idle_us[PARTITIONS] = {0}, last_us = from_us, at_us = from_us;
     while (!is_balanced(members)) {
-        if (at_us - from_us > PATIENCE_S * INT64_C(1000000)) {
+        if (at_us - from_us > TIMEOUT_S * INT64_C(1000000)) {
             fprintf(stderr, "bench_groups: %s: no balance\n", event);
             exit(1);
         }
         ppoll(NULL, 0, &pause, NULL);
         at_us = now_us();
         for (int p = 0; p < PARTITIONS; p++)
-            if (!(readers() & 1 << p))
+            if (!(assigned_mask() & 1 << p))
                 idle_us[p] += at_us - last_us;
         last_us = at_us;
     }
-    int64_t stood_us = 0;
+    int64_t paused_us = 0;
     for (int i = 0; i < MEMBERS; i++)
         for (int p = 0; p < PARTITIONS; p++)
-            if ((seats[i].had & atomic_load(&owned[i]) & 1 << p) && idle_us[p] > stood_us)
-                stood_us = idle_us[p];
+            if ((slots[i].previous & atomic_load(&owned[i]) & 1 << p) && idle_us[p] > paused_us)
+                paused_us = idle_us[p];
     printf("  %-6s %d members  %8.1f ms   stayed without a reader %8.1f ms\n", event, members,
-        (double)(at_us - from_us) / 1000, (double)stood_us / 1000);
+        (double)(at_us - from_us) / 1000, (double)paused_us / 1000);
     for (int i = 0; i < MEMBERS; i++)
-        seats[i].had = atomic_load(&owned[i]);
+        slots[i].previous = atomic_load(&owned[i]);
 }
 
 static void
@@ -201,7 +201,7 @@ grow(const char *strategy)
     for (int i = 0; i < MEMBERS; i++) {
         int64_t from_us = now_us();
         join(i, strategy);
-        watch("join", i + 1, from_us);
+        measure_rebalance("join", i + 1, from_us);
     }
 }
 
@@ -210,8 +210,8 @@ shrink(const char *event, int number, int to)
 {
     for (int left = MEMBERS - 1; left >= to; left--) {
         int64_t from_us = now_us();
-        part(left, number);
-        watch(event, left, from_us);
+        stop_member(left, number);
+        measure_rebalance(event, left, from_us);
     }
 }
 
@@ -221,12 +221,12 @@ run(const char *strategy)
     printf("%s\n", strategy);
     grow(strategy);
     shrink("leave", SIGTERM, 1);
-    part(0, SIGTERM);
+    stop_member(0, SIGTERM);
     while (wait(NULL) > 0) {
     }
     grow(strategy);
     shrink("kill", SIGKILL, 1);
-    part(0, SIGTERM);
+    stop_member(0, SIGTERM);
     while (wait(NULL) > 0) {
     }
 }

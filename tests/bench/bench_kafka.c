@@ -34,13 +34,13 @@
 #include <unistd.h>
 
 enum {
-    GIVEN_AT_ONCE = 1000,   /* records, to librdkafka */
-    STREAM_BYTES = 1 << 20, /* of one write of the bare stream */
+    PRODUCE_BATCH_RECORDS = 1000, /* records, to librdkafka */
+    STREAM_BYTES = 1 << 20,       /* of one write of the bare stream */
     TRIPS = 20000,
-    ANSWER_BYTES = 64, /* an answer to Produce */
+    RESPONSE_BYTES = 64, /* an answer to Produce */
     FRAME_BYTES_MAX = 512,
     PAGE_BYTES = 4096,
-    WARM_PIECE_BYTES = 1 << 20,
+    WARM_CHUNK_BYTES = 1 << 20,
 };
 
 struct broker {
@@ -94,7 +94,7 @@ cpu_s(const struct broker *broker)
 static cpu_set_t all_cpus, client_cpus, broker_cpus;
 
 static void
-place(pid_t pid, const cpu_set_t *cpus)
+set_affinity(pid_t pid, const cpu_set_t *cpus)
 {
     char path[64];
     snprintf(path, sizeof path, "/proc/%d/task", (int)pid);
@@ -111,7 +111,7 @@ place(pid_t pid, const cpu_set_t *cpus)
 static void
 release_busd(void)
 {
-    place(busd.pid, &all_cpus);
+    set_affinity(busd.pid, &all_cpus);
 }
 
 static void
@@ -126,8 +126,8 @@ divide_cpus(void)
     broker_cpus = all_cpus;
     if (CPU_COUNT(&all_cpus) > 1)
         CPU_CLR(last, &broker_cpus);
-    place(getpid(), &client_cpus);
-    place(busd.pid, &broker_cpus);
+    set_affinity(getpid(), &client_cpus);
+    set_affinity(busd.pid, &broker_cpus);
     atexit(release_busd);
 }
 
@@ -158,7 +158,7 @@ connect_to_child(void (*serve)(int fd))
         fail("listening", "refused");
     fflush(NULL);
     if (fork() == 0) {
-        place(getpid(), &broker_cpus);
+        set_affinity(getpid(), &broker_cpus);
         int client = accept(fd, NULL, NULL);
         setsockopt(client, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
         serve(client);
@@ -181,12 +181,12 @@ serve_ping(int fd)
 {
     char space[FRAME_BYTES_MAX];
     while (recv(fd, space, sizeof space, 0) > 0)
-        send(fd, space, ANSWER_BYTES, 0);
+        send(fd, space, RESPONSE_BYTES, 0);
 }
 
 /** Bytes per second through a bare connection. */
 static double
-stream_floor(void)
+stream_baseline(void)
 {
     char *bytes = calloc(STREAM_BYTES, 1);
     int fd = connect_to_child(serve_stream);
@@ -232,20 +232,20 @@ new_client(rd_kafka_type_t type, const struct broker *broker)
 }
 
 /** What came of one producer or consumer. */
-struct figure {
+struct result {
     int64_t records;
     double records_per_s;
     double broker_cores;
 };
 
-static struct figure
-figure(int64_t records, double took_s, double broker_cpu_s)
+static struct result
+make_result(int64_t records, double took_s, double broker_cpu_s)
 {
-    return (struct figure){records, (double)records / took_s, broker_cpu_s / took_s};
+    return (struct result){records, (double)records / took_s, broker_cpu_s / took_s};
 }
 
 static void
-tell(const char *what, size_t size, const struct figure *f)
+print_result(const char *what, size_t size, const struct result *f)
 {
     double bytes_per_s = f->records_per_s * (double)size;
     printf("%s %5zu B  %5.2f M/s  %6.1f MB/s  %4.2f of bare TCP (%.0f MB/s)  busd %.2f cores", what,
@@ -271,15 +271,15 @@ warm(void)
     madvise(area, bytes, MADV_NOHUGEPAGE);
     for (size_t at = 0; at < bytes; at += PAGE_BYTES)
         area[at] = 1;
-    for (size_t at = 0; at + WARM_PIECE_BYTES <= bytes; at += 2 * WARM_PIECE_BYTES)
-        madvise(area + at, WARM_PIECE_BYTES, MADV_DONTNEED);
+    for (size_t at = 0; at + WARM_CHUNK_BYTES <= bytes; at += 2 * WARM_CHUNK_BYTES)
+        madvise(area + at, WARM_CHUNK_BYTES, MADV_DONTNEED);
 }
 
 /** `flags` 0: librdkafka borrows the values, as from rdkafka_performance; or it is to copy them. */
-static struct figure
+static struct result
 produce(const struct broker *broker, const char *name, size_t size, int flags)
 {
-    static rd_kafka_message_t given[GIVEN_AT_ONCE];
+    static rd_kafka_message_t messages[PRODUCE_BATCH_RECORDS];
     rd_kafka_t *client = new_client(RD_KAFKA_PRODUCER, broker);
     rd_kafka_topic_t *topic = rd_kafka_topic_new(client, name, NULL);
     char *value = malloc(size);
@@ -287,16 +287,16 @@ produce(const struct broker *broker, const char *name, size_t size, int flags)
     double start_s = now_s(), before_s = cpu_s(broker);
     int64_t count = 0;
     while (now_s() - start_s < seconds) {
-        for (int i = 0; i < GIVEN_AT_ONCE; i++)
-            given[i] = (rd_kafka_message_t){.payload = value, .len = size};
-        int n = rd_kafka_produce_batch(topic, 0, flags, given, GIVEN_AT_ONCE);
+        for (int i = 0; i < PRODUCE_BATCH_RECORDS; i++)
+            messages[i] = (rd_kafka_message_t){.payload = value, .len = size};
+        int n = rd_kafka_produce_batch(topic, 0, flags, messages, PRODUCE_BATCH_RECORDS);
         count += n;
-        if (n < GIVEN_AT_ONCE)
+        if (n < PRODUCE_BATCH_RECORDS)
             rd_kafka_poll(client, 1);
     }
     if (rd_kafka_flush(client, 60000) != RD_KAFKA_RESP_ERR_NO_ERROR)
         fail("flushing", "records are left");
-    struct figure result = figure(count, now_s() - start_s, cpu_s(broker) - before_s);
+    struct result result = make_result(count, now_s() - start_s, cpu_s(broker) - before_s);
     free(value);
     rd_kafka_topic_destroy(topic);
     rd_kafka_destroy(client);
@@ -310,7 +310,7 @@ count_one(rd_kafka_message_t *message, void *context)
     *got += message->err == RD_KAFKA_RESP_ERR_NO_ERROR;
 }
 
-static struct figure
+static struct result
 consume(const char *name, int64_t count)
 {
     rd_kafka_t *client = new_client(RD_KAFKA_CONSUMER, &busd);
@@ -324,7 +324,7 @@ consume(const char *name, int64_t count)
     double start_s = now_s(), before_s = cpu_s(&busd);
     while (early + got < count)
         rd_kafka_consume_callback(topic, 0, 1000, count_one, &got);
-    struct figure result = figure(got, now_s() - start_s, cpu_s(&busd) - before_s);
+    struct result result = make_result(got, now_s() - start_s, cpu_s(&busd) - before_s);
     rd_kafka_consume_stop(topic, 0);
     rd_kafka_topic_destroy(topic);
     rd_kafka_destroy(client);
@@ -333,21 +333,21 @@ consume(const char *name, int64_t count)
 
 /** Produces into a sink and then into busd; gives how many records busd has of it. */
 static int64_t
-produce_twice(const char *what, const char *name, size_t size, int flags)
+produce_to_sink_and_busd(const char *what, const char *name, size_t size, int flags)
 {
     struct broker sink;
     sink.pid = kafka_sink_start(name, &sink.port);
     if (sink.pid < 0)
         fail("the sink", strerror(errno));
-    place(sink.pid, &broker_cpus);
-    struct figure thrown = produce(&sink, name, size, flags);
+    set_affinity(sink.pid, &broker_cpus);
+    struct result discarded = produce(&sink, name, size, flags);
     kill(sink.pid, SIGKILL);
     waitpid(sink.pid, NULL, 0);
-    struct figure written = produce(&busd, name, size, flags);
-    tell(what, size, &written);
+    struct result written = produce(&busd, name, size, flags);
+    print_result(what, size, &written);
     printf("  %.2f of the same into a sink (%.1f MB/s, %.2f cores)\n",
-        written.records_per_s / thrown.records_per_s, thrown.records_per_s * (double)size / 1e6,
-        thrown.broker_cores);
+        written.records_per_s / discarded.records_per_s,
+        discarded.records_per_s * (double)size / 1e6, discarded.broker_cores);
     return written.records;
 }
 
@@ -355,11 +355,11 @@ static void
 throughput(const char *name, size_t size)
 {
     warm();
-    bare_tcp = stream_floor();
-    int64_t count = produce_twice("produce lent  ", name, size, 0);
-    count += produce_twice("produce copied", name, size, RD_KAFKA_MSG_F_COPY);
-    struct figure read = consume(name, count);
-    tell("consume       ", size, &read);
+    bare_tcp = stream_baseline();
+    int64_t count = produce_to_sink_and_busd("produce lent  ", name, size, 0);
+    count += produce_to_sink_and_busd("produce copied", name, size, RD_KAFKA_MSG_F_COPY);
+    struct result read = consume(name, count);
+    print_result("consume       ", size, &read);
     putchar('\n');
 }
 
@@ -422,11 +422,11 @@ make_request(struct buf *out)
 static void
 measure_trips(int fd, const struct buf *request, double took_us[TRIPS])
 {
-    char answer[FRAME_BYTES_MAX];
+    char response[FRAME_BYTES_MAX];
     for (int i = 0; i < TRIPS; i++) {
         double start_s = now_s();
         if (send(fd, request->data, request->length, 0) != (ssize_t)request->length ||
-            recv(fd, answer, sizeof answer, 0) <= 0)
+            recv(fd, response, sizeof response, 0) <= 0)
             fail("a round trip", "the connection ended");
         took_us[i] = (now_s() - start_s) * 1e6;
     }
@@ -437,16 +437,16 @@ measure_trips(int fd, const struct buf *request, double took_us[TRIPS])
 static void
 round_trip(void)
 {
-    static double floor_us[TRIPS], took_us[TRIPS];
+    static double baseline_us[TRIPS], took_us[TRIPS];
     struct buf request;
     buf_init(&request);
     make_request(&request);
-    measure_trips(connect_to_child(serve_ping), &request, floor_us);
+    measure_trips(connect_to_child(serve_ping), &request, baseline_us);
     wait(NULL);
     measure_trips(connect_to(busd.port), &request, took_us);
     printf("round trip acks=1  p50 %.1f us  p99 %.1f us  %.2f of TCP ping-pong (p50 %.1f us)\n",
-        took_us[TRIPS / 2], took_us[TRIPS - TRIPS / 100], took_us[TRIPS / 2] / floor_us[TRIPS / 2],
-        floor_us[TRIPS / 2]);
+        took_us[TRIPS / 2], took_us[TRIPS - TRIPS / 100],
+        took_us[TRIPS / 2] / baseline_us[TRIPS / 2], baseline_us[TRIPS / 2]);
     buf_fini(&request);
 }
 

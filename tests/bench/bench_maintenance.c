@@ -50,8 +50,8 @@
 
 enum {
     VALUE_BYTES = 100,
-    FEED_BYTES = 1024,
-    FEED_RECORDS = 32,
+    LOAD_BYTES = 1024,
+    LOAD_RECORDS = 32,
     SAMPLES_MIN = 1000, /* a view that leaves fewer of a phase leaves out its round */
     SAMPLES_MAX = 1 << 20,
     ROUNDS_MIN = 10,
@@ -59,46 +59,46 @@ enum {
     SETTLE_NS = 500000000,
     SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
     POLL_NS = 20000000,
-    PATIENCE_S = 30,          /* with busd's cleaner */
-    BEHIND_NS_MAX = 10000000, /* the stream makes up for no more */
+    TIMEOUT_S = 30,             /* with busd's cleaner */
+    CATCH_UP_NS_MAX = 10000000, /* the stream makes up for no more */
     WARM_BYTES = 1 << 20,
-    WARM_PIECES = 3000,
-    FLOOR_NS = 100000000, /* between two looks */
-    FLOOR_SEGMENTS = 9,   /* stay: more than busd and the feeders may have open */
+    WARM_CHUNKS = 3000,
+    BASELINE_INTERVAL_NS = 100000000, /* between two looks */
+    BASELINE_SEGMENTS = 9,            /* stay: more than busd and the feeders may have open */
 };
 
 static const char stream[] = "beside-stream";
 static const struct placement {
     const char *name;
-    int producer, consumer, feeders; /* CPUs; -1: any */
+    int producer, consumer, load; /* CPUs; -1: any */
 } placements[] = {{"", -1, -1, -1}, {"pinned", 0, 1, -1}, {"apart", 0, 0, 1}};
 static const struct placement *placement;
-static const char *const fed[] = {"beside-compact", "beside-delete"};
+static const char *const load_topics[] = {"beside-compact", "beside-delete"};
 
 static struct {
     int rounds, seconds, megabytes, period_us, keys;
-    const char *floor; /* busd's data folder, or NULL */
+    const char *baseline_dir; /* busd's data folder, or NULL */
 } options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100, .keys = 5000};
 
 /* Which records count. */
-static const struct view {
+static const struct sample_filter {
     const char *name;
-    int64_t stop_ns_max;
-} views[] = {{"all records", INT64_MAX}, {"no stops above 20 ms", 20000000}, {"no stops", 0}};
-enum { VIEWS = sizeof views / sizeof views[0] };
+    int64_t stall_ns_max;
+} filters[] = {{"all records", INT64_MAX}, {"no stops above 20 ms", 20000000}, {"no stops", 0}};
+enum { FILTERS = sizeof filters / sizeof filters[0] };
 
 struct shared {
-    _Atomic bool ends;
-    _Atomic bool measures; /* samples count */
+    _Atomic bool stopping;
+    _Atomic bool measuring; /* samples count */
     _Atomic bool ready;
     _Atomic int count;
     int64_t sent_ns[SAMPLES_MAX];
     int64_t took_ns[SAMPLES_MAX];
 };
 
-struct figures {
-    double p99_us[VIEWS];
-    int left_out[VIEWS];
+struct results {
+    double p99_us[FILTERS];
+    int excluded[FILTERS];
     int64_t stolen_ms;
 };
 
@@ -149,7 +149,7 @@ pin(int cpu)
 }
 
 static struct bus *
-dial(const char *socket)
+connect_to_busd(const char *socket)
 {
     struct bus *bus = NULL;
     struct bus_config *config = bus_config_new();
@@ -177,7 +177,7 @@ open_producer(struct bus *bus, const char *name, struct bus_topic **topic)
 static void
 consume(struct shared *shared, const char *socket)
 {
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     struct bus_consumer *consumer;
     struct bus_assignment assignment = {.topic = stream, .offset = BUS_OFFSET_END};
     struct bus_record record;
@@ -186,12 +186,12 @@ consume(struct shared *shared, const char *socket)
         bus_poll(consumer, &record, 1, 0) < 0)
         fail("consume");
     atomic_store(&shared->ready, true);
-    while (!atomic_load(&shared->ends)) {
+    while (!atomic_load(&shared->stopping)) {
         int64_t sent_ns;
         int got = bus_poll(consumer, &record, 1, 100);
         if (got < 0)
             fail("poll");
-        if (got == 0 || !atomic_load(&shared->measures))
+        if (got == 0 || !atomic_load(&shared->measuring))
             continue;
         memcpy(&sent_ns, record.value, sizeof sent_ns);
         int at = atomic_load(&shared->count);
@@ -208,7 +208,7 @@ consume(struct shared *shared, const char *socket)
 static void
 send_stream(struct shared *shared, const char *socket)
 {
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     struct bus_topic *topic;
     struct bus_producer *producer = open_producer(bus, stream, &topic);
     char value[VALUE_BYTES] = {0};
@@ -216,14 +216,14 @@ send_stream(struct shared *shared, const char *socket)
         .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = sizeof value};
     pin(placement->producer);
     prctl(PR_SET_TIMERSLACK, 1UL);
-    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends);
+    for (int64_t next_ns = now_ns(); !atomic_load(&shared->stopping);
          next_ns += options.period_us * INT64_C(1000)) {
         wait_until(next_ns);
         int64_t sent_ns = now_ns();
         memcpy(value, &sent_ns, sizeof sent_ns);
         if (bus_send(topic, &message, NULL) < 0)
             fail("send");
-        if (sent_ns - next_ns > BEHIND_NS_MAX)
+        if (sent_ns - next_ns > CATCH_UP_NS_MAX)
             next_ns = sent_ns;
     }
     bus_producer_close(&producer, 1000);
@@ -231,20 +231,20 @@ send_stream(struct shared *shared, const char *socket)
 }
 
 static void
-feed(struct shared *shared, const char *socket, const char *name)
+produce_load(struct shared *shared, const char *socket, const char *name)
 {
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     struct bus_topic *topic;
     struct bus_producer *producer = open_producer(bus, name, &topic);
-    static char value[FEED_BYTES];
-    struct bus_message messages[FEED_RECORDS];
-    char keys[FEED_RECORDS][16];
-    int64_t period_ns = (int64_t)FEED_RECORDS * FEED_BYTES * 1000 / options.megabytes;
+    static char value[LOAD_BYTES];
+    struct bus_message messages[LOAD_RECORDS];
+    char keys[LOAD_RECORDS][16];
+    int64_t period_ns = (int64_t)LOAD_RECORDS * LOAD_BYTES * 1000 / options.megabytes;
     uint64_t random = 88172645463325252;
-    pin(placement->feeders);
-    for (int64_t next_ns = now_ns(); !atomic_load(&shared->ends); next_ns += period_ns) {
+    pin(placement->load);
+    for (int64_t next_ns = now_ns(); !atomic_load(&shared->stopping); next_ns += period_ns) {
         wait_until(next_ns);
-        for (int i = 0; i < FEED_RECORDS; i++) {
+        for (int i = 0; i < LOAD_RECORDS; i++) {
             random = random * 6364136223846793005 + 1442695040888963407;
             int n = snprintf(keys[i], sizeof keys[i], "k%d", (int)(random >> 33) % options.keys);
             messages[i] = (struct bus_message){.timestamp_ms = BUS_TIME_NOW,
@@ -253,7 +253,7 @@ feed(struct shared *shared, const char *socket, const char *name)
                 .value = value,
                 .value_size = sizeof value};
         }
-        if (bus_send_many(topic, messages, FEED_RECORDS) < 0)
+        if (bus_send_many(topic, messages, LOAD_RECORDS) < 0)
             fail("feed");
     }
     bus_producer_close(&producer, 1000);
@@ -270,53 +270,55 @@ by_value(const void *a, const void *b)
 }
 
 static void
-evaluate(const struct shared *shared, const struct witness *witness, struct figures *figures)
+evaluate(
+    const struct shared *shared, const struct stall_detector *detector, struct results *results)
 {
-    static int64_t kept_ns[VIEWS][SAMPLES_MAX];
-    int all = atomic_load(&shared->count), kept[VIEWS] = {0};
+    static int64_t kept_ns[FILTERS][SAMPLES_MAX];
+    int all = atomic_load(&shared->count), kept[FILTERS] = {0};
     for (int i = 0; i < all; i++) {
         int64_t sent_ns = shared->sent_ns[i], took_ns = shared->took_ns[i];
-        int64_t stop_ns = witness_stop_ns(witness, sent_ns, sent_ns + took_ns);
-        for (int v = 0; v < VIEWS; v++)
-            if (stop_ns <= views[v].stop_ns_max)
+        int64_t stall_ns = stall_detector_longest_ns(detector, sent_ns, sent_ns + took_ns);
+        for (int v = 0; v < FILTERS; v++)
+            if (stall_ns <= filters[v].stall_ns_max)
                 kept_ns[v][kept[v]++] = took_ns;
     }
-    for (int v = 0; v < VIEWS; v++) {
+    for (int v = 0; v < FILTERS; v++) {
         if (v == 0 && kept[v] < SAMPLES_MIN) {
             fprintf(stderr, "bench_beside: only %d records came\n", kept[v]);
             exit(1);
         }
         qsort(kept_ns[v], (size_t)kept[v], sizeof kept_ns[v][0], by_value);
-        figures->p99_us[v] =
+        results->p99_us[v] =
             kept[v] < SAMPLES_MIN ? NAN : (double)kept_ns[v][(int64_t)kept[v] * 99 / 100] / 1e3;
-        figures->left_out[v] = all - kept[v];
+        results->excluded[v] = all - kept[v];
     }
 }
 
 static void
 unlink_old(void)
 {
-    for (size_t t = 0; t < sizeof fed / sizeof fed[0]; t++) {
+    for (size_t t = 0; t < sizeof load_topics / sizeof load_topics[0]; t++) {
         char pattern[PATH_MAX];
         glob_t found;
-        snprintf(pattern, sizeof pattern, "%s/topics/%s-0/0*.log", options.floor, fed[t]);
+        snprintf(
+            pattern, sizeof pattern, "%s/topics/%s-0/0*.log", options.baseline_dir, load_topics[t]);
         if (glob(pattern, 0, NULL, &found) != 0) {
             fprintf(stderr, "bench_beside: there is no %s\n", pattern);
             exit(1);
         }
-        for (size_t i = 0; i + FLOOR_SEGMENTS < found.gl_pathc; i++)
+        for (size_t i = 0; i + BASELINE_SEGMENTS < found.gl_pathc; i++)
             unlink(found.gl_pathv[i]);
         globfree(&found);
     }
 }
 
 static void
-pass(int64_t ns, bool beside)
+run_phase(int64_t ns, bool beside)
 {
     int64_t until_ns = now_ns() + ns;
-    while (beside && options.floor && now_ns() + FLOOR_NS < until_ns) {
+    while (beside && options.baseline_dir && now_ns() + BASELINE_INTERVAL_NS < until_ns) {
         unlink_old();
-        wait_until(now_ns() + FLOOR_NS);
+        wait_until(now_ns() + BASELINE_INTERVAL_NS);
     }
     wait_until(until_ns);
 }
@@ -328,7 +330,7 @@ pass(int64_t ns, bool beside)
 static void
 warm_memory(void)
 {
-    size_t page = (size_t)sysconf(_SC_PAGESIZE), bytes = (size_t)WARM_PIECES * WARM_BYTES;
+    size_t page = (size_t)sysconf(_SC_PAGESIZE), bytes = (size_t)WARM_CHUNKS * WARM_BYTES;
     char *all = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (all == MAP_FAILED)
         abort();
@@ -338,29 +340,30 @@ warm_memory(void)
         madvise(all + at, WARM_BYTES - page, MADV_DONTNEED);
 }
 
-static struct figures
-measure(struct shared *shared, const struct witness *witness, bool beside)
+static struct results
+measure(struct shared *shared, const struct stall_detector *detector, bool beside)
 {
-    pass(SETTLE_NS, beside);
-    int64_t stolen_ms = witness_stolen_ms();
+    run_phase(SETTLE_NS, beside);
+    int64_t stolen_ms = stall_detector_stolen_ms();
     atomic_store(&shared->count, 0);
-    atomic_store(&shared->measures, true);
-    pass(options.seconds * INT64_C(1000000000), beside);
-    atomic_store(&shared->measures, false);
-    struct figures figures = {.stolen_ms = witness_stolen_ms() - stolen_ms};
+    atomic_store(&shared->measuring, true);
+    run_phase(options.seconds * INT64_C(1000000000), beside);
+    atomic_store(&shared->measuring, false);
+    struct results results = {.stolen_ms = stall_detector_stolen_ms() - stolen_ms};
     wait_until(now_ns() + 10000000);
-    evaluate(shared, witness, &figures);
-    return figures;
+    evaluate(shared, detector, &results);
+    return results;
 }
 
 /** Upkeep at full tilt, or none. */
 static void
-set_upkeep(struct bus *bus, bool on)
+set_maintenance(struct bus *bus, bool on)
 {
     const struct bus_setting compact[] = {{"cleanup.policy", on ? "compact" : "delete"},
         {"min.cleanable.dirty.ratio", "0"}, {"retention.ms", "-1"}};
-    const struct bus_setting cut[] = {{"retention.bytes", on ? "16777216" : "-1"}};
-    if (bus_topic_alter(bus, fed[0], compact, 3) < 0 || bus_topic_alter(bus, fed[1], cut, 1) < 0)
+    const struct bus_setting retention[] = {{"retention.bytes", on ? "16777216" : "-1"}};
+    if (bus_topic_alter(bus, load_topics[0], compact, 3) < 0 ||
+        bus_topic_alter(bus, load_topics[1], retention, 1) < 0)
         fail("alter");
 }
 
@@ -370,7 +373,7 @@ compactions(struct bus *bus)
 {
     struct bus_compactions *all;
     struct bus_compaction one = {0};
-    if (bus_compactions_fetch(bus, fed[0], 0, &all) < 0)
+    if (bus_compactions_fetch(bus, load_topics[0], 0, &all) < 0)
         fail("compactions");
     if (bus_compactions_get(all, 0, &one) < 0)
         fail("compactions");
@@ -381,15 +384,15 @@ compactions(struct bus *bus)
 /** Turns upkeep on or off, and has it work off what was written alone: at its pace the cleaner
  * would do nothing but read that for a whole phase. */
 static void
-settle(struct bus *bus, bool on)
+switch_maintenance(struct bus *bus, bool on)
 {
-    set_upkeep(bus, on);
+    set_maintenance(bus, on);
     int64_t until = on ? compactions(bus) + SETTLED_RUNS : 0;
-    if (on && bus_topic_compact(bus, fed[0], 0) < 0)
+    if (on && bus_topic_compact(bus, load_topics[0], 0) < 0)
         fail("compact");
-    int64_t give_up_ns = now_ns() + PATIENCE_S * INT64_C(1000000000);
+    int64_t deadline_ns = now_ns() + TIMEOUT_S * INT64_C(1000000000);
     while (on && compactions(bus) < until) {
-        if (now_ns() > give_up_ns) {
+        if (now_ns() > deadline_ns) {
             fprintf(stderr, "bench_beside: busd does not compact: see its trace and settings\n");
             exit(1);
         }
@@ -398,12 +401,12 @@ settle(struct bus *bus, bool on)
 }
 
 static void
-report(const char *name, const struct figures *figures)
+report(const char *name, const struct results *results)
 {
     printf("%s  p99", name);
-    for (int v = 0; v < VIEWS; v++)
-        printf(" %8.1f us (%4d left out)", figures->p99_us[v], figures->left_out[v]);
-    printf("; the host took %" PRId64 " ms\n", figures->stolen_ms);
+    for (int v = 0; v < FILTERS; v++)
+        printf(" %8.1f us (%4d left out)", results->p99_us[v], results->excluded[v]);
+    printf("; the host took %" PRId64 " ms\n", results->stolen_ms);
     fflush(stdout);
 }
 
@@ -429,7 +432,7 @@ report_ratio(const char *name, const double *logs, int count)
 }
 
 static void
-report_view(struct figures rounds[][4], int view)
+report_filter(struct results rounds[][4], int filter)
 {
     static double beside[ROUNDS_MAX], control[ROUNDS_MAX];
     double alone_sum = 0, beside_sum = 0;
@@ -437,7 +440,7 @@ report_view(struct figures rounds[][4], int view)
     for (int i = 0; i < options.rounds; i++) {
         double logs[4];
         for (int k = 0; k < 4; k++)
-            logs[k] = log(rounds[i][k].p99_us[view]);
+            logs[k] = log(rounds[i][k].p99_us[filter]);
         beside[count] = (logs[1] + logs[2] - logs[0] - logs[3]) / 2;
         if (isnan(beside[count]))
             continue;
@@ -445,8 +448,8 @@ report_view(struct figures rounds[][4], int view)
         alone_sum += (logs[0] + logs[3]) / 2;
         beside_sum += (logs[1] + logs[2]) / 2;
     }
-    printf("%-20s %d rounds, p99 %.1f -> %.1f us", views[view].name, count, exp(alone_sum / count),
-        exp(beside_sum / count));
+    printf("%-20s %d rounds, p99 %.1f -> %.1f us", filters[filter].name, count,
+        exp(alone_sum / count), exp(beside_sum / count));
     report_ratio("beside / alone", beside, count);
     report_ratio("alone / alone", control, count);
     printf("\n");
@@ -456,29 +459,29 @@ static void
 compare(struct shared *shared, struct bus *bus)
 {
     static const bool order[] = {false, true, true, false};
-    static struct figures rounds[ROUNDS_MAX][4];
-    struct witness *witness = witness_start(2);
+    static struct results rounds[ROUNDS_MAX][4];
+    struct stall_detector *detector = stall_detector_start(2);
     /* What this process does in a phase is to be in nobody's way. */
     sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     for (int i = 0; i < options.rounds; i++)
         for (int k = 0; k < 4; k++) {
             if (k == 0 || order[k] != order[k - 1])
-                settle(bus, order[k] && !options.floor);
-            rounds[i][k] = measure(shared, witness, order[k]);
+                switch_maintenance(bus, order[k] && !options.baseline_dir);
+            rounds[i][k] = measure(shared, detector, order[k]);
             report(order[k] ? "beside" : "alone ", &rounds[i][k]);
         }
-    int aligned, stops = witness_stops(witness, &aligned);
-    witness_end(&witness);
-    printf("%d stops of a CPU, %d of them in step with a quota\n", stops, aligned);
-    for (int v = 0; v < VIEWS; v++)
-        report_view(rounds, v);
+    int aligned, stalls = stall_detector_count(detector, &aligned);
+    stall_detector_stop(&detector);
+    printf("%d stops of a CPU, %d of them in step with a quota\n", stalls, aligned);
+    for (int v = 0; v < FILTERS; v++)
+        report_filter(rounds, v);
 }
 
 static void
 create(struct bus *bus)
 {
     const struct bus_setting small[] = {{"segment.bytes", "8388608"}};
-    const char *const names[] = {stream, fed[0], fed[1]};
+    const char *const names[] = {stream, load_topics[0], load_topics[1]};
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         if (bus_topic_create(bus, names[i], 1, small, i == 0 ? 0 : 1) < 0)
             fail(names[i]);
@@ -487,7 +490,7 @@ create(struct bus *bus)
 static void
 drop(struct bus *bus)
 {
-    const char *const names[] = {stream, fed[0], fed[1]};
+    const char *const names[] = {stream, load_topics[0], load_topics[1]};
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         (void)bus_topic_delete(bus, names[i]);
 }
@@ -519,7 +522,7 @@ parse(int argc, char **argv)
         else if (option == 'c')
             placement = placement_named(optarg);
         else if (option == 'f')
-            options.floor = optarg;
+            options.baseline_dir = optarg;
         else
             return false;
     }
@@ -541,7 +544,7 @@ main(int argc, char **argv)
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (shared == MAP_FAILED)
         abort();
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     warm_memory();
     create(bus);
     for (int i = 0; i < 4; i++)
@@ -552,13 +555,13 @@ main(int argc, char **argv)
             else if (i == 1)
                 send_stream(shared, socket);
             else
-                feed(shared, socket, fed[i - 2]);
+                produce_load(shared, socket, load_topics[i - 2]);
             _exit(0);
         }
     while (!atomic_load(&shared->ready))
         sched_yield();
     compare(shared, bus);
-    atomic_store(&shared->ends, true);
+    atomic_store(&shared->stopping, true);
     while (wait(NULL) > 0)
         ;
     drop(bus);

@@ -26,7 +26,7 @@
 enum {
     GROUPS = 10000,
     PARTITIONS = 10,
-    TURN = 100,
+    GROUPS_PER_RUN = 100,
     PROBES = 2000,
     MEMBERS_MAX = 100,
     INTERVAL_MS = 5000,
@@ -35,13 +35,13 @@ enum {
 };
 
 struct bench {
-    const char *folder;
-    struct store *store;
-    struct meta *meta;
+    const char *dir;
+    struct log_manager *manager;
+    struct metastore *metastore;
     struct controller controller;
     struct offsets *offsets;
     struct task_queue *tasks; /* never run: the benchmark calls offsets_run() itself */
-    struct logs logs;
+    struct log_cache cache;
     struct coordinator *coordinator;
     struct settings settings;
     int64_t done; /* commits told to be safe */
@@ -59,31 +59,32 @@ must(int rc, const char *what)
 /* ---- a busd with nothing else --------------------------------------------------------------- */
 
 static int
-load_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition,
-    struct store_checkpoint *checkpoint)
+load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
+    struct log_checkpoint *checkpoint)
 {
     struct bench *b = context;
-    int rc = meta_checkpoint_load(b->meta, topic_id, partition, checkpoint, sizeof *checkpoint);
-    return rc == META_CHECKPOINT_NONE ? STORE_CHECKPOINT_NONE : rc;
+    int rc = metastore_checkpoint_load(
+        b->metastore, topic_id, partition, checkpoint, sizeof *checkpoint);
+    return rc == METASTORE_CHECKPOINT_NONE ? CHECKPOINT_NONE : rc;
 }
 
 static int
-save_checkpoints(void *context, const struct store_checkpoint *checkpoints, size_t count)
+save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     struct bench *b = context;
     int rc = 0;
     for (size_t i = 0; i < count && rc == 0; i++) {
-        struct meta_checkpoint row = {.bytes = &checkpoints[i],
+        struct metastore_checkpoint entry = {.bytes = &checkpoints[i],
             .byte_count = sizeof checkpoints[i],
             .partition = checkpoints[i].partition};
-        memcpy(row.topic_id, checkpoints[i].topic_id, sizeof row.topic_id);
-        rc = meta_checkpoints_save(b->meta, &row, 1);
+        memcpy(entry.topic_id, checkpoints[i].topic_id, sizeof entry.topic_id);
+        rc = metastore_checkpoints_save(b->metastore, &entry, 1);
     }
     return rc;
 }
 
 static int
-drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition)
+drop_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition)
 {
     (void)context;
     (void)topic_id;
@@ -104,9 +105,9 @@ start(struct bench *b)
     static const struct offsets_ops ops;
     char path[300];
     int64_t times[5];
-    snprintf(path, sizeof path, "%s/meta", b->folder);
-    struct meta_options meta = {.folder = path, .map_bytes = MAP_BYTES, .node_id = 1};
-    struct store_options store = {.data = b->folder,
+    snprintf(path, sizeof path, "%s/meta", b->dir);
+    struct metastore_options meta = {.dir = path, .map_bytes = MAP_BYTES, .node_id = 1};
+    struct log_manager_options store = {.data_dir = b->dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, b},
         .append_lock_timeout_ms = 100};
     struct task_queue_options tasks = {.clock = &clock_source_system, .arm = ignore_deadline};
@@ -115,27 +116,27 @@ start(struct bench *b)
         .clock = &clock_source_system,
         .controller = &b->controller,
         .tasks = b->tasks,
-        .logs = &b->logs,
+        .cache = &b->cache,
         .worker = worker_inline()};
     times[0] = clock_mono_ns();
-    must(store_open(&store, &b->store), "store");
-    must(meta_open(&meta, &b->meta), "meta");
+    must(log_manager_open(&store, &b->manager), "store");
+    must(metastore_open(&meta, &b->metastore), "meta");
     times[1] = clock_mono_ns();
-    must(controller_open(&b->controller, b->meta, &b->settings), "controller");
+    must(controller_open(&b->controller, b->metastore, &b->settings), "controller");
     times[2] = clock_mono_ns();
-    b->logs = (struct logs){.tasks = b->tasks,
-        .store = b->store,
+    b->cache = (struct log_cache){.tasks = b->tasks,
+        .manager = b->manager,
         .flusher = worker_inline(),
-        .cluster = &b->controller.cluster,
-        .removals = {.clock = &clock_source_system,
-            .store = b->store,
+        .image = &b->controller.image,
+        .deletions = {.clock = &clock_source_system,
+            .manager = b->manager,
             .controller = &b->controller,
-            .remover = worker_inline()}};
-    must(logs_init(&b->logs), "logs");
+            .deleter = worker_inline()}};
+    must(log_cache_init(&b->cache), "logs");
     must(offsets_open(&options, &b->offsets), "offsets");
     times[3] = clock_mono_ns();
     struct coordinator_options groups = {.clock = &clock_source_system,
-        .cluster = &b->controller.cluster,
+        .image = &b->controller.image,
         .tasks = b->tasks,
         .offsets = b->offsets};
     must(coordinator_new(&groups, &b->coordinator), "coordinator");
@@ -154,12 +155,12 @@ stop(struct bench *b)
     int64_t from = clock_mono_ns();
     offsets_close(&b->offsets);
     coordinator_free(&b->coordinator);
-    logs_fini(&b->logs);
+    log_cache_fini(&b->cache);
     task_queue_free(&b->tasks);
     controller_close(&b->controller);
-    store_flush(b->store);
-    meta_close(&b->meta);
-    store_close(&b->store);
+    log_manager_flush(b->manager);
+    metastore_close(&b->metastore);
+    log_manager_close(&b->manager);
     printf("end: %.1f ms\n", (double)(clock_mono_ns() - from) / 1e6);
 }
 
@@ -191,27 +192,27 @@ commit(struct bench *b, long group, int32_t partitions, int64_t offset)
 static void
 store_members(struct bench *b, long group, int members)
 {
-    static const uint8_t told[60];
-    struct group_metadata_value_member rows[MEMBERS_MAX];
+    static const uint8_t metadata[60];
+    struct group_metadata_value_member entries[MEMBERS_MAX];
     char name[32], ids[MEMBERS_MAX][48];
     struct offsets_waiter waiter = {count, b};
     snprintf(name, sizeof name, "group-%ld", group);
     for (int i = 0; i < members; i++) {
         snprintf(ids[i], sizeof ids[i], "client-%036ld-%02d", group, i);
-        rows[i] = (struct group_metadata_value_member){.member_id = ids[i],
+        entries[i] = (struct group_metadata_value_member){.member_id = ids[i],
             .client_id = "client",
             .client_host = "/local",
             .rebalance_timeout = 300000,
             .session_timeout = 45000,
-            .subscription = {told, sizeof told},
-            .assignment = {told, sizeof told}};
+            .subscription = {metadata, sizeof metadata},
+            .assignment = {metadata, sizeof metadata}};
     }
     struct group_metadata_value value = {.protocol_type = "consumer",
         .generation = 1,
         .protocol = "range",
         .leader = ids[0],
         .current_state_timestamp = -1,
-        .members = rows,
+        .members = entries,
         .members_count = members};
     must(offsets_store_group(b->offsets, name, &value, &waiter, NULL), "group");
 }
@@ -263,13 +264,13 @@ main(int argc, char **argv)
     int members = argc > 4 ? (int)strtol(argv[4], NULL, 10) : 1;
     if (groups < 100 || partitions < 1 || partitions > 1000 || members < 0 || members > MEMBERS_MAX)
         return 2;
-    b->folder = argv[1];
-    mkdir(b->folder, 0700);
+    b->dir = argv[1];
+    mkdir(b->dir, 0700);
     settings_init(&b->settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     start(b);
-    struct command node = {.type = COMMAND_NODE_REGISTER, .node = 1, .name = ""};
-    struct command topic = {
-        .type = COMMAND_TOPIC_CREATE, .name = "events", .count = 1000, .replicas = {{1}, 1}};
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_record topic = {
+        .type = METADATA_TOPIC_CREATE, .name = "events", .count = 1000, .replicas = {{1}, 1}};
     must(controller_propose(&b->controller, &node), "node");
     must(controller_new_id(&topic.id), "id");
     must(controller_propose(&b->controller, &topic), "topic");
@@ -280,7 +281,7 @@ main(int argc, char **argv)
         commit(b, i, partitions, i);
         if (members > 0)
             store_members(b, i, members);
-        if (i % TURN == TURN - 1)
+        if (i % GROUPS_PER_RUN == GROUPS_PER_RUN - 1)
             offsets_run(b->offsets);
     }
     offsets_run(b->offsets);

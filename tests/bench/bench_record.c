@@ -88,7 +88,7 @@ checksum(struct bench *bench)
 }
 
 static void
-floor_copy(struct bench *bench)
+baseline_copy(struct bench *bench)
 {
     memcpy(bench->copy, bench->batch, bench->bytes);
     bench->sink += bench->copy[bench->bytes / 2];
@@ -129,7 +129,7 @@ measure_row(struct bench *bench, int32_t value_bytes, int32_t records, int codec
     double iterate_ns = measure(bench, iterate);
     double verify_ns = measure(bench, verify);
     double crc_ns = measure(bench, checksum);
-    double copy_ns = measure(bench, floor_copy);
+    double copy_ns = measure(bench, baseline_copy);
     printf("%5d %6d %-7s %8.1f %8.1f %8.1f %8.1f %8.1f\n", value_bytes, records, codec_name(codec),
         encode_ns, iterate_ns, verify_ns, crc_ns, copy_ns);
 }

@@ -33,7 +33,7 @@ must(int rc, const char *what)
 }
 
 static void
-bench_floor(void)
+bench_baseline(void)
 {
     static int64_t ns[ROUNDS];
     struct line {
@@ -42,7 +42,7 @@ bench_floor(void)
     } *line = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     pid_t child = fork();
     if (child == 0) {
-        figures_pin(1);
+        pin_to_cpu(1);
         for (int64_t i = 1; i <= ROUNDS; i++) {
             while (atomic_load_explicit(&line->ping, memory_order_acquire) != i) {
             }
@@ -50,7 +50,7 @@ bench_floor(void)
         }
         _exit(0);
     }
-    figures_pin(0);
+    pin_to_cpu(0);
     for (int64_t i = 1; i <= ROUNDS; i++) {
         int64_t start = clock_mono_ns();
         atomic_store_explicit(&line->ping, i, memory_order_release);
@@ -59,7 +59,7 @@ bench_floor(void)
         ns[i - 1] = clock_mono_ns() - start;
     }
     waitpid(child, NULL, 0);
-    figures_report("floor: cache line", ns, ROUNDS);
+    results_report("floor: cache line", ns, ROUNDS);
 }
 
 static void
@@ -70,7 +70,7 @@ append_one(struct shm_partition *view, struct batch_builder *builder, const void
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
     builder_reset(builder, &options);
     must(builder_append(builder, &record), "append to the batch");
-    struct append_batch batch = {.offsets = 1};
+    struct append_batch batch = {.offset_count = 1};
     must(builder_finish(builder, &batch.bytes, &batch.size_bytes), "finish the batch");
     struct append_result result;
     int rc = shm_append(view, &batch, INT64_MAX, &result);
@@ -94,13 +94,13 @@ read_one(struct cursor *cursor)
 }
 
 static void
-bench_round_trip(const char *folder)
+bench_round_trip(const char *dir)
 {
     static int64_t ns[ROUNDS];
     char value[32] = "round trip";
     struct shm_fixture ping, pong;
     struct shm_fixture_options options = {
-        .folder = folder, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
+        .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
     must(shm_fixture_init(&ping, &options), "make a partition");
     must(shm_fixture_init(&pong, &options), "make a partition");
     struct shm_partition out, in;
@@ -108,7 +108,7 @@ bench_round_trip(const char *folder)
     struct batch_builder builder;
     must(builder_init(&builder, 4096, 4096), "make a builder");
     pid_t child = fork();
-    figures_pin(child == 0 ? 1 : 0);
+    pin_to_cpu(child == 0 ? 1 : 0);
     must(shm_fixture_view(child == 0 ? &pong : &ping, true, &out), "attach");
     must(shm_fixture_view(child == 0 ? &ping : &pong, false, &in), "attach");
     cursor_init(&cursor, &in, 0, CURSOR_UNCOMMITTED);
@@ -127,17 +127,17 @@ bench_round_trip(const char *folder)
     if (child == 0)
         _exit(0);
     waitpid(child, NULL, 0);
-    figures_report("round trip, 32 B records", ns, ROUNDS);
+    results_report("round trip, 32 B records", ns, ROUNDS);
     shm_fixture_fini(&ping);
     shm_fixture_fini(&pong);
 }
 
 static void
-bench_single(const char *folder, int size)
+bench_single(const char *dir, int size)
 {
     struct shm_fixture fixture;
     struct shm_fixture_options options = {
-        .folder = folder, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
+        .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
     must(shm_fixture_init(&fixture, &options), "make a partition");
     struct shm_partition view;
     struct batch_builder builder;
@@ -169,7 +169,7 @@ produce_batches(struct shm_fixture *fixture, int size, int batches)
         builder_reset(&builder, &plain);
         for (int j = 0; j < 1000; j++)
             must(builder_append(&builder, &record), "append to the batch");
-        struct append_batch batch = {.offsets = 1000};
+        struct append_batch batch = {.offset_count = 1000};
         must(builder_finish(&builder, &batch.bytes, &batch.size_bytes), "finish");
         struct append_result result;
         int rc = shm_append(&view, &batch, INT64_MAX, &result);
@@ -179,20 +179,20 @@ produce_batches(struct shm_fixture *fixture, int size, int batches)
 }
 
 static void
-bench_batches(const char *folder, int size)
+bench_batches(const char *dir, int size)
 {
     struct shm_fixture fixture;
     struct shm_fixture_options options = {
-        .folder = folder, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 2 << 20};
+        .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 2 << 20};
     must(shm_fixture_init(&fixture, &options), "make a partition");
     int batches = SEGMENT_BYTES / 1000 / (size + 10) - 1;
     pid_t child = fork();
     if (child == 0) {
-        figures_pin(1);
+        pin_to_cpu(1);
         produce_batches(&fixture, size, batches);
         _exit(0);
     }
-    figures_pin(0);
+    pin_to_cpu(0);
     struct shm_partition view;
     struct cursor cursor;
     must(shm_fixture_view(&fixture, false, &view), "attach");
@@ -213,14 +213,14 @@ int
 main(int argc, char **argv)
 {
     signal(SIGPIPE, SIG_IGN); /* the segments are removed, even if nobody reads the figures */
-    const char *folder = argc > 1 ? argv[1] : ".";
+    const char *dir = argc > 1 ? argv[1] : ".";
     setvbuf(stdout, NULL, _IOLBF, 0);
-    bench_floor();
-    bench_round_trip(folder);
-    bench_single(folder, 32);
-    bench_single(folder, 100);
-    bench_batches(folder, 32);
-    bench_batches(folder, 100);
-    bench_batches(folder, 1024);
+    bench_baseline();
+    bench_round_trip(dir);
+    bench_single(dir, 32);
+    bench_single(dir, 100);
+    bench_batches(dir, 32);
+    bench_batches(dir, 100);
+    bench_batches(dir, 1024);
     return 0;
 }

@@ -59,7 +59,7 @@ by_value(const void *a, const void *b)
 /* ---- the floor ------------------------------------------------------------------------------ */
 
 static void
-floor_wait(struct shared *shared, const char *socket)
+baseline_wait(struct shared *shared, const char *socket)
 {
     (void)socket;
     atomic_store(&shared->waiter, getpid());
@@ -71,13 +71,13 @@ floor_wait(struct shared *shared, const char *socket)
 }
 
 static void
-floor_send(struct shared *shared, const char *socket)
+baseline_send(struct shared *shared, const char *socket)
 {
     (void)socket;
     while (!atomic_load(&shared->waiter))
         sched_yield();
     for (int i = 0; i < ROUNDS; i++) {
-        figures_await_sleep(atomic_load(&shared->waiter));
+        wait_until_asleep(atomic_load(&shared->waiter));
         atomic_store(&shared->sent_ns, now_ns());
         atomic_fetch_add(&shared->word, 1);
         syscall(SYS_futex, &shared->word, FUTEX_WAKE, INT_MAX, NULL, NULL, 0);
@@ -87,7 +87,7 @@ floor_send(struct shared *shared, const char *socket)
 /* ---- through the log ------------------------------------------------------------------------ */
 
 static struct bus *
-dial(const char *socket)
+connect_to_busd(const char *socket)
 {
     struct bus *bus;
     struct bus_config *config = bus_config_new();
@@ -100,7 +100,7 @@ dial(const char *socket)
 static void
 bus_wait(struct shared *shared, const char *socket)
 {
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     struct bus_consumer *consumer;
     struct bus_assignment assignment = {.topic = topic, .offset = BUS_OFFSET_END};
     struct bus_record record;
@@ -123,7 +123,7 @@ bus_wait(struct shared *shared, const char *socket)
 static void
 bus_produce(struct shared *shared, const char *socket)
 {
-    struct bus *bus = dial(socket);
+    struct bus *bus = connect_to_busd(socket);
     struct bus_producer *producer;
     struct bus_topic *to;
     struct bus_config *config = bus_config_new();
@@ -136,7 +136,7 @@ bus_produce(struct shared *shared, const char *socket)
     while (!atomic_load(&shared->waiter))
         sched_yield();
     for (int i = 0; i < ROUNDS; i++) {
-        figures_await_sleep(atomic_load(&shared->waiter));
+        wait_until_asleep(atomic_load(&shared->waiter));
         atomic_store(&shared->sent_ns, now_ns());
         if (bus_send(to, &message, NULL) < 0)
             fail("send");
@@ -158,11 +158,11 @@ measure(void (*waiter)(struct shared *, const char *),
     }
     pid_t child = fork();
     if (child == 0) {
-        figures_pin(1);
+        pin_to_cpu(1);
         waiter(shared, socket);
         _exit(0);
     }
-    figures_pin(0);
+    pin_to_cpu(0);
     sender(shared, socket);
     waitpid(child, NULL, 0);
     qsort(shared->took_ns, ROUNDS, sizeof shared->took_ns[0], by_value);
@@ -179,10 +179,10 @@ main(int argc, char **argv)
         return 2;
     }
     for (int i = 0; i < RUNS; i++) {
-        double floor = measure(floor_wait, floor_send, argv[1]);
+        double baseline = measure(baseline_wait, baseline_send, argv[1]);
         double bus = measure(bus_wait, bus_produce, argv[1]);
-        printf("sleeping consumer: p50 %.1f us, raw futex %.1f us, ratio %.2f\n", bus, floor,
-            bus / floor);
+        printf("sleeping consumer: p50 %.1f us, raw futex %.1f us, ratio %.2f\n", bus, baseline,
+            bus / baseline);
     }
     return 0;
 }

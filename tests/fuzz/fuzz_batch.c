@@ -51,7 +51,7 @@ walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct bu
             check_within(&it, record.headers, header.key, header.key_bytes);
             check_within(&it, record.headers, header.value, header.value_bytes);
         }
-        MUST(cursor.given <= record.header_count);
+        MUST(cursor.index <= record.header_count);
         previous = record.offset;
     }
     MUST(rc < 0 || count == h->count);
@@ -97,49 +97,49 @@ check_sealed(const uint8_t *data, size_t size, unsigned flags)
 }
 
 /* The rest of the input, from which a builder's calls are made. */
-struct feed {
+struct input {
     const uint8_t *at;
     const uint8_t *end;
 };
 
 static unsigned
-feed_byte(struct feed *feed)
+input_byte(struct input *input)
 {
-    return feed->at < feed->end ? *feed->at++ : 0;
+    return input->at < input->end ? *input->at++ : 0;
 }
 
 /* Up to `most` bytes, or null. */
 static const uint8_t *
-feed_bytes(struct feed *feed, size_t most, int32_t *n)
+input_bytes(struct input *input, size_t max, int32_t *n)
 {
-    size_t length = feed_byte(feed) * 5;
+    size_t length = input_byte(input) * 5;
     if (length == 0) {
         *n = -1;
         return NULL;
     }
-    size_t left = (size_t)(feed->end - feed->at);
-    length = length > most ? most : length - 1;
+    size_t left = (size_t)(input->end - input->at);
+    length = length > max ? max : length - 1;
     *n = (int32_t)(length < left ? length : left);
-    const uint8_t *bytes = feed->at;
-    feed->at += *n;
+    const uint8_t *bytes = input->at;
+    input->at += *n;
     return bytes;
 }
 
 static void
-feed_record(struct feed *feed, struct builder_record *r, struct builder_header *headers)
+input_record(struct input *input, struct builder_record *r, struct builder_header *headers)
 {
     uint64_t ts = 0;
-    for (unsigned n = feed_byte(feed) % 9; n > 0; n--)
-        ts = ts << 8 | feed_byte(feed);
+    for (unsigned n = input_byte(input) % 9; n > 0; n--)
+        ts = ts << 8 | input_byte(input);
     *r = (struct builder_record){.ts = (int64_t)ts, .headers = headers};
-    r->key = feed_bytes(feed, 200, &r->key_bytes);
-    r->value = feed_bytes(feed, 1200, &r->value_bytes);
-    r->header_count = (int32_t)(feed_byte(feed) % (HEADERS_MAX + 1));
+    r->key = input_bytes(input, 200, &r->key_bytes);
+    r->value = input_bytes(input, 1200, &r->value_bytes);
+    r->header_count = (int32_t)(input_byte(input) % (HEADERS_MAX + 1));
     for (int32_t i = 0; i < r->header_count; i++) {
-        headers[i].key = feed_bytes(feed, 20, &headers[i].key_bytes);
+        headers[i].key = input_bytes(input, 20, &headers[i].key_bytes);
         if (headers[i].key_bytes < 0)
             headers[i].key_bytes = 0;
-        headers[i].value = feed_bytes(feed, 20, &headers[i].value_bytes);
+        headers[i].value = input_bytes(input, 20, &headers[i].value_bytes);
     }
 }
 
@@ -160,7 +160,7 @@ compare_headers(const struct record *record, const struct builder_record *r)
 
 /* Reads the input once more and compares what the batch gives. */
 static void
-compare(struct feed feed, const void *batch, size_t bytes)
+compare(struct input input, const void *batch, size_t bytes)
 {
     struct batch_header h;
     struct batch_iter it;
@@ -173,7 +173,7 @@ compare(struct feed feed, const void *batch, size_t bytes)
     MUST(batch_verify(batch, bytes, &h, &scratch, CAPACITY_BYTES, BATCH_VERIFY_PRODUCE) == 0);
     MUST(batch_iter_init(&it, batch, bytes, &h, &scratch, CAPACITY_BYTES) == 0);
     for (int32_t i = 0; i < h.count; i++) {
-        feed_record(&feed, &r, headers);
+        input_record(&input, &r, headers);
         MUST(batch_iter_next(&it, &record) == 1);
         MUST(record.offset == i && record.timestamp == r.ts);
         MUST(same(record.key, record.key_bytes, r.key, r.key_bytes));
@@ -185,20 +185,20 @@ compare(struct feed feed, const void *batch, size_t bytes)
 
 /* What a builder was given comes out again. */
 static void
-round_trip(struct feed feed)
+round_trip(struct input input)
 {
     struct batch_builder b;
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
-    int codec = (int)(feed_byte(&feed) % CODEC_COUNT);
+    int codec = (int)(input_byte(&input) % CODEC_COUNT);
     options.codec = codec_available(codec) ? codec : CODEC_NONE;
     if (builder_init(&b, CAPACITY_BYTES, CAPACITY_BYTES) < 0)
         return;
     builder_reset(&b, &options);
-    const struct feed start = feed;
-    while (feed.at < feed.end) {
+    const struct input start = input;
+    while (input.at < input.end) {
         struct builder_record r;
         struct builder_header headers[HEADERS_MAX];
-        feed_record(&feed, &r, headers);
+        input_record(&input, &r, headers);
         MUST(builder_append(&b, &r) == BUILDER_OK);
     }
     const void *batch;
@@ -216,7 +216,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     /* The first byte chooses; the batch is what follows. */
     unsigned choice = data[0];
     if (choice & 4) {
-        round_trip((struct feed){data + 1, data + size});
+        round_trip((struct input){data + 1, data + size});
         return 0;
     }
     check_batch(data + 1, size - 1, choice & 3);

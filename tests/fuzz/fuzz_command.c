@@ -10,88 +10,90 @@ enum { ARENA_BYTES = 1 << 20 };
 
 /** What is taken for a command has one form: encoded again it is the same bytes. */
 static void
-check_bytes(const struct command *command, const uint8_t *data, size_t size)
+check_bytes(const struct metadata_record *record, const uint8_t *data, size_t size)
 {
     struct buf bytes;
     buf_init(&bytes);
-    MUST(command_encode(command, &bytes) == 0);
+    MUST(metadata_record_encode(record, &bytes) == 0);
     MUST(bytes.length == size && memcmp(bytes.data, data, size) == 0);
     buf_fini(&bytes);
 }
 
 /** Applies the command; the row that it leads to brings the same state about in `copy`. */
 static void
-apply(struct cluster *cluster, struct cluster *copy, const struct command *command)
+apply(
+    struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
 {
-    struct changes changes;
-    struct cluster_row row;
+    struct metadata_delta delta;
+    struct image_entry entry;
     struct buf space;
-    if (cluster_prepare(cluster, command, &changes) < 0) {
+    if (image_prepare(image, record, &delta) < 0) {
         MUST(err_text()[0] != '\0');
         return;
     }
     buf_init(&space);
-    MUST(cluster_row(&changes, &space, &row) == 0);
-    MUST(row.value_bytes == 0 || cluster_load(copy, &row) == 0);
-    cluster_commit(cluster, &changes);
-    changes_fini(&changes);
+    MUST(image_encode_delta(&delta, &space, &entry) == 0);
+    MUST(entry.value_bytes == 0 || image_load_entry(copy, &entry) == 0);
+    image_commit(image, &delta);
+    metadata_delta_fini(&delta);
     buf_fini(&space);
-    MUST(cluster->topic_count <= 2);
+    MUST(image->topic_count <= 2);
 }
 
 static void
-init(struct cluster *cluster)
+init(struct metadata_image *image)
 {
-    static const struct command node = {.type = COMMAND_NODE_REGISTER, .node = 1, .name = ""};
-    struct changes changes;
-    cluster_init(cluster, NULL);
-    MUST(cluster_apply(cluster, &node, &changes) == 0);
-    changes_fini(&changes);
+    static const struct metadata_record node = {
+        .type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    struct metadata_delta delta;
+    image_init(image, NULL);
+    MUST(image_apply(image, &node, &delta) == 0);
+    metadata_delta_fini(&delta);
 }
 
 /** The bytes as a command, on a cluster with one topic and on one without. */
 static void
-try_command(const uint8_t *data, size_t size)
+try_record(const uint8_t *data, size_t size)
 {
-    static const struct command topic = {
-        .type = COMMAND_TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 1, .replicas = {{1}, 1}};
-    struct cluster cluster, copy;
-    struct changes changes;
-    struct command command;
+    static const struct metadata_record topic = {
+        .type = METADATA_TOPIC_CREATE, .name = "t", .id = {{1}}, .count = 1, .replicas = {{1}, 1}};
+    struct metadata_image image, copy;
+    struct metadata_delta delta;
+    struct metadata_record record;
     struct arena arena;
     arena_init(&arena, ARENA_BYTES);
-    if (command_decode(data, size, &command, &arena) == 0) {
-        check_bytes(&command, data, size);
-        init(&cluster);
+    if (metadata_record_decode(data, size, &record, &arena) == 0) {
+        check_bytes(&record, data, size);
+        init(&image);
         init(&copy);
-        MUST(cluster_apply(&cluster, &topic, &changes) == 0);
-        changes_fini(&changes);
-        apply(&cluster, &copy, &command);
-        cluster_fini(&cluster);
-        cluster_fini(&copy);
+        MUST(image_apply(&image, &topic, &delta) == 0);
+        metadata_delta_fini(&delta);
+        apply(&image, &copy, &record);
+        image_fini(&image);
+        image_fini(&copy);
     }
     arena_fini(&arena);
 }
 
 /** The bytes as a stored row: a key, and the rest is the value. */
 static void
-try_row(const uint8_t *data, size_t size)
+try_entry(const uint8_t *data, size_t size)
 {
-    struct cluster cluster;
-    struct cluster_row row = {.key_bytes = size > 17 ? 17 : size};
-    memcpy(row.key, data, row.key_bytes);
+    struct metadata_image image;
+    struct image_entry entry = {.key_bytes = size > 17 ? 17 : size};
+    memcpy(entry.key, data, entry.key_bytes);
     if (size > 5 && data[0] == 'n')
-        row.key_bytes = 5;
+        entry.key_bytes = 5;
     else if (size > 6 && data[0] == 'u')
-        row.key_bytes = 6;
+        entry.key_bytes = 6;
     else if (size > 1 && data[0] != 't' && data[0] != 'a')
-        row.key_bytes = 1;
-    row.value = data + row.key_bytes;
-    row.value_bytes = size - row.key_bytes;
-    cluster_init(&cluster, NULL);
-    int rc = cluster_load(&cluster, &row);
+        entry.key_bytes = 1;
+    entry.value = data + entry.key_bytes;
+    entry.value_bytes = size - entry.key_bytes;
+    image_init(&image, NULL);
+    int rc = image_load_entry(&image, &entry);
     MUST(rc <= 0 && (rc == 0 || err_text()[0] != '\0'));
-    cluster_fini(&cluster);
+    image_fini(&image);
 }
 
 int
@@ -99,7 +101,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size == 0)
         return 0;
-    try_command(data, size);
-    try_row(data, size);
+    try_record(data, size);
+    try_entry(data, size);
     return 0;
 }

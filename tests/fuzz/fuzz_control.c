@@ -90,10 +90,10 @@ make_control(const uint8_t **data, size_t *size)
 }
 
 static int
-make_bell(void)
+make_doorbell(void)
 {
     int fd = new_file(SHM_PAGE_BYTES);
-    uint64_t magic = SHM_BELL_MAGIC;
+    uint64_t magic = SHM_DOORBELL_MAGIC;
     MUST(pwrite(fd, &magic, sizeof magic, 0) == (ssize_t)sizeof magic);
     return fd;
 }
@@ -142,7 +142,7 @@ append(struct shm_partition *view)
     size_t at = batch_single_begin(bytes, &single);
     memset(bytes + at, 'x', 10);
     batch_single_finish(bytes, size);
-    struct append_batch batch = {.bytes = bytes, .size_bytes = size, .offsets = 1};
+    struct append_batch batch = {.bytes = bytes, .size_bytes = size, .offset_count = 1};
     struct append_result result;
     for (int i = 0; i < 3; i++)
         (void)shm_append(view, &batch, deadline(), &result);
@@ -158,7 +158,8 @@ int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     segment_fd = new_file(SEGMENT_BYTES);
-    struct shm_partition_fds fds = {.control = make_control(&data, &size), .bell = make_bell()};
+    struct shm_partition_fds fds = {
+        .control = make_control(&data, &size), .doorbell = make_doorbell()};
     if (size > SEGMENT_BYTES)
         size = SEGMENT_BYTES;
     MUST(pwrite(segment_fd, data, size, 0) == (ssize_t)size);

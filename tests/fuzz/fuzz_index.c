@@ -12,7 +12,7 @@
 
 enum { BASE_OFFSET = 1000, END_OFFSET = 1000 + (1 << 20), END_POSITION = 1 << 24 };
 
-static char folder[64];
+static char dir[64];
 static char paths[2][128];
 
 static void
@@ -20,18 +20,18 @@ clean_up(void)
 {
     unlink(paths[0]);
     unlink(paths[1]);
-    rmdir(folder);
+    rmdir(dir);
 }
 
 static void
 set_up(void)
 {
-    if (folder[0])
+    if (dir[0])
         return;
-    snprintf(folder, sizeof folder, "/dev/shm/shmbus-fuzz-XXXXXX");
-    MUST(mkdtemp(folder));
-    snprintf(paths[0], sizeof paths[0], "%s/00000000000000001000.index", folder);
-    snprintf(paths[1], sizeof paths[1], "%s/00000000000000001000.timeindex", folder);
+    snprintf(dir, sizeof dir, "/dev/shm/shmbus-fuzz-XXXXXX");
+    MUST(mkdtemp(dir));
+    snprintf(paths[0], sizeof paths[0], "%s/00000000000000001000.index", dir);
+    snprintf(paths[1], sizeof paths[1], "%s/00000000000000001000.timeindex", dir);
     atexit(clean_up);
 }
 
@@ -53,7 +53,7 @@ size_of(const char *path)
 
 /* Lookups stay inside the segment and on the right side of what is looked for. */
 static void
-look_up(const struct index *index, const struct index_files *files, int64_t offset)
+check_lookups(const struct index *index, const struct index_files *files, int64_t offset)
 {
     struct index_entry entry;
     struct index_time_entry time;
@@ -92,7 +92,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     set_up();
     size_t half = size > 0 ? size * data[0] / 256 : 0;
-    struct index_files files = {.folder = folder, .base_offset = BASE_OFFSET};
+    struct index_files files = {.dir = dir, .base_offset = BASE_OFFSET};
     struct index index;
     write_file(paths[0], data, half);
     write_file(paths[1], data + half, size - half);
@@ -104,7 +104,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const int64_t offsets[] = {INT64_MIN, 0, BASE_OFFSET, index.last.offset, index.max_offset,
         index.indexed_timestamp, END_OFFSET / 2, END_OFFSET, INT64_MAX};
     for (size_t i = 0; i < sizeof offsets / sizeof offsets[0]; i++)
-        look_up(&index, &files, offsets[i]);
+        check_lookups(&index, &files, offsets[i]);
     append(&index, &files);
     return 0;
 }

@@ -11,13 +11,13 @@
 
 enum { PAGE_BYTES = 4096 };
 
-static char folder[64];
+static char dir[64];
 
 static const char *
 path_of(const char *name)
 {
     static char path[128];
-    snprintf(path, sizeof path, "%s/%s", folder, name);
+    snprintf(path, sizeof path, "%s/%s", dir, name);
     return path;
 }
 
@@ -27,14 +27,14 @@ remove_all(void)
     unlink(path_of("data.mdb"));
     unlink(path_of("lock.mdb"));
     unlink(path_of("backup"));
-    rmdir(folder);
+    rmdir(dir);
 }
 
 static void
-make_folder(void)
+make_dir(void)
 {
-    snprintf(folder, sizeof folder, "/dev/shm/shmbus-fuzz-meta-XXXXXX");
-    MUST(mkdtemp(folder));
+    snprintf(dir, sizeof dir, "/dev/shm/shmbus-fuzz-meta-XXXXXX");
+    MUST(mkdtemp(dir));
     atexit(remove_all);
 }
 
@@ -50,47 +50,47 @@ write_file(const uint8_t *data, size_t size)
 }
 
 static int
-touch(void *context, const struct meta_row *row)
+touch(void *context, const struct metastore_entry *entry)
 {
     unsigned *sum = context;
-    for (size_t i = 0; i < row->value_bytes; i++)
-        *sum += ((const uint8_t *)row->value)[i];
+    for (size_t i = 0; i < entry->value_bytes; i++)
+        *sum += ((const uint8_t *)entry->value)[i];
     return 0;
 }
 
 /** Reads and writes everything that an accepted file leads to. */
 static void
-use(struct meta *meta)
+use(struct metastore *metastore)
 {
     static char large[6000];
     unsigned sum = 0;
     int64_t index;
-    struct meta_checkpoint checkpoint = {.bytes = "12345678", .byte_count = 8};
+    struct metastore_checkpoint checkpoint = {.bytes = "12345678", .byte_count = 8};
     memset(large, 'x', sizeof large);
-    meta_rows(meta, touch, &sum);
-    meta_checkpoints_save(meta, &checkpoint, 1);
+    metastore_each_entry(metastore, touch, &sum);
+    metastore_checkpoints_save(metastore, &checkpoint, 1);
     for (int i = 0; i < 6; i++) {
         char key = (char)('a' + i);
-        struct meta_row row = {&key, large, 1, i % 2 ? sizeof large : 10};
-        struct meta_change change = {"command", 7, &row, 1, NULL};
-        if (meta_commit(meta, &change, &index) < 0)
+        struct metastore_entry entry = {&key, large, 1, i % 2 ? sizeof large : 10};
+        struct metastore_change change = {"command", 7, &entry, 1, NULL};
+        if (metastore_commit(metastore, &change, &index) < 0)
             break;
     }
-    meta_rows(meta, touch, &sum);
+    metastore_each_entry(metastore, touch, &sum);
 }
 
 int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    if (!folder[0])
-        make_folder();
+    if (!dir[0])
+        make_dir();
     write_file(data, size);
-    struct meta *meta;
-    struct meta_options options = {folder, 1 << 20, 1};
-    int rc = meta_open(&options, &meta);
+    struct metastore *metastore;
+    struct metastore_options options = {dir, 1 << 20, 1};
+    int rc = metastore_open(&options, &metastore);
     MUST(rc == 0 || err_text()[0] != '\0');
     if (rc == 0)
-        use(meta);
-    meta_close(&meta);
+        use(metastore);
+    metastore_close(&metastore);
     return 0;
 }

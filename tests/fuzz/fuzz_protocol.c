@@ -20,7 +20,8 @@ enum {
 
 /* What was understood can be written, and is understood as the same again. */
 static void
-check_again(const struct schema *schema, int16_t version, const void *message, struct arena *arena)
+check_round_trip(
+    const struct schema *schema, int16_t version, const void *message, struct arena *arena)
 {
     struct buf first, second, thin;
     struct wire_gaps gaps = {0};
@@ -51,7 +52,7 @@ decode(const struct schema *schema, int16_t version, const uint8_t *p, size_t n)
     arena_init(&arena, ARENA_BYTES_MAX);
     void *message = arena_alloc(&arena, schema->size);
     if (message && wire_decode(schema, version, p, n, message, &arena) == 0)
-        check_again(schema, version, message, &arena);
+        check_round_trip(schema, version, message, &arena);
     arena_fini(&arena);
 }
 
@@ -64,7 +65,7 @@ decode_request(const uint8_t *frame, size_t n)
     int at = request_header_decode(frame, n, &header, &arena);
     MUST(at <= (int)n);
     const struct api_info *api = at > 0 ? api_find(header.api_key) : NULL;
-    if (api && api_serves(api, header.api_version))
+    if (api && api_supports_version(api, header.api_version))
         decode(api->request, header.api_version, frame + at, n - (size_t)at);
     arena_fini(&arena);
 }
@@ -79,13 +80,13 @@ read_stream(const uint8_t *p, size_t n)
     int rc = 0;
     frame_reader_init(&reader, STREAM_FRAME_BYTES_MAX);
     while (n > 0 && rc >= 0) {
-        size_t piece = (size_t)*p % 37 + 1;
-        if (piece > n)
-            piece = n;
-        if (frame_reader_feed(&reader, p, piece) < 0)
+        size_t chunk = (size_t)*p % 37 + 1;
+        if (chunk > n)
+            chunk = n;
+        if (frame_reader_feed(&reader, p, chunk) < 0)
             break;
-        p += piece;
-        n -= piece;
+        p += chunk;
+        n -= chunk;
         while ((rc = frame_reader_next(&reader, &frame, &frame_bytes)) == FRAME_READY)
             decode_request(frame, frame_bytes);
     }

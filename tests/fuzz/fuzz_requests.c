@@ -23,13 +23,13 @@ enum {
     REQUESTS_MAX = 12,
     ARENA_BYTES_MAX = 4 << 20,
     CORRELATION = 4711,
-    PASS_MS = 700,
-    PASSES_MAX = 100,
+    STEP_MS = 700,
+    STEPS_MAX = 100,
     MANGLED = 32, /* of 256 requests so many are damaged on the way */
 };
 
-struct fuzzing {
-    struct fuzz_world world;
+struct fuzzer {
+    struct fuzz_fixture fixture;
     struct request_maker maker;
     struct arena arena; /* of the request and of the answer */
 };
@@ -38,48 +38,49 @@ struct fuzzing {
 
 /** What an answer tells is used in later requests: they get further so. */
 static void
-learn(struct fuzzing *f, int16_t key, const void *answer)
+learn(struct fuzzer *f, int16_t key, const void *response)
 {
     struct request_maker *maker = &f->maker;
     if (key == API_JOIN_GROUP) {
-        const struct join_group_response *joined = answer;
+        const struct join_group_response *joined = response;
         if (joined->member_id[0] != '\0')
             snprintf(maker->member_id, sizeof maker->member_id, "%s", joined->member_id);
         if (joined->error_code == 0)
             maker->generation = joined->generation_id;
     } else if (key == API_INIT_PRODUCER_ID) {
-        const struct init_producer_id_response *given = answer;
-        if (given->error_code == 0)
-            maker->producer_id = given->producer_id;
+        const struct init_producer_id_response *assigned = response;
+        if (assigned->error_code == 0)
+            maker->producer_id = assigned->producer_id;
     }
 }
 
 static void *
-check_answer(struct fuzzing *f, struct fuzz_peer *peer, const struct api_info *api, int16_t version)
+check_response(
+    struct fuzzer *f, struct fuzz_session *session, const struct api_info *api, int16_t version)
 {
     size_t n;
     int32_t correlation;
-    MUST(peer->answers == 1);
-    const uint8_t *bytes = fuzz_world_answer(peer, &n);
+    MUST(session->responses == 1);
+    const uint8_t *bytes = fuzz_fixture_response(session, &n);
     if (!bytes)
         return NULL;
     /* A newer ApiVersions is answered in version 0; requests here are of known versions. */
     int at = response_header_decode(api, version, bytes, n, &correlation);
     MUST(at > 0 && correlation == CORRELATION);
-    void *answer = arena_alloc(&f->arena, api->response->size);
-    MUST(answer);
-    int rc = wire_decode(api->response, version, bytes + at, n - (size_t)at, answer, &f->arena);
+    void *response = arena_alloc(&f->arena, api->response->size);
+    MUST(response);
+    int rc = wire_decode(api->response, version, bytes + at, n - (size_t)at, response, &f->arena);
     MUST(rc == 0 || rc == -BUS_ERR_NO_MEMORY);
     if (rc < 0)
         return NULL;
-    learn(f, api->key, answer);
-    return answer;
+    learn(f, api->key, response);
+    return response;
 }
 
 /* ---- requests ------------------------------------------------------------------------------- */
 
 static void
-encode(struct fuzzing *f, const struct api_info *api, int16_t version, const void *request,
+encode(struct fuzzer *f, const struct api_info *api, int16_t version, const void *request,
     struct buf *frame)
 {
     const struct request_header header = {.api_key = api->key,
@@ -111,63 +112,64 @@ mangle(struct request_maker *maker, struct buf *frame)
  * and counts for no session. Who waits for very long hangs up.
  */
 static void
-finish(struct fuzzing *f, struct fuzz_peer *peer)
+await_response(struct fuzzer *f, struct fuzz_session *session)
 {
-    for (int i = 0; i < PASSES_MAX && peer->answers == 0; i++)
-        fuzz_world_pass(&f->world, PASS_MS);
-    if (peer->answers == 0)
-        api_peer_gone(f->world.api, &peer->peer);
-    MUST(!peer->peer.request);
+    for (int i = 0; i < STEPS_MAX && session->responses == 0; i++)
+        fuzz_fixture_advance(&f->fixture, STEP_MS);
+    if (session->responses == 0)
+        api_session_closed(f->fixture.api, &session->session);
+    MUST(!session->session.requests);
 }
 
 /** Until it is known who it is, the guest mostly asks for what may be asked then. */
 static const struct api_info *
-choose_api(struct request_maker *maker, const struct api_peer *peer)
+choose_api(struct request_maker *maker, const struct session *session)
 {
-    static const int16_t for_strangers[] = {
+    static const int16_t pre_auth_apis[] = {
         API_SASL_HANDSHAKE, API_SASL_HANDSHAKE, API_SASL_AUTHENTICATE, API_API_VERSIONS};
-    if (!peer->authenticated && maker_below(maker, 4) != 0)
-        return api_find(for_strangers[maker_below(maker, 4)]);
+    if (!session->authenticated && maker_below(maker, 4) != 0)
+        return api_find(pre_auth_apis[maker_below(maker, 4)]);
     return &api_table[maker_below(maker, (unsigned)api_table_count)];
 }
 
 static int
-dispatch(struct fuzzing *f, struct fuzz_peer *peer, const uint8_t *bytes, size_t n)
+dispatch(struct fuzzer *f, struct fuzz_session *session, const uint8_t *bytes, size_t n)
 {
-    peer->answers = 0;
-    int rc = api_dispatch(f->world.api, &peer->peer, bytes, n);
-    MUST(rc >= 0 || (err_text()[0] != '\0' && peer->answers == 0));
-    MUST(rc != API_ANSWERED || peer->answers == 1);
-    if (rc < 0 && peer == &f->world.peers[FUZZ_GUEST])
-        fuzz_world_readmit(&f->world);
+    session->responses = 0;
+    int rc = api_dispatch(f->fixture.api, &session->session, bytes, n);
+    MUST(rc >= 0 || (err_text()[0] != '\0' && session->responses == 0));
+    MUST(rc != API_RESPONDED || session->responses == 1);
+    if (rc < 0 && session == &f->fixture.sessions[FUZZ_GUEST])
+        fuzz_fixture_reconnect_guest(&f->fixture);
     return rc;
 }
 
 /** The one who sends next; nothing of its is under way. */
-static struct fuzz_peer *
-sender(struct fuzzing *f, uint8_t how)
+static struct fuzz_session *
+choose_sender(struct fuzzer *f, uint8_t how)
 {
     static const int senders[] = {0, 1, 2, 0, 0, 1, 2, FUZZ_GUEST};
-    struct fuzz_peer *peer = &f->world.peers[senders[how % 8]];
-    if (peer->peer.request)
-        finish(f, peer);
-    if (peer->answer.close && senders[how % 8] == FUZZ_GUEST)
-        fuzz_world_readmit(&f->world);
-    return peer;
+    struct fuzz_session *session = &f->fixture.sessions[senders[how % 8]];
+    if (session->session.requests)
+        await_response(f, session);
+    if (session->response.close && senders[how % 8] == FUZZ_GUEST)
+        fuzz_fixture_reconnect_guest(&f->fixture);
+    return session;
 }
 
 static void
-send_one(struct fuzzing *f, struct buf *frame)
+send_one(struct fuzzer *f, struct buf *frame)
 {
     struct request_maker *maker = &f->maker;
     uint8_t how = maker_byte(maker);
-    struct fuzz_peer *peer = sender(f, how);
-    if (sasl_takes_raw(&peer->peer)) { /* after a SaslHandshake 0 a frame is a token, no request */
+    struct fuzz_session *session = choose_sender(f, how);
+    if (sasl_expects_raw_token(
+            &session->session)) { /* after a SaslHandshake 0 a frame is a token, no request */
         struct bytes token = maker_token(maker);
-        dispatch(f, peer, token.data, (size_t)token.len);
+        dispatch(f, session, token.data, (size_t)token.len);
         return;
     }
-    const struct api_info *api = choose_api(maker, &peer->peer);
+    const struct api_info *api = choose_api(maker, &session->session);
     int16_t version =
         (int16_t)(api->min + (int16_t)maker_below(maker, (unsigned)(api->max - api->min + 1)));
     arena_reset(&f->arena);
@@ -179,34 +181,34 @@ send_one(struct fuzzing *f, struct buf *frame)
     bool mangled = how >= 256 - MANGLED;
     if (mangled)
         mangle(maker, frame);
-    int rc = dispatch(f, peer, frame->data, frame->length);
-    if (rc == API_ANSWERED && !mangled)
-        check_answer(f, peer, api, version);
+    int rc = dispatch(f, session, frame->data, frame->length);
+    if (rc == API_RESPONDED && !mangled)
+        check_response(f, session, api, version);
     if (how & 64)
-        fuzz_world_pass(&f->world, PASS_MS);
+        fuzz_fixture_advance(&f->fixture, STEP_MS);
 }
 
 /** Asks as a sound client; the answer. */
 static void *
-ask(struct fuzzing *f, int who, int16_t key, int16_t version, const void *request)
+send_valid(struct fuzzer *f, int index, int16_t key, int16_t version, const void *request)
 {
-    struct fuzz_peer *peer = &f->world.peers[who];
+    struct fuzz_session *session = &f->fixture.sessions[index];
     const struct api_info *api = api_find(key);
     struct buf frame;
     buf_init(&frame);
-    if (peer->peer.request)
-        finish(f, peer);
-    peer->answers = 0;
+    if (session->session.requests)
+        await_response(f, session);
+    session->responses = 0;
     encode(f, api, version, request, &frame);
-    MUST(api_dispatch(f->world.api, &peer->peer, frame.data, frame.length) >= 0);
-    if (peer->answers == 0)
-        finish(f, peer);
+    MUST(api_dispatch(f->fixture.api, &session->session, frame.data, frame.length) >= 0);
+    if (session->responses == 0)
+        await_response(f, session);
     buf_fini(&frame);
-    return check_answer(f, peer, api, version);
+    return check_response(f, session, api, version);
 }
 
 static void
-create_topics(struct fuzzing *f)
+create_topics(struct fuzzer *f)
 {
     static struct create_topics_request_topic_config compact = {"cleanup.policy", "compact"};
     static struct create_topics_request_topic topics[] = {
@@ -218,44 +220,45 @@ create_topics(struct fuzzing *f)
             .configs_count = 1},
     };
     const struct create_topics_request request = {.topics = topics, .topics_count = 2};
-    const struct create_topics_response *answer = ask(f, 0, API_CREATE_TOPICS, 7, &request);
-    MUST(answer && answer->topics_count == 2 && answer->topics[0].error_code == 0);
-    f->maker.topic_id = answer->topics[0].topic_id;
+    const struct create_topics_response *response =
+        send_valid(f, 0, API_CREATE_TOPICS, 7, &request);
+    MUST(response && response->topics_count == 2 && response->topics[0].error_code == 0);
+    f->maker.topic_id = response->topics[0].topic_id;
 }
 
 static void
-create_user(struct fuzzing *f)
+create_user(struct fuzzer *f)
 {
     static const uint8_t salt[] = "salt";
     static uint8_t salted[CRYPTO_BYTES_MAX]; /* made once: it takes longer than most inputs */
     const struct crypto_password password = {"pencil", 6, salt, sizeof salt, SCRAM_ITERATIONS_MIN};
     if (salted[0] == 0)
-        MUST(crypto_salted(CRYPTO_SHA256, &password, salted) == 0);
+        MUST(crypto_pbkdf2(CRYPTO_SHA256, &password, salted) == 0);
     struct alter_user_scram_credentials_request_upsertion user = {
         "anna", SCRAM_SHA_256, SCRAM_ITERATIONS_MIN, {salt, sizeof salt}, {salted, 32}};
     const struct alter_user_scram_credentials_request request = {
         .upsertions = &user, .upsertions_count = 1};
-    const struct alter_user_scram_credentials_response *answer =
-        ask(f, 0, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
-    MUST(answer && answer->results_count == 1 && answer->results[0].error_code == 0);
+    const struct alter_user_scram_credentials_response *response =
+        send_valid(f, 0, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
+    MUST(response && response->results_count == 1 && response->results[0].error_code == 0);
 }
 
 /** Whoever asks soundly is served, whatever the others have done. */
 static void
-check_service(struct fuzzing *f)
+check_still_serving(struct fuzzer *f)
 {
     const struct metadata_request request = {.topics_count = -1};
     arena_reset(&f->arena);
-    const struct metadata_response *answer = ask(f, 0, API_METADATA, 12, &request);
-    MUST(answer && answer->error_code == 0 && answer->brokers_count == 1);
+    const struct metadata_response *response = send_valid(f, 0, API_METADATA, 12, &request);
+    MUST(response && response->error_code == 0 && response->brokers_count == 1);
 }
 
 int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    static struct fuzzing f;
+    static struct fuzzer f;
     struct buf frame;
-    fuzz_world_init(&f.world);
+    fuzz_fixture_init(&f.fixture);
     arena_init(&f.arena, ARENA_BYTES_MAX);
     buf_init(&frame);
     f.maker = (struct request_maker){.arena = &f.arena};
@@ -265,8 +268,8 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     f.maker.end = data + size;
     for (int i = 0; i < REQUESTS_MAX && f.maker.at < f.maker.end; i++)
         send_one(&f, &frame);
-    check_service(&f);
-    fuzz_world_fini(&f.world);
+    check_still_serving(&f);
+    fuzz_fixture_fini(&f.fixture);
     buf_fini(&frame);
     arena_fini(&f.arena);
     return 0;

@@ -40,10 +40,10 @@ replay_file(const char *path)
 }
 
 static int
-replay_folder(const char *path, DIR *folder, unsigned *count)
+replay_dir(const char *path, DIR *dir, unsigned *count)
 {
     int rc = 0;
-    for (struct dirent *entry; rc == 0 && (entry = readdir(folder));) {
+    for (struct dirent *entry; rc == 0 && (entry = readdir(dir));) {
         char name[4096];
         if (entry->d_name[0] == '.')
             continue;
@@ -61,11 +61,11 @@ main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (argv[i][0] == '-')
             continue; /* an option for libFuzzer */
-        DIR *folder = opendir(argv[i]);
-        int rc = folder ? replay_folder(argv[i], folder, &count) : replay_file(argv[i]);
-        count += !folder;
-        if (folder)
-            closedir(folder);
+        DIR *dir = opendir(argv[i]);
+        int rc = dir ? replay_dir(argv[i], dir, &count) : replay_file(argv[i]);
+        count += !dir;
+        if (dir)
+            closedir(dir);
         if (rc < 0)
             return 1;
     }

@@ -24,13 +24,13 @@ enum { START_MS = 1000000, WALL_MS = 1700000000 };
 static int64_t
 mono_ms(void *context)
 {
-    return ((const struct fuzz_world *)context)->mono_ms;
+    return ((const struct fuzz_fixture *)context)->mono_ms;
 }
 
 static int64_t
 wall_ms(void *context)
 {
-    return ((const struct fuzz_world *)context)->wall_ms;
+    return ((const struct fuzz_fixture *)context)->wall_ms;
 }
 
 static void
@@ -44,7 +44,7 @@ static int
 connections(void *context)
 {
     (void)context;
-    return FUZZ_PEERS;
+    return FUZZ_SESSIONS;
 }
 
 static const char *
@@ -59,48 +59,48 @@ static const struct api_daemon_ops daemon_ops = {
 
 /* Puts the batches where they belong, as a door does on the way. */
 static void
-fill_in(struct api_answer *answer)
+inline_file_regions(struct encoded_response *response)
 {
     struct buf whole;
     size_t at = 0;
     buf_init(&whole);
-    for (size_t i = 0; i < answer->piece_count; i++) {
-        const struct api_piece *piece = &answer->pieces[i];
-        MUST(piece->at >= at && piece->at <= answer->frame.length && piece->slice.bytes > 0);
-        buf_put(&whole, answer->frame.data + at, piece->at - at);
-        MUST(log_slice_copy(&piece->slice, &whole) == 0);
-        at = piece->at;
+    for (size_t i = 0; i < response->region_count; i++) {
+        const struct file_region *region = &response->regions[i];
+        MUST(region->at >= at && region->at <= response->frame.length && region->slice.bytes > 0);
+        buf_put(&whole, response->frame.data + at, region->at - at);
+        MUST(log_slice_copy(&region->slice, &whole) == 0);
+        at = region->at;
     }
-    buf_put(&whole, answer->frame.data + at, answer->frame.length - at);
-    buf_fini(&answer->frame);
-    answer->frame = whole;
+    buf_put(&whole, response->frame.data + at, response->frame.length - at);
+    buf_fini(&response->frame);
+    response->frame = whole;
 }
 
 static void
-take_answer(struct api_peer *peer, struct api_answer *answer)
+store_response(struct session *session, struct encoded_response *response)
 {
-    struct fuzz_peer *p = (struct fuzz_peer *)peer;
-    api_answer_fini(&p->answer);
-    p->answer = *answer;
-    if (answer->piece_count > 0)
-        fill_in(&p->answer);
-    p->answers++;
+    struct fuzz_session *p = (struct fuzz_session *)session;
+    encoded_response_fini(&p->response);
+    p->response = *response;
+    if (response->region_count > 0)
+        inline_file_regions(&p->response);
+    p->responses++;
 }
 
 static int
-kick_fd(struct api_peer *peer)
+kick_fd(struct session *session)
 {
-    struct fuzz_peer *p = (struct fuzz_peer *)peer;
+    struct fuzz_session *p = (struct fuzz_session *)session;
     if (p->kick_fd < 0)
         p->kick_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     return p->kick_fd;
 }
 
-static const struct api_peer_ops unix_ops = {.answer = take_answer, .kick_fd = kick_fd};
-static const struct api_peer_ops kafka_ops = {.answer = take_answer};
+static const struct session_ops unix_ops = {.respond = store_response, .kick_fd = kick_fd};
+static const struct session_ops kafka_ops = {.respond = store_response};
 
 static bool
-nobody(void *context, const char *name, uint32_t *id)
+lookup_none(void *context, const char *name, uint32_t *id)
 {
     (void)context;
     (void)name;
@@ -110,18 +110,18 @@ nobody(void *context, const char *name, uint32_t *id)
 
 /* Without checkpoints a log is scanned, which is right too. */
 static int
-load_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition,
-    struct store_checkpoint *checkpoint)
+load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
+    struct log_checkpoint *checkpoint)
 {
     (void)context;
     (void)topic_id;
     (void)partition;
     (void)checkpoint;
-    return STORE_CHECKPOINT_NONE;
+    return CHECKPOINT_NONE;
 }
 
 static int
-save_checkpoints(void *context, const struct store_checkpoint *checkpoints, size_t count)
+save_checkpoints(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
     (void)context;
     (void)checkpoints;
@@ -130,7 +130,7 @@ save_checkpoints(void *context, const struct store_checkpoint *checkpoints, size
 }
 
 static int
-drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition)
+drop_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition)
 {
     (void)context;
     (void)topic_id;
@@ -141,100 +141,101 @@ drop_checkpoint(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t p
 /* ---- the world ------------------------------------------------------------------------------ */
 
 static void
-init_peer(struct fuzz_world *w, int who, uid_t uid, const char *name)
+init_session(struct fuzz_fixture *w, int index, uid_t uid, const char *name)
 {
-    static const struct api_listener listener = {
+    static const struct listener_info listener = {
         .name = "PLAINTEXT://127.0.0.1:9092", .host = "127.0.0.1", .port = 9092, .loopback = true};
-    struct fuzz_peer *p = &w->peers[who];
+    struct fuzz_session *p = &w->sessions[index];
     bool local = uid != (uid_t)-1;
-    *p = (struct fuzz_peer){.kick_fd = -1};
-    buf_init(&p->answer.frame);
-    quota_init(&p->quota, name, NULL);
-    p->peer = (struct api_peer){
+    *p = (struct fuzz_session){.kick_fd = -1};
+    buf_init(&p->response.frame);
+    resource_limit_init(&p->limits, name, NULL);
+    p->session = (struct session){
         .ops = local ? &unix_ops : &kafka_ops,
-        .door = local ? API_DOOR_UNIX : API_DOOR_KAFKA,
+        .listener_kind = local ? API_LISTENER_UNIX : API_LISTENER_TCP,
         .uid = uid,
         .groups = {local ? uid : 0},
         .group_count = local,
-        .same_pids = local,
-        .quota = &p->quota,
+        .same_pid_namespace = local,
+        .limits = &p->limits,
         .name = name,
         .address = local ? "" : "/192.0.2.1",
         .listener = local ? NULL : &listener,
         .authenticated = true,
     };
-    snprintf(p->peer.principal, sizeof p->peer.principal, "User:%s", name);
+    snprintf(p->session.principal, sizeof p->session.principal, "User:%s", name);
 }
 
 static void
-init_guest(struct fuzz_world *w)
+init_guest(struct fuzz_fixture *w)
 {
-    static const struct api_listener listener = {
+    static const struct listener_info listener = {
         .name = "SASL_SSL://0.0.0.0:9093", .host = "here", .port = 9093, .tls = true, .sasl = true};
-    init_peer(w, FUZZ_GUEST, (uid_t)-1, "");
-    struct api_peer *guest = &w->peers[FUZZ_GUEST].peer;
+    init_session(w, FUZZ_GUEST, (uid_t)-1, "");
+    struct session *guest = &w->sessions[FUZZ_GUEST].session;
     guest->listener = &listener;
     guest->authenticated = false;
 }
 
 void
-fuzz_world_readmit(struct fuzz_world *w)
+fuzz_fixture_reconnect_guest(struct fuzz_fixture *w)
 {
-    api_peer_gone(w->api, &w->peers[FUZZ_GUEST].peer);
-    api_answer_fini(&w->peers[FUZZ_GUEST].answer);
+    api_session_closed(w->api, &w->sessions[FUZZ_GUEST].session);
+    encoded_response_fini(&w->sessions[FUZZ_GUEST].response);
     init_guest(w);
 }
 
 static void
-set(struct fuzz_world *w, const char *name, const char *value)
+set(struct fuzz_fixture *w, const char *name, const char *value)
 {
     MUST(settings_set_named(&w->fixed, name, value) == 0);
 }
 
 static void
-start(struct fuzz_world *w)
+start(struct fuzz_fixture *w)
 {
-    char path[FUZZ_FOLDER_BYTES + 8];
-    snprintf(path, sizeof path, "%s/meta", w->folder);
-    const struct meta_options meta = {.folder = path, .map_bytes = 16 << 20, .node_id = FUZZ_NODE};
-    const struct store_options store = {
-        .data = w->folder,
+    char path[FUZZ_DIR_BYTES + 8];
+    snprintf(path, sizeof path, "%s/meta", w->dir);
+    const struct metastore_options metastore_options = {
+        .dir = path, .map_bytes = 16 << 20, .node_id = FUZZ_NODE};
+    const struct log_manager_options storage_options = {
+        .data_dir = w->dir,
         .checkpoints = {load_checkpoint, save_checkpoints, drop_checkpoint, w},
         .append_lock_timeout_ms = 100,
     };
-    struct api_wiring wiring = {
+    struct api_deps deps = {
         .ops = &daemon_ops,
         .context = w,
         .clock = &w->clock,
         .controller = &w->controller,
         .checker = worker_inline(),
-        .clerk = worker_inline(),
+        .auth_worker = worker_inline(),
         .names = &w->names,
         .own_uid = FUZZ_UID,
         .version = "1",
-        .data_folder = w->folder,
+        .data_dir = w->dir,
     };
-    const struct command node = {
-        .type = COMMAND_NODE_REGISTER, .name = "here", .node = FUZZ_NODE, .count = 9092};
-    MUST(store_open(&store, &w->store) == 0);
-    MUST(meta_open(&meta, &w->meta) == 0);
-    MUST(controller_open(&w->controller, w->meta, &w->fixed) == 0);
+    const struct metadata_record node = {
+        .type = METADATA_NODE_REGISTER, .name = "here", .node = FUZZ_NODE, .count = 9092};
+    MUST(log_manager_open(&storage_options, &w->manager) == 0);
+    MUST(metastore_open(&metastore_options, &w->metastore) == 0);
+    MUST(controller_open(&w->controller, w->metastore, &w->fixed) == 0);
     MUST(controller_propose(&w->controller, &node) == 0);
-    wiring.store = w->store;
+    deps.manager = w->manager;
     const struct broker_options options = {
-        .api = wiring, .arm = arm, .flusher = worker_inline(), .remover = worker_inline()};
+        .api = deps, .arm = arm, .flusher = worker_inline(), .deleter = worker_inline()};
     MUST(broker_open(&w->broker, &options) == 0);
     w->api = w->broker.api;
 }
 
 void
-fuzz_world_init(struct fuzz_world *w)
+fuzz_fixture_init(struct fuzz_fixture *w)
 {
-    *w = (struct fuzz_world){.mono_ms = START_MS, .wall_ms = WALL_MS * INT64_C(1000)};
-    snprintf(w->folder, sizeof w->folder, "/dev/shm/shmbus-fuzz-XXXXXX");
-    MUST(mkdtemp(w->folder));
+    *w = (struct fuzz_fixture){.mono_ms = START_MS, .wall_ms = WALL_MS * INT64_C(1000)};
+    snprintf(w->dir, sizeof w->dir, "/dev/shm/shmbus-fuzz-XXXXXX");
+    MUST(mkdtemp(w->dir));
     w->clock = (struct clock_source){mono_ms, wall_ms, w};
-    w->names = (struct access_names){.uid_of = nobody, .gid_of = nobody};
+    w->names = (struct user_resolver){.uid_of = lookup_none, .gid_of = lookup_none};
     settings_init(&w->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     set(w, "auto.create.topics.enable", "true");
     set(w, "log.segment.bytes", "1048576");
@@ -243,9 +244,9 @@ fuzz_world_init(struct fuzz_world *w)
     set(w, "offsets.topic.num.partitions", "2");
     set(w, "sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN");
     set(w, "connections.max.reauth.ms", "3000");
-    init_peer(w, 0, FUZZ_UID, "busd");
-    init_peer(w, 1, FUZZ_STRANGER, "other");
-    init_peer(w, 2, (uid_t)-1, "ANONYMOUS");
+    init_session(w, 0, FUZZ_UID, "busd");
+    init_session(w, 1, FUZZ_OTHER_UID, "other");
+    init_session(w, 2, (uid_t)-1, "ANONYMOUS");
     init_guest(w);
     start(w);
 }
@@ -260,31 +261,31 @@ remove_entry(const char *path, const struct stat *about, int type, struct FTW *f
 }
 
 void
-fuzz_world_fini(struct fuzz_world *w)
+fuzz_fixture_fini(struct fuzz_fixture *w)
 {
-    struct cluster *cluster = &w->controller.cluster;
-    for (int i = 0; i < FUZZ_PEERS; i++)
-        api_peer_gone(w->api, &w->peers[i].peer);
-    while (cluster->topic_count > 0) {
-        const struct command command = {
-            .type = COMMAND_TOPIC_DELETE, .id = cluster_topic_at(cluster, 0)->id};
-        MUST(controller_propose(&w->controller, &command) == 0);
+    struct metadata_image *image = &w->controller.image;
+    for (int i = 0; i < FUZZ_SESSIONS; i++)
+        api_session_closed(w->api, &w->sessions[i].session);
+    while (image->topic_count > 0) {
+        const struct metadata_record record = {
+            .type = METADATA_TOPIC_DELETE, .id = image_topic_at(image, 0)->id};
+        MUST(controller_propose(&w->controller, &record) == 0);
     }
     broker_close(&w->broker);
     controller_close(&w->controller);
-    meta_close(&w->meta);
-    store_close(&w->store);
-    for (int i = 0; i < FUZZ_PEERS; i++) {
-        api_answer_fini(&w->peers[i].answer);
-        if (w->peers[i].kick_fd >= 0)
-            close(w->peers[i].kick_fd);
+    metastore_close(&w->metastore);
+    log_manager_close(&w->manager);
+    for (int i = 0; i < FUZZ_SESSIONS; i++) {
+        encoded_response_fini(&w->sessions[i].response);
+        if (w->sessions[i].kick_fd >= 0)
+            close(w->sessions[i].kick_fd);
     }
     settings_fini(&w->fixed);
-    nftw(w->folder, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
+    nftw(w->dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
 void
-fuzz_world_pass(struct fuzz_world *w, int64_t ms)
+fuzz_fixture_advance(struct fuzz_fixture *w, int64_t ms)
 {
     w->mono_ms += ms;
     w->wall_ms += ms;
@@ -292,10 +293,10 @@ fuzz_world_pass(struct fuzz_world *w, int64_t ms)
 }
 
 const uint8_t *
-fuzz_world_answer(struct fuzz_peer *peer, size_t *n)
+fuzz_fixture_response(struct fuzz_session *session, size_t *n)
 {
-    const struct buf *frame = &peer->answer.frame;
-    if (peer->answers == 0 || frame->length < FRAME_PREFIX_BYTES)
+    const struct buf *frame = &session->response.frame;
+    if (session->responses == 0 || frame->length < FRAME_PREFIX_BYTES)
         return NULL;
     *n = frame->length - FRAME_PREFIX_BYTES;
     MUST(bytes_get_i32(frame->data) == (int32_t)*n);

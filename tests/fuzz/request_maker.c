@@ -136,7 +136,7 @@ build_batch(struct request_maker *maker, struct batch_builder *builder)
 
 /** Changes some of the bytes; mostly the checksum fits again. */
 static void
-spoil(struct request_maker *maker, uint8_t *batch, size_t n)
+corrupt_batch(struct request_maker *maker, uint8_t *batch, size_t n)
 {
     for (unsigned times = maker_below(maker, 4); times > 0; times--) {
         size_t at = (size_t)maker_byte(maker) % n;
@@ -164,7 +164,7 @@ records(struct request_maker *maker)
     if (copy) {
         memcpy(copy, batch, n);
         if (maker_below(maker, 3) == 0)
-            spoil(maker, copy, n);
+            corrupt_batch(maker, copy, n);
         if (maker_below(maker, 16) == 0)
             n -= maker_below(maker, 100) % n;
     }
@@ -178,11 +178,11 @@ records(struct request_maker *maker)
  * What a field of a name is mostly: without it nobody would ever join a group or map a partition.
  * Its `text`, or a number from `low` to `high`.
  */
-static const struct sense {
+static const struct field_hint {
     const char *field;
     const char *text;
     int64_t low, high;
-} senses[] = {
+} field_hints[] = {
     {"access", NULL, 0, 2},
     {"acks", NULL, -1, 1},
     {"committed_offset", NULL, 0, 9},
@@ -225,34 +225,34 @@ static const struct sense {
 };
 
 /** Whether the field is given a sense this time; NULL: it has none, or is left to chance. */
-static const struct sense *
-sense_of(struct request_maker *maker, const struct field *field)
+static const struct field_hint *
+find_hint(struct request_maker *maker, const struct field *field)
 {
-    for (size_t i = 0; i < sizeof senses / sizeof senses[0]; i++)
-        if (strcmp(senses[i].field, field->name) == 0)
-            return maker_below(maker, 4) == 0 ? NULL : &senses[i];
+    for (size_t i = 0; i < sizeof field_hints / sizeof field_hints[0]; i++)
+        if (strcmp(field_hints[i].field, field->name) == 0)
+            return maker_below(maker, 4) == 0 ? NULL : &field_hints[i];
     return NULL;
 }
 
 static int64_t
-sensible_number(struct request_maker *maker, const struct field *field)
+plausible_number(struct request_maker *maker, const struct field *field)
 {
     if (strncmp(field->name, "generation_id", 13) == 0 && maker_below(maker, 4) != 0)
         return maker->generation;
-    const struct sense *sense = sense_of(maker, field);
-    if (!sense || sense->text)
+    const struct field_hint *hint = find_hint(maker, field);
+    if (!hint || hint->text)
         return number(maker);
-    int64_t span = sense->high - sense->low + 1;
-    return sense->low + (maker_byte(maker) * INT64_C(257)) % span;
+    int64_t span = hint->high - hint->low + 1;
+    return hint->low + (maker_byte(maker) * INT64_C(257)) % span;
 }
 
 static const char *
-sensible_text(struct request_maker *maker, const struct field *field)
+plausible_text(struct request_maker *maker, const struct field *field)
 {
     if (strcmp(field->name, "member_id") == 0 && maker_below(maker, 4) != 0)
         return maker->member_id;
-    const struct sense *sense = sense_of(maker, field);
-    return sense && sense->text ? sense->text : text(maker);
+    const struct field_hint *hint = find_hint(maker, field);
+    return hint && hint->text ? hint->text : text(maker);
 }
 
 struct bytes
@@ -308,7 +308,7 @@ fill_value(struct request_maker *maker, const struct field *field, void *out)
         *(bool *)out = maker_byte(maker) & 1;
         return;
     case FIELD_STR:
-        *(const char **)out = sensible_text(maker, field);
+        *(const char **)out = plausible_text(maker, field);
         return;
     case FIELD_BYTES:
     case FIELD_RECORDS:
@@ -321,7 +321,7 @@ fill_value(struct request_maker *maker, const struct field *field, void *out)
         maker_fill(maker, field->schema, out);
         return;
     default:
-        n = sensible_number(maker, field);
+        n = plausible_number(maker, field);
         break;
     }
     switch (field_size(field)) {
@@ -342,17 +342,17 @@ fill_value(struct request_maker *maker, const struct field *field, void *out)
 static void
 fill_array(struct request_maker *maker, const struct field *field, void *member, int32_t *count)
 {
-    unsigned wanted = maker_below(maker, ELEMENTS_MAX + 1);
-    if (wanted == ELEMENTS_MAX && maker_below(maker, 8) == 0)
-        wanted = maker_byte(maker);
+    unsigned length = maker_below(maker, ELEMENTS_MAX + 1);
+    if (length == ELEMENTS_MAX && maker_below(maker, 8) == 0)
+        length = maker_byte(maker);
     size_t size = field_size(field);
-    char *items = arena_array(maker->arena, wanted, size);
+    char *items = arena_array(maker->arena, length, size);
     if (!items)
         return;
-    for (size_t i = 0; i < wanted; i++)
+    for (size_t i = 0; i < length; i++)
         fill_value(maker, field, items + i * size);
     member_set_pointer(member, items);
-    *count = (int32_t)wanted;
+    *count = (int32_t)length;
 }
 
 static void

@@ -14,7 +14,7 @@
  * -BUS_ERR_UNSUPPORTED_CODEC when this build lacks it. Thread: any.
  */
 static inline int
-codec_of_name(const char *name)
+codec_from_name(const char *name)
 {
     for (int codec = 0; codec < CODEC_COUNT; codec++)
         if (strcmp(name, codec_name(codec)) == 0)

@@ -58,7 +58,7 @@ send_with_fds(int fd, const struct buf *out, const int *fds, int fd_count)
 }
 
 void
-fake_answer(const struct fake_request *request, const void *message, const int *fds, int fd_count)
+fake_respond(const struct fake_request *request, const void *message, const int *fds, int fd_count)
 {
     struct buf out;
     buf_init(&out);
@@ -72,23 +72,23 @@ fake_answer(const struct fake_request *request, const void *message, const int *
 }
 
 static void
-answer_versions(const struct fake_request *request)
+handle_api_versions(const struct fake_request *request)
 {
     struct api_versions_response_api_key keys[64];
-    struct api_versions_response answer = {.api_keys = keys, .finalized_features_epoch = -1};
+    struct api_versions_response response = {.api_keys = keys, .finalized_features_epoch = -1};
     for (size_t i = 0; i < api_table_count; i++)
-        keys[answer.api_keys_count++] =
+        keys[response.api_keys_count++] =
             (struct api_versions_response_api_key){.api_key = api_table[i].key,
                 .min_version = api_table[i].min,
                 .max_version = api_table[i].max};
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_metadata(struct fake_busd *fake, const struct fake_request *request)
+handle_metadata(struct fake_busd *fake, const struct fake_request *request)
 {
-    const struct metadata_request *wanted = request->message;
-    const char *name = wanted->topics_count == 1 ? wanted->topics[0].name : "t";
+    const struct metadata_request *body = request->message;
+    const char *name = body->topics_count == 1 ? body->topics[0].name : "t";
     bool known = strcmp(name, "t") == 0;
     struct metadata_response_topic_partition partitions[1 + FAKE_OTHERS_MAX] = {0};
     int count = 1 + fake->other_count;
@@ -99,8 +99,8 @@ answer_metadata(struct fake_busd *fake, const struct fake_request *request)
         .partitions_count = known ? count : 0,
         .error_code = known ? 0 : BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION};
     memcpy(topic.topic_id.b, fake->topic_id, sizeof fake->topic_id);
-    struct metadata_response answer = {.cluster_id = "fake", .topics = &topic, .topics_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+    struct metadata_response response = {.cluster_id = "fake", .topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static struct shm_fixture *
@@ -119,154 +119,154 @@ static int
 open_segment_file(const struct shm_fixture *fixture, int64_t seq)
 {
     char path[128];
-    snprintf(path, sizeof path, "%s/%lld.log", fixture->folder, (long long)seq);
+    snprintf(path, sizeof path, "%s/%lld.log", fixture->dir, (long long)seq);
     return open(path, O_RDWR | O_CLOEXEC);
 }
 
 static void
-answer_attach(struct fake_busd *fake, const struct fake_request *request)
+handle_attach(struct fake_busd *fake, const struct fake_request *request)
 {
-    const struct attach_partition_request *wanted = request->message;
-    bool known = strcmp(wanted->topic_name, "t") == 0 && wanted->partition <= fake->other_count;
-    const struct shm_fixture *fixture = known ? fixture_of(fake, wanted->partition) : NULL;
-    bool write = wanted->access == 2 && !fake->mediated;
+    const struct attach_partition_request *body = request->message;
+    bool known = strcmp(body->topic_name, "t") == 0 && body->partition <= fake->other_count;
+    const struct shm_fixture *fixture = known ? fixture_of(fake, body->partition) : NULL;
+    bool write = body->access == 2 && !fake->via_broker;
     struct attach_partition_response_segment segments[2];
-    struct attach_partition_response answer = {.segments = segments,
+    struct attach_partition_response response = {.segments = segments,
         .generation = (int32_t)fake->generation,
-        .mediated = wanted->access == 2 && fake->mediated};
-    memcpy(answer.topic_id.b, fake->topic_id, sizeof fake->topic_id);
+        .mediated = body->access == 2 && fake->via_broker};
+    memcpy(response.topic_id.b, fake->topic_id, sizeof fake->topic_id);
     int fds[FAKE_FDS_MAX], count = 0;
     if (!known) {
-        answer.error_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    } else if (!answer.mediated) {
-        answer.access = wanted->access;
+        response.error_code = BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
+    } else if (!response.mediated) {
+        response.access = body->access;
         fds[count++] = shm_object_open(fixture->control_name, write);
-        fds[count++] = shm_object_open(fixture->bell_name, true);
+        fds[count++] = shm_object_open(fixture->doorbell_name, true);
         if (write) {
             fds[count++] = eventfd(0, EFD_CLOEXEC);
             fds[count++] = open("/dev/null", O_RDWR | O_CLOEXEC);
         }
         struct shm_tail tail;
-        shm_partition_tail(view_of(fake, wanted->partition), &tail);
+        shm_partition_tail(view_of(fake, body->partition), &tail);
         for (int64_t seq = tail.seq; seq <= tail.seq + (tail.has_spare && write); seq++) {
-            segments[answer.segments_count++] =
+            segments[response.segments_count++] =
                 (struct attach_partition_response_segment){.seq = seq,
                     .base_offset = seq == tail.seq ? tail.base_offset : -1,
                     .reserved_bytes = fixture->segment_bytes};
             fds[count++] = open_segment_file(fixture, seq);
         }
     }
-    fake_answer(request, &answer, fds, count);
+    fake_respond(request, &response, fds, count);
     for (int i = 0; i < count; i++)
         close(fds[i]);
 }
 
 static void
-answer_open(struct fake_busd *fake, const struct fake_request *request)
+handle_open_segment(struct fake_busd *fake, const struct fake_request *request)
 {
-    const struct open_segment_request *wanted = request->message;
-    const struct shm_fixture *fixture = fixture_of(fake, wanted->partition);
-    int64_t seq = wanted->seq;
-    for (int64_t i = 0; wanted->seq < 0 && i < fixture->segment_count; i++)
+    const struct open_segment_request *body = request->message;
+    const struct shm_fixture *fixture = fixture_of(fake, body->partition);
+    int64_t seq = body->seq;
+    for (int64_t i = 0; body->seq < 0 && i < fixture->segment_count; i++)
         if (fixture->segments[i].base_offset >= 0 &&
-            fixture->segments[i].base_offset <= wanted->offset)
+            fixture->segments[i].base_offset <= body->offset)
             seq = i;
-    struct open_segment_response answer = {.seq = seq, .next_base_offset = -1, .bytes = -1};
+    struct open_segment_response response = {.seq = seq, .next_base_offset = -1, .bytes = -1};
     int fd = seq < fixture->segment_count ? open_segment_file(fixture, seq) : -1;
-    if ((uint32_t)wanted->generation != fake->generation || fd < 0) {
-        answer.error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+    if ((uint32_t)body->generation != fake->generation || fd < 0) {
+        response.error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
     } else {
         const struct shm_fixture_segment *known = &fixture->segments[seq];
-        answer.base_offset = known->base_offset;
-        answer.next_base_offset = known->next_offset;
-        answer.bytes = known->next_offset >= 0 ? (int64_t)known->end : -1;
-        answer.capacity = fixture->segment_bytes;
+        response.base_offset = known->base_offset;
+        response.next_base_offset = known->next_offset;
+        response.bytes = known->next_offset >= 0 ? (int64_t)known->end : -1;
+        response.capacity = fixture->segment_bytes;
     }
-    fake_answer(request, &answer, &fd, answer.error_code == 0 ? 1 : 0);
+    fake_respond(request, &response, &fd, response.error_code == 0 ? 1 : 0);
     if (fd >= 0)
         close(fd);
 }
 
 void
-fake_answer_produce(const struct fake_request *request, int code, int64_t offset)
+fake_respond_produce(const struct fake_request *request, int code, int64_t offset)
 {
     struct produce_response_topic_partition partition = {
         .error_code = (int16_t)code, .base_offset = offset, .log_append_time_ms = -1};
     struct produce_response_topic topic = {
         .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
     struct produce_response response = {.responses = &topic, .responses_count = 1};
-    fake_answer(request, &response, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_produce(struct fake_busd *fake, const struct fake_request *request)
+handle_produce(struct fake_busd *fake, const struct fake_request *request)
 {
-    const struct produce_request *wanted = request->message;
-    const struct produce_request_topic_partition *from = &wanted->topic_data[0].partition_data[0];
+    const struct produce_request *body = request->message;
+    const struct produce_request_topic_partition *from = &body->topic_data[0].partition_data[0];
     struct produce_response_topic_partition partition = {
         .index = from->index, .base_offset = -1, .log_append_time_ms = -1};
-    struct produce_response_topic topic = {.name = wanted->topic_data[0].name,
+    struct produce_response_topic topic = {.name = body->topic_data[0].name,
         .partition_responses = &partition,
         .partition_responses_count = 1};
-    struct produce_response answer = {.responses = &topic, .responses_count = 1};
+    struct produce_response response = {.responses = &topic, .responses_count = 1};
     struct batch_header header;
     int rc = batch_header_read(from->records.data, (size_t)from->records.len, &header);
     if (rc == 0) {
         struct append_batch batch = {.bytes = from->records.data,
             .size_bytes = (size_t)from->records.len,
-            .offsets = (uint32_t)header.last_offset_delta + 1};
+            .offset_count = (uint32_t)header.last_offset_delta + 1};
         struct append_result result;
         rc = shm_append(
             view_of(fake, from->index), &batch, clock_mono_ns() + INT64_C(10000000000), &result);
         partition.base_offset = rc == 0 ? result.base_offset : -1;
     }
-    if (rc == APPEND_NO_ROOM) {
+    if (rc == APPEND_NO_SPACE) {
         rc = -BUS_ERR_DISK_FULL;
         partition.error_message = "no room";
     }
     partition.error_code = err_to_wire(rc);
-    if (wanted->acks != 0)
-        fake_answer(request, &answer, NULL, 0);
+    if (body->acks != 0)
+        fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_offsets(struct fake_busd *fake, const struct fake_request *request)
+handle_list_offsets(struct fake_busd *fake, const struct fake_request *request)
 {
-    const struct list_offsets_request *wanted = request->message;
+    const struct list_offsets_request *body = request->message;
     struct shm_tail tail;
     shm_partition_tail(&fake->view, &tail);
     struct list_offsets_response_topic_partition partition = {.timestamp = -1, .leader_epoch = -1};
-    partition.offset = wanted->topics[0].partitions[0].timestamp == -1 ? tail.end_offset : 0;
+    partition.offset = body->topics[0].partitions[0].timestamp == -1 ? tail.end_offset : 0;
     struct list_offsets_response_topic topic = {
-        .name = wanted->topics[0].name, .partitions = &partition, .partitions_count = 1};
-    struct list_offsets_response answer = {.topics = &topic, .topics_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+        .name = body->topics[0].name, .partitions = &partition, .partitions_count = 1};
+    struct list_offsets_response response = {.topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_id(const struct fake_busd *fake, const struct fake_request *request)
+handle_init_producer_id(const struct fake_busd *fake, const struct fake_request *request)
 {
-    struct init_producer_id_response answer = {.producer_id = 1000 + fake->requests};
-    fake_answer(request, &answer, NULL, 0);
+    struct init_producer_id_response response = {.producer_id = 1000 + fake->requests};
+    fake_respond(request, &response, NULL, 0);
 }
 
 /* What has no meaning here is answered with nothing in it. */
 static void
-answer_empty(const struct fake_request *request)
+respond_empty(const struct fake_request *request)
 {
     struct arena arena;
     arena_init(&arena, ARENA_BYTES);
     void *message = wire_array(request->api->response, &arena, 1);
     if (message)
-        fake_answer(request, message, NULL, 0);
+        fake_respond(request, message, NULL, 0);
     arena_fini(&arena);
 }
 
 static void
-answer(struct fake_busd *fake, const struct fake_request *request)
+handle_request(struct fake_busd *fake, const struct fake_request *request)
 {
     if (request->api->key == API_API_VERSIONS) {
-        answer_versions(request);
+        handle_api_versions(request);
         return;
     }
     fake->requests++;
@@ -275,25 +275,25 @@ answer(struct fake_busd *fake, const struct fake_request *request)
         return;
     switch (request->api->key) {
     case API_METADATA:
-        answer_metadata(fake, request);
+        handle_metadata(fake, request);
         break;
     case API_ATTACH_PARTITION:
-        answer_attach(fake, request);
+        handle_attach(fake, request);
         break;
     case API_OPEN_SEGMENT:
-        answer_open(fake, request);
+        handle_open_segment(fake, request);
         break;
     case API_PRODUCE:
-        answer_produce(fake, request);
+        handle_produce(fake, request);
         break;
     case API_LIST_OFFSETS:
-        answer_offsets(fake, request);
+        handle_list_offsets(fake, request);
         break;
     case API_INIT_PRODUCER_ID:
-        answer_id(fake, request);
+        handle_init_producer_id(fake, request);
         break;
     default:
-        answer_empty(request);
+        respond_empty(request);
     }
 }
 
@@ -306,23 +306,23 @@ handle_frame(struct fake_busd *fake, int fd, const uint8_t *frame, size_t n)
     int body = request_header_decode(frame, n, &request.header, &arena);
     request.api = body < 0 ? NULL : api_find(request.header.api_key);
     void *message = request.api ? arena_alloc(&arena, request.api->request->size) : NULL;
-    bool good = message && wire_decode(request.api->request, request.header.api_version,
-                               frame + body, n - (size_t)body, message, &arena) == 0;
-    if (good) {
+    bool ok = message && wire_decode(request.api->request, request.header.api_version, frame + body,
+                             n - (size_t)body, message, &arena) == 0;
+    if (ok) {
         request.message = message;
-        answer(fake, &request);
+        handle_request(fake, &request);
     }
     arena_fini(&arena);
-    return good;
+    return ok;
 }
 
 static bool
-serve(struct fake_busd *fake, int index)
+read_requests(struct fake_busd *fake, int index)
 {
     struct frame_reader *reader = &fake->clients[index].reader;
-    size_t room;
-    uint8_t *space = frame_reader_space(reader, &room);
-    ssize_t n = space ? recv(fake->clients[index].fd, space, room, 0) : -1;
+    size_t capacity;
+    uint8_t *space = frame_reader_space(reader, &capacity);
+    ssize_t n = space ? recv(fake->clients[index].fd, space, capacity, 0) : -1;
     if (n <= 0)
         return false;
     frame_reader_filled(reader, (size_t)n);
@@ -363,11 +363,11 @@ accept_client(struct fake_busd *fake)
 }
 
 static void *
-run(void *arg)
+fake_main(void *arg)
 {
     struct fake_busd *fake = arg;
-    if (fake->thread_starts)
-        fake->thread_starts();
+    if (fake->on_thread_start)
+        fake->on_thread_start();
     for (;;) {
         struct pollfd polled[FAKE_CLIENTS_MAX + 2];
         polled[0] = (struct pollfd){.fd = fake->stop_pipe[0], .events = POLLIN};
@@ -379,7 +379,7 @@ run(void *arg)
         if (polled[0].revents)
             return NULL;
         for (int i = 0; i < FAKE_CLIENTS_MAX; i++)
-            if (polled[i + 2].revents && fake->clients[i].fd >= 0 && !serve(fake, i))
+            if (polled[i + 2].revents && fake->clients[i].fd >= 0 && !read_requests(fake, i))
                 drop_client(fake, i);
         if (polled[1].revents)
             accept_client(fake);
@@ -398,7 +398,7 @@ fake_busd_start(struct fake_busd *fake)
         bind(fake->listen_fd, (struct sockaddr *)&address, sizeof address) < 0 ||
         listen(fake->listen_fd, FAKE_CLIENTS_MAX) < 0 || pipe2(fake->stop_pipe, O_CLOEXEC) < 0)
         return err_sys(errno, "listen at %s", fake->path);
-    int errnum = pthread_create(&fake->thread, NULL, run, fake);
+    int errnum = pthread_create(&fake->thread, NULL, fake_main, fake);
     if (errnum != 0)
         return err_sys(errnum, "start the fake");
     fake->running = true;
@@ -429,24 +429,24 @@ fake_busd_init(struct fake_busd *fake, const struct shm_fixture_options *options
 }
 
 int
-fake_busd_init_with(
-    struct fake_busd *fake, const struct shm_fixture_options *options, void (*thread_starts)(void))
+fake_busd_init_with(struct fake_busd *fake, const struct shm_fixture_options *options,
+    void (*on_thread_start)(void))
 {
-    struct shm_fixture_options usual = {.segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
-    *fake = (struct fake_busd){.generation = 1, .thread_starts = thread_starts};
-    snprintf(fake->folder, sizeof fake->folder, "/tmp/shmbus-fake-XXXXXX");
-    int rc = shm_fixture_init(&fake->fixture, options ? options : &usual);
+    struct shm_fixture_options defaults = {.segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
+    *fake = (struct fake_busd){.generation = 1, .on_thread_start = on_thread_start};
+    snprintf(fake->dir, sizeof fake->dir, "/tmp/shmbus-fake-XXXXXX");
+    int rc = shm_fixture_init(&fake->fixture, options ? options : &defaults);
     if (rc < 0)
         return rc;
     rc = shm_fixture_view(&fake->fixture, true, &fake->view);
-    if (rc == 0 && !mkdtemp(fake->folder))
-        rc = err_sys(errno, "make a folder like %s", fake->folder);
-    snprintf(fake->path, sizeof fake->path, "%s/bus.sock", fake->folder);
+    if (rc == 0 && !mkdtemp(fake->dir))
+        rc = err_sys(errno, "make a folder like %s", fake->dir);
+    snprintf(fake->path, sizeof fake->path, "%s/bus.sock", fake->dir);
     return rc < 0 ? rc : fake_busd_start(fake);
 }
 
 int
-fake_busd_grow(struct fake_busd *fake)
+fake_busd_add_partition(struct fake_busd *fake)
 {
     int count = fake->other_count;
     struct shm_fixture_options options = {
@@ -463,7 +463,7 @@ void
 fake_busd_fini(struct fake_busd *fake)
 {
     fake_busd_stop(fake);
-    rmdir(fake->folder);
+    rmdir(fake->dir);
     for (int i = 0; i < fake->other_count; i++) {
         shm_partition_fini(&fake->others[i].view);
         shm_fixture_fini(&fake->others[i].fixture);

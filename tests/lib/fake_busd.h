@@ -35,11 +35,11 @@ struct fake_busd {
         struct shm_partition view;
     } others[FAKE_OTHERS_MAX]; /* the partitions 1, 2, … */
     _Atomic int other_count;
-    bool mediated;               /* nobody may map for writing */
-    _Atomic(fake_hook *) hook;   /* may be NULL */
-    void *context;               /* the hook's */
-    void (*thread_starts)(void); /* called first by its thread; may be NULL */
-    char folder[64];
+    bool via_broker;               /* nobody may map for writing */
+    _Atomic(fake_hook *) hook;     /* may be NULL */
+    void *context;                 /* the hook's */
+    void (*on_thread_start)(void); /* called first by its thread; may be NULL */
+    char dir[64];
     char path[96]; /* of the socket */
     int listen_fd;
     int stop_pipe[2];
@@ -57,11 +57,11 @@ struct fake_busd {
 int fake_busd_init(struct fake_busd *fake, const struct shm_fixture_options *options);
 
 /** The same, with something that its thread calls first. */
-int fake_busd_init_with(
-    struct fake_busd *fake, const struct shm_fixture_options *options, void (*thread_starts)(void));
+int fake_busd_init_with(struct fake_busd *fake, const struct shm_fixture_options *options,
+    void (*on_thread_start)(void));
 
 /** Gives the topic another partition. Thread: the test's. 0 or a failure. */
-int fake_busd_grow(struct fake_busd *fake);
+int fake_busd_add_partition(struct fake_busd *fake);
 
 /** Stops and removes everything. */
 void fake_busd_fini(struct fake_busd *fake);
@@ -73,11 +73,11 @@ void fake_busd_stop(struct fake_busd *fake);
 int fake_busd_start(struct fake_busd *fake);
 
 /** For hooks: answers a request. The fds stay the caller's. */
-void fake_answer(
+void fake_respond(
     const struct fake_request *request, const void *message, const int *fds, int fd_count);
 
 /** For hooks: answers a Produce for partition 0 with an `enum bus_err` and a base offset. */
-void fake_answer_produce(const struct fake_request *request, int code, int64_t offset);
+void fake_respond_produce(const struct fake_request *request, int code, int64_t offset);
 
 /** For hooks: sends bytes as they are. */
 void fake_send(int fd, const void *bytes, size_t size);

@@ -131,7 +131,7 @@ struct subject {
 /* ---- reading the rules ----------------------------------------------------------------------- */
 
 static _Noreturn void
-refuse(const char *rule, const char *why)
+reject_rule(const char *rule, const char *why)
 {
     char text[256];
     int length = snprintf(text, sizeof text, "faultshim: SHMBUS_FAULT \"%s\": %s\n", rule, why);
@@ -141,13 +141,13 @@ refuse(const char *rule, const char *why)
 }
 
 static void
-parse_call(struct rule *rule, char *text, const char *whole)
+parse_call(struct rule *rule, char *text, const char *rule_text)
 {
     char *at = strchr(text, '@');
     if (at) {
         *at++ = '\0';
         if (strlen(at) >= sizeof rule->path)
-            refuse(whole, "the path is too long");
+            reject_rule(rule_text, "the path is too long");
         memcpy(rule->path, at, strlen(at) + 1);
     }
     for (size_t i = 0; i < CALLS_COUNT; i++) {
@@ -156,11 +156,11 @@ parse_call(struct rule *rule, char *text, const char *whole)
             return;
         }
     }
-    refuse(whole, "no such call");
+    reject_rule(rule_text, "no such call");
 }
 
 static void
-parse_action(struct rule *rule, const char *text, const char *delay, const char *whole)
+parse_action(struct rule *rule, const char *text, const char *delay, const char *rule_text)
 {
     snprintf(rule->action_text, sizeof rule->action_text, "%s", text);
     if (strcmp(text, "kill") == 0) {
@@ -179,7 +179,7 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
     if (strcmp(text, "hold") == 0) {
         rule->action = ACTION_HOLD;
         if (!arm_path)
-            refuse(whole, "hold wants SHMBUS_FAULT_WHEN");
+            reject_rule(rule_text, "hold wants SHMBUS_FAULT_WHEN");
         return;
     }
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
@@ -189,48 +189,48 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
             return;
         }
     }
-    refuse(whole, "no such action");
+    reject_rule(rule_text, "no such action");
 }
 
 static void
-parse_rule(struct rule *rule, const char *whole)
+parse_rule(struct rule *rule, const char *rule_text)
 {
     char text[512];
-    if (strlen(whole) >= sizeof text)
-        refuse(whole, "too long");
-    memcpy(text, whole, strlen(whole) + 1);
+    if (strlen(rule_text) >= sizeof text)
+        reject_rule(rule_text, "too long");
+    memcpy(text, rule_text, strlen(rule_text) + 1);
     char *rest = text;
     char *when = strsep(&rest, ":");
     char *call = strsep(&rest, ":");
     char *n = strsep(&rest, ":");
     char *action = strsep(&rest, ":");
     if (!action)
-        refuse(whole, "want when:call:n:action");
+        reject_rule(rule_text, "want when:call:n:action");
     rule->after = strcmp(when, "after") == 0;
     if (!rule->after && strcmp(when, "before") != 0)
-        refuse(whole, "want before or after");
-    parse_call(rule, call, whole);
+        reject_rule(rule_text, "want before or after");
+    parse_call(rule, call, rule_text);
     char *end;
     rule->n = strtoul(n, &end, 10);
     rule->and_later = *end == '+';
     if (rule->n == 0 || (*end != '\0' && strcmp(end, "+") != 0))
-        refuse(whole, "want a count from 1 on, or one with a +");
-    parse_action(rule, action, rest, whole);
+        reject_rule(rule_text, "want a count from 1 on, or one with a +");
+    parse_action(rule, action, rest, rule_text);
 }
 
 /* How wrong the wall clock is, seconds; NULL not at all. The test may write it meanwhile, so it is
  * volatile. */
-static const volatile int64_t *wall_error;
+static const volatile int64_t *wall_offset;
 
 static void
-open_wall(const char *path)
+open_wall_offset(const char *path)
 {
     int fd = path ? (int)syscall(SYS_openat, AT_FDCWD, path, O_RDONLY | O_CLOEXEC) : -1;
     if (fd < 0)
         return;
-    long at = syscall(SYS_mmap, NULL, sizeof *wall_error, PROT_READ, MAP_SHARED, fd, 0L);
+    long at = syscall(SYS_mmap, NULL, sizeof *wall_offset, PROT_READ, MAP_SHARED, fd, 0L);
     if (at > 0)
-        wall_error = (const volatile int64_t *)at;
+        wall_offset = (const volatile int64_t *)at;
     syscall(SYS_close, fd);
 }
 
@@ -239,8 +239,8 @@ clock_gettime(clockid_t clock, struct timespec *now)
 {
     int rc = (int)syscall(SYS_clock_gettime, clock, now);
     bool wall = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE;
-    if (rc == 0 && wall && wall_error)
-        now->tv_sec += *wall_error;
+    if (rc == 0 && wall && wall_offset)
+        now->tv_sec += *wall_offset;
     return rc;
 }
 
@@ -249,16 +249,16 @@ read_environment(void)
 {
     arm_path = getenv("SHMBUS_FAULT_WHEN");
     log_path = getenv("SHMBUS_FAULT_LOG");
-    open_wall(getenv("SHMBUS_WALL"));
-    const char *folder = getenv("SHMBUS_SHADOW");
-    if (folder && folder[0])
-        shadow_open(folder);
+    open_wall_offset(getenv("SHMBUS_WALL"));
+    const char *dir = getenv("SHMBUS_SHADOW");
+    if (dir && dir[0])
+        shadow_open(dir);
     const char *text = getenv("SHMBUS_FAULT");
     while (text && *text) {
         char one[512];
         size_t length = strcspn(text, ";");
         if (length >= sizeof one || rules_count == RULES_MAX)
-            refuse(text, "too long, or too many rules");
+            reject_rule(text, "too long, or too many rules");
         memcpy(one, text, length);
         one[length] = '\0';
         if (length > 0) {
@@ -321,7 +321,7 @@ delay(long ms)
 
 /* Carries out the action; true when the call is to fail, with errno set. */
 static bool
-act(const struct rule *rule)
+run_action(const struct rule *rule)
 {
     switch (rule->action) {
     case ACTION_KILL:
@@ -346,12 +346,12 @@ act(const struct rule *rule)
 
 /* Looks whether a rule strikes at this call; true when the call is to fail, with errno set. */
 static bool
-strike(bool after, enum call call, const struct subject *subject)
+inject_fault(bool after, enum call call, const struct subject *subject)
 {
     char path[PATH_TEXT_BYTES_MAX];
     bool named = false;
     bool fails = false;
-    int kept = errno;
+    int saved_errno = errno;
     for (size_t i = 0; i < rules_count; i++) {
         struct rule *rule = &rules[i];
         if (rule->after != after || (rule->call != call && rule->call != CALL_any))
@@ -366,25 +366,25 @@ strike(bool after, enum call call, const struct subject *subject)
         if (count != rule->n && !(rule->and_later && count > rule->n))
             continue;
         write_log(rule, call, count, named ? path : "");
-        if (act(rule)) {
+        if (run_action(rule)) {
             fails = true;
-            kept = errno;
+            saved_errno = errno;
         }
     }
-    errno = kept;
+    errno = saved_errno;
     return fails;
 }
 
 /* ---- the calls ------------------------------------------------------------------------------- */
 
 /* Makes the call unless a rule strikes before it, and lets a rule strike after it. */
-#define STRUCK(type, call, on, made)                                                               \
+#define INTERCEPT(type, call, on, made)                                                            \
     do {                                                                                           \
         const struct subject about = on;                                                           \
-        if (strike(false, CALL_##call, &about))                                                    \
+        if (inject_fault(false, CALL_##call, &about))                                              \
             return (type)-1;                                                                       \
         type result = (type)(made);                                                                \
-        return strike(true, CALL_##call, &about) ? (type)-1 : result;                              \
+        return inject_fault(true, CALL_##call, &about) ? (type)-1 : result;                        \
     } while (0)
 
 #define FILE_OF(descriptor)                                                                        \
@@ -406,13 +406,13 @@ flush_file(int fd, long number)
 int
 fdatasync(int fd)
 {
-    STRUCK(int, fdatasync, FILE_OF(fd), flush_file(fd, SYS_fdatasync));
+    INTERCEPT(int, fdatasync, FILE_OF(fd), flush_file(fd, SYS_fdatasync));
 }
 
 int
 fsync(int fd)
 {
-    STRUCK(int, fsync, FILE_OF(fd), flush_file(fd, SYS_fsync));
+    INTERCEPT(int, fsync, FILE_OF(fd), flush_file(fd, SYS_fsync));
 }
 
 static int
@@ -426,13 +426,13 @@ flush_memory(void *at, size_t n, int flags)
 int
 msync(void *at, size_t n, int flags)
 {
-    STRUCK(int, msync, FILE_OF(-1), flush_memory(at, n, flags));
+    INTERCEPT(int, msync, FILE_OF(-1), flush_memory(at, n, flags));
 }
 
 int
 fallocate(int fd, int mode, off_t at, off_t n)
 {
-    STRUCK(int, fallocate, FILE_OF(fd), syscall(SYS_fallocate, fd, mode, at, n));
+    INTERCEPT(int, fallocate, FILE_OF(fd), syscall(SYS_fallocate, fd, mode, at, n));
 }
 
 int
@@ -444,7 +444,7 @@ fallocate64(int fd, int mode, off64_t at, off64_t n)
 int
 ftruncate(int fd, off_t size)
 {
-    STRUCK(int, ftruncate, FILE_OF(fd), syscall(SYS_ftruncate, fd, size));
+    INTERCEPT(int, ftruncate, FILE_OF(fd), syscall(SYS_ftruncate, fd, size));
 }
 
 int
@@ -455,7 +455,7 @@ ftruncate64(int fd, off64_t size)
 
 /* A write through a descriptor with O_DSYNC is a flush of what it wrote. */
 static ssize_t
-written(int fd, off_t at, ssize_t n)
+record_sync_write(int fd, off_t at, ssize_t n)
 {
     if (n > 0 && fcntl(fd, F_GETFL) & O_DSYNC) {
         if (at < 0)
@@ -468,19 +468,21 @@ written(int fd, off_t at, ssize_t n)
 ssize_t
 write(int fd, const void *from, size_t n)
 {
-    STRUCK(ssize_t, write, FILE_OF(fd), written(fd, -1, syscall(SYS_write, fd, from, n)));
+    INTERCEPT(
+        ssize_t, write, FILE_OF(fd), record_sync_write(fd, -1, syscall(SYS_write, fd, from, n)));
 }
 
 ssize_t
 writev(int fd, const struct iovec *parts, int count)
 {
-    STRUCK(ssize_t, write, FILE_OF(fd), written(fd, -1, syscall(SYS_writev, fd, parts, count)));
+    INTERCEPT(ssize_t, write, FILE_OF(fd),
+        record_sync_write(fd, -1, syscall(SYS_writev, fd, parts, count)));
 }
 
 ssize_t
 pread(int fd, void *to, size_t n, off_t at)
 {
-    STRUCK(ssize_t, pread, FILE_OF(fd), syscall(SYS_pread64, fd, to, n, at));
+    INTERCEPT(ssize_t, pread, FILE_OF(fd), syscall(SYS_pread64, fd, to, n, at));
 }
 
 ssize_t
@@ -492,7 +494,8 @@ pread64(int fd, void *to, size_t n, off64_t at)
 ssize_t
 pwrite(int fd, const void *from, size_t n, off_t at)
 {
-    STRUCK(ssize_t, pwrite, FILE_OF(fd), written(fd, at, syscall(SYS_pwrite64, fd, from, n, at)));
+    INTERCEPT(ssize_t, pwrite, FILE_OF(fd),
+        record_sync_write(fd, at, syscall(SYS_pwrite64, fd, from, n, at)));
 }
 
 ssize_t
@@ -502,11 +505,11 @@ pwrite64(int fd, const void *from, size_t n, off64_t at)
 }
 
 ssize_t
-pwritev(int fd, const struct iovec *parts, int count, off_t at)
+pwritev(int fd, const struct iovec *iov, int count, off_t at)
 {
     /* The kernel takes the offset in two halves; on 64 bits the first holds all of it. */
-    STRUCK(ssize_t, pwrite, FILE_OF(fd),
-        written(fd, at, syscall(SYS_pwritev, fd, parts, count, at, 0)));
+    INTERCEPT(ssize_t, pwrite, FILE_OF(fd),
+        record_sync_write(fd, at, syscall(SYS_pwritev, fd, iov, count, at, 0)));
 }
 
 ssize_t
@@ -518,7 +521,8 @@ pwritev64(int fd, const struct iovec *parts, int count, off64_t at)
 int
 renameat2(int from_dir, const char *from, int to_dir, const char *to, unsigned flags)
 {
-    STRUCK(int, rename, PATHS(from, to), syscall(SYS_renameat2, from_dir, from, to_dir, to, flags));
+    INTERCEPT(
+        int, rename, PATHS(from, to), syscall(SYS_renameat2, from_dir, from, to_dir, to, flags));
 }
 
 int
@@ -536,13 +540,13 @@ rename(const char *from, const char *to)
 int
 chmod(const char *path, mode_t mode)
 {
-    STRUCK(int, chmod, PATHS(path, NULL), syscall(SYS_fchmodat, AT_FDCWD, path, mode));
+    INTERCEPT(int, chmod, PATHS(path, NULL), syscall(SYS_fchmodat, AT_FDCWD, path, mode));
 }
 
 int
 unlinkat(int dir, const char *path, int flags)
 {
-    STRUCK(int, unlink, PATHS(path, NULL), syscall(SYS_unlinkat, dir, path, flags));
+    INTERCEPT(int, unlink, PATHS(path, NULL), syscall(SYS_unlinkat, dir, path, flags));
 }
 
 int
@@ -552,9 +556,9 @@ unlink(const char *path)
 }
 
 static int
-open_struck(int dir, const char *path, int flags, mode_t mode)
+open_intercepted(int dir, const char *path, int flags, mode_t mode)
 {
-    STRUCK(int, open, PATHS(path, NULL), syscall(SYS_openat, dir, path, flags, mode));
+    INTERCEPT(int, open, PATHS(path, NULL), syscall(SYS_openat, dir, path, flags, mode));
 }
 
 #define MODE_OF(flags, mode)                                                                       \
@@ -570,7 +574,7 @@ openat(int dir, const char *path, int flags, ...)
 {
     mode_t mode;
     MODE_OF(flags, mode);
-    return open_struck(dir, path, flags, mode);
+    return open_intercepted(dir, path, flags, mode);
 }
 
 int
@@ -578,7 +582,7 @@ openat64(int dir, const char *path, int flags, ...)
 {
     mode_t mode;
     MODE_OF(flags, mode);
-    return open_struck(dir, path, flags, mode);
+    return open_intercepted(dir, path, flags, mode);
 }
 
 int
@@ -586,7 +590,7 @@ open(const char *path, int flags, ...)
 {
     mode_t mode;
     MODE_OF(flags, mode);
-    return open_struck(AT_FDCWD, path, flags, mode);
+    return open_intercepted(AT_FDCWD, path, flags, mode);
 }
 
 int
@@ -594,7 +598,7 @@ open64(const char *path, int flags, ...)
 {
     mode_t mode;
     MODE_OF(flags, mode);
-    return open_struck(AT_FDCWD, path, flags, mode);
+    return open_intercepted(AT_FDCWD, path, flags, mode);
 }
 
 int
@@ -602,44 +606,44 @@ shm_open(const char *name, int flags, mode_t mode)
 {
     char path[512];
     snprintf(path, sizeof path, "/dev/shm/%s", name + (name[0] == '/'));
-    STRUCK(int, shm_open, PATHS(name, NULL),
+    INTERCEPT(int, shm_open, PATHS(name, NULL),
         syscall(SYS_openat, AT_FDCWD, path, flags | O_NOFOLLOW | O_CLOEXEC, mode));
 }
 
 void *
-mmap(void *at, size_t n, int rights, int flags, int fd, off_t from)
+mmap(void *at, size_t n, int prot, int flags, int fd, off_t from)
 {
-    STRUCK(void *, mmap, FILE_OF(fd), syscall(SYS_mmap, at, n, rights, flags, fd, from));
+    INTERCEPT(void *, mmap, FILE_OF(fd), syscall(SYS_mmap, at, n, prot, flags, fd, from));
 }
 
 void *
-mmap64(void *at, size_t n, int rights, int flags, int fd, off64_t from)
+mmap64(void *at, size_t n, int prot, int flags, int fd, off64_t from)
 {
-    return mmap(at, n, rights, flags, fd, from);
+    return mmap(at, n, prot, flags, fd, from);
 }
 
 int
 memfd_create(const char *name, unsigned flags)
 {
-    STRUCK(int, memfd_create, PATHS(name, NULL), syscall(SYS_memfd_create, name, flags));
+    INTERCEPT(int, memfd_create, PATHS(name, NULL), syscall(SYS_memfd_create, name, flags));
 }
 
 int
 eventfd(unsigned value, int flags)
 {
-    STRUCK(int, eventfd, FILE_OF(-1), syscall(SYS_eventfd2, value, flags));
+    INTERCEPT(int, eventfd, FILE_OF(-1), syscall(SYS_eventfd2, value, flags));
 }
 
 int
 socket(int domain, int type, int protocol)
 {
-    STRUCK(int, socket, FILE_OF(-1), syscall(SYS_socket, domain, type, protocol));
+    INTERCEPT(int, socket, FILE_OF(-1), syscall(SYS_socket, domain, type, protocol));
 }
 
 int
 accept4(int fd, struct sockaddr *restrict at, socklen_t *restrict n, int flags)
 {
-    STRUCK(int, accept, FILE_OF(fd), syscall(SYS_accept4, fd, at, n, flags));
+    INTERCEPT(int, accept, FILE_OF(fd), syscall(SYS_accept4, fd, at, n, flags));
 }
 
 int
@@ -651,17 +655,17 @@ accept(int fd, struct sockaddr *restrict at, socklen_t *restrict n)
 ssize_t
 send(int fd, const void *bytes, size_t n, int flags)
 {
-    STRUCK(ssize_t, send, FILE_OF(fd), syscall(SYS_sendto, fd, bytes, n, flags, NULL, 0));
+    INTERCEPT(ssize_t, send, FILE_OF(fd), syscall(SYS_sendto, fd, bytes, n, flags, NULL, 0));
 }
 
 ssize_t
 sendmsg(int fd, const struct msghdr *message, int flags)
 {
-    STRUCK(ssize_t, sendmsg, FILE_OF(fd), syscall(SYS_sendmsg, fd, message, flags));
+    INTERCEPT(ssize_t, sendmsg, FILE_OF(fd), syscall(SYS_sendmsg, fd, message, flags));
 }
 
 ssize_t
 recvmsg(int fd, struct msghdr *message, int flags)
 {
-    STRUCK(ssize_t, recvmsg, FILE_OF(fd), syscall(SYS_recvmsg, fd, message, flags));
+    INTERCEPT(ssize_t, recvmsg, FILE_OF(fd), syscall(SYS_recvmsg, fd, message, flags));
 }

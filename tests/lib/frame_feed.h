@@ -15,16 +15,16 @@ frame_reader_feed(struct frame_reader *reader, const void *bytes, size_t n)
 {
     const uint8_t *from = bytes;
     while (n > 0) {
-        size_t room;
-        uint8_t *space = frame_reader_space(reader, &room);
+        size_t available;
+        uint8_t *space = frame_reader_space(reader, &available);
         if (!space)
             return -BUS_ERR_NO_MEMORY;
-        if (room > n)
-            room = n;
-        memcpy(space, from, room);
-        frame_reader_filled(reader, room);
-        from += room;
-        n -= room;
+        if (available > n)
+            available = n;
+        memcpy(space, from, available);
+        frame_reader_filled(reader, available);
+        from += available;
+        n -= available;
     }
     return 0;
 }

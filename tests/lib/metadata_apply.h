@@ -8,11 +8,12 @@
 
 /** prepare and commit in one. */
 static inline int
-cluster_apply(struct cluster *cluster, const struct command *command, struct changes *changes)
+image_apply(struct metadata_image *image, const struct metadata_record *record,
+    struct metadata_delta *delta)
 {
-    int rc = cluster_prepare(cluster, command, changes);
+    int rc = image_prepare(image, record, delta);
     if (rc == 0)
-        cluster_commit(cluster, changes);
+        image_commit(image, delta);
     return rc;
 }
 

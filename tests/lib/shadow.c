@@ -20,10 +20,10 @@
  */
 enum { KEY_BYTES_MAX = 64, COPY_BYTES_MAX = 1 << 14 };
 
-static char folder_path[2048];
+static char shadow_dir[2048];
 
 static _Noreturn void
-give_up(const char *what)
+die(const char *what)
 {
     char text[256];
     int length = snprintf(text, sizeof text, "faultshim: %s: %s\n", what, strerror(errno));
@@ -33,21 +33,21 @@ give_up(const char *what)
 }
 
 static int
-open_bare(const char *path, int flags)
+open_raw(const char *path, int flags)
 {
     return (int)syscall(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
 }
 
 void
-shadow_open(const char *folder)
+shadow_open(const char *dir)
 {
-    char path[sizeof folder_path + 16];
-    snprintf(folder_path, sizeof folder_path, "%s", folder);
+    char path[sizeof shadow_dir + 16];
+    snprintf(shadow_dir, sizeof shadow_dir, "%s", dir);
     static const char *const parts[] = {"", "/files", "/dirs"};
     for (size_t i = 0; i < sizeof parts / sizeof parts[0]; i++) {
-        snprintf(path, sizeof path, "%s%s", folder_path, parts[i]);
+        snprintf(path, sizeof path, "%s%s", shadow_dir, parts[i]);
         if (mkdir(path, 0700) < 0 && errno != EEXIST)
-            give_up(path);
+            die(path);
     }
 }
 
@@ -69,22 +69,22 @@ key_of(int dir, const char *name, int flags, char key[KEY_BYTES_MAX], mode_t *mo
 static int
 open_shadow(int fd, const char *key)
 {
-    char path[sizeof folder_path + 16 + KEY_BYTES_MAX];
-    snprintf(path, sizeof path, "%s/files/%s", folder_path, key);
-    int shadow = open_bare(path, O_RDWR | O_CREAT);
+    char path[sizeof shadow_dir + 16 + KEY_BYTES_MAX];
+    snprintf(path, sizeof path, "%s/files/%s", shadow_dir, key);
+    int shadow = open_raw(path, O_RDWR | O_CREAT);
     if (shadow < 0)
-        give_up(path);
+        die(path);
     while (syscall(SYS_flock, shadow, 2 /* LOCK_EX */) < 0)
         if (errno != EINTR)
-            give_up(path);
+            die(path);
     struct stat st;
     if (fstat(fd, &st) < 0)
-        give_up(path);
-    struct stat had;
-    if (fstat(shadow, &had) < 0)
-        give_up(path);
-    if (st.st_size != had.st_size && syscall(SYS_ftruncate, shadow, st.st_size) < 0)
-        give_up(path);
+        die(path);
+    struct stat shadow_st;
+    if (fstat(shadow, &shadow_st) < 0)
+        die(path);
+    if (st.st_size != shadow_st.st_size && syscall(SYS_ftruncate, shadow, st.st_size) < 0)
+        die(path);
     return shadow;
 }
 
@@ -98,7 +98,7 @@ copy_through_memory(int from, int to, off_t at, off_t n)
         if (got == 0)
             return; /* the file became shorter meanwhile */
         if (got < 0 || syscall(SYS_pwrite64, to, bytes, got, at) != got)
-            give_up("copying what is flushed");
+            die("copying what is flushed");
         at += got;
         n -= got;
     }
@@ -152,23 +152,23 @@ copy_sparse(int from, int to, off_t at, off_t end)
 
 /* A description of its own, because seeking in the caller's would move its offset. */
 static int
-open_again(int fd)
+reopen(int fd)
 {
     char link[64];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-    return open_bare(link, O_RDONLY);
+    return open_raw(link, O_RDONLY);
 }
 
 static void
 flush_bytes(int fd, const char *key, off_t at, off_t n)
 {
-    int from = open_again(fd);
+    int from = reopen(fd);
     if (from < 0)
-        give_up("opening what is flushed");
+        die("opening what is flushed");
     int to = open_shadow(from, key);
     struct stat st;
     if (fstat(from, &st) < 0)
-        give_up("looking at what is flushed");
+        die("looking at what is flushed");
     off_t end = n < 0 || at + n > st.st_size ? st.st_size : at + n;
     copy_sparse(from, to, at, end);
     close(to);
@@ -176,14 +176,14 @@ flush_bytes(int fd, const char *key, off_t at, off_t n)
 }
 
 static void
-write_entries(FILE *to, DIR *folder)
+write_entries(FILE *to, DIR *dir)
 {
-    for (struct dirent *entry; (entry = readdir(folder));) {
+    for (struct dirent *entry; (entry = readdir(dir));) {
         char key[KEY_BYTES_MAX];
         mode_t mode;
         if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0)
             continue;
-        if (!key_of(dirfd(folder), entry->d_name, AT_SYMLINK_NOFOLLOW, key, &mode))
+        if (!key_of(dirfd(dir), entry->d_name, AT_SYMLINK_NOFOLLOW, key, &mode))
             continue; /* removed between readdir and here */
         fprintf(to, "%s %c %s\n", key, S_ISDIR(mode) ? 'd' : 'f', entry->d_name);
     }
@@ -193,28 +193,28 @@ write_entries(FILE *to, DIR *folder)
 static void
 flush_entries(int fd, const char *key)
 {
-    char path[sizeof folder_path + 16 + KEY_BYTES_MAX];
-    char made[sizeof path + 32];
-    snprintf(path, sizeof path, "%s/dirs/%s", folder_path, key);
-    snprintf(made, sizeof made, "%s.%ld", path, (long)syscall(SYS_gettid));
-    int again = open_again(fd);
-    DIR *folder = again < 0 ? NULL : fdopendir(again);
-    int file = open_bare(made, O_WRONLY | O_CREAT | O_TRUNC);
+    char path[sizeof shadow_dir + 16 + KEY_BYTES_MAX];
+    char tmp_path[sizeof path + 32];
+    snprintf(path, sizeof path, "%s/dirs/%s", shadow_dir, key);
+    snprintf(tmp_path, sizeof tmp_path, "%s.%ld", path, (long)syscall(SYS_gettid));
+    int dir_fd = reopen(fd);
+    DIR *dir = dir_fd < 0 ? NULL : fdopendir(dir_fd);
+    int file = open_raw(tmp_path, O_WRONLY | O_CREAT | O_TRUNC);
     FILE *to = file < 0 ? NULL : fdopen(file, "w");
-    if (!folder || !to)
-        give_up("listing the folder that is flushed");
-    write_entries(to, folder);
-    closedir(folder);
-    if (fclose(to) != 0 || syscall(SYS_renameat, AT_FDCWD, made, AT_FDCWD, path) < 0)
-        give_up(path);
+    if (!dir || !to)
+        die("listing the folder that is flushed");
+    write_entries(to, dir);
+    closedir(dir);
+    if (fclose(to) != 0 || syscall(SYS_renameat, AT_FDCWD, tmp_path, AT_FDCWD, path) < 0)
+        die(path);
 }
 
 void
 shadow_flush(int fd)
 {
-    if (!folder_path[0])
+    if (!shadow_dir[0])
         return;
-    int kept = errno;
+    int saved_errno = errno;
     char key[KEY_BYTES_MAX];
     mode_t mode;
     if (key_of(fd, "", AT_EMPTY_PATH, key, &mode)) {
@@ -223,39 +223,39 @@ shadow_flush(int fd)
         else if (S_ISDIR(mode))
             flush_entries(fd, key);
     }
-    errno = kept;
+    errno = saved_errno;
 }
 
 void
 shadow_flush_range(int fd, off_t at, off_t n)
 {
-    if (!folder_path[0])
+    if (!shadow_dir[0])
         return;
-    int kept = errno;
+    int saved_errno = errno;
     char key[KEY_BYTES_MAX];
     mode_t mode;
     if (n > 0 && key_of(fd, "", AT_EMPTY_PATH, key, &mode) && S_ISREG(mode))
         flush_bytes(fd, key, at, n);
-    errno = kept;
+    errno = saved_errno;
 }
 
 /* A row of /proc/self/maps that overlaps the pages: flushes that part of its file. */
 static void
-flush_row(const char *row, uintptr_t from, uintptr_t to)
+flush_mapping(const char *line, uintptr_t from, uintptr_t to)
 {
     uintptr_t first;
     uintptr_t end;
     uintmax_t offset;
     int path_at = 0;
-    if (sscanf(row, "%" SCNxPTR "-%" SCNxPTR " %*3cs %" SCNxMAX " %*s %*s %n", &first, &end,
+    if (sscanf(line, "%" SCNxPTR "-%" SCNxPTR " %*3cs %" SCNxMAX " %*s %*s %n", &first, &end,
             &offset, &path_at) != 3 ||
-        row[path_at] != '/')
+        line[path_at] != '/')
         return;
     uintptr_t low = first > from ? first : from;
     uintptr_t high = end < to ? end : to;
     if (low >= high)
         return;
-    int fd = open_bare(row + path_at, O_RDONLY);
+    int fd = open_raw(line + path_at, O_RDONLY);
     if (fd < 0)
         return; /* removed: a power loss leaves nothing of it */
     shadow_flush_range(fd, (off_t)(offset + (low - first)), (off_t)(high - low));
@@ -265,18 +265,18 @@ flush_row(const char *row, uintptr_t from, uintptr_t to)
 void
 shadow_flush_memory(const void *at, size_t n)
 {
-    if (!folder_path[0])
+    if (!shadow_dir[0])
         return;
-    int kept = errno;
-    char row[4096];
-    int fd = open_bare("/proc/self/maps", O_RDONLY);
+    int saved_errno = errno;
+    char line[4096];
+    int fd = open_raw("/proc/self/maps", O_RDONLY);
     FILE *maps = fd < 0 ? NULL : fdopen(fd, "r");
     if (!maps)
-        give_up("/proc/self/maps");
-    while (fgets(row, sizeof row, maps)) {
-        row[strcspn(row, "\n")] = '\0';
-        flush_row(row, (uintptr_t)at, (uintptr_t)at + n);
+        die("/proc/self/maps");
+    while (fgets(line, sizeof line, maps)) {
+        line[strcspn(line, "\n")] = '\0';
+        flush_mapping(line, (uintptr_t)at, (uintptr_t)at + n);
     }
     fclose(maps);
-    errno = kept;
+    errno = saved_errno;
 }

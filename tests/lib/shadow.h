@@ -19,7 +19,7 @@
 #include <sys/types.h>
 
 /** Keeps the shadow in `folder`, which exists or is made; ends the process when it cannot. */
-void shadow_open(const char *folder);
+void shadow_open(const char *dir);
 
 /** `fd`, a file or a folder, is about to be flushed. Thread: any. Blocks: on the disk. */
 void shadow_flush(int fd);

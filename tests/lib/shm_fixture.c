@@ -13,7 +13,7 @@
 static void
 segment_path(const struct shm_fixture *fixture, int64_t seq, char *path, size_t bytes)
 {
-    snprintf(path, bytes, "%s/%lld.log", fixture->folder, (long long)seq);
+    snprintf(path, bytes, "%s/%lld.log", fixture->dir, (long long)seq);
 }
 
 static int
@@ -87,15 +87,15 @@ objects_create(struct shm_fixture *fixture, const struct shm_fixture_options *op
     memcpy(control.topic_id, options->topic_id, sizeof control.topic_id);
     /* Left over from a killed process that had our id. */
     shm_object_unlink(fixture->control_name);
-    shm_object_unlink(fixture->bell_name);
+    shm_object_unlink(fixture->doorbell_name);
     int control_fd = shm_control_create(fixture->control_name, &control);
     if (control_fd < 0)
         return control_fd;
     close(control_fd);
-    int bell_fd = shm_bell_create(fixture->bell_name);
-    if (bell_fd < 0)
-        return bell_fd;
-    close(bell_fd);
+    int doorbell_fd = shm_doorbell_create(fixture->doorbell_name);
+    if (doorbell_fd < 0)
+        return doorbell_fd;
+    close(doorbell_fd);
     return 0;
 }
 
@@ -105,14 +105,14 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
     static int count;
     *fixture = (struct shm_fixture){.segment_bytes = options->segment_bytes,
         .limit = options->limit ? options->limit : options->segment_bytes};
-    snprintf(fixture->folder, sizeof fixture->folder, "%s/shmbus-test-XXXXXX",
-        options->folder ? options->folder : "/dev/shm");
-    if (!mkdtemp(fixture->folder))
-        return err_sys(errno, "make a folder like %s", fixture->folder);
+    snprintf(fixture->dir, sizeof fixture->dir, "%s/shmbus-test-XXXXXX",
+        options->dir ? options->dir : "/dev/shm");
+    if (!mkdtemp(fixture->dir))
+        return err_sys(errno, "make a folder like %s", fixture->dir);
     int number = ++count;
     snprintf(fixture->control_name, sizeof fixture->control_name, "/shmbus-test-%d-%d.ctl",
         (int)getpid(), number);
-    snprintf(fixture->bell_name, sizeof fixture->bell_name, "/shmbus-test-%d-%d.bell",
+    snprintf(fixture->doorbell_name, sizeof fixture->doorbell_name, "/shmbus-test-%d-%d.bell",
         (int)getpid(), number);
     int rc = objects_create(fixture, options);
     if (rc == 0)
@@ -137,9 +137,9 @@ shm_fixture_fini(struct shm_fixture *fixture)
         segment_path(fixture, seq, path, sizeof path);
         unlink(path);
     }
-    rmdir(fixture->folder);
+    rmdir(fixture->dir);
     shm_object_unlink(fixture->control_name);
-    shm_object_unlink(fixture->bell_name);
+    shm_object_unlink(fixture->doorbell_name);
 }
 
 int
@@ -164,12 +164,12 @@ int
 shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partition *view)
 {
     struct shm_partition_fds fds = {.control = shm_object_open(fixture->control_name, writable),
-        .bell = shm_object_open(fixture->bell_name, true)};
-    if (fds.control < 0 || fds.bell < 0) {
+        .doorbell = shm_object_open(fixture->doorbell_name, true)};
+    if (fds.control < 0 || fds.doorbell < 0) {
         if (fds.control >= 0)
             close(fds.control);
-        if (fds.bell >= 0)
-            close(fds.bell);
+        if (fds.doorbell >= 0)
+            close(fds.doorbell);
         return err_set(BUS_ERR_SYSTEM, "the fixture's objects cannot be opened");
     }
     struct shm_source source = {source_open, source_kick, fixture};

@@ -10,9 +10,9 @@
 enum { FIXTURE_SEGMENTS_MAX = 64 };
 
 struct shm_fixture {
-    char folder[64];
+    char dir[64];
     char control_name[64];
-    char bell_name[64];
+    char doorbell_name[64];
     uint32_t segment_bytes;
     uint32_t limit; /* reserved at once for each segment */
     struct shm_fixture_segment {
@@ -25,7 +25,7 @@ struct shm_fixture {
 };
 
 struct shm_fixture_options {
-    const char *folder; /* parent; NULL: /dev/shm */
+    const char *dir; /* parent; NULL: /dev/shm */
     uint8_t topic_id[SHM_ID_BYTES];
     int32_t partition;
     uint32_t flags;

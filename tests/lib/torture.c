@@ -169,14 +169,14 @@ int __real_openat(int dir, const char *path, int flags, ...);
 int __wrap_openat(int dir, const char *path, int flags, ...);
 int __real_shm_open(const char *name, int flags, mode_t mode);
 int __wrap_shm_open(const char *name, int flags, mode_t mode);
-void *__real_mmap(void *at, size_t n, int rights, int flags, int fd, off_t from);
-void *__wrap_mmap(void *at, size_t n, int rights, int flags, int fd, off_t from);
+void *__real_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from);
+void *__wrap_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from);
 int __real_munmap(void *at, size_t n);
 int __wrap_munmap(void *at, size_t n);
 int __real_pthread_create(
-    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *with);
+    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *arg);
 int __wrap_pthread_create(
-    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *with);
+    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *arg);
 
 int
 __wrap_open(const char *path, int flags, ...)
@@ -217,11 +217,11 @@ whole_pages(size_t n)
 }
 
 void *
-__wrap_mmap(void *at, size_t n, int rights, int flags, int fd, off_t from)
+__wrap_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from)
 {
     if (fault_now(KIND_SYSTEM))
         return MAP_FAILED;
-    void *mapped = __real_mmap(at, n, rights, flags, fd, from);
+    void *mapped = __real_mmap(at, n, prot, flags, fd, from);
     /* A mapping at a fixed place lies over one that was counted. */
     if (mapped != MAP_FAILED && !(flags & MAP_FIXED))
         live_mapped((ptrdiff_t)whole_pages(n));
@@ -239,11 +239,11 @@ __wrap_munmap(void *at, size_t n)
 
 int
 __wrap_pthread_create(
-    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *with)
+    pthread_t *thread, const pthread_attr_t *attr, void *(*start)(void *), void *arg)
 {
     if (fault_now(KIND_SYSTEM))
         return EAGAIN;
-    return __real_pthread_create(thread, attr, start, with);
+    return __real_pthread_create(thread, attr, start, arg);
 }
 
 /* ---- the runs -------------------------------------------------------------------------------- */
@@ -272,7 +272,7 @@ catch_signals(void)
 }
 
 static int
-run_once(const char *name, torture_scenario *scenario, void *with)
+run_once(const char *name, torture_scenario *scenario, void *arg)
 {
     snprintf(state_text, sizeof state_text, "%s: with %s %zu failing (%s) it", name,
         kind_names[armed], fail_at, armed == KIND_NONE ? "none" : strerror(fail_errno));
@@ -281,7 +281,7 @@ run_once(const char *name, torture_scenario *scenario, void *with)
     atomic_store_explicit(&hit, false, memory_order_relaxed);
     alarm(RUN_SECONDS_MAX);
     running = true;
-    int rc = scenario(with);
+    int rc = scenario(arg);
     running = false;
     alarm(0);
     return rc;
@@ -289,11 +289,11 @@ run_once(const char *name, torture_scenario *scenario, void *with)
 
 /* One run with the fault in place; false when it ended badly. */
 static bool
-run_judged(const char *name, torture_scenario *scenario, void *with, const struct live *before,
+run_checked(const char *name, torture_scenario *scenario, void *arg, const struct live *before,
     char why[TORTURE_WHY_BYTES_MAX])
 {
     char difference[TORTURE_WHY_BYTES_MAX - sizeof state_text - 8];
-    int rc = run_once(name, scenario, with);
+    int rc = run_once(name, scenario, arg);
     bool was_hit = atomic_load_explicit(&hit, memory_order_relaxed);
     if (rc > 0 || (rc < 0 && !was_hit)) {
         snprintf(why, TORTURE_WHY_BYTES_MAX, "%s returns %d", state_text, rc);
@@ -308,11 +308,11 @@ run_judged(const char *name, torture_scenario *scenario, void *with, const struc
 
 /* Fails call 1, 2, … of the kind until a run meets no fault; gives the number of faults. */
 static bool
-run_kind(const char *name, torture_scenario *scenario, void *with, const struct live *before,
+run_kind(const char *name, torture_scenario *scenario, void *arg, const struct live *before,
     char why[TORTURE_WHY_BYTES_MAX], size_t *faults)
 {
     for (fail_at = 1;; fail_at++) {
-        if (!run_judged(name, scenario, with, before, why))
+        if (!run_checked(name, scenario, arg, before, why))
             return false;
         if (!atomic_load_explicit(&hit, memory_order_relaxed))
             return true;
@@ -321,8 +321,8 @@ run_kind(const char *name, torture_scenario *scenario, void *with, const struct 
 }
 
 bool
-torture_holds(
-    const char *name, torture_scenario *scenario, void *with, char why[TORTURE_WHY_BYTES_MAX])
+torture_check(
+    const char *name, torture_scenario *scenario, void *arg, char why[TORTURE_WHY_BYTES_MAX])
 {
     static const struct {
         enum kind kind;
@@ -333,17 +333,17 @@ torture_holds(
     catch_signals();
     /* The first run fills whatever is kept for ever; after it, nothing may grow. */
     armed = KIND_NONE;
-    int rc = run_once(name, scenario, with);
+    int rc = run_once(name, scenario, arg);
     if (rc != 0) {
         snprintf(why, TORTURE_WHY_BYTES_MAX, "without any fault it returns %d", rc);
         return false;
     }
-    live_take(&before);
+    live_snapshot(&before);
     size_t faults[KINDS] = {0};
     for (size_t i = 0; i < sizeof rounds / sizeof rounds[0]; i++) {
         armed = rounds[i].kind;
         fail_errno = rounds[i].errnum;
-        if (!run_kind(name, scenario, with, &before, why, &faults[armed]))
+        if (!run_kind(name, scenario, arg, &before, why, &faults[armed]))
             return false;
     }
     snprintf(why, TORTURE_WHY_BYTES_MAX, "%zu failed allocations, %zu failed system calls",
@@ -352,11 +352,11 @@ torture_holds(
 }
 
 bool
-torture_run(const char *name, torture_scenario *scenario, void *with)
+torture_run(const char *name, torture_scenario *scenario, void *arg)
 {
     char why[TORTURE_WHY_BYTES_MAX];
-    bool holds = torture_holds(name, scenario, with, why);
-    printf("%s - %s: %s\n", holds ? "ok" : "not ok", name, why);
+    bool passed = torture_check(name, scenario, arg, why);
+    printf("%s - %s: %s\n", passed ? "ok" : "not ok", name, why);
     fflush(stdout);
-    return holds;
+    return passed;
 }

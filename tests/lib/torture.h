@@ -19,21 +19,21 @@ enum { TORTURE_WHY_BYTES_MAX = 512 }; /* including the final NUL */
  * went well, a negative code when it failed cleanly, a positive number when something was wrong (a
  * wrong result, lost data). It must go well when no fault is injected.
  */
-typedef int torture_scenario(void *with);
+typedef int torture_scenario(void *arg);
 
 /**
  * Runs the scenario through all faults and writes "ok - name: …" or "not ok - name: …" to stdout.
  * Borrows `with` for the scenario. Thread: main; the scenario may start threads and must end them.
  * Blocks: as long as the scenario does, once per fault. Returns whether it held.
  */
-bool torture_run(const char *name, torture_scenario *scenario, void *with);
+bool torture_run(const char *name, torture_scenario *scenario, void *arg);
 
 /**
  * As torture_run(), writing nothing to stdout: false with the reason in `why` when it did not hold;
  * true with the number of faults in `why`.
  */
-bool torture_holds(
-    const char *name, torture_scenario *scenario, void *with, char why[TORTURE_WHY_BYTES_MAX]);
+bool torture_check(
+    const char *name, torture_scenario *scenario, void *arg, char why[TORTURE_WHY_BYTES_MAX]);
 
 /** From here on this thread's calls are neither counted nor failed, until torture_resume(). */
 void torture_pause(void);

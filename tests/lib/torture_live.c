@@ -123,35 +123,35 @@ count_shm(void)
 }
 
 static bool
-row_counts(const char *row)
+is_file_mapping(const char *line)
 {
-    const char *rights = strchr(row, ' ');
-    if (!rights)
+    const char *perms = strchr(line, ' ');
+    if (!perms)
         return false;
-    bool shared = rights[4] == 's';
-    return shared || (strchr(row, '/') && !strstr(row, ".so"));
+    bool shared = perms[4] == 's';
+    return shared || (strchr(line, '/') && !strstr(line, ".so"));
 }
 
 static size_t
-count_file_mappings(char *last_row, size_t size)
+count_file_mappings(char *last_line, size_t size)
 {
     FILE *maps = fopen("/proc/self/maps", "re");
     MUST(maps);
-    char row[1024];
+    char line[1024];
     size_t count = 0;
-    while (fgets(row, sizeof row, maps)) {
-        if (!row_counts(row))
+    while (fgets(line, sizeof line, maps)) {
+        if (!is_file_mapping(line))
             continue;
         count++;
-        if (last_row && !strstr(row, "/torture"))
-            snprintf(last_row, size, "%.*s", (int)strcspn(row, "\n"), row);
+        if (last_line && !strstr(line, "/torture"))
+            snprintf(last_line, size, "%.*s", (int)strcspn(line, "\n"), line);
     }
     fclose(maps);
     return count;
 }
 
 void
-live_take(struct live *live)
+live_snapshot(struct live *live)
 {
     *live = (struct live){
         .mapped_bytes = (size_t)atomic_load_explicit(&mapped, memory_order_relaxed),
@@ -218,11 +218,11 @@ live_same(const struct live *before, char *why, size_t size)
         snprintf(why, size, "%zu bytes mapped, %zu before", bytes, before->mapped_bytes);
         return false;
     }
-    char row[256] = "";
-    size_t file_mappings = count_file_mappings(row, sizeof row);
+    char line[256] = "";
+    size_t file_mappings = count_file_mappings(line, sizeof line);
     if (file_mappings != before->file_mappings) {
         snprintf(why, size, "%zu mappings of files, %zu before; one of them: %s", file_mappings,
-            before->file_mappings, row);
+            before->file_mappings, line);
         return false;
     }
     size_t objects = count_shm();

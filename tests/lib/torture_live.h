@@ -19,7 +19,7 @@ struct live {
 };
 
 /** What is held now. Thread: main. Blocks: no. */
-void live_take(struct live *live);
+void live_snapshot(struct live *live);
 
 /**
  * Compares with what is held now; false with the first difference in `why` (`size` bytes).

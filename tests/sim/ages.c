@@ -29,7 +29,7 @@ struct segment {
     int64_t base_offset, next_offset, bytes;
     int64_t first_timestamp, max_timestamp, closed_ms; /* as the wall clock had it */
     int64_t first_true_ms, newest_true_ms;
-    bool lies; /* its producer gave it times of its own */
+    bool custom_timestamps; /* its producer gave it times of its own */
 };
 
 struct log_sim {
@@ -49,21 +49,21 @@ struct ages {
     int64_t wall_ms;
     int64_t jumped_ms; /* sum of all jumps, whatever their direction */
     int64_t drift_ms;  /* of corrections too small to be seen as jumps */
-    struct walltime time;
+    struct clock_history time;
     struct log_sim logs[LOGS];
 };
 
 /* ---- clocks --------------------------------------------------------------------------------- */
 
 static void
-look(struct ages *a)
+check_clock(struct ages *a)
 {
     int64_t jump_ms;
-    walltime_note(&a->time, a->wall_ms, a->boot_ms, &jump_ms);
+    clock_history_update(&a->time, a->wall_ms, a->boot_ms, &jump_ms);
 }
 
 static void
-pass(struct ages *a, int64_t ms)
+advance(struct ages *a, int64_t ms)
 {
     a->boot_ms += ms;
     a->wall_ms += ms;
@@ -73,10 +73,10 @@ pass(struct ages *a, int64_t ms)
 /** busd compares the clocks before it believes either: see past() in
  * busd/storage/manager/clock_monitor.c. */
 static int64_t
-past(struct ages *a, int64_t span_ms)
+cutoff_ms(struct ages *a, int64_t span_ms)
 {
-    look(a);
-    return walltime_past(&a->time, a->wall_ms, span_ms);
+    check_clock(a);
+    return clock_history_cutoff(&a->time, a->wall_ms, span_ms);
 }
 
 /** How much younger than true something may seem, and how much older by small corrections. */
@@ -90,7 +90,7 @@ static void
 set_clock(struct ages *a)
 {
     int64_t ms;
-    look(a);
+    check_clock(a);
     if (sim_chance(a->sim, 20)) {
         ms = sim_between(a->sim, -30000, 30000);
         a->drift_ms += ms < 0 ? -ms : ms;
@@ -101,7 +101,7 @@ set_clock(struct ages *a)
             ms = -ms;
     }
     a->wall_ms += ms;
-    sim_tell(a->sim, "the clock is set by %" PRId64 " ms", ms);
+    sim_trace(a->sim, "the clock is set by %" PRId64 " ms", ms);
 }
 
 /* ---- logs ----------------------------------------------------------------------------------- */
@@ -120,7 +120,7 @@ close_segment(struct ages *a, struct log_sim *log)
         .first_true_ms = a->boot_ms};
     if (a->faulty && sim_chance(sim, 5))
         set_clock(a);
-    pass(a, sim_between(sim, 0, 2 * HOUR_MS));
+    advance(a, sim_between(sim, 0, 2 * HOUR_MS));
     s->max_timestamp = s->first_timestamp > a->wall_ms ? s->first_timestamp : a->wall_ms;
     s->closed_ms = a->wall_ms;
     s->newest_true_ms = a->boot_ms;
@@ -129,7 +129,7 @@ close_segment(struct ages *a, struct log_sim *log)
     else if (sim_chance(sim, 3))
         s->max_timestamp = -1;
     else if (sim_chance(sim, 5)) {
-        s->lies = true;
+        s->custom_timestamps = true;
         s->first_timestamp = s->max_timestamp = a->wall_ms - sim_between(sim, 0, 10 * DAY_MS);
     }
     log->end_offset = s->next_offset;
@@ -151,7 +151,7 @@ closed_bytes(const struct log_sim *log)
 
 /** Why the first segment may go, at the earliest. */
 static bool
-may_go(const struct ages *a, const struct log_sim *log, int64_t total_bytes)
+may_delete(const struct ages *a, const struct log_sim *log, int64_t total_bytes)
 {
     const struct segment *s = &log->segments[0];
     if (s->next_offset > log->limit_offset)
@@ -163,7 +163,8 @@ may_go(const struct ages *a, const struct log_sim *log, int64_t total_bytes)
     if (log->retention_bytes >= 0 && total_bytes - s->bytes >= log->retention_bytes)
         return true;
     return log->retention_ms >= 0 &&
-           (s->lies || a->boot_ms - s->newest_true_ms + slack_ms(a) >= log->retention_ms);
+           (s->custom_timestamps ||
+               a->boot_ms - s->newest_true_ms + slack_ms(a) >= log->retention_ms);
 }
 
 static void
@@ -176,22 +177,23 @@ drop_first(struct log_sim *log)
 static void
 retain(struct ages *a, struct log_sim *log)
 {
-    struct store_facts segments[SEGMENTS];
-    struct retain_rules rules = {.remove = log->remove,
-        .before_ms = past(a, log->retention_ms),
+    struct segment_stats segments[SEGMENTS];
+    struct retention_policy config = {.delete_enabled = log->remove,
+        .cutoff_ms = cutoff_ms(a, log->retention_ms),
         .retention_bytes = log->retention_bytes,
         .log_start_offset = log->start_offset,
         .limit_offset = log->limit_offset};
     for (size_t i = 0; i < log->count; i++)
-        segments[i] = (struct store_facts){.next_offset = log->segments[i].next_offset,
+        segments[i] = (struct segment_stats){.next_offset = log->segments[i].next_offset,
             .bytes = log->segments[i].bytes,
             .max_timestamp = log->segments[i].max_timestamp,
             .closed_ms = log->segments[i].closed_ms};
-    size_t gone = retain_count(&rules, segments, log->count, closed_bytes(log) + 1);
-    sim_must(a->sim, gone <= log->count, "%zu of %zu segments go", gone, log->count);
-    for (size_t i = 0; i < gone && log->count > 0; i++) {
+    size_t deleted =
+        retention_count_deletable(&config, segments, log->count, closed_bytes(log) + 1);
+    sim_must(a->sim, deleted <= log->count, "%zu of %zu segments go", deleted, log->count);
+    for (size_t i = 0; i < deleted && log->count > 0; i++) {
         const struct segment *s = &log->segments[0];
-        sim_must(a->sim, may_go(a, log, closed_bytes(log) + 1),
+        sim_must(a->sim, may_delete(a, log, closed_bytes(log) + 1),
             "offsets %" PRId64 "-%" PRId64 " go at an age of %" PRId64 " h, allowed are %" PRId64,
             s->base_offset, s->next_offset, (a->boot_ms - s->newest_true_ms) / HOUR_MS,
             log->retention_ms / HOUR_MS);
@@ -201,29 +203,29 @@ retain(struct ages *a, struct log_sim *log)
 
 /* ---- compaction ----------------------------------------------------------------------------- */
 
-static struct store_dirt
-assess(struct ages *a, struct log_sim *log, bool asked)
+static struct cleanable_range
+assess(struct ages *a, struct log_sim *log, bool requested)
 {
-    struct store_facts segments[SEGMENTS];
-    struct store_dirt verdict;
-    struct clean_rules rules = {.compact = log->compact,
-        .asked = asked,
+    struct segment_stats segments[SEGMENTS];
+    struct cleanable_range result;
+    struct compaction_policy config = {.compact = log->compact,
+        .requested = requested,
         .dirty_ratio = log->dirty_ratio,
-        .young_ms = log->min_lag_ms > 0 ? past(a, log->min_lag_ms) : INT64_MAX,
-        .overdue_ms = past(a, log->max_lag_ms),
+        .min_lag_cutoff_ms = log->min_lag_ms > 0 ? cutoff_ms(a, log->min_lag_ms) : INT64_MAX,
+        .max_lag_cutoff_ms = cutoff_ms(a, log->max_lag_ms),
         .clean_offset = log->clean_offset,
         .limit_offset = log->limit_offset};
     for (size_t i = 0; i < log->count; i++) {
         const struct segment *s = &log->segments[i];
-        segments[i] = (struct store_facts){.base_offset = s->base_offset,
+        segments[i] = (struct segment_stats){.base_offset = s->base_offset,
             .next_offset = s->next_offset,
             .bytes = s->bytes,
             .first_timestamp = s->first_timestamp,
             .max_timestamp = s->max_timestamp,
             .closed_ms = s->closed_ms};
     }
-    clean_assess(&rules, segments, log->count, &verdict);
-    return verdict;
+    compaction_evaluate(&config, segments, log->count, &result);
+    return result;
 }
 
 /** Whether more of the log up to `end_offset` is dirty than its ratio allows. */
@@ -239,17 +241,17 @@ is_too_dirty(const struct log_sim *log, int64_t end_offset)
 }
 
 static void
-check_verdict(const struct ages *a, const struct log_sim *log, const struct store_dirt *verdict)
+check_result(const struct ages *a, const struct log_sim *log, const struct cleanable_range *result)
 {
-    sim_must(a->sim, !verdict->due || log->compact, "a log without compaction is compacted");
+    sim_must(a->sim, !result->due || log->compact, "a log without compaction is compacted");
     sim_must(a->sim,
-        verdict->end_offset <= log->limit_offset || verdict->end_offset == log->clean_offset,
-        "compaction up to %" PRId64 ", beyond %" PRId64, verdict->end_offset, log->limit_offset);
+        result->end_offset <= log->limit_offset || result->end_offset == log->clean_offset,
+        "compaction up to %" PRId64 ", beyond %" PRId64, result->end_offset, log->limit_offset);
     for (size_t i = 0; i < log->count; i++) {
         const struct segment *s = &log->segments[i];
-        bool taken = s->next_offset > log->clean_offset && s->next_offset <= verdict->end_offset;
+        bool taken = s->next_offset > log->clean_offset && s->next_offset <= result->end_offset;
         sim_must(a->sim,
-            !taken || s->lies || log->min_lag_ms <= 0 ||
+            !taken || s->custom_timestamps || log->min_lag_ms <= 0 ||
                 a->boot_ms - s->newest_true_ms + slack_ms(a) >= log->min_lag_ms,
             "offsets %" PRId64 "-%" PRId64 " are compacted at an age of %" PRId64 " ms",
             s->base_offset, s->next_offset, a->boot_ms - s->newest_true_ms);
@@ -259,13 +261,14 @@ check_verdict(const struct ages *a, const struct log_sim *log, const struct stor
 /** Deletions that are seen for the first time get a horizon; later ones whose horizon has passed
  * go. */
 static void
-treat_deletion(struct ages *a, struct log_sim *log)
+process_tombstone(struct ages *a, struct log_sim *log)
 {
-    int64_t border = past(a, log->delete_retention_ms);
-    int64_t passed_ms =
-        border == INT64_MIN ? INT64_MIN : clean_horizon_ms(border, log->delete_retention_ms);
+    int64_t cutoff = cutoff_ms(a, log->delete_retention_ms);
+    int64_t passed_ms = cutoff == INT64_MIN
+                            ? INT64_MIN
+                            : compaction_delete_horizon_ms(cutoff, log->delete_retention_ms);
     if (log->horizon_ms < 0) {
-        log->horizon_ms = clean_horizon_ms(a->wall_ms, log->delete_retention_ms);
+        log->horizon_ms = compaction_delete_horizon_ms(a->wall_ms, log->delete_retention_ms);
         log->marked_true_ms = a->boot_ms;
     } else if (log->horizon_ms <= passed_ms) {
         sim_must(a->sim, a->boot_ms - log->marked_true_ms + slack_ms(a) >= log->delete_retention_ms,
@@ -276,13 +279,13 @@ treat_deletion(struct ages *a, struct log_sim *log)
 }
 
 static void
-compact(struct ages *a, struct log_sim *log, const struct store_dirt *verdict)
+compact(struct ages *a, struct log_sim *log, const struct cleanable_range *result)
 {
     for (size_t i = 0; i < log->count; i++)
-        if (log->segments[i].next_offset <= verdict->end_offset)
+        if (log->segments[i].next_offset <= result->end_offset)
             log->segments[i].bytes = 1 + log->segments[i].bytes / 2;
-    log->clean_offset = verdict->end_offset;
-    treat_deletion(a, log);
+    log->clean_offset = result->end_offset;
+    process_tombstone(a, log);
 }
 
 /** The most urgent log is compacted. Whether one was. */
@@ -290,19 +293,19 @@ static bool
 clean(struct ages *a)
 {
     struct log_sim *worst = NULL;
-    struct store_dirt best = {0};
+    struct cleanable_range best = {0};
     for (int i = 0; i < LOGS; i++) {
         struct log_sim *log = &a->logs[i];
-        bool asked = a->faulty && sim_chance(a->sim, 2);
-        struct store_dirt verdict = assess(a, log, asked);
-        check_verdict(a, log, &verdict);
+        bool requested = a->faulty && sim_chance(a->sim, 2);
+        struct cleanable_range result = assess(a, log, requested);
+        check_result(a, log, &result);
         sim_must(a->sim,
-            !verdict.due || asked || log->max_lag_ms < INT64_MAX ||
-                is_too_dirty(log, verdict.end_offset),
+            !result.due || requested || log->max_lag_ms < INT64_MAX ||
+                is_too_dirty(log, result.end_offset),
             "log %d is compacted below its ratio", i);
-        if (verdict.due && (!worst || verdict.urgency > best.urgency)) {
+        if (result.due && (!worst || result.priority > best.priority)) {
             worst = log;
-            best = verdict;
+            best = result;
         }
     }
     if (worst)
@@ -322,7 +325,7 @@ step(struct ages *a)
         set_clock(a);
         return;
     case 1: /* busd is away, or the machine sleeps */
-        pass(a, sim_between(sim, 0, 5 * DAY_MS));
+        advance(a, sim_between(sim, 0, 5 * DAY_MS));
         return;
     case 2:
         log->start_offset = sim_between(sim, log->start_offset, log->end_offset);
@@ -342,8 +345,8 @@ step(struct ages *a)
         retain(a, log);
         return;
     default:
-        pass(a, sim_between(sim, 0, 3 * HOUR_MS));
-        look(a);
+        advance(a, sim_between(sim, 0, 3 * HOUR_MS));
+        check_clock(a);
         return;
     }
 }
@@ -357,15 +360,15 @@ may_stay_dirty(const struct log_sim *log)
 
 /** The clock is left alone: what is old enough goes, and the cleaner comes to an end. */
 static void
-settle(struct ages *a)
+run_to_completion(struct ages *a)
 {
     int64_t longest_ms = 46 * DAY_MS + a->jumped_ms + a->drift_ms;
     a->faulty = false;
     for (int i = 0; i < LOGS; i++)
         a->logs[i].limit_offset = a->logs[i].end_offset;
     for (int64_t ms = 0; ms <= longest_ms; ms += DAY_MS) {
-        pass(a, DAY_MS);
-        look(a);
+        advance(a, DAY_MS);
+        check_clock(a);
     }
     int rounds = 0;
     while (!a->sim->failed && clean(a))
@@ -379,8 +382,8 @@ settle(struct ages *a)
         sim_must(a->sim, !log->remove || log->retention_ms < 0 || log->count == 0,
             "log %d keeps %zu segments for ever", i, log->count);
         for (int64_t ms = 0; log->horizon_ms >= 0 && ms <= 2 * longest_ms; ms += DAY_MS) {
-            pass(a, DAY_MS);
-            treat_deletion(a, log);
+            advance(a, DAY_MS);
+            process_tombstone(a, log);
         }
         sim_must(a->sim, log->horizon_ms < 0, "a deletion of log %d stays for ever", i);
     }
@@ -416,15 +419,15 @@ run(struct sim *sim)
     a->faulty = true;
     a->boot_ms = 1000;
     a->wall_ms = INT64_C(1700000000000);
-    walltime_init(&a->time);
-    look(a);
+    clock_history_init(&a->time);
+    check_clock(a);
     populate(a);
     for (; !sim->failed && sim->step < sim->steps; sim->step++)
         step(a);
-    settle(a);
+    run_to_completion(a);
     free(a);
 }
 
-const struct sim_world sim_ages = {"ages",
+const struct sim_model sim_ages = {"ages",
     "nothing goes before its time whatever the clock does, and all goes that is due", 1000, 300,
     run};

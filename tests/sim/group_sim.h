@@ -27,13 +27,13 @@ enum {
 enum gs_kind {
     GS_JOIN,
     GS_SYNC,
-    GS_BEAT,
+    GS_HEARTBEAT,
     GS_COMMIT,
     GS_FETCH,
     GS_LEAVE,
 };
 
-struct gs_share {
+struct gs_assignment {
     char id[GS_TEXT];
     uint32_t partitions; /* a bit for each */
 };
@@ -44,8 +44,8 @@ struct gs_message {
     char id[GS_TEXT];
     int32_t generation;
     bool leads;
-    bool skips;                          /* the leader leaves the assignment as it is */
-    struct gs_share members[GS_CLIENTS]; /* for the leader; its shares */
+    bool skips;                               /* the leader leaves the assignment as it is */
+    struct gs_assignment members[GS_CLIENTS]; /* for the leader; its shares */
     int member_count;
     uint32_t partitions; /* assigned */
     int64_t offsets[GS_PARTITIONS];
@@ -66,7 +66,7 @@ struct gs_client {
     char id[GS_TEXT];
     int32_t generation;
     bool leads, skips;
-    struct gs_share members[GS_CLIENTS];
+    struct gs_assignment members[GS_CLIENTS];
     int member_count;
     uint32_t assigned, partitions; /* the latter with a position */
     int64_t positions[GS_PARTITIONS];
@@ -75,14 +75,14 @@ struct gs_client {
 };
 
 enum gs_event_kind {
-    GS_ARRIVES, /* a request, at the coordinator */
-    GS_ANSWER,  /* at the client */
-    GS_TIMEOUT, /* the client has waited long enough */
-    GS_WAKE,    /* the client goes on */
-    GS_HANGUP,  /* the coordinator sees that a connection is closed */
-    GS_SAVED,   /* the oldest save is durable */
-    GS_BOOT,    /* the coordinator is back */
-    GS_MISHAP,  /* something happens to somebody */
+    GS_REQUEST,  /* a request, at the coordinator */
+    GS_RESPONSE, /* at the client */
+    GS_TIMEOUT,  /* the client has waited long enough */
+    GS_WAKE,     /* the client goes on */
+    GS_HANGUP,   /* the coordinator sees that a connection is closed */
+    GS_SAVED,    /* the oldest save is durable */
+    GS_BOOT,     /* the coordinator is back */
+    GS_FAULT,    /* something happens to somebody */
 };
 
 struct gs_event {
@@ -98,7 +98,7 @@ struct gs_event {
 
 struct gs_connection {
     struct group_waiter join, sync; /* the coordinator gives their addresses back */
-    struct group_pending *given;
+    struct group_pending_id *pending_ids;
     int number, client;
     int64_t revision;                        /* of the parked request */
     char join_id[GS_TEXT], sync_id[GS_TEXT]; /* whose requests are parked; "" none is */
@@ -131,9 +131,9 @@ struct gs_save {
 };
 
 /** What is watched of a group. */
-struct gs_watch {
+struct gs_monitor {
     enum group_state state; /* and since when */
-    int64_t since_ms, patience_ms;
+    int64_t since_ms, timeout_ms;
     int64_t sync_ms;    /* until then members may ask for their assignment */
     int32_t generation; /* in this life of the coordinator */
     int32_t synced;     /* the highest that an assignment was given for, ever */
@@ -168,7 +168,7 @@ struct gs {
     int ids;                  /* given out */
     int64_t heard_ms[GS_IDS]; /* when the coordinator last had to do with a member */
     int64_t added_ms[GS_IDS];
-    struct gs_watch watches[GS_GROUPS];
+    struct gs_monitor monitors[GS_GROUPS];
     char event_id[GS_TEXT]; /* whom the event at the coordinator is about; "" nobody */
     bool in_tick;
 };
@@ -199,7 +199,7 @@ void gs_client_kill(struct gs *gs, int client);
 void gs_client_act(struct gs *gs, int client);
 
 /** It has an answer. */
-void gs_client_take(struct gs *gs, int client, const struct gs_message *answer);
+void gs_client_receive(struct gs *gs, int client, const struct gs_message *response);
 
 /* ---- group_watch.c -------------------------------------------------------------------------- */
 
@@ -207,21 +207,21 @@ void gs_client_take(struct gs *gs, int client, const struct gs_message *answer);
 void gs_heard(struct gs *gs, const char *id);
 
 /** What must hold after each event at the coordinator. */
-void gs_watch_all(struct gs *gs);
+void gs_monitor_all(struct gs *gs);
 
 /** The coordinator has come back: what it had not saved is gone. */
-void gs_watch_restart(struct gs *gs);
+void gs_monitor_restart(struct gs *gs);
 
 /** What an assignment that is given out must be. */
-void gs_watch_synced(struct gs *gs, int group, const char *owner, uint32_t partitions);
+void gs_monitor_synced(struct gs *gs, int group, const char *owner, uint32_t partitions);
 
 /** A commit comes into force. */
-void gs_watch_commit(struct gs *gs, const struct gs_save *save);
+void gs_monitor_commit(struct gs *gs, const struct gs_save *save);
 
 /** A group's metadata come into force. */
-void gs_watch_image(struct gs *gs, const struct gs_save *save);
+void gs_monitor_image(struct gs *gs, const struct gs_save *save);
 
 /** All is well since a while: every client that lives is in a stable group. */
-void gs_watch_healed(struct gs *gs);
+void gs_monitor_recovered(struct gs *gs);
 
 #endif

@@ -43,14 +43,14 @@ was_replaced(const struct group *group, const struct gs_seen *seen)
 
 /** Whether a sign of life of the member lies in the socket of a daemon that stood still. */
 static bool
-is_heard_soon(const struct gs *gs, const struct gs_watch *watch, const char *id)
+has_unread_heartbeat(const struct gs *gs, const struct gs_monitor *monitor, const char *id)
 {
     for (int i = 0; i < gs->event_count; i++) {
         const struct gs_event *event = &gs->events[i];
         const struct gs_message *m = &event->message;
-        bool counts = m->kind == GS_BEAT || m->kind == GS_COMMIT;
-        if (event->kind == GS_ARRIVES && event->held && counts && strcmp(m->id, id) == 0 &&
-            m->generation == watch->generation &&
+        bool counts = m->kind == GS_HEARTBEAT || m->kind == GS_COMMIT;
+        if (event->kind == GS_REQUEST && event->held && counts && strcmp(m->id, id) == 0 &&
+            m->generation == monitor->generation &&
             gs->connections[event->connection % GS_CONNECTIONS].number == event->connection)
             return true;
     }
@@ -59,8 +59,8 @@ is_heard_soon(const struct gs *gs, const struct gs_watch *watch, const char *id)
 
 /** Whether a member that is gone had to go. */
 static bool
-had_to_go(const struct gs *gs, const struct gs_watch *watch, const struct group *group,
-    const struct gs_seen *seen)
+removal_is_justified(const struct gs *gs, const struct gs_monitor *monitor,
+    const struct group *group, const struct gs_seen *seen)
 {
     int64_t now_ms = gs->sim->now_ms;
     int number = id_number(seen->id);
@@ -70,33 +70,33 @@ had_to_go(const struct gs *gs, const struct gs_watch *watch, const struct group 
         return true;
     if (!seen->parked && now_ms - gs->heard_ms[number] >= seen->session_ms)
         return now_ms - gs->heard_ms[number] < seen->session_ms + GROUP_STALL_MS ||
-               !is_heard_soon(gs, watch, seen->id);
-    if (now_ms - gs->added_ms[number] >= GROUP_NEW_MEMBER_MS)
+               !has_unread_heartbeat(gs, monitor, seen->id);
+    if (now_ms - gs->added_ms[number] >= GROUP_NEW_MEMBER_TIMEOUT_MS)
         return true;
-    bool over = now_ms - watch->since_ms >= watch->patience_ms;
-    if (watch->state == GROUP_PREPARING && !seen->parked && !seen->instance[0])
+    bool over = now_ms - monitor->since_ms >= monitor->timeout_ms;
+    if (monitor->state == GROUP_PREPARING && !seen->parked && !seen->instance[0])
         return over;
-    return watch->state != GROUP_PREPARING && !seen->synced && now_ms >= watch->sync_ms;
+    return monitor->state != GROUP_PREPARING && !seen->synced && now_ms >= monitor->sync_ms;
 }
 
 static void
-watch_gone(struct gs *gs, int number, const struct group *group)
+check_removed_members(struct gs *gs, int number, const struct group *group)
 {
-    const struct gs_watch *watch = &gs->watches[number];
-    for (int i = 0; i < watch->member_count; i++) {
-        const struct gs_seen *seen = &watch->members[i];
-        sim_must(gs->sim, find(group, seen->id) || had_to_go(gs, watch, group, seen),
+    const struct gs_monitor *monitor = &gs->monitors[number];
+    for (int i = 0; i < monitor->member_count; i++) {
+        const struct gs_seen *seen = &monitor->members[i];
+        sim_must(gs->sim, find(group, seen->id) || removal_is_justified(gs, monitor, group, seen),
             "member %s of group %s is gone %" PRId64 " ms after it was heard of, of %" PRId32
             "; the group was %s for %" PRId64 " ms of %" PRId64 ", the member %s",
             seen->id, gs_group_name(number), gs->sim->now_ms - gs->heard_ms[id_number(seen->id)],
-            seen->session_ms, group_state_name(watch->state), gs->sim->now_ms - watch->since_ms,
-            watch->patience_ms, seen->parked ? "waiting" : "not waiting");
+            seen->session_ms, group_state_name(monitor->state), gs->sim->now_ms - monitor->since_ms,
+            monitor->timeout_ms, seen->parked ? "waiting" : "not waiting");
     }
 }
 
 /** Nobody is kept whose session is over. */
 static void
-watch_kept(struct gs *gs, const struct group *group)
+check_kept_members(struct gs *gs, const struct group *group)
 {
     for (const struct group_member *m = group->first; m; m = m->next) {
         int64_t silent_ms = gs->sim->now_ms - gs->heard_ms[id_number(m->id)];
@@ -110,33 +110,33 @@ watch_kept(struct gs *gs, const struct group *group)
 /* ---- what is seen of a group ---------------------------------------------------------------- */
 
 static void
-note_state(struct gs *gs, struct gs_watch *watch, const struct group *group)
+record_state(struct gs *gs, struct gs_monitor *monitor, const struct group *group)
 {
-    int64_t patience_ms = 0;
-    if (watch->state == group->state && watch->generation == group->generation)
+    int64_t timeout_ms = 0;
+    if (monitor->state == group->state && monitor->generation == group->generation)
         return;
     for (const struct group_member *m = group->first; m; m = m->next)
-        if (m->rebalance_timeout_ms > patience_ms)
-            patience_ms = m->rebalance_timeout_ms;
-    if (watch->state == GROUP_EMPTY)
-        patience_ms = gs->groups.rules.initial_delay_ms;
+        if (m->rebalance_timeout_ms > timeout_ms)
+            timeout_ms = m->rebalance_timeout_ms;
+    if (monitor->state == GROUP_EMPTY)
+        timeout_ms = gs->groups.config.initial_delay_ms;
     /* A static member belongs to a new generation without having joined: as if it had. */
     for (const struct group_member *m = group->first; m; m = m->next)
         if (group->state == GROUP_COMPLETING)
             gs_heard(gs, m->id);
-    watch->state = group->state;
-    watch->since_ms = gs->sim->now_ms;
-    watch->patience_ms = patience_ms;
+    monitor->state = group->state;
+    monitor->since_ms = gs->sim->now_ms;
+    monitor->timeout_ms = timeout_ms;
     if (group->state == GROUP_COMPLETING)
-        watch->sync_ms = gs->sim->now_ms + patience_ms;
+        monitor->sync_ms = gs->sim->now_ms + timeout_ms;
 }
 
 static void
-note_members(struct gs_watch *watch, const struct group *group)
+record_members(struct gs_monitor *monitor, const struct group *group)
 {
-    watch->member_count = 0;
+    monitor->member_count = 0;
     for (const struct group_member *m = group ? group->first : NULL; m; m = m->next) {
-        struct gs_seen *seen = &watch->members[watch->member_count++];
+        struct gs_seen *seen = &monitor->members[monitor->member_count++];
         snprintf(seen->id, GS_TEXT, "%s", m->id);
         snprintf(seen->instance, GS_TEXT, "%s", m->instance_id ? m->instance_id : "");
         seen->session_ms = m->session_timeout_ms;
@@ -146,78 +146,78 @@ note_members(struct gs_watch *watch, const struct group *group)
 }
 
 static void
-watch_group(struct gs *gs, int number)
+monitor_group(struct gs *gs, int number)
 {
-    struct gs_watch *watch = &gs->watches[number];
+    struct gs_monitor *monitor = &gs->monitors[number];
     const struct group *group = groups_find(&gs->groups, gs_group_name(number));
-    watch_gone(gs, number, group);
+    check_removed_members(gs, number, group);
     if (!group) {
-        sim_must(gs->sim, watch->generation == 0, "group %s of generation %" PRId32 " is gone",
-            gs_group_name(number), watch->generation);
-        watch->state = GROUP_EMPTY;
-        watch->member_count = 0;
+        sim_must(gs->sim, monitor->generation == 0, "group %s of generation %" PRId32 " is gone",
+            gs_group_name(number), monitor->generation);
+        monitor->state = GROUP_EMPTY;
+        monitor->member_count = 0;
         return;
     }
-    sim_must(gs->sim, group->generation >= watch->generation,
-        "group %s goes back from generation %" PRId32 " to %" PRId32, group->id, watch->generation,
-        group->generation);
-    note_state(gs, watch, group);
-    watch_kept(gs, group);
-    note_members(watch, group);
-    watch->generation = group->generation;
+    sim_must(gs->sim, group->generation >= monitor->generation,
+        "group %s goes back from generation %" PRId32 " to %" PRId32, group->id,
+        monitor->generation, group->generation);
+    record_state(gs, monitor, group);
+    check_kept_members(gs, group);
+    record_members(monitor, group);
+    monitor->generation = group->generation;
 }
 
 void
-gs_watch_all(struct gs *gs)
+gs_monitor_all(struct gs *gs)
 {
     for (int i = 0; i < GS_GROUPS && gs->up; i++)
-        watch_group(gs, i);
+        monitor_group(gs, i);
     sim_must(gs->sim, !gs->up || groups_deadline_ms(&gs->groups) > gs->sim->now_ms || !gs->in_tick,
         "a timer of the past is left behind a tick");
 }
 
 void
-gs_watch_restart(struct gs *gs)
+gs_monitor_restart(struct gs *gs)
 {
     for (int i = 0; i < GS_GROUPS; i++) {
-        struct gs_watch *watch = &gs->watches[i];
+        struct gs_monitor *monitor = &gs->monitors[i];
         const struct group *group = groups_find(&gs->groups, gs_group_name(i));
-        sim_must(gs->sim, (group ? group->generation : 0) >= watch->synced,
+        sim_must(gs->sim, (group ? group->generation : 0) >= monitor->synced,
             "group %s is back in generation %" PRId32 ", and %" PRId32 " had been given out",
-            gs_group_name(i), group ? group->generation : 0, watch->synced);
-        watch->generation = group ? group->generation : 0;
-        watch->state = group ? group->state : GROUP_EMPTY;
-        watch->since_ms = gs->sim->now_ms;
-        note_members(watch, group);
+            gs_group_name(i), group ? group->generation : 0, monitor->synced);
+        monitor->generation = group ? group->generation : 0;
+        monitor->state = group ? group->state : GROUP_EMPTY;
+        monitor->since_ms = gs->sim->now_ms;
+        record_members(monitor, group);
     }
 }
 
 /* ---- assignments, commits ------------------------------------------------------------------- */
 
 void
-gs_watch_synced(struct gs *gs, int number, const char *owner, uint32_t partitions)
+gs_monitor_synced(struct gs *gs, int number, const char *owner, uint32_t partitions)
 {
-    struct gs_watch *watch = &gs->watches[number];
+    struct gs_monitor *monitor = &gs->monitors[number];
     const struct group *group = groups_find(&gs->groups, gs_group_name(number));
     int32_t generation = group->generation;
     sim_must(gs->sim, group->state == GROUP_STABLE, "a share of a group that is not stable");
-    sim_must(gs->sim, generation >= watch->synced,
+    sim_must(gs->sim, generation >= monitor->synced,
         "group %s gives shares of generation %" PRId32 " behind those of %" PRId32, group->id,
-        generation, watch->synced);
-    watch->synced = generation > watch->synced ? generation : watch->synced;
+        generation, monitor->synced);
+    monitor->synced = generation > monitor->synced ? generation : monitor->synced;
     for (int i = 0; i < GS_PARTITIONS && generation < GS_GENERATIONS; i++) {
-        char *is = watch->owners[generation][i];
+        char *current_owner = monitor->owners[generation][i];
         if (!(partitions >> i & 1))
             continue;
-        sim_must(gs->sim, is[0] == '\0' || strcmp(is, owner) == 0,
+        sim_must(gs->sim, current_owner[0] == '\0' || strcmp(current_owner, owner) == 0,
             "partition %d of generation %" PRId32 " of group %s belongs to %s and to %s", i,
-            generation, group->id, is, owner);
-        snprintf(is, GS_TEXT, "%s", owner);
+            generation, group->id, current_owner, owner);
+        snprintf(current_owner, GS_TEXT, "%s", owner);
     }
 }
 
 void
-gs_watch_commit(struct gs *gs, const struct gs_save *save)
+gs_monitor_commit(struct gs *gs, const struct gs_save *save)
 {
     for (int i = 0; i < GS_PARTITIONS; i++)
         sim_must(gs->sim,
@@ -229,7 +229,7 @@ gs_watch_commit(struct gs *gs, const struct gs_save *save)
 }
 
 void
-gs_watch_image(struct gs *gs, const struct gs_save *save)
+gs_monitor_image(struct gs *gs, const struct gs_save *save)
 {
     sim_must(gs->sim, save->image.generation >= gs->images[save->group].generation,
         "what is saved of group %s goes back to generation %" PRId32, gs_group_name(save->group),
@@ -239,7 +239,7 @@ gs_watch_image(struct gs *gs, const struct gs_save *save)
 /* ---- all is well in the end ----------------------------------------------------------------- */
 
 void
-gs_watch_healed(struct gs *gs)
+gs_monitor_recovered(struct gs *gs)
 {
     int living[GS_GROUPS] = {0};
     for (int i = 0; i < GS_CLIENTS; i++) {

@@ -9,8 +9,8 @@
 #include <string.h>
 
 enum {
-    HEAL_MS = 300000, /* longer than any session, then any rebalance, and one more */
-    CALM_MS = 120000, /* after which nothing may have changed any more */
+    RECOVERY_MS = 300000, /* longer than any session, then any rebalance, and one more */
+    CALM_MS = 120000,     /* after which nothing may have changed any more */
     INITIAL_DELAY_MS = 3000,
 };
 
@@ -32,10 +32,10 @@ group_number(const char *name)
 struct gs_event *
 gs_after(struct gs *gs, int64_t delay_ms, enum gs_event_kind kind, int client)
 {
-    static struct gs_event nowhere;
+    static struct gs_event overflow;
     sim_must(gs->sim, gs->event_count < GS_EVENTS, "the simulator has too many events");
     if (gs->event_count == GS_EVENTS)
-        return &nowhere;
+        return &overflow;
     struct gs_event *event = &gs->events[gs->event_count++];
     *event = (struct gs_event){
         .at_ms = gs->sim->now_ms + delay_ms, .order = ++gs->order, .kind = kind, .client = client};
@@ -73,7 +73,7 @@ connection_of(struct gs *gs, int number)
 
 /** How long a client waits for an answer; a rebalance takes its time. */
 static int64_t
-patience_ms(struct gs *gs, int client, enum gs_kind kind)
+timeout_ms(struct gs *gs, int client, enum gs_kind kind)
 {
     const struct gs_client *c = &gs->clients[client];
     if (gs->faulty && sim_chance(gs->sim, 5))
@@ -86,22 +86,22 @@ gs_send(struct gs *gs, int client, const struct gs_message *message)
 {
     struct gs_client *c = &gs->clients[client];
     struct gs_event *timeout =
-        gs_after(gs, patience_ms(gs, client, message->kind), GS_TIMEOUT, client);
+        gs_after(gs, timeout_ms(gs, client, message->kind), GS_TIMEOUT, client);
     timeout->revision = ++c->revision;
     if (gs->faulty && sim_chance(gs->sim, 3))
         return;
-    struct gs_event *arrives = gs_after(gs, delay_ms(gs), GS_ARRIVES, client);
+    struct gs_event *arrives = gs_after(gs, delay_ms(gs), GS_REQUEST, client);
     arrives->revision = c->revision;
     arrives->connection = c->connection;
     arrives->message = *message;
 }
 
 static void
-answer(struct gs *gs, int client, int64_t revision, const struct gs_message *message)
+send_response(struct gs *gs, int client, int64_t revision, const struct gs_message *message)
 {
     if (gs->faulty && sim_chance(gs->sim, 3))
         return;
-    struct gs_event *event = gs_after(gs, delay_ms(gs), GS_ANSWER, client);
+    struct gs_event *event = gs_after(gs, delay_ms(gs), GS_RESPONSE, client);
     event->revision = revision;
     event->message = *message;
 }
@@ -110,11 +110,11 @@ static void arrive(struct gs *gs, const struct gs_event *event);
 
 /** What is on its way on a connection that is being closed arrives now, or never. */
 static void
-settle_connection(struct gs *gs, int number)
+drain_connection(struct gs *gs, int number)
 {
     for (int i = 0; i < gs->event_count; i++) {
         struct gs_event event = gs->events[i];
-        if (event.kind != GS_ARRIVES || event.connection != number)
+        if (event.kind != GS_REQUEST || event.connection != number)
             continue;
         gs->events[i--] = gs->events[--gs->event_count];
         if (gs->up && gs->stalled_ms <= gs->sim->now_ms && sim_chance(gs->sim, 50))
@@ -129,7 +129,7 @@ gs_reconnect(struct gs *gs, int client)
     struct gs_connection *next;
     int old = c->connection;
     if (old > 0) {
-        settle_connection(gs, old);
+        drain_connection(gs, old);
         gs_after(gs, delay_ms(gs), GS_HANGUP, client)->connection = old;
     }
     c->connection = ++gs->last_connection;
@@ -139,7 +139,7 @@ gs_reconnect(struct gs *gs, int client)
 }
 
 static void
-hang_up(struct gs *gs, int number)
+disconnect(struct gs *gs, int number)
 {
     struct gs_connection *connection = connection_of(gs, number);
     if (!connection)
@@ -152,7 +152,7 @@ hang_up(struct gs *gs, int number)
         }
     group_cancel(&gs->groups, gs->sim->now_ms, &connection->join);
     group_cancel(&gs->groups, gs->sim->now_ms, &connection->sync);
-    group_forget_given(&gs->groups, gs->sim->now_ms, &connection->given);
+    group_drop_pending_ids(&gs->groups, gs->sim->now_ms, &connection->pending_ids);
     connection->open = false;
 }
 
@@ -174,7 +174,7 @@ list_members(struct gs_message *message, const struct group *group)
 
 /** A parked request counts when it is answered; one that is answered at once if it was in order. */
 static void
-answered(struct gs *gs, char parked_id[GS_TEXT], enum bus_err error)
+on_response(struct gs *gs, char parked_id[GS_TEXT], enum bus_err error)
 {
     gs_heard(gs, parked_id);
     parked_id[0] = '\0';
@@ -183,21 +183,21 @@ answered(struct gs *gs, char parked_id[GS_TEXT], enum bus_err error)
 }
 
 static void
-joined(void *context, struct group_waiter *waiter, const struct group_joined *told)
+joined(void *context, struct group_waiter *waiter, const struct group_join_result *result)
 {
     struct gs *gs = context;
     struct gs_connection *connection = (struct gs_connection *)(void *)waiter;
-    struct gs_message message = {.kind = GS_JOIN, .error = told->error};
-    copy(message.id, told->member_id);
-    if (told->group) {
-        message.generation = told->group->generation;
-        message.leads = strcmp(told->leader, told->member_id) == 0;
-        message.skips = told->skips_assignment;
-        if (told->lists_members)
-            list_members(&message, told->group);
+    struct gs_message message = {.kind = GS_JOIN, .error = result->error};
+    copy(message.id, result->member_id);
+    if (result->group) {
+        message.generation = result->group->generation;
+        message.leads = strcmp(result->leader, result->member_id) == 0;
+        message.skips = result->skips_assignment;
+        if (result->lists_members)
+            list_members(&message, result->group);
     }
-    answered(gs, connection->join_id, told->error);
-    answer(gs, connection->client, connection->revision, &message);
+    on_response(gs, connection->join_id, result->error);
+    send_response(gs, connection->client, connection->revision, &message);
 }
 
 static uint32_t
@@ -210,19 +210,19 @@ bits(struct bytes assignment)
 }
 
 static void
-synced(void *context, struct group_waiter *waiter, const struct group_synced *told)
+synced(void *context, struct group_waiter *waiter, const struct group_sync_result *result)
 {
     struct gs *gs = context;
     struct gs_connection *connection = (struct gs_connection *)(void *)(waiter - 1);
     const struct gs_client *c = &gs->clients[connection->client];
-    struct gs_message message = {.kind = GS_SYNC, .error = told->error};
-    answered(gs, connection->sync_id, told->error);
-    if (told->group) {
-        message.partitions = bits(told->assignment);
-        message.generation = told->group->generation;
-        gs_watch_synced(gs, c->group, c->instance[0] ? c->instance : c->id, message.partitions);
+    struct gs_message message = {.kind = GS_SYNC, .error = result->error};
+    on_response(gs, connection->sync_id, result->error);
+    if (result->group) {
+        message.partitions = bits(result->assignment);
+        message.generation = result->group->generation;
+        gs_monitor_synced(gs, c->group, c->instance[0] ? c->instance : c->id, message.partitions);
     }
-    answer(gs, connection->client, connection->revision, &message);
+    send_response(gs, connection->client, connection->revision, &message);
 }
 
 static void
@@ -270,7 +270,7 @@ save_group(void *context, const struct group *group, uint64_t number)
     struct gs_save *save = queue_save(gs, group_number(group->id));
     save->number = number;
     make_image(&save->image, group);
-    sim_tell(gs->sim, "  %s: generation %" PRId32 " with %d members is being saved", group->id,
+    sim_trace(gs->sim, "  %s: generation %" PRId32 " with %d members is being saved", group->id,
         group->generation, save->image.member_count);
     return 0;
 }
@@ -281,11 +281,11 @@ static void
 apply_save(struct gs *gs, const struct gs_save *save)
 {
     if (save->number) {
-        gs_watch_image(gs, save);
+        gs_monitor_image(gs, save);
         gs->images[save->group] = save->image;
         return;
     }
-    gs_watch_commit(gs, save);
+    gs_monitor_commit(gs, save);
     for (int i = 0; i < GS_PARTITIONS; i++)
         if (save->partitions >> i & 1)
             gs->committed[save->group][i] = save->offsets[i];
@@ -308,11 +308,11 @@ end_save(struct gs *gs)
     } else if (connection_of(gs, save.connection)) {
         struct gs_message message = {
             .kind = GS_COMMIT, .error = fails ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE};
-        answer(gs, save.client, save.revision, &message);
+        send_response(gs, save.client, save.revision, &message);
     }
 }
 
-static const struct group_rules rules = {
+static const struct group_config config = {
     .initial_delay_ms = INITIAL_DELAY_MS,
     .session_min_ms = 6000,
     .session_max_ms = 1800000,
@@ -325,7 +325,7 @@ static void
 start_coordinator(struct gs *gs)
 {
     struct group_ops ops = {joined, synced, save_group, NULL, gs};
-    groups_init(&gs->groups, &ops, &rules);
+    groups_init(&gs->groups, &ops, &config);
     gs->up = true;
     gs->late_ms = 0;
 }
@@ -368,9 +368,9 @@ drop_events(struct gs *gs, enum gs_event_kind kind)
 static void
 crash(struct gs *gs)
 {
-    struct group_ops deaf = gs->groups.ops;
+    struct group_ops ops = gs->groups.ops;
     int durable = (int)sim_pick(gs->sim, (uint32_t)gs->save_count + 1);
-    sim_tell(gs->sim, "the coordinator dies; %d of %d saves are durable", durable, gs->save_count);
+    sim_trace(gs->sim, "the coordinator dies; %d of %d saves are durable", durable, gs->save_count);
     for (int i = 0; i < durable; i++)
         apply_save(gs, &gs->saves[i]);
     gs->save_count = 0;
@@ -385,7 +385,7 @@ crash(struct gs *gs)
     }
     groups_fini(&gs->groups);
     memset(gs->connections, 0, sizeof gs->connections);
-    gs->groups = (struct groups){.ops = deaf};
+    gs->groups = (struct groups){.ops = ops};
     gs->up = false;
     gs->stalled_ms = 0;
 }
@@ -395,16 +395,16 @@ boot(struct gs *gs)
 {
     if (gs->up)
         return;
-    sim_tell(gs->sim, "the coordinator is back");
+    sim_trace(gs->sim, "the coordinator is back");
     start_coordinator(gs);
     /* Nothing of what was sent to the dead process reaches this one. */
     drop_events(gs, GS_HANGUP);
-    drop_events(gs, GS_ARRIVES);
+    drop_events(gs, GS_REQUEST);
     memset(gs->connections, 0, sizeof gs->connections);
     for (int i = 0; i < GS_GROUPS; i++)
         if (gs->images[i].known)
             restore(gs, i);
-    gs_watch_restart(gs);
+    gs_monitor_restart(gs);
     for (int i = 0; i < GS_CLIENTS; i++) {
         gs->clients[i].connection = 0;
         gs_reconnect(gs, i);
@@ -419,9 +419,9 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
     static const char *const names[] = {"range", "sticky"};
     const struct gs_client *c = &gs->clients[client];
     struct group_protocol protocols[2];
-    char fresh[GS_TEXT];
+    char new_id[GS_TEXT];
     sim_must(gs->sim, gs->ids < GS_IDS - 1, "the simulator has too few member ids");
-    snprintf(fresh, sizeof fresh, "m%d", ++gs->ids % GS_IDS);
+    snprintf(new_id, sizeof new_id, "m%d", ++gs->ids % GS_IDS);
     gs->added_ms[gs->ids % GS_IDS] = gs->heard_ms[gs->ids % GS_IDS] = gs->sim->now_ms;
     for (int i = 0; i < 2; i++)
         protocols[i] = (struct group_protocol){names[(client + i) % 2], {&c->subscription, 1}};
@@ -429,8 +429,8 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
         .group_id = gs_group_name(c->group),
         .member_id = m->id,
         .instance_id = c->instance[0] ? c->instance : NULL,
-        .fresh_id = fresh,
-        .given = &connection->given,
+        .new_id = new_id,
+        .pending_ids = &connection->pending_ids,
         .client_id = "client",
         .client_host = "host",
         .protocol_type = "consumer",
@@ -441,21 +441,22 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
         .needs_known_id = c->version >= 4,
         .skips_assignment = c->version >= 9,
     };
-    copy(gs->event_id, m->id[0] ? m->id : fresh);
+    copy(gs->event_id, m->id[0] ? m->id : new_id);
     group_join(&gs->groups, gs->sim->now_ms, &join, &connection->join);
     if (connection->join.member)
         copy(connection->join_id, connection->join.member->id);
 }
 
 static void
-do_sync(struct gs *gs, struct gs_connection *connection, const struct group_claim *claim,
+do_sync(struct gs *gs, struct gs_connection *connection, const struct group_member_ref *ref,
     const struct gs_message *m)
 {
-    struct group_share shares[GS_CLIENTS];
+    struct group_assignment assignments[GS_CLIENTS];
     for (int i = 0; i < m->member_count; i++)
-        shares[i] = (struct group_share){m->members[i].id,
+        assignments[i] = (struct group_assignment){m->members[i].id,
             {(const uint8_t *)&m->members[i].partitions, (int32_t)sizeof m->members[i].partitions}};
-    struct group_sync sync = {.claim = *claim, .shares = shares, .share_count = m->member_count};
+    struct group_sync sync = {
+        .ref = *ref, .assignments = assignments, .assignment_count = m->member_count};
     group_sync(&gs->groups, gs->sim->now_ms, &sync, &connection->sync);
     if (connection->sync.member) {
         copy(connection->sync_id, m->id);
@@ -464,13 +465,13 @@ do_sync(struct gs *gs, struct gs_connection *connection, const struct group_clai
 }
 
 static void
-do_commit(struct gs *gs, const struct gs_event *event, const struct group_claim *claim)
+do_commit(struct gs *gs, const struct gs_event *event, const struct group_member_ref *ref)
 {
     const struct gs_client *c = &gs->clients[event->client];
-    struct gs_message told = {
-        .kind = GS_COMMIT, .error = group_commit(&gs->groups, gs->sim->now_ms, claim)};
-    if (told.error) {
-        answer(gs, event->client, event->revision, &told);
+    struct gs_message result = {
+        .kind = GS_COMMIT, .error = group_check_commit(&gs->groups, gs->sim->now_ms, ref)};
+    if (result.error) {
+        send_response(gs, event->client, event->revision, &result);
         return;
     }
     gs_heard(gs, event->message.id);
@@ -483,20 +484,20 @@ do_commit(struct gs *gs, const struct gs_event *event, const struct group_claim 
 }
 
 static void
-do_simple(struct gs *gs, const struct gs_event *event, const struct group_claim *claim)
+do_simple(struct gs *gs, const struct gs_event *event, const struct group_member_ref *ref)
 {
     const struct gs_client *c = &gs->clients[event->client];
-    struct gs_message told = {.kind = event->message.kind};
-    if (told.kind == GS_BEAT)
-        told.error = group_heartbeat(&gs->groups, gs->sim->now_ms, claim);
-    else if (told.kind == GS_LEAVE)
-        told.error = group_leave(&gs->groups, gs->sim->now_ms, claim);
+    struct gs_message result = {.kind = event->message.kind};
+    if (result.kind == GS_HEARTBEAT)
+        result.error = group_heartbeat(&gs->groups, gs->sim->now_ms, ref);
+    else if (result.kind == GS_LEAVE)
+        result.error = group_leave(&gs->groups, gs->sim->now_ms, ref);
     else
-        memcpy(told.offsets, gs->committed[c->group], sizeof told.offsets);
-    if (told.kind == GS_BEAT &&
-        (told.error == BUS_ERR_NONE || told.error == BUS_ERR_REBALANCE_IN_PROGRESS))
+        memcpy(result.offsets, gs->committed[c->group], sizeof result.offsets);
+    if (result.kind == GS_HEARTBEAT &&
+        (result.error == BUS_ERR_NONE || result.error == BUS_ERR_REBALANCE_IN_PROGRESS))
         gs_heard(gs, event->message.id);
-    answer(gs, event->client, event->revision, &told);
+    send_response(gs, event->client, event->revision, &result);
 }
 
 static void
@@ -508,28 +509,28 @@ arrive(struct gs *gs, const struct gs_event *event)
     const struct gs_message *m = &event->message;
     if (!connection || !gs->up)
         return;
-    sim_tell(gs->sim, "client %d of %s, %s %s: %s, generation %" PRId32, event->client,
+    sim_trace(gs->sim, "client %d of %s, %s %s: %s, generation %" PRId32, event->client,
         gs_group_name(c->group), c->instance[0] ? c->instance : "dynamic", m->id, names[m->kind],
         m->generation);
-    struct group_claim claim = {
+    struct group_member_ref ref = {
         gs_group_name(c->group), m->id, c->instance[0] ? c->instance : NULL, m->generation};
     connection->revision = event->revision;
     copy(gs->event_id, m->id);
     if (m->kind == GS_JOIN)
         do_join(gs, event->client, connection, m);
     else if (m->kind == GS_SYNC)
-        do_sync(gs, connection, &claim, m);
+        do_sync(gs, connection, &ref, m);
     else if (m->kind == GS_COMMIT)
-        do_commit(gs, event, &claim);
+        do_commit(gs, event, &ref);
     else
-        do_simple(gs, event, &claim);
-    gs_watch_all(gs);
+        do_simple(gs, event, &ref);
+    gs_monitor_all(gs);
 }
 
 /* ---- mishaps -------------------------------------------------------------------------------- */
 
 static void
-befall_client(struct gs *gs, int client)
+inject_client_fault(struct gs *gs, int client)
 {
     struct gs_client *c = &gs->clients[client];
     if (!c->alive) {
@@ -542,7 +543,7 @@ befall_client(struct gs *gs, int client)
         return;
     case 1:
         c->stopped_ms = gs->sim->now_ms + sim_between(gs->sim, 0, 2 * c->session_ms);
-        sim_tell(gs->sim, "client %d stands still until %" PRId64, client, c->stopped_ms);
+        sim_trace(gs->sim, "client %d stands still until %" PRId64, client, c->stopped_ms);
         return;
     case 2: /* it is told to end; its next act is the last but one */
         c->phase = c->phase == GS_RUNNING ? GS_LEAVING : c->phase;
@@ -560,38 +561,38 @@ befall_client(struct gs *gs, int client)
 }
 
 static void
-befall(struct gs *gs)
+inject_fault(struct gs *gs)
 {
     struct sim *sim = gs->sim;
     if (!gs->faulty)
         return;
-    gs_after(gs, sim_between(sim, 1, 6000), GS_MISHAP, -1);
+    gs_after(gs, sim_between(sim, 1, 6000), GS_FAULT, -1);
     if (gs->up && sim_chance(sim, 5)) {
         crash(gs);
         gs_after(gs, sim_between(sim, 1, 5000), GS_BOOT, -1);
     } else if (gs->up && gs->stalled_ms <= sim->now_ms && sim_chance(sim, 5)) {
         gs->stalled_ms = sim->now_ms + sim_between(sim, 1, 40000);
-        gs->late_ms += gs->stalled_ms - sim->now_ms + GROUP_PARDON_MS + GROUP_STALL_MS;
-        sim_tell(sim, "the coordinator stands still until %" PRId64, gs->stalled_ms);
+        gs->late_ms += gs->stalled_ms - sim->now_ms + GROUP_GRACE_MS + GROUP_STALL_MS;
+        sim_trace(sim, "the coordinator stands still until %" PRId64, gs->stalled_ms);
     } else {
-        befall_client(gs, (int)sim_pick(sim, GS_CLIENTS));
+        inject_client_fault(gs, (int)sim_pick(sim, GS_CLIENTS));
     }
 }
 
 /* ---- time goes on --------------------------------------------------------------------------- */
 
 static void
-happen(struct gs *gs, const struct gs_event *event)
+dispatch_event(struct gs *gs, const struct gs_event *event)
 {
     struct gs_client *c = event->client >= 0 ? &gs->clients[event->client] : NULL;
     gs->event_id[0] = '\0';
     switch (event->kind) {
-    case GS_ARRIVES:
+    case GS_REQUEST:
         arrive(gs, event);
         return;
-    case GS_ANSWER:
+    case GS_RESPONSE:
         if (c->alive && event->revision == c->revision)
-            gs_client_take(gs, event->client, &event->message);
+            gs_client_receive(gs, event->client, &event->message);
         return;
     case GS_TIMEOUT:
         if (!c->alive || event->revision != c->revision)
@@ -604,7 +605,7 @@ happen(struct gs *gs, const struct gs_event *event)
             gs_client_act(gs, event->client);
         return;
     case GS_HANGUP:
-        hang_up(gs, event->connection);
+        disconnect(gs, event->connection);
         break;
     case GS_SAVED:
         end_save(gs);
@@ -612,19 +613,19 @@ happen(struct gs *gs, const struct gs_event *event)
     case GS_BOOT:
         boot(gs);
         break;
-    case GS_MISHAP:
-        befall(gs);
+    case GS_FAULT:
+        inject_fault(gs);
         return;
     }
-    gs_watch_all(gs);
+    gs_monitor_all(gs);
 }
 
 /** Until when the event has to wait, because who it is for stands still or is away. */
 static int64_t
 held_until_ms(const struct gs *gs, const struct gs_event *event)
 {
-    bool daemon = event->kind == GS_ARRIVES || event->kind == GS_HANGUP || event->kind == GS_SAVED;
-    if (event->kind == GS_MISHAP || event->kind == GS_BOOT)
+    bool daemon = event->kind == GS_REQUEST || event->kind == GS_HANGUP || event->kind == GS_SAVED;
+    if (event->kind == GS_FAULT || event->kind == GS_BOOT)
         return 0;
     return daemon ? gs->stalled_ms : gs->clients[event->client].stopped_ms;
 }
@@ -648,7 +649,7 @@ advance(struct gs *gs, int64_t end_ms)
         gs->event_id[0] = '\0';
         gs->in_tick = true;
         groups_tick(&gs->groups, sim->now_ms);
-        gs_watch_all(gs);
+        gs_monitor_all(gs);
         gs->in_tick = false;
         return true;
     }
@@ -659,14 +660,14 @@ advance(struct gs *gs, int64_t end_ms)
         return true;
     }
     gs->events[first] = gs->events[--gs->event_count];
-    happen(gs, &event);
+    dispatch_event(gs, &event);
     return true;
 }
 
 static void
-heal(struct gs *gs)
+stop_faults(struct gs *gs)
 {
-    sim_tell(gs->sim, "all faults end");
+    sim_trace(gs->sim, "all faults end");
     gs->faulty = false;
     gs->stalled_ms = gs->sim->now_ms;
     if (!gs->up)
@@ -710,22 +711,22 @@ run(struct sim *sim)
         gs->faulty = true;
         start_coordinator(gs);
         populate(gs);
-        gs_after(gs, 1000, GS_MISHAP, -1);
+        gs_after(gs, 1000, GS_FAULT, -1);
         while (!sim->failed && sim->step < sim->steps && advance(gs, INT64_MAX))
             ;
-        heal(gs);
-        int64_t end_ms = sim->now_ms + HEAL_MS;
+        stop_faults(gs);
+        int64_t end_ms = sim->now_ms + RECOVERY_MS;
         while (!sim->failed && advance(gs, end_ms))
             ;
-        gs_watch_healed(gs);
+        gs_monitor_recovered(gs);
         while (!sim->failed && advance(gs, end_ms + CALM_MS))
-            gs_watch_healed(gs);
+            gs_monitor_recovered(gs);
         crash(gs);
     }
     free(events);
     free(gs);
 }
 
-const struct sim_world sim_groups = {"groups",
+const struct sim_model sim_groups = {"groups",
     "one owner of a partition, nothing goes back, sessions end in time, all end up stable", 4000,
     200, run};

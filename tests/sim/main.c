@@ -11,20 +11,20 @@
 #include <stdlib.h>
 #include <string.h>
 
-static const struct sim_world *const worlds[] = {&sim_groups, &sim_producers, &sim_ages};
+static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_ages};
 
 enum {
-    WORLDS = sizeof worlds / sizeof worlds[0],
+    MODELS = sizeof models / sizeof models[0],
     NAME_BYTES = 32,
     LINE_BYTES = 256,
 };
 
 struct options {
-    const char *world; /* NULL: all */
+    const char *model; /* NULL: all */
     uint64_t seed;     /* the first */
     uint64_t seeds;    /* 0: as the world says */
     int64_t steps;     /* 0: as the world says */
-    bool loud;
+    bool verbose;
 };
 
 /* ---- what worlds use ------------------------------------------------------------------------ */
@@ -56,20 +56,20 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
     if (holds || sim->failed)
         return;
     sim->failed = true;
-    printf("not ok - %s: seed %" PRIu64 "\n#   step %" PRId64 ", %" PRId64 " ms: ", sim->world,
+    printf("not ok - %s: seed %" PRIu64 "\n#   step %" PRId64 ", %" PRId64 " ms: ", sim->model,
         sim->seed, sim->step, sim->now_ms);
     va_list args;
     va_start(args, format);
     vprintf(format, args);
     va_end(args);
     printf("\n#   again: tests/sim/sim --world %s --seed %" PRIu64 " --steps %" PRId64 " --loud\n",
-        sim->world, sim->seed, sim->steps);
+        sim->model, sim->seed, sim->steps);
 }
 
 void
-sim_tell(const struct sim *sim, const char *format, ...)
+sim_trace(const struct sim *sim, const char *format, ...)
 {
-    if (!sim->loud)
+    if (!sim->verbose)
         return;
     printf("# %6" PRId64 " %9" PRId64 " ms  ", sim->step, sim->now_ms);
     va_list args;
@@ -83,31 +83,31 @@ sim_tell(const struct sim *sim, const char *format, ...)
 
 /** Whether the seed went well. */
 static bool
-run_seed(const struct sim_world *world, const struct options *options, uint64_t seed, int64_t steps)
+run_seed(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
 {
-    struct sim sim = {.world = world->name,
+    struct sim sim = {.model = model->name,
         .seed = seed,
         .random = (seed + 1) * UINT64_C(0x9e3779b97f4a7c15),
         .steps = steps,
-        .loud = options->loud};
+        .verbose = options->verbose};
     for (int i = 0; i < 8; i++)
         sim_pick(&sim, 2);
-    world->run(&sim);
+    model->run(&sim);
     return !sim.failed;
 }
 
 static bool
-run_world(const struct sim_world *world, const struct options *options)
+run_model(const struct sim_model *model, const struct options *options)
 {
-    uint64_t seeds = options->seeds ? options->seeds : world->seeds;
-    int64_t steps = options->steps ? options->steps : world->steps;
-    bool good = true;
+    uint64_t seeds = options->seeds ? options->seeds : model->seeds;
+    int64_t steps = options->steps ? options->steps : model->steps;
+    bool passed = true;
     for (uint64_t i = 0; i < seeds; i++)
-        good &= run_seed(world, options, options->seed + i, steps);
-    if (good)
+        passed &= run_seed(model, options, options->seed + i, steps);
+    if (passed)
         printf("ok - %s: %s: %" PRIu64 " seeds from %" PRIu64 ", %" PRId64 " steps each\n",
-            world->name, world->what, seeds, options->seed, steps);
-    return good;
+            model->name, model->invariant, seeds, options->seed, steps);
+    return passed;
 }
 
 /** A line "world seed steps", and behind a # why it is kept. */
@@ -123,23 +123,23 @@ run_line(const char *line, const struct options *options)
         printf("not ok - tests/sim/seeds: what is %s", line);
         return false;
     }
-    for (size_t i = 0; i < WORLDS; i++)
-        if (strcmp(worlds[i]->name, name) == 0) {
-            bool good = run_seed(worlds[i], options, seed, steps);
-            if (good)
+    for (size_t i = 0; i < MODELS; i++)
+        if (strcmp(models[i]->name, name) == 0) {
+            bool passed = run_seed(models[i], options, seed, steps);
+            if (passed)
                 printf("ok - kept: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
-            return good;
+            return passed;
         }
     printf("not ok - tests/sim/seeds: no world %s\n", name);
     return false;
 }
 
 static bool
-run_kept(const struct options *options)
+run_regression_seeds(const struct options *options)
 {
     const char *top = getenv("top_srcdir");
     char path[4096], line[LINE_BYTES];
-    bool good = true;
+    bool passed = true;
     snprintf(path, sizeof path, "%s/tests/sim/seeds", top ? top : ".");
     FILE *file = fopen(path, "re");
     if (!file) {
@@ -147,9 +147,9 @@ run_kept(const struct options *options)
         return false;
     }
     while (fgets(line, sizeof line, file))
-        good &= run_line(line, options);
+        passed &= run_line(line, options);
     fclose(file);
-    return good;
+    return passed;
 }
 
 static int
@@ -158,8 +158,8 @@ usage(void)
     printf("Usage: sim [--world NAME] [--seed N] [--seeds N] [--steps N] [--loud]\n\n"
            "Without options: every world with its seeds, and the seeds that are kept in\n"
            "tests/sim/seeds. Worlds:\n\n");
-    for (size_t i = 0; i < WORLDS; i++)
-        printf("  %-10s %s\n", worlds[i]->name, worlds[i]->what);
+    for (size_t i = 0; i < MODELS; i++)
+        printf("  %-10s %s\n", models[i]->name, models[i]->invariant);
     printf("\nExamples:\n"
            "  sim --world groups --seed 42 --steps 3000 --loud   one history, step by step\n"
            "  sim --world producers --seed 1000 --seeds 100000   look for failures for long\n");
@@ -183,7 +183,7 @@ read_options(int argc, char **argv, struct options *options)
     while ((name = getopt_long(argc, argv, "h", names, NULL)) != -1)
         switch (name) {
         case 'w':
-            options->world = optarg;
+            options->model = optarg;
             break;
         case 's':
             options->seed = strtoull(optarg, NULL, 10);
@@ -196,7 +196,7 @@ read_options(int argc, char **argv, struct options *options)
             options->steps = strtoll(optarg, NULL, 10);
             break;
         case 'l':
-            options->loud = true;
+            options->verbose = true;
             break;
         case 'h':
             return 2 + usage();
@@ -210,20 +210,20 @@ int
 main(int argc, char **argv)
 {
     struct options options = {.seed = 1};
-    bool good = true, any = false;
-    int go = read_options(argc, argv, &options);
-    if (go != 1)
-        return go - 2;
+    bool passed = true, any = false;
+    int status = read_options(argc, argv, &options);
+    if (status != 1)
+        return status - 2;
     setvbuf(stdout, NULL, _IOLBF, 0);
-    for (size_t i = 0; i < WORLDS; i++) {
-        if (options.world && strcmp(options.world, worlds[i]->name) != 0)
+    for (size_t i = 0; i < MODELS; i++) {
+        if (options.model && strcmp(options.model, models[i]->name) != 0)
             continue;
-        good &= run_world(worlds[i], &options);
+        passed &= run_model(models[i], &options);
         any = true;
     }
     if (!any)
-        fprintf(stderr, "sim: no world %s; see sim --help\n", options.world);
+        fprintf(stderr, "sim: no world %s; see sim --help\n", options.model);
     if (argc == 1)
-        good &= run_kept(&options);
-    return any && good ? 0 : 1;
+        passed &= run_regression_seeds(&options);
+    return any && passed ? 0 : 1;
 }

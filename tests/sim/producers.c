@@ -22,9 +22,9 @@ enum {
     PRODUCERS = 5,
     LOG_MAX = 16384,
     MESSAGES = 512,
-    LIFE_MS = 20000,    /* nothing stays longer in the network */
-    GIVE_UP_MS = 60000, /* a producer that has no answer for so long takes a new id */
-    EXPIRY_MS = 120000, /* longer than all that may still arrive */
+    NETWORK_DELAY_MAX_MS = 20000, /* nothing stays longer in the network */
+    DELIVERY_TIMEOUT_MS = 60000,  /* a producer that has no answer for so long takes a new id */
+    EXPIRY_MS = 120000,           /* longer than all that may still arrive */
 };
 
 /** A batch in the log; its number in the log is its offset. */
@@ -38,7 +38,7 @@ struct entry {
 struct message {
     int64_t at_ms;
     uint64_t order; /* of those at the same time */
-    bool is_answer;
+    bool is_response;
     int producer;
     int64_t connection;
     int64_t id;
@@ -56,22 +56,22 @@ struct producer_sim {
     struct sent {
         int32_t first, records;
         int64_t made_ms, sent_ms;
-    } window[PRODUCERS_WINDOW];
+    } window[PRODUCER_STATE_WINDOW];
     int in_flight;
     int64_t connection;
-    bool broken;                     /* what is sent on it from now on gets lost */
-    int64_t arrives_ms, answered_ms; /* the last one on it, each way */
+    bool broken;                      /* what is sent on it from now on gets lost */
+    int64_t arrives_ms, responded_ms; /* the last one on it, each way */
 };
 
-struct world {
+struct model {
     struct sim *sim;
     bool faulty;
     struct entry *log; /* LOG_MAX batches; a record each in `records`, offsets count batches */
     int64_t log_start, log_end, flushed;
-    struct producers state;
-    int64_t followed; /* the daemon has taken in what is below */
+    struct producer_state state;
+    int64_t scanned;  /* the daemon has taken in what is below */
     struct buf saved; /* the snapshot */
-    int64_t saved_followed, saved_flushed;
+    int64_t saved_scanned, saved_flushed;
     bool loaded; /* from a snapshot, and not compared with the log yet */
     struct producer_sim producers[PRODUCERS];
     int64_t last_id;
@@ -85,7 +85,7 @@ struct world {
 /* ---- the log -------------------------------------------------------------------------------- */
 
 static int64_t
-append(struct world *w, const struct entry *entry)
+append(struct model *w, const struct entry *entry)
 {
     sim_must(w->sim, w->log_end < LOG_MAX, "the simulator has too short a log");
     if (w->log_end == LOG_MAX)
@@ -95,11 +95,11 @@ append(struct world *w, const struct entry *entry)
     return w->log_end++;
 }
 
-static struct producer_batch
-header_at(const struct world *w, int64_t offset)
+static struct batch_metadata
+header_at(const struct model *w, int64_t offset)
 {
     const struct entry *entry = &w->log[offset];
-    return (struct producer_batch){
+    return (struct batch_metadata){
         entry->id, entry->epoch, entry->first, entry->records - 1, offset, -1};
 }
 
@@ -108,82 +108,83 @@ header_at(const struct world *w, int64_t offset)
 /** Whether the newest batch that the state knows is where it says: else the log has lost its end
  * since, and others have written there. */
 static bool
-is_of_this_log(const struct world *w)
+snapshot_matches_log(const struct model *w)
 {
-    struct producer_batch newest, is;
-    if (w->saved_followed > w->log_end)
+    struct batch_metadata newest, actual;
+    if (w->saved_scanned > w->log_end)
         return false;
-    if (!producers_newest(&w->state, &newest) || newest.base_offset < w->log_start)
+    if (!producer_state_newest(&w->state, &newest) || newest.base_offset < w->log_start)
         return true;
-    is = header_at(w, newest.base_offset);
-    return producers_same(&newest, &is);
+    actual = header_at(w, newest.base_offset);
+    return batch_metadata_equal(&newest, &actual);
 }
 
 /** As busd/partition/producer_tracker.c does it. */
 static void
-prove(struct world *w)
+validate_snapshot(struct model *w)
 {
-    int64_t known = w->loaded ? w->saved_followed : w->followed;
-    if (w->loaded && !is_of_this_log(w)) {
-        sim_tell(w->sim, "the snapshot is of another end of the log");
-        producers_cut(&w->state, w->followed > w->log_start ? w->followed : w->log_start);
-        w->followed = w->log_start;
+    int64_t known = w->loaded ? w->saved_scanned : w->scanned;
+    if (w->loaded && !snapshot_matches_log(w)) {
+        sim_trace(w->sim, "the snapshot is of another end of the log");
+        producer_state_truncate(&w->state, w->scanned > w->log_start ? w->scanned : w->log_start);
+        w->scanned = w->log_start;
     }
     if (known < w->log_start) {
-        sim_tell(w->sim, "what was written before %" PRId64 " was never seen", w->log_start);
-        producers_fini(&w->state);
+        sim_trace(w->sim, "what was written before %" PRId64 " was never seen", w->log_start);
+        producer_state_fini(&w->state);
     }
     w->loaded = false;
-    if (w->followed < w->log_start)
-        w->followed = w->log_start;
+    if (w->scanned < w->log_start)
+        w->scanned = w->log_start;
 }
 
 static void
-follow(struct world *w)
+scan_log(struct model *w)
 {
-    prove(w);
-    for (; w->followed < w->log_end; w->followed++) {
-        struct producer_batch batch = header_at(w, w->followed);
+    validate_snapshot(w);
+    for (; w->scanned < w->log_end; w->scanned++) {
+        struct batch_metadata batch = header_at(w, w->scanned);
         if (batch.producer_id < 0)
             continue;
-        sim_must(w->sim, producers_note(&w->state, &batch, w->sim->now_ms) == 0, "no memory");
+        sim_must(
+            w->sim, producer_state_update(&w->state, &batch, w->sim->now_ms) == 0, "no memory");
     }
 }
 
 static void
-save(struct world *w)
+save(struct model *w)
 {
     buf_clear(&w->saved);
-    sim_must(w->sim, producers_pack(&w->state, w->sim->now_ms, &w->saved) == 0, "no memory");
-    w->saved_followed = w->followed;
+    sim_must(w->sim, producer_state_pack(&w->state, w->sim->now_ms, &w->saved) == 0, "no memory");
+    w->saved_scanned = w->scanned;
     /* What lies behind the last flush may be lost, and something else be written there. */
-    w->saved_flushed = w->followed < w->flushed ? w->followed : w->flushed;
-    sim_tell(w->sim, "saved up to %" PRId64 ", durable %" PRId64, w->followed, w->saved_flushed);
+    w->saved_flushed = w->scanned < w->flushed ? w->scanned : w->flushed;
+    sim_trace(w->sim, "saved up to %" PRId64 ", durable %" PRId64, w->scanned, w->saved_flushed);
 }
 
 static void
-start(struct world *w)
+start(struct model *w)
 {
-    w->followed = 0;
+    w->scanned = 0;
     w->loaded = false;
-    producers_init(&w->state);
+    producer_state_init(&w->state);
     if (w->saved.length == 0)
         return;
-    int rc = producers_unpack(&w->state, w->saved.data, w->saved.length, w->sim->now_ms);
+    int rc = producer_state_unpack(&w->state, w->saved.data, w->saved.length, w->sim->now_ms);
     sim_must(w->sim, rc == 0, "the snapshot cannot be read");
-    w->followed = w->saved_flushed;
+    w->scanned = w->saved_flushed;
     w->loaded = true;
 }
 
 /** Power goes together with the daemon: of what was not flushed some is gone, from a point on. */
 static void
-die(struct world *w, bool power)
+die(struct model *w, bool power)
 {
     if (power)
         w->log_end = sim_between(w->sim, w->flushed, w->log_end);
-    sim_tell(w->sim, "%s; the log ends at %" PRId64, power ? "power loss" : "the daemon dies",
+    sim_trace(w->sim, "%s; the log ends at %" PRId64, power ? "power loss" : "the daemon dies",
         w->log_end);
-    producers_fini(&w->state);
+    producer_state_fini(&w->state);
     start(w);
     /* Its connections go with it, and what was on them. */
     w->message_count = 0;
@@ -194,20 +195,20 @@ die(struct world *w, bool power)
 /* ---- the network ---------------------------------------------------------------------------- */
 
 static void
-post(struct world *w, const struct message *message)
+post(struct model *w, const struct message *message)
 {
     struct sim *sim = w->sim;
     struct producer_sim *p = &w->producers[message->producer];
     int64_t at_ms = sim->now_ms + sim_between(sim, 0, 3);
     bool current = p->connection == message->connection;
     if (w->faulty && sim_chance(sim, 5))
-        at_ms += sim_between(sim, 0, LIFE_MS);
+        at_ms += sim_between(sim, 0, NETWORK_DELAY_MAX_MS);
     if (w->faulty && current && sim_chance(sim, 3))
         p->broken = true;
     if ((current && p->broken) || w->message_count == MESSAGES)
         return;
     if (current) {
-        int64_t *last_ms = message->is_answer ? &p->answered_ms : &p->arrives_ms;
+        int64_t *last_ms = message->is_response ? &p->responded_ms : &p->arrives_ms;
         at_ms = *last_ms = at_ms > *last_ms ? at_ms : *last_ms;
     }
     struct message *m = &w->messages[w->message_count++];
@@ -217,10 +218,10 @@ post(struct world *w, const struct message *message)
 }
 
 static void
-answer(struct world *w, const struct message *request, enum bus_err error, int64_t offset)
+send_response(struct model *w, const struct message *request, enum bus_err error, int64_t offset)
 {
     struct message m = *request;
-    m.is_answer = true;
+    m.is_response = true;
     m.error = error;
     m.offset = offset;
     m.order = ++w->order;
@@ -234,7 +235,7 @@ answer(struct world *w, const struct message *request, enum bus_err error, int64
 
 /** The oldest answer that waits for the flush; -1 none does. */
 static int
-first_waiting(const struct world *w)
+first_waiting(const struct model *w)
 {
     int first = -1;
     for (int i = 0; i < w->message_count; i++)
@@ -245,7 +246,7 @@ first_waiting(const struct world *w)
 
 /** What waited for it is answered; what waited in a dead daemon is gone. */
 static void
-flush(struct world *w)
+flush(struct model *w)
 {
     int first;
     w->flushed = w->log_end;
@@ -259,50 +260,50 @@ flush(struct world *w)
 
 /** A request at the daemon. */
 static void
-produce(struct world *w, const struct message *m)
+produce(struct model *w, const struct message *m)
 {
-    struct producer_batch batch = {m->id, m->epoch, m->first, m->records - 1, 0, -1};
-    struct producer_batch known;
-    follow(w);
-    int rc = producers_check(&w->state, &batch, &known);
-    sim_tell(w->sim, "%" PRId64 "/%d sends %" PRId32 "+%" PRId32 ": %d", m->id, m->epoch, m->first,
+    struct batch_metadata batch = {m->id, m->epoch, m->first, m->records - 1, 0, -1};
+    struct batch_metadata known;
+    scan_log(w);
+    int rc = producer_state_check(&w->state, &batch, &known);
+    sim_trace(w->sim, "%" PRId64 "/%d sends %" PRId32 "+%" PRId32 ": %d", m->id, m->epoch, m->first,
         m->records, rc);
-    if (rc == PRODUCERS_DUPLICATE) {
-        answer(w, m, BUS_ERR_NONE, known.base_offset);
+    if (rc == PRODUCER_STATE_DUPLICATE) {
+        send_response(w, m, BUS_ERR_NONE, known.base_offset);
         return;
     }
     /* A batch that cannot be appended now must not let those behind it pass; but of a producer
      * that is not known, or forgotten by then, any batch may be the first. */
-    struct producer_batch older = batch;
+    struct batch_metadata older = batch;
     older.epoch = -1;
-    if (rc == PRODUCERS_NEW && w->faulty && m->first > 0 && sim_chance(w->sim, 2) &&
-        producers_check(&w->state, &older, &known) < 0)
+    if (rc == PRODUCER_STATE_NEW && w->faulty && m->first > 0 && sim_chance(w->sim, 2) &&
+        producer_state_check(&w->state, &older, &known) < 0)
         rc = -BUS_ERR_DISK_FULL;
     if (rc < 0) {
-        answer(w, m, (enum bus_err) - rc, -1);
+        send_response(w, m, (enum bus_err) - rc, -1);
         return;
     }
     struct entry entry = {m->id, m->epoch, m->first, m->records, 0};
-    answer(w, m, BUS_ERR_NONE, append(w, &entry));
+    send_response(w, m, BUS_ERR_NONE, append(w, &entry));
     if (sim_chance(w->sim, 50))
-        follow(w);
+        scan_log(w);
 }
 
 /* ---- the producers -------------------------------------------------------------------------- */
 
 static void
-connect_again(struct world *w, struct producer_sim *p)
+reconnect(struct model *w, struct producer_sim *p)
 {
     p->connection = ++w->last_connection;
     p->broken = false;
-    p->arrives_ms = p->answered_ms = 0;
+    p->arrives_ms = p->responded_ms = 0;
 }
 
 static void
-begin(struct world *w, struct producer_sim *p, bool fresh)
+begin(struct model *w, struct producer_sim *p, bool new_id)
 {
-    connect_again(w, p);
-    if (fresh || p->epoch == INT16_MAX) {
+    reconnect(w, p);
+    if (new_id || p->epoch == INT16_MAX) {
         p->id = ++w->last_id;
         p->epoch = 0;
     } else {
@@ -313,7 +314,7 @@ begin(struct world *w, struct producer_sim *p, bool fresh)
 }
 
 static void
-transmit(struct world *w, int number, struct sent *sent)
+transmit(struct model *w, int number, struct sent *sent)
 {
     const struct producer_sim *p = &w->producers[number];
     struct message m = {.producer = number,
@@ -327,19 +328,19 @@ transmit(struct world *w, int number, struct sent *sent)
 }
 
 static void
-resend(struct world *w, int number)
+resend(struct model *w, int number)
 {
     struct producer_sim *p = &w->producers[number];
-    connect_again(w, p);
+    reconnect(w, p);
     for (int i = 0; i < p->in_flight; i++)
         transmit(w, number, &p->window[i]);
 }
 
 static void
-produce_more(struct world *w, int number)
+produce_more(struct model *w, int number)
 {
     struct producer_sim *p = &w->producers[number];
-    if (p->in_flight > 0 && w->sim->now_ms - p->window[0].made_ms > GIVE_UP_MS) {
+    if (p->in_flight > 0 && w->sim->now_ms - p->window[0].made_ms > DELIVERY_TIMEOUT_MS) {
         begin(w, p, sim_chance(w->sim, 50));
         return;
     }
@@ -347,31 +348,31 @@ produce_more(struct world *w, int number)
         resend(w, number);
         return;
     }
-    if (p->in_flight == PRODUCERS_WINDOW || w->log_end > LOG_MAX - 64)
+    if (p->in_flight == PRODUCER_STATE_WINDOW || w->log_end > LOG_MAX - 64)
         return;
     struct sent *sent = &p->window[p->in_flight++];
     *sent = (struct sent){.first = p->next, .records = (int32_t)sim_between(w->sim, 1, 3)};
-    p->next = producers_sequence(p->next, sent->records);
+    p->next = sequence_add(p->next, sent->records);
     sent->made_ms = w->sim->now_ms;
     transmit(w, number, sent);
 }
 
 static void
-check_acked(struct world *w, const struct message *m)
+check_acked(struct model *w, const struct message *m)
 {
-    const struct entry *is = &w->log[m->offset];
+    const struct entry *actual = &w->log[m->offset];
     w->acked++;
     sim_must(w->sim,
-        m->offset < w->flushed && is->id == m->id && is->epoch == m->epoch &&
-            is->first == m->first && is->records == m->records,
+        m->offset < w->flushed && actual->id == m->id && actual->epoch == m->epoch &&
+            actual->first == m->first && actual->records == m->records,
         "%" PRId64 "/%d: %" PRId32 "+%" PRId32 " was acknowledged at %" PRId64
         ", where there is %" PRId64 "/%d: %" PRId32 "+%" PRId32,
-        m->id, m->epoch, m->first, m->records, m->offset, is->id, is->epoch, is->first,
-        is->records);
+        m->id, m->epoch, m->first, m->records, m->offset, actual->id, actual->epoch, actual->first,
+        actual->records);
 }
 
 static void
-take_answer(struct world *w, const struct message *m)
+handle_response(struct model *w, const struct message *m)
 {
     struct producer_sim *p = &w->producers[m->producer];
     if (p->connection != m->connection || p->id != m->id || p->epoch != m->epoch)
@@ -391,7 +392,7 @@ take_answer(struct world *w, const struct message *m)
 
 /** Of each producer, every batch once and in order, from the log's start. */
 static void
-check_log(struct world *w)
+check_log(struct model *w)
 {
     int32_t *next = malloc((size_t)(w->last_id + 1) * 2 * sizeof *next);
     sim_must(w->sim, next, "no memory");
@@ -404,13 +405,13 @@ check_log(struct world *w)
         const struct entry *at = &w->log[i];
         if (at->id < 0)
             continue;
-        int32_t wanted = at->epoch > epochs[at->id] ? 0 : next[at->id];
-        sim_must(w->sim, at->epoch >= epochs[at->id] && at->first == wanted,
+        int32_t expected = at->epoch > epochs[at->id] ? 0 : next[at->id];
+        sim_must(w->sim, at->epoch >= epochs[at->id] && at->first == expected,
             "offset %" PRId64 ": %" PRId64 "/%d has %" PRId32 "+%" PRId32 ", and %" PRId32
             " would follow in epoch %" PRId32,
-            i, at->id, at->epoch, at->first, at->records, wanted, epochs[at->id]);
+            i, at->id, at->epoch, at->first, at->records, expected, epochs[at->id]);
         epochs[at->id] = at->epoch;
-        next[at->id] = producers_sequence(at->first, at->records);
+        next[at->id] = sequence_add(at->first, at->records);
     }
     free(next);
 }
@@ -424,7 +425,7 @@ is_before(const struct message *a, const struct message *b)
 }
 
 static bool
-deliver(struct world *w)
+deliver(struct model *w)
 {
     int first = -1;
     for (int i = 0; i < w->message_count; i++)
@@ -435,15 +436,15 @@ deliver(struct world *w)
         return false;
     struct message m = w->messages[first];
     w->messages[first] = w->messages[--w->message_count];
-    if (m.is_answer)
-        take_answer(w, &m);
+    if (m.is_response)
+        handle_response(w, &m);
     else
         produce(w, &m);
     return true;
 }
 
 static void
-befall(struct world *w)
+inject_fault(struct model *w)
 {
     struct sim *sim = w->sim;
     struct entry foreign = {.id = -1, .records = 1};
@@ -456,17 +457,17 @@ befall(struct world *w)
         return;
     case 2:
     case 3:
-        follow(w);
+        scan_log(w);
         save(w);
         return;
     case 4: /* retention, however young the records: who wrote them is known and saved before */
-        follow(w);
+        scan_log(w);
         save(w);
         w->log_start = sim_between(sim, w->log_start, w->flushed);
         return;
     case 5:
-        follow(w);
-        producers_expire(&w->state, sim->now_ms, EXPIRY_MS);
+        scan_log(w);
+        producer_state_expire(&w->state, sim->now_ms, EXPIRY_MS);
         return;
     case 6:
         sim->now_ms += sim_between(sim, 0, EXPIRY_MS);
@@ -481,7 +482,7 @@ befall(struct world *w)
 }
 
 static void
-step(struct world *w)
+step(struct model *w)
 {
     struct sim *sim = w->sim;
     sim->now_ms += sim_between(sim, 0, 3);
@@ -491,16 +492,16 @@ step(struct world *w)
     if (sim_chance(sim, 30))
         flush(w);
     if (w->faulty && sim_chance(sim, 20))
-        befall(w);
+        inject_fault(w);
 }
 
 /** Without faults all that is in flight is acknowledged soon. */
 static void
-settle(struct world *w)
+run_to_completion(struct model *w)
 {
     int in_flight = 0;
     w->faulty = false;
-    for (int i = 0; i < 4 * LIFE_MS && !w->sim->failed; i++) {
+    for (int i = 0; i < 4 * NETWORK_DELAY_MAX_MS && !w->sim->failed; i++) {
         w->sim->now_ms++;
         while (!w->sim->failed && deliver(w))
             ;
@@ -520,7 +521,7 @@ settle(struct world *w)
 static void
 run(struct sim *sim)
 {
-    struct world *w = calloc(1, sizeof *w);
+    struct model *w = calloc(1, sizeof *w);
     struct entry *log = calloc(LOG_MAX, sizeof *log);
     if (!w || !log) {
         sim_must(sim, false, "no memory");
@@ -534,14 +535,14 @@ run(struct sim *sim)
             begin(w, &w->producers[i], true);
         for (; !sim->failed && sim->step < sim->steps; sim->step++)
             step(w);
-        settle(w);
+        run_to_completion(w);
         check_log(w);
-        producers_fini(&w->state);
+        producer_state_fini(&w->state);
         buf_fini(&w->saved);
     }
     free(log);
     free(w);
 }
 
-const struct sim_world sim_producers = {
+const struct sim_model sim_producers = {
     "producers", "every batch once and in order, and where it was acknowledged", 3000, 200, run};

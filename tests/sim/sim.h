@@ -10,26 +10,26 @@
 #include <stdint.h>
 
 struct sim {
-    const char *world;
+    const char *model;
     uint64_t seed, random;
     int64_t steps;  /* with faults; what follows is for healing */
     int64_t step;   /* this one */
     int64_t now_ms; /* the clock that nobody can set */
     bool failed;    /* a rule was broken: the world ends */
-    bool loud;      /* sim_tell() prints */
+    bool verbose;   /* sim_tell() prints */
 };
 
-struct sim_world {
+struct sim_model {
     const char *name;
-    const char *what; /* must hold, in a sentence */
-    int64_t steps;    /* of a seed in make check */
-    uint64_t seeds;   /* in make check */
+    const char *invariant; /* must hold, in a sentence */
+    int64_t steps;         /* of a seed in make check */
+    uint64_t seeds;        /* in make check */
     void (*run)(struct sim *sim);
 };
 
-extern const struct sim_world sim_groups;
-extern const struct sim_world sim_producers;
-extern const struct sim_world sim_ages;
+extern const struct sim_model sim_groups;
+extern const struct sim_model sim_producers;
+extern const struct sim_model sim_ages;
 
 /** A number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);
@@ -46,6 +46,7 @@ void sim_must(struct sim *sim, bool holds, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
 /** Tells of a step, with --loud. */
-void sim_tell(const struct sim *sim, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void sim_trace(const struct sim *sim, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
 
 #endif

@@ -12,74 +12,74 @@
 
 enum { RECORDS = 5, WAIT_MS = 20000 };
 
-struct scene {
+struct fixture {
     struct fake_busd fake;
     struct bus_config *config;
     struct bus *bus;
     struct bus_producer *producer;
     struct bus_topic *topic;
     struct bus_consumer *consumer;
-    int told, failed;
+    int callbacks, failed;
 };
 
 static void
-count(void *context, void *opaque, const struct bus_delivery *delivery)
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
-    struct scene *scene = context;
+    struct fixture *fixture = context;
     (void)opaque;
-    scene->told++;
-    scene->failed += delivery->error != 0;
+    fixture->callbacks++;
+    fixture->failed += delivery->error != 0;
 }
 
 static int
-open_all(struct scene *scene)
+open_all(struct fixture *fixture)
 {
-    scene->config = bus_config_new();
-    if (!scene->config)
+    fixture->config = bus_config_new();
+    if (!fixture->config)
         return -BUS_ERR_NO_MEMORY;
-    int rc = bus_config_set(scene->config, "socket.path", scene->fake.path);
+    int rc = bus_config_set(fixture->config, "socket.path", fixture->fake.path);
     if (rc == 0)
-        rc = bus_config_set(scene->config, "delivery.timeout.ms", "2000");
+        rc = bus_config_set(fixture->config, "delivery.timeout.ms", "2000");
     if (rc == 0)
-        rc = bus_config_set(scene->config, "request.timeout.ms", "2000");
+        rc = bus_config_set(fixture->config, "request.timeout.ms", "2000");
     if (rc == 0)
-        rc = bus_config_set(scene->config, "reconnect.backoff.ms", "1");
+        rc = bus_config_set(fixture->config, "reconnect.backoff.ms", "1");
     if (rc == 0)
-        rc = bus_open(scene->config, &scene->bus);
+        rc = bus_open(fixture->config, &fixture->bus);
     if (rc == 0)
-        rc = bus_producer_open(scene->bus, scene->config, &scene->producer);
+        rc = bus_producer_open(fixture->bus, fixture->config, &fixture->producer);
     if (rc == 0)
-        bus_producer_on_delivery(scene->producer, count, scene);
+        bus_producer_on_delivery(fixture->producer, on_delivery, fixture);
     if (rc == 0)
-        rc = bus_producer_topic(scene->producer, "t", &scene->topic);
+        rc = bus_producer_topic(fixture->producer, "t", &fixture->topic);
     if (rc == 0)
-        rc = bus_consumer_open(scene->bus, scene->config, &scene->consumer);
+        rc = bus_consumer_open(fixture->bus, fixture->config, &fixture->consumer);
     return rc;
 }
 
 static int
-send_all(struct scene *scene, int *taken)
+send_all(struct fixture *fixture, int *taken)
 {
     struct bus_message message = {
         .timestamp_ms = 1, .key = "k", .key_size = 1, .value = "value", .value_size = 5};
     int rc = 0;
     for (int i = 0; i < RECORDS && rc == 0; i++) {
-        rc = bus_send_async(scene->topic, &message);
+        rc = bus_send_async(fixture->topic, &message);
         *taken += rc == 0;
     }
-    return rc == 0 ? bus_send(scene->topic, &message, NULL) : rc;
+    return rc == 0 ? bus_send(fixture->topic, &message, NULL) : rc;
 }
 
 /* Reads what is there: every record that was acknowledged, in order. */
 static int
-read_all(struct scene *scene, int expected)
+read_all(struct fixture *fixture, int expected)
 {
     struct bus_assignment assignment = {"t", 0, BUS_OFFSET_BEGINNING};
     struct bus_record records[RECORDS + 1];
-    int rc = bus_assign(scene->consumer, &assignment, 1);
+    int rc = bus_assign(fixture->consumer, &assignment, 1);
     int64_t deadline_ms = clock_mono_ms() + WAIT_MS;
     for (int64_t next = 0; rc == 0 && next < expected;) {
-        int n = bus_poll(scene->consumer, records, RECORDS + 1, 100);
+        int n = bus_poll(fixture->consumer, records, RECORDS + 1, 100);
         if (n < 0)
             return n;
         if (n == 0 && clock_mono_ms() > deadline_ms)
@@ -93,41 +93,41 @@ read_all(struct scene *scene, int expected)
 }
 
 static int
-play(struct scene *scene)
+run_client(struct fixture *fixture)
 {
     int taken = 0;
-    int rc = open_all(scene);
+    int rc = open_all(fixture);
     if (rc == 0)
-        rc = send_all(scene, &taken);
-    int flushed = scene->producer ? bus_flush(scene->producer, WAIT_MS) : 0;
+        rc = send_all(fixture, &taken);
+    int flushed = fixture->producer ? bus_flush(fixture->producer, WAIT_MS) : 0;
     if (rc == 0)
         rc = flushed;
     if (rc == 0)
-        rc = read_all(scene, RECORDS + 1);
-    bus_consumer_close(&scene->consumer);
-    int closed = bus_producer_close(&scene->producer, WAIT_MS);
+        rc = read_all(fixture, RECORDS + 1);
+    bus_consumer_close(&fixture->consumer);
+    int closed = bus_producer_close(&fixture->producer, WAIT_MS);
     if (rc == 0)
         rc = closed;
-    if (rc == 0 && (scene->told != RECORDS || scene->failed != 0))
+    if (rc == 0 && (fixture->callbacks != RECORDS || fixture->failed != 0))
         rc = 3; /* each record is told of once */
-    bus_close(&scene->bus);
-    bus_config_free(&scene->config);
+    bus_close(&fixture->bus);
+    bus_config_free(&fixture->config);
     return rc;
 }
 
 static int
-run(bool mediated)
+run(bool via_broker)
 {
-    static struct scene scene;
+    static struct fixture fixture;
     torture_pause();
-    memset(&scene, 0, sizeof scene);
-    int rc = fake_busd_init_with(&scene.fake, NULL, torture_pause);
-    scene.fake.mediated = mediated;
+    memset(&fixture, 0, sizeof fixture);
+    int rc = fake_busd_init_with(&fixture.fake, NULL, torture_pause);
+    fixture.fake.via_broker = via_broker;
     torture_resume();
     if (rc == 0)
-        rc = play(&scene);
+        rc = run_client(&fixture);
     torture_pause();
-    fake_busd_fini(&scene.fake);
+    fake_busd_fini(&fixture.fake);
     torture_resume();
     return rc;
 }

@@ -8,59 +8,60 @@
 #include <string.h>
 
 /* Version 0, topic "t" with the partitions 0 and 1, no user data. */
-static const uint8_t share[] = {
+static const uint8_t assignment[] = {
     0, 0, 0, 0, 0, 1, 0, 1, 't', 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 255, 255, 255, 255};
 
 static void
-answer_list(const struct fake_request *request)
+handle_list(const struct fake_request *request)
 {
-    struct list_groups_response_group rows[] = {{.group_id = "b"}, {.group_id = "a"}};
-    struct list_groups_response answer = {.groups = rows, .groups_count = 2};
-    fake_answer(request, &answer, NULL, 0);
+    struct list_groups_response_group groups[] = {{.group_id = "b"}, {.group_id = "a"}};
+    struct list_groups_response response = {.groups = groups, .groups_count = 2};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_describe(const struct fake_request *request)
+handle_describe(const struct fake_request *request)
 {
-    const struct describe_groups_request *asked = request->message;
+    const struct describe_groups_request *body = request->message;
     struct describe_groups_response_group_member member = {.member_id = "m",
         .client_id = "c",
         .client_host = "h",
-        .member_assignment = {share, sizeof share}};
-    struct describe_groups_response_group rows[2];
-    for (int32_t i = 0; i < asked->groups_count && i < 2; i++)
-        rows[i] = (struct describe_groups_response_group){.group_id = asked->groups[i],
+        .member_assignment = {assignment, sizeof assignment}};
+    struct describe_groups_response_group groups[2];
+    for (int32_t i = 0; i < body->groups_count && i < 2; i++)
+        groups[i] = (struct describe_groups_response_group){.group_id = body->groups[i],
             .group_state = "Stable",
             .protocol_type = "consumer",
             .protocol_data = "range",
             .members = &member,
             .members_count = 1};
-    struct describe_groups_response answer = {.groups = rows, .groups_count = asked->groups_count};
-    fake_answer(request, &answer, NULL, 0);
+    struct describe_groups_response response = {
+        .groups = groups, .groups_count = body->groups_count};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_fetch(const struct fake_request *request)
+handle_fetch(const struct fake_request *request)
 {
-    const struct offset_fetch_request *asked = request->message;
-    struct offset_fetch_response_group_topic_partition row = {
+    const struct offset_fetch_request *body = request->message;
+    struct offset_fetch_response_group_topic_partition partition = {
         .partition_index = 0, .committed_offset = 0, .metadata = ""};
     struct offset_fetch_response_group_topic topic = {
-        .name = "t", .partitions = &row, .partitions_count = 1};
+        .name = "t", .partitions = &partition, .partitions_count = 1};
     struct offset_fetch_response_group group = {
-        .group_id = asked->groups[0].group_id, .topics = &topic, .topics_count = 1};
-    struct offset_fetch_response answer = {.groups = &group, .groups_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+        .group_id = body->groups[0].group_id, .topics = &topic, .topics_count = 1};
+    struct offset_fetch_response response = {.groups = &group, .groups_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_commit(const struct fake_request *request)
+handle_commit(const struct fake_request *request)
 {
-    struct offset_commit_response_topic_partition row = {0};
+    struct offset_commit_response_topic_partition partition = {0};
     struct offset_commit_response_topic topic = {
-        .name = "t", .partitions = &row, .partitions_count = 1};
-    struct offset_commit_response answer = {.topics = &topic, .topics_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+        .name = "t", .partitions = &partition, .partitions_count = 1};
+    struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static bool
@@ -69,16 +70,16 @@ hook(struct fake_busd *fake, const struct fake_request *request)
     (void)fake;
     switch (request->api->key) {
     case API_LIST_GROUPS:
-        answer_list(request);
+        handle_list(request);
         return true;
     case API_DESCRIBE_GROUPS:
-        answer_describe(request);
+        handle_describe(request);
         return true;
     case API_OFFSET_FETCH:
-        answer_fetch(request);
+        handle_fetch(request);
         return true;
     case API_OFFSET_COMMIT:
-        answer_commit(request);
+        handle_commit(request);
         return true;
     default:
         return false;
@@ -86,19 +87,19 @@ hook(struct fake_busd *fake, const struct fake_request *request)
 }
 
 static int
-look(struct bus *bus)
+check_groups(struct bus *bus)
 {
     struct bus_groups *groups;
     int rc = bus_groups_fetch(bus, NULL, &groups);
     if (rc < 0)
         return rc;
-    bool good = bus_groups_count(groups) == 2 && bus_groups_owner(groups, 1, "t", 1) == 0;
+    bool ok = bus_groups_count(groups) == 2 && bus_groups_owner(groups, 1, "t", 1) == 0;
     bus_groups_free(&groups);
-    return good ? 0 : 1;
+    return ok ? 0 : 1;
 }
 
 static int
-look_at_commits(struct bus *bus)
+check_commits(struct bus *bus)
 {
     const char *name = "a";
     struct bus_commits *commits;
@@ -108,14 +109,14 @@ look_at_commits(struct bus *bus)
         bus_commits_free(&commits);
         return rc;
     }
-    bool good = bus_commits_count(commits) == 1 && bus_commits_get(commits, 0, &state) == 0 &&
-                state.lag == 0 && state.error == 0;
+    bool ok = bus_commits_count(commits) == 1 && bus_commits_get(commits, 0, &state) == 0 &&
+              state.lag == 0 && state.error == 0;
     bus_commits_free(&commits);
-    return good ? 0 : 2;
+    return ok ? 0 : 2;
 }
 
 static int
-play(const char *path)
+run_client(const char *path)
 {
     struct bus *bus = NULL;
     struct bus_config *config = bus_config_new();
@@ -133,9 +134,9 @@ play(const char *path)
     if (rc == 0)
         rc = bus_commits_set(bus, "a", &change, 1);
     if (rc == 0)
-        rc = look(bus);
+        rc = check_groups(bus);
     if (rc == 0)
-        rc = look_at_commits(bus);
+        rc = check_commits(bus);
     bus_close(&bus);
     return rc;
 }
@@ -150,7 +151,7 @@ scenario_client_groups(void *unused)
     fake.hook = hook;
     torture_resume();
     if (rc == 0)
-        rc = play(fake.path);
+        rc = run_client(fake.path);
     torture_pause();
     fake_busd_fini(&fake);
     torture_resume();

@@ -6,45 +6,46 @@
 
 #include <string.h>
 
-static const struct command_setting setting = {"access.read", "user:anna", SETTING_OP_SET};
+static const struct setting_change setting = {"access.read", "user:anna", SETTING_OP_SET};
 
 /** Applies a command and takes its row to `copy`; what fails leaves both as they were. */
 static int
-apply(struct cluster *cluster, struct cluster *copy, const struct command *command)
+apply(
+    struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
 {
-    struct changes changes;
-    struct cluster_row row;
+    struct metadata_delta delta;
+    struct image_entry entry;
     struct buf space;
-    size_t topics = cluster->topic_count, copies = copy->topic_count;
-    int rc = cluster_prepare(cluster, command, &changes);
+    size_t topics = image->topic_count, copies = copy->topic_count;
+    int rc = image_prepare(image, record, &delta);
     if (rc < 0)
-        return cluster->topic_count == topics ? rc : 1;
+        return image->topic_count == topics ? rc : 1;
     buf_init(&space);
-    rc = cluster_row(&changes, &space, &row);
-    if (rc == 0 && row.value_bytes > 0)
-        rc = cluster_load(copy, &row);
+    rc = image_encode_delta(&delta, &space, &entry);
+    if (rc == 0 && entry.value_bytes > 0)
+        rc = image_load_entry(copy, &entry);
     if (rc < 0 && copy->topic_count != copies)
         rc = 2;
     if (rc == 0)
-        cluster_commit(cluster, &changes);
-    changes_fini(&changes);
+        image_commit(image, &delta);
+    metadata_delta_fini(&delta);
     buf_fini(&space);
     return rc;
 }
 
 /** There and back through bytes. */
 static int
-code(const struct command *command)
+round_trip(const struct metadata_record *record)
 {
-    struct command back;
+    struct metadata_record decoded;
     struct arena arena;
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
-    int rc = command_encode(command, &bytes);
+    int rc = metadata_record_encode(record, &bytes);
     if (rc == 0)
-        rc = command_decode(bytes.data, bytes.length, &back, &arena);
-    if (rc == 0 && back.setting_count != command->setting_count)
+        rc = metadata_record_decode(bytes.data, bytes.length, &decoded, &arena);
+    if (rc == 0 && decoded.setting_count != record->setting_count)
         rc = 3;
     arena_fini(&arena);
     buf_fini(&bytes);
@@ -52,47 +53,47 @@ code(const struct command *command)
 }
 
 static int
-run_commands(struct cluster *cluster, struct cluster *copy)
+run_records(struct metadata_image *image, struct metadata_image *copy)
 {
-    const struct command commands[] = {
-        {.type = COMMAND_NODE_REGISTER, .node = 1, .name = "host", .count = 9},
-        {.type = COMMAND_TOPIC_CREATE,
+    const struct metadata_record records[] = {
+        {.type = METADATA_NODE_REGISTER, .node = 1, .name = "host", .count = 9},
+        {.type = METADATA_TOPIC_CREATE,
             .name = "a",
             .id = {{1}},
             .count = 3,
             .replicas = {{1}, 1},
             .settings = &setting,
             .setting_count = 1},
-        {.type = COMMAND_TOPIC_CREATE, .name = "b", .id = {{2}}, .count = 1, .replicas = {{1}, 1}},
-        {.type = COMMAND_PRODUCER_IDS, .count = 10},
+        {.type = METADATA_TOPIC_CREATE, .name = "b", .id = {{2}}, .count = 1, .replicas = {{1}, 1}},
+        {.type = METADATA_PRODUCER_IDS, .count = 10},
     };
     int rc = 0;
-    for (size_t i = 0; rc == 0 && i < sizeof commands / sizeof commands[0]; i++) {
-        rc = code(&commands[i]);
+    for (size_t i = 0; rc == 0 && i < sizeof records / sizeof records[0]; i++) {
+        rc = round_trip(&records[i]);
         if (rc == 0)
-            rc = apply(cluster, copy, &commands[i]);
+            rc = apply(image, copy, &records[i]);
     }
-    if (rc == 0 && (!cluster_topic(copy, "a") || cluster->partition_total != 4))
+    if (rc == 0 && (!image_find_topic(copy, "a") || image->partition_total != 4))
         rc = 4;
     return rc;
 }
 
 /** What changes a topic needs no row of its own here: the copy has the topic already. */
 static int
-change(struct cluster *cluster)
+alter_topic(struct metadata_image *image)
 {
-    struct changes changes;
-    struct command grow = {
-        .type = COMMAND_TOPIC_GROW, .id = {{1}}, .count = 5, .replicas = {{1}, 1}};
-    struct command alter = {
-        .type = COMMAND_TOPIC_ALTER, .id = {{1}}, .settings = &setting, .setting_count = 1};
-    int rc = cluster_apply(cluster, &grow, &changes);
+    struct metadata_delta delta;
+    struct metadata_record add_partitions = {
+        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = {{1}}, .count = 5, .replicas = {{1}, 1}};
+    struct metadata_record alter = {
+        .type = METADATA_TOPIC_ALTER, .id = {{1}}, .settings = &setting, .setting_count = 1};
+    int rc = image_apply(image, &add_partitions, &delta);
     if (rc < 0)
-        return cluster->partition_total == 4 ? rc : 5;
-    changes_fini(&changes);
-    rc = cluster_apply(cluster, &alter, &changes);
+        return image->partition_total == 4 ? rc : 5;
+    metadata_delta_fini(&delta);
+    rc = image_apply(image, &alter, &delta);
     if (rc == 0)
-        changes_fini(&changes);
+        metadata_delta_fini(&delta);
     return rc;
 }
 
@@ -101,21 +102,21 @@ int
 scenario_metadata_image(void *unused)
 {
     (void)unused;
-    struct cluster cluster, copy;
-    cluster_init(&cluster, NULL);
-    cluster_init(&copy, NULL);
-    int rc = run_commands(&cluster, &copy);
+    struct metadata_image image, copy;
+    image_init(&image, NULL);
+    image_init(&copy, NULL);
+    int rc = run_records(&image, &copy);
     if (rc == 0)
-        rc = change(&cluster);
-    if (rc == 0)
-        rc = settings_alter(
-            &cluster.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_APPEND, "user:bert");
+        rc = alter_topic(&image);
     if (rc == 0)
         rc = settings_alter(
-            &cluster.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_SUBTRACT, "user:bert");
+            &image.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_APPEND, "user:bert");
     if (rc == 0)
-        rc = settings_copy(&copy.settings, &cluster.settings);
-    cluster_fini(&cluster);
-    cluster_fini(&copy);
+        rc = settings_alter(
+            &image.settings, BROKER_TOPIC_ACCESS_READ, SETTING_OP_SUBTRACT, "user:bert");
+    if (rc == 0)
+        rc = settings_copy(&copy.settings, &image.settings);
+    image_fini(&image);
+    image_fini(&copy);
     return rc;
 }

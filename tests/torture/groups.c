@@ -11,9 +11,9 @@
 
 enum { MEMBERS = 3, TRIES = 4 };
 
-struct asker {
+struct client {
     struct group_waiter join, sync; /* first: answers come with their addresses */
-    struct group_pending *given;
+    struct group_pending_id *pending_ids;
     char id[32];
     int joins, syncs; /* answers */
     enum bus_err error;
@@ -21,25 +21,25 @@ struct asker {
 };
 
 static void
-joined(void *context, struct group_waiter *waiter, const struct group_joined *answer)
+joined(void *context, struct group_waiter *waiter, const struct group_join_result *response)
 {
-    struct asker *a = (struct asker *)(void *)waiter;
+    struct client *a = (struct client *)(void *)waiter;
     (void)context;
     a->joins++;
-    a->error = answer->error;
-    if (!answer->error || answer->error == BUS_ERR_MEMBER_ID_REQUIRED)
-        snprintf(a->id, sizeof a->id, "%s", answer->member_id);
-    if (!answer->error)
-        a->generation = answer->group->generation;
+    a->error = response->error;
+    if (!response->error || response->error == BUS_ERR_MEMBER_ID_REQUIRED)
+        snprintf(a->id, sizeof a->id, "%s", response->member_id);
+    if (!response->error)
+        a->generation = response->group->generation;
 }
 
 static void
-synced(void *context, struct group_waiter *waiter, const struct group_synced *answer)
+synced(void *context, struct group_waiter *waiter, const struct group_sync_result *response)
 {
-    struct asker *a = (struct asker *)(void *)(waiter - 1);
+    struct client *a = (struct client *)(void *)(waiter - 1);
     (void)context;
     a->syncs++;
-    a->error = answer->error;
+    a->error = response->error;
 }
 
 static int
@@ -52,7 +52,7 @@ save(void *context, const struct group *group, uint64_t number)
 }
 
 static void
-join(struct groups *groups, struct asker *a, const char *fresh_id, const char *instance_id)
+join(struct groups *groups, struct client *a, const char *new_id, const char *instance_id)
 {
     static const struct group_protocol protocols[] = {
         {"range", {(const uint8_t *)"metadata", 8}}, {"sticky", {NULL, 0}}};
@@ -62,8 +62,8 @@ join(struct groups *groups, struct asker *a, const char *fresh_id, const char *i
         .group_id = "g",
         .member_id = own,
         .instance_id = instance_id,
-        .fresh_id = fresh_id,
-        .given = &a->given,
+        .new_id = new_id,
+        .pending_ids = &a->pending_ids,
         .client_id = "client",
         .client_host = "host",
         .protocol_type = "consumer",
@@ -78,55 +78,55 @@ join(struct groups *groups, struct asker *a, const char *fresh_id, const char *i
 
 /** Has everybody join, each as often as it takes; what is refused may be tried again. */
 static int
-join_all(struct groups *groups, struct asker *askers)
+join_all(struct groups *groups, struct client *clients)
 {
-    static const char *const fresh[] = {"a", "b", "c"};
+    static const char *const new_ids[] = {"a", "b", "c"};
     for (int i = 0; i < MEMBERS; i++) {
         const char *instance = i == 2 ? "instance" : NULL;
-        for (int try = 0; try < TRIES && !askers[i].join.member; try++)
-            join(groups, &askers[i], fresh[i], instance);
-        if (!askers[i].join.member)
+        for (int try = 0; try < TRIES && !clients[i].join.member; try++)
+            join(groups, &clients[i], new_ids[i], instance);
+        if (!clients[i].join.member)
             return 1;
     }
     return 0;
 }
 
 static int
-sync_all(struct groups *groups, struct asker *askers)
+sync_all(struct groups *groups, struct client *clients)
 {
-    struct group_share shares[MEMBERS];
+    struct group_assignment assignments[MEMBERS];
     for (int i = 0; i < MEMBERS; i++)
-        shares[i] = (struct group_share){askers[i].id, {(const uint8_t *)"share", 5}};
+        assignments[i] = (struct group_assignment){clients[i].id, {(const uint8_t *)"share", 5}};
     for (int i = MEMBERS - 1; i >= 0; i--) {
         struct group_sync request = {
-            .claim = {"g", askers[i].id, NULL, askers[i].generation},
-            .shares = shares,
-            .share_count = i == 0 ? MEMBERS : 0,
+            .ref = {"g", clients[i].id, NULL, clients[i].generation},
+            .assignments = assignments,
+            .assignment_count = i == 0 ? MEMBERS : 0,
         };
-        int before = askers[i].syncs;
-        group_sync(groups, 7000, &request, &askers[i].sync);
-        if (askers[i].syncs == before && !askers[i].sync.member)
+        int before = clients[i].syncs;
+        group_sync(groups, 7000, &request, &clients[i].sync);
+        if (clients[i].syncs == before && !clients[i].sync.member)
             return 2;
     }
     for (int i = 0; i < MEMBERS; i++)
-        if (askers[i].sync.member || askers[i].syncs != 1)
+        if (clients[i].sync.member || clients[i].syncs != 1)
             return 3;
-    return -(int)askers[0].error;
+    return -(int)clients[0].error;
 }
 
 /** Restarts the static member, which indexes it under a new member id. */
 static int
-replace_static_member(struct groups *groups, struct asker *askers)
+replace_static_member(struct groups *groups, struct client *clients)
 {
-    askers[2].id[0] = '\0';
-    join(groups, &askers[2], "replacement", "instance");
+    clients[2].id[0] = '\0';
+    join(groups, &clients[2], "replacement", "instance");
     const struct group *group = groups_find(groups, "g");
     if (HASH_CNT(id_hh, group->by_id) != (unsigned)group->member_count)
         return 8;
     for (const struct group_member *m = group->first; m; m = m->next)
         if (group_member_find(group, m->id) != m)
             return 9;
-    return -(int)askers[2].error;
+    return -(int)clients[2].error;
 }
 
 static int
@@ -151,38 +151,38 @@ restore(struct groups *groups)
 }
 
 static int
-run_group(struct groups *groups, struct asker *askers)
+run_group(struct groups *groups, struct client *clients)
 {
-    int rc = join_all(groups, askers);
+    int rc = join_all(groups, clients);
     if (rc > 0)
         return rc;
     for (int64_t now_ms = groups_deadline_ms(groups); now_ms <= 6000;
          now_ms = groups_deadline_ms(groups))
         groups_tick(groups, now_ms);
     for (int i = 0; i < MEMBERS; i++)
-        if (askers[i].join.member || askers[i].error || askers[i].generation != 1)
+        if (clients[i].join.member || clients[i].error || clients[i].generation != 1)
             return groups_find(groups, "g")->state == GROUP_PREPARING ? -BUS_ERR_NO_MEMORY : 6;
-    rc = sync_all(groups, askers);
-    return rc != 0 ? rc : replace_static_member(groups, askers);
+    rc = sync_all(groups, clients);
+    return rc != 0 ? rc : replace_static_member(groups, clients);
 }
 
 int
 scenario_groups(void *unused)
 {
     static const struct group_ops ops = {joined, synced, save, NULL, NULL};
-    static const struct group_rules rules = {3000, 6000, 60000, 10, 10, 1 << 20};
-    struct asker askers[MEMBERS] = {0};
+    static const struct group_config config = {3000, 6000, 60000, 10, 10, 1 << 20};
+    struct client clients[MEMBERS] = {0};
     struct groups groups;
     (void)unused;
-    groups_init(&groups, &ops, &rules);
-    int rc = run_group(&groups, askers);
+    groups_init(&groups, &ops, &config);
+    int rc = run_group(&groups, clients);
     if (rc <= 0) {
         int restored = restore(&groups);
         rc = restored != 0 ? restored : rc;
     }
     for (int i = 0; i < MEMBERS; i++) {
-        group_cancel(&groups, 7000, &askers[i].join);
-        group_cancel(&groups, 7000, &askers[i].sync);
+        group_cancel(&groups, 7000, &clients[i].join);
+        group_cancel(&groups, 7000, &clients[i].sync);
     }
     groups_fini(&groups);
     return groups.bytes == 0 ? rc : 7;

@@ -9,54 +9,54 @@
 #include <unistd.h>
 
 static int
-find(void *context, const struct meta_row *row)
+find(void *context, const struct metastore_entry *entry)
 {
     bool *found = context;
-    *found = *found || (row->value_bytes == 5 && memcmp(row->value, "value", 5) == 0);
+    *found = *found || (entry->value_bytes == 5 && memcmp(entry->value, "value", 5) == 0);
     return 0;
 }
 
 static int
-has_row(struct meta *meta)
+has_entry(struct metastore *metastore)
 {
     bool found = false;
-    int rc = meta_rows(meta, find, &found);
+    int rc = metastore_each_entry(metastore, find, &found);
     return rc < 0 ? rc : found ? 0 : 1;
 }
 
 static int
-commit(struct meta *meta)
+commit(struct metastore *metastore)
 {
-    struct meta_row row = {"key", "value", 3, 5};
-    struct meta_change change = {"command", 7, &row, 1, NULL};
+    struct metastore_entry entry = {"key", "value", 3, 5};
+    struct metastore_change change = {"command", 7, &entry, 1, NULL};
     int64_t index;
-    return meta_commit(meta, &change, &index);
+    return metastore_commit(metastore, &change, &index);
 }
 
 static const char *
-path_of(const char *folder, const char *name)
+path_of(const char *dir, const char *name)
 {
     static char path[128];
-    snprintf(path, sizeof path, "%s/%s", folder, name);
+    snprintf(path, sizeof path, "%s/%s", dir, name);
     return path;
 }
 
 /** Once more with the environment, then from the backup if there is one. */
 static int
-reopen(const struct meta_options *options, bool must_have)
+reopen(const struct metastore_options *options, bool must_have)
 {
-    struct meta *meta;
-    int rc = meta_open(options, &meta);
+    struct metastore *metastore;
+    int rc = metastore_open(options, &metastore);
     if (rc == 0)
-        rc = has_row(meta);
-    meta_close(&meta);
-    if (rc != 0 || access(path_of(options->folder, "backup"), F_OK) < 0)
+        rc = has_entry(metastore);
+    metastore_close(&metastore);
+    if (rc != 0 || access(path_of(options->dir, "backup"), F_OK) < 0)
         return rc > 0 && !must_have ? 0 : rc;
-    unlink(path_of(options->folder, "data.mdb"));
-    rc = meta_open(options, &meta);
+    unlink(path_of(options->dir, "data.mdb"));
+    rc = metastore_open(options, &metastore);
     if (rc == 0)
-        rc = has_row(meta);
-    meta_close(&meta);
+        rc = has_entry(metastore);
+    metastore_close(&metastore);
     return rc;
 }
 
@@ -67,23 +67,23 @@ scenario_metastore(void *unused)
 {
     (void)unused;
     static const char *const names[] = {"data.mdb", "lock.mdb", "backup", "backup.new"};
-    char folder[] = "/dev/shm/shmbus-torture-XXXXXX";
+    char dir[] = "/dev/shm/shmbus-torture-XXXXXX";
     torture_pause();
-    bool made = mkdtemp(folder) != NULL;
+    bool made = mkdtemp(dir) != NULL;
     torture_resume();
     if (!made)
         return 99;
-    struct meta_options options = {folder, 1 << 20, 1};
-    struct meta *meta;
-    int rc = meta_open(&options, &meta);
+    struct metastore_options options = {dir, 1 << 20, 1};
+    struct metastore *metastore;
+    int rc = metastore_open(&options, &metastore);
     if (rc == 0)
-        rc = commit(meta);
+        rc = commit(metastore);
     bool committed = rc == 0;
-    meta_close(&meta);
+    metastore_close(&metastore);
     if (rc == 0)
         rc = reopen(&options, committed);
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
-        unlink(path_of(folder, names[i]));
-    rmdir(folder);
+        unlink(path_of(dir, names[i]));
+    rmdir(dir);
     return rc;
 }

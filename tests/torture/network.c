@@ -24,23 +24,23 @@
 #include <unistd.h>
 
 enum {
-    TURNS_MAX = 2000,
-    TURN_MS = 5,
-    ANSWERS = 3,
+    ITERATIONS_MAX = 2000,
+    ITERATION_MS = 5,
+    RESPONSES = 3,
 };
 
 /** A door with all that it needs, in a folder of its own, and a client. */
-struct scene {
-    char folder[64];
+struct fixture {
+    char dir[64];
     char path[96];
-    struct meta *meta;
+    struct metastore *metastore;
     struct controller controller;
     struct loop *loop;
     struct broker broker;
-    struct hall *hall;
+    struct server *server;
     struct settings fixed;
-    struct unix_door *door;
-    struct kafka_door *kafka;
+    struct unix_listener *unix_listener;
+    struct tcp_listener *tcp_listener;
     bool tcp; /* the client comes by the Kafka door */
     int client;
 };
@@ -55,8 +55,8 @@ arm(void *context, int64_t deadline_ms)
 static int
 connections(void *context)
 {
-    struct scene *scene = context;
-    return hall_connections(scene->hall);
+    struct fixture *fixture = context;
+    return server_connection_count(fixture->server);
 }
 
 static const char *
@@ -70,111 +70,112 @@ static const struct api_daemon_ops ops = {connections, listeners};
 
 /** What lies below the door; not the object of this torture. */
 static bool
-prepare(struct scene *scene, bool tcp)
+prepare(struct fixture *fixture, bool tcp)
 {
-    *scene = (struct scene){.folder = "/dev/shm/shmbus-torture-XXXXXX", .tcp = tcp, .client = -1};
-    if (!mkdtemp(scene->folder))
+    *fixture = (struct fixture){.dir = "/dev/shm/shmbus-torture-XXXXXX", .tcp = tcp, .client = -1};
+    if (!mkdtemp(fixture->dir))
         return false;
-    snprintf(scene->path, sizeof scene->path, "%s/bus.sock", scene->folder);
-    struct meta_options options = {scene->folder, 1 << 20, 1};
-    settings_init(&scene->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
-    if (settings_set(&scene->fixed, BROKER_LISTENERS, "127.0.0.1:0") < 0 ||
-        meta_open(&options, &scene->meta) < 0 ||
-        controller_open(&scene->controller, scene->meta, &scene->fixed) < 0 ||
-        loop_new(&scene->loop) < 0)
+    snprintf(fixture->path, sizeof fixture->path, "%s/bus.sock", fixture->dir);
+    struct metastore_options options = {fixture->dir, 1 << 20, 1};
+    settings_init(&fixture->fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    if (settings_set(&fixture->fixed, BROKER_LISTENERS, "127.0.0.1:0") < 0 ||
+        metastore_open(&options, &fixture->metastore) < 0 ||
+        controller_open(&fixture->controller, fixture->metastore, &fixture->fixed) < 0 ||
+        loop_new(&fixture->loop) < 0)
         return false;
-    scene->client = socket(tcp ? AF_INET : AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    return scene->client >= 0;
+    fixture->client =
+        socket(tcp ? AF_INET : AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    return fixture->client >= 0;
 }
 
 static void
-clean_up(struct scene *scene)
+clean_up(struct fixture *fixture)
 {
     static const char *const names[] = {"data.mdb", "lock.mdb", "backup", "bus.sock"};
-    close(scene->client);
-    loop_free(&scene->loop);
-    controller_close(&scene->controller);
-    settings_fini(&scene->fixed);
-    meta_close(&scene->meta);
+    close(fixture->client);
+    loop_free(&fixture->loop);
+    controller_close(&fixture->controller);
+    settings_fini(&fixture->fixed);
+    metastore_close(&fixture->metastore);
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         char path[96];
-        snprintf(path, sizeof path, "%s/%s", scene->folder, names[i]);
+        snprintf(path, sizeof path, "%s/%s", fixture->dir, names[i]);
         unlink(path);
     }
-    rmdir(scene->folder);
+    rmdir(fixture->dir);
 }
 
 static int
-open_door(struct scene *scene)
+open_listener(struct fixture *fixture)
 {
-    struct api_wiring wiring = {
+    struct api_deps deps = {
         .ops = &ops,
-        .context = scene,
-        .controller = &scene->controller,
+        .context = fixture,
+        .controller = &fixture->controller,
         .clock = &clock_source_system,
         .checker = worker_inline(),
-        .clerk = worker_inline(),
+        .auth_worker = worker_inline(),
         .version = "0",
-        .data_folder = scene->folder,
+        .data_dir = fixture->dir,
     };
-    struct hall_options options = {
-        .loop = scene->loop, .settings = &scene->controller.cluster.settings};
-    struct broker_options broker = {.api = wiring,
+    struct server_options options = {
+        .loop = fixture->loop, .settings = &fixture->controller.image.settings};
+    struct broker_options broker = {.api = deps,
         .arm = arm,
-        .loop = scene->loop,
+        .loop = fixture->loop,
         .flusher = worker_inline(),
-        .remover = worker_inline()};
-    int rc = broker_open(&scene->broker, &broker);
-    options.api = scene->broker.api;
+        .deleter = worker_inline()};
+    int rc = broker_open(&fixture->broker, &broker);
+    options.api = fixture->broker.api;
     if (rc == 0)
-        rc = hall_open(&options, &scene->hall);
+        rc = server_open(&options, &fixture->server);
     if (rc < 0)
         return rc;
-    if (!scene->tcp)
-        return unix_door_open(scene->hall, scene->path, &scene->door);
-    rc = kafka_door_open(scene->hall, &scene->kafka);
+    if (!fixture->tcp)
+        return unix_listener_open(fixture->server, fixture->path, &fixture->unix_listener);
+    rc = tcp_listener_open(fixture->server, &fixture->tcp_listener);
     /* A listener that cannot be opened is left out; then there is nobody to ask. */
-    if (rc == 0 && kafka_door_text(scene->kafka)[0] == '\0')
+    if (rc == 0 && tcp_listener_addresses(fixture->tcp_listener)[0] == '\0')
         rc = -BUS_ERR_SYSTEM;
     return rc;
 }
 
 /** As connect() to the door; a TCP connection may still be on its way. */
 static bool
-connect_to_door(struct scene *scene)
+connect_to_listener(struct fixture *fixture)
 {
     struct sockaddr_un local = {.sun_family = AF_UNIX};
     struct sockaddr_in remote = {.sin_family = AF_INET};
-    snprintf(local.sun_path, sizeof local.sun_path, "%s", scene->path);
-    if (!scene->tcp)
-        return connect(scene->client, (const struct sockaddr *)&local, sizeof local) == 0;
-    const char *port = strrchr(kafka_door_text(scene->kafka), ':') + 1;
+    snprintf(local.sun_path, sizeof local.sun_path, "%s", fixture->path);
+    if (!fixture->tcp)
+        return connect(fixture->client, (const struct sockaddr *)&local, sizeof local) == 0;
+    const char *port = strrchr(tcp_listener_addresses(fixture->tcp_listener), ':') + 1;
     remote.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     remote.sin_port = htons((uint16_t)strtoul(port, NULL, 10));
-    struct pollfd state = {.fd = scene->client, .events = POLLOUT};
-    return (connect(scene->client, (const struct sockaddr *)&remote, sizeof remote) == 0 ||
+    struct pollfd state = {.fd = fixture->client, .events = POLLOUT};
+    return (connect(fixture->client, (const struct sockaddr *)&remote, sizeof remote) == 0 ||
                errno == EINPROGRESS) &&
-           poll(&state, 1, TURNS_MAX * TURN_MS) == 1;
+           poll(&state, 1, ITERATIONS_MAX * ITERATION_MS) == 1;
 }
 
 /** Connects and sends `ANSWERS` requests for ApiVersions at once. */
 static bool
-ask(struct scene *scene)
+send_requests(struct fixture *fixture)
 {
     static const uint8_t body[] = {0, 18, 0, 0, 0, 0, 0, 7, 0xff, 0xff};
-    uint8_t requests[ANSWERS * (4 + sizeof body)];
-    for (size_t i = 0; i < ANSWERS; i++) {
+    uint8_t requests[RESPONSES * (4 + sizeof body)];
+    for (size_t i = 0; i < RESPONSES; i++) {
         uint8_t *at = requests + i * (4 + sizeof body);
         bytes_put_u32(at, sizeof body);
         memcpy(at + 4, body, sizeof body);
     }
-    return connect_to_door(scene) &&
-           send(scene->client, requests, sizeof requests, MSG_NOSIGNAL) == (ssize_t)sizeof requests;
+    return connect_to_listener(fixture) && send(fixture->client, requests, sizeof requests,
+                                               MSG_NOSIGNAL) == (ssize_t)sizeof requests;
 }
 
 /** How many whole answers are in the bytes. */
 static int
-answers_in(const uint8_t *bytes, size_t n)
+count_responses(const uint8_t *bytes, size_t n)
 {
     int count = 0;
     for (size_t at = 0; n - at >= 8; count++) {
@@ -188,20 +189,21 @@ answers_in(const uint8_t *bytes, size_t n)
 
 /** Turns the loop until all answers are there (0) or the connection has ended (negative). */
 static int
-wait_for_answers(struct scene *scene)
+wait_for_responses(struct fixture *fixture)
 {
     uint8_t bytes[4096];
     size_t n = 0;
-    for (int turn = 0; turn < TURNS_MAX; turn++) {
-        loop_turn(scene->loop);
-        ssize_t got = recv(scene->client, bytes + n, sizeof bytes - n, MSG_DONTWAIT);
+    for (int iteration = 0; iteration < ITERATIONS_MAX; iteration++) {
+        loop_run_once(fixture->loop);
+        ssize_t got = recv(fixture->client, bytes + n, sizeof bytes - n, MSG_DONTWAIT);
         if (got == 0)
             return -BUS_ERR_NETWORK_EXCEPTION;
         n += got > 0 ? (size_t)got : 0;
-        if (answers_in(bytes, n) == ANSWERS)
+        if (count_responses(bytes, n) == RESPONSES)
             return 0;
         torture_pause();
-        poll(&(struct pollfd){.fd = scene->client, .events = POLLIN}, 1, got > 0 ? 0 : TURN_MS);
+        poll(&(struct pollfd){.fd = fixture->client, .events = POLLIN}, 1,
+            got > 0 ? 0 : ITERATION_MS);
         torture_resume();
     }
     return 1;
@@ -209,33 +211,33 @@ wait_for_answers(struct scene *scene)
 
 /** A client is answered or turned away, never left waiting; whatever fails, all is given back. */
 static int
-run_door(bool tcp)
+run_listener(bool tcp)
 {
-    struct scene scene;
+    struct fixture fixture;
     torture_pause();
-    bool ready = prepare(&scene, tcp);
+    bool ready = prepare(&fixture, tcp);
     torture_resume();
-    int rc = ready ? open_door(&scene) : 99;
+    int rc = ready ? open_listener(&fixture) : 99;
     if (rc == 0) {
         torture_pause();
-        bool asked = ask(&scene);
+        bool sent = send_requests(&fixture);
         torture_resume();
-        rc = asked ? wait_for_answers(&scene) : 98;
+        rc = sent ? wait_for_responses(&fixture) : 98;
     }
-    if (rc == 0 && hall_connections(scene.hall) != 1)
+    if (rc == 0 && server_connection_count(fixture.server) != 1)
         rc = 97;
-    if (scene.door)
-        unix_door_quiesce(scene.door);
-    if (scene.kafka)
-        kafka_door_quiesce(scene.kafka);
-    if (scene.hall)
-        hall_quiesce(scene.hall);
-    unix_door_close(&scene.door);
-    kafka_door_close(&scene.kafka);
-    hall_close(&scene.hall);
-    broker_close(&scene.broker);
+    if (fixture.unix_listener)
+        unix_listener_quiesce(fixture.unix_listener);
+    if (fixture.tcp_listener)
+        tcp_listener_quiesce(fixture.tcp_listener);
+    if (fixture.server)
+        server_quiesce(fixture.server);
+    unix_listener_close(&fixture.unix_listener);
+    tcp_listener_close(&fixture.tcp_listener);
+    server_close(&fixture.server);
+    broker_close(&fixture.broker);
     torture_pause();
-    clean_up(&scene);
+    clean_up(&fixture);
     torture_resume();
     return rc;
 }
@@ -244,12 +246,12 @@ int
 scenario_unix_listener(void *unused)
 {
     (void)unused;
-    return run_door(false);
+    return run_listener(false);
 }
 
 int
 scenario_tcp_listener(void *unused)
 {
     (void)unused;
-    return run_door(true);
+    return run_listener(true);
 }

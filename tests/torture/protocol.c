@@ -80,8 +80,8 @@ scenario_frames(void *unused)
         rc = frame_end(&stream, start, 0);
     }
     for (size_t at = 0; at < stream.length && rc == 0; at += 1000) {
-        size_t piece = stream.length - at < 1000 ? stream.length - at : 1000;
-        rc = frame_reader_feed(&reader, stream.data + at, piece);
+        size_t chunk = stream.length - at < 1000 ? stream.length - at : 1000;
+        rc = frame_reader_feed(&reader, stream.data + at, chunk);
         while (rc == 0 && frame_reader_next(&reader, &frame, &n) == FRAME_READY)
             rc = n == sizeof body && memcmp(frame, body, n) == 0 ? 0 : 1;
     }

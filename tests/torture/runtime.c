@@ -25,7 +25,7 @@ scenario_loop(void *unused)
     struct loop *loop;
     struct loop_timer *timer = NULL;
     struct loop_fd *watch = NULL;
-    struct loop_post *post = NULL;
+    struct loop_async *async = NULL;
     struct loop_signal *usr = NULL;
     torture_pause();
     int fd = eventfd(0, EFD_CLOEXEC);
@@ -36,7 +36,7 @@ scenario_loop(void *unused)
     if (rc == 0)
         rc = loop_fd_new(loop, fd, NULL, NULL, &watch);
     if (rc == 0)
-        rc = loop_post_new(loop, stop, loop, &post);
+        rc = loop_async_new(loop, stop, loop, &async);
     if (rc == 0)
         rc = loop_signal_new(loop, SIGUSR2, stop, loop, &usr);
     if (rc == 0) {
@@ -45,7 +45,7 @@ scenario_loop(void *unused)
     }
     loop_timer_free(&timer);
     loop_fd_free(&watch);
-    loop_post_free(&post);
+    loop_async_free(&async);
     loop_signal_free(&usr);
     if (fd >= 0) {
         loop_free(&loop);

@@ -18,7 +18,7 @@ static const struct {
 };
 
 static bool
-wanted(const char *name, int argc, char **argv)
+is_selected(const char *name, int argc, char **argv)
 {
     for (int i = 1; i < argc; i++)
         if (strcmp(name, argv[i]) == 0)
@@ -31,7 +31,7 @@ torture_run_all(int argc, char **argv)
 {
     int failed = 0;
     for (size_t i = 0; i < sizeof scenarios / sizeof scenarios[0]; i++)
-        if (wanted(scenarios[i].name, argc, argv))
+        if (is_selected(scenarios[i].name, argc, argv))
             failed += !torture_run(scenarios[i].name, scenarios[i].run, NULL);
     return failed;
 }
@@ -40,7 +40,7 @@ torture_run_all(int argc, char **argv)
 
 /* The second block stays when the third allocation fails. */
 static int
-forgets_a_block(void *unused)
+leaks_a_block(void *unused)
 {
     (void)unused;
     char *first = malloc(10);
@@ -55,7 +55,7 @@ forgets_a_block(void *unused)
 }
 
 static int
-forgets_a_file(void *unused)
+leaks_a_file(void *unused)
 {
     (void)unused;
     int first = open("/dev/null", O_RDONLY | O_CLOEXEC);
@@ -70,7 +70,7 @@ forgets_a_file(void *unused)
 }
 
 static int
-forgets_a_mapping(void *unused)
+leaks_a_mapping(void *unused)
 {
     (void)unused;
     void *page = mmap(NULL, 4096, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
@@ -85,7 +85,7 @@ forgets_a_mapping(void *unused)
 }
 
 static int
-forgets_an_object(void *unused)
+leaks_an_object(void *unused)
 {
     (void)unused;
     char name[64];
@@ -101,7 +101,7 @@ forgets_an_object(void *unused)
 }
 
 static int
-takes_a_failure_for_success(void *unused)
+returns_wrong_result(void *unused)
 {
     (void)unused;
     char *block = calloc(1, 10);
@@ -120,26 +120,26 @@ never_works(void *unused)
 static const struct {
     const char *name;
     torture_scenario *run;
-    const char *complaint;
-} bad_ones[] = {
-    {"a lost block", forgets_a_block, "allocation 3 failing"},
-    {"a lost file", forgets_a_file, "/dev/null"},
-    {"a lost mapping", forgets_a_mapping, "bytes mapped"},
-    {"a lost shared-memory object", forgets_an_object, "shmbus-torture"},
-    {"a failure taken for success", takes_a_failure_for_success, "returns 7"},
+    const char *expected;
+} bad_scenarios[] = {
+    {"a lost block", leaks_a_block, "allocation 3 failing"},
+    {"a lost file", leaks_a_file, "/dev/null"},
+    {"a lost mapping", leaks_a_mapping, "bytes mapped"},
+    {"a lost shared-memory object", leaks_an_object, "shmbus-torture"},
+    {"a failure taken for success", returns_wrong_result, "returns 7"},
     {"a scenario that never works", never_works, "without any fault"},
 };
 
 static int
-run_bad_ones(void)
+run_bad_scenarios(void)
 {
     int missed = 0;
     char object[64];
-    for (size_t i = 0; i < sizeof bad_ones / sizeof bad_ones[0]; i++) {
+    for (size_t i = 0; i < sizeof bad_scenarios / sizeof bad_scenarios[0]; i++) {
         char why[TORTURE_WHY_BYTES_MAX];
-        bool holds = torture_holds(bad_ones[i].name, bad_ones[i].run, NULL, why);
-        bool seen = !holds && strstr(why, bad_ones[i].complaint);
-        printf("%s - torture sees %s%s%s\n", seen ? "ok" : "not ok", bad_ones[i].name,
+        bool passed = torture_check(bad_scenarios[i].name, bad_scenarios[i].run, NULL, why);
+        bool seen = !passed && strstr(why, bad_scenarios[i].expected);
+        printf("%s - torture sees %s%s%s\n", seen ? "ok" : "not ok", bad_scenarios[i].name,
             seen ? "" : ", not: ", seen ? "" : why);
         missed += !seen;
     }
@@ -152,7 +152,7 @@ run_bad_ones(void)
 int
 main(int argc, char **argv)
 {
-    int failed = argc == 1 ? run_bad_ones() : 0;
+    int failed = argc == 1 ? run_bad_scenarios() : 0;
     failed += torture_run_all(argc, argv);
     return failed == 0 ? 0 : 1;
 }

@@ -16,11 +16,11 @@
 enum { BATCHES = 8, VALUE_BYTES = 9000, BATCH_BYTES_MAX = VALUE_BYTES + 200 };
 
 /* One data folder and what was promised about it. */
-struct world {
-    char folder[64];
+struct fixture {
+    char dir[64];
     char instance[64];
-    struct store_checkpoint checkpoint; /* generation 0: none */
-    struct store *store;
+    struct log_checkpoint checkpoint; /* generation 0: none */
+    struct log_manager *manager;
     struct log *log;
     int64_t acknowledged; /* offsets below were appended */
     uint8_t batch[BATCH_BYTES_MAX];
@@ -36,120 +36,120 @@ static const struct log_options log_settings = {.topic = "t",
     .index_interval_bytes = 1000};
 
 static int
-load(void *context, const uint8_t *topic_id, int32_t partition, struct store_checkpoint *checkpoint)
+load(void *context, const uint8_t *topic_id, int32_t partition, struct log_checkpoint *checkpoint)
 {
-    const struct world *world = context;
+    const struct fixture *fixture = context;
     (void)topic_id;
     (void)partition;
-    *checkpoint = world->checkpoint;
-    return world->checkpoint.generation > 0 ? 0 : STORE_CHECKPOINT_NONE;
+    *checkpoint = fixture->checkpoint;
+    return fixture->checkpoint.generation > 0 ? 0 : CHECKPOINT_NONE;
 }
 
 static int
-save(void *context, const struct store_checkpoint *checkpoints, size_t count)
+save(void *context, const struct log_checkpoint *checkpoints, size_t count)
 {
-    struct world *world = context;
-    world->checkpoint = checkpoints[count - 1];
+    struct fixture *fixture = context;
+    fixture->checkpoint = checkpoints[count - 1];
     return 0;
 }
 
 static int
 drop(void *context, const uint8_t *topic_id, int32_t partition)
 {
-    struct world *world = context;
+    struct fixture *fixture = context;
     (void)topic_id;
     (void)partition;
-    world->checkpoint.generation = 0;
+    fixture->checkpoint.generation = 0;
     return 0;
 }
 
 static int
-open_all(struct world *world)
+open_all(struct fixture *fixture)
 {
-    struct store_options options = {.data = world->folder,
-        .checkpoints = {.load = load, .save = save, .drop = drop, .context = world},
+    struct log_manager_options options = {.data_dir = fixture->dir,
+        .checkpoints = {.load = load, .save = save, .drop = drop, .context = fixture},
         .append_lock_timeout_ms = 100};
-    int rc = store_open(&options, &world->store);
-    return rc < 0 ? rc : log_open(world->store, &log_settings, &world->log);
+    int rc = log_manager_open(&options, &fixture->manager);
+    return rc < 0 ? rc : log_open(fixture->manager, &log_settings, &fixture->log);
 }
 
 static void
-close_all(struct world *world)
+close_all(struct fixture *fixture)
 {
-    log_close(&world->log);
-    store_close(&world->store);
+    log_close(&fixture->log);
+    log_manager_close(&fixture->manager);
 }
 
 static int
-append(struct world *world)
+append(struct fixture *fixture)
 {
     struct append_batch batch = {
-        .bytes = world->batch, .size_bytes = world->batch_bytes, .offsets = 1};
+        .bytes = fixture->batch, .size_bytes = fixture->batch_bytes, .offset_count = 1};
     struct append_result result;
-    int rc = log_append(world->log, &batch, 1000, &result);
+    int rc = log_append(fixture->log, &batch, 1000, &result);
     if (rc == LOG_APPENDED)
-        world->acknowledged = result.base_offset + 1;
+        fixture->acknowledged = result.base_offset + 1;
     return rc;
 }
 
 /* Reads everything from the start; a positive number when something acknowledged is missing. */
 static int
-read_back(struct world *world)
+read_back(struct fixture *fixture)
 {
     struct log_bounds bounds;
-    int rc = log_bounds(world->log, &bounds);
+    int rc = log_bounds(fixture->log, &bounds);
     if (rc < 0)
         return rc;
-    if (bounds.end_offset < world->acknowledged)
+    if (bounds.end_offset < fixture->acknowledged)
         return 1;
     struct log_read_options options = {.max_bytes = 20000, .at_least_one = true};
-    for (options.offset = bounds.start_offset; options.offset < world->acknowledged;) {
+    for (options.offset = bounds.start_offset; options.offset < fixture->acknowledged;) {
         struct log_slice slice;
-        rc = log_read(world->log, &options, &slice);
+        rc = log_read(fixture->log, &options, &slice);
         if (rc < 0)
             return rc;
-        bool good = slice.bytes > 0 && slice.first_offset == options.offset;
+        bool ok = slice.bytes > 0 && slice.first_offset == options.offset;
         options.offset = slice.next_offset;
         log_slice_release(&slice);
-        if (!good)
+        if (!ok)
             return 2;
     }
     return 0;
 }
 
 static int
-look_around(struct world *world)
+run_lookups(struct fixture *fixture)
 {
     struct log_attachment attachment;
-    struct log_found found;
-    struct log_epoch_end end;
-    int rc = log_attach(world->log, LOG_ACCESS_WRITE, &attachment);
+    struct timestamp_offset found;
+    struct log_epoch_end epoch_end;
+    int rc = log_attach(fixture->log, LOG_ACCESS_WRITE, &attachment);
     if (rc < 0)
         return rc;
     log_attachment_close(&attachment);
-    rc = log_find_time(world->log, 1, &found);
+    rc = log_find_time(fixture->log, 1, &found);
     if (rc == 0 && found.offset != 0)
         return 3;
     if (rc == 0)
-        rc = log_find_epoch_end(world->log, 0, &end);
+        rc = log_find_epoch_end(fixture->log, 0, &epoch_end);
     return rc;
 }
 
 /* Faults are off: a reboot takes the shared memory away. */
 static void
-reboot(struct world *world)
+reboot(struct fixture *fixture)
 {
     char path[512];
     torture_pause();
-    snprintf(path, sizeof path, "%s/format", world->folder);
+    snprintf(path, sizeof path, "%s/format", fixture->dir);
     FILE *file = fopen(path, "r");
-    if (file && fscanf(file, "%*s %*s instance %63s", world->instance) != 1)
-        world->instance[0] = '\0';
+    if (file && fscanf(file, "%*s %*s instance %63s", fixture->instance) != 1)
+        fixture->instance[0] = '\0';
     if (file)
         fclose(file);
     DIR *dir = opendir("/dev/shm");
-    for (struct dirent *entry; dir && world->instance[0] && (entry = readdir(dir));)
-        if (strstr(entry->d_name, world->instance)) {
+    for (struct dirent *entry; dir && fixture->instance[0] && (entry = readdir(dir));)
+        if (strstr(entry->d_name, fixture->instance)) {
             snprintf(path, sizeof path, "/dev/shm/%s", entry->d_name);
             unlink(path);
         }
@@ -159,42 +159,42 @@ reboot(struct world *world)
 }
 
 static int
-fill(struct world *world)
+fill(struct fixture *fixture)
 {
-    int rc = open_all(world);
+    int rc = open_all(fixture);
     for (int i = 0; rc == 0 && i < BATCHES; i++) {
-        rc = append(world);
+        rc = append(fixture);
         if (i % 3 == 2)
-            (void)store_service(world->store, true);
+            (void)log_manager_maintain(fixture->manager, true);
     }
     if (rc == 0)
-        rc = look_around(world);
+        rc = run_lookups(fixture);
     if (rc == 0)
-        rc = store_flush(world->store);
+        rc = log_manager_flush(fixture->manager);
     if (rc == 0)
-        rc = read_back(world);
+        rc = read_back(fixture);
     return rc;
 }
 
 static int
-live(struct world *world)
+run_lifecycle(struct fixture *fixture)
 {
-    int rc = fill(world);
-    close_all(world);
+    int rc = fill(fixture);
+    close_all(fixture);
     if (rc != 0)
         return rc;
-    rc = open_all(world);
+    rc = open_all(fixture);
     if (rc == 0)
-        rc = append(world);
-    close_all(world);
+        rc = append(fixture);
+    close_all(fixture);
     if (rc != 0)
         return rc;
-    reboot(world);
-    rc = open_all(world);
+    reboot(fixture);
+    rc = open_all(fixture);
     if (rc == 0)
-        rc = read_back(world);
+        rc = read_back(fixture);
     if (rc == 0)
-        rc = append(world);
+        rc = append(fixture);
     return rc;
 }
 
@@ -208,33 +208,33 @@ remove_one(const char *path, const struct stat *status, int type, struct FTW *ft
 }
 
 static void
-begin(struct world *world)
+set_up(struct fixture *fixture)
 {
-    *world = (struct world){0};
+    *fixture = (struct fixture){0};
     torture_pause();
-    snprintf(world->folder, sizeof world->folder, "/dev/shm/shmbus-torture-XXXXXX");
-    if (!mkdtemp(world->folder))
-        world->folder[0] = '\0';
+    snprintf(fixture->dir, sizeof fixture->dir, "/dev/shm/shmbus-torture-XXXXXX");
+    if (!mkdtemp(fixture->dir))
+        fixture->dir[0] = '\0';
     struct batch_single single = {.ts = 5,
         .key_bytes = -1,
         .value_bytes = VALUE_BYTES,
         .producer_id = -1,
         .producer_epoch = -1,
         .base_sequence = -1};
-    world->batch_bytes = batch_single_bytes(-1, VALUE_BYTES);
-    size_t at = batch_single_begin(world->batch, &single);
-    memset(world->batch + at, 'x', VALUE_BYTES);
-    batch_single_finish(world->batch, world->batch_bytes);
+    fixture->batch_bytes = batch_single_bytes(-1, VALUE_BYTES);
+    size_t at = batch_single_begin(fixture->batch, &single);
+    memset(fixture->batch + at, 'x', VALUE_BYTES);
+    batch_single_finish(fixture->batch, fixture->batch_bytes);
     torture_resume();
 }
 
 static void
-end(struct world *world)
+tear_down(struct fixture *fixture)
 {
-    close_all(world);
-    reboot(world);
+    close_all(fixture);
+    reboot(fixture);
     torture_pause();
-    nftw(world->folder, remove_one, 8, FTW_DEPTH | FTW_PHYS);
+    nftw(fixture->dir, remove_one, 8, FTW_DEPTH | FTW_PHYS);
     torture_resume();
 }
 
@@ -244,18 +244,18 @@ int
 scenario_storage(void *unused)
 {
     (void)unused;
-    struct world world;
-    begin(&world);
-    int rc = live(&world);
-    close_all(&world);
+    struct fixture fixture;
+    set_up(&fixture);
+    int rc = run_lifecycle(&fixture);
+    close_all(&fixture);
     torture_pause();
-    int after = open_all(&world);
+    int after = open_all(&fixture);
     if (after == 0)
-        after = read_back(&world);
+        after = read_back(&fixture);
     if (after < 0)
         printf("# afterwards: %s\n", err_text());
     torture_resume();
-    end(&world);
+    tear_down(&fixture);
     return after != 0 ? 10 + abs(after) : rc;
 }
 
@@ -264,21 +264,21 @@ int
 scenario_storage_delete(void *unused)
 {
     (void)unused;
-    struct world world;
-    begin(&world);
+    struct fixture fixture;
+    set_up(&fixture);
     torture_pause();
-    int rc = open_all(&world);
+    int rc = open_all(&fixture);
     if (rc == 0)
-        rc = append(&world);
+        rc = append(&fixture);
     torture_resume();
     if (rc == 0)
-        rc = log_delete(&world.log);
+        rc = log_delete(&fixture.log);
     torture_pause();
-    int after = world.store ? log_remove(world.store, &log_settings) : 0;
-    char *path = world.store ? log_folder(world.store, &log_settings) : NULL;
+    int after = fixture.manager ? log_remove(fixture.manager, &log_settings) : 0;
+    char *path = fixture.manager ? log_dir(fixture.manager, &log_settings) : NULL;
     bool left = path && access(path, F_OK) == 0;
     free(path);
     torture_resume();
-    end(&world);
+    tear_down(&fixture);
     return after < 0 || left ? 1 : rc;
 }

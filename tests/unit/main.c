@@ -9,7 +9,7 @@
 
 static const struct {
     const char *name;
-    void (*registers)(void);
+    void (*register_suite)(void);
 } suites[] = {
 #define X(module) {#module, register_##module},
 #include "unit/suites.def"
@@ -17,7 +17,7 @@ static const struct {
 };
 
 static void
-refuse(const char *what)
+die(const char *what)
 {
     fprintf(stderr, "unit: %s: %s\n", what, CU_get_error_msg());
     exit(1);
@@ -28,15 +28,15 @@ unit_register(const char *suite, const struct unit_case *cases)
 {
     CU_pSuite added = CU_add_suite(suite, NULL, NULL);
     if (!added)
-        refuse(suite);
+        die(suite);
     for (; cases->name; cases++)
         if (!CU_add_test(added, cases->name, cases->run))
-            refuse(cases->name);
+            die(cases->name);
 }
 
 /* A line per case, in the form that tests/lib/driver.sh counts. */
 static void
-tell_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord failure)
+report_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord failure)
 {
     printf("%s - %s: %s\n", failure ? "not ok" : "ok", suite->pName, test->pName);
     for (CU_pFailureRecord at = failure; at; at = at->pNext)
@@ -45,24 +45,24 @@ tell_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord fa
 }
 
 static bool
-wanted(const char *name, int argc, char **argv)
+is_selected(const char *name, int argc, char **argv)
 {
     for (int i = 1; i < argc; i++) {
-        bool without = argv[i][0] == '-';
-        if (strcmp(name, argv[i] + without) == 0)
-            return !without;
+        bool exclude = argv[i][0] == '-';
+        if (strcmp(name, argv[i] + exclude) == 0)
+            return !exclude;
     }
     return argc == 1 || argv[1][0] == '-';
 }
 
 static unsigned
-register_wanted(int argc, char **argv)
+register_selected(int argc, char **argv)
 {
     unsigned count = 0;
     for (size_t i = 0; i < sizeof suites / sizeof suites[0]; i++) {
-        if (!wanted(suites[i].name, argc, argv))
+        if (!is_selected(suites[i].name, argc, argv))
             continue;
-        suites[i].registers();
+        suites[i].register_suite();
         count++;
     }
     return count;
@@ -73,14 +73,14 @@ int
 main(int argc, char **argv)
 {
     if (CU_initialize_registry() != CUE_SUCCESS)
-        refuse("registry");
-    if (register_wanted(argc, argv) == 0) {
+        die("registry");
+    if (register_selected(argc, argv) == 0) {
         fprintf(stderr, "unit: no suite of that name; the names are in tests/unit/suites.def\n");
         return 2;
     }
-    CU_set_test_complete_handler(tell_case);
+    CU_set_test_complete_handler(report_case);
     if (CU_run_all_tests() != CUE_SUCCESS)
-        refuse("run");
+        die("run");
     unsigned failed = CU_get_number_of_tests_failed() + CU_get_number_of_suites_failed();
     printf("# %u cases, %u failed, %u assertions\n", CU_get_number_of_tests_run(), failed,
         CU_get_number_of_asserts());

@@ -24,7 +24,7 @@ command_at(size_t index)
 }
 
 static bool
-same(const char *a, const char *b)
+same_name(const char *a, const char *b)
 {
     return a == b || (a && b && strcmp(a, b) == 0);
 }
@@ -33,7 +33,7 @@ const struct command *
 command_find(const char *group, const char *name)
 {
     for (size_t i = 0; i < COMMANDS; i++)
-        if (same(commands[i]->group, group) && same(commands[i]->name, name))
+        if (same_name(commands[i]->group, group) && same_name(commands[i]->name, name))
             return commands[i];
     return NULL;
 }
@@ -53,7 +53,7 @@ command_suggest(const char *group, const char *name)
     struct suggest suggest;
     suggest_init(&suggest, name);
     for (size_t i = 0; i < COMMANDS; i++) {
-        if (group && same(commands[i]->group, group))
+        if (group && same_name(commands[i]->group, group))
             suggest_try(&suggest, commands[i]->name);
         else if (!group)
             suggest_try(&suggest, commands[i]->group ? commands[i]->group : commands[i]->name);

@@ -9,39 +9,39 @@
 #define TIMEOUT_MS_TEXT "500"
 
 /** Where the last word of the line stands. */
-struct place {
+struct completion {
     struct ctl *ctl;
     const char *word;   /* what is written of it */
     const char *prefix; /* what stands before it in the same word of the shell; NULL: nothing */
     const char *group;
     const struct command *command;
-    const struct opt_row *value_of; /* it is the value of this option */
-    const char *setting;            /* it is the value of this setting; else NULL */
-    enum opt_complete setting_kind; /* of that */
-    bool at_setting;                /* the '=' behind its name was seen */
-    int arguments;                  /* of the command before it */
+    const struct opt_def *pending_option; /* it is the value of this option */
+    const char *setting;                  /* it is the value of this setting; else NULL */
+    enum opt_complete setting_kind;       /* of that */
+    bool seen_equals;                     /* the '=' behind its name was seen */
+    int arguments;                        /* of the command before it */
 };
 
 /** What follows the first word of a value that has two. */
-static const struct opt_row second_word = {.key = OPT_LONG, .name = "", .value = ""};
+static const struct opt_def second_word_option = {.key = OPT_LONG, .name = "", .value = ""};
 
 static void
-offer(const struct place *place, const char *text, const char *tail)
+offer(const struct completion *completion, const char *text, const char *tail)
 {
-    if (strncmp(text, place->word, strlen(place->word)) == 0)
-        printf("%s%s%s\n", place->prefix ? place->prefix : "", text, tail);
+    if (strncmp(text, completion->word, strlen(completion->word)) == 0)
+        printf("%s%s%s\n", completion->prefix ? completion->prefix : "", text, tail);
 }
 
 /** Connects without patience; NULL when there is no busd. */
 static struct bus *
-connect_at_once(const struct place *place)
+connect_with_short_timeout(const struct completion *completion)
 {
     struct bus *bus = NULL;
     struct bus_config *config = bus_config_new();
     if (!config)
         return NULL;
-    if (place->ctl->socket)
-        bus_config_set(config, "socket.path", place->ctl->socket);
+    if (completion->ctl->socket)
+        bus_config_set(config, "socket.path", completion->ctl->socket);
     bus_config_set(config, "request.timeout.ms", TIMEOUT_MS_TEXT);
     bus_config_set(config, "socket.connection.setup.timeout.ms", TIMEOUT_MS_TEXT);
     bus_open(config, &bus);
@@ -50,13 +50,13 @@ connect_at_once(const struct place *place)
 }
 
 static void
-offer_topics(const struct place *place)
+offer_topics(const struct completion *completion)
 {
     struct bus_topics *topics;
-    struct bus *bus = connect_at_once(place);
+    struct bus *bus = connect_with_short_timeout(completion);
     if (bus && bus_topics_fetch(bus, NULL, &topics) == 0) {
         for (size_t i = 0; i < bus_topics_count(topics); i++)
-            offer(place, bus_topics_name(topics, i), "");
+            offer(completion, bus_topics_name(topics, i), "");
         bus_topics_free(&topics);
     }
     bus_close(&bus);
@@ -64,22 +64,22 @@ offer_topics(const struct place *place)
 
 /** Any client can name a group, and the shell puts what is offered on the command line as it is. */
 static bool
-is_plain(const char *name)
+is_shell_safe(const char *name)
 {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-";
     return name[0] != '-' && name[strspn(name, plain)] == '\0';
 }
 
 static void
-offer_groups(const struct place *place)
+offer_groups(const struct completion *completion)
 {
     struct bus_groups *groups;
     struct bus_group_state state;
-    struct bus *bus = connect_at_once(place);
+    struct bus *bus = connect_with_short_timeout(completion);
     if (bus && bus_groups_fetch(bus, NULL, &groups) == 0) {
         for (size_t i = 0; bus_groups_get(groups, i, &state) == 0; i++)
-            if (is_plain(state.group))
-                offer(place, state.group, "");
+            if (is_shell_safe(state.group))
+                offer(completion, state.group, "");
         bus_groups_free(&groups);
     }
     bus_close(&bus);
@@ -88,64 +88,65 @@ offer_groups(const struct place *place)
 static bool
 is_of_kind(const struct setting *setting, enum opt_complete kind)
 {
-    bool of_topic = strcmp(setting->scope, "topic") == 0;
-    bool of_busd = strcmp(setting->scope, "busd") == 0;
+    bool is_topic = strcmp(setting->scope, "topic") == 0;
+    bool is_busd = strcmp(setting->scope, "busd") == 0;
     if (kind == OPT_ANY_SETTING)
         return true;
-    return kind == OPT_TOPIC_SETTING ? of_topic : !of_topic && !of_busd;
+    return kind == OPT_TOPIC_SETTING ? is_topic : !is_topic && !is_busd;
 }
 
 static void
-offer_settings(const struct place *place, enum opt_complete kind)
+offer_settings(const struct completion *completion, enum opt_complete kind)
 {
     struct setting setting;
     for (size_t i = 0; settings_at(i, &setting); i++) {
         if (is_of_kind(&setting, kind))
-            offer(place, setting.name, kind == OPT_ANY_SETTING ? "" : "=");
+            offer(completion, setting.name, kind == OPT_ANY_SETTING ? "" : "=");
     }
 }
 
 /** Offers the words between bars behind what is written up to the last comma, if it is a list. */
 static void
-offer_choices(const struct place *place, const char *choices, bool is_list)
+offer_choices(const struct completion *completion, const char *choices, bool is_list)
 {
     char text[2 * SETTING_RANGE_BYTES];
-    const char *comma = is_list ? strrchr(place->word, ',') : NULL;
-    int kept = comma ? (int)(comma + 1 - place->word) : 0;
+    const char *comma = is_list ? strrchr(completion->word, ',') : NULL;
+    int kept = comma ? (int)(comma + 1 - completion->word) : 0;
     for (size_t length; *choices; choices += length + (choices[length] == '|')) {
         length = strcspn(choices, "|");
-        snprintf(text, sizeof text, "%.*s%.*s", kept, place->word, (int)length, choices);
-        offer(place, text, "");
+        snprintf(text, sizeof text, "%.*s%.*s", kept, completion->word, (int)length, choices);
+        offer(completion, text, "");
     }
 }
 
 /** The values of a setting that can be told: its words, or true and false. */
 static void
-offer_setting_values(const struct place *place)
+offer_setting_values(const struct completion *completion)
 {
     struct setting setting;
     for (size_t i = 0; settings_at(i, &setting); i++) {
-        if (strcmp(setting.name, place->setting) != 0 || !is_of_kind(&setting, place->setting_kind))
+        if (strcmp(setting.name, completion->setting) != 0 ||
+            !is_of_kind(&setting, completion->setting_kind))
             continue;
         if (strchr(setting.range, '|'))
-            offer_choices(place, setting.range, strcmp(setting.type, "list") == 0);
+            offer_choices(completion, setting.range, strcmp(setting.type, "list") == 0);
         else if (strcmp(setting.type, "bool") == 0)
-            offer_choices(place, "true|false", false);
+            offer_choices(completion, "true|false", false);
     }
 }
 
 /** The same where the whole of name=value is one word. */
 static void
-offer_pairs(const struct place *place, enum opt_complete kind)
+offer_pairs(const struct completion *completion, enum opt_complete kind)
 {
     char name[128], text[256];
-    size_t length = strcspn(place->word, "=");
+    size_t length = strcspn(completion->word, "=");
     if (length >= sizeof name)
         return;
-    memcpy(name, place->word, length);
+    memcpy(name, completion->word, length);
     name[length] = '\0';
-    struct place value = *place;
-    value.word = place->word + length + 1;
+    struct completion value = *completion;
+    value.word = completion->word + length + 1;
     value.setting = name;
     value.setting_kind = kind;
     value.prefix = text;
@@ -154,32 +155,32 @@ offer_pairs(const struct place *place, enum opt_complete kind)
 }
 
 static void
-offer_kind(const struct place *place, enum opt_complete kind)
+offer_kind(const struct completion *completion, enum opt_complete kind)
 {
     switch (kind) {
     case OPT_NOTHING:
         return;
     case OPT_TOPIC:
-        offer_topics(place);
+        offer_topics(completion);
         return;
     case OPT_GROUP:
-        offer_groups(place);
+        offer_groups(completion);
         return;
     case OPT_FILE:
         puts(":files");
         return;
     default:
-        if (strchr(place->word, '='))
-            offer_pairs(place, kind);
+        if (strchr(completion->word, '='))
+            offer_pairs(completion, kind);
         else
-            offer_settings(place, kind);
+            offer_settings(completion, kind);
         return;
     }
 }
 
 /** The lower-case words between bars, as in "none|zstd". */
 static void
-offer_words(const struct place *place, const char *words)
+offer_words(const struct completion *completion, const char *words)
 {
     char word[64];
     while (strchr(words, '|') || *words) {
@@ -189,7 +190,7 @@ offer_words(const struct place *place, const char *words)
         if (literal) {
             memcpy(word, words, first);
             word[first] = '\0';
-            offer(place, word, "");
+            offer(completion, word, "");
         }
         words += length;
         words += *words == '|';
@@ -197,50 +198,50 @@ offer_words(const struct place *place, const char *words)
 }
 
 static void
-offer_options(const struct place *place, const struct opt_row *rows)
+offer_options(const struct completion *completion, const struct opt_def *options)
 {
     char name[64];
-    for (; rows && rows->key; rows++) {
-        snprintf(name, sizeof name, "--%s", rows->name);
-        offer(place, name, "");
+    for (; options && options->key; options++) {
+        snprintf(name, sizeof name, "--%s", options->name);
+        offer(completion, name, "");
     }
 }
 
 static void
-offer_commands(const struct place *place)
+offer_commands(const struct completion *completion)
 {
     const struct command *command;
     const char *last = NULL;
     for (size_t i = 0; (command = command_at(i)); i++) {
-        if (place->group) {
-            if (command->group && strcmp(command->group, place->group) == 0)
-                offer(place, command->name, "");
+        if (completion->group) {
+            if (command->group && strcmp(command->group, completion->group) == 0)
+                offer(completion, command->name, "");
         } else if (!command->group) {
-            offer(place, command->name, "");
+            offer(completion, command->name, "");
         } else if (!last || strcmp(last, command->group) != 0) {
-            offer(place, last = command->group, "");
+            offer(completion, last = command->group, "");
         }
     }
 }
 
-static const struct opt_row *
-find_row(const struct opt_row *rows, const char *word)
+static const struct opt_def *
+find_option(const struct opt_def *options, const char *word)
 {
-    for (; rows && rows->key; rows++) {
-        bool by_name = word[1] == '-' && strcmp(word + 2, rows->name) == 0;
-        bool by_letter = word[1] == rows->key && word[2] == '\0';
+    for (; options && options->key; options++) {
+        bool by_name = word[1] == '-' && strcmp(word + 2, options->name) == 0;
+        bool by_letter = word[1] == options->key && word[2] == '\0';
         if (by_name || by_letter)
-            return rows;
+            return options;
     }
     return NULL;
 }
 
 /** Whether the option's value goes on behind this word, as in "offset N". */
 static bool
-has_second_word(const struct opt_row *row, const char *word)
+has_second_word(const struct opt_def *option, const char *word)
 {
     size_t length = strlen(word);
-    for (const char *at = row->value; at && *at; at += strcspn(at, "|"), at += *at == '|')
+    for (const char *at = option->value; at && *at; at += strcspn(at, "|"), at += *at == '|')
         if (strncmp(at, word, length) == 0 && at[length] == ' ')
             return true;
     return false;
@@ -248,87 +249,88 @@ has_second_word(const struct opt_row *row, const char *word)
 
 /** Takes the value of an option. */
 static void
-pass_value(struct place *place, const struct opt_row *row, const char *word)
+scan_value(struct completion *completion, const struct opt_def *option, const char *word)
 {
-    if (row->key == OPT_SOCKET)
-        place->ctl->socket = word;
-    if (has_second_word(row, word))
-        place->value_of = &second_word;
-    if (row->complete >= OPT_TOPIC_SETTING) {
-        place->setting = word;
-        place->setting_kind = row->complete;
+    if (option->key == OPT_SOCKET)
+        completion->ctl->socket = word;
+    if (has_second_word(option, word))
+        completion->pending_option = &second_word_option;
+    if (option->complete >= OPT_TOPIC_SETTING) {
+        completion->setting = word;
+        completion->setting_kind = option->complete;
     }
 }
 
 /** Takes a word before the last one. */
 static void
-pass(struct place *place, const char *word)
+scan_word(struct completion *completion, const char *word)
 {
-    const struct opt_row *before = place->value_of;
-    place->value_of = NULL;
-    if (before) {
+    const struct opt_def *previous = completion->pending_option;
+    completion->pending_option = NULL;
+    if (previous) {
         /* bash makes a word of its own of the '=' in --socket=PATH. */
         if (strcmp(word, "=") == 0)
-            place->value_of = before;
+            completion->pending_option = previous;
         else
-            pass_value(place, before, word);
+            scan_value(completion, previous, word);
         return;
     }
     /* And of the one in -c NAME=VALUE, where the name was taken for the whole value. */
-    if (place->setting && strcmp(word, "=") == 0 && !place->at_setting) {
-        place->at_setting = true;
+    if (completion->setting && strcmp(word, "=") == 0 && !completion->seen_equals) {
+        completion->seen_equals = true;
         return;
     }
-    bool was_value = place->at_setting;
-    place->setting = NULL;
-    place->at_setting = false;
+    bool was_value = completion->seen_equals;
+    completion->setting = NULL;
+    completion->seen_equals = false;
     if (was_value)
         return;
     if (word[0] == '-' && word[1]) {
-        const struct opt_row *row = find_row(opt_global, word);
-        if (!row && place->command)
-            row = find_row(place->command->options, word);
-        place->value_of = row && row->value ? row : NULL;
-    } else if (place->command) {
-        place->arguments++;
-    } else if (!place->group && command_is_group(word)) {
-        place->group = word;
+        const struct opt_def *option = find_option(opt_global, word);
+        if (!option && completion->command)
+            option = find_option(completion->command->options, word);
+        completion->pending_option = option && option->value ? option : NULL;
+    } else if (completion->command) {
+        completion->arguments++;
+    } else if (!completion->group && command_is_group(word)) {
+        completion->group = word;
     } else {
-        place->command = command_find(place->group, word);
+        completion->command = command_find(completion->group, word);
     }
 }
 
 static void
-offer_value(const struct place *place)
+offer_value(const struct completion *completion)
 {
-    if (strchr(place->value_of->value, '|'))
-        offer_words(place, place->value_of->value);
-    offer_kind(place, place->value_of->complete);
+    if (strchr(completion->pending_option->value, '|'))
+        offer_words(completion, completion->pending_option->value);
+    offer_kind(completion, completion->pending_option->complete);
 }
 
 int
 complete_words(struct ctl *ctl, int count, char **words)
 {
-    struct place place = {.ctl = ctl, .word = count > 0 ? words[count - 1] : ""};
+    struct completion completion = {.ctl = ctl, .word = count > 0 ? words[count - 1] : ""};
     for (int i = 0; i + 1 < count; i++)
-        pass(&place, words[i]);
-    if (place.value_of && strcmp(place.word, "=") == 0)
-        place.word = "";
+        scan_word(&completion, words[i]);
+    if (completion.pending_option && strcmp(completion.word, "=") == 0)
+        completion.word = "";
     /* The word behind -c NAME: its '=', or what is behind that. */
-    bool is_equals = strcmp(place.word, "=") == 0;
-    if (place.setting && (place.at_setting || is_equals)) {
-        place.word = place.at_setting ? place.word : "";
-        offer_setting_values(&place);
-    } else if (place.value_of) {
-        offer_value(&place);
-    } else if (place.word[0] == '-') {
-        if (place.command)
-            offer_options(&place, place.command->options);
-        offer_options(&place, opt_global);
-    } else if (!place.command) {
-        offer_commands(&place);
+    bool is_equals = strcmp(completion.word, "=") == 0;
+    if (completion.setting && (completion.seen_equals || is_equals)) {
+        completion.word = completion.seen_equals ? completion.word : "";
+        offer_setting_values(&completion);
+    } else if (completion.pending_option) {
+        offer_value(&completion);
+    } else if (completion.word[0] == '-') {
+        if (completion.command)
+            offer_options(&completion, completion.command->options);
+        offer_options(&completion, opt_global);
+    } else if (!completion.command) {
+        offer_commands(&completion);
     } else {
-        offer_kind(&place, place.arguments == 0 ? place.command->first : place.command->others);
+        offer_kind(&completion,
+            completion.arguments == 0 ? completion.command->first : completion.command->others);
     }
     return ctl_flush(ctl);
 }

@@ -11,7 +11,7 @@ enum {
 
 /** Prints `text` in lines from column `left` on, broken between words; the cursor is there. */
 static void
-wrap(FILE *to, int left, const char *text)
+print_wrapped(FILE *to, int left, const char *text)
 {
     int at = left;
     while (*text) {
@@ -33,33 +33,33 @@ wrap(FILE *to, int left, const char *text)
 
 /** The text of a row, in the column of the texts; the cursor is in column `at`. */
 static void
-explain(FILE *to, int at, const char *text)
+print_description(FILE *to, int at, const char *text)
 {
     if (at + 2 > LEFT_COLUMN) {
         fputc('\n', to);
         at = 0;
     }
     fprintf(to, "%*s", LEFT_COLUMN - at, "");
-    wrap(to, LEFT_COLUMN, text);
+    print_wrapped(to, LEFT_COLUMN, text);
 }
 
 static void
-help_rows(FILE *to, const struct opt_row *rows)
+print_options(FILE *to, const struct opt_def *options)
 {
-    for (; rows->key; rows++) {
+    for (; options->key; options++) {
         int at;
-        if (rows->key < OPT_LONG)
-            at = fprintf(to, "  -%c, --%s", rows->key, rows->name);
+        if (options->key < OPT_LONG)
+            at = fprintf(to, "  -%c, --%s", options->key, options->name);
         else
-            at = fprintf(to, "      --%s", rows->name);
-        if (rows->value)
-            at += fprintf(to, " %s", rows->value);
-        explain(to, at, rows->text);
+            at = fprintf(to, "      --%s", options->name);
+        if (options->value)
+            at += fprintf(to, " %s", options->value);
+        print_description(to, at, options->text);
     }
 }
 
 static void
-help_example(FILE *to, const char *program, const char *line)
+print_example(FILE *to, const char *program, const char *line)
 {
     fputs("  ", to);
     for (const char *at; (at = strstr(line, "$0")); line = at + 2)
@@ -76,16 +76,16 @@ help_command(const struct ctl *ctl, const struct command *command)
         fprintf(to, "%s ", command->group);
     fprintf(to, "%s [option]...%s%s\n\n", command->name, *command->arguments ? " " : "",
         command->arguments);
-    wrap(to, 0, command->text);
+    print_wrapped(to, 0, command->text);
     if (command->options && command->options->key) {
         fputs("\nOptions:\n", to);
-        help_rows(to, command->options);
+        print_options(to, command->options);
     }
     fputs("\nOptions of every command:\n", to);
-    help_rows(to, opt_global);
+    print_options(to, opt_global);
     fputs("\nExamples:\n", to);
     for (size_t i = 0; command->examples[i]; i++)
-        help_example(to, ctl->program, command->examples[i]);
+        print_example(to, ctl->program, command->examples[i]);
 }
 
 void
@@ -100,10 +100,10 @@ help_program(const struct ctl *ctl, const char *group, bool to_stderr)
             continue;
         int at = fprintf(to, "  %s%s%s", command->group ? command->group : "",
             command->group ? " " : "", command->name);
-        explain(to, at, command->text);
+        print_description(to, at, command->text);
     }
     fputs("\nOptions:\n", to);
-    help_rows(to, opt_global);
+    print_options(to, opt_global);
     fprintf(to, "\n'%s %s%scommand --help' tells more and shows examples; see also %s(1).\n",
         ctl->program, group ? group : "", group ? " " : "", ctl->program);
 }

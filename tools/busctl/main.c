@@ -13,7 +13,7 @@ static char stdout_bytes[STDOUT_BYTES];
 
 /** "list": tells the groups that have such a command. False: none has. */
 static bool
-is_in_groups(const struct ctl *ctl, const char *name)
+suggest_groups(const struct ctl *ctl, const char *name)
 {
     char words[400];
     size_t at = 0;
@@ -28,10 +28,10 @@ is_in_groups(const struct ctl *ctl, const char *name)
 }
 
 static int
-unknown(const struct ctl *ctl, const char *group, const char *name)
+unknown_command(const struct ctl *ctl, const char *group, const char *name)
 {
     const char *nearest = command_suggest(group, name);
-    if (!group && is_in_groups(ctl, name))
+    if (!group && suggest_groups(ctl, name))
         return CTL_USAGE;
     const char *space = group ? " " : "";
     group = group ? group : "";
@@ -45,7 +45,7 @@ unknown(const struct ctl *ctl, const char *group, const char *name)
 }
 
 static int
-run(struct ctl *ctl, const struct command *command, int argc, char **argv)
+run_command(struct ctl *ctl, const struct command *command, int argc, char **argv)
 {
     ctl->command = command;
     struct opts opts;
@@ -74,8 +74,8 @@ run_group(struct ctl *ctl, int argc, char **argv)
     }
     const struct command *command = command_find(group, argv[1]);
     if (!command)
-        return unknown(ctl, group, argv[1]);
-    return run(ctl, command, argc - 1, argv + 1);
+        return unknown_command(ctl, group, argv[1]);
+    return run_command(ctl, command, argc - 1, argv + 1);
 }
 
 /** "help", "help topic", "help topic create". */
@@ -92,7 +92,7 @@ run_help(struct ctl *ctl, int argc, char **argv)
     else if (argc < 2 || (argc == 2 && command_is_group(argv[1])))
         help_program(ctl, argc < 2 ? NULL : argv[1], false);
     else
-        return unknown(ctl, argc > 2 ? argv[1] : NULL, argv[argc > 2 ? 2 : 1]);
+        return unknown_command(ctl, argc > 2 ? argv[1] : NULL, argv[argc > 2 ? 2 : 1]);
     return ctl_flush(ctl);
 }
 
@@ -105,8 +105,8 @@ dispatch(struct ctl *ctl, int argc, char **argv)
         return run_group(ctl, argc, argv);
     const struct command *command = command_find(NULL, argv[0]);
     if (!command)
-        return unknown(ctl, NULL, argv[0]);
-    return run(ctl, command, argc, argv);
+        return unknown_command(ctl, NULL, argv[0]);
+    return run_command(ctl, command, argc, argv);
 }
 
 static void

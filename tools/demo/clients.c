@@ -9,7 +9,7 @@
 #include <sys/mman.h>
 #include <time.h>
 
-enum { POLL_RECORDS = 256, LOOK_UPS = 25, ONE_BY_ONE = 5000 };
+enum { POLL_RECORDS = 256, LOOKUPS = 25, ONE_BY_ONE = 5000 };
 
 static int64_t
 now_ns(void)
@@ -34,9 +34,9 @@ demo_journal_new(int64_t total)
 }
 
 static int
-give_up(struct demo_journal *journal, const char *who)
+report_failure(struct demo_journal *journal, const char *role)
 {
-    fprintf(stderr, "demo: %s: %s\n", who, bus_error());
+    fprintf(stderr, "demo: %s: %s\n", role, bus_error());
     atomic_store(&journal->failed, 1);
     return 1;
 }
@@ -104,12 +104,12 @@ demo_produce(const char *socket, const struct stanzas *stanzas, struct demo_jour
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_producer_open(bus, config, &producer) < 0 ||
         bus_producer_topic(producer, DEMO_TOPIC, &topic) < 0)
-        return give_up(journal, "the producer");
+        return report_failure(journal, "the producer");
     journal->started_ns = now_ns();
     for (int64_t number = 0; number < journal->total; number++) {
         wait_until_read(journal, number);
         if (send_one(topic, stanzas, journal, number) < 0)
-            return give_up(journal, "the producer");
+            return report_failure(journal, "the producer");
     }
     bus_producer_close(&producer, 10000);
     bus_close(&bus);
@@ -160,10 +160,10 @@ compare_record(const struct bus_record *record, const struct stanzas *stanzas,
 static int
 assign_all(struct bus_consumer *consumer)
 {
-    struct bus_assignment places[DEMO_PARTITIONS];
+    struct bus_assignment assignments[DEMO_PARTITIONS];
     for (int i = 0; i < DEMO_PARTITIONS; i++)
-        places[i] = (struct bus_assignment){DEMO_TOPIC, i, BUS_OFFSET_BEGINNING};
-    return bus_assign(consumer, places, DEMO_PARTITIONS);
+        assignments[i] = (struct bus_assignment){DEMO_TOPIC, i, BUS_OFFSET_BEGINNING};
+    return bus_assign(consumer, assignments, DEMO_PARTITIONS);
 }
 
 int
@@ -176,11 +176,11 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
     struct bus_consumer *consumer;
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_consumer_open(bus, config, &consumer) < 0 || assign_all(consumer) < 0)
-        return give_up(journal, "the consumer");
+        return report_failure(journal, "the consumer");
     for (int64_t seen = 0; seen < journal->total && !atomic_load(&journal->failed);) {
         int got = bus_poll(consumer, records, POLL_RECORDS, 200);
         if (got < 0)
-            return give_up(journal, "the consumer");
+            return report_failure(journal, "the consumer");
         for (int i = 0; i < got; i++)
             if (compare_record(&records[i], stanzas, journal, next) < 0)
                 return atomic_store(&journal->failed, 1), 1;
@@ -207,12 +207,12 @@ first_record(struct bus_consumer *consumer, struct bus_record *record)
 }
 
 static int
-look_up_one(struct bus_consumer *consumer, const struct stanzas *stanzas,
+check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
     struct demo_journal *journal, int partition, int64_t offset)
 {
     struct bus_record record;
-    struct bus_assignment place = {DEMO_TOPIC, partition, offset};
-    if (bus_assign(consumer, &place, 1) < 0 || first_record(consumer, &record) < 0)
+    struct bus_assignment assignment = {DEMO_TOPIC, partition, offset};
+    if (bus_assign(consumer, &assignment, 1) < 0 || first_record(consumer, &record) < 0)
         return -1;
     int64_t stanza = *demo_stanza_at(journal, partition, offset) - 1;
     int64_t time_ms = record.timestamp_ms;
@@ -232,7 +232,7 @@ look_up_one(struct bus_consumer *consumer, const struct stanzas *stanzas,
 }
 
 int
-demo_look_up(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal)
+demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal)
 {
     struct bus_config *config;
     struct bus *bus;
@@ -240,14 +240,14 @@ demo_look_up(const char *socket, const struct stanzas *stanzas, struct demo_jour
     int done = 0, rc = 0;
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_consumer_open(bus, config, &consumer) < 0)
-        return -give_up(journal, "the look-up");
+        return -report_failure(journal, "the look-up");
     for (int partition = 0; rc == 0 && partition < DEMO_PARTITIONS; partition++) {
         int64_t count = journal->count[partition];
-        for (int i = 0; rc == 0 && i < LOOK_UPS && i < count; i++, done++)
-            rc = look_up_one(consumer, stanzas, journal, partition, count * i / LOOK_UPS);
+        for (int i = 0; rc == 0 && i < LOOKUPS && i < count; i++, done++)
+            rc = check_lookup(consumer, stanzas, journal, partition, count * i / LOOKUPS);
     }
     if (rc == -1)
-        give_up(journal, "the look-up");
+        report_failure(journal, "the look-up");
     bus_consumer_close(&consumer);
     bus_close(&bus);
     bus_config_free(&config);

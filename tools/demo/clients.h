@@ -65,6 +65,7 @@ int demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_
 
 /** Reads by offset and by time and compares. Returns the number of look-ups, negative on failure.
  */
-int demo_look_up(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal);
+int demo_check_lookups(
+    const char *socket, const struct stanzas *stanzas, struct demo_journal *journal);
 
 #endif

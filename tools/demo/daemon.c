@@ -15,10 +15,10 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { READY_PATIENCE_MS = 10000 };
+enum { READY_TIMEOUT_MS = 10000 };
 
 static int
-complain(const char *what)
+report_errno(const char *what)
 {
     fprintf(stderr, "demo: %s: %s\n", what, strerror(errno));
     return -1;
@@ -29,10 +29,10 @@ demo_daemon_prepare(struct demo_daemon *daemon, const char *program)
 {
     daemon->program = program;
     daemon->pid = 0;
-    snprintf(daemon->folder, sizeof daemon->folder, "/var/tmp/shmbus-demo-XXXXXX");
-    if (!mkdtemp(daemon->folder))
-        return complain("make a folder in /var/tmp");
-    snprintf(daemon->socket, sizeof daemon->socket, "%s/bus.sock", daemon->folder);
+    snprintf(daemon->dir, sizeof daemon->dir, "/var/tmp/shmbus-demo-XXXXXX");
+    if (!mkdtemp(daemon->dir))
+        return report_errno("make a folder in /var/tmp");
+    snprintf(daemon->socket, sizeof daemon->socket, "%s/bus.sock", daemon->dir);
     return 0;
 }
 
@@ -40,24 +40,24 @@ static int
 notify_socket(const struct demo_daemon *daemon, struct sockaddr_un *address)
 {
     *address = (struct sockaddr_un){.sun_family = AF_UNIX};
-    snprintf(address->sun_path, sizeof address->sun_path, "%s/notify", daemon->folder);
+    snprintf(address->sun_path, sizeof address->sun_path, "%s/notify", daemon->dir);
     unlink(address->sun_path);
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd >= 0 && bind(fd, (struct sockaddr *)address, sizeof *address) == 0)
         return fd;
     if (fd >= 0)
         close(fd);
-    return complain("make the notification socket");
+    return report_errno("make the notification socket");
 }
 
 /* Private also in its settings: none but its own, and no port that somebody else may want. */
 static void
-become_busd(const struct demo_daemon *daemon, const char *notify)
+exec_busd(const struct demo_daemon *daemon, const char *notify)
 {
-    char data[96], trace[96];
-    snprintf(data, sizeof data, "%s/data", daemon->folder);
-    snprintf(trace, sizeof trace, "%s/busd.log", daemon->folder);
-    int fd = open(trace, O_WRONLY | O_CREAT | O_APPEND, 0600);
+    char data[96], log_path[96];
+    snprintf(data, sizeof data, "%s/data", daemon->dir);
+    snprintf(log_path, sizeof log_path, "%s/busd.log", daemon->dir);
+    int fd = open(log_path, O_WRONLY | O_CREAT | O_APPEND, 0600);
     if (fd >= 0)
         dup2(fd, STDERR_FILENO);
     setenv("NOTIFY_SOCKET", notify, 1);
@@ -72,7 +72,7 @@ wait_until_ready(int fd)
     char text[256] = "";
     struct pollfd event = {.fd = fd, .events = POLLIN};
     while (!strstr(text, "READY=1")) {
-        if (poll(&event, 1, READY_PATIENCE_MS) <= 0)
+        if (poll(&event, 1, READY_TIMEOUT_MS) <= 0)
             return -1;
         ssize_t got = recv(fd, text, sizeof text - 1, 0);
         text[got > 0 ? got : 0] = '\0';
@@ -91,12 +91,11 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
     clock_gettime(CLOCK_MONOTONIC, &start);
     daemon->pid = fork();
     if (daemon->pid == 0)
-        become_busd(daemon, address.sun_path);
+        exec_busd(daemon, address.sun_path);
     int rc = daemon->pid < 0 ? -1 : wait_until_ready(fd);
     close(fd);
     if (rc < 0) {
-        fprintf(
-            stderr, "demo: %s does not start; see %s/busd.log\n", daemon->program, daemon->folder);
+        fprintf(stderr, "demo: %s does not start; see %s/busd.log\n", daemon->program, daemon->dir);
         return -1;
     }
     clock_gettime(CLOCK_MONOTONIC, &end);
@@ -106,7 +105,7 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
 }
 
 void
-demo_daemon_end(struct demo_daemon *daemon, int signal)
+demo_daemon_stop(struct demo_daemon *daemon, int signal)
 {
     if (daemon->pid <= 0)
         return;
@@ -127,5 +126,5 @@ remove_one(const char *path, const struct stat *status, int kind, struct FTW *wh
 void
 demo_daemon_clean(struct demo_daemon *daemon)
 {
-    nftw(daemon->folder, remove_one, 16, FTW_DEPTH | FTW_PHYS);
+    nftw(daemon->dir, remove_one, 16, FTW_DEPTH | FTW_PHYS);
 }

@@ -8,7 +8,7 @@
 
 struct demo_daemon {
     const char *program; /* path of busd */
-    char folder[64];     /* made here; holds data, socket and busd's trace */
+    char dir[64];        /* made here; holds data, socket and busd's trace */
     char socket[96];
     pid_t pid; /* 0 when it is not running */
 };
@@ -20,7 +20,7 @@ int demo_daemon_prepare(struct demo_daemon *daemon, const char *program);
 int demo_daemon_start(struct demo_daemon *daemon, double *ready_ms);
 
 /** Sends `signal` and waits for the end. */
-void demo_daemon_end(struct demo_daemon *daemon, int signal);
+void demo_daemon_stop(struct demo_daemon *daemon, int signal);
 
 /** Removes the folder. */
 void demo_daemon_clean(struct demo_daemon *daemon);

@@ -19,7 +19,7 @@
 enum {
     RECORDS_ENOUGH = 200000, /* or so many bytes; the input is repeated until then */
     BYTES_ENOUGH = 500000000,
-    PATIENCE_S = 120,
+    TIMEOUT_S = 120,
 };
 
 static void
@@ -34,7 +34,7 @@ static bool
 wait_for(struct demo_journal *journal, _Atomic int64_t *count, int64_t goal)
 {
     struct timespec pause = {.tv_nsec = 200000};
-    for (time_t end = time(NULL) + PATIENCE_S; time(NULL) < end; nanosleep(&pause, NULL)) {
+    for (time_t end = time(NULL) + TIMEOUT_S; time(NULL) < end; nanosleep(&pause, NULL)) {
         if (atomic_load(count) >= goal)
             return true;
         if (atomic_load(&journal->failed))
@@ -63,15 +63,15 @@ change_topic(const struct demo_daemon *daemon, bool make)
     return rc;
 }
 
-typedef int demo_end(const char *, const struct stanzas *, struct demo_journal *);
+typedef int demo_client(const char *, const struct stanzas *, struct demo_journal *);
 
 static pid_t
-start_end(demo_end *end, const struct demo_daemon *daemon, const struct stanzas *stanzas,
+start_client(demo_client *client, const struct demo_daemon *daemon, const struct stanzas *stanzas,
     struct demo_journal *journal)
 {
     pid_t pid = fork();
     if (pid == 0)
-        _exit(end(daemon->socket, stanzas, journal));
+        _exit(client(daemon->socket, stanzas, journal));
     return pid;
 }
 
@@ -83,7 +83,7 @@ kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
     step("busd killed with SIGKILL");
     if (!wait_for(journal, &journal->read, journal->total / 3))
         return false;
-    demo_daemon_end(daemon, SIGKILL);
+    demo_daemon_stop(daemon, SIGKILL);
     int64_t sent = atomic_load(&journal->sent), read = atomic_load(&journal->read);
     printf("after %" PRId64 " records\n", read);
     step("both ends go on without it");
@@ -125,7 +125,7 @@ report(struct demo_journal *journal, const struct stanzas *stanzas)
 }
 
 static bool
-end_well(pid_t pid)
+exited_ok(pid_t pid)
 {
     int status;
     return waitpid(pid, &status, 0) == pid && WIFEXITED(status) && WEXITSTATUS(status) == 0;
@@ -136,22 +136,22 @@ stream(struct demo_daemon *daemon, const struct stanzas *stanzas, struct demo_jo
 {
     if (change_topic(daemon, true) < 0)
         return false;
-    pid_t consumer = start_end(demo_consume, daemon, stanzas, journal);
-    pid_t producer = start_end(demo_produce, daemon, stanzas, journal);
+    pid_t consumer = start_client(demo_consume, daemon, stanzas, journal);
+    pid_t producer = start_client(demo_produce, daemon, stanzas, journal);
     bool good = kill_and_restart(daemon, journal);
     if (!good)
         atomic_store(&journal->failed, 1);
     step("all read and compared, in order");
-    good = end_well(producer) && good;
-    good = end_well(consumer) && good;
+    good = exited_ok(producer) && good;
+    good = exited_ok(consumer) && good;
     if (!good)
         return false;
     printf("%" PRId64 " records\n", atomic_load(&journal->read));
     step("found again by offset and by time");
-    int looked = demo_look_up(daemon->socket, stanzas, journal);
-    if (looked < 0)
+    int lookups = demo_check_lookups(daemon->socket, stanzas, journal);
+    if (lookups < 0)
         return false;
-    printf("%d places of %d partitions\n", looked, DEMO_PARTITIONS);
+    printf("%d places of %d partitions\n", lookups, DEMO_PARTITIONS);
     report(journal, stanzas);
     return change_topic(daemon, false) == 0;
 }
@@ -183,7 +183,7 @@ run(struct demo_daemon *daemon, const struct stanzas *stanzas, const char *path)
         return false;
     printf("after %.1f ms\n", ready_ms);
     bool good = stream(daemon, stanzas, journal);
-    demo_daemon_end(daemon, SIGTERM);
+    demo_daemon_stop(daemon, SIGTERM);
     return good;
 }
 
@@ -203,7 +203,7 @@ main(int argc, char **argv)
     if (good)
         demo_daemon_clean(&daemon);
     else
-        printf("Data and busd's trace are in %s\n", daemon.folder);
+        printf("Data and busd's trace are in %s\n", daemon.dir);
     stanzas_free(&stanzas);
     return good ? 0 : 1;
 }

@@ -16,19 +16,19 @@
 
 /** The changes of one resource, in the arena. */
 struct change_list {
-    struct command_setting *items;
+    struct setting_change *items;
     size_t count;
 };
 
 /** Who may change settings could make himself a super user by one of them. */
 static int
-check_promotion(const struct api_request *r, const struct change_list *changes)
+check_privilege_escalation(const struct api_request *r, const struct change_list *changes)
 {
-    const char *super_users = setting_table_broker.rows[BROKER_SUPER_USERS].name;
+    const char *super_users = setting_table_broker.defs[BROKER_SUPER_USERS].name;
     for (size_t i = 0; i < changes->count; i++)
-        if (strcmp(changes->items[i].name, super_users) == 0 && !peer_is_admin(r))
+        if (strcmp(changes->items[i].name, super_users) == 0 && !request_is_admin(r))
             return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-                "%s may not change %s: that is for those who may do everything", r->peer->name,
+                "%s may not change %s: that is for those who may do everything", r->session->name,
                 super_users);
     return 0;
 }
@@ -37,27 +37,27 @@ static int
 propose(struct api_request *r, const struct resource *resource, const struct change_list *changes,
     bool validate_only)
 {
-    struct controller *controller = r->api->wiring.controller;
-    struct command command = {
-        .type = resource->topic ? COMMAND_TOPIC_ALTER : COMMAND_BROKER_ALTER,
+    struct controller *controller = r->api->deps.controller;
+    struct metadata_record record = {
+        .type = resource->topic ? METADATA_TOPIC_ALTER : METADATA_BROKER_ALTER,
         .node = resource->node,
         .settings = changes->items,
         .setting_count = changes->count,
     };
     if (resource->topic)
-        command.id = resource->topic->id;
-    if (changes->count > COMMAND_SETTINGS_MAX)
+        record.id = resource->topic->id;
+    if (changes->count > METADATA_SETTINGS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST, "%zu settings at a time: %d are the most",
-            changes->count, COMMAND_SETTINGS_MAX);
-    int rc = check_promotion(r, changes);
+            changes->count, METADATA_SETTINGS_MAX);
+    int rc = check_privilege_escalation(r, changes);
     if (rc < 0)
         return rc;
-    return validate_only ? controller_check(controller, &command)
-                         : controller_propose(controller, &command);
+    return validate_only ? controller_check(controller, &record)
+                         : controller_propose(controller, &record);
 }
 
 static int
-make_room(struct api_request *r, struct change_list *changes, size_t count)
+alloc_changes(struct api_request *r, struct change_list *changes, size_t count)
 {
     changes->items = arena_array(&r->arena, count, sizeof *changes->items);
     changes->count = 0;
@@ -66,15 +66,15 @@ make_room(struct api_request *r, struct change_list *changes, size_t count)
 
 /** Adds a change; a name may come once. The list is short: see COMMAND_SETTINGS_MAX. */
 static int
-add(struct change_list *changes, const char *name, const char *value, enum setting_op op)
+add_change(struct change_list *changes, const char *name, const char *value, enum setting_op op)
 {
     for (size_t i = 0; i < changes->count; i++)
         if (strcmp(changes->items[i].name, name) == 0)
             return err_set(BUS_ERR_INVALID_REQUEST, "the request names the setting %s twice", name);
-    if (changes->count == COMMAND_SETTINGS_MAX)
+    if (changes->count == METADATA_SETTINGS_MAX)
         return err_set(
-            BUS_ERR_INVALID_REQUEST, "more than %d settings at a time", COMMAND_SETTINGS_MAX);
-    changes->items[changes->count++] = (struct command_setting){name, value, op};
+            BUS_ERR_INVALID_REQUEST, "more than %d settings at a time", METADATA_SETTINGS_MAX);
+    changes->items[changes->count++] = (struct setting_change){name, value, op};
     return 0;
 }
 
@@ -90,17 +90,17 @@ name_of(struct api_request *r, int8_t type, const char *name)
 static int
 start_duplicate_check(struct api_request *r, int32_t count)
 {
-    r->state = arena_alloc(&r->arena, sizeof(struct twice));
-    return r->state ? twice_init(r->state, &r->arena, (size_t)count) : -BUS_ERR_NO_MEMORY;
+    r->state = arena_alloc(&r->arena, sizeof(struct duplicates));
+    return r->state ? duplicates_init(r->state, &r->arena, (size_t)count) : -BUS_ERR_NO_MEMORY;
 }
 
 static int
-check_once(struct api_request *r, int8_t type, const char *name)
+check_not_duplicate(struct api_request *r, int8_t type, const char *name)
 {
     const char *full = name_of(r, type, name);
     if (!full)
         return -BUS_ERR_NO_MEMORY;
-    if (!twice_has(r->state, full))
+    if (!duplicates_contain(r->state, full))
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST, "the request names \"%s\" twice", name);
 }
@@ -109,8 +109,8 @@ static int
 check_change(const struct api_request *r, int8_t type, const char *name)
 {
     return type == RESOURCE_TOPIC
-               ? peer_check_topic(r, ACL_ALTER_CONFIGS, name, "change settings of", false)
-               : peer_check_cluster(r, ACL_ALTER_CONFIGS, "change settings", false);
+               ? check_topic_acl(r, ACL_ALTER_CONFIGS, name, "change settings of", false)
+               : check_cluster_acl(r, ACL_ALTER_CONFIGS, "change settings", false);
 }
 
 /** Authorizes a change of a resource, rejects duplicates and looks the resource up. */
@@ -119,7 +119,7 @@ resolve_resource(struct api_request *r, int8_t type, const char *name, struct re
 {
     int rc = check_change(r, type, name);
     if (rc == 0)
-        rc = check_once(r, type, name);
+        rc = check_not_duplicate(r, type, name);
     return rc < 0 ? rc : resource_find(r, type, name, resource);
 }
 
@@ -140,23 +140,24 @@ check_operation(const struct incremental_alter_configs_request_resource_config *
 /** Kafka has nothing against the end of a setting that it does not know, which tools of other
  * versions send. Who typed the name here wants to hear that it is wrong. */
 static bool
-is_void(const struct api_request *r, const struct setting_table *table,
+is_ignored_delete(const struct api_request *r, const struct setting_table *table,
     const struct incremental_alter_configs_request_resource_config *config)
 {
-    return config->config_operation == SETTING_OP_DELETE && r->peer->door != API_DOOR_UNIX &&
-           settings_find(table, config->name) < 0;
+    return config->config_operation == SETTING_OP_DELETE &&
+           r->session->listener_kind != API_LISTENER_UNIX && settings_find(table, config->name) < 0;
 }
 
 static int
 list_increments(struct api_request *r, const struct setting_table *table,
-    const struct incremental_alter_configs_request_resource *wanted, struct change_list *changes)
+    const struct incremental_alter_configs_request_resource *requested, struct change_list *changes)
 {
-    int rc = make_room(r, changes, COMMAND_SETTINGS_MAX);
-    for (int32_t i = 0; i < wanted->configs_count && rc == 0; i++) {
-        const struct incremental_alter_configs_request_resource_config *c = &wanted->configs[i];
+    int rc = alloc_changes(r, changes, METADATA_SETTINGS_MAX);
+    for (int32_t i = 0; i < requested->configs_count && rc == 0; i++) {
+        const struct incremental_alter_configs_request_resource_config *c = &requested->configs[i];
         rc = check_operation(c);
-        if (rc == 0 && !is_void(r, table, c))
-            rc = add(changes, c->name, c->config_operation == SETTING_OP_DELETE ? NULL : c->value,
+        if (rc == 0 && !is_ignored_delete(r, table, c))
+            rc = add_change(changes, c->name,
+                c->config_operation == SETTING_OP_DELETE ? NULL : c->value,
                 (enum setting_op)c->config_operation);
     }
     return rc;
@@ -164,30 +165,30 @@ list_increments(struct api_request *r, const struct setting_table *table,
 
 static int
 alter_by_increments(
-    struct api_request *r, const struct incremental_alter_configs_request_resource *wanted)
+    struct api_request *r, const struct incremental_alter_configs_request_resource *requested)
 {
     const struct incremental_alter_configs_request *request = r->message;
     struct resource resource;
     struct change_list changes;
-    int rc = resolve_resource(r, wanted->resource_type, wanted->resource_name, &resource);
+    int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = list_increments(r, resource.settings->table, wanted, &changes);
+        rc = list_increments(r, resource.settings->table, requested, &changes);
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
 }
 
 /** Each resource waits for the disk: many of them are changed in several turns. */
 static int
-alter_on(struct api_request *r)
+continue_incremental_alter(struct api_request *r)
 {
     const struct incremental_alter_configs_request *request = r->message;
     struct incremental_alter_configs_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = alter_on;
+    r->wake = continue_incremental_alter;
     while (out->responses_count < request->resources_count) {
         int32_t i = out->responses_count++;
         int rc = alter_by_increments(r, &request->resources[i]);
         out->responses[i] = (struct incremental_alter_configs_response_response){
-            .error_code = peer_error(r, rc),
+            .error_code = request_error_code(r, rc),
             .error_message = rc < 0 ? request_error_text(r) : NULL,
             .resource_type = request->resources[i].resource_type,
             .resource_name = request->resources[i].resource_name,
@@ -208,10 +209,10 @@ handle_incremental_alter_configs(struct api_request *r)
     if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        twice_add(r->state,
+        duplicates_add(r->state,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    twice_sort(r->state);
-    return alter_on(r);
+    duplicates_sort(r->state);
+    return continue_incremental_alter(r);
 }
 
 /* ---- AlterConfigs --------------------------------------------------------------------------- */
@@ -227,19 +228,19 @@ is_listed(const struct change_list *changes, const char *name)
 
 /** What was fixed at the creation of a topic is no part of what a replacement replaces. */
 static bool
-is_fixed(const struct settings *settings, unsigned row)
+is_fixed(const struct settings *settings, unsigned index)
 {
-    return settings->table == &setting_table_topic && row == TOPIC_STORAGE_TYPE;
+    return settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE;
 }
 
 /** Whether a replacement only repeats a fixed value. */
 static bool
 repeats_fixed(const struct settings *settings, const char *name, const char *value)
 {
-    char space[SETTING_FORMAT_BYTES];
+    char buffer[SETTING_FORMAT_BYTES];
     return settings->table == &setting_table_topic &&
-           strcmp(name, setting_table_topic.rows[TOPIC_STORAGE_TYPE].name) == 0 &&
-           strcmp(value, settings_format(settings, TOPIC_STORAGE_TYPE, space)) == 0;
+           strcmp(name, setting_table_topic.defs[TOPIC_STORAGE_TYPE].name) == 0 &&
+           strcmp(value, settings_format(settings, TOPIC_STORAGE_TYPE, buffer)) == 0;
 }
 
 /** All that is set and was not named goes back to its default. */
@@ -247,52 +248,53 @@ static int
 list_others(const struct settings *settings, struct change_list *changes)
 {
     int rc = 0;
-    for (unsigned row = 0; row < settings->table->count && rc == 0; row++) {
-        const char *name = settings->table->rows[row].name;
-        if (settings_is_set(settings, row) && !is_fixed(settings, row) && !is_listed(changes, name))
-            rc = add(changes, name, NULL, SETTING_OP_DELETE);
+    for (unsigned index = 0; index < settings->table->count && rc == 0; index++) {
+        const char *name = settings->table->defs[index].name;
+        if (settings_is_set(settings, index) && !is_fixed(settings, index) &&
+            !is_listed(changes, name))
+            rc = add_change(changes, name, NULL, SETTING_OP_DELETE);
     }
     return rc;
 }
 
 static int
 list_replacement(struct api_request *r, const struct settings *settings,
-    const struct alter_configs_request_resource *wanted, struct change_list *changes)
+    const struct alter_configs_request_resource *requested, struct change_list *changes)
 {
-    int rc = make_room(r, changes, COMMAND_SETTINGS_MAX);
-    for (int32_t i = 0; i < wanted->configs_count && rc == 0; i++) {
-        const struct alter_configs_request_resource_config *config = &wanted->configs[i];
+    int rc = alloc_changes(r, changes, METADATA_SETTINGS_MAX);
+    for (int32_t i = 0; i < requested->configs_count && rc == 0; i++) {
+        const struct alter_configs_request_resource_config *config = &requested->configs[i];
         if (config->value && !repeats_fixed(settings, config->name, config->value))
-            rc = add(changes, config->name, config->value, SETTING_OP_SET);
+            rc = add_change(changes, config->name, config->value, SETTING_OP_SET);
     }
     return rc < 0 ? rc : list_others(settings, changes);
 }
 
 static int
-replace(struct api_request *r, const struct alter_configs_request_resource *wanted)
+replace(struct api_request *r, const struct alter_configs_request_resource *requested)
 {
     const struct alter_configs_request *request = r->message;
     struct resource resource;
     struct change_list changes;
-    int rc = resolve_resource(r, wanted->resource_type, wanted->resource_name, &resource);
+    int rc = resolve_resource(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = list_replacement(r, resource.settings, wanted, &changes);
+        rc = list_replacement(r, resource.settings, requested, &changes);
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
 }
 
 /** As alter_on(). */
 static int
-replace_on(struct api_request *r)
+continue_replace(struct api_request *r)
 {
     const struct alter_configs_request *request = r->message;
     struct alter_configs_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = replace_on;
+    r->wake = continue_replace;
     while (out->responses_count < request->resources_count) {
         int32_t i = out->responses_count++;
         int rc = replace(r, &request->resources[i]);
         out->responses[i] = (struct alter_configs_response_response){
-            .error_code = peer_error(r, rc),
+            .error_code = request_error_code(r, rc),
             .error_message = rc < 0 ? request_error_text(r) : NULL,
             .resource_type = request->resources[i].resource_type,
             .resource_name = request->resources[i].resource_name,
@@ -313,8 +315,8 @@ handle_alter_configs(struct api_request *r)
     if (!out->responses || start_duplicate_check(r, request->resources_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->resources_count; i++)
-        twice_add(r->state,
+        duplicates_add(r->state,
             name_of(r, request->resources[i].resource_type, request->resources[i].resource_name));
-    twice_sort(r->state);
-    return replace_on(r);
+    duplicates_sort(r->state);
+    return continue_replace(r);
 }

@@ -20,55 +20,55 @@ enum { DISABLED_FROM_VERSION = 3 }; /* clients know TOPIC_DELETION_DISABLED */
 
 static int
 find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
-    const struct cluster_topic **topic)
+    const struct topic_image **topic)
 {
     if (!settings_bool(&request_cluster(r)->settings, BROKER_DELETE_TOPIC_ENABLE))
         return err_set(r->header.api_version < DISABLED_FROM_VERSION
                            ? BUS_ERR_INVALID_REQUEST
                            : BUS_ERR_TOPIC_DELETION_DISABLED,
             "topics may not be deleted here: set delete.topic.enable=true");
-    if (twice_has(r->state, name))
+    if (duplicates_contain(r->state, name))
         return err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", name);
     static const struct uuid none;
     bool has_id = memcmp(id, &none, sizeof none) != 0;
     if ((name != NULL) == has_id)
         return err_set(BUS_ERR_INVALID_REQUEST, "a topic is named either by name or by id");
-    *topic = has_id ? peer_topic_of_id(r, id) : peer_topic(r, name);
+    *topic = has_id ? request_find_topic_by_id(r, id) : request_find_topic(r, name);
     if (!*topic)
-        return has_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : peer_missing(r, name);
-    return peer_check_topic(r, ACL_DELETE, (*topic)->name, "delete", false);
+        return has_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, name);
+    return check_topic_acl(r, ACL_DELETE, (*topic)->name, "delete", false);
 }
 
 static void
 delete_one(struct api_request *r, struct delete_topics_response_topic *out, const char *name,
     const struct uuid *id)
 {
-    const struct cluster_topic *topic = NULL;
+    const struct topic_image *topic = NULL;
     out->name = name;
     out->topic_id = *id;
     int rc = find_to_delete(r, name, id, &topic);
     if (rc == 0) {
-        struct command command = {.type = COMMAND_TOPIC_DELETE, .id = topic->id};
+        struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = topic->id};
         out->topic_id = topic->id;
         out->name = arena_string(&r->arena, topic->name, strlen(topic->name));
-        rc = removals_prepare(&r->api->wiring.logs->removals, topic);
+        rc = topic_deletions_prepare(&r->api->deps.cache->deletions, topic);
         if (rc == 0)
-            rc = controller_propose(r->api->wiring.controller, &command);
+            rc = controller_propose(r->api->deps.controller, &record);
     }
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
 }
 
 /** Each topic waits for the disk: many of them are deleted in several turns. */
 static int
-delete_on(struct api_request *r)
+continue_delete(struct api_request *r)
 {
     static const struct uuid none;
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
     int32_t count = request->topics_count + request->topic_names_count;
-    r->wake = delete_on;
+    r->wake = continue_delete;
     while (out->responses_count < count) {
         int32_t i = out->responses_count++;
         if (i < request->topics_count)
@@ -89,34 +89,34 @@ handle_delete_topics(struct api_request *r)
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *out = r->response;
     size_t count = (size_t)request->topics_count + (size_t)request->topic_names_count;
-    struct twice *twice = arena_alloc(&r->arena, sizeof *twice);
+    struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
     out->responses = wire_array(&delete_topics_response_topic_schema, &r->arena, count);
-    if (!twice || !out->responses || twice_init(twice, &r->arena, count) < 0)
+    if (!duplicates || !out->responses || duplicates_init(duplicates, &r->arena, count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->topics_count; i++)
-        twice_add(twice, request->topics[i].name);
+        duplicates_add(duplicates, request->topics[i].name);
     for (int32_t i = 0; i < request->topic_names_count; i++)
-        twice_add(twice, request->topic_names[i]);
-    twice_sort(twice);
-    r->state = twice;
-    return delete_on(r);
+        duplicates_add(duplicates, request->topic_names[i]);
+    duplicates_sort(duplicates);
+    r->state = duplicates;
+    return continue_delete(r);
 }
 
 /* ---- CreatePartitions ----------------------------------------------------------------------- */
 
 static int
-check_assignments(const struct api_request *r, const struct create_partitions_request_topic *wanted,
-    const struct cluster_topic *topic)
+check_assignments(const struct api_request *r,
+    const struct create_partitions_request_topic *requested, const struct topic_image *topic)
 {
-    if (wanted->assignments_count < 0)
+    if (requested->assignments_count < 0)
         return 0;
-    if (wanted->assignments_count != wanted->count - topic->partition_count)
+    if (requested->assignments_count != requested->count - topic->partition_count)
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
             "topic %s would get %d partitions, the assignment has %d", topic->name,
-            wanted->count - topic->partition_count, wanted->assignments_count);
-    for (int32_t i = 0; i < wanted->assignments_count; i++) {
+            requested->count - topic->partition_count, requested->assignments_count);
+    for (int32_t i = 0; i < requested->assignments_count; i++) {
         int rc = placement_check(
-            r, wanted->assignments[i].broker_ids, wanted->assignments[i].broker_ids_count);
+            r, requested->assignments[i].broker_ids, requested->assignments[i].broker_ids_count);
         if (rc < 0)
             return rc;
     }
@@ -124,54 +124,55 @@ check_assignments(const struct api_request *r, const struct create_partitions_re
 }
 
 static int
-grow(struct api_request *r, int32_t index)
+add_partitions(struct api_request *r, int32_t index)
 {
     const struct create_partitions_request *request = r->message;
-    const struct create_partitions_request_topic *wanted = &request->topics[index];
-    struct controller *controller = r->api->wiring.controller;
-    int rc = peer_check_topic(r, ACL_ALTER, wanted->name, "add partitions to", false);
+    const struct create_partitions_request_topic *requested = &request->topics[index];
+    struct controller *controller = r->api->deps.controller;
+    int rc = check_topic_acl(r, ACL_ALTER, requested->name, "add partitions to", false);
     if (rc < 0)
         return rc;
-    if (twice_has(r->state, wanted->name))
-        return err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", wanted->name);
-    const struct cluster_topic *topic = peer_topic(r, wanted->name);
+    if (duplicates_contain(r->state, requested->name))
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", requested->name);
+    const struct topic_image *topic = request_find_topic(r, requested->name);
     if (!topic)
-        return peer_missing(r, wanted->name);
+        return request_missing_topic(r, requested->name);
     /* Groups belong to partitions by their number. */
-    if (cluster_name_internal(topic->name))
+    if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s belongs to busd: the number of its partitions is fixed when it is made",
             topic->name);
-    if (wanted->count <= topic->partition_count)
+    if (requested->count <= topic->partition_count)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
             "topic %s has %d partitions already; their number can only grow, and %d was asked for",
-            topic->name, topic->partition_count, wanted->count);
-    rc = check_assignments(r, wanted, topic);
+            topic->name, topic->partition_count, requested->count);
+    rc = check_assignments(r, requested, topic);
     if (rc < 0)
         return rc;
-    struct command command = {
-        .type = COMMAND_TOPIC_GROW,
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_ADD_PARTITIONS,
         .id = topic->id,
-        .count = wanted->count,
+        .count = requested->count,
         .replicas = placement_choose(r),
     };
-    return request->validate_only ? controller_check(controller, &command)
-                                  : controller_propose(controller, &command);
+    return request->validate_only ? controller_check(controller, &record)
+                                  : controller_propose(controller, &record);
 }
 
 /** As create_on() of CreateTopics. */
 static int
-grow_on(struct api_request *r)
+continue_add_partitions(struct api_request *r)
 {
     const struct create_partitions_request *request = r->message;
     struct create_partitions_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = grow_on;
+    r->wake = continue_add_partitions;
     while (out->results_count < request->topics_count) {
         int32_t i = out->results_count++;
-        int rc = grow(r, i);
+        int rc = add_partitions(r, i);
         out->results[i].name = request->topics[i].name;
-        out->results[i].error_code = peer_error(r, rc);
+        out->results[i].error_code = request_error_code(r, rc);
         out->results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
@@ -184,14 +185,15 @@ handle_create_partitions(struct api_request *r)
 {
     const struct create_partitions_request *request = r->message;
     struct create_partitions_response *out = r->response;
-    struct twice *twice = arena_alloc(&r->arena, sizeof *twice);
+    struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
     out->results = wire_array(
         &create_partitions_response_result_schema, &r->arena, (size_t)request->topics_count);
-    if (!twice || !out->results || twice_init(twice, &r->arena, (size_t)request->topics_count) < 0)
+    if (!duplicates || !out->results ||
+        duplicates_init(duplicates, &r->arena, (size_t)request->topics_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->topics_count; i++)
-        twice_add(twice, request->topics[i].name);
-    twice_sort(twice);
-    r->state = twice;
-    return grow_on(r);
+        duplicates_add(duplicates, request->topics[i].name);
+    duplicates_sort(duplicates);
+    r->state = duplicates;
+    return continue_add_partitions(r);
 }

@@ -20,7 +20,7 @@ enum {
     VALUE_BYTES = 24,
 };
 
-static const struct quota_row {
+static const struct quota_def {
     const char *key;
     enum broker_setting setting;
 } quotas[] = {
@@ -31,7 +31,7 @@ static const struct quota_row {
 
 enum { QUOTAS = sizeof quotas / sizeof quotas[0] };
 
-static const char *const users = "user"; /* the type of what a quota is for */
+static const char *const user_entity_type = "user"; /* the type of what a quota is for */
 
 /* ---- DescribeClientQuotas ------------------------------------------------------------------- */
 
@@ -51,10 +51,10 @@ check_components(const struct describe_client_quotas_request *request)
 
 /** Whether the default of users is asked for. */
 static bool
-is_wanted(const struct describe_client_quotas_request *request)
+matches_default_user(const struct describe_client_quotas_request *request)
 {
     for (int32_t i = 0; i < request->components_count; i++)
-        if (strcmp(request->components[i].entity_type, users) != 0 ||
+        if (strcmp(request->components[i].entity_type, user_entity_type) != 0 ||
             request->components[i].match_type == MATCH_EXACT)
             return false;
     return request->components_count > 0 || !request->strict;
@@ -72,7 +72,7 @@ add_entry(struct api_request *r)
         wire_array(&describe_client_quotas_response_entry_value_schema, &r->arena, QUOTAS);
     if (!entry->entity || !entry->values)
         return -BUS_ERR_NO_MEMORY;
-    entry->entity[entry->entity_count++].entity_type = users;
+    entry->entity[entry->entity_count++].entity_type = user_entity_type;
     for (size_t i = 0; i < QUOTAS; i++)
         if (settings_source(settings, quotas[i].setting) != SETTING_FROM_DEFAULT)
             entry->values[entry->values_count++] =
@@ -88,11 +88,11 @@ handle_describe_client_quotas(struct api_request *r)
 {
     const struct describe_client_quotas_request *request = r->message;
     struct describe_client_quotas_response *out = r->response;
-    int rc = peer_check_cluster(r, ACL_DESCRIBE_CONFIGS, "see the quotas", true);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "see the quotas", true);
     if (rc == 0)
         rc = check_components(request);
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         out->entries_count = -1;
         return HANDLED_DONE;
@@ -100,7 +100,7 @@ handle_describe_client_quotas(struct api_request *r)
     out->entries = wire_array(&describe_client_quotas_response_entry_schema, &r->arena, 1);
     if (!out->entries)
         return -BUS_ERR_NO_MEMORY;
-    rc = is_wanted(request) ? add_entry(r) : 0;
+    rc = matches_default_user(request) ? add_entry(r) : 0;
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
@@ -109,7 +109,7 @@ handle_describe_client_quotas(struct api_request *r)
 static int
 check_entity(const struct alter_client_quotas_request_entry *entry)
 {
-    if (entry->entity_count == 1 && strcmp(entry->entity[0].entity_type, users) == 0 &&
+    if (entry->entity_count == 1 && strcmp(entry->entity[0].entity_type, user_entity_type) == 0 &&
         !entry->entity[0].entity_name)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,
@@ -122,7 +122,7 @@ find_quota(const char *key, const char **setting)
 {
     for (size_t i = 0; i < QUOTAS; i++)
         if (strcmp(quotas[i].key, key) == 0) {
-            *setting = setting_table_broker.rows[quotas[i].setting].name;
+            *setting = setting_table_broker.defs[quotas[i].setting].name;
             return 0;
         }
     return err_set(BUS_ERR_INVALID_REQUEST,
@@ -148,14 +148,14 @@ format_value(const char *key, double value, char text[VALUE_BYTES])
 
 static int
 list_changes(const struct alter_client_quotas_request_entry *entry,
-    struct command_setting changes[QUOTAS], char values[QUOTAS][VALUE_BYTES])
+    struct setting_change changes[QUOTAS], char values[QUOTAS][VALUE_BYTES])
 {
     int rc = 0;
     if (entry->ops_count > QUOTAS)
         return err_set(BUS_ERR_INVALID_REQUEST, "there are only %d quotas", QUOTAS);
     for (int32_t i = 0; i < entry->ops_count && rc == 0; i++) {
         const struct alter_client_quotas_request_entry_op *op = &entry->ops[i];
-        changes[i] = (struct command_setting){NULL, NULL, SETTING_OP_DELETE};
+        changes[i] = (struct setting_change){NULL, NULL, SETTING_OP_DELETE};
         rc = find_quota(op->key, &changes[i].name);
         if (rc < 0 || op->remove)
             continue;
@@ -167,25 +167,25 @@ list_changes(const struct alter_client_quotas_request_entry *entry,
 }
 
 static int
-alter(struct api_request *r, const struct alter_client_quotas_request_entry *entry)
+alter_entry(struct api_request *r, const struct alter_client_quotas_request_entry *entry)
 {
     const struct alter_client_quotas_request *request = r->message;
-    struct controller *controller = r->api->wiring.controller;
-    struct command_setting changes[QUOTAS];
+    struct controller *controller = r->api->deps.controller;
+    struct setting_change changes[QUOTAS];
     char values[QUOTAS][VALUE_BYTES];
-    struct command command = {.type = COMMAND_BROKER_ALTER,
+    struct metadata_record record = {.type = METADATA_BROKER_ALTER,
         .node = -1,
         .settings = changes,
         .setting_count = (size_t)entry->ops_count};
-    int rc = peer_check_cluster(r, ACL_ALTER_CONFIGS, "change quotas", false);
+    int rc = check_cluster_acl(r, ACL_ALTER_CONFIGS, "change quotas", false);
     if (rc == 0)
         rc = check_entity(entry);
     if (rc == 0)
         rc = list_changes(entry, changes, values);
     if (rc < 0)
         return rc;
-    return request->validate_only ? controller_check(controller, &command)
-                                  : controller_propose(controller, &command);
+    return request->validate_only ? controller_check(controller, &record)
+                                  : controller_propose(controller, &record);
 }
 
 static int
@@ -205,21 +205,21 @@ echo_entity(struct api_request *r, const struct alter_client_quotas_request_entr
 
 /** Each entry waits for the disk: others have their turn in between. */
 static int
-alter_on(struct api_request *r)
+continue_alter(struct api_request *r)
 {
     const struct alter_client_quotas_request *request = r->message;
     struct alter_client_quotas_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = alter_on;
+    r->wake = continue_alter;
     while (out->entries_count < request->entries_count) {
         const struct alter_client_quotas_request_entry *entry =
             &request->entries[out->entries_count];
-        struct alter_client_quotas_response_entry *row = &out->entries[out->entries_count++];
-        if (echo_entity(r, entry, row) < 0)
+        struct alter_client_quotas_response_entry *result = &out->entries[out->entries_count++];
+        if (echo_entity(r, entry, result) < 0)
             return -BUS_ERR_NO_MEMORY;
-        int rc = alter(r, entry);
-        row->error_code = peer_error(r, rc);
-        row->error_message = rc < 0 ? request_error_text(r) : NULL;
+        int rc = alter_entry(r, entry);
+        result->error_code = request_error_code(r, rc);
+        result->error_message = rc < 0 ? request_error_text(r) : NULL;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
@@ -233,5 +233,5 @@ handle_alter_client_quotas(struct api_request *r)
     struct alter_client_quotas_response *out = r->response;
     out->entries = wire_array(
         &alter_client_quotas_response_entry_schema, &r->arena, (size_t)request->entries_count);
-    return out->entries ? alter_on(r) : -BUS_ERR_NO_MEMORY;
+    return out->entries ? continue_alter(r) : -BUS_ERR_NO_MEMORY;
 }

@@ -17,21 +17,21 @@ enum { PERMILLE = 1000 };
 
 /** Who may write in place may have it tidied up; else it takes an administrator. */
 static int
-check_start(const struct api_request *r, const struct cluster_topic *topic)
+check_start(const struct api_request *r, const struct topic_image *topic)
 {
-    bool direct = peer_access(r, topic).direct;
+    bool direct = request_access(r, topic).direct;
     if (authorize(r, ACL_ALTER, ACL_TOPIC, topic->name, direct))
         return 0;
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
         "%s may not start the compaction of topic %s: its setting access.direct and the access "
         "rules say who may",
-        r->peer->name, topic->name);
+        r->session->name, topic->name);
 }
 
 static int
-check(const struct api_request *r, const struct cluster_topic *topic, bool start)
+check_request(const struct api_request *r, const struct topic_image *topic, bool start)
 {
-    int rc = peer_may_see(r, topic) ? 0 : peer_check_describe(r, topic);
+    int rc = request_may_describe(r, topic) ? 0 : check_topic_describe(r, topic);
     if (rc == 0 && start)
         rc = check_start(r, topic);
     if (rc == 0 && start && !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact"))
@@ -47,8 +47,8 @@ check(const struct api_request *r, const struct cluster_topic *topic, bool start
 static int
 fill_status(struct api_request *r, struct log *log, struct compact_topic_response_partition *out)
 {
-    struct log_cleaning_status status;
-    log_cleaning_status(log, &status);
+    struct log_compaction_status status;
+    log_compaction_status(log, &status);
     out->state = (int8_t)status.state;
     out->clean_offset = status.clean_offset;
     out->dirty_permille = (int32_t)(status.dirty_ratio * PERMILLE);
@@ -67,22 +67,22 @@ fill_status(struct api_request *r, struct log *log, struct compact_topic_respons
 
 /** One partition; what fails is its own affair. */
 static int
-fill_partition(struct api_request *r, const struct cluster_topic *topic, int32_t partition,
+fill_partition(struct api_request *r, const struct topic_image *topic, int32_t partition,
     struct compact_topic_response_partition *out)
 {
     const struct compact_topic_request *request = r->message;
-    struct open_log *log;
-    int rc = peer_log(r, topic, partition, &log);
+    struct cached_log *log;
+    int rc = request_get_log(r, topic, partition, &log);
     if (rc == 0 && request->start)
-        rc = log_compact(log->log);
+        rc = log_request_compaction(log->log);
     out->partition = partition;
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     return rc == 0 ? fill_status(r, log->log, out) : 0;
 }
 
 /** The partitions that the request names, or all. */
 static int
-fill_partitions(struct api_request *r, const struct cluster_topic *topic)
+fill_partitions(struct api_request *r, const struct topic_image *topic)
 {
     const struct compact_topic_request *request = r->message;
     struct compact_topic_response *out = r->response;
@@ -104,11 +104,12 @@ handle_compact_topic(struct api_request *r)
 {
     const struct compact_topic_request *request = r->message;
     struct compact_topic_response *out = r->response;
-    const struct cluster_topic *topic = peer_topic(r, request->topic);
-    int rc = topic ? check(r, topic, request->start) : peer_missing(r, request->topic);
+    const struct topic_image *topic = request_find_topic(r, request->topic);
+    int rc =
+        topic ? check_request(r, topic, request->start) : request_missing_topic(r, request->topic);
     if (rc == 0)
-        rc = peer_check_count(r, (size_t)request->partitions_count);
-    out->error_code = peer_error(r, rc);
+        rc = check_partition_count(r, (size_t)request->partitions_count);
+    out->error_code = request_error_code(r, rc);
     if (rc < 0) {
         out->error_message = request_error_text(r);
         return HANDLED_DONE;

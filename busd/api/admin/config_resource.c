@@ -11,11 +11,11 @@
 static int
 find_topic(const struct api_request *r, const char *name, struct resource *resource)
 {
-    const struct cluster_topic *topic = peer_topic(r, name);
+    const struct topic_image *topic = request_find_topic(r, name);
     if (!topic)
-        return peer_missing(r, name);
-    if (!peer_may_see(r, topic))
-        return peer_check_describe(r, topic);
+        return request_missing_topic(r, name);
+    if (!request_may_describe(r, topic))
+        return check_topic_describe(r, topic);
     *resource = (struct resource){.topic = topic, .settings = &topic->settings};
     return 0;
 }
@@ -23,7 +23,7 @@ find_topic(const struct api_request *r, const char *name, struct resource *resou
 static int
 find_busd(const struct api_request *r, const char *name, struct resource *resource)
 {
-    int32_t own = controller_node(r->api->wiring.controller);
+    int32_t own = controller_node_id(r->api->deps.controller);
     char own_name[16];
     snprintf(own_name, sizeof own_name, "%d", own);
     bool everywhere = name[0] == '\0';

@@ -15,9 +15,9 @@ enum {
 };
 
 struct resource {
-    const struct cluster_topic *topic; /* NULL: busd */
-    const struct settings *settings;   /* the layer of the topic, or busd's set at run time */
-    int32_t node;                      /* of busd: -1 every node */
+    const struct topic_image *topic; /* NULL: busd */
+    const struct settings *settings; /* the layer of the topic, or busd's set at run time */
+    int32_t node;                    /* of busd: -1 every node */
 };
 
 /**

@@ -20,9 +20,9 @@
 
 /** Where the files of a new topic will be, those of a deleted one may still be. */
 static int
-check_free(const struct api_request *r, const char *name)
+check_no_pending_deletion(const struct api_request *r, const char *name)
 {
-    if (!removals_hold(&r->api->wiring.logs->removals, name))
+    if (!topic_deletions_contain(&r->api->deps.cache->deletions, name))
         return 0;
     return err_set(BUS_ERR_REQUEST_TIMED_OUT,
         "the files of the deleted topic %s are not removed yet: try again, and see busd's trace",
@@ -34,8 +34,8 @@ has_to_wait(const struct api_request *r)
 {
     const struct create_topics_request *request = r->message;
     for (int32_t i = 0; i < request->topics_count; i++)
-        if (removals_hold(&r->api->wiring.logs->removals, request->topics[i].name) &&
-            peer_check_create(r, request->topics[i].name) == 0)
+        if (topic_deletions_contain(&r->api->deps.cache->deletions, request->topics[i].name) &&
+            check_topic_create(r, request->topics[i].name) == 0)
             return true;
     return false;
 }
@@ -47,7 +47,7 @@ wait_for_names(struct api_request *r)
     const struct create_topics_request *request = r->message;
     if (!has_to_wait(r))
         return false;
-    request_wait(r, &r->api->wiring.logs->removals.waiters);
+    request_wait(r, &r->api->deps.cache->deletions.waiters);
     if (r->wake)
         return request_now_ms(r) < r->deadline_ms;
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_REQUEST_TIMEOUT_MS);
@@ -62,14 +62,14 @@ wait_for_names(struct api_request *r)
 
 /** Each partition once, in any order. */
 static int
-check_partitions(struct api_request *r, const struct create_topics_request_topic *wanted)
+check_partitions(struct api_request *r, const struct create_topics_request_topic *requested)
 {
-    int32_t count = wanted->assignments_count;
+    int32_t count = requested->assignments_count;
     bool *seen = arena_array(&r->arena, (size_t)count, sizeof *seen);
     if (!seen)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < count; i++) {
-        int32_t partition = wanted->assignments[i].partition_index;
+        int32_t partition = requested->assignments[i].partition_index;
         if (partition < 0 || partition >= count || seen[partition])
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
                 "an assignment of %d partitions has to name each of 0 to %d once: see %d", count,
@@ -80,128 +80,128 @@ check_partitions(struct api_request *r, const struct create_topics_request_topic
 }
 
 static int
-take_assignments(struct api_request *r, const struct create_topics_request_topic *wanted,
-    struct command *command)
+take_assignments(struct api_request *r, const struct create_topics_request_topic *requested,
+    struct metadata_record *record)
 {
-    if (wanted->num_partitions != -1 || wanted->replication_factor != -1)
+    if (requested->num_partitions != -1 || requested->replication_factor != -1)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "with an assignment of replicas, partitions and replication factor must be -1");
-    int rc = check_partitions(r, wanted);
-    for (int32_t i = 0; i < wanted->assignments_count && rc == 0; i++)
+    int rc = check_partitions(r, requested);
+    for (int32_t i = 0; i < requested->assignments_count && rc == 0; i++)
         rc = placement_check(
-            r, wanted->assignments[i].broker_ids, wanted->assignments[i].broker_ids_count);
-    command->count = wanted->assignments_count;
+            r, requested->assignments[i].broker_ids, requested->assignments[i].broker_ids_count);
+    record->count = requested->assignments_count;
     return rc;
 }
 
 static int
-take_counts(const struct api_request *r, const struct create_topics_request_topic *wanted,
-    struct command *command)
+take_counts(const struct api_request *r, const struct create_topics_request_topic *requested,
+    struct metadata_record *record)
 {
     const struct settings *settings = &request_cluster(r)->settings;
-    command->count = wanted->num_partitions == -1
-                         ? (int32_t)settings_int(settings, BROKER_NUM_PARTITIONS)
-                         : wanted->num_partitions;
-    return placement_check_factor(r, wanted->replication_factor);
+    record->count = requested->num_partitions == -1
+                        ? (int32_t)settings_int(settings, BROKER_NUM_PARTITIONS)
+                        : requested->num_partitions;
+    return placement_check_factor(r, requested->replication_factor);
 }
 
 /** The settings that have a value; null means the default, as does leaving one out. */
 static int
-take_settings(struct api_request *r, const struct create_topics_request_topic *wanted,
-    struct command *command)
+take_settings(struct api_request *r, const struct create_topics_request_topic *requested,
+    struct metadata_record *record)
 {
-    struct command_setting *settings =
-        arena_array(&r->arena, (size_t)wanted->configs_count, sizeof *settings);
+    struct setting_change *settings =
+        arena_array(&r->arena, (size_t)requested->configs_count, sizeof *settings);
     if (!settings)
         return -BUS_ERR_NO_MEMORY;
-    command->settings = settings;
-    for (int32_t i = 0; i < wanted->configs_count; i++) {
-        const struct create_topics_request_topic_config *config = &wanted->configs[i];
+    record->settings = settings;
+    for (int32_t i = 0; i < requested->configs_count; i++) {
+        const struct create_topics_request_topic_config *config = &requested->configs[i];
         if (config->value)
-            settings[command->setting_count++] =
-                (struct command_setting){config->name, config->value, SETTING_OP_SET};
+            settings[record->setting_count++] =
+                (struct setting_change){config->name, config->value, SETTING_OP_SET};
     }
     return 0;
 }
 
 static int
-make_command(struct api_request *r, const struct create_topics_request_topic *wanted,
-    struct command *command)
+make_record(struct api_request *r, const struct create_topics_request_topic *requested,
+    struct metadata_record *record)
 {
-    *command = (struct command){.type = COMMAND_TOPIC_CREATE, .name = wanted->name};
-    command->replicas = placement_choose(r);
-    int rc = cluster_check_name(wanted->name);
+    *record = (struct metadata_record){.type = METADATA_TOPIC_CREATE, .name = requested->name};
+    record->replicas = placement_choose(r);
+    int rc = topic_check_name(requested->name);
     if (rc == 0)
-        rc = wanted->assignments_count > 0 ? take_assignments(r, wanted, command)
-                                           : take_counts(r, wanted, command);
+        rc = requested->assignments_count > 0 ? take_assignments(r, requested, record)
+                                              : take_counts(r, requested, record);
     if (rc == 0)
-        rc = take_settings(r, wanted, command);
-    return rc == 0 ? controller_new_id(&command->id) : rc;
+        rc = take_settings(r, requested, record);
+    return rc == 0 ? controller_new_id(&record->id) : rc;
 }
 
 /** The settings that the topic has or would have, as the answer of version 5 and up tells them. */
 static int
-tell_settings(
-    struct api_request *r, const struct command *command, struct create_topics_response_topic *out)
+fill_settings(struct api_request *r, const struct metadata_record *record,
+    struct create_topics_response_topic *out)
 {
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, &request_cluster(r)->settings);
     int rc = 0;
-    for (size_t i = 0; i < command->setting_count && rc == 0; i++)
-        rc = settings_set_named(&layer, command->settings[i].name, command->settings[i].value);
+    for (size_t i = 0; i < record->setting_count && rc == 0; i++)
+        rc = settings_set_named(&layer, record->settings[i].name, record->settings[i].value);
     out->configs = wire_array(
         &create_topics_response_topic_config_schema, &r->arena, setting_table_topic.count);
     if (!out->configs)
         rc = -BUS_ERR_NO_MEMORY;
-    for (unsigned row = 0; row < setting_table_topic.count && rc == 0; row++) {
-        char space[SETTING_FORMAT_BYTES];
-        const char *value = settings_format(&layer, row, space);
+    for (unsigned index = 0; index < setting_table_topic.count && rc == 0; index++) {
+        char buffer[SETTING_FORMAT_BYTES];
+        const char *value = settings_format(&layer, index, buffer);
         struct create_topics_response_topic_config *config = &out->configs[out->configs_count++];
-        config->name = setting_table_topic.rows[row].name;
+        config->name = setting_table_topic.defs[index].name;
         config->value = arena_string(&r->arena, value, strlen(value));
-        config->config_source = (int8_t)settings_source(&layer, row);
+        config->config_source = (int8_t)settings_source(&layer, index);
     }
     settings_fini(&layer);
     return rc;
 }
 
 static int
-create(struct api_request *r, const struct create_topics_request_topic *wanted,
+create_topic(struct api_request *r, const struct create_topics_request_topic *requested,
     struct create_topics_response_topic *out)
 {
     const struct create_topics_request *request = r->message;
-    struct controller *controller = r->api->wiring.controller;
-    struct command command;
-    int rc = make_command(r, wanted, &command);
+    struct controller *controller = r->api->deps.controller;
+    struct metadata_record record;
+    int rc = make_record(r, requested, &record);
     if (rc == 0)
-        rc = check_free(r, wanted->name);
+        rc = check_no_pending_deletion(r, requested->name);
     if (rc == 0)
-        rc = request->validate_only ? controller_check(controller, &command)
-                                    : controller_propose(controller, &command);
+        rc = request->validate_only ? controller_check(controller, &record)
+                                    : controller_propose(controller, &record);
     if (rc < 0)
         return rc;
-    out->num_partitions = command.count;
-    out->replication_factor = (int16_t)command.replicas.count;
+    out->num_partitions = record.count;
+    out->replication_factor = (int16_t)record.replicas.count;
     if (!request->validate_only)
-        out->topic_id = command.id;
+        out->topic_id = record.id;
     if (r->header.api_version < 5)
         return 0;
     out->configs_count = 0;
-    return tell_settings(r, &command, out);
+    return fill_settings(r, &record, out);
 }
 
 static void
-create_row(struct api_request *r, const struct create_topics_request_topic *wanted,
+create_and_report(struct api_request *r, const struct create_topics_request_topic *requested,
     struct create_topics_response_topic *out)
 {
-    out->name = wanted->name;
+    out->name = requested->name;
     out->configs_count = -1;
-    int rc = peer_check_create(r, wanted->name);
-    if (rc == 0 && twice_has(r->state, wanted->name))
-        rc = err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", wanted->name);
+    int rc = check_topic_create(r, requested->name);
+    if (rc == 0 && duplicates_contain(r->state, requested->name))
+        rc = err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", requested->name);
     if (rc == 0)
-        rc = create(r, wanted, out);
-    out->error_code = peer_error(r, rc);
+        rc = create_topic(r, requested, out);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         out->topic_config_error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
@@ -209,14 +209,14 @@ create_row(struct api_request *r, const struct create_topics_request_topic *want
 
 /** Each topic waits for the disk: many of them are made in several turns. */
 static int
-create_on(struct api_request *r)
+continue_create(struct api_request *r)
 {
     const struct create_topics_request *request = r->message;
     struct create_topics_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = create_on;
+    r->wake = continue_create;
     while (out->topics_count < request->topics_count) {
-        create_row(r, &request->topics[out->topics_count], &out->topics[out->topics_count]);
+        create_and_report(r, &request->topics[out->topics_count], &out->topics[out->topics_count]);
         out->topics_count++;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
@@ -229,16 +229,17 @@ begin_create(struct api_request *r)
 {
     const struct create_topics_request *request = r->message;
     struct create_topics_response *out = r->response;
-    struct twice *twice = arena_alloc(&r->arena, sizeof *twice);
+    struct duplicates *duplicates = arena_alloc(&r->arena, sizeof *duplicates);
     out->topics =
         wire_array(&create_topics_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    if (!twice || !out->topics || twice_init(twice, &r->arena, (size_t)request->topics_count) < 0)
+    if (!duplicates || !out->topics ||
+        duplicates_init(duplicates, &r->arena, (size_t)request->topics_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->topics_count; i++)
-        twice_add(twice, request->topics[i].name);
-    twice_sort(twice);
-    r->state = twice;
-    return create_on(r);
+        duplicates_add(duplicates, request->topics[i].name);
+    duplicates_sort(duplicates);
+    r->state = duplicates;
+    return continue_create(r);
 }
 
 int
@@ -248,24 +249,24 @@ handle_create_topics(struct api_request *r)
 }
 
 int
-topics_create_plain(struct api_request *r, const char *name)
+topics_auto_create(struct api_request *r, const char *name)
 {
-    struct controller *controller = r->api->wiring.controller;
-    struct command command = {
-        .type = COMMAND_TOPIC_CREATE,
+    struct controller *controller = r->api->deps.controller;
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_CREATE,
         .name = name,
         .count = (int32_t)settings_int(&request_cluster(r)->settings, BROKER_NUM_PARTITIONS),
         .replicas = placement_choose(r),
     };
-    int rc = cluster_name_internal(name)
+    int rc = topic_name_is_internal(name)
                  ? err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
                        "topic %s belongs to busd, which makes it when it is needed", name)
-                 : check_free(r, name);
+                 : check_no_pending_deletion(r, name);
     /* Where no rule is about it, the setting that this comes from allows it to everybody. */
     if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) &&
-        peer_check_topic(r, ACL_CREATE, name, "create", false) < 0)
+        check_topic_acl(r, ACL_CREATE, name, "create", false) < 0)
         rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
     if (rc == 0)
-        rc = controller_new_id(&command.id);
-    return rc == 0 ? controller_propose(controller, &command) : rc;
+        rc = controller_new_id(&record.id);
+    return rc == 0 ? controller_propose(controller, &record) : rc;
 }

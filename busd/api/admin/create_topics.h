@@ -7,6 +7,6 @@
 struct api_request;
 
 /** Creates a topic with the defaults of busd. 0 or a failure as controller_propose(). */
-int topics_create_plain(struct api_request *r, const char *name);
+int topics_auto_create(struct api_request *r, const char *name);
 
 #endif

@@ -33,15 +33,15 @@ memory_bytes(void)
 int
 handle_daemon_status(struct api_request *r)
 {
-    const struct api_wiring *w = &r->api->wiring;
+    const struct api_deps *w = &r->api->deps;
     struct daemon_status_response *out = r->response;
     out->version = w->version;
-    out->data_folder = w->data_folder;
-    out->cluster_id = meta_identity(w->controller->meta)->cluster_id;
-    out->node_id = controller_node(w->controller);
+    out->data_dir = w->data_dir;
+    out->cluster_id = metastore_identity(w->controller->metastore)->cluster_id;
+    out->node_id = controller_node_id(w->controller);
     out->uptime_ms = request_now_ms(r) - r->api->started_ms;
     out->partitions = (int32_t)request_cluster(r)->partition_total;
-    out->open_partitions = r->api->wiring.logs->count;
+    out->open_partitions = r->api->deps.cache->count;
     out->connections = w->ops->connections(w->context);
     out->listeners = w->ops->listeners(w->context);
     out->memory_bytes = memory_bytes();

@@ -24,15 +24,15 @@ check_endpoint(int8_t type)
 static int
 add_brokers(struct api_request *r, struct describe_cluster_response *out)
 {
-    const struct cluster *cluster = request_cluster(r);
+    const struct metadata_image *image = request_cluster(r);
     out->brokers =
-        wire_array(&describe_cluster_response_broker_schema, &r->arena, cluster->node_count);
+        wire_array(&describe_cluster_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < cluster->node_count; i++) {
+    for (size_t i = 0; i < image->node_count; i++) {
         struct describe_cluster_response_broker *broker = &out->brokers[out->brokers_count++];
-        broker->broker_id = cluster->nodes[i].id;
-        struct placement_address at = placement_reach(r, &cluster->nodes[i]);
+        broker->broker_id = image->nodes[i].id;
+        struct placement_address at = placement_node_address(r, &image->nodes[i]);
         broker->host = at.host;
         broker->port = at.port;
     }
@@ -44,18 +44,18 @@ handle_describe_cluster(struct api_request *r)
 {
     const struct describe_cluster_request *request = r->message;
     struct describe_cluster_response *out = r->response;
-    struct controller *controller = r->api->wiring.controller;
-    out->cluster_id = meta_identity(controller->meta)->cluster_id;
-    out->controller_id = controller_node(controller);
+    struct controller *controller = r->api->deps.controller;
+    out->cluster_id = metastore_identity(controller->metastore)->cluster_id;
+    out->controller_id = controller_node_id(controller);
     out->endpoint_type = request->endpoint_type;
     int rc = check_endpoint(request->endpoint_type);
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
     if (request->include_cluster_authorized_operations)
-        out->cluster_authorized_operations = peer_cluster_operations(r);
+        out->cluster_authorized_operations = authorized_cluster_operations(r);
     rc = add_brokers(r, out);
     return rc < 0 ? rc : HANDLED_DONE;
 }

@@ -11,16 +11,16 @@
 #include <string.h>
 
 enum {
-    KEYS_MAX = 1000,         /* of one resource in a request */
-    NAMED_FREELY = 100,      /* resources of a request, whether they exist or not */
-    SOURCE_GIVEN_TO_ALL = 3, /* Kafka's DYNAMIC_DEFAULT_BROKER_CONFIG */
+    KEYS_MAX = 1000,            /* of one resource in a request */
+    NAMES_BASE_LIMIT = 100,     /* resources of a request, whether they exist or not */
+    SOURCE_CLUSTER_DEFAULT = 3, /* Kafka's DYNAMIC_DEFAULT_BROKER_CONFIG */
 };
 
 static const char *
-format(struct api_request *r, const struct settings *settings, unsigned row)
+format_value(struct api_request *r, const struct settings *settings, unsigned index)
 {
-    char space[SETTING_FORMAT_BYTES];
-    const char *text = settings_format(settings, row, space);
+    char buffer[SETTING_FORMAT_BYTES];
+    const char *text = settings_format(settings, index, buffer);
     return arena_string(&r->arena, text, strlen(text));
 }
 
@@ -37,22 +37,22 @@ add_synonym(struct describe_configs_response_result_config *out, const char *nam
 }
 
 static int
-add_synonyms(struct api_request *r, const struct settings *settings, unsigned row,
+add_synonyms(struct api_request *r, const struct settings *settings, unsigned index,
     struct describe_configs_response_result_config *out)
 {
-    const struct setting_row *lowest = &settings->table->rows[row];
+    const struct setting_def *lowest = &settings->table->defs[index];
     out->synonyms = wire_array(
         &describe_configs_response_result_config_synonym_schema, &r->arena, SYNONYMS_MAX);
     if (!out->synonyms)
         return -BUS_ERR_NO_MEMORY;
     for (const struct settings *layer = settings; layer; layer = layer->parent) {
-        lowest = &layer->table->rows[row];
-        if (settings_is_set(layer, row) && out->synonyms_count < SYNONYMS_MAX - 1)
-            add_synonym(out, lowest->name, format(r, layer, row), layer->source);
+        lowest = &layer->table->defs[index];
+        if (settings_is_set(layer, index) && out->synonyms_count < SYNONYMS_MAX - 1)
+            add_synonym(out, lowest->name, format_value(r, layer, index), layer->source);
         if (layer->parent && layer->parent->table != layer->table)
-            row += layer->table->parent_first;
+            index += layer->table->parent_first;
     }
-    add_synonym(out, lowest->name, lowest->standard, SETTING_FROM_DEFAULT);
+    add_synonym(out, lowest->name, lowest->default_value, SETTING_FROM_DEFAULT);
     return 0;
 }
 
@@ -65,41 +65,41 @@ wire_type(enum setting_type type)
 }
 
 static int
-fill_config(struct api_request *r, const struct settings *settings, unsigned row,
+fill_config(struct api_request *r, const struct settings *settings, unsigned index,
     struct describe_configs_response_result_config *out)
 {
     const struct describe_configs_request *request = r->message;
-    const struct setting_row *its = &settings->table->rows[row];
-    out->name = its->name;
-    out->value = format(r, settings, row);
-    out->read_only = its->when == SETTING_RESTART ||
-                     (settings->table == &setting_table_topic && row == TOPIC_STORAGE_TYPE);
-    out->config_source = (int8_t)settings_source(settings, row);
-    out->config_type = wire_type(its->type);
-    out->documentation = request->include_documentation ? its->text : NULL;
+    const struct setting_def *def = &settings->table->defs[index];
+    out->name = def->name;
+    out->value = format_value(r, settings, index);
+    out->read_only = def->when == SETTING_RESTART ||
+                     (settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE);
+    out->config_source = (int8_t)settings_source(settings, index);
+    out->config_type = wire_type(def->type);
+    out->documentation = request->include_documentation ? def->description : NULL;
     if (!out->value)
         return -BUS_ERR_NO_MEMORY;
-    return request->include_synonyms ? add_synonyms(r, settings, row, out) : 0;
+    return request->include_synonyms ? add_synonyms(r, settings, index, out) : 0;
 }
 
 /** There are some hundred settings; a list that is much longer is no sound client's. */
 static int
-check_keys(const struct describe_configs_request_resource *wanted)
+check_keys(const struct describe_configs_request_resource *requested)
 {
-    if (wanted->configuration_keys_count <= KEYS_MAX)
+    if (requested->configuration_keys_count <= KEYS_MAX)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST, "%d names of settings: at most %d are looked up",
-        wanted->configuration_keys_count, KEYS_MAX);
+        requested->configuration_keys_count, KEYS_MAX);
 }
 
 static bool
-is_wanted(const struct describe_configs_request_resource *wanted, const char *name)
+is_requested(const struct describe_configs_request_resource *requested, const char *name)
 {
     /* Kafka takes an empty list for all of them too, and old clients rely on it. */
-    if (wanted->configuration_keys_count <= 0)
+    if (requested->configuration_keys_count <= 0)
         return true;
-    for (int32_t i = 0; i < wanted->configuration_keys_count; i++)
-        if (strcmp(wanted->configuration_keys[i], name) == 0)
+    for (int32_t i = 0; i < requested->configuration_keys_count; i++)
+        if (strcmp(requested->configuration_keys[i], name) == 0)
             return true;
     return false;
 }
@@ -109,76 +109,77 @@ is_wanted(const struct describe_configs_request_resource *wanted, const char *na
  * there. On the Unix door it is busd as it is, for who knows no node id.
  */
 static bool
-is_given_to_all(const struct api_request *r, const struct describe_configs_request_resource *wanted)
+is_cluster_default(
+    const struct api_request *r, const struct describe_configs_request_resource *requested)
 {
-    return wanted->resource_type == RESOURCE_BROKER && wanted->resource_name[0] == '\0' &&
-           r->peer->door != API_DOOR_UNIX;
+    return requested->resource_type == RESOURCE_BROKER && requested->resource_name[0] == '\0' &&
+           r->session->listener_kind != API_LISTENER_UNIX;
 }
 
 static void
-tell_given_to_all(struct describe_configs_response_result_config *config)
+mark_cluster_default(struct describe_configs_response_result_config *config)
 {
-    config->config_source = SOURCE_GIVEN_TO_ALL;
+    config->config_source = SOURCE_CLUSTER_DEFAULT;
     if (config->synonyms_count > 0)
-        config->synonyms[0].source = SOURCE_GIVEN_TO_ALL;
+        config->synonyms[0].source = SOURCE_CLUSTER_DEFAULT;
 }
 
 static int
-fill_configs(struct api_request *r, const struct describe_configs_request_resource *wanted,
+fill_configs(struct api_request *r, const struct describe_configs_request_resource *requested,
     const struct settings *settings, struct describe_configs_response_result *out)
 {
     const struct setting_table *table = settings->table;
-    bool given_to_all = is_given_to_all(r, wanted);
+    bool cluster_default = is_cluster_default(r, requested);
     int rc = 0;
-    for (unsigned row = 0; row < table->count && rc == 0; row++) {
-        if (!is_wanted(wanted, table->rows[row].name) ||
-            (given_to_all && !settings_is_set(settings, row)))
+    for (unsigned index = 0; index < table->count && rc == 0; index++) {
+        if (!is_requested(requested, table->defs[index].name) ||
+            (cluster_default && !settings_is_set(settings, index)))
             continue;
         struct describe_configs_response_result_config *config =
             &out->configs[out->configs_count++];
-        rc = fill_config(r, settings, row, config);
-        if (given_to_all)
-            tell_given_to_all(config);
+        rc = fill_config(r, settings, index, config);
+        if (cluster_default)
+            mark_cluster_default(config);
     }
     return rc;
 }
 
 static int
-fill_resource(struct api_request *r, const struct describe_configs_request_resource *wanted,
+fill_resource(struct api_request *r, const struct describe_configs_request_resource *requested,
     struct describe_configs_response_result *out)
 {
     struct resource resource;
-    int rc = check_keys(wanted);
+    int rc = check_keys(requested);
     if (rc == 0)
-        rc = resource_find(r, wanted->resource_type, wanted->resource_name, &resource);
+        rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = resource.topic ? peer_check_topic(r, ACL_DESCRIBE_CONFIGS, resource.topic->name,
+        rc = resource.topic ? check_topic_acl(r, ACL_DESCRIBE_CONFIGS, resource.topic->name,
                                   "see the settings of", true)
-                            : peer_check_cluster(r, ACL_DESCRIBE_CONFIGS, "see the settings", true);
+                            : check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "see the settings", true);
     if (rc < 0)
         return rc;
     out->configs = wire_array(&describe_configs_response_result_config_schema, &r->arena,
         resource.settings->table->count);
-    return out->configs ? fill_configs(r, wanted, resource.settings, out) : -BUS_ERR_NO_MEMORY;
+    return out->configs ? fill_configs(r, requested, resource.settings, out) : -BUS_ERR_NO_MEMORY;
 }
 
 /** Describes one after the other; others have their turn in between. */
 static int
-describe(struct api_request *r)
+continue_describe(struct api_request *r)
 {
     const struct describe_configs_request *request = r->message;
     struct describe_configs_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
     while (out->results_count < request->resources_count) {
-        const struct describe_configs_request_resource *wanted =
+        const struct describe_configs_request_resource *requested =
             &request->resources[out->results_count];
         struct describe_configs_response_result *result = &out->results[out->results_count++];
-        result->resource_type = wanted->resource_type;
-        result->resource_name = wanted->resource_name;
-        int rc = fill_resource(r, wanted, result);
+        result->resource_type = requested->resource_type;
+        result->resource_name = requested->resource_name;
+        int rc = fill_resource(r, requested, result);
         if (rc == -BUS_ERR_NO_MEMORY)
             return rc;
-        result->error_code = peer_error(r, rc);
+        result->error_code = request_error_code(r, rc);
         result->error_message = rc < 0 ? request_error_text(r) : NULL;
         if (out->results_count < request->resources_count && request_yields(r, since_ms))
             return HANDLED_PARKED;
@@ -191,8 +192,8 @@ handle_describe_configs(struct api_request *r)
 {
     const struct describe_configs_request *request = r->message;
     struct describe_configs_response *out = r->response;
-    size_t most = NAMED_FREELY + 2 * request_cluster(r)->topic_count;
-    if ((size_t)request->resources_count > most)
+    size_t max = NAMES_BASE_LIMIT + 2 * request_cluster(r)->topic_count;
+    if ((size_t)request->resources_count > max)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "the request names %d resources, and there are %zu topics: name each of them once",
             request->resources_count, request_cluster(r)->topic_count);
@@ -200,6 +201,6 @@ handle_describe_configs(struct api_request *r)
         &describe_configs_response_result_schema, &r->arena, (size_t)request->resources_count);
     if (!out->results)
         return -BUS_ERR_NO_MEMORY;
-    r->wake = describe;
-    return describe(r);
+    r->wake = continue_describe;
+    return continue_describe(r);
 }

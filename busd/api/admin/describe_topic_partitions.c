@@ -30,13 +30,13 @@ compare(const void *a, const void *b)
 static int
 list_all(struct api_request *r, struct page *page)
 {
-    const struct cluster *cluster = request_cluster(r);
-    page->names = arena_array(&r->arena, cluster->topic_count, sizeof(char *));
+    const struct metadata_image *image = request_cluster(r);
+    page->names = arena_array(&r->arena, image->topic_count, sizeof(char *));
     if (!page->names)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < cluster->topic_count; i++)
-        if (peer_may_see(r, cluster_topic_at(cluster, i)))
-            page->names[page->count++] = cluster_topic_at(cluster, i)->name;
+    for (size_t i = 0; i < image->topic_count; i++)
+        if (request_may_describe(r, image_topic_at(image, i)))
+            page->names[page->count++] = image_topic_at(image, i)->name;
     return 0;
 }
 
@@ -72,14 +72,14 @@ end_page(struct api_request *r, const char *name, int32_t partition)
 }
 
 static int
-fill_topic(struct api_request *r, struct page *page, const struct cluster_topic *topic,
-    int32_t first, struct describe_topic_partitions_response_topic *out)
+fill_topic(struct api_request *r, struct page *page, const struct topic_image *topic, int32_t first,
+    struct describe_topic_partitions_response_topic *out)
 {
     int32_t more = topic->partition_count > first ? topic->partition_count - first : 0;
     int32_t count = more < page->left ? more : page->left;
     out->topic_id = topic->id;
-    out->is_internal = cluster_name_internal(topic->name);
-    out->topic_authorized_operations = peer_topic_operations(r, topic);
+    out->is_internal = topic_name_is_internal(topic->name);
+    out->topic_authorized_operations = authorized_topic_operations(r, topic);
     out->partitions = wire_array(
         &describe_topic_partitions_response_topic_partition_schema, &r->arena, (size_t)count);
     if (!out->partitions)
@@ -95,19 +95,19 @@ static int
 add_topic(struct api_request *r, struct page *page, const char *name, int32_t first,
     struct describe_topic_partitions_response_topic *out)
 {
-    const struct cluster_topic *topic = cluster_topic(request_cluster(r), name);
+    const struct topic_image *topic = image_find_topic(request_cluster(r), name);
     out->name = name;
     /* Who may not see a name is not told either whether there is such a topic. */
     if (!authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true)) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
         return 0;
     }
-    if (topic && peer_may_see(r, topic))
+    if (topic && request_may_describe(r, topic))
         return fill_topic(r, page, topic, first, out);
-    int rc = cluster_check_name(name);
+    int rc = topic_check_name(name);
     if (rc == 0)
-        rc = topic ? -BUS_ERR_TOPIC_AUTHORIZATION_FAILED : peer_missing(r, name);
-    out->error_code = peer_error(r, rc);
+        rc = topic ? -BUS_ERR_TOPIC_AUTHORIZATION_FAILED : request_missing_topic(r, name);
+    out->error_code = request_error_code(r, rc);
     return 0;
 }
 

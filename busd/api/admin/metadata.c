@@ -16,27 +16,27 @@
 #include <string.h>
 
 enum {
-    IDS_FROM_VERSION = 12, /* topics may be named by id */
-    NAMED_FREELY = 10000,  /* topics of a request, whether they exist or not */
+    IDS_FROM_VERSION = 12,    /* topics may be named by id */
+    NAMES_BASE_LIMIT = 10000, /* topics of a request, whether they exist or not */
 };
 
 /** What became of topics that were to be made, by their place in the request: 0 or a failure. */
-struct making {
-    int *outcomes;
+struct auto_creation {
+    int *results;
     int32_t count;
 };
 
 static int
 add_brokers(struct api_request *r, struct metadata_response *out)
 {
-    const struct cluster *cluster = request_cluster(r);
-    out->brokers = wire_array(&metadata_response_broker_schema, &r->arena, cluster->node_count);
+    const struct metadata_image *image = request_cluster(r);
+    out->brokers = wire_array(&metadata_response_broker_schema, &r->arena, image->node_count);
     if (!out->brokers)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < cluster->node_count; i++) {
+    for (size_t i = 0; i < image->node_count; i++) {
         struct metadata_response_broker *broker = &out->brokers[out->brokers_count++];
-        broker->node_id = cluster->nodes[i].id;
-        struct placement_address at = placement_reach(r, &cluster->nodes[i]);
+        broker->node_id = image->nodes[i].id;
+        struct placement_address at = placement_node_address(r, &image->nodes[i]);
         broker->host = at.host;
         broker->port = at.port;
     }
@@ -45,12 +45,12 @@ add_brokers(struct api_request *r, struct metadata_response *out)
 
 static int
 fill_topic(
-    struct api_request *r, struct metadata_response_topic *out, const struct cluster_topic *topic)
+    struct api_request *r, struct metadata_response_topic *out, const struct topic_image *topic)
 {
     const struct metadata_request *request = r->message;
     out->name = topic->name;
     out->topic_id = topic->id;
-    out->is_internal = cluster_name_internal(topic->name);
+    out->is_internal = topic_name_is_internal(topic->name);
     out->partitions = wire_array(
         &metadata_response_topic_partition_schema, &r->arena, (size_t)topic->partition_count);
     if (!out->partitions)
@@ -59,30 +59,31 @@ fill_topic(
     for (int32_t i = 0; i < topic->partition_count; i++)
         FILL_PARTITION_INFO(&out->partitions[i], request_cluster(r), topic, i);
     if (request->include_topic_authorized_operations)
-        out->topic_authorized_operations = peer_topic_operations(r, topic);
+        out->topic_authorized_operations = authorized_topic_operations(r, topic);
     return 0;
 }
 
 /** The topic that a request names; NULL: *rc tells why. */
-static const struct cluster_topic *
+static const struct topic_image *
 named_topic(const struct api_request *r, int32_t index, int *rc)
 {
     const struct metadata_request *request = r->message;
-    const struct metadata_request_topic *wanted = &request->topics[index];
-    const struct cluster *cluster = request_cluster(r);
-    const struct making *making = r->state;
-    const struct cluster_topic *topic = wanted->name ? cluster_topic(cluster, wanted->name)
-                                                     : peer_topic_of_id(r, &wanted->topic_id);
+    const struct metadata_request_topic *requested = &request->topics[index];
+    const struct metadata_image *image = request_cluster(r);
+    const struct auto_creation *creation = r->state;
+    const struct topic_image *topic = requested->name
+                                          ? image_find_topic(image, requested->name)
+                                          : request_find_topic_by_id(r, &requested->topic_id);
     if (topic)
         return topic;
-    if (making && making->outcomes[index] < 0)
-        *rc = making->outcomes[index];
-    else if (!wanted->name)
+    if (creation && creation->results[index] < 0)
+        *rc = creation->results[index];
+    else if (!requested->name)
         *rc = -BUS_ERR_UNKNOWN_TOPIC_ID;
-    else if (cluster_check_name(wanted->name) < 0)
+    else if (topic_check_name(requested->name) < 0)
         *rc = -BUS_ERR_INVALID_TOPIC_EXCEPTION;
     else
-        *rc = peer_missing(r, wanted->name);
+        *rc = request_missing_topic(r, requested->name);
     return NULL;
 }
 
@@ -102,44 +103,45 @@ has_early_ids(const struct api_request *r)
 
 /** Who may not see a name is not told either whether there is such a topic. */
 static bool
-may_ask_for(const struct api_request *r, const struct metadata_request_topic *wanted)
+may_describe(const struct api_request *r, const struct metadata_request_topic *requested)
 {
-    return !wanted->name || authorize(r, ACL_DESCRIBE, ACL_TOPIC, wanted->name, true);
+    return !requested->name || authorize(r, ACL_DESCRIBE, ACL_TOPIC, requested->name, true);
 }
 
 static int
-add_named(struct api_request *r, struct metadata_response_topic *out, int32_t index, bool refused)
+add_named(struct api_request *r, struct metadata_response_topic *out, int32_t index, bool rejected)
 {
     const struct metadata_request *request = r->message;
-    const struct metadata_request_topic *wanted = &request->topics[index];
+    const struct metadata_request_topic *requested = &request->topics[index];
     int rc = 0;
-    if (!may_ask_for(r, wanted)) {
+    if (!may_describe(r, requested)) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
-        out->name = wanted->name;
+        out->name = requested->name;
         return 0;
     }
-    const struct cluster_topic *topic = refused ? NULL : named_topic(r, index, &rc);
-    if (refused)
+    const struct topic_image *topic = rejected ? NULL : named_topic(r, index, &rc);
+    if (rejected)
         rc = -BUS_ERR_INVALID_REQUEST;
-    if (topic && peer_may_see(r, topic))
+    if (topic && request_may_describe(r, topic))
         return fill_topic(r, out, topic);
-    out->error_code = topic ? (int16_t)BUS_ERR_TOPIC_AUTHORIZATION_FAILED : peer_error(r, rc);
-    out->name = wanted->name;
-    out->topic_id = wanted->topic_id;
+    out->error_code =
+        topic ? (int16_t)BUS_ERR_TOPIC_AUTHORIZATION_FAILED : request_error_code(r, rc);
+    out->name = requested->name;
+    out->topic_id = requested->topic_id;
     return 0;
 }
 
 static int
 add_all_topics(struct api_request *r, struct metadata_response *out)
 {
-    const struct cluster *cluster = request_cluster(r);
-    out->topics = wire_array(&metadata_response_topic_schema, &r->arena, cluster->topic_count);
+    const struct metadata_image *image = request_cluster(r);
+    out->topics = wire_array(&metadata_response_topic_schema, &r->arena, image->topic_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
     int rc = 0;
-    for (size_t i = 0; i < cluster->topic_count && rc == 0; i++) {
-        const struct cluster_topic *topic = cluster_topic_at(cluster, i);
-        if (peer_may_see(r, topic))
+    for (size_t i = 0; i < image->topic_count && rc == 0; i++) {
+        const struct topic_image *topic = image_topic_at(image, i);
+        if (request_may_describe(r, topic))
             rc = fill_topic(r, &out->topics[out->topics_count++], topic);
     }
     return rc;
@@ -150,7 +152,7 @@ static int
 check_names(const struct api_request *r, int32_t count)
 {
     size_t known = request_cluster(r)->topic_count;
-    if ((size_t)count <= NAMED_FREELY + 2 * known)
+    if ((size_t)count <= NAMES_BASE_LIMIT + 2 * known)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,
         "the request names %" PRId32 " topics, and there are %zu: name each of them once", count,
@@ -168,19 +170,19 @@ add_named_topics(struct api_request *r, struct metadata_response *out)
         wire_array(&metadata_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
-    bool refused = has_early_ids(r);
+    bool rejected = has_early_ids(r);
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count && rc == 0; i++) {
-        rc = add_named(r, &out->topics[out->topics_count], i, refused);
+        rc = add_named(r, &out->topics[out->topics_count], i, rejected);
         partitions += (size_t)out->topics[out->topics_count++].partitions_count;
         if (rc == 0)
-            rc = peer_check_count(r, partitions);
+            rc = check_partition_count(r, partitions);
     }
     return rc;
 }
 
 static int
-answer(struct api_request *r)
+fill_response(struct api_request *r)
 {
     const struct metadata_request *request = r->message;
     struct metadata_response *out = r->response;
@@ -190,17 +192,17 @@ answer(struct api_request *r)
     int rc = add_brokers(r, out);
     if (rc == 0)
         rc = all ? add_all_topics(r, out) : add_named_topics(r, out);
-    out->cluster_id = meta_identity(r->api->wiring.controller->meta)->cluster_id;
-    out->controller_id = controller_node(r->api->wiring.controller);
+    out->cluster_id = metastore_identity(r->api->deps.controller->metastore)->cluster_id;
+    out->controller_id = controller_node_id(r->api->deps.controller);
     if (request->include_cluster_authorized_operations)
-        out->cluster_authorized_operations = peer_cluster_operations(r);
+        out->cluster_authorized_operations = authorized_cluster_operations(r);
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
 /* ---- topics that are made because somebody asks for them ------------------------------------- */
 
 static bool
-makes_topics(const struct api_request *r)
+should_auto_create(const struct api_request *r)
 {
     const struct metadata_request *request = r->message;
     return request->allow_auto_topic_creation && request->topics_count > 0 &&
@@ -209,45 +211,46 @@ makes_topics(const struct api_request *r)
 }
 
 static int
-make_if_missing(struct api_request *r, const struct metadata_request_topic *wanted)
+create_if_missing(struct api_request *r, const struct metadata_request_topic *requested)
 {
-    if (!wanted->name || !may_ask_for(r, wanted) || cluster_topic(request_cluster(r), wanted->name))
+    if (!requested->name || !may_describe(r, requested) ||
+        image_find_topic(request_cluster(r), requested->name))
         return 0;
-    int rc = cluster_check_name(wanted->name);
+    int rc = topic_check_name(requested->name);
     if (rc == 0)
-        rc = topics_create_plain(r, wanted->name);
+        rc = topics_auto_create(r, requested->name);
     /* The files of a deleted one may be on their way out: clients come again after this answer. */
     return rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
 }
 
 /** Each topic waits for the disk: many of them are made in several turns. */
 static int
-make_on(struct api_request *r)
+continue_auto_create(struct api_request *r)
 {
     const struct metadata_request *request = r->message;
-    struct making *making = r->state;
+    struct auto_creation *creation = r->state;
     int64_t since_ms = request_now_ms(r);
-    r->wake = make_on;
-    while (making->count < request->topics_count) {
-        int rc = make_if_missing(r, &request->topics[making->count]);
-        making->outcomes[making->count++] = rc;
+    r->wake = continue_auto_create;
+    while (creation->count < request->topics_count) {
+        int rc = create_if_missing(r, &request->topics[creation->count]);
+        creation->results[creation->count++] = rc;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
-    return answer(r);
+    return fill_response(r);
 }
 
 int
 handle_metadata(struct api_request *r)
 {
     const struct metadata_request *request = r->message;
-    if (!makes_topics(r))
-        return answer(r);
-    struct making *making = arena_alloc(&r->arena, sizeof *making);
-    if (making)
-        making->outcomes = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int));
-    if (!making || !making->outcomes)
+    if (!should_auto_create(r))
+        return fill_response(r);
+    struct auto_creation *creation = arena_alloc(&r->arena, sizeof *creation);
+    if (creation)
+        creation->results = arena_array(&r->arena, (size_t)request->topics_count, sizeof(int));
+    if (!creation || !creation->results)
         return -BUS_ERR_NO_MEMORY;
-    r->state = making;
-    return make_on(r);
+    r->state = creation;
+    return continue_auto_create(r);
 }

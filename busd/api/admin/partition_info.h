@@ -13,11 +13,11 @@
  */
 #define FILL_PARTITION_INFO(out, cluster, topic, index)                                            \
     do {                                                                                           \
-        const struct cluster_partition *p_ = &(topic)->partitions[index];                          \
+        const struct partition_info *p_ = &(topic)->partitions[index];                             \
         (out)->error_code = p_->leader < 0 ? BUS_ERR_LEADER_NOT_AVAILABLE : BUS_ERR_NONE;          \
         (out)->partition_index = (index);                                                          \
         (out)->leader_id = p_->leader;                                                             \
-        (out)->leader_epoch = cluster_leader_epoch(cluster, p_);                                   \
+        (out)->leader_epoch = image_leader_epoch(cluster, p_);                                     \
         (out)->replica_nodes = (int32_t *)p_->replicas;                                            \
         (out)->replica_nodes_count = p_->replica_count;                                            \
         (out)->isr_nodes = (int32_t *)p_->isr;                                                     \

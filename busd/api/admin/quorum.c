@@ -24,9 +24,9 @@ static const char *const quorum_topic = "__cluster_metadata";
 static int
 fill_log(struct api_request *r, struct describe_quorum_response_topic_partition *out)
 {
-    const struct controller *controller = r->api->wiring.controller;
+    const struct controller *controller = r->api->deps.controller;
     int64_t first, last;
-    int rc = meta_log_range(controller->meta, &first, &last);
+    int rc = metastore_log_range(controller->metastore, &first, &last);
     if (rc < 0)
         return rc;
     out->current_voters =
@@ -34,11 +34,11 @@ fill_log(struct api_request *r, struct describe_quorum_response_topic_partition 
     if (!out->current_voters)
         return -BUS_ERR_NO_MEMORY;
     out->current_voters_count = 1;
-    out->current_voters[0].replica_id = controller_node(controller);
+    out->current_voters[0].replica_id = controller_node_id(controller);
     out->current_voters[0].log_end_offset = last + 1;
     out->current_voters[0].last_fetch_timestamp = request_wall_ms(r);
     out->current_voters[0].last_caught_up_timestamp = request_wall_ms(r);
-    out->leader_id = controller_node(controller);
+    out->leader_id = controller_node_id(controller);
     out->leader_epoch = QUORUM_EPOCH;
     out->high_watermark = last + 1;
     return 0;
@@ -54,23 +54,23 @@ describe_partition(struct api_request *r, const char *topic, int32_t partition,
                  : err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
                        "topic %s partition %d has no quorum: that is %s, partition 0", topic,
                        partition, quorum_topic);
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return rc == -BUS_ERR_NO_MEMORY ? rc : 0;
 }
 
 static int
-describe_topic(struct api_request *r, const struct describe_quorum_request_topic *wanted,
+describe_topic(struct api_request *r, const struct describe_quorum_request_topic *requested,
     struct describe_quorum_response_topic *out)
 {
     int rc = 0;
-    out->topic_name = wanted->topic_name;
+    out->topic_name = requested->topic_name;
     out->partitions = wire_array(&describe_quorum_response_topic_partition_schema, &r->arena,
-        (size_t)wanted->partitions_count);
+        (size_t)requested->partitions_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    for (int32_t i = 0; i < wanted->partitions_count && rc == 0; i++)
-        rc = describe_partition(r, wanted->topic_name, wanted->partitions[i].partition_index,
+    for (int32_t i = 0; i < requested->partitions_count && rc == 0; i++)
+        rc = describe_partition(r, requested->topic_name, requested->partitions[i].partition_index,
             &out->partitions[out->partitions_count++]);
     return rc;
 }
@@ -78,14 +78,14 @@ describe_topic(struct api_request *r, const struct describe_quorum_request_topic
 static int
 add_nodes(struct api_request *r, struct describe_quorum_response *out)
 {
-    const struct cluster *cluster = request_cluster(r);
-    out->nodes = wire_array(&describe_quorum_response_node_schema, &r->arena, cluster->node_count);
+    const struct metadata_image *image = request_cluster(r);
+    out->nodes = wire_array(&describe_quorum_response_node_schema, &r->arena, image->node_count);
     if (!out->nodes)
         return -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < cluster->node_count; i++) {
+    for (size_t i = 0; i < image->node_count; i++) {
         struct describe_quorum_response_node *node = &out->nodes[out->nodes_count++];
-        struct placement_address at = placement_reach(r, &cluster->nodes[i]);
-        node->node_id = cluster->nodes[i].id;
+        struct placement_address at = placement_node_address(r, &image->nodes[i]);
+        node->node_id = image->nodes[i].id;
         if (at.port == 0)
             continue;
         node->listeners = wire_array(&describe_quorum_response_node_listener_schema, &r->arena, 1);
@@ -104,9 +104,9 @@ handle_describe_quorum(struct api_request *r)
 {
     const struct describe_quorum_request *request = r->message;
     struct describe_quorum_response *out = r->response;
-    int rc = peer_check_cluster(r, ACL_DESCRIBE, "describe the quorum", true);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe the quorum", true);
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
@@ -127,14 +127,14 @@ enum { RESULTS_UNTIL_VERSION = 1 };
 
 /** No feature has versions here that could be chosen. */
 static int
-refuse_feature(const char *name)
+reject_feature(const char *name)
 {
     return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
         "feature \"%s\" is not known here: no feature has levels to choose from", name);
 }
 
 static int
-refuse_each(struct api_request *r)
+reject_each(struct api_request *r)
 {
     const struct update_features_request *request = r->message;
     struct update_features_response *out = r->response;
@@ -144,9 +144,9 @@ refuse_each(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->feature_updates_count; i++) {
         const char *name = request->feature_updates[i].feature;
-        int rc = refuse_feature(name);
+        int rc = reject_feature(name);
         out->results[out->results_count++] = (struct update_features_response_result){
-            name, peer_error(r, rc), request_error_text(r)};
+            name, request_error_code(r, rc), request_error_text(r)};
     }
     return HANDLED_DONE;
 }
@@ -156,12 +156,12 @@ handle_update_features(struct api_request *r)
 {
     const struct update_features_request *request = r->message;
     struct update_features_response *out = r->response;
-    int rc = peer_check_admin(r, "update features");
+    int rc = check_cluster_admin(r, "update features");
     if (rc == 0 && r->header.api_version <= RESULTS_UNTIL_VERSION)
-        return refuse_each(r);
+        return reject_each(r);
     if (rc == 0 && request->feature_updates_count > 0)
-        rc = refuse_feature(request->feature_updates[0].feature);
-    out->error_code = peer_error(r, rc);
+        rc = reject_feature(request->feature_updates[0].feature);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return HANDLED_DONE;
 }
@@ -171,10 +171,10 @@ handle_update_features(struct api_request *r)
 static int
 unregister(const struct api_request *r, int32_t node)
 {
-    int rc = peer_check_admin(r, "unregister nodes");
+    int rc = check_cluster_admin(r, "unregister nodes");
     if (rc < 0)
         return rc;
-    if (!cluster_node(request_cluster(r), node))
+    if (!image_find_node(request_cluster(r), node))
         return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "there is no node %d", node);
     return err_set(
         BUS_ERR_INVALID_REQUEST, "node %d is the only one: it holds all partitions", node);
@@ -186,7 +186,7 @@ handle_unregister_broker(struct api_request *r)
     const struct unregister_broker_request *request = r->message;
     struct unregister_broker_response *out = r->response;
     int rc = unregister(r, request->broker_id);
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     out->error_message = request_error_text(r);
     return HANDLED_DONE;
 }

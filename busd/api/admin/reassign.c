@@ -11,15 +11,15 @@
 #include "metadata/image.h"
 
 /** The topic of a partition that exists; NULL: *rc tells why. */
-static const struct cluster_topic *
-find(const struct api_request *r, const char *name, int32_t partition, int *rc)
+static const struct topic_image *
+find_partition(const struct api_request *r, const char *name, int32_t partition, int *rc)
 {
-    const struct cluster_topic *topic = peer_topic(r, name);
+    const struct topic_image *topic = request_find_topic(r, name);
     if (!topic) {
-        *rc = peer_missing(r, name);
+        *rc = request_missing_topic(r, name);
         return NULL;
     }
-    if (!cluster_partition(topic, partition)) {
+    if (!image_find_partition(topic, partition)) {
         *rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s has no partition %d: it has %d, counted from 0", name, partition,
             topic->partition_count);
@@ -37,26 +37,26 @@ static int
 elect(const struct api_request *r, const char *name, int32_t partition)
 {
     int rc;
-    if (!find(r, name, partition, &rc))
+    if (!find_partition(r, name, partition, &rc))
         return rc;
     return err_set(BUS_ERR_ELECTION_NOT_NEEDED, "topic %s partition %d has its leader: node %d",
-        name, partition, controller_node(r->api->wiring.controller));
+        name, partition, controller_node_id(r->api->deps.controller));
 }
 
 static int
-elect_in_topic(struct api_request *r, const struct elect_leaders_request_topic *wanted,
+elect_in_topic(struct api_request *r, const struct elect_leaders_request_topic *requested,
     struct elect_leaders_response_topic *out)
 {
-    out->topic = wanted->topic;
+    out->topic = requested->topic;
     out->partition_result = wire_array(&elect_leaders_response_topic_partition_schema, &r->arena,
-        (size_t)wanted->partitions_count);
+        (size_t)requested->partitions_count);
     if (!out->partition_result)
         return -BUS_ERR_NO_MEMORY;
-    out->partition_result_count = wanted->partitions_count;
-    for (int32_t i = 0; i < wanted->partitions_count; i++) {
-        int rc = elect(r, wanted->topic, wanted->partitions[i]);
+    out->partition_result_count = requested->partitions_count;
+    for (int32_t i = 0; i < requested->partitions_count; i++) {
+        int rc = elect(r, requested->topic, requested->partitions[i]);
         out->partition_result[i] = (struct elect_leaders_response_topic_partition){
-            wanted->partitions[i], peer_error(r, rc), request_error_text(r)};
+            requested->partitions[i], request_error_code(r, rc), request_error_text(r)};
     }
     return 0;
 }
@@ -68,11 +68,11 @@ check_elect(const struct api_request *r)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topic_partitions_count; i++)
         partitions += (size_t)request->topic_partitions[i].partitions_count;
-    int rc = peer_check_admin(r, "elect leaders");
+    int rc = check_cluster_admin(r, "elect leaders");
     if (rc == 0 && (request->election_type < 0 || request->election_type > ELECTION_TYPE_MAX))
         rc = err_set(BUS_ERR_INVALID_REQUEST,
             "there is no election type %d: 0 is preferred, 1 is unclean", request->election_type);
-    return rc == 0 ? peer_check_count(r, partitions) : rc;
+    return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
 int
@@ -81,7 +81,7 @@ handle_elect_leaders(struct api_request *r)
     const struct elect_leaders_request *request = r->message;
     struct elect_leaders_response *out = r->response;
     int rc = check_elect(r);
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     /* Asked for all partitions, Kafka tells only of those that needed an election: none does. */
     if (rc < 0 || request->topic_partitions_count <= 0)
         return HANDLED_DONE;
@@ -100,32 +100,32 @@ handle_elect_leaders(struct api_request *r)
 /** Where it is already is the only place that it can be assigned to. */
 static int
 reassign(const struct api_request *r, const char *name,
-    const struct alter_partition_reassignments_request_topic_partition *wanted)
+    const struct alter_partition_reassignments_request_topic_partition *requested)
 {
     int rc;
-    if (!find(r, name, wanted->partition_index, &rc))
+    if (!find_partition(r, name, requested->partition_index, &rc))
         return rc;
-    if (wanted->replicas_count < 0)
+    if (requested->replicas_count < 0)
         return err_set(BUS_ERR_NO_REASSIGNMENT_IN_PROGRESS,
-            "topic %s partition %d is not being moved", name, wanted->partition_index);
-    return placement_check(r, wanted->replicas, wanted->replicas_count);
+            "topic %s partition %d is not being moved", name, requested->partition_index);
+    return placement_check(r, requested->replicas, requested->replicas_count);
 }
 
 static int
 reassign_topic(struct api_request *r,
-    const struct alter_partition_reassignments_request_topic *wanted,
+    const struct alter_partition_reassignments_request_topic *requested,
     struct alter_partition_reassignments_response_topic *out)
 {
-    out->name = wanted->name;
+    out->name = requested->name;
     out->partitions = wire_array(&alter_partition_reassignments_response_topic_partition_schema,
-        &r->arena, (size_t)wanted->partitions_count);
+        &r->arena, (size_t)requested->partitions_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    out->partitions_count = wanted->partitions_count;
-    for (int32_t i = 0; i < wanted->partitions_count; i++) {
-        int rc = reassign(r, wanted->name, &wanted->partitions[i]);
+    out->partitions_count = requested->partitions_count;
+    for (int32_t i = 0; i < requested->partitions_count; i++) {
+        int rc = reassign(r, requested->name, &requested->partitions[i]);
         out->partitions[i] = (struct alter_partition_reassignments_response_topic_partition){
-            wanted->partitions[i].partition_index, peer_error(r, rc),
+            requested->partitions[i].partition_index, request_error_code(r, rc),
             rc < 0 ? request_error_text(r) : NULL};
     }
     return 0;
@@ -138,8 +138,8 @@ check_reassign(const struct api_request *r)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
-    int rc = peer_check_admin(r, "move partitions");
-    return rc == 0 ? peer_check_count(r, partitions) : rc;
+    int rc = check_cluster_admin(r, "move partitions");
+    return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
 int
@@ -149,7 +149,7 @@ handle_alter_partition_reassignments(struct api_request *r)
     struct alter_partition_reassignments_response *out = r->response;
     int rc = check_reassign(r);
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
@@ -168,8 +168,8 @@ int
 handle_list_partition_reassignments(struct api_request *r)
 {
     struct list_partition_reassignments_response *out = r->response;
-    int rc = peer_check_cluster(r, ACL_DESCRIBE, "see what is being moved", true);
-    out->error_code = peer_error(r, rc);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "see what is being moved", true);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return HANDLED_DONE; /* with an empty list: nothing is being moved */
 }

@@ -13,7 +13,7 @@
 /* ---- ListTransactions ----------------------------------------------------------------------- */
 
 static bool
-is_state(const char *name)
+is_transaction_state(const char *name)
 {
     static const char *const states[] = {"Empty", "Ongoing", "PrepareCommit", "PrepareAbort",
         "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"};
@@ -33,7 +33,7 @@ handle_list_transactions(struct api_request *r)
     if (!out->unknown_state_filters)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->state_filters_count; i++)
-        if (!is_state(request->state_filters[i]))
+        if (!is_transaction_state(request->state_filters[i]))
             out->unknown_state_filters[out->unknown_state_filters_count++] =
                 request->state_filters[i];
     return HANDLED_DONE;
@@ -52,10 +52,10 @@ handle_describe_transactions(struct api_request *r)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->transactional_ids_count; i++) {
         const char *id = request->transactional_ids[i];
-        struct describe_transactions_response_state *row =
+        struct describe_transactions_response_state *entry =
             &out->transaction_states[out->transaction_states_count++];
-        row->transactional_id = id;
-        row->error_code = peer_error(
+        entry->transactional_id = id;
+        entry->error_code = request_error_code(
             r, id[0] == '\0' ? -BUS_ERR_INVALID_REQUEST : -BUS_ERR_TRANSACTIONAL_ID_NOT_FOUND);
     }
     return HANDLED_DONE;
@@ -64,86 +64,85 @@ handle_describe_transactions(struct api_request *r)
 /* ---- DescribeProducers ---------------------------------------------------------------------- */
 
 /** The partition that is looked at next. */
-struct place {
+struct listing_cursor {
     int32_t topic, partition;
 };
 
 struct listing {
     struct api_request *r;
-    struct describe_producers_response_topic_partition *row;
+    struct describe_producers_response_topic_partition *entry;
 };
 
 static void
-add_producer(void *context, const struct producers_row *producer)
+add_producer(void *context, const struct producer_info *producer)
 {
     struct listing *l = context;
     struct describe_producers_response_topic_partition_producer *out =
-        &l->row->active_producers[l->row->active_producers_count++];
+        &l->entry->active_producers[l->entry->active_producers_count++];
     out->producer_id = producer->producer_id;
     out->producer_epoch = producer->epoch;
     out->last_sequence = producer->last_sequence;
-    out->last_timestamp = request_wall_ms(l->r) - producer->silent_ms;
+    out->last_timestamp = request_wall_ms(l->r) - producer->idle_ms;
 }
 
 static int
-add_producers(void *context, const struct producers *producers)
+add_producers(void *context, const struct producer_state *state)
 {
     struct listing *l = context;
-    l->row->active_producers =
-        wire_array(&describe_producers_response_topic_partition_producer_schema, &l->r->arena,
-            producers->count);
-    if (!l->row->active_producers)
+    l->entry->active_producers = wire_array(
+        &describe_producers_response_topic_partition_producer_schema, &l->r->arena, state->count);
+    if (!l->entry->active_producers)
         return -BUS_ERR_NO_MEMORY;
-    producers_each(producers, request_now_ms(l->r), add_producer, l);
+    producer_state_each(state, request_now_ms(l->r), add_producer, l);
     return 0;
 }
 
 /** 0, PRODUCING_LATER, or a failure. */
 static int
 list_producers(struct api_request *r, const char *name, int32_t partition,
-    struct describe_producers_response_topic_partition *row)
+    struct describe_producers_response_topic_partition *entry)
 {
-    const struct cluster_topic *topic = peer_topic(r, name);
-    struct listing listing = {r, row};
-    struct open_log *log;
-    int rc = topic ? peer_check_read(r, topic) : peer_missing(r, name);
+    const struct topic_image *topic = request_find_topic(r, name);
+    struct listing listing = {r, entry};
+    struct cached_log *log;
+    int rc = topic ? check_topic_read(r, topic) : request_missing_topic(r, name);
     if (rc == 0)
-        rc = peer_log(r, topic, partition, &log);
+        rc = request_get_log(r, topic, partition, &log);
     if (rc == 0)
-        rc = producing_look(r->api->wiring.producings, log, add_producers, &listing);
+        rc = trackers_inspect(r->api->deps.trackers, log, add_producers, &listing);
     return rc;
 }
 
 static int
-list_partition(struct api_request *r, const struct describe_producers_request_topic *wanted,
+list_partition(struct api_request *r, const struct describe_producers_request_topic *requested,
     struct describe_producers_response_topic *out)
 {
-    struct place *place = r->state;
-    struct describe_producers_response_topic_partition *row = &out->partitions[place->partition];
-    row->partition_index = wanted->partition_indexes[place->partition];
-    int rc = list_producers(r, wanted->name, row->partition_index, row);
-    if (rc == PRODUCING_LATER) {
+    struct listing_cursor *cursor = r->state;
+    struct describe_producers_response_topic_partition *entry = &out->partitions[cursor->partition];
+    entry->partition_index = requested->partition_indexes[cursor->partition];
+    int rc = list_producers(r, requested->name, entry->partition_index, entry);
+    if (rc == TRACKER_CATCHING_UP) {
         r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
         return HANDLED_PARKED;
     }
-    row->error_code = peer_error(r, rc);
-    row->error_message = rc < 0 ? request_error_text(r) : NULL;
-    out->partitions_count = ++place->partition;
+    entry->error_code = request_error_code(r, rc);
+    entry->error_message = rc < 0 ? request_error_text(r) : NULL;
+    out->partitions_count = ++cursor->partition;
     return HANDLED_DONE;
 }
 
 static int
-list_on(struct api_request *r)
+continue_listing(struct api_request *r)
 {
     const struct describe_producers_request *request = r->message;
     struct describe_producers_response *out = r->response;
-    struct place *place = r->state;
+    struct listing_cursor *cursor = r->state;
     int64_t since_ms = request_now_ms(r);
-    r->wake = list_on;
-    for (; place->topic < request->topics_count; place->topic++, place->partition = 0) {
-        const struct describe_producers_request_topic *wanted = &request->topics[place->topic];
-        while (place->partition < wanted->partition_indexes_count) {
-            int rc = list_partition(r, wanted, &out->topics[place->topic]);
+    r->wake = continue_listing;
+    for (; cursor->topic < request->topics_count; cursor->topic++, cursor->partition = 0) {
+        const struct describe_producers_request_topic *requested = &request->topics[cursor->topic];
+        while (cursor->partition < requested->partition_indexes_count) {
+            int rc = list_partition(r, requested, &out->topics[cursor->topic]);
             if (rc == HANDLED_PARKED || request_yields(r, since_ms))
                 return HANDLED_PARKED;
         }
@@ -157,21 +156,21 @@ handle_describe_producers(struct api_request *r)
     const struct describe_producers_request *request = r->message;
     struct describe_producers_response *out = r->response;
     size_t partitions = 0;
-    r->state = arena_alloc(&r->arena, sizeof(struct place));
+    r->state = arena_alloc(&r->arena, sizeof(struct listing_cursor));
     out->topics = wire_array(
         &describe_producers_response_topic_schema, &r->arena, (size_t)request->topics_count);
     if (!r->state || !out->topics)
         return -BUS_ERR_NO_MEMORY;
     out->topics_count = request->topics_count;
     for (int32_t i = 0; i < request->topics_count; i++) {
-        const struct describe_producers_request_topic *wanted = &request->topics[i];
-        partitions += (size_t)wanted->partition_indexes_count;
-        out->topics[i].name = wanted->name;
+        const struct describe_producers_request_topic *requested = &request->topics[i];
+        partitions += (size_t)requested->partition_indexes_count;
+        out->topics[i].name = requested->name;
         out->topics[i].partitions = wire_array(&describe_producers_response_topic_partition_schema,
-            &r->arena, (size_t)wanted->partition_indexes_count);
+            &r->arena, (size_t)requested->partition_indexes_count);
         if (!out->topics[i].partitions)
             return -BUS_ERR_NO_MEMORY;
     }
-    int rc = peer_check_count(r, partitions);
-    return rc < 0 ? rc : list_on(r);
+    int rc = check_partition_count(r, partitions);
+    return rc < 0 ? rc : continue_listing(r);
 }

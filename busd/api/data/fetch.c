@@ -18,8 +18,8 @@ enum {
     FETCH_BYTES_MAX = 57671680, /* of records in one answer, as Kafka's fetch.max.bytes */
     CHECK_BYTES_MAX = 2 << 20,  /* read in one look to check what was appended in place */
     FETCH_POLL_MS = 10,         /* between two looks at logs whose news nobody tells */
-    FETCH_LOOK_MS = 250,        /* between two looks in any case */
-    FETCH_REST = 50,            /* times as long as its looks take, a request takes in all */
+    FETCH_RECHECK_MS = 250,     /* between two looks in any case */
+    FETCH_BACKOFF_FACTOR = 50,  /* times as long as its looks take, a request takes in all */
     ERROR_FROM_VERSION = 7,     /* of the whole answer */
     ZSTD_FROM_VERSION = 10,
     TOPIC_IDS_FROM_VERSION = 13,
@@ -29,26 +29,26 @@ enum {
 
 /** A partition that a parked fetch waits on. */
 struct fetch_wait {
-    struct open_log *log; /* pinned */
-    struct waiter waiter; /* in log->append_waiters */
+    struct cached_log *log; /* pinned */
+    struct waiter waiter;   /* in log->append_waiters */
 };
 
 struct fetch {
-    struct walk walk;         /* opens the logs, in turns */
-    struct log_slice *slices; /* partition → its records; released before each look */
-    size_t part_count;        /* of all topics */
-    size_t bytes;             /* of all slices with records */
+    struct partition_iter iter; /* opens the logs, in turns */
+    struct log_slice *slices;   /* partition → its records; released before each look */
+    size_t partition_count;     /* of all topics */
+    size_t bytes;               /* of all slices with records */
     struct fetch_wait *waits;
     size_t wait_count;
-    int64_t give_up_ms;
-    int64_t began_ms;   /* the first look */
-    int64_t looked_ms;  /* for how long, in all looks */
-    int64_t rest_ms;    /* until then it does not look again */
-    size_t left;        /* bytes that may still be added in this look */
-    size_t check_bytes; /* and still be checked; 0: there was more to check */
-    int isolation;      /* enum log_isolation */
-    bool failed;        /* a partition has an error, in this look */
-    bool more;          /* a partition has more than it gives */
+    int64_t expires_ms;
+    int64_t began_ms;         /* the first look */
+    int64_t read_time_ms;     /* for how long, in all looks */
+    int64_t backoff_until_ms; /* until then it does not look again */
+    size_t left;              /* bytes that may still be added in this look */
+    size_t check_bytes;       /* and still be checked; 0: there was more to check */
+    int isolation;            /* enum log_isolation */
+    bool failed;              /* a partition has an error, in this look */
+    bool more;                /* a partition has more than it gives */
 };
 
 /* ---- one partition -------------------------------------------------------------------------- */
@@ -57,7 +57,7 @@ struct fetch {
 static int
 check_codecs(const struct log_slice *slice)
 {
-    if (!slice->unwanted)
+    if (!slice->has_unsupported_codec)
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
         "the records are compressed with zstd, which Fetch knows from version %d on",
@@ -86,18 +86,18 @@ read_slice(struct log *log, struct log_read_options *options, struct log_slice *
 
 static int
 read_records(struct api_request *r, struct log *log,
-    const struct fetch_request_topic_partition *wanted, struct log_slice *slice)
+    const struct fetch_request_topic_partition *requested, struct log_slice *slice)
 {
     struct fetch *f = r->state;
-    size_t most = wanted->partition_max_bytes > 0 ? (size_t)wanted->partition_max_bytes : 0;
+    size_t max = requested->partition_max_bytes > 0 ? (size_t)requested->partition_max_bytes : 0;
     struct log_read_options options = {
-        .offset = wanted->fetch_offset,
-        .max_bytes = most < f->left ? most : f->left,
+        .offset = requested->fetch_offset,
+        .max_bytes = max < f->left ? max : f->left,
         .isolation = (enum log_isolation)f->isolation,
         .at_least_one = f->bytes == 0,
         .skip_empty = true,
-        .unwanted_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
-        .check_bytes = &f->check_bytes,
+        .unsupported_codecs = r->header.api_version < ZSTD_FROM_VERSION ? 1u << CODEC_ZSTD : 0,
+        .verify_budget = &f->check_bytes,
     };
     int rc = read_slice(log, &options, slice);
     if (rc >= 0)
@@ -106,7 +106,7 @@ read_records(struct api_request *r, struct log *log,
         log_slice_release(slice);
         return rc;
     }
-    f->more = f->more || slice->more;
+    f->more = f->more || slice->has_more;
     if (slice->has_records) /* nobody waits for the others */
         f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
@@ -116,20 +116,22 @@ read_records(struct api_request *r, struct log *log,
 /** Whether the reader's last epoch ended before its offset here: it read what was cut off since. */
 static int
 check_divergence(struct api_request *r, struct log *log,
-    const struct fetch_request_topic_partition *wanted, struct fetch_response_topic_partition *out)
+    const struct fetch_request_topic_partition *requested,
+    struct fetch_response_topic_partition *out)
 {
     struct log_epoch_end end;
-    if (wanted->last_fetched_epoch < 0)
+    if (requested->last_fetched_epoch < 0)
         return 0;
-    int rc = log_find_epoch_end(log, wanted->last_fetched_epoch, &end);
+    int rc = log_find_epoch_end(log, requested->last_fetched_epoch, &end);
     if (rc < 0)
         return rc;
-    if (end.leader_epoch == wanted->last_fetched_epoch && end.end_offset >= wanted->fetch_offset)
+    if (end.leader_epoch == requested->last_fetched_epoch &&
+        end.end_offset >= requested->fetch_offset)
         return 0;
     if (end.leader_epoch < 0)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "leader epoch %d, which the request has read last, is not known here",
-            wanted->last_fetched_epoch);
+            requested->last_fetched_epoch);
     out->diverging_epoch =
         wire_array(&fetch_response_topic_partition_diverging_epoch_schema, &r->arena, 1);
     if (!out->diverging_epoch)
@@ -140,30 +142,30 @@ check_divergence(struct api_request *r, struct log *log,
 }
 
 static int
-find_log(struct api_request *r, const struct cluster_topic *topic,
-    const struct fetch_request_topic_partition *wanted, struct open_log **log)
+find_log(struct api_request *r, const struct topic_image *topic,
+    const struct fetch_request_topic_partition *requested, struct cached_log **log)
 {
-    int rc = peer_check_read(r, topic);
+    int rc = check_topic_read(r, topic);
     if (rc == 0)
-        rc = peer_log(r, topic, wanted->partition, log);
+        rc = request_get_log(r, topic, requested->partition, log);
     if (rc == 0)
-        rc = peer_check_epoch(r, topic, wanted->partition, wanted->current_leader_epoch);
+        rc = check_leader_epoch(r, topic, requested->partition, requested->current_leader_epoch);
     return rc;
 }
 
 static int
-read_partition(struct api_request *r, const struct cluster_topic *topic,
-    const struct fetch_request_topic_partition *wanted, struct log_slice *slice,
+read_partition(struct api_request *r, const struct topic_image *topic,
+    const struct fetch_request_topic_partition *requested, struct log_slice *slice,
     struct fetch_response_topic_partition *out)
 {
     struct fetch *f = r->state;
-    struct open_log *log;
+    struct cached_log *log;
     struct log_bounds bounds;
-    int rc = find_log(r, topic, wanted, &log);
+    int rc = find_log(r, topic, requested, &log);
     if (rc == 0)
-        rc = check_divergence(r, log->log, wanted, out);
+        rc = check_divergence(r, log->log, requested, out);
     if (rc == 0 && !out->diverging_epoch)
-        rc = read_records(r, log->log, wanted, slice);
+        rc = read_records(r, log->log, requested, slice);
     if (rc == 0)
         rc = log_bounds(log->log, &bounds);
     if (rc < 0)
@@ -177,64 +179,66 @@ read_partition(struct api_request *r, const struct cluster_topic *topic,
 
 /* ---- a look at all of them ------------------------------------------------------------------ */
 
-static const struct cluster_topic *
-find_topic(const struct api_request *r, const struct fetch_request_topic *wanted, int *rc)
+static const struct topic_image *
+find_topic(const struct api_request *r, const struct fetch_request_topic *requested, int *rc)
 {
     bool by_id = r->header.api_version >= TOPIC_IDS_FROM_VERSION;
-    const struct cluster_topic *topic =
-        by_id ? peer_topic_of_id(r, &wanted->topic_id) : peer_topic(r, wanted->topic);
+    const struct topic_image *topic = by_id ? request_find_topic_by_id(r, &requested->topic_id)
+                                            : request_find_topic(r, requested->topic);
     *rc = 0;
     if (!topic)
-        *rc = by_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : peer_missing(r, wanted->topic);
+        *rc = by_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, requested->topic);
     return topic;
 }
 
 static void
-start_part(const struct api_request *r, const struct fetch_request_topic_partition *wanted,
+init_partition_response(const struct api_request *r,
+    const struct fetch_request_topic_partition *requested,
     struct fetch_response_topic_partition *out)
 {
     const struct fetch_request *request = r->message;
     wire_init(&fetch_response_topic_partition_schema, out);
-    out->partition_index = wanted->partition;
+    out->partition_index = requested->partition;
     out->high_watermark = -1;
     out->aborted_transactions_count = request->isolation_level == ISOLATION_READ_COMMITTED ? 0 : -1;
     out->records = (struct bytes){NULL, 0};
 }
 
 static void
-look_at_topic(struct api_request *r, const struct fetch_request_topic *wanted,
+read_topic(struct api_request *r, const struct fetch_request_topic *requested,
     struct fetch_response_topic *out, size_t *index)
 {
     struct fetch *f = r->state;
     int missing;
-    const struct cluster_topic *topic = find_topic(r, wanted, &missing);
-    for (int32_t i = 0; i < wanted->partitions_count; i++) {
-        struct fetch_response_topic_partition *part = &out->partitions[i];
+    const struct topic_image *topic = find_topic(r, requested, &missing);
+    for (int32_t i = 0; i < requested->partitions_count; i++) {
+        struct fetch_response_topic_partition *entry = &out->partitions[i];
         struct log_slice *slice = &f->slices[(*index)++];
-        start_part(r, &wanted->partitions[i], part);
-        int rc = topic ? read_partition(r, topic, &wanted->partitions[i], slice, part) : missing;
+        init_partition_response(r, &requested->partitions[i], entry);
+        int rc =
+            topic ? read_partition(r, topic, &requested->partitions[i], slice, entry) : missing;
         f->failed = f->failed || rc < 0;
-        part->error_code = peer_error(r, rc);
+        entry->error_code = request_error_code(r, rc);
         /* Kafka's own consumer knows no other way than this to be told of a broker to come again
          * to, and ends with the one that others are told. */
-        if (part->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
-            part->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
+        if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
+            entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
         /* With an error behind the read, the records are not given. */
         if (rc == 0 && slice->bytes > 0)
-            part->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
+            entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
     }
 }
 
 static void
 release_slices(struct fetch *f)
 {
-    for (size_t i = 0; i < f->part_count; i++)
+    for (size_t i = 0; i < f->partition_count; i++)
         log_slice_release(&f->slices[i]);
     f->bytes = 0;
 }
 
 static void
-look(struct api_request *r)
+read_all_partitions(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch_response *out = r->response;
@@ -247,7 +251,7 @@ look(struct api_request *r)
         f->left = FETCH_BYTES_MAX;
     f->check_bytes = CHECK_BYTES_MAX;
     for (int32_t i = 0; i < request->topics_count; i++)
-        look_at_topic(r, &request->topics[i], &out->responses[i], &index);
+        read_topic(r, &request->topics[i], &out->responses[i], &index);
 }
 
 /* ---- waiting -------------------------------------------------------------------------------- */
@@ -258,7 +262,7 @@ end_fetch(struct api_request *r)
     struct fetch *f = r->state;
     for (size_t i = 0; i < f->wait_count; i++) {
         wait_list_remove(&f->waits[i].waiter);
-        logs_wait_end(f->waits[i].log);
+        log_cache_wait_end(f->waits[i].log);
     }
     if (f->slices)
         release_slices(f);
@@ -271,116 +275,117 @@ begin_waits(struct api_request *r)
     struct fetch *f = r->state;
     for (int32_t i = 0; i < request->topics_count; i++) {
         int missing;
-        const struct cluster_topic *topic = find_topic(r, &request->topics[i], &missing);
+        const struct topic_image *topic = find_topic(r, &request->topics[i], &missing);
         for (int32_t j = 0; topic && j < request->topics[i].partitions_count; j++) {
-            struct open_log *log = logs_find(
-                r->api->wiring.logs, topic->id.b, request->topics[i].partitions[j].partition);
+            struct cached_log *log = log_cache_find(
+                r->api->deps.cache, topic->id.b, request->topics[i].partitions[j].partition);
             if (!log)
                 continue;
-            logs_wait_begin(log);
+            log_cache_wait_begin(log);
             f->waits[f->wait_count++].log = log;
         }
     }
 }
 
 static bool
-is_told_of_all(const struct fetch *f)
+watch_all_logs(const struct fetch *f)
 {
     /* A flush rings no bell, so those who read what is durable have to look. */
-    bool told = f->isolation != LOG_READ_DURABLE;
+    bool watched = f->isolation != LOG_READ_DURABLE;
     for (size_t i = 0; i < f->wait_count; i++)
-        told = logs_wait_watched(f->waits[i].log) && told;
-    return told;
+        watched = log_cache_ensure_watched(f->waits[i].log) && watched;
+    return watched;
 }
 
 static int
-look_or_wait(struct api_request *r)
+read_or_park(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     int64_t began_ms = request_now_ms(r);
     /* Who has much read for him again and again, and never has enough, would keep the loop. */
-    if (began_ms < f->rest_ms && began_ms < f->give_up_ms) {
-        r->deadline_ms = f->rest_ms < f->give_up_ms ? f->rest_ms : f->give_up_ms;
+    if (began_ms < f->backoff_until_ms && began_ms < f->expires_ms) {
+        r->deadline_ms = f->backoff_until_ms < f->expires_ms ? f->backoff_until_ms : f->expires_ms;
         return HANDLED_PARKED;
     }
-    look(r);
+    read_all_partitions(r);
     r->bytes = f->bytes;
     int64_t now_ms = request_now_ms(r);
     /* Most looks take less than a ms, and seem to take none or a whole one: the sum is right. But
      * it is also woken without new records, and to find nothing then is not its doing. */
-    bool in_vain = f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && now_ms - began_ms <= 1;
+    bool was_spurious =
+        f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && now_ms - began_ms <= 1;
     f->began_ms = f->began_ms ? f->began_ms : began_ms;
-    f->looked_ms += in_vain ? 0 : now_ms - began_ms;
-    f->rest_ms = f->began_ms + FETCH_REST * f->looked_ms - FETCH_LOOK_MS;
+    f->read_time_ms += was_spurious ? 0 : now_ms - began_ms;
+    f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
     /* Who wants more than he takes has enough when nothing more fits; Kafka sees it so, too. Nor
      * does waiting add to a partition that gives less than it has, as at the end of a segment. */
-    int32_t least =
+    int32_t min_bytes =
         request->min_bytes < request->max_bytes ? request->min_bytes : request->max_bytes;
-    if (least > FETCH_BYTES_MAX)
-        least = FETCH_BYTES_MAX;
-    bool enough =
-        least <= 0 || f->bytes >= (size_t)least || (f->bytes > 0 && f->more && f->check_bytes > 0);
-    if (enough || f->failed || f->part_count == 0 || now_ms >= f->give_up_ms)
+    if (min_bytes > FETCH_BYTES_MAX)
+        min_bytes = FETCH_BYTES_MAX;
+    bool enough = min_bytes <= 0 || f->bytes >= (size_t)min_bytes ||
+                  (f->bytes > 0 && f->more && f->check_bytes > 0);
+    if (enough || f->failed || f->partition_count == 0 || now_ms >= f->expires_ms)
         return HANDLED_DONE;
     release_slices(f);
     if (f->wait_count == 0)
         begin_waits(r);
     /* With more to check, others come first, and then it goes on where it has stopped. */
-    bool told = f->check_bytes > 0 && is_told_of_all(f);
+    bool watched = f->check_bytes > 0 && watch_all_logs(f);
     for (size_t i = 0; i < f->wait_count; i++)
         wait_list_add(&f->waits[i].log->append_waiters, &f->waits[i].waiter, &r->task);
-    int64_t pause_ms = told ? FETCH_LOOK_MS : FETCH_POLL_MS;
-    r->wake = look_or_wait;
-    r->deadline_ms = f->give_up_ms - now_ms < pause_ms ? f->give_up_ms : now_ms + pause_ms;
+    int64_t pause_ms = watched ? FETCH_RECHECK_MS : FETCH_POLL_MS;
+    r->wake = read_or_park;
+    r->deadline_ms = f->expires_ms - now_ms < pause_ms ? f->expires_ms : now_ms + pause_ms;
     return HANDLED_PARKED;
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
 
 static int32_t
-count(const struct api_request *r, int32_t topic)
+count_partitions(const struct api_request *r, int32_t topic)
 {
     const struct fetch_request *request = r->message;
     return request->topics[topic].partitions_count;
 }
 
 static int
-begin(struct api_request *r, int32_t topic)
+begin_topic(struct api_request *r, int32_t topic)
 {
     const struct fetch_request *request = r->message;
     struct fetch_response *out = r->response;
-    struct fetch_response_topic *row = &out->responses[out->responses_count++];
+    struct fetch_response_topic *entry = &out->responses[out->responses_count++];
     struct fetch *f = r->state;
-    row->topic = request->topics[topic].topic;
-    row->topic_id = request->topics[topic].topic_id;
-    row->partitions_count = request->topics[topic].partitions_count;
-    row->partitions = wire_array(
-        &fetch_response_topic_partition_schema, &r->arena, (size_t)row->partitions_count);
-    f->part_count += (size_t)row->partitions_count;
-    return row->partitions ? 0 : -BUS_ERR_NO_MEMORY;
+    entry->topic = request->topics[topic].topic;
+    entry->topic_id = request->topics[topic].topic_id;
+    entry->partitions_count = request->topics[topic].partitions_count;
+    entry->partitions = wire_array(
+        &fetch_response_topic_partition_schema, &r->arena, (size_t)entry->partitions_count);
+    f->partition_count += (size_t)entry->partitions_count;
+    return entry->partitions ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 /** Opens a log, so that no look has to open many. What fails does so again when it is looked at. */
 static void
-visit(struct api_request *r, int32_t topic, int32_t partition)
+visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 {
     const struct fetch_request *request = r->message;
-    const struct fetch_request_topic *wanted = &request->topics[topic];
-    struct open_log *log;
+    const struct fetch_request_topic *requested = &request->topics[topic];
+    struct cached_log *log;
     int missing;
-    const struct cluster_topic *its = find_topic(r, wanted, &missing);
-    if (its)
-        find_log(r, its, &wanted->partitions[partition], &log);
+    const struct topic_image *found_topic = find_topic(r, requested, &missing);
+    if (found_topic)
+        find_log(r, found_topic, &requested->partitions[partition], &log);
 }
 
 static int
-first_look(struct api_request *r)
+first_read(struct api_request *r)
 {
     struct fetch *f = r->state;
-    f->slices = arena_array(&r->arena, f->part_count, sizeof *f->slices);
-    f->waits = arena_array(&r->arena, f->part_count, sizeof *f->waits);
-    return f->slices && f->waits ? look_or_wait(r) : -BUS_ERR_NO_MEMORY;
+    f->slices = arena_array(&r->arena, f->partition_count, sizeof *f->slices);
+    f->waits = arena_array(&r->arena, f->partition_count, sizeof *f->waits);
+    return f->slices && f->waits ? read_or_park(r) : -BUS_ERR_NO_MEMORY;
 }
 
 /** Sessions are not kept: a request must be a full one, whatever session it wants to end. */
@@ -398,7 +403,7 @@ is_from_replica(const struct fetch_request *request)
 }
 
 static int
-set_out(struct api_request *r)
+init_fetch(struct api_request *r)
 {
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
@@ -412,29 +417,31 @@ set_out(struct api_request *r)
             "fetch session %d is not known: send a full request", request->session_id);
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     int64_t wait_ms = request->max_wait_ms > 0 ? request->max_wait_ms : 0;
-    f->give_up_ms = request_now_ms(r) + (wait_ms < limit_ms ? wait_ms : limit_ms);
+    f->expires_ms = request_now_ms(r) + (wait_ms < limit_ms ? wait_ms : limit_ms);
     return 0;
 }
 
 int
 handle_fetch(struct api_request *r)
 {
-    static const struct walk_steps steps = {
-        .count = count, .begin = begin, .visit = visit, .end = first_look};
+    static const struct partition_iter_ops ops = {.count = count_partitions,
+        .begin = begin_topic,
+        .visit = visit_partition,
+        .end = first_read};
     const struct fetch_request *request = r->message;
     struct fetch_response *out = r->response;
     r->state = arena_alloc(&r->arena, sizeof(struct fetch));
     if (!r->state)
         return -BUS_ERR_NO_MEMORY;
     r->end = end_fetch;
-    int rc = set_out(r);
+    int rc = init_fetch(r);
     if (rc < 0 && r->header.api_version < ERROR_FROM_VERSION)
         return rc; /* it could not be told, and an empty answer would be believed */
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         return HANDLED_DONE;
     }
     out->responses =
         wire_array(&fetch_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    return out->responses ? walk_partitions(r, &steps, request->topics_count) : -BUS_ERR_NO_MEMORY;
+    return out->responses ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;
 }

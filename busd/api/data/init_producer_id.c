@@ -7,22 +7,23 @@
 #include "controller/controller.h"
 #include "metadata/record.h"
 
-enum { BLOCK = 1000 };
+enum { ID_BLOCK_SIZE = 1000 };
 
 /** Takes a new block when the last one is used up. 0 or a failure; blocks for the disk, then. */
 static int
-take_id(struct api *api, int64_t *id)
+next_producer_id(struct api *api, int64_t *id)
 {
-    struct controller *controller = api->wiring.controller;
+    struct controller *controller = api->deps.controller;
     if (api->producer_id == api->producer_id_end) {
-        struct command command = {
-            .type = COMMAND_PRODUCER_IDS, .node = controller_node(controller), .count = BLOCK};
-        int64_t first = controller->cluster.next_producer_id;
-        int rc = controller_propose(controller, &command);
+        struct metadata_record record = {.type = METADATA_PRODUCER_IDS,
+            .node = controller_node_id(controller),
+            .count = ID_BLOCK_SIZE};
+        int64_t first = controller->image.next_producer_id;
+        int rc = controller_propose(controller, &record);
         if (rc < 0)
             return rc;
         api->producer_id = first;
-        api->producer_id_end = first + BLOCK;
+        api->producer_id_end = first + ID_BLOCK_SIZE;
     }
     *id = api->producer_id++;
     return 0;
@@ -30,7 +31,7 @@ take_id(struct api *api, int64_t *id)
 
 /** An epoch belongs to an id; transactions there are none. */
 static int16_t
-check(const struct init_producer_id_request *request)
+check_request(const struct init_producer_id_request *request)
 {
     bool is_empty = request->transactional_id && request->transactional_id[0] == '\0';
     if (is_empty || (request->producer_id == -1) != (request->producer_epoch == -1))
@@ -53,13 +54,13 @@ handle_init_producer_id(struct api_request *r)
     int64_t id = -1;
     out->producer_id = -1;
     out->producer_epoch = -1;
-    out->error_code = check(request);
+    out->error_code = check_request(request);
     if (!out->error_code && !may_be_idempotent(r))
         out->error_code = BUS_ERR_CLUSTER_AUTHORIZATION_FAILED;
     if (out->error_code)
         return HANDLED_DONE;
     /* A producer that knows an id and lost its sequence gets a fresh one too, as Kafka does it. */
-    int rc = take_id(r->api, &id);
+    int rc = next_producer_id(r->api, &id);
     if (rc < 0) {
         /* Clients come again after 14; some of them give up after 15. */
         out->error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;

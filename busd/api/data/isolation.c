@@ -9,7 +9,7 @@ isolation_of(const struct api_request *r, int8_t level)
 {
     if (level == ISOLATION_READ_UNCOMMITTED || level == ISOLATION_READ_COMMITTED)
         return LOG_READ_VISIBLE;
-    if (level == ISOLATION_READ_DURABLE && r->peer->door == API_DOOR_UNIX)
+    if (level == ISOLATION_READ_DURABLE && r->session->listener_kind == API_LISTENER_UNIX)
         return LOG_READ_DURABLE;
     return err_set(BUS_ERR_INVALID_REQUEST, "there is no isolation level %d", level);
 }

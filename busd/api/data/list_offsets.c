@@ -19,7 +19,8 @@ enum {
 };
 
 static int
-find_latest(const struct api_request *r, const struct log_bounds *bounds, struct log_found *found)
+find_latest(
+    const struct api_request *r, const struct log_bounds *bounds, struct timestamp_offset *found)
 {
     const struct list_offsets_request *request = r->message;
     int isolation = isolation_of(r, request->isolation_level);
@@ -31,96 +32,99 @@ find_latest(const struct api_request *r, const struct log_bounds *bounds, struct
 }
 
 static int
-find_earliest(struct log *log, const struct log_bounds *bounds, struct log_found *found)
+find_earliest(struct log *log, const struct log_bounds *bounds, struct timestamp_offset *found)
 {
     found->offset = bounds->start_offset;
     return log_find_epoch(log, found->offset, &found->leader_epoch);
 }
 
 static int
-find_place(const struct api_request *r, struct log *log, int64_t place, struct log_found *found)
+find_special_offset(
+    const struct api_request *r, struct log *log, int64_t timestamp, struct timestamp_offset *found)
 {
     struct log_bounds bounds;
     int rc = log_bounds(log, &bounds);
     if (rc < 0)
         return rc;
     int16_t version = r->header.api_version;
-    *found = (struct log_found){.offset = -1, .timestamp = -1, .leader_epoch = -1};
-    if (place == AT_LATEST)
+    *found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
+    if (timestamp == AT_LATEST)
         return find_latest(r, &bounds, found);
-    if (place == AT_EARLIEST || (place == AT_EARLIEST_LOCAL && version >= 8))
+    if (timestamp == AT_EARLIEST || (timestamp == AT_EARLIEST_LOCAL && version >= 8))
         return find_earliest(log, &bounds, found);
-    if (place == AT_MAX_TIMESTAMP && version >= 7)
+    if (timestamp == AT_MAX_TIMESTAMP && version >= 7)
         return log_find_max_time(log, found);
-    if (place == AT_LATEST_TIERED && version >= 9)
+    if (timestamp == AT_LATEST_TIERED && version >= 9)
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_VERSION, "ListOffsets version %d knows no timestamp %lld",
-        version, (long long)place);
+        version, (long long)timestamp);
 }
 
 static int
-find(struct api_request *r, const struct cluster_topic *topic,
-    const struct list_offsets_request_topic_partition *wanted, struct log_found *found)
+find_offset(struct api_request *r, const struct topic_image *topic,
+    const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
 {
-    struct open_log *log;
-    int rc = peer_check_describe(r, topic);
+    struct cached_log *log;
+    int rc = check_topic_describe(r, topic);
     if (rc == 0)
-        rc = peer_log(r, topic, wanted->partition_index, &log);
+        rc = request_get_log(r, topic, requested->partition_index, &log);
     if (rc == 0)
-        rc = peer_check_epoch(r, topic, wanted->partition_index, wanted->current_leader_epoch);
+        rc = check_leader_epoch(
+            r, topic, requested->partition_index, requested->current_leader_epoch);
     if (rc < 0)
         return rc;
-    return wanted->timestamp < 0 ? find_place(r, log->log, wanted->timestamp, found)
-                                 : log_find_time(log->log, wanted->timestamp, found);
+    return requested->timestamp < 0 ? find_special_offset(r, log->log, requested->timestamp, found)
+                                    : log_find_time(log->log, requested->timestamp, found);
 }
 
 static int32_t
-count(const struct api_request *r, int32_t topic)
+count_partitions(const struct api_request *r, int32_t topic)
 {
     const struct list_offsets_request *request = r->message;
     return request->topics[topic].partitions_count;
 }
 
 static int
-begin(struct api_request *r, int32_t topic)
+begin_topic(struct api_request *r, int32_t topic)
 {
     const struct list_offsets_request *request = r->message;
     struct list_offsets_response *out = r->response;
-    struct list_offsets_response_topic *row = &out->topics[out->topics_count++];
-    row->name = request->topics[topic].name;
-    row->partitions_count = request->topics[topic].partitions_count;
-    row->partitions = wire_array(
-        &list_offsets_response_topic_partition_schema, &r->arena, (size_t)row->partitions_count);
-    return row->partitions ? 0 : -BUS_ERR_NO_MEMORY;
+    struct list_offsets_response_topic *entry = &out->topics[out->topics_count++];
+    entry->name = request->topics[topic].name;
+    entry->partitions_count = request->topics[topic].partitions_count;
+    entry->partitions = wire_array(
+        &list_offsets_response_topic_partition_schema, &r->arena, (size_t)entry->partitions_count);
+    return entry->partitions ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 static void
-visit(struct api_request *r, int32_t topic, int32_t partition)
+visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 {
     const struct list_offsets_request *request = r->message;
-    const struct list_offsets_request_topic *wanted = &request->topics[topic];
-    const struct cluster_topic *its = peer_topic(r, wanted->name);
+    const struct list_offsets_request_topic *requested = &request->topics[topic];
+    const struct topic_image *found_topic = request_find_topic(r, requested->name);
     struct list_offsets_response *out = r->response;
-    struct list_offsets_response_topic_partition *row = &out->topics[topic].partitions[partition];
-    struct log_found found;
-    int rc =
-        its ? find(r, its, &wanted->partitions[partition], &found) : peer_missing(r, wanted->name);
-    row->partition_index = wanted->partitions[partition].partition_index;
-    row->error_code = peer_error(r, rc);
+    struct list_offsets_response_topic_partition *entry = &out->topics[topic].partitions[partition];
+    struct timestamp_offset found;
+    int rc = found_topic ? find_offset(r, found_topic, &requested->partitions[partition], &found)
+                         : request_missing_topic(r, requested->name);
+    entry->partition_index = requested->partitions[partition].partition_index;
+    entry->error_code = request_error_code(r, rc);
     if (rc < 0)
         return;
-    row->offset = found.offset;
-    row->timestamp = found.timestamp;
-    row->leader_epoch = found.leader_epoch;
+    entry->offset = found.offset;
+    entry->timestamp = found.timestamp;
+    entry->leader_epoch = found.leader_epoch;
 }
 
 int
 handle_list_offsets(struct api_request *r)
 {
-    static const struct walk_steps steps = {.count = count, .begin = begin, .visit = visit};
+    static const struct partition_iter_ops ops = {
+        .count = count_partitions, .begin = begin_topic, .visit = visit_partition};
     const struct list_offsets_request *request = r->message;
     struct list_offsets_response *out = r->response;
     out->topics =
         wire_array(&list_offsets_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    return out->topics ? walk_partitions(r, &steps, request->topics_count) : -BUS_ERR_NO_MEMORY;
+    return out->topics ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;
 }

@@ -9,63 +9,65 @@
 #include "storage/log/log.h"
 
 static int
-find_end(struct api_request *r, const struct cluster_topic *topic,
-    const struct offset_for_leader_epoch_request_topic_partition *wanted, struct log_epoch_end *end)
+find_end(struct api_request *r, const struct topic_image *topic,
+    const struct offset_for_leader_epoch_request_topic_partition *requested,
+    struct log_epoch_end *end)
 {
-    struct open_log *log;
-    int rc = peer_check_describe(r, topic);
+    struct cached_log *log;
+    int rc = check_topic_describe(r, topic);
     if (rc == 0)
-        rc = peer_log(r, topic, wanted->partition, &log);
+        rc = request_get_log(r, topic, requested->partition, &log);
     if (rc == 0)
-        rc = peer_check_epoch(r, topic, wanted->partition, wanted->current_leader_epoch);
-    return rc < 0 ? rc : log_find_epoch_end(log->log, wanted->leader_epoch, end);
+        rc = check_leader_epoch(r, topic, requested->partition, requested->current_leader_epoch);
+    return rc < 0 ? rc : log_find_epoch_end(log->log, requested->leader_epoch, end);
 }
 
 static int32_t
-count(const struct api_request *r, int32_t topic)
+count_partitions(const struct api_request *r, int32_t topic)
 {
     const struct offset_for_leader_epoch_request *request = r->message;
     return request->topics[topic].partitions_count;
 }
 
 static int
-begin(struct api_request *r, int32_t topic)
+begin_topic(struct api_request *r, int32_t topic)
 {
     const struct offset_for_leader_epoch_request *request = r->message;
     struct offset_for_leader_epoch_response *out = r->response;
-    struct offset_for_leader_epoch_response_topic *row = &out->topics[out->topics_count++];
-    row->topic = request->topics[topic].topic;
-    row->partitions_count = request->topics[topic].partitions_count;
-    row->partitions = wire_array(&offset_for_leader_epoch_response_topic_partition_schema,
-        &r->arena, (size_t)row->partitions_count);
-    return row->partitions ? 0 : -BUS_ERR_NO_MEMORY;
+    struct offset_for_leader_epoch_response_topic *entry = &out->topics[out->topics_count++];
+    entry->topic = request->topics[topic].topic;
+    entry->partitions_count = request->topics[topic].partitions_count;
+    entry->partitions = wire_array(&offset_for_leader_epoch_response_topic_partition_schema,
+        &r->arena, (size_t)entry->partitions_count);
+    return entry->partitions ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 static void
-visit(struct api_request *r, int32_t topic, int32_t partition)
+visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 {
     const struct offset_for_leader_epoch_request *request = r->message;
-    const struct offset_for_leader_epoch_request_topic *wanted = &request->topics[topic];
-    const struct cluster_topic *its = peer_topic(r, wanted->topic);
+    const struct offset_for_leader_epoch_request_topic *requested = &request->topics[topic];
+    const struct topic_image *found_topic = request_find_topic(r, requested->topic);
     struct offset_for_leader_epoch_response *out = r->response;
-    struct offset_for_leader_epoch_response_topic_partition *row =
+    struct offset_for_leader_epoch_response_topic_partition *entry =
         &out->topics[topic].partitions[partition];
     struct log_epoch_end end = {-1, -1};
-    int rc = its ? find_end(r, its, &wanted->partitions[partition], &end)
-                 : peer_missing(r, wanted->topic);
-    row->partition = wanted->partitions[partition].partition;
-    row->error_code = peer_error(r, rc);
-    row->leader_epoch = end.leader_epoch;
-    row->end_offset = end.end_offset;
+    int rc = found_topic ? find_end(r, found_topic, &requested->partitions[partition], &end)
+                         : request_missing_topic(r, requested->topic);
+    entry->partition = requested->partitions[partition].partition;
+    entry->error_code = request_error_code(r, rc);
+    entry->leader_epoch = end.leader_epoch;
+    entry->end_offset = end.end_offset;
 }
 
 int
 handle_offset_for_leader_epoch(struct api_request *r)
 {
-    static const struct walk_steps steps = {.count = count, .begin = begin, .visit = visit};
+    static const struct partition_iter_ops ops = {
+        .count = count_partitions, .begin = begin_topic, .visit = visit_partition};
     const struct offset_for_leader_epoch_request *request = r->message;
     struct offset_for_leader_epoch_response *out = r->response;
     out->topics = wire_array(
         &offset_for_leader_epoch_response_topic_schema, &r->arena, (size_t)request->topics_count);
-    return out->topics ? walk_partitions(r, &steps, request->topics_count) : -BUS_ERR_NO_MEMORY;
+    return out->topics ? partition_iter_run(r, &ops, request->topics_count) : -BUS_ERR_NO_MEMORY;
 }

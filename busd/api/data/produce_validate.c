@@ -20,7 +20,7 @@ enum { ZSTD_FROM_VERSION = 7 };
 
 /** What may come of a newer client, as opposed to damage. */
 static int
-check_kind(const uint8_t *batch, size_t size)
+check_format(const uint8_t *batch, size_t size)
 {
     if (size > BATCH_AT_MAGIC && batch[BATCH_AT_MAGIC] != BATCH_MAGIC)
         return err_set(BUS_ERR_INVALID_RECORD,
@@ -41,7 +41,7 @@ read_one_batch(const struct bytes *records, struct batch_header *header)
     if (records->len <= 0)
         return err_set(BUS_ERR_INVALID_RECORD, "the request has no record batch");
     size_t size = (size_t)records->len;
-    int kind = check_kind(records->data, size);
+    int kind = check_format(records->data, size);
     if (kind < 0)
         return kind;
     int rc = batch_header_read(records->data, size, header);
@@ -56,7 +56,7 @@ read_one_batch(const struct bytes *records, struct batch_header *header)
 }
 
 static int
-check_size(const struct cluster_topic *topic, size_t size)
+check_size(const struct topic_image *topic, size_t size)
 {
     int64_t batch_max = settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
     int64_t segment_max = settings_int(&topic->settings, TOPIC_SEGMENT_BYTES);
@@ -103,156 +103,159 @@ add_capped(int64_t a, int64_t b)
  * would be no larger than an uncompressed batch of this topic is always taken.
  */
 static size_t
-decompressed_max(const struct cluster_topic *topic)
+decompressed_max(const struct topic_image *topic)
 {
     size_t batch_max = (size_t)settings_int(&topic->settings, TOPIC_MAX_MESSAGE_BYTES);
-    return batch_max > PRODUCE_DECOMPRESSED_BYTES_MAX / PRODUCE_DECOMPRESSED_TIMES
-               ? batch_max * PRODUCE_DECOMPRESSED_TIMES
+    return batch_max > PRODUCE_DECOMPRESSED_BYTES_MAX / PRODUCE_DECOMPRESSED_FACTOR
+               ? batch_max * PRODUCE_DECOMPRESSED_FACTOR
                : PRODUCE_DECOMPRESSED_BYTES_MAX;
 }
 
-static struct record_rules
-rules_of(const struct api_request *r, const struct cluster_topic *topic)
+static struct record_policy
+policy_of(const struct api_request *r, const struct topic_image *topic)
 {
     const struct settings *s = &topic->settings;
-    struct record_rules rules = {
+    struct record_policy policy = {
         .oldest_ms = INT64_MIN,
         .newest_ms = INT64_MAX,
-        .keys = settings_list_has(s, TOPIC_CLEANUP_POLICY, "compact"),
+        .require_keys = settings_list_has(s, TOPIC_CLEANUP_POLICY, "compact"),
         .decompressed_max = decompressed_max(topic),
     };
     if (settings_int(s, TOPIC_MESSAGE_TIMESTAMP_TYPE) == TOPIC_LOG_APPEND_TIME)
-        return rules;
+        return policy;
     int64_t now_ms = request_wall_ms(r);
     int64_t before_ms = settings_int(s, TOPIC_MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
     if (before_ms < INT64_MAX)
-        rules.oldest_ms = now_ms - before_ms;
-    rules.newest_ms = add_capped(now_ms, settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS));
-    return rules;
+        policy.oldest_ms = now_ms - before_ms;
+    policy.newest_ms = add_capped(now_ms, settings_int(s, TOPIC_MESSAGE_TIMESTAMP_AFTER_MAX_MS));
+    return policy;
 }
 
 /* ---- large ones, on another thread ---------------------------------------------------------- */
 
-struct checking {
-    struct errand errand; /* first */
-    struct quota *quota;  /* charged while it is started; NULL: nobody's */
+struct validation_job {
+    struct async_job job;          /* first */
+    struct resource_limit *limits; /* charged while it is started; NULL: nobody's */
     struct api *api;
     bool started; /* else the worker's queue was full, or the peer has others there */
-    struct record_rules rules;
+    struct record_policy policy;
     struct batch_header header;
     int rc; /* this and those below: valid once the errand is done */
     char error[ERR_TEXT_BYTES_MAX];
-    struct record_findings found;
+    struct record_validation found;
     int32_t size;    /* bytes */
     uint8_t batch[]; /* a copy: the request may end before the check does */
 };
 
 static void
-free_checking(struct errand *errand)
+free_validation(struct async_job *job)
 {
-    free(errand);
+    free(job);
 }
 
 static void
-run_checking(struct errand *errand)
+run_validation(struct async_job *job)
 {
-    struct checking *c = (struct checking *)errand;
+    struct validation_job *c = (struct validation_job *)job;
     const struct bytes batch = {c->batch, c->size};
-    c->rc = record_rules_check(&batch, &c->header, &c->rules, &c->found);
+    c->rc = record_validate(&batch, &c->header, &c->policy, &c->found);
     snprintf(c->error, sizeof c->error, "%s", c->rc < 0 ? err_text() : "");
 }
 
 /** Those who wait are served first: the request asks again when it is not its turn. */
 static int
-start(struct api_request *r, struct checking *c)
+submit_validation(struct api_request *r, struct validation_job *c)
 {
-    if (c->quota && quota_charge(c->quota, QUOTA_CHECKS, 1) < 0)
-        return PRODUCE_CHECK_WAITS;
-    int rc = errand_start(&c->errand, &r->task, r->api->wiring.checker);
+    if (c->limits && resource_limit_charge(c->limits, RESOURCE_VALIDATIONS, 1) < 0)
+        return PRODUCE_VALIDATE_PENDING;
+    int rc = async_job_start(&c->job, &r->task, r->api->deps.checker);
     c->started = rc == 0;
-    if (!c->started && c->quota)
-        quota_release(c->quota, QUOTA_CHECKS, 1);
-    return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_CHECK_WAITS : rc;
+    if (!c->started && c->limits)
+        resource_limit_release(c->limits, RESOURCE_VALIDATIONS, 1);
+    return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_VALIDATE_PENDING : rc;
 }
 
 /** The outcome of a check by the other thread, or PRODUCE_CHECK_WAITS. */
 static int
-take_findings(struct api_request *r, struct checking **checking, struct record_findings *found)
+collect_validation(
+    struct api_request *r, struct validation_job **validation, struct record_validation *found)
 {
-    struct checking *c = *checking;
-    int rc = c->started ? 0 : start(r, c);
+    struct validation_job *c = *validation;
+    int rc = c->started ? 0 : submit_validation(r, c);
     if (rc < 0)
         return rc;
     if (!c->started)
         request_wait(r, &r->api->validator_waiters);
-    if (!c->started || !errand_is_done(&c->errand))
-        return PRODUCE_CHECK_WAITS;
+    if (!c->started || !async_job_is_done(&c->job))
+        return PRODUCE_VALIDATE_PENDING;
     rc = c->rc < 0 ? err_set((enum bus_err) - c->rc, "%s", c->error) : 0;
     *found = c->found;
-    produce_check_end(checking);
+    produce_validate_end(validation);
     return rc;
 }
 
 static int
-start_checking(struct api_request *r, const struct bytes *batch, const struct batch_header *header,
-    const struct record_rules *rules, struct record_findings *found, struct checking **checking)
+start_validation(struct api_request *r, const struct bytes *batch,
+    const struct batch_header *header, const struct record_policy *policy,
+    struct record_validation *found, struct validation_job **validation)
 {
-    struct checking *c = malloc(sizeof *c + (size_t)batch->len);
+    struct validation_job *c = malloc(sizeof *c + (size_t)batch->len);
     if (!c)
         return err_no_memory();
-    c->errand = (struct errand){.run = run_checking, .free = free_checking};
-    c->quota = r->peer->quota;
+    c->job = (struct async_job){.run = run_validation, .free = free_validation};
+    c->limits = r->session->limits;
     c->api = r->api;
     c->started = false;
-    c->rules = *rules;
+    c->policy = *policy;
     c->header = *header;
     c->size = batch->len;
     memcpy(c->batch, batch->data, (size_t)batch->len);
-    *checking = c;
-    return take_findings(r, checking, found);
+    *validation = c;
+    return collect_validation(r, validation, found);
 }
 
 void
-produce_check_end(struct checking **checking)
+produce_validate_end(struct validation_job **validation)
 {
-    struct checking *c = *checking;
-    *checking = NULL;
+    struct validation_job *c = *validation;
+    *validation = NULL;
     if (!c || !c->started) {
         free(c);
         return;
     }
-    if (c->quota)
-        quota_release(c->quota, QUOTA_CHECKS, 1);
+    if (c->limits)
+        resource_limit_release(c->limits, RESOURCE_VALIDATIONS, 1);
     wait_list_wake(&c->api->validator_waiters); /* another one may wait for its place */
-    errand_end(&c->errand);
+    async_job_release(&c->job);
 }
 
 /** In place what decompresses to little, as nearly all batches do. */
 static int
-look_at_records(struct api_request *r, const struct cluster_topic *topic, const struct bytes *batch,
-    const struct batch_header *header, struct record_findings *found, struct checking **checking)
+validate_records(struct api_request *r, const struct topic_image *topic, const struct bytes *batch,
+    const struct batch_header *header, struct record_validation *found,
+    struct validation_job **validation)
 {
-    if (*checking)
-        return take_findings(r, checking, found);
-    struct record_rules rules = rules_of(r, topic);
+    if (*validation)
+        return collect_validation(r, validation, found);
+    struct record_policy policy = policy_of(r, topic);
     /* There are ways to pack nothing into much, which take time all the same. */
-    if (batch_codec(header) != CODEC_NONE && batch->len > PRODUCE_IN_PLACE_PACKED_BYTES_MAX)
-        return start_checking(r, batch, header, &rules, found, checking);
-    size_t most = rules.decompressed_max;
-    if (most > PRODUCE_IN_PLACE_BYTES_MAX)
-        rules.decompressed_max = PRODUCE_IN_PLACE_BYTES_MAX;
-    int rc = record_rules_check(batch, header, &rules, found);
-    if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || rules.decompressed_max == most)
+    if (batch_codec(header) != CODEC_NONE && batch->len > PRODUCE_INLINE_COMPRESSED_BYTES_MAX)
+        return start_validation(r, batch, header, &policy, found, validation);
+    size_t max = policy.decompressed_max;
+    if (max > PRODUCE_INLINE_BYTES_MAX)
+        policy.decompressed_max = PRODUCE_INLINE_BYTES_MAX;
+    int rc = record_validate(batch, header, &policy, found);
+    if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || policy.decompressed_max == max)
         return rc;
-    rules.decompressed_max = most;
-    rules.summed = true; /* only then it was decompressed */
-    return start_checking(r, batch, header, &rules, found, checking);
+    policy.decompressed_max = max;
+    policy.crc_verified = true; /* only then it was decompressed */
+    return start_validation(r, batch, header, &policy, found, validation);
 }
 
 /* ---- all of it ------------------------------------------------------------------------------ */
 
 static int
-tell_faults(struct api_request *r, const struct record_findings *found,
+add_record_errors(struct api_request *r, const struct record_validation *found,
     struct produce_response_topic_partition *out)
 {
     if (found->fault_count == 0)
@@ -292,7 +295,7 @@ set_max_timestamp(struct api_request *r, struct bytes *records, struct batch_hea
  * again.
  */
 static int
-blame(const struct bytes *records, const struct batch_header *header, int rc)
+reclassify_corruption(const struct bytes *records, const struct batch_header *header, int rc)
 {
     size_t size = (size_t)records->len;
     bool whole = header->length > 0 && batch_bytes(header) == size;
@@ -304,11 +307,11 @@ blame(const struct bytes *records, const struct batch_header *header, int rc)
 }
 
 int
-produce_check(struct api_request *r, const struct cluster_topic *topic, struct bytes *records,
+produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
     struct batch_header *header, struct produce_response_topic_partition *out,
-    struct checking **checking)
+    struct validation_job **validation)
 {
-    struct record_findings found;
+    struct record_validation found;
     header->length = 0;
     int rc = read_one_batch(records, header);
     if (rc == 0)
@@ -316,10 +319,11 @@ produce_check(struct api_request *r, const struct cluster_topic *topic, struct b
     if (rc == 0)
         rc = check_attributes(r, header);
     if (rc < 0)
-        return blame(records, header, rc);
+        return reclassify_corruption(records, header, rc);
     found.fault_count = 0;
-    rc = blame(records, header, look_at_records(r, topic, records, header, &found, checking));
-    if (rc < 0 && tell_faults(r, &found, out) < 0)
+    rc = reclassify_corruption(
+        records, header, validate_records(r, topic, records, header, &found, validation));
+    if (rc < 0 && add_record_errors(r, &found, out) < 0)
         return -BUS_ERR_NO_MEMORY;
     if (rc == 0 && found.max_timestamp != header->max_timestamp)
         rc = set_max_timestamp(r, records, header, found.max_timestamp);

@@ -8,20 +8,20 @@
 
 struct api_request;
 struct bytes;
-struct cluster_topic;
+struct topic_image;
 struct produce_response_topic_partition;
 
 enum {
     PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch, unless max.message.bytes is large */
-    PRODUCE_DECOMPRESSED_TIMES = 4,            /* as max.message.bytes, then */
-    PRODUCE_IN_PLACE_BYTES_MAX = 2 << 20, /* what decompresses to more goes to the checker: this
+    PRODUCE_DECOMPRESSED_FACTOR = 4,           /* as max.message.bytes, then */
+    PRODUCE_INLINE_BYTES_MAX = 2 << 20, /* what decompresses to more goes to the checker: this
                                              much takes some milliseconds */
-    PRODUCE_IN_PLACE_PACKED_BYTES_MAX = 256 << 10, /* so does what is larger before that */
-    PRODUCE_CHECK_WAITS = 1,
+    PRODUCE_INLINE_COMPRESSED_BYTES_MAX = 256 << 10, /* so does what is larger before that */
+    PRODUCE_VALIDATE_PENDING = 1,
 };
 
 /** A check that another thread does. */
-struct checking;
+struct validation_job;
 
 /**
  * Checks that `records` are one batch that fits the topic; where its largest timestamp is wrong
@@ -33,11 +33,11 @@ struct checking;
  * PRODUCE_CHECK_WAITS: it takes long, and another thread does it. The caller asks again with the
  * same `*checking` (NULL at first) when the request is woken, and ends it in any case.
  */
-int produce_check(struct api_request *r, const struct cluster_topic *topic, struct bytes *records,
+int produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
     struct batch_header *header, struct produce_response_topic_partition *out,
-    struct checking **checking);
+    struct validation_job **validation);
 
 /** Forgets a check, done or not. Nulls the pointer. */
-void produce_check_end(struct checking **checking);
+void produce_validate_end(struct validation_job **validation);
 
 #endif

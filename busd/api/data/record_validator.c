@@ -6,29 +6,30 @@
 
 /** What is wrong with a record; NULL nothing. A missing timestamp (-1) is never out of range. */
 static const char *
-fault_of(const struct record_rules *rules, const struct record *record, int *code)
+fault_of(const struct record_policy *policy, const struct record *record, int *code)
 {
     *code = BUS_ERR_INVALID_RECORD;
-    if (rules->keys && record->key_bytes < 0)
+    if (policy->require_keys && record->key_bytes < 0)
         return "a compacted topic wants a key in every record";
     *code = BUS_ERR_INVALID_TIMESTAMP;
-    if (record->timestamp >= 0 && record->timestamp < rules->oldest_ms)
+    if (record->timestamp >= 0 && record->timestamp < policy->oldest_ms)
         return "the timestamp is older than message.timestamp.before.max.ms allows";
-    if (record->timestamp > rules->newest_ms)
+    if (record->timestamp > policy->newest_ms)
         return "the timestamp is newer than message.timestamp.after.max.ms allows";
     return NULL;
 }
 
 /** Looks for the records that break a rule; the failure is that of the first. */
 static int
-find_faults(struct batch_iter *it, const struct record_rules *rules, struct record_findings *found)
+find_faults(
+    struct batch_iter *it, const struct record_policy *policy, struct record_validation *found)
 {
     struct record record;
     int failure = 0;
     int rc;
     while (found->fault_count < RECORD_FAULTS_MAX && (rc = batch_iter_next(it, &record)) != 0) {
         int code;
-        const char *fault = rc > 0 ? fault_of(rules, &record, &code) : NULL;
+        const char *fault = rc > 0 ? fault_of(policy, &record, &code) : NULL;
         if (rc < 0)
             return rc;
         if (!fault)
@@ -42,26 +43,26 @@ find_faults(struct batch_iter *it, const struct record_rules *rules, struct reco
 }
 
 int
-record_rules_check(const struct bytes *batch, const struct batch_header *header,
-    const struct record_rules *rules, struct record_findings *found)
+record_validate(const struct bytes *batch, const struct batch_header *header,
+    const struct record_policy *policy, struct record_validation *found)
 {
     struct batch_iter it;
     struct buf scratch;
     size_t size = (size_t)batch->len;
     found->fault_count = 0;
     buf_init(&scratch);
-    int rc = batch_verify_produced(batch->data, size, header, &scratch, rules->decompressed_max,
-        rules->summed ? BATCH_VERIFY_SUMMED : 0, &found->max_timestamp);
+    int rc = batch_verify_produced(batch->data, size, header, &scratch, policy->decompressed_max,
+        policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &found->max_timestamp);
     /* Most topics ask for nothing that the largest timestamp does not tell. */
-    bool suspect =
-        rules->keys || rules->oldest_ms != INT64_MIN || found->max_timestamp > rules->newest_ms;
-    if (rc == 0 && suspect) {
+    bool needs_scan = policy->require_keys || policy->oldest_ms != INT64_MIN ||
+                      found->max_timestamp > policy->newest_ms;
+    if (rc == 0 && needs_scan) {
         if (batch_codec(header) == CODEC_NONE)
             batch_iter_over(
                 &it, header, batch->data + BATCH_HEADER_BYTES, size - BATCH_HEADER_BYTES);
         else
             batch_iter_over(&it, header, scratch.data, scratch.length);
-        rc = find_faults(&it, rules, found);
+        rc = find_faults(&it, policy, found);
     }
     buf_fini(&scratch);
     return rc;

@@ -13,10 +13,10 @@
 enum { RECORD_FAULTS_MAX = 100 }; /* records named in RecordErrors */
 
 /** What is asked of the records of a topic. */
-struct record_rules {
+struct record_policy {
     int64_t oldest_ms, newest_ms; /* timestamps */
-    bool keys;
-    bool summed;             /* the checksum was found right before */
+    bool require_keys;
+    bool crc_verified;       /* the checksum was found right before */
     size_t decompressed_max; /* bytes */
 };
 
@@ -26,7 +26,7 @@ struct record_fault {
 };
 
 /** What a look at the records has found. */
-struct record_findings {
+struct record_validation {
     int64_t max_timestamp;
     size_t fault_count; /* records that break a rule, RECORD_FAULTS_MAX at most */
     struct record_fault faults[RECORD_FAULTS_MAX];
@@ -37,7 +37,7 @@ struct record_findings {
  * INVALID_TIMESTAMP, with the records concerned in `found` when they break a rule of the topic,
  * else as batch_verify_produced(). Thread: any. Blocks: no, but takes the time to decompress.
  */
-int record_rules_check(const struct bytes *batch, const struct batch_header *header,
-    const struct record_rules *rules, struct record_findings *found);
+int record_validate(const struct bytes *batch, const struct batch_header *header,
+    const struct record_policy *policy, struct record_validation *found);
 
 #endif

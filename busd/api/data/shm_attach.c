@@ -37,20 +37,22 @@ check_layout(int32_t version)
 
 /** What is granted of what was asked for: ATTACH_*, or a failure. */
 static int
-grant(const struct api_request *r, const struct cluster_topic *topic, bool *mediated)
+grant_access(const struct api_request *r, const struct topic_image *topic, bool *via_broker)
 {
     const struct attach_partition_request *request = r->message;
-    struct access access = peer_access(r, topic);
-    bool direct = attach_may_write(r->api, r->peer, topic, request->partition);
-    *mediated = access.mediated && !direct;
-    if (request->access == ATTACH_WRITE && cluster_name_internal(topic->name))
+    struct topic_access access = request_access(r, topic);
+    bool direct = attach_may_write(r->api, r->session, topic, request->partition);
+    *via_broker = access.via_broker && !direct;
+    if (request->access == ATTACH_WRITE && topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
             "topic %s belongs to busd: nobody else writes to it", topic->name);
     switch (request->access) {
     case ATTACH_WRITE:
-        return direct ? ATTACH_WRITE : access.mediated ? ATTACH_NONE : peer_check_write(r, topic);
+        return direct              ? ATTACH_WRITE
+               : access.via_broker ? ATTACH_NONE
+                                   : check_topic_write(r, topic);
     case ATTACH_READ:
-        return access.read ? ATTACH_READ : peer_check_read(r, topic);
+        return access.read ? ATTACH_READ : check_topic_read(r, topic);
     case ATTACH_NONE:
         return ATTACH_NONE;
     default:
@@ -61,24 +63,24 @@ grant(const struct api_request *r, const struct cluster_topic *topic, bool *medi
 static int
 add_kick_fd(struct api_request *r)
 {
-    int kick = r->peer->ops->kick_fd(r->peer);
+    int kick = r->session->ops->kick_fd(r->session);
     if (kick < 0)
         return kick;
     int copy = fcntl(kick, F_DUPFD_CLOEXEC, 3);
     if (copy < 0)
-        return err_sys(errno, "copy of the eventfd of %s", r->peer->name);
+        return err_sys(errno, "copy of the eventfd of %s", r->session->name);
     request_add_fd(r, copy);
     return 0;
 }
 
 /** Moves the fds into the answer. On failure some are there and go with the request. */
 static int
-hand_over(struct api_request *r, struct log_attachment *a, bool writable)
+add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writable)
 {
     struct attach_partition_response *out = r->response;
     request_add_fd(r, a->control);
-    request_add_fd(r, a->bell);
-    a->control = a->bell = -1;
+    request_add_fd(r, a->doorbell);
+    a->control = a->doorbell = -1;
     if (writable) {
         int rc = add_kick_fd(r);
         if (rc < 0)
@@ -100,7 +102,7 @@ hand_over(struct api_request *r, struct log_attachment *a, bool writable)
 }
 
 static int
-map_log(struct api_request *r, struct open_log *log, bool writable)
+map_log(struct api_request *r, struct cached_log *log, bool writable)
 {
     struct attach_partition_response *out = r->response;
     struct log_attachment attachment;
@@ -112,7 +114,7 @@ map_log(struct api_request *r, struct open_log *log, bool writable)
     if (rc < 0)
         return rc;
     out->generation = (int32_t)attachment.generation;
-    rc = hand_over(r, &attachment, writable);
+    rc = add_attachment_fds(r, &attachment, writable);
     log_attachment_close(&attachment);
     return rc;
 }
@@ -125,35 +127,35 @@ attach(struct api_request *r)
     int rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
-    const struct cluster_topic *topic = peer_topic(r, request->topic_name);
+    const struct topic_image *topic = request_find_topic(r, request->topic_name);
     if (!topic)
-        return peer_missing(r, request->topic_name);
-    struct open_log *log;
-    int granted = grant(r, topic, &out->mediated);
+        return request_missing_topic(r, request->topic_name);
+    struct cached_log *log;
+    int granted = grant_access(r, topic, &out->mediated);
     if (granted < 0)
         return granted;
-    rc = peer_log(r, topic, request->partition, &log);
+    rc = request_get_log(r, topic, request->partition, &log);
     if (rc < 0)
         return rc;
     out->topic_id = topic->id;
     out->access = (int8_t)granted;
     if (granted == ATTACH_NONE)
         return 0;
-    bool fresh = !attach_find(r->peer, topic->id.b, request->partition);
-    rc = attach_add(r->api, r->peer, log, granted == ATTACH_WRITE);
+    bool is_new = !attach_find(r->session, topic->id.b, request->partition);
+    rc = attach_add(r->api, r->session, log, granted == ATTACH_WRITE);
     if (rc < 0)
         return rc;
     rc = map_log(r, log, granted == ATTACH_WRITE);
-    if (rc < 0 && fresh)
-        attach_end(r->peer, attach_find(r->peer, topic->id.b, request->partition));
+    if (rc < 0 && is_new)
+        attach_end(r->session, attach_find(r->session, topic->id.b, request->partition));
     return rc;
 }
 
 /** A failure comes without descriptors and without promises. */
 static void
-forget_fds(struct api_request *r)
+discard_fds(struct api_request *r)
 {
-    api_answer_fini(&r->answer);
+    encoded_response_fini(&r->encoded);
 }
 
 int
@@ -163,8 +165,8 @@ handle_attach_partition(struct api_request *r)
     int rc = attach(r);
     if (rc == 0)
         return HANDLED_DONE;
-    forget_fds(r);
-    out->error_code = peer_error(r, rc);
+    discard_fds(r);
+    out->error_code = request_error_code(r, rc);
     out->error_message = request_error_text(r);
     out->access = ATTACH_NONE;
     out->segments_count = 0;
@@ -180,25 +182,25 @@ open_segment(struct api_request *r, struct log_segment *segment)
     int rc = check_layout(request->layout_version);
     if (rc < 0)
         return rc;
-    const struct cluster_topic *topic = peer_topic_of_id(r, &request->topic_id);
+    const struct topic_image *topic = request_find_topic_by_id(r, &request->topic_id);
     if (!topic)
         return -BUS_ERR_UNKNOWN_TOPIC_ID;
-    const struct api_attachment *a = attach_find(r->peer, topic->id.b, request->partition);
+    const struct api_attachment *a = attach_find(r->session, topic->id.b, request->partition);
     bool writable =
-        a && a->writable && attach_may_write(r->api, r->peer, topic, request->partition);
-    rc = writable ? 0 : peer_check_read(r, topic);
-    struct open_log *log;
+        a && a->writable && attach_may_write(r->api, r->session, topic, request->partition);
+    rc = writable ? 0 : check_topic_read(r, topic);
+    struct cached_log *log;
     if (rc == 0)
-        rc = peer_log(r, topic, request->partition, &log);
+        rc = request_get_log(r, topic, request->partition, &log);
     if (rc < 0)
         return rc;
-    struct log_segment_wanted wanted = {
+    struct log_segment_query requested = {
         .generation = (uint32_t)request->generation,
         .seq = request->seq,
         .offset = request->offset,
         .access = writable ? LOG_ACCESS_WRITE : LOG_ACCESS_READ,
     };
-    return log_segment(log->log, &wanted, segment);
+    return log_open_segment(log->log, &requested, segment);
 }
 
 int
@@ -208,7 +210,7 @@ handle_open_segment(struct api_request *r)
     struct log_segment segment;
     int rc = open_segment(r, &segment);
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
         return HANDLED_DONE;
     }
@@ -229,9 +231,9 @@ handle_detach_partition(struct api_request *r)
 {
     const struct detach_partition_request *request = r->message;
     struct detach_partition_response *out = r->response;
-    struct api_attachment *a = attach_find(r->peer, request->topic_id.b, request->partition);
+    struct api_attachment *a = attach_find(r->session, request->topic_id.b, request->partition);
     if (a) {
-        attach_end(r->peer, a);
+        attach_end(r->session, a);
         return HANDLED_DONE;
     }
     out->error_code = BUS_ERR_RESOURCE_NOT_FOUND;
@@ -242,30 +244,31 @@ handle_detach_partition(struct api_request *r)
 /* ---- ReportStall ---------------------------------------------------------------------------- */
 
 static int
-look_at_stall(struct api_request *r)
+check_stall(struct api_request *r)
 {
     const struct report_stall_request *request = r->message;
-    const struct api_attachment *a = attach_find(r->peer, request->topic_id.b, request->partition);
+    const struct api_attachment *a =
+        attach_find(r->session, request->topic_id.b, request->partition);
     if (!a || !a->writable)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "partition %d is not attached for writing on this connection", request->partition);
-    if (!logs_alive(a->log))
+    if (!log_cache_is_live(a->log))
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
-    return log_stalled(a->log->log, (uint32_t)request->generation);
+    return log_check_stall(a->log->log, (uint32_t)request->generation);
 }
 
 int
 handle_report_stall(struct api_request *r)
 {
     struct report_stall_response *out = r->response;
-    int rc = look_at_stall(r);
+    int rc = check_stall(r);
     if (rc == LOG_STALL_WAIT) {
         r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
         r->wake = handle_report_stall;
         return HANDLED_PARKED;
     }
     if (rc < 0) {
-        out->error_code = peer_error(r, rc);
+        out->error_code = request_error_code(r, rc);
         out->error_message = request_error_text(r);
     }
     out->evicted = rc == LOG_STALL_EVICTED;

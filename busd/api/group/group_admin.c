@@ -20,13 +20,13 @@ static const char *const group_type = "classic";
 
 struct listing {
     struct api_request *r;
-    int32_t room;                  /* rows allocated */
-    bool sees_all;                 /* by a rule about the cluster */
-    bool wanted[GROUP_STABLE + 1]; /* groups in this state */
+    int32_t capacity;                 /* rows allocated */
+    bool sees_all;                    /* by a rule about the cluster */
+    bool requested[GROUP_STABLE + 1]; /* groups in this state */
 };
 
 static bool
-is_wanted(const char *const *words, int32_t count, const char *word)
+matches_filter(const char *const *words, int32_t count, const char *word)
 {
     for (int32_t i = 0; i < count; i++)
         if (strcasecmp(words[i], word) == 0)
@@ -39,10 +39,11 @@ static void
 read_filters(struct listing *l)
 {
     const struct list_groups_request *request = l->r->message;
-    bool type = is_wanted(request->types_filter, request->types_filter_count, group_type);
+    bool type = matches_filter(request->types_filter, request->types_filter_count, group_type);
     for (int state = 0; state <= GROUP_STABLE; state++)
-        l->wanted[state] = type && is_wanted(request->states_filter, request->states_filter_count,
-                                       group_state_name((enum group_state)state));
+        l->requested[state] =
+            type && matches_filter(request->states_filter, request->states_filter_count,
+                        group_state_name((enum group_state)state));
 }
 
 /** The rows move as they become more; the arena has the older ones until the answer is sent. */
@@ -50,15 +51,15 @@ static int
 grow_list(struct listing *l)
 {
     struct list_groups_response *out = l->r->response;
-    int32_t room = l->room ? l->room * 2 : 16;
-    struct list_groups_response_group *rows =
-        wire_array(&list_groups_response_group_schema, &l->r->arena, (size_t)room);
-    if (!rows)
+    int32_t capacity = l->capacity ? l->capacity * 2 : 16;
+    struct list_groups_response_group *entries =
+        wire_array(&list_groups_response_group_schema, &l->r->arena, (size_t)capacity);
+    if (!entries)
         return -BUS_ERR_NO_MEMORY;
     if (out->groups_count > 0)
-        memcpy(rows, out->groups, (size_t)out->groups_count * sizeof *rows);
-    out->groups = rows;
-    l->room = room;
+        memcpy(entries, out->groups, (size_t)out->groups_count * sizeof *entries);
+    out->groups = entries;
+    l->capacity = capacity;
     return 0;
 }
 
@@ -66,11 +67,11 @@ static int
 list_group(struct listing *l, const char *id, const char *protocol_type, enum group_state state)
 {
     struct list_groups_response *out = l->r->response;
-    if (!l->wanted[state])
+    if (!l->requested[state])
         return 0;
     if (!l->sees_all && coordinator_check_access(l->r, id, ACL_DESCRIBE) != BUS_ERR_NONE)
         return 0;
-    if (out->groups_count == l->room && grow_list(l) < 0)
+    if (out->groups_count == l->capacity && grow_list(l) < 0)
         return -BUS_ERR_NO_MEMORY;
     char *type = arena_string(&l->r->arena, protocol_type, strlen(protocol_type));
     char *copy = arena_string(&l->r->arena, id, strlen(id));
@@ -97,30 +98,30 @@ handle_list_groups(struct api_request *r)
     struct list_groups_response *out = r->response;
     struct listing l = {.r = r};
     read_filters(&l);
-    l.sees_all =
-        authorize_ask(r->api, r->peer, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME) == ACL_ALLOWED;
-    if (coordinator_is_loading(r->api->wiring.coordinator))
-        out->error_code = coordinator_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
-    const struct groups *groups = coordinator_groups(r->api->wiring.coordinator);
+    l.sees_all = authorize_query(r->api, r->session, ACL_DESCRIBE, ACL_CLUSTER, ACL_CLUSTER_NAME) ==
+                 ACL_ALLOWED;
+    if (coordinator_is_loading(r->api->deps.coordinator))
+        out->error_code = coordinator_error_code(r, BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
+    const struct groups *groups = coordinator_groups(r->api->deps.coordinator);
     int rc = 0;
     for (const struct group *g = groups_next(groups, NULL); g && rc == 0;
          g = groups_next(groups, g))
         rc = list_group(&l, g->id, g->protocol_type ? g->protocol_type : "", g->state);
     if (rc == 0)
-        rc = offsets_each_name(r->api->wiring.offsets, list_simple, &l);
+        rc = offsets_each_name(r->api->deps.offsets, list_simple, &l);
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
 /* ---- DescribeGroups ------------------------------------------------------------------------- */
 
 /** Copies of what a group has: members come and go while the others are described. */
-struct copying {
+struct copier {
     struct arena *arena;
     bool failed;
 };
 
 static const char *
-copy_text(struct copying *c, const char *text)
+copy_text(struct copier *c, const char *text)
 {
     char *copy = text ? arena_string(c->arena, text, strlen(text)) : NULL;
     c->failed |= text && !copy;
@@ -128,7 +129,7 @@ copy_text(struct copying *c, const char *text)
 }
 
 static struct bytes
-copy_bytes(struct copying *c, struct bytes bytes)
+copy_bytes(struct copier *c, struct bytes bytes)
 {
     if (bytes.len <= 0)
         return (struct bytes){NULL, 0};
@@ -144,7 +145,7 @@ static int
 describe_members(
     struct api_request *r, const struct group *group, struct describe_groups_response_group *out)
 {
-    struct copying copying = {.arena = &r->arena}, *c = &copying;
+    struct copier copier = {.arena = &r->arena}, *c = &copier;
     const struct bytes none = {NULL, 0};
     bool is_stable = group->state == GROUP_STABLE;
     out->group_state = group_state_name(group->state);
@@ -163,13 +164,13 @@ describe_members(
             .member_metadata = copy_bytes(c, is_stable ? group_member_metadata(m) : none),
             .member_assignment = copy_bytes(c, is_stable ? m->assignment : none),
         };
-    return copying.failed ? -BUS_ERR_NO_MEMORY : 0;
+    return copier.failed ? -BUS_ERR_NO_MEMORY : 0;
 }
 
 static enum bus_err
 check_describe(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
 
@@ -177,29 +178,29 @@ check_describe(const struct api_request *r, const char *id)
 static void
 describe_simple(struct api_request *r, const char *id, struct describe_groups_response_group *out)
 {
-    bool is_known = offsets_known(r->api->wiring.offsets, id);
+    bool is_known = offsets_has_group(r->api->deps.offsets, id);
     out->group_state = is_known ? "Empty" : "Dead";
     if (is_known)
         return;
     enum bus_err error = coordinator_missing(r, id);
     if (r->header.api_version < NOT_FOUND_FROM_VERSION)
         return;
-    out->error_code = coordinator_code(r, error);
+    out->error_code = coordinator_error_code(r, error);
     out->error_message = request_error_text(r);
 }
 
 static int
-describe(struct api_request *r, const char *id, struct describe_groups_response_group *out)
+describe_group(struct api_request *r, const char *id, struct describe_groups_response_group *out)
 {
     const struct describe_groups_request *request = r->message;
     enum bus_err error = check_describe(r, id);
     out->group_id = id;
     out->group_state = "";
-    out->error_code = coordinator_code(r, error);
+    out->error_code = coordinator_error_code(r, error);
     if (error)
         return 0;
     if (request->include_authorized_operations)
-        out->authorized_operations = peer_group_operations(r, id);
+        out->authorized_operations = authorized_group_operations(r, id);
     const struct group *group = coordinator_find(r, id);
     if (!group) {
         describe_simple(r, id, out);
@@ -210,15 +211,15 @@ describe(struct api_request *r, const char *id, struct describe_groups_response_
 
 /** Each group may have a long subscription to look through: many of them take several turns. */
 static int
-describe_on(struct api_request *r)
+continue_describe(struct api_request *r)
 {
     const struct describe_groups_request *request = r->message;
     struct describe_groups_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = describe_on;
+    r->wake = continue_describe;
     while (out->groups_count < request->groups_count) {
         int32_t i = out->groups_count++;
-        int rc = describe(r, request->groups[i], &out->groups[i]);
+        int rc = describe_group(r, request->groups[i], &out->groups[i]);
         if (rc < 0)
             return rc;
         if (out->groups_count < request->groups_count && request_yields(r, since_ms))
@@ -234,34 +235,34 @@ handle_describe_groups(struct api_request *r)
     struct describe_groups_response *out = r->response;
     out->groups = wire_array(
         &describe_groups_response_group_schema, &r->arena, (size_t)request->groups_count);
-    return out->groups ? describe_on(r) : -BUS_ERR_NO_MEMORY;
+    return out->groups ? continue_describe(r) : -BUS_ERR_NO_MEMORY;
 }
 
 /* ---- DeleteGroups --------------------------------------------------------------------------- */
 
 /** One group on its way out. */
-struct deletion {
-    struct deletions *all;
+struct group_delete_item {
+    struct group_delete_state *all;
     struct delete_groups_response_result *result;
     struct offsets_job *job; /* NULL: done, or refused */
 };
 
-struct deletions {
+struct group_delete_state {
     struct api_request *r;
-    struct deletion *rows;
+    struct group_delete_item *entries;
     int32_t count, left;
 };
 
 static enum bus_err
 check_delete(const struct api_request *r, const char *id)
 {
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, id);
     if (!error)
-        error = coordinator_check_rules(r, id, ACL_DELETE);
+        error = coordinator_check_acls(r, id, ACL_DELETE);
     if (error)
         return error;
     const struct group *group = coordinator_find(r, id);
-    if (!group && !offsets_known(r->api->wiring.offsets, id))
+    if (!group && !offsets_has_group(r->api->deps.offsets, id))
         return coordinator_missing(r, id);
     if (group && group->state != GROUP_EMPTY)
         return BUS_ERR_NON_EMPTY_GROUP;
@@ -271,55 +272,55 @@ check_delete(const struct api_request *r, const char *id)
 static void
 end_deletions(struct api_request *r)
 {
-    const struct deletions *all = r->state;
+    const struct group_delete_state *all = r->state;
     for (int32_t i = 0; i < all->count; i++)
-        if (all->rows[i].job)
-            offsets_forget_waiter(all->rows[i].job);
+        if (all->entries[i].job)
+            offsets_cancel_wait(all->entries[i].job);
 }
 
 /** Who joined meanwhile has a group all the same: it begins anew. */
 static void
-deleted(void *context, int rc)
+on_group_deleted(void *context, int rc)
 {
-    struct deletion *row = context;
-    struct api_request *r = row->all->r;
-    row->job = NULL;
-    row->result->error_code = coordinator_code(r, coordinator_error(rc));
+    struct group_delete_item *entry = context;
+    struct api_request *r = entry->all->r;
+    entry->job = NULL;
+    entry->result->error_code = coordinator_error_code(r, coordinator_error(rc));
     if (rc == 0)
-        coordinator_forgotten(r->api->wiring.coordinator, row->result->group_id);
-    if (--row->all->left == 0 && r->parked)
+        coordinator_on_group_removed(r->api->deps.coordinator, entry->result->group_id);
+    if (--entry->all->left == 0 && r->parked)
         request_wake(r);
 }
 
 static void
-start_deletion(struct deletions *all, struct deletion *row, const char *id)
+start_deletion(struct group_delete_state *all, struct group_delete_item *entry, const char *id)
 {
     struct api_request *r = all->r;
-    const struct offsets_waiter waiter = {deleted, row};
+    const struct offsets_waiter waiter = {on_group_deleted, entry};
     enum bus_err error = check_delete(r, id);
     int rc = 0;
-    row->result->group_id = id;
+    entry->result->group_id = id;
     if (!error)
-        rc = offsets_delete_group(r->api->wiring.offsets, id, &waiter, &row->job);
+        rc = offsets_delete_group(r->api->deps.offsets, id, &waiter, &entry->job);
     if (rc != 0)
         error = coordinator_error(rc);
-    row->result->error_code = coordinator_code(r, error);
+    entry->result->error_code = coordinator_error_code(r, error);
     if (!error)
         all->left++;
 }
 
 static int
-delete_more(struct api_request *r)
+continue_delete(struct api_request *r)
 {
     const struct delete_groups_request *request = r->message;
     struct delete_groups_response *out = r->response;
-    struct deletions *all = r->state;
+    struct group_delete_state *all = r->state;
     int64_t since_ms = request_now_ms(r);
     while (all->count < request->groups_names_count) {
-        struct deletion *row = &all->rows[all->count];
-        row->all = all;
-        row->result = &out->results[out->results_count++];
-        start_deletion(all, row, request->groups_names[all->count++]);
+        struct group_delete_item *entry = &all->entries[all->count];
+        entry->all = all;
+        entry->result = &out->results[out->results_count++];
+        start_deletion(all, entry, request->groups_names[all->count++]);
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
@@ -333,16 +334,16 @@ handle_delete_groups(struct api_request *r)
     const struct delete_groups_request *request = r->message;
     struct delete_groups_response *out = r->response;
     size_t count = (size_t)request->groups_names_count;
-    struct deletions *all = arena_alloc(&r->arena, sizeof *all);
+    struct group_delete_state *all = arena_alloc(&r->arena, sizeof *all);
     out->results = wire_array(&delete_groups_response_result_schema, &r->arena, count);
     if (!all || !out->results)
         return -BUS_ERR_NO_MEMORY;
     all->r = r;
-    all->rows = arena_array(&r->arena, count, sizeof *all->rows);
-    if (!all->rows)
+    all->entries = arena_array(&r->arena, count, sizeof *all->entries);
+    if (!all->entries)
         return -BUS_ERR_NO_MEMORY;
     r->state = all;
-    r->wake = delete_more;
+    r->wake = continue_delete;
     r->end = end_deletions;
-    return delete_more(r);
+    return continue_delete(r);
 }

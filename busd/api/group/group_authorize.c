@@ -21,13 +21,13 @@ enum { JOINING_BYTES_MAX = 1 << 20 };
 struct group *
 coordinator_find(const struct api_request *r, const char *group)
 {
-    return groups_find(coordinator_groups(r->api->wiring.coordinator), group);
+    return groups_find(coordinator_groups(r->api->deps.coordinator), group);
 }
 
 enum bus_err
 coordinator_missing(const struct api_request *r, const char *group)
 {
-    unknown_group(r, group);
+    missing_log_group(r, group);
     err_set(BUS_ERR_GROUP_ID_NOT_FOUND, "group %s does not exist", group);
     return BUS_ERR_GROUP_ID_NOT_FOUND;
 }
@@ -35,8 +35,8 @@ coordinator_missing(const struct api_request *r, const char *group)
 bool
 coordinator_may_read(const struct api_request *r, const char *name)
 {
-    const struct cluster_topic *topic = cluster_topic(request_cluster(r), name);
-    return topic ? peer_check_describe(r, topic) == 0
+    const struct topic_image *topic = image_find_topic(request_cluster(r), name);
+    return topic ? check_topic_describe(r, topic) == 0
                  : authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true);
 }
 
@@ -53,7 +53,7 @@ is_forbidden(void *context, const char *topic, size_t n)
 }
 
 enum bus_err
-coordinator_check_rules(const struct api_request *r, const char *id, enum acl_operation operation)
+coordinator_check_acls(const struct api_request *r, const char *id, enum acl_operation operation)
 {
     return authorize(r, operation, ACL_GROUP, id, true) ? BUS_ERR_NONE
                                                         : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
@@ -62,24 +62,24 @@ coordinator_check_rules(const struct api_request *r, const char *id, enum acl_op
 enum bus_err
 coordinator_check_access(const struct api_request *r, const char *id, enum acl_operation operation)
 {
-    enum acl_answer answer = authorize_ask(r->api, r->peer, operation, ACL_GROUP, id);
-    if (answer != ACL_SILENT)
-        return answer == ACL_ALLOWED ? BUS_ERR_NONE : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
+    enum acl_result result = authorize_query(r->api, r->session, operation, ACL_GROUP, id);
+    if (result != ACL_NO_MATCH)
+        return result == ACL_ALLOWED ? BUS_ERR_NONE : BUS_ERR_GROUP_AUTHORIZATION_FAILED;
     const struct group *group = coordinator_find(r, id);
-    if (!group || subscription_walk(group, is_forbidden, (void *)r) != SUBSCRIPTION_FOUND)
+    if (!group || subscription_each_topic(group, is_forbidden, (void *)r) != SUBSCRIPTION_FOUND)
         return BUS_ERR_NONE;
     return BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 }
 
 enum bus_err
-coordinator_check_joining(const struct api_request *r, const char *id, struct bytes metadata)
+coordinator_check_join(const struct api_request *r, const char *id, struct bytes metadata)
 {
     enum bus_err error = coordinator_check_access(r, id, ACL_READ);
-    if (error || authorize_ask(r->api, r->peer, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
+    if (error || authorize_query(r->api, r->session, ACL_READ, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
     if (metadata.len > JOINING_BYTES_MAX)
         return BUS_ERR_INVALID_REQUEST;
-    enum subscription_end end = subscription_walk_metadata(metadata, is_forbidden, (void *)r);
+    enum subscription_status end = subscription_each_topic_in(metadata, is_forbidden, (void *)r);
     return end == SUBSCRIPTION_FOUND ? BUS_ERR_GROUP_AUTHORIZATION_FAILED : BUS_ERR_NONE;
 }
 
@@ -96,14 +96,14 @@ enum bus_err
 coordinator_check_offsets(const struct api_request *r, const char *id, enum acl_operation operation)
 {
     enum bus_err error = coordinator_check_access(r, id, operation);
-    if (error || authorize_ask(r->api, r->peer, operation, ACL_GROUP, id) == ACL_ALLOWED)
+    if (error || authorize_query(r->api, r->session, operation, ACL_GROUP, id) == ACL_ALLOWED)
         return error;
-    int rc = offsets_each(r->api->wiring.offsets, id, check_position, (void *)r);
+    int rc = offsets_each(r->api->deps.offsets, id, check_position, (void *)r);
     return rc == 0 ? BUS_ERR_NONE : (enum bus_err) - rc;
 }
 
 int16_t
-coordinator_code(const struct api_request *r, enum bus_err error)
+coordinator_error_code(const struct api_request *r, enum bus_err error)
 {
-    return peer_error(r, (int)error);
+    return request_error_code(r, (int)error);
 }

@@ -26,7 +26,7 @@ enum bus_err coordinator_check_access(
 
 /** The same for who comes to the group to read what `metadata` says: else he would be let in once,
  * and be refused when the others join anew. */
-enum bus_err coordinator_check_joining(
+enum bus_err coordinator_check_join(
     const struct api_request *r, const char *group, struct bytes metadata);
 
 /** The same for what the group has committed, too: before that is shown or deleted. */
@@ -35,13 +35,13 @@ enum bus_err coordinator_check_offsets(
 
 /** Whether the access rules alone let the peer do it; for who knows the id of a member already.
  * NONE or GROUP_AUTHORIZATION_FAILED. */
-enum bus_err coordinator_check_rules(
+enum bus_err coordinator_check_acls(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
 /** Whether the peer may read the topic of this name; true when there is no such topic. */
 bool coordinator_may_read(const struct api_request *r, const char *topic);
 
 /** The error code as the answer has it; see peer_error(). */
-int16_t coordinator_code(const struct api_request *r, enum bus_err error);
+int16_t coordinator_error_code(const struct api_request *r, enum bus_err error);
 
 #endif

@@ -20,7 +20,7 @@ enum {
     ONE_KEY_UNTIL_VERSION = 3,
     KNOWN_ID_FROM_VERSION = 4,
     SKIP_FROM_VERSION = 9,
-    ONE_LEAVER_UNTIL_VERSION = 2,
+    ONE_MEMBER_UNTIL_VERSION = 2,
     ID_NAME_BYTES_MAX = 255, /* of a client's name in the id that its member gets */
     HOST_BYTES = 32,
 };
@@ -28,7 +28,7 @@ enum {
 static struct groups *
 all_groups(const struct api_request *r)
 {
-    return coordinator_groups(r->api->wiring.coordinator);
+    return coordinator_groups(r->api->deps.coordinator);
 }
 
 /* ---- FindCoordinator ------------------------------------------------------------------------ */
@@ -37,7 +37,7 @@ static enum bus_err
 check_key(const struct api_request *r, int8_t type, const char *key)
 {
     if (type == KEY_GROUP)
-        return coordinator_check_rules(r, key, ACL_DESCRIBE);
+        return coordinator_check_acls(r, key, ACL_DESCRIBE);
     /* As InitProducerId; after "not available" clients would ask again without an end. */
     return type == KEY_TRANSACTION ? BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED
                                    : BUS_ERR_INVALID_REQUEST;
@@ -53,11 +53,11 @@ key_problem(int8_t type)
 }
 
 static int
-find_each(struct api_request *r, const struct cluster_node *node)
+find_each(struct api_request *r, const struct node_info *node)
 {
     const struct find_coordinator_request *request = r->message;
     struct find_coordinator_response *out = r->response;
-    struct placement_address at = placement_reach(r, node);
+    struct placement_address at = placement_node_address(r, node);
     out->coordinators = wire_array(&find_coordinator_response_coordinator_schema, &r->arena,
         (size_t)request->coordinator_keys_count);
     if (!out->coordinators)
@@ -70,7 +70,7 @@ find_each(struct api_request *r, const struct cluster_node *node)
             .node_id = error ? -1 : node->id,
             .host = error ? "" : at.host,
             .port = error ? -1 : at.port,
-            .error_code = coordinator_code(r, error),
+            .error_code = coordinator_error_code(r, error),
             .error_message = key_problem(request->key_type),
         };
     }
@@ -82,19 +82,19 @@ handle_find_coordinator(struct api_request *r)
 {
     const struct find_coordinator_request *request = r->message;
     struct find_coordinator_response *out = r->response;
-    const struct controller *controller = r->api->wiring.controller;
-    const struct cluster_node *node =
-        cluster_node(&controller->cluster, controller_node(controller));
-    const struct cluster_node nobody = {.id = controller_node(controller)};
+    const struct controller *controller = r->api->deps.controller;
+    const struct node_info *node =
+        image_find_node(&controller->image, controller_node_id(controller));
+    const struct node_info placeholder = {.id = controller_node_id(controller)};
     if (!node)
-        node = &nobody;
+        node = &placeholder;
     if (r->header.api_version > ONE_KEY_UNTIL_VERSION)
         return find_each(r, node);
     enum bus_err error = check_key(r, request->key_type, request->key);
-    out->error_code = coordinator_code(r, error);
+    out->error_code = coordinator_error_code(r, error);
     out->error_message = key_problem(request->key_type);
     out->node_id = error ? -1 : node->id;
-    struct placement_address at = placement_reach(r, node);
+    struct placement_address at = placement_node_address(r, node);
     out->host = error ? "" : at.host;
     out->port = error ? -1 : at.port;
     return HANDLED_DONE;
@@ -105,46 +105,46 @@ static int16_t
 member_code(const struct api_request *r, const char *group, enum bus_err error)
 {
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID && !coordinator_find(r, group) &&
-        !offsets_known(r->api->wiring.offsets, group))
+        !offsets_has_group(r->api->deps.offsets, group))
         coordinator_missing(r, group);
-    return coordinator_code(r, error);
+    return coordinator_error_code(r, error);
 }
 
 /* ---- waiting for the others ----------------------------------------------------------------- */
 
 /** A JoinGroup or SyncGroup until it is answered. */
-struct waiting {
+struct group_wait {
     struct group_waiter waiter; /* first: answers come with its address */
     struct api_request *request;
-    bool answered;
-    int outcome; /* enum handled or a failure, once answered */
+    bool done;
+    int result; /* enum handled or a failure, once answered */
 };
 
 static int
-look(struct api_request *r)
+poll_wait(struct api_request *r)
 {
-    const struct waiting *waiting = r->state;
-    return waiting->answered ? waiting->outcome : HANDLED_PARKED;
+    const struct group_wait *wait = r->state;
+    return wait->done ? wait->result : HANDLED_PARKED;
 }
 
 static void
 end_waiting(struct api_request *r)
 {
-    struct waiting *waiting = r->state;
-    group_cancel(all_groups(r), request_now_ms(r), &waiting->waiter);
+    struct group_wait *wait = r->state;
+    group_cancel(all_groups(r), request_now_ms(r), &wait->waiter);
 }
 
-static struct waiting *
+static struct group_wait *
 start_waiting(struct api_request *r)
 {
-    struct waiting *waiting = arena_alloc(&r->arena, sizeof *waiting);
-    if (!waiting)
+    struct group_wait *wait = arena_alloc(&r->arena, sizeof *wait);
+    if (!wait)
         return NULL;
-    waiting->request = r;
-    r->state = waiting;
-    r->wake = look;
+    wait->request = r;
+    r->state = wait;
+    r->wake = poll_wait;
     r->end = end_waiting;
-    return waiting;
+    return wait;
 }
 
 /**
@@ -152,12 +152,12 @@ start_waiting(struct api_request *r)
  * request was parked, else when the handler returns.
  */
 static void
-answered(struct waiting *waiting, int outcome)
+complete_wait(struct group_wait *wait, int result)
 {
-    waiting->answered = true;
-    waiting->outcome = outcome;
-    if (waiting->request->parked)
-        request_wake(waiting->request);
+    wait->done = true;
+    wait->result = result;
+    if (wait->request->parked)
+        request_wake(wait->request);
 }
 
 /* ---- JoinGroup ------------------------------------------------------------------------------ */
@@ -180,7 +180,7 @@ list_members(struct api_request *r, const struct group *group)
 }
 
 static void
-refuse_join(struct api_request *r, enum bus_err error, const char *member_id)
+set_join_status(struct api_request *r, enum bus_err error, const char *member_id)
 {
     const struct join_group_request *request = r->message;
     struct join_group_response *out = r->response;
@@ -190,24 +190,25 @@ refuse_join(struct api_request *r, enum bus_err error, const char *member_id)
 }
 
 void
-joining_answered(void *context, struct group_waiter *waiter, const struct group_joined *answer)
+membership_on_joined(
+    void *context, struct group_waiter *waiter, const struct group_join_result *result)
 {
-    struct waiting *waiting = (struct waiting *)(void *)waiter;
-    struct api_request *r = waiting->request;
+    struct group_wait *wait = (struct group_wait *)(void *)waiter;
+    struct api_request *r = wait->request;
     struct join_group_response *out = r->response;
     int rc = HANDLED_DONE;
     (void)context;
-    refuse_join(r, answer->error, answer->member_id);
-    if (!answer->error) {
-        out->generation_id = answer->group->generation;
-        out->protocol_type = answer->group->protocol_type;
-        out->protocol_name = answer->group->protocol;
-        out->leader = answer->leader;
-        out->skip_assignment = answer->skips_assignment;
-        if (answer->lists_members)
-            rc = list_members(r, answer->group);
+    set_join_status(r, result->error, result->member_id);
+    if (!result->error) {
+        out->generation_id = result->group->generation;
+        out->protocol_type = result->group->protocol_type;
+        out->protocol_name = result->group->protocol;
+        out->leader = result->leader;
+        out->skip_assignment = result->skips_assignment;
+        if (result->lists_members)
+            rc = list_members(r, result->group);
     }
-    answered(waiting, rc);
+    complete_wait(wait, rc);
 }
 
 /** So much of a name fits into an id; no character is cut in two, for there are clients that would
@@ -223,7 +224,7 @@ fitting_bytes(const char *name)
 
 /** A member's id is its client's name or its instance id, and a random part that nobody guesses. */
 static char *
-fresh_id(struct api_request *r, const char *instance_id)
+new_member_id(struct api_request *r, const char *instance_id)
 {
     const char *name = instance_id ? instance_id : r->header.client_id ? r->header.client_id : "";
     struct uuid id;
@@ -236,7 +237,7 @@ fresh_id(struct api_request *r, const char *instance_id)
 }
 
 static struct group_protocol *
-take_protocols(struct api_request *r)
+copy_protocols(struct api_request *r)
 {
     const struct join_group_request *request = r->message;
     struct group_protocol *protocols =
@@ -249,10 +250,10 @@ take_protocols(struct api_request *r)
 
 /** As Kafka shows it: an address behind a slash; for local members their process. */
 static const char *
-host_of(const struct api_request *r, char space[HOST_BYTES])
+host_of(const struct api_request *r, char buffer[HOST_BYTES])
 {
-    snprintf(space, HOST_BYTES, "unix:%" PRId64, (int64_t)r->peer->pid);
-    return r->peer->door == API_DOOR_UNIX ? space : r->peer->address;
+    snprintf(buffer, HOST_BYTES, "unix:%" PRId64, (int64_t)r->session->pid);
+    return r->session->listener_kind == API_LISTENER_UNIX ? buffer : r->session->address;
 }
 
 static enum bus_err
@@ -261,12 +262,12 @@ check_join(const struct api_request *r)
     const struct join_group_request *request = r->message;
     if (request->group_id[0] == '\0')
         return BUS_ERR_INVALID_GROUP_ID;
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (error)
         return error;
     bool reads = request->protocols_count > 0 && request->protocol_type &&
                  strcmp(request->protocol_type, SUBSCRIPTION_CONSUMER) == 0;
-    return reads ? coordinator_check_joining(r, request->group_id, request->protocols[0].metadata)
+    return reads ? coordinator_check_join(r, request->group_id, request->protocols[0].metadata)
                  : coordinator_check_access(r, request->group_id, ACL_READ);
 }
 
@@ -275,10 +276,10 @@ static void
 drop_member(const struct api_request *r)
 {
     const struct join_group_request *request = r->message;
-    const struct group_claim claim = {
+    const struct group_member_ref ref = {
         request->group_id, request->member_id, request->group_instance_id, -1};
-    if (request->member_id[0] && !coordinator_check_rules(r, request->group_id, ACL_READ))
-        group_leave(all_groups(r), request_now_ms(r), &claim);
+    if (request->member_id[0] && !coordinator_check_acls(r, request->group_id, ACL_READ))
+        group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
 int
@@ -290,12 +291,12 @@ handle_join_group(struct api_request *r)
         .group_id = request->group_id,
         .member_id = request->member_id,
         .instance_id = request->group_instance_id,
-        .fresh_id = fresh_id(r, request->group_instance_id),
-        .given = &r->peer->given,
+        .new_id = new_member_id(r, request->group_instance_id),
+        .pending_ids = &r->session->pending_ids,
         .client_id = r->header.client_id ? r->header.client_id : "",
         .client_host = host_of(r, host),
         .protocol_type = request->protocol_type,
-        .protocols = take_protocols(r),
+        .protocols = copy_protocols(r),
         .protocol_count = request->protocols_count,
         .session_timeout_ms = request->session_timeout_ms,
         .rebalance_timeout_ms = request->rebalance_timeout_ms,
@@ -306,33 +307,34 @@ handle_join_group(struct api_request *r)
     if (error) {
         if (error == BUS_ERR_GROUP_AUTHORIZATION_FAILED)
             drop_member(r);
-        refuse_join(r, error, request->member_id);
+        set_join_status(r, error, request->member_id);
         return HANDLED_DONE;
     }
-    struct waiting *waiting = start_waiting(r);
-    if (!waiting || !join.fresh_id || !join.protocols)
+    struct group_wait *wait = start_waiting(r);
+    if (!wait || !join.new_id || !join.protocols)
         return -BUS_ERR_NO_MEMORY;
-    group_join(all_groups(r), request_now_ms(r), &join, &waiting->waiter);
-    return look(r);
+    group_join(all_groups(r), request_now_ms(r), &join, &wait->waiter);
+    return poll_wait(r);
 }
 
 /* ---- SyncGroup ------------------------------------------------------------------------------ */
 
 void
-syncing_answered(void *context, struct group_waiter *waiter, const struct group_synced *answer)
+membership_on_synced(
+    void *context, struct group_waiter *waiter, const struct group_sync_result *result)
 {
-    struct waiting *waiting = (struct waiting *)(void *)waiter;
-    struct api_request *r = waiting->request;
+    struct group_wait *wait = (struct group_wait *)(void *)waiter;
+    struct api_request *r = wait->request;
     const struct sync_group_request *request = r->message;
     struct sync_group_response *out = r->response;
     (void)context;
-    out->error_code = member_code(r, request->group_id, answer->error);
-    out->assignment = answer->assignment;
-    if (!answer->error) {
-        out->protocol_type = answer->group->protocol_type;
-        out->protocol_name = answer->group->protocol;
+    out->error_code = member_code(r, request->group_id, result->error);
+    out->assignment = result->assignment;
+    if (!result->error) {
+        out->protocol_type = result->group->protocol_type;
+        out->protocol_name = result->group->protocol;
     }
-    answered(waiting, HANDLED_DONE);
+    complete_wait(wait, HANDLED_DONE);
 }
 
 int
@@ -340,33 +342,33 @@ handle_sync_group(struct api_request *r)
 {
     const struct sync_group_request *request = r->message;
     struct sync_group_response *out = r->response;
-    struct group_share *shares =
-        arena_array(&r->arena, (size_t)request->assignments_count, sizeof *shares);
+    struct group_assignment *assignments =
+        arena_array(&r->arena, (size_t)request->assignments_count, sizeof *assignments);
     struct group_sync sync = {
-        .claim = {request->group_id, request->member_id, request->group_instance_id,
+        .ref = {request->group_id, request->member_id, request->group_instance_id,
             request->generation_id},
         .protocol_type = request->protocol_type,
         .protocol = request->protocol_name,
-        .shares = shares,
-        .share_count = request->assignments_count,
+        .assignments = assignments,
+        .assignment_count = request->assignments_count,
     };
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_REBALANCE_IN_PROGRESS; /* what clients expect here: they join again */
     if (!error)
-        error = coordinator_check_rules(r, request->group_id, ACL_READ);
+        error = coordinator_check_acls(r, request->group_id, ACL_READ);
     if (error) {
-        out->error_code = coordinator_code(r, error);
+        out->error_code = coordinator_error_code(r, error);
         return HANDLED_DONE;
     }
-    struct waiting *waiting = start_waiting(r);
-    if (!waiting || !shares)
+    struct group_wait *wait = start_waiting(r);
+    if (!wait || !assignments)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->assignments_count; i++)
-        shares[i] = (struct group_share){
+        assignments[i] = (struct group_assignment){
             request->assignments[i].member_id, request->assignments[i].assignment};
-    group_sync(all_groups(r), request_now_ms(r), &sync, &waiting->waiter);
-    return look(r);
+    group_sync(all_groups(r), request_now_ms(r), &sync, &wait->waiter);
+    return poll_wait(r);
 }
 
 /* ---- Heartbeat ------------------------------------------------------------------------------ */
@@ -376,13 +378,13 @@ handle_heartbeat(struct api_request *r)
 {
     const struct heartbeat_request *request = r->message;
     struct heartbeat_response *out = r->response;
-    const struct group_claim claim = {
+    const struct group_member_ref ref = {
         request->group_id, request->member_id, request->group_instance_id, request->generation_id};
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, request->group_id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = coordinator_check_rules(r, request->group_id, ACL_READ);
+        error = coordinator_check_acls(r, request->group_id, ACL_READ);
     if (!error)
-        error = group_heartbeat(all_groups(r), request_now_ms(r), &claim);
+        error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
         error = BUS_ERR_NONE; /* whether it is a member will turn out */
     out->error_code = member_code(r, request->group_id, error);
@@ -393,31 +395,31 @@ handle_heartbeat(struct api_request *r)
 
 /** Who knows a member's id is the member; an instance id alone may be known to others. */
 static enum bus_err
-leave(struct api_request *r, const char *member_id, const char *instance_id)
+leave_group(struct api_request *r, const char *member_id, const char *instance_id)
 {
     const struct leave_group_request *request = r->message;
-    const struct group_claim claim = {request->group_id, member_id, instance_id, -1};
+    const struct group_member_ref ref = {request->group_id, member_id, instance_id, -1};
     enum bus_err error = member_id[0] == '\0'
                              ? coordinator_check_access(r, request->group_id, ACL_READ)
                              : BUS_ERR_NONE;
-    return error ? error : group_leave(all_groups(r), request_now_ms(r), &claim);
+    return error ? error : group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
 /** For who has no id the subscription is looked through: many of them take several turns. */
 static int
-leave_on(struct api_request *r)
+continue_leave(struct api_request *r)
 {
     const struct leave_group_request *request = r->message;
     struct leave_group_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = leave_on;
+    r->wake = continue_leave;
     while (out->members_count < request->members_count) {
         const struct leave_group_request_member *m = &request->members[out->members_count];
         out->members[out->members_count++] = (struct leave_group_response_member){
             .member_id = m->member_id,
             .group_instance_id = m->group_instance_id,
-            .error_code =
-                member_code(r, request->group_id, leave(r, m->member_id, m->group_instance_id)),
+            .error_code = member_code(
+                r, request->group_id, leave_group(r, m->member_id, m->group_instance_id)),
         };
         if (out->members_count < request->members_count && request_yields(r, since_ms))
             return HANDLED_PARKED;
@@ -432,7 +434,7 @@ leave_all(struct api_request *r)
     struct leave_group_response *out = r->response;
     out->members =
         wire_array(&leave_group_response_member_schema, &r->arena, (size_t)request->members_count);
-    return out->members ? leave_on(r) : -BUS_ERR_NO_MEMORY;
+    return out->members ? continue_leave(r) : -BUS_ERR_NO_MEMORY;
 }
 
 int
@@ -442,13 +444,13 @@ handle_leave_group(struct api_request *r)
     struct leave_group_response *out = r->response;
     enum bus_err error = request->group_id[0] == '\0'
                              ? BUS_ERR_INVALID_GROUP_ID
-                             : coordinator_ready(r->api->wiring.coordinator, request->group_id);
+                             : coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (!error)
-        error = coordinator_check_rules(r, request->group_id, ACL_READ);
-    if (!error && r->header.api_version > ONE_LEAVER_UNTIL_VERSION)
+        error = coordinator_check_acls(r, request->group_id, ACL_READ);
+    if (!error && r->header.api_version > ONE_MEMBER_UNTIL_VERSION)
         return leave_all(r);
     if (!error)
-        error = leave(r, request->member_id, NULL);
+        error = leave_group(r, request->member_id, NULL);
     out->error_code = member_code(r, request->group_id, error);
     return HANDLED_DONE;
 }

@@ -7,11 +7,11 @@
 #include "coordinator/group/group.h"
 
 /** group_ops.joined: fills the response and, if the request was parked, sends it. */
-void joining_answered(
-    void *context, struct group_waiter *waiter, const struct group_joined *answer);
+void membership_on_joined(
+    void *context, struct group_waiter *waiter, const struct group_join_result *result);
 
 /** group_ops.synced: the same for a SyncGroup. */
-void syncing_answered(
-    void *context, struct group_waiter *waiter, const struct group_synced *answer);
+void membership_on_synced(
+    void *context, struct group_waiter *waiter, const struct group_sync_result *result);
 
 #endif

@@ -14,10 +14,10 @@ enum { ONE_GROUP_UNTIL_VERSION = 7 };
 /* ---- named partitions ----------------------------------------------------------------------- */
 
 static void
-fill_row(struct offset_fetch_response_group_topic_partition *row, int32_t partition,
+fill_partition(struct offset_fetch_response_group_topic_partition *entry, int32_t partition,
     const struct offsets_position *position)
 {
-    *row = (struct offset_fetch_response_group_topic_partition){
+    *entry = (struct offset_fetch_response_group_topic_partition){
         .partition_index = partition,
         .committed_offset = position ? position->offset : -1,
         .committed_leader_epoch = position ? position->leader_epoch : -1,
@@ -27,59 +27,59 @@ fill_row(struct offset_fetch_response_group_topic_partition *row, int32_t partit
 
 static int
 fill_topic(struct api_request *r, const char *group,
-    const struct offset_fetch_request_group_topic *wanted, enum bus_err error,
+    const struct offset_fetch_request_group_topic *requested, enum bus_err error,
     struct offset_fetch_response_group_topic *out)
 {
-    out->name = wanted->name;
+    out->name = requested->name;
     out->partitions = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena,
-        (size_t)wanted->partition_indexes_count);
+        (size_t)requested->partition_indexes_count);
     if (!out->partitions)
         return -BUS_ERR_NO_MEMORY;
-    if (!error && !coordinator_may_read(r, wanted->name))
+    if (!error && !coordinator_may_read(r, requested->name))
         error = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
-    for (; out->partitions_count < wanted->partition_indexes_count; out->partitions_count++) {
-        int32_t partition = wanted->partition_indexes[out->partitions_count];
-        struct offset_fetch_response_group_topic_partition *row =
+    for (; out->partitions_count < requested->partition_indexes_count; out->partitions_count++) {
+        int32_t partition = requested->partition_indexes[out->partitions_count];
+        struct offset_fetch_response_group_topic_partition *entry =
             &out->partitions[out->partitions_count];
         struct offsets_position position;
-        bool found = !error && offsets_find(r->api->wiring.offsets, group, wanted->name, partition,
+        bool found = !error && offsets_find(r->api->deps.offsets, group, requested->name, partition,
                                    &position);
-        fill_row(row, partition, found ? &position : NULL);
-        row->error_code = coordinator_code(r, error);
+        fill_partition(entry, partition, found ? &position : NULL);
+        entry->error_code = coordinator_error_code(r, error);
     }
     return 0;
 }
 
 static int
-fill_named(struct api_request *r, const struct offset_fetch_request_group *wanted,
+fill_named(struct api_request *r, const struct offset_fetch_request_group *requested,
     enum bus_err error, struct offset_fetch_response_group *out)
 {
     out->topics = wire_array(
-        &offset_fetch_response_group_topic_schema, &r->arena, (size_t)wanted->topics_count);
+        &offset_fetch_response_group_topic_schema, &r->arena, (size_t)requested->topics_count);
     if (!out->topics)
         return -BUS_ERR_NO_MEMORY;
     int rc = 0;
-    for (int32_t i = 0; i < wanted->topics_count && rc == 0; i++)
-        rc = fill_topic(
-            r, wanted->group_id, &wanted->topics[i], error, &out->topics[out->topics_count++]);
+    for (int32_t i = 0; i < requested->topics_count && rc == 0; i++)
+        rc = fill_topic(r, requested->group_id, &requested->topics[i], error,
+            &out->topics[out->topics_count++]);
     return rc;
 }
 
 /* ---- all that there are --------------------------------------------------------------------- */
 
 /** Rows come by topic: in a first walk they are counted, in a second one filled in. */
-struct walk {
+struct collector {
     struct api_request *r;
     struct offset_fetch_response_group *out;
-    struct offset_fetch_response_group_topic_partition *rows; /* of all topics */
+    struct offset_fetch_response_group_topic_partition *entries; /* of all topics */
     size_t count;
 };
 
 static int
-count_row(
+count_partition(
     void *context, const char *name, int32_t partition, const struct offsets_position *position)
 {
-    struct walk *w = context;
+    struct collector *w = context;
     (void)name;
     (void)partition;
     (void)position;
@@ -88,12 +88,12 @@ count_row(
 }
 
 static int
-start_topic(struct walk *w, const char *name)
+start_topic(struct collector *w, const char *name)
 {
     struct offset_fetch_response_group *out = w->out;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count];
     topic->name = arena_string(&w->r->arena, name, strlen(name));
-    topic->partitions = w->rows;
+    topic->partitions = w->entries;
     if (!topic->name)
         return -BUS_ERR_NO_MEMORY;
     out->topics_count++;
@@ -102,9 +102,10 @@ start_topic(struct walk *w, const char *name)
 
 /** Of topics that the peer may not read it does not hear. */
 static int
-add_row(void *context, const char *name, int32_t partition, const struct offsets_position *position)
+add_partition(
+    void *context, const char *name, int32_t partition, const struct offsets_position *position)
 {
-    struct walk *w = context;
+    struct collector *w = context;
     struct offset_fetch_response_group *out = w->out;
     if (!coordinator_may_read(w->r, name))
         return 0;
@@ -113,39 +114,39 @@ add_row(void *context, const char *name, int32_t partition, const struct offsets
     if (is_next && start_topic(w, name) < 0)
         return -BUS_ERR_NO_MEMORY;
     struct offset_fetch_response_group_topic *topic = &out->topics[out->topics_count - 1];
-    fill_row(&topic->partitions[topic->partitions_count++], partition, position);
-    w->rows++;
+    fill_partition(&topic->partitions[topic->partitions_count++], partition, position);
+    w->entries++;
     return 0;
 }
 
 static int
 fill_all(struct api_request *r, const char *group, struct offset_fetch_response_group *out)
 {
-    struct walk w = {.r = r, .out = out};
-    int rc = offsets_each(r->api->wiring.offsets, group, count_row, &w);
+    struct collector w = {.r = r, .out = out};
+    int rc = offsets_each(r->api->deps.offsets, group, count_partition, &w);
     if (rc < 0)
         return rc;
     out->topics = wire_array(&offset_fetch_response_group_topic_schema, &r->arena, w.count);
-    w.rows = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena, w.count);
-    if (!out->topics || !w.rows)
+    w.entries = wire_array(&offset_fetch_response_group_topic_partition_schema, &r->arena, w.count);
+    if (!out->topics || !w.entries)
         return -BUS_ERR_NO_MEMORY;
-    return offsets_each(r->api->wiring.offsets, group, add_row, &w);
+    return offsets_each(r->api->deps.offsets, group, add_partition, &w);
 }
 
 /* ---- the request ---------------------------------------------------------------------------- */
 
 static int
-fill_group(struct api_request *r, const struct offset_fetch_request_group *wanted,
+fill_group(struct api_request *r, const struct offset_fetch_request_group *requested,
     struct offset_fetch_response_group *out)
 {
-    enum bus_err error = coordinator_ready(r->api->wiring.coordinator, wanted->group_id);
+    enum bus_err error = coordinator_ready(r->api->deps.coordinator, requested->group_id);
     if (!error)
-        error = coordinator_check_rules(r, wanted->group_id, ACL_DESCRIBE);
-    out->group_id = wanted->group_id;
-    out->error_code = coordinator_code(r, error);
-    if (wanted->topics_count >= 0)
-        return fill_named(r, wanted, error, out);
-    return error ? 0 : fill_all(r, wanted->group_id, out);
+        error = coordinator_check_acls(r, requested->group_id, ACL_DESCRIBE);
+    out->group_id = requested->group_id;
+    out->error_code = coordinator_error_code(r, error);
+    if (requested->topics_count >= 0)
+        return fill_named(r, requested, error, out);
+    return error ? 0 : fill_all(r, requested->group_id, out);
 }
 
 static int
@@ -155,43 +156,44 @@ fetch_several(struct api_request *r)
     struct offset_fetch_response *out = r->response;
     out->groups =
         wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)request->groups_count);
-    struct twice whole; /* groups of which all is wanted: a few bytes for a long answer */
-    if (!out->groups || twice_init(&whole, &r->arena, (size_t)request->groups_count) < 0)
+    struct duplicates whole; /* groups of which all is wanted: a few bytes for a long answer */
+    if (!out->groups || duplicates_init(&whole, &r->arena, (size_t)request->groups_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->groups_count; i++)
-        twice_add(&whole, request->groups[i].topics_count < 0 ? request->groups[i].group_id : NULL);
-    twice_sort(&whole);
+        duplicates_add(
+            &whole, request->groups[i].topics_count < 0 ? request->groups[i].group_id : NULL);
+    duplicates_sort(&whole);
     int rc = 0;
     for (int32_t i = 0; i < request->groups_count && rc == 0; i++) {
-        const struct offset_fetch_request_group *wanted = &request->groups[i];
-        struct offset_fetch_response_group *row = &out->groups[out->groups_count++];
-        row->group_id = wanted->group_id;
-        if (wanted->topics_count < 0 && twice_has(&whole, wanted->group_id))
-            row->error_code = BUS_ERR_INVALID_REQUEST;
+        const struct offset_fetch_request_group *requested = &request->groups[i];
+        struct offset_fetch_response_group *entry = &out->groups[out->groups_count++];
+        entry->group_id = requested->group_id;
+        if (requested->topics_count < 0 && duplicates_contain(&whole, requested->group_id))
+            entry->error_code = BUS_ERR_INVALID_REQUEST;
         else
-            rc = fill_group(r, wanted, row);
+            rc = fill_group(r, requested, entry);
     }
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
 static int
-ask_for_one(struct api_request *r, struct offset_fetch_request_group *wanted)
+convert_single_request(struct api_request *r, struct offset_fetch_request_group *requested)
 {
     const struct offset_fetch_request *request = r->message;
-    wanted->group_id = request->group_id;
-    wanted->topics_count = request->topics_count;
+    requested->group_id = request->group_id;
+    requested->topics_count = request->topics_count;
     if (request->topics_count < 0)
         return 0;
-    wanted->topics = wire_array(
+    requested->topics = wire_array(
         &offset_fetch_request_group_topic_schema, &r->arena, (size_t)request->topics_count);
-    for (int32_t i = 0; wanted->topics && i < request->topics_count; i++)
-        wanted->topics[i] = (struct offset_fetch_request_group_topic){request->topics[i].name,
+    for (int32_t i = 0; requested->topics && i < request->topics_count; i++)
+        requested->topics[i] = (struct offset_fetch_request_group_topic){request->topics[i].name,
             request->topics[i].partition_indexes, request->topics[i].partition_indexes_count};
-    return wanted->topics ? 0 : -BUS_ERR_NO_MEMORY;
+    return requested->topics ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 static int
-tell_one(struct api_request *r, const struct offset_fetch_response_group *group)
+convert_single_response(struct api_request *r, const struct offset_fetch_response_group *group)
 {
     struct offset_fetch_response *out = r->response;
     out->error_code = group->error_code;
@@ -218,12 +220,12 @@ tell_one(struct api_request *r, const struct offset_fetch_response_group *group)
 int
 handle_offset_fetch(struct api_request *r)
 {
-    struct offset_fetch_request_group wanted = {0};
+    struct offset_fetch_request_group requested = {0};
     struct offset_fetch_response_group group = {0};
     if (r->header.api_version > ONE_GROUP_UNTIL_VERSION)
         return fetch_several(r);
-    int rc = ask_for_one(r, &wanted);
+    int rc = convert_single_request(r, &requested);
     if (rc == 0)
-        rc = fill_group(r, &wanted, &group);
-    return rc < 0 ? rc : tell_one(r, &group);
+        rc = fill_group(r, &requested, &group);
+    return rc < 0 ? rc : convert_single_response(r, &group);
 }

@@ -19,102 +19,102 @@
 #include <string.h>
 
 struct api_attachment *
-attach_find(const struct api_peer *peer, const uint8_t *topic_id, int32_t partition)
+attach_find(const struct session *session, const uint8_t *topic_id, int32_t partition)
 {
     uint8_t key[PARTITION_KEY_BYTES];
     struct api_attachment *a;
     partition_key(topic_id, partition, key);
-    HASH_FIND(hh, peer->attachments, key, sizeof key, a);
+    HASH_FIND(hh, session->attachments, key, sizeof key, a);
     return a;
 }
 
 /** Topics that were deleted count no more, though the client has not let go of them. */
 static void
-end_deleted(struct api_peer *peer)
+end_deleted(struct session *session)
 {
-    for (struct api_attachment *a = peer->attachments, *next; a; a = next) {
+    for (struct api_attachment *a = session->attachments, *next; a; a = next) {
         next = a->hh.next;
-        if (!logs_alive(a->log))
-            attach_end(peer, a);
+        if (!log_cache_is_live(a->log))
+            attach_end(session, a);
     }
 }
 
 static int
-charge(struct api_peer *peer)
+charge_attachment(struct session *session)
 {
-    if (peer->attachment_count >= API_ATTACHMENTS_MAX ||
-        (peer->quota && !quota_has(peer->quota, QUOTA_ATTACHED, 1)))
-        end_deleted(peer);
-    if (peer->attachment_count >= API_ATTACHMENTS_MAX)
+    if (session->attachment_count >= API_ATTACHMENTS_MAX ||
+        (session->limits && !resource_limit_allows(session->limits, RESOURCE_ATTACHMENTS, 1)))
+        end_deleted(session);
+    if (session->attachment_count >= API_ATTACHMENTS_MAX)
         return err_set(BUS_ERR_LIMIT_REACHED,
-            "%s has %d partitions attached on one connection: open another one", peer->name,
-            peer->attachment_count);
-    return peer->quota ? quota_charge(peer->quota, QUOTA_ATTACHED, 1) : 0;
+            "%s has %d partitions attached on one connection: open another one", session->name,
+            session->attachment_count);
+    return session->limits ? resource_limit_charge(session->limits, RESOURCE_ATTACHMENTS, 1) : 0;
 }
 
 static void
-link_peer(struct api *api, struct api_peer *peer)
+link_session(struct api *api, struct session *session)
 {
-    if (peer->attached_to)
+    if (session->attached_to)
         return;
-    peer->attached_to = api;
-    DL_PREPEND2(api->attached, peer, attached_previous, attached_next);
+    session->attached_to = api;
+    DL_PREPEND2(api->attached, session, attached_previous, attached_next);
 }
 
 static void
-unlink_peer(struct api_peer *peer)
+unlink_session(struct session *session)
 {
-    DL_DELETE2(peer->attached_to->attached, peer, attached_previous, attached_next);
-    peer->attached_to = NULL;
+    DL_DELETE2(session->attached_to->attached, session, attached_previous, attached_next);
+    session->attached_to = NULL;
 }
 
 int
-attach_add(struct api *api, struct api_peer *peer, struct open_log *log, bool writable)
+attach_add(struct api *api, struct session *session, struct cached_log *log, bool writable)
 {
-    struct api_attachment *a = attach_find(peer, log->topic_id, log->partition);
+    struct api_attachment *a = attach_find(session, log->topic_id, log->partition);
     if (a) {
-        a->writable = writable || (a->writable && !a->refused);
-        a->refused = false;
+        a->writable = writable || (a->writable && !a->revoked);
+        a->revoked = false;
         return 0;
     }
-    int rc = charge(peer);
+    int rc = charge_attachment(session);
     if (rc < 0)
         return rc;
     a = calloc(1, sizeof *a);
     if (a) {
         *a = (struct api_attachment){.log = log, .writable = writable};
-        HASH_ADD_KEYPTR(hh, peer->attachments, log->key, sizeof log->key, a);
+        HASH_ADD_KEYPTR(hh, session->attachments, log->key, sizeof log->key, a);
     }
     if (!a || !hash_added(&a->hh)) {
         free(a);
-        if (peer->quota)
-            quota_release(peer->quota, QUOTA_ATTACHED, 1);
+        if (session->limits)
+            resource_limit_release(session->limits, RESOURCE_ATTACHMENTS, 1);
         return err_no_memory();
     }
-    link_peer(api, peer);
-    peer->attachment_count++;
-    logs_pin(log);
+    link_session(api, session);
+    session->attachment_count++;
+    log_cache_pin(log);
     return 0;
 }
 
 void
-attach_end(struct api_peer *peer, struct api_attachment *attachment)
+attach_end(struct session *session, struct api_attachment *attachment)
 {
-    HASH_DEL(peer->attachments, attachment);
-    peer->attachment_count--;
-    if (peer->quota)
-        quota_release(peer->quota, QUOTA_ATTACHED, 1);
-    logs_unpin(attachment->log);
+    HASH_DEL(session->attachments, attachment);
+    session->attachment_count--;
+    if (session->limits)
+        resource_limit_release(session->limits, RESOURCE_ATTACHMENTS, 1);
+    log_cache_unpin(attachment->log);
     free(attachment);
-    if (!peer->attachments)
-        unlink_peer(peer);
+    if (!session->attachments)
+        unlink_session(session);
 }
 
 void
-attach_end_all(struct api_peer *peer)
+attach_end_all(struct session *session)
 {
-    while (peer->attachments)
-        attach_end(peer, peer->attachments);
+    while (session->attachments)
+        attach_end(session, session->attachments);
 }
 
 /* ---- who may -------------------------------------------------------------------------------- */
@@ -128,10 +128,10 @@ bounds_timestamps(const struct settings *topic)
 }
 
 static bool
-lacks_replicas(const struct cluster_topic *topic, int32_t partition)
+lacks_replicas(const struct topic_image *topic, int32_t partition)
 {
-    const struct cluster_partition *its = cluster_partition(topic, partition);
-    return its && its->isr_count < settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
+    const struct partition_info *p = image_find_partition(topic, partition);
+    return p && p->isr_count < settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
 }
 
 static bool
@@ -142,79 +142,79 @@ bounds_flushes(const struct settings *topic)
 
 bool
 attach_may_write(
-    struct api *api, struct api_peer *peer, const struct cluster_topic *topic, int32_t partition)
+    struct api *api, struct session *session, const struct topic_image *topic, int32_t partition)
 {
-    return peer->same_pids && !bounds_timestamps(&topic->settings) &&
+    return session->same_pid_namespace && !bounds_timestamps(&topic->settings) &&
            !bounds_flushes(&topic->settings) && !lacks_replicas(topic, partition) &&
-           authorize_topic(api, peer, topic).direct;
+           authorize_topic(api, session, topic).direct;
 }
 
 /* ---- who may no more ------------------------------------------------------------------------ */
 
 /** Whether the peer may have mapped what it has. */
 static bool
-may_keep(struct api *api, struct api_peer *peer, const struct api_attachment *a)
+may_keep(struct api *api, struct session *session, const struct api_attachment *a)
 {
     struct uuid id;
     memcpy(id.b, a->log->topic_id, sizeof id.b);
-    const struct cluster_topic *topic = cluster_topic_of_id(&api->wiring.controller->cluster, &id);
+    const struct topic_image *topic = image_find_topic_by_id(&api->deps.controller->image, &id);
     if (!topic)
         return true; /* it is being deleted, and its pages end with it */
-    return a->writable ? attach_may_write(api, peer, topic, a->log->partition)
-                       : authorize_topic(api, peer, topic).read;
+    return a->writable ? attach_may_write(api, session, topic, a->log->partition)
+                       : authorize_topic(api, session, topic).read;
 }
 
 /** Ends the pages of a log, once in a review. False: later. */
 static bool
-revoke(struct api *api, struct open_log *log, uint64_t review)
+revoke_log(struct api *api, struct cached_log *log, uint64_t pass)
 {
-    if (log->review == review)
+    if (log->revoked_in_pass == pass)
         return true;
     int rc = log_revoke(log->log);
-    if (rc == LOG_REVOKE_LATER)
+    if (rc == LOG_REVOKE_BUSY)
         return false;
     if (rc < 0)
         trace(TRACE_ERROR, "who may no more use a log keeps it: %s", err_text());
-    log->review = review;
+    log->revoked_in_pass = pass;
     (void)api;
     return true;
 }
 
 static void
-review_peer(struct api *api, struct api_peer *peer, uint64_t review)
+reauthorize_session(struct api *api, struct session *session, uint64_t pass)
 {
-    for (struct api_attachment *a = peer->attachments; a; a = a->hh.next) {
-        if (a->refused || !logs_alive(a->log) || may_keep(api, peer, a))
+    for (struct api_attachment *a = session->attachments; a; a = a->hh.next) {
+        if (a->revoked || !log_cache_is_live(a->log) || may_keep(api, session, a))
             continue;
-        if (revoke(api, a->log, review))
-            a->refused = true;
+        if (revoke_log(api, a->log, pass))
+            a->revoked = true;
         else
             task_set_deadline(
-                &api->reauthorize_task, clock_source_mono_ms(api->wiring.clock) + LOG_RETRY_MS);
+                &api->reauthorize_task, clock_source_mono_ms(api->deps.clock) + LOG_RETRY_MS);
     }
 }
 
 void
-attach_review(struct api *api)
+attach_reauthorize(struct api *api)
 {
-    uint64_t review = ++api->reviews;
+    uint64_t pass = ++api->reauthorize_pass;
     task_set_deadline(&api->reauthorize_task, -1);
-    for (struct api_peer *peer = api->attached; peer; peer = peer->attached_next)
-        review_peer(api, peer, review);
+    for (struct session *session = api->attached; session; session = session->attached_next)
+        reauthorize_session(api, session, pass);
 }
 
 void
-attach_make_room(const struct api_wiring *wiring, struct api_peer *peer)
+attach_preallocate(const struct api_deps *deps, struct session *session)
 {
-    for (struct api_attachment *a = peer->attachments; a; a = a->hh.next) {
-        if (!a->writable || !logs_alive(a->log) || !log_wants_service(a->log->log))
+    for (struct api_attachment *a = session->attachments; a; a = a->hh.next) {
+        if (!a->writable || !log_cache_is_live(a->log) || !log_needs_maintenance(a->log->log))
             continue;
-        if (wiring->wake_keeper) {
-            store_hurry(wiring->store);
-            wiring->wake_keeper(wiring->context); /* it looks at every log that asks */
+        if (deps->wake_maintenance) {
+            log_manager_request_prealloc(deps->manager);
+            deps->wake_maintenance(deps->context); /* it looks at every log that asks */
             return;
         }
-        if (log_make_room(a->log->log) < 0)
-            trace(TRACE_DEBUG, "%s asked for room: %s", peer->name, err_text());
+        if (log_preallocate(a->log->log) < 0)
+            trace(TRACE_DEBUG, "%s asked for room: %s", session->name, err_text());
     }
 }

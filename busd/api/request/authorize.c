@@ -8,33 +8,33 @@
 #include <stdio.h>
 #include <string.h>
 
-static const char user_kind[] = "User:";
+static const char user_prefix[] = "User:";
 
 /* ---- who it is ------------------------------------------------------------------------------ */
 
 /** Kafka writes an address behind a slash; who comes by the Unix door is on this machine. */
 static const char *
-host_of(const struct api_peer *peer)
+host_of(const struct session *session)
 {
-    const char *address = peer->address ? peer->address : "";
+    const char *address = session->address ? session->address : "";
     if (address[0] == '/')
         address++;
     return address[0] ? address : "127.0.0.1";
 }
 
 const char *
-authorize_principal(const struct api *api, struct api_peer *peer)
+authorize_principal(const struct api *api, struct session *session)
 {
-    const struct access_names *names = api->wiring.names;
-    char name[API_PRINCIPAL_BYTES - sizeof user_kind + 1];
-    if (peer->principal[0])
-        return peer->principal;
-    if (peer->uid == (uid_t)-1)
+    const struct user_resolver *names = api->deps.names;
+    char name[API_PRINCIPAL_BYTES - sizeof user_prefix + 1];
+    if (session->principal[0])
+        return session->principal;
+    if (session->uid == (uid_t)-1)
         snprintf(name, sizeof name, "ANONYMOUS");
-    else if (!names->name_of || !names->name_of(names->context, peer->uid, name, sizeof name))
-        snprintf(name, sizeof name, "%u", (unsigned)peer->uid);
-    snprintf(peer->principal, sizeof peer->principal, "%s%s", user_kind, name);
-    return peer->principal;
+    else if (!names->name_of || !names->name_of(names->context, session->uid, name, sizeof name))
+        snprintf(name, sizeof name, "%u", (unsigned)session->uid);
+    snprintf(session->principal, sizeof session->principal, "%s%s", user_prefix, name);
+    return session->principal;
 }
 
 /** Up to a semicolon, or a comma that another principal follows: the names in certificates have
@@ -46,7 +46,7 @@ entry_bytes(const char *list)
     for (; list[n] && list[n] != ';'; n++) {
         const char *next = list + n + 1;
         if (list[n] == ',' &&
-            strncmp(next + strspn(next, " \t"), user_kind, sizeof user_kind - 1) == 0)
+            strncmp(next + strspn(next, " \t"), user_prefix, sizeof user_prefix - 1) == 0)
             break;
     }
     return n;
@@ -71,128 +71,131 @@ is_listed(const char *list, const char *principal)
 }
 
 static bool
-is_super_user(const struct api *api, struct api_peer *peer)
+is_super_user(const struct api *api, struct session *session)
 {
-    const struct settings *settings = &api->wiring.controller->cluster.settings;
+    const struct settings *settings = &api->deps.controller->image.settings;
     const char *list = settings_text(settings, BROKER_SUPER_USERS);
-    return list[0] && is_listed(list, authorize_principal(api, peer));
+    return list[0] && is_listed(list, authorize_principal(api, session));
 }
 
 /** busd's own user and root, whom the kernel vouches for. */
 static bool
-is_own(const struct api *api, const struct api_peer *peer)
+is_root_or_self(const struct api *api, const struct session *session)
 {
-    return peer->uid == api->wiring.own_uid || peer->uid == 0;
+    return session->uid == api->deps.own_uid || session->uid == 0;
 }
 
 /** The kernel tells the groups of who comes by the Unix socket; of other local users it knows the
  * id only, and the system's files the rest. */
 static void
-learn_groups(const struct api *api, struct api_peer *peer)
+load_groups(const struct api *api, struct session *session)
 {
-    const struct access_names *names = api->wiring.names;
-    if (peer->door == API_DOOR_UNIX || peer->uid == (uid_t)-1 || peer->knows_groups)
+    const struct user_resolver *names = api->deps.names;
+    if (session->listener_kind == API_LISTENER_UNIX || session->uid == (uid_t)-1 ||
+        session->groups_loaded)
         return;
-    peer->knows_groups = true;
+    session->groups_loaded = true;
     if (names->groups_of)
-        peer->group_count =
-            names->groups_of(names->context, peer->uid, peer->groups, API_GROUPS_MAX);
+        session->group_count =
+            names->groups_of(names->context, session->uid, session->groups, API_GROUPS_MAX);
 }
 
-struct access_peer
-authorize_credentials(const struct api *api, struct api_peer *peer)
+struct access_client
+authorize_credentials(const struct api *api, struct session *session)
 {
     /* Names of the Unix door are those of ids; others come from somebody who proved to have them.
      */
-    learn_groups(api, peer);
-    bool named = peer->door != API_DOOR_UNIX && peer->listener && peer->listener->sasl;
-    return (struct access_peer){
-        .uid = peer->uid,
-        .gids = peer->groups,
-        .gid_count = (size_t)peer->group_count,
-        .name = named ? peer->principal + sizeof user_kind - 1 : NULL,
-        .is_self = is_own(api, peer) || is_super_user(api, peer),
+    load_groups(api, session);
+    bool named =
+        session->listener_kind != API_LISTENER_UNIX && session->listener && session->listener->sasl;
+    return (struct access_client){
+        .uid = session->uid,
+        .gids = session->groups,
+        .gid_count = (size_t)session->group_count,
+        .name = named ? session->principal + sizeof user_prefix - 1 : NULL,
+        .is_self = is_root_or_self(api, session) || is_super_user(api, session),
     };
 }
 
 static bool
-is_in_admin_group(const struct api *api, struct api_peer *peer)
+is_in_admin_group(const struct api *api, struct session *session)
 {
-    const struct access_names *names = api->wiring.names;
+    const struct user_resolver *names = api->deps.names;
     uint32_t gid;
-    learn_groups(api, peer);
+    load_groups(api, session);
     if (!names->gid_of(names->context, ADMIN_GROUP, &gid))
         return false;
-    for (int i = 0; i < peer->group_count; i++)
-        if (peer->groups[i] == gid)
+    for (int i = 0; i < session->group_count; i++)
+        if (session->groups[i] == gid)
             return true;
     return false;
 }
 
 bool
-authorize_is_super(const struct api *api, struct api_peer *peer)
+authorize_is_super(const struct api *api, struct session *session)
 {
-    return is_own(api, peer) || is_in_admin_group(api, peer) || is_super_user(api, peer);
+    return is_root_or_self(api, session) || is_in_admin_group(api, session) ||
+           is_super_user(api, session);
 }
 
 /* ---- what it may ---------------------------------------------------------------------------- */
 
 /** Whether everything is as it was before the first rule. */
 static bool
-are_no_rules(const struct api *api)
+acls_are_unused(const struct api *api)
 {
-    const struct cluster *cluster = &api->wiring.controller->cluster;
-    return cluster->acls.count == 0 &&
-           settings_bool(&cluster->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
+    const struct metadata_image *image = &api->deps.controller->image;
+    return image->acls.count == 0 &&
+           settings_bool(&image->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
 }
 
-enum acl_answer
-authorize_ask(const struct api *api, struct api_peer *peer, enum acl_operation operation,
+enum acl_result
+authorize_query(const struct api *api, struct session *session, enum acl_operation operation,
     enum acl_resource resource, const char *name)
 {
-    const struct cluster *cluster = &api->wiring.controller->cluster;
-    if (are_no_rules(api))
-        return authorize_is_super(api, peer) ? ACL_ALLOWED : ACL_SILENT;
-    if (authorize_is_super(api, peer))
+    const struct metadata_image *image = &api->deps.controller->image;
+    if (acls_are_unused(api))
+        return authorize_is_super(api, session) ? ACL_ALLOWED : ACL_NO_MATCH;
+    if (authorize_is_super(api, session))
         return ACL_ALLOWED;
-    struct acl_question question = {
-        authorize_principal(api, peer), host_of(peer), operation, resource, name};
-    enum acl_answer answer = acl_ask(&cluster->acls, &question);
-    bool lenient = settings_bool(&cluster->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
-    return answer == ACL_SILENT && !lenient ? ACL_DENIED : answer;
+    struct acl_action action = {
+        authorize_principal(api, session), host_of(session), operation, resource, name};
+    enum acl_result result = acl_authorize(&image->acls, &action);
+    bool lenient = settings_bool(&image->settings, BROKER_ALLOW_EVERYONE_IF_NO_ACL_FOUND);
+    return result == ACL_NO_MATCH && !lenient ? ACL_DENIED : result;
 }
 
 bool
 authorize(const struct api_request *r, enum acl_operation operation, enum acl_resource resource,
-    const char *name, bool otherwise)
+    const char *name, bool by_default)
 {
-    enum acl_answer answer = authorize_ask(r->api, r->peer, operation, resource, name);
-    return answer == ACL_ALLOWED || (answer == ACL_SILENT && otherwise);
+    enum acl_result result = authorize_query(r->api, r->session, operation, resource, name);
+    return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default);
 }
 
 bool
-authorize_any_topic(const struct api_request *r, enum acl_operation operation, bool otherwise)
+authorize_any_topic(const struct api_request *r, enum acl_operation operation, bool by_default)
 {
-    const struct acl_set *acls = &r->api->wiring.controller->cluster.acls;
-    struct acl_question question = {
-        authorize_principal(r->api, r->peer), host_of(r->peer), operation, ACL_TOPIC, ""};
+    const struct acl_set *acls = &r->api->deps.controller->image.acls;
+    struct acl_action action = {
+        authorize_principal(r->api, r->session), host_of(r->session), operation, ACL_TOPIC, ""};
     /* The name that no topic has: whether the rules are silent on it tells of no other. */
-    enum acl_answer answer = authorize_ask(r->api, r->peer, operation, ACL_TOPIC, "");
-    return answer == ACL_ALLOWED || (answer == ACL_SILENT && otherwise) ||
-           acl_ask_any(acls, &question);
+    enum acl_result result = authorize_query(r->api, r->session, operation, ACL_TOPIC, "");
+    return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
+           acl_authorize_any(acls, &action);
 }
 
-struct access
-authorize_topic(const struct api *api, struct api_peer *peer, const struct cluster_topic *topic)
+struct topic_access
+authorize_topic(const struct api *api, struct session *session, const struct topic_image *topic)
 {
-    struct access_peer who = authorize_credentials(api, peer);
-    struct access access = access_of(&topic->settings, &who, api->wiring.names);
-    if (are_no_rules(api))
+    struct access_client identity = authorize_credentials(api, session);
+    struct topic_access access = topic_access_get(&topic->settings, &identity, api->deps.names);
+    if (acls_are_unused(api))
         return access;
     if (access.read)
-        access.read = authorize_ask(api, peer, ACL_READ, ACL_TOPIC, topic->name) != ACL_DENIED;
-    if (access.mediated &&
-        authorize_ask(api, peer, ACL_WRITE, ACL_TOPIC, topic->name) == ACL_DENIED)
-        access.mediated = access.direct = false;
+        access.read = authorize_query(api, session, ACL_READ, ACL_TOPIC, topic->name) != ACL_DENIED;
+    if (access.via_broker &&
+        authorize_query(api, session, ACL_WRITE, ACL_TOPIC, topic->name) == ACL_DENIED)
+        access.via_broker = access.direct = false;
     return access;
 }

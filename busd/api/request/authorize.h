@@ -15,41 +15,42 @@
 
 #include <stdbool.h>
 
-struct access;
-struct access_peer;
+struct topic_access;
+struct access_client;
 struct api;
-struct api_peer;
+struct session;
 struct api_request;
-struct cluster_topic;
+struct topic_image;
 
 /** The group whose members may administer. */
 #define ADMIN_GROUP "shmbus-admin"
 
 /** "User:anna"; on the Unix door the login name, looked for at the first call. Borrowed. */
-const char *authorize_principal(const struct api *api, struct api_peer *peer);
+const char *authorize_principal(const struct api *api, struct session *session);
 
 /** The peer as the access.* settings see it. Borrows. */
-struct access_peer authorize_credentials(const struct api *api, struct api_peer *peer);
+struct access_client authorize_credentials(const struct api *api, struct session *session);
 
 /** Whether the peer may do everything. */
-bool authorize_is_super(const struct api *api, struct api_peer *peer);
+bool authorize_is_super(const struct api *api, struct session *session);
 
 /**
  * What the rules say to the peer who wants to do this. ACL_SILENT: whatever the handler says.
  * (Where allow.everyone.if.no.acl.found is false, silence is ACL_DENIED.)
  */
-enum acl_answer authorize_ask(const struct api *api, struct api_peer *peer,
+enum acl_result authorize_query(const struct api *api, struct session *session,
     enum acl_operation operation, enum acl_resource resource, const char *name);
 
 /** Whether the peer may do it; `otherwise` counts where no rule is about the resource. */
 bool authorize(const struct api_request *r, enum acl_operation operation,
-    enum acl_resource resource, const char *name, bool otherwise);
+    enum acl_resource resource, const char *name, bool by_default);
 
 /** Whether the peer may do this to some topic; `otherwise` counts where there are no rules. */
-bool authorize_any_topic(const struct api_request *r, enum acl_operation operation, bool otherwise);
+bool authorize_any_topic(
+    const struct api_request *r, enum acl_operation operation, bool by_default);
 
 /** What a peer may do with the topic. */
-struct access authorize_topic(
-    const struct api *api, struct api_peer *peer, const struct cluster_topic *topic);
+struct topic_access authorize_topic(
+    const struct api *api, struct session *session, const struct topic_image *topic);
 
 #endif

@@ -11,147 +11,148 @@
 #include "security/topic_access.h"
 
 enum {
-    TELL_PEERS = 10,     /* log lines per second about bad data, for all clients together */
-    NAMED_FREELY = 1000, /* partitions of a request, whether they exist or not */
+    LOG_LINES_MAX = 10,      /* log lines per second about bad data, for all clients together */
+    NAMES_BASE_LIMIT = 1000, /* partitions of a request, whether they exist or not */
 };
 
-struct access
-peer_access(const struct api_request *r, const struct cluster_topic *topic)
+struct topic_access
+request_access(const struct api_request *r, const struct topic_image *topic)
 {
-    return authorize_topic(r->api, r->peer, topic);
+    return authorize_topic(r->api, r->session, topic);
 }
 
 /** What the topic's settings alone say. */
-static struct access
-listed_access(const struct api_request *r, const struct cluster_topic *topic)
+static struct topic_access
+access_from_settings(const struct api_request *r, const struct topic_image *topic)
 {
-    struct access_peer who = authorize_credentials(r->api, r->peer);
-    return access_of(&topic->settings, &who, r->api->wiring.names);
+    struct access_client identity = authorize_credentials(r->api, r->session);
+    return topic_access_get(&topic->settings, &identity, r->api->deps.names);
 }
 
 /** Whether the rules let the peer know of a topic of this name, if there is one. */
 static bool
-may_name(const struct api_request *r, const char *topic)
+acls_allow_describe(const struct api_request *r, const char *topic)
 {
     return authorize(r, ACL_DESCRIBE, ACL_TOPIC, topic, true);
 }
 
 bool
-peer_may_see(const struct api_request *r, const struct cluster_topic *topic)
+request_may_describe(const struct api_request *r, const struct topic_image *topic)
 {
-    if (peer_is_admin(r))
+    if (request_is_admin(r))
         return true;
-    struct access access = listed_access(r, topic);
-    return may_name(r, topic->name) && (access.read || access.mediated);
+    struct topic_access access = access_from_settings(r, topic);
+    return acls_allow_describe(r, topic->name) && (access.read || access.via_broker);
 }
 
 /** Refuses something with a topic; `setting` is NULL when only the rules are to blame. Who may not
  * see its name is told the same whatever it wants, and whether there is such a topic or not. */
 static int
-refuse_topic(const struct api_request *r, const char *what, const char *topic, const char *setting)
+deny_topic(const struct api_request *r, const char *what, const char *topic, const char *setting)
 {
-    bool hidden = !may_name(r, topic);
+    bool hidden = !acls_allow_describe(r, topic);
     if (setting && !hidden)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "%s may not %s topic %s: its setting %s says who may", r->peer->name, what, topic,
+            "%s may not %s topic %s: its setting %s says who may", r->session->name, what, topic,
             setting);
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s (%s) may not %s topic %s: the access rules say who may", r->peer->name,
-        authorize_principal(r->api, r->peer), hidden ? "see" : what, topic);
+        "%s (%s) may not %s topic %s: the access rules say who may", r->session->name,
+        authorize_principal(r->api, r->session), hidden ? "see" : what, topic);
 }
 
 int
-peer_check_read(const struct api_request *r, const struct cluster_topic *topic)
+check_topic_read(const struct api_request *r, const struct topic_image *topic)
 {
-    if (peer_access(r, topic).read)
+    if (request_access(r, topic).read)
         return 0;
-    return refuse_topic(
-        r, "read", topic->name, listed_access(r, topic).read ? NULL : "access.read");
+    return deny_topic(
+        r, "read", topic->name, access_from_settings(r, topic).read ? NULL : "access.read");
 }
 
 int
-peer_check_write(const struct api_request *r, const struct cluster_topic *topic)
+check_topic_write(const struct api_request *r, const struct topic_image *topic)
 {
-    if (peer_access(r, topic).mediated)
+    if (request_access(r, topic).via_broker)
         return 0;
-    return refuse_topic(
-        r, "write to", topic->name, listed_access(r, topic).mediated ? NULL : "access.write");
+    return deny_topic(r, "write to", topic->name,
+        access_from_settings(r, topic).via_broker ? NULL : "access.write");
 }
 
 int
-peer_check_describe(const struct api_request *r, const struct cluster_topic *topic)
+check_topic_describe(const struct api_request *r, const struct topic_image *topic)
 {
-    if (!listed_access(r, topic).read)
-        return refuse_topic(r, "read", topic->name, "access.read");
-    return peer_check_topic(r, ACL_DESCRIBE, topic->name, "see", true);
+    if (!access_from_settings(r, topic).read)
+        return deny_topic(r, "read", topic->name, "access.read");
+    return check_topic_acl(r, ACL_DESCRIBE, topic->name, "see", true);
 }
 
 int
-peer_check_topic(const struct api_request *r, enum acl_operation operation, const char *topic,
-    const char *what, bool otherwise)
+check_topic_acl(const struct api_request *r, enum acl_operation operation, const char *topic,
+    const char *what, bool by_default)
 {
-    if (authorize(r, operation, ACL_TOPIC, topic, otherwise))
+    if (authorize(r, operation, ACL_TOPIC, topic, by_default))
         return 0;
-    if (otherwise || !may_name(r, topic))
-        return refuse_topic(r, what, topic, NULL);
+    if (by_default || !acls_allow_describe(r, topic))
+        return deny_topic(r, what, topic, NULL);
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
         "%s (%s) may not %s topic %s: it takes an access rule for %s, or to be root, busd's own "
         "user, in the group " ADMIN_GROUP ", or one of super.users",
-        r->peer->name, authorize_principal(r->api, r->peer), what, topic,
+        r->session->name, authorize_principal(r->api, r->session), what, topic,
         acl_operation_name(operation));
 }
 
 int
-peer_check_create(const struct api_request *r, const char *topic)
+check_topic_create(const struct api_request *r, const char *topic)
 {
     if (authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, false))
         return 0;
-    return peer_check_topic(r, ACL_CREATE, topic, "create", false);
+    return check_topic_acl(r, ACL_CREATE, topic, "create", false);
 }
 
 bool
-peer_is_admin(const struct api_request *r)
+request_is_admin(const struct api_request *r)
 {
-    return authorize_is_super(r->api, r->peer);
+    return authorize_is_super(r->api, r->session);
 }
 
 int
-peer_check_cluster(
-    const struct api_request *r, enum acl_operation operation, const char *what, bool otherwise)
+check_cluster_acl(
+    const struct api_request *r, enum acl_operation operation, const char *what, bool by_default)
 {
-    if (authorize(r, operation, ACL_CLUSTER, ACL_CLUSTER_NAME, otherwise))
+    if (authorize(r, operation, ACL_CLUSTER, ACL_CLUSTER_NAME, by_default))
         return 0;
     return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
         "%s (%s) may not %s: that is for busd's own user, root, the group " ADMIN_GROUP
         ", super.users, and who has an access rule for %s on the cluster",
-        r->peer->name, authorize_principal(r->api, r->peer), what, acl_operation_name(operation));
+        r->session->name, authorize_principal(r->api, r->session), what,
+        acl_operation_name(operation));
 }
 
 int
-peer_check_admin(const struct api_request *r, const char *what)
+check_cluster_admin(const struct api_request *r, const char *what)
 {
-    return peer_check_cluster(r, ACL_ALTER, what, false);
+    return check_cluster_acl(r, ACL_ALTER, what, false);
 }
 
 /** Adds the bit of an operation if it is allowed. */
 static void
 add_bit(const struct api_request *r, int32_t *bits, enum acl_operation operation,
-    enum acl_resource resource, const char *name, bool otherwise)
+    enum acl_resource resource, const char *name, bool by_default)
 {
-    if (authorize(r, operation, resource, name, otherwise))
+    if (authorize(r, operation, resource, name, by_default))
         *bits |= 1 << operation;
 }
 
 int32_t
-peer_topic_operations(const struct api_request *r, const struct cluster_topic *topic)
+authorized_topic_operations(const struct api_request *r, const struct topic_image *topic)
 {
     static const enum acl_operation for_admins[] = {
         ACL_CREATE, ACL_DELETE, ACL_ALTER, ACL_ALTER_CONFIGS};
-    struct access access = peer_access(r, topic);
+    struct topic_access access = request_access(r, topic);
     int32_t bits = 0;
     if (access.read)
         bits |= 1 << ACL_READ;
-    if (access.mediated)
+    if (access.via_broker)
         bits |= 1 << ACL_WRITE;
     for (size_t i = 0; i < sizeof for_admins / sizeof for_admins[0]; i++)
         add_bit(r, &bits, for_admins[i], ACL_TOPIC, topic->name, false);
@@ -161,7 +162,7 @@ peer_topic_operations(const struct api_request *r, const struct cluster_topic *t
 }
 
 int32_t
-peer_cluster_operations(const struct api_request *r)
+authorized_cluster_operations(const struct api_request *r)
 {
     static const enum acl_operation for_admins[] = {
         ACL_CREATE, ACL_ALTER, ACL_CLUSTER_ACTION, ACL_ALTER_CONFIGS};
@@ -176,7 +177,7 @@ peer_cluster_operations(const struct api_request *r)
 }
 
 int32_t
-peer_group_operations(const struct api_request *r, const char *group)
+authorized_group_operations(const struct api_request *r, const char *group)
 {
     static const enum acl_operation operations[] = {ACL_READ, ACL_DELETE, ACL_DESCRIBE};
     int32_t bits = 0;
@@ -187,35 +188,35 @@ peer_group_operations(const struct api_request *r, const char *group)
 
 /* Some answers have no room for a text, and the one who asks need not be the one who can help. */
 static void
-tell_operator(const struct api_request *r)
+log_server_error(const struct api_request *r)
 {
     if (log_limit_allow(&r->api->server_error_limit, request_now_ms(r), 1))
-        trace(TRACE_ERROR, "%s of %s: %s", r->info->name, r->peer->name, err_text());
+        trace(TRACE_ERROR, "%s of %s: %s", r->info->name, r->session->name, err_text());
 }
 
 void
-peer_tell_bad_data(const struct api_request *r)
+request_log_bad_data(const struct api_request *r)
 {
     struct log_limit *limit = &r->api->bad_data_limit;
     int64_t now_ms = request_now_ms(r);
     int64_t suppressed = log_limit_advance(limit, now_ms);
     if (suppressed > 0)
         trace(TRACE_NOTICE, "%lld more refusals of bad data were not told", (long long)suppressed);
-    if (!log_limit_allow(&r->peer->bad_data_limit, now_ms, 1))
+    if (!log_limit_allow(&r->session->bad_data_limit, now_ms, 1))
         limit->suppressed++;
-    else if (log_limit_allow(limit, now_ms, TELL_PEERS))
-        trace(TRACE_NOTICE, "%s of %s refused: %s", r->info->name, r->peer->name, err_text());
+    else if (log_limit_allow(limit, now_ms, LOG_LINES_MAX))
+        trace(TRACE_NOTICE, "%s of %s refused: %s", r->info->name, r->session->name, err_text());
 }
 
 int16_t
-peer_error(const struct api_request *r, int rc)
+request_error_code(const struct api_request *r, int rc)
 {
     int code = rc < 0 ? -rc : rc;
     if (code)
-        trace(TRACE_DEBUG, "%s of %s: %s", r->info->name, r->peer->name, bus_err_name(code));
+        trace(TRACE_DEBUG, "%s of %s: %s", r->info->name, r->session->name, bus_err_name(code));
     if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM)
-        tell_operator(r);
-    if (r->peer->door == API_DOOR_UNIX)
+        log_server_error(r);
+    if (r->session->listener_kind == API_LISTENER_UNIX)
         return err_to_wire(code);
     switch (code) {
     case BUS_ERR_DISK_FULL:
@@ -226,63 +227,63 @@ peer_error(const struct api_request *r, int rc)
         return BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE;
     case BUS_ERR_LIMIT_REACHED:
     case BUS_ERR_NO_MEMORY:
-        tell_operator(r);
+        log_server_error(r);
         return BUS_ERR_LEADER_NOT_AVAILABLE; /* the one that makes clients come again */
     default:
         return code >= 1000 ? err_to_wire(BUS_ERR_UNKNOWN_SERVER_ERROR) : err_to_wire(code);
     }
 }
 
-struct cluster_topic *
-peer_topic(const struct api_request *r, const char *name)
+struct topic_image *
+request_find_topic(const struct api_request *r, const char *name)
 {
-    return name ? cluster_topic(request_cluster(r), name) : NULL;
+    return name ? image_find_topic(request_cluster(r), name) : NULL;
 }
 
 int
-peer_missing(const struct api_request *r, const char *name)
+request_missing_topic(const struct api_request *r, const char *name)
 {
-    if (name && !may_name(r, name))
-        return refuse_topic(r, "see", name, NULL);
+    if (name && !acls_allow_describe(r, name))
+        return deny_topic(r, "see", name, NULL);
     if (name)
-        unknown_topic(r, name);
+        missing_log_topic(r, name);
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
         "topic %s does not exist: " BUSCTL " topic list shows those that do",
         name ? name : "(null)");
 }
 
-struct cluster_topic *
-peer_topic_of_id(const struct api_request *r, const struct uuid *id)
+struct topic_image *
+request_find_topic_by_id(const struct api_request *r, const struct uuid *id)
 {
-    struct cluster_topic *topic = cluster_topic_of_id(request_cluster(r), id);
+    struct topic_image *topic = image_find_topic_by_id(request_cluster(r), id);
     if (topic)
         return topic;
-    unknown_topic_id(r, id);
+    missing_log_topic_id(r, id);
     err_set(BUS_ERR_UNKNOWN_TOPIC_ID,
         "no topic has this id: it was deleted, perhaps created again; ask for its new id");
     return NULL;
 }
 
 int
-peer_log(struct api_request *r, const struct cluster_topic *topic, int32_t partition,
-    struct open_log **log)
+request_get_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
+    struct cached_log **log)
 {
-    const struct cluster_partition *p = cluster_partition(topic, partition);
+    const struct partition_info *p = image_find_partition(topic, partition);
     if (!p)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
             "topic %s has no partition %d: it has %d, counted from 0", topic->name, partition,
             topic->partition_count);
-    if (p->leader != controller_node(r->api->wiring.controller))
+    if (p->leader != controller_node_id(r->api->deps.controller))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
             topic->name, partition, p->leader);
-    return logs_get(r->api->wiring.logs, topic, partition, log);
+    return log_cache_get(r->api->deps.cache, topic, partition, log);
 }
 
 int
-peer_check_count(const struct api_request *r, size_t partitions)
+check_partition_count(const struct api_request *r, size_t partitions)
 {
-    size_t most = NAMED_FREELY + 2 * (size_t)request_cluster(r)->partition_total;
-    if (partitions <= most)
+    size_t max = NAMES_BASE_LIMIT + 2 * (size_t)request_cluster(r)->partition_total;
+    if (partitions <= max)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,
         "the request names %zu partitions, and there are %lld: name each of them once", partitions,
@@ -290,14 +291,14 @@ peer_check_count(const struct api_request *r, size_t partitions)
 }
 
 int
-peer_check_epoch(const struct api_request *r, const struct cluster_topic *topic, int32_t partition,
-    int32_t epoch)
+check_leader_epoch(
+    const struct api_request *r, const struct topic_image *topic, int32_t partition, int32_t epoch)
 {
-    const struct cluster_partition *p = cluster_partition(topic, partition);
-    int32_t present = p ? cluster_leader_epoch(request_cluster(r), p) : epoch;
-    if (epoch < 0 || epoch == present)
+    const struct partition_info *p = image_find_partition(topic, partition);
+    int32_t current = p ? image_leader_epoch(request_cluster(r), p) : epoch;
+    if (epoch < 0 || epoch == current)
         return 0;
-    return err_set(epoch < present ? BUS_ERR_FENCED_LEADER_EPOCH : BUS_ERR_UNKNOWN_LEADER_EPOCH,
+    return err_set(epoch < current ? BUS_ERR_FENCED_LEADER_EPOCH : BUS_ERR_UNKNOWN_LEADER_EPOCH,
         "topic %s partition %d has leader epoch %d, the request %d", topic->name, partition,
-        present, epoch);
+        current, epoch);
 }

@@ -7,98 +7,98 @@
 #include "api/request/request.h"
 #include "security/acl.h"
 
-struct access;
-struct cluster_topic;
-struct open_log;
+struct topic_access;
+struct topic_image;
+struct cached_log;
 
 /** What the peer may do with a topic. */
-struct access peer_access(const struct api_request *r, const struct cluster_topic *topic);
+struct topic_access request_access(const struct api_request *r, const struct topic_image *topic);
 
 /** Whether the peer knows the topic at all: it may read or write. */
-bool peer_may_see(const struct api_request *r, const struct cluster_topic *topic);
+bool request_may_describe(const struct api_request *r, const struct topic_image *topic);
 
 /** 0, or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED that names topic, peer and setting. */
-int peer_check_read(const struct api_request *r, const struct cluster_topic *topic);
+int check_topic_read(const struct api_request *r, const struct topic_image *topic);
 
 /** The same for writing, through busd or in place. */
-int peer_check_write(const struct api_request *r, const struct cluster_topic *topic);
+int check_topic_write(const struct api_request *r, const struct topic_image *topic);
 
 /** Whether the peer may know where the topic's records begin and end: access.read and Describe. */
-int peer_check_describe(const struct api_request *r, const struct cluster_topic *topic);
+int check_topic_describe(const struct api_request *r, const struct topic_image *topic);
 
 /**
  * Whether the access rules let the peer do this to a topic: 0, or -BUS_ERR_TOPIC_AUTHORIZATION_
  * FAILED; `what` as in "delete", `otherwise` counts where no rule is about the topic.
  */
-int peer_check_topic(const struct api_request *r, enum acl_operation operation, const char *topic,
-    const char *what, bool otherwise);
+int check_topic_acl(const struct api_request *r, enum acl_operation operation, const char *topic,
+    const char *what, bool by_default);
 
 /** Whether the peer may create a topic of this name. 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED. */
-int peer_check_create(const struct api_request *r, const char *topic);
+int check_topic_create(const struct api_request *r, const char *topic);
 
 /** Whether the peer may do everything; see api/request/authorize.h. */
-bool peer_is_admin(const struct api_request *r);
+bool request_is_admin(const struct api_request *r);
 
 /** As peer_check_topic() for the cluster: 0, or -BUS_ERR_CLUSTER_AUTHORIZATION_FAILED. */
-int peer_check_cluster(
-    const struct api_request *r, enum acl_operation operation, const char *what, bool otherwise);
+int check_cluster_acl(
+    const struct api_request *r, enum acl_operation operation, const char *what, bool by_default);
 
 /** Alter on the cluster, for administrators where no rule is about it; `what` as in "move logs". */
-int peer_check_admin(const struct api_request *r, const char *what);
+int check_cluster_admin(const struct api_request *r, const char *what);
 
 /** The bits of AuthorizedOperations for a topic. */
-int32_t peer_topic_operations(const struct api_request *r, const struct cluster_topic *topic);
+int32_t authorized_topic_operations(const struct api_request *r, const struct topic_image *topic);
 
 /** The same for the cluster. */
-int32_t peer_cluster_operations(const struct api_request *r);
+int32_t authorized_cluster_operations(const struct api_request *r);
 
 /** The same for a group. */
-int32_t peer_group_operations(const struct api_request *r, const char *group);
+int32_t authorized_group_operations(const struct api_request *r, const char *group);
 
 /**
  * The error code for an answer. Clients on the Unix door know our own codes; others get the nearest
  * that Kafka has.
  */
-int16_t peer_error(const struct api_request *r, int rc);
+int16_t request_error_code(const struct api_request *r, int rc);
 
 /**
  * A line in the trace about bytes that no sound client sends; err_text() says what is wrong with
  * them. At most one a second of each client, and ten of all, so that nobody can flood the trace;
  * the others are counted.
  */
-void peer_tell_bad_data(const struct api_request *r);
+void request_log_bad_data(const struct api_request *r);
 
 /** The topic of a name; NULL when there is none: peer_missing() is the failure. Borrowed. */
-struct cluster_topic *peer_topic(const struct api_request *r, const char *name);
+struct topic_image *request_find_topic(const struct api_request *r, const char *name);
 
 /**
  * The failure for a name that no topic has: -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, and for who may
  * not see the name the same as if there were such a topic. The trace tells of it; see
  * api/request/missing_log.h.
  */
-int peer_missing(const struct api_request *r, const char *name);
+int request_missing_topic(const struct api_request *r, const char *name);
 
 /** The topic of an id; NULL with the error text set when there is none. Borrowed. */
-struct cluster_topic *peer_topic_of_id(const struct api_request *r, const struct uuid *id);
+struct topic_image *request_find_topic_by_id(const struct api_request *r, const struct uuid *id);
 
 /**
  * Finds the log of a partition, opens it if need be. 0, -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
  * -BUS_ERR_NOT_LEADER_OR_FOLLOWER, or as logs_get().
  */
-int peer_log(struct api_request *r, const struct cluster_topic *topic, int32_t partition,
-    struct open_log **log);
+int request_get_log(struct api_request *r, const struct topic_image *topic, int32_t partition,
+    struct cached_log **log);
 
 /**
  * Whether a request may name so many partitions: each is looked for, on disk at times, so one that
  * names more than there are is refused. 0 or INVALID_REQUEST.
  */
-int peer_check_count(const struct api_request *r, size_t partitions);
+int check_partition_count(const struct api_request *r, size_t partitions);
 
 /**
  * Compares the leader epoch that a client believes in (-1: it does not say) with the present one:
  * 0, -BUS_ERR_FENCED_LEADER_EPOCH or -BUS_ERR_UNKNOWN_LEADER_EPOCH.
  */
-int peer_check_epoch(const struct api_request *r, const struct cluster_topic *topic,
-    int32_t partition, int32_t epoch);
+int check_leader_epoch(
+    const struct api_request *r, const struct topic_image *topic, int32_t partition, int32_t epoch);
 
 #endif

@@ -5,41 +5,42 @@
 #include <string.h>
 
 int
-twice_init(struct twice *twice, struct arena *arena, size_t most)
+duplicates_init(struct duplicates *duplicates, struct arena *arena, size_t max)
 {
-    *twice = (struct twice){.sorted = arena_array(arena, most, sizeof(const char *))};
-    return twice->sorted ? 0 : -BUS_ERR_NO_MEMORY;
+    *duplicates = (struct duplicates){.sorted = arena_array(arena, max, sizeof(const char *))};
+    return duplicates->sorted ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 void
-twice_add(struct twice *twice, const char *name)
+duplicates_add(struct duplicates *duplicates, const char *name)
 {
     if (name)
-        twice->sorted[twice->count++] = name;
+        duplicates->sorted[duplicates->count++] = name;
 }
 
 static int
-compare(const void *a, const void *b)
+compare_names(const void *a, const void *b)
 {
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
 void
-twice_sort(struct twice *twice)
+duplicates_sort(struct duplicates *duplicates)
 {
-    if (twice->count > 1)
-        qsort(twice->sorted, twice->count, sizeof twice->sorted[0], compare);
+    if (duplicates->count > 1)
+        qsort(duplicates->sorted, duplicates->count, sizeof duplicates->sorted[0], compare_names);
 }
 
 bool
-twice_has(const struct twice *twice, const char *name)
+duplicates_contain(const struct duplicates *duplicates, const char *name)
 {
-    if (!name || twice->count < 2)
+    if (!name || duplicates->count < 2)
         return false;
-    const char **at = bsearch(&name, twice->sorted, twice->count, sizeof twice->sorted[0], compare);
+    const char **at = bsearch(
+        &name, duplicates->sorted, duplicates->count, sizeof duplicates->sorted[0], compare_names);
     if (!at)
         return false;
-    bool before = at > twice->sorted && strcmp(at[-1], name) == 0;
-    bool behind = at + 1 < twice->sorted + twice->count && strcmp(at[1], name) == 0;
-    return before || behind;
+    bool before = at > duplicates->sorted && strcmp(at[-1], name) == 0;
+    bool after = at + 1 < duplicates->sorted + duplicates->count && strcmp(at[1], name) == 0;
+    return before || after;
 }

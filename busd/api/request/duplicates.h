@@ -12,21 +12,21 @@
 #include <stddef.h>
 
 /** The names of a request, sorted. */
-struct twice {
+struct duplicates {
     const char **sorted; /* the arena's */
     size_t count;
 };
 
 /** Room for `most` names. 0 or NO_MEMORY. */
-int twice_init(struct twice *twice, struct arena *arena, size_t most);
+int duplicates_init(struct duplicates *duplicates, struct arena *arena, size_t max);
 
 /** Adds a name, which is borrowed; NULL is left out. */
-void twice_add(struct twice *twice, const char *name);
+void duplicates_add(struct duplicates *duplicates, const char *name);
 
 /** All names were added. */
-void twice_sort(struct twice *twice);
+void duplicates_sort(struct duplicates *duplicates);
 
 /** Whether it was added more than once. */
-bool twice_has(const struct twice *twice, const char *name);
+bool duplicates_contain(const struct duplicates *duplicates, const char *name);
 
 #endif

@@ -7,7 +7,7 @@
 #include "storage/log/log.h"
 
 /** Batches that belong into a frame and are sent from where they lie. */
-struct api_piece {
+struct file_region {
     size_t at;              /* in front of this byte of the frame */
     struct log_slice slice; /* owned; its bytes are more than 0 */
 };

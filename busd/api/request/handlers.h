@@ -6,13 +6,13 @@
 
 #include "api/request/request.h"
 
-struct handler_row {
+struct handler_entry {
     int16_t key;
     request_handler *handle;
 };
 
 /** The rows, sorted by key; `handler_table_count` of them. */
-extern const struct handler_row handler_table[];
+extern const struct handler_entry handler_table[];
 extern const size_t handler_table_count;
 
 /** The handler of a key; NULL when there is none. */

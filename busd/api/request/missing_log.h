@@ -11,12 +11,12 @@ struct api_request;
 struct uuid;
 
 /** The peer may know, and now does, that there is no such topic. */
-void unknown_topic(const struct api_request *r, const char *name);
+void missing_log_topic(const struct api_request *r, const char *name);
 
 /** The same for the id of a topic. */
-void unknown_topic_id(const struct api_request *r, const struct uuid *id);
+void missing_log_topic_id(const struct api_request *r, const struct uuid *id);
 
 /** The same for a group. */
-void unknown_group(const struct api_request *r, const char *name);
+void missing_log_group(const struct api_request *r, const char *name);
 
 #endif

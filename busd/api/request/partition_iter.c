@@ -6,57 +6,57 @@
 #include "storage/log/log.h"
 
 void
-walk_again(struct api_request *r)
+partition_iter_retry(struct api_request *r)
 {
-    struct walk *walk = r->state;
-    walk->again = true;
+    struct partition_iter *iter = r->state;
+    iter->retry = true;
 }
 
 static int
 wait_for_partition(struct api_request *r)
 {
-    struct walk *walk = r->state;
-    walk->again = false;
-    walk->partition--;
+    struct partition_iter *iter = r->state;
+    iter->retry = false;
+    iter->partition--;
     r->deadline_ms = request_now_ms(r) + LOG_RETRY_MS;
     return HANDLED_PARKED;
 }
 
 static int
-walk_on(struct api_request *r)
+resume_iteration(struct api_request *r)
 {
-    struct walk *walk = r->state;
+    struct partition_iter *iter = r->state;
     int64_t since_ms = request_now_ms(r);
-    r->wake = walk_on;
-    for (; walk->topic < walk->topics; walk->topic++, walk->partition = 0) {
-        int rc = walk->begun == walk->topic ? walk->steps->begin(r, walk->topic) : 0;
+    r->wake = resume_iteration;
+    for (; iter->topic < iter->topics; iter->topic++, iter->partition = 0) {
+        int rc = iter->begun == iter->topic ? iter->ops->begin(r, iter->topic) : 0;
         if (rc < 0)
             return rc;
-        walk->begun = walk->topic + 1;
-        while (walk->partition < walk->steps->count(r, walk->topic)) {
-            walk->steps->visit(r, walk->topic, walk->partition++);
-            if (walk->again)
+        iter->begun = iter->topic + 1;
+        while (iter->partition < iter->ops->count(r, iter->topic)) {
+            iter->ops->visit(r, iter->topic, iter->partition++);
+            if (iter->retry)
                 return wait_for_partition(r);
             if (request_yields(r, since_ms))
                 return HANDLED_PARKED;
         }
     }
-    return walk->steps->end ? walk->steps->end(r) : HANDLED_DONE;
+    return iter->ops->end ? iter->ops->end(r) : HANDLED_DONE;
 }
 
 int
-walk_partitions(struct api_request *r, const struct walk_steps *steps, int32_t topics)
+partition_iter_run(struct api_request *r, const struct partition_iter_ops *ops, int32_t topics)
 {
     size_t partitions = 0;
     for (int32_t i = 0; i < topics; i++)
-        partitions += (size_t)steps->count(r, i);
-    int rc = peer_check_count(r, partitions);
+        partitions += (size_t)ops->count(r, i);
+    int rc = check_partition_count(r, partitions);
     if (rc < 0)
         return rc;
     if (!r->state)
-        r->state = arena_alloc(&r->arena, sizeof(struct walk));
+        r->state = arena_alloc(&r->arena, sizeof(struct partition_iter));
     if (!r->state)
         return -BUS_ERR_NO_MEMORY;
-    *(struct walk *)r->state = (struct walk){.steps = steps, .topics = topics};
-    return walk_on(r);
+    *(struct partition_iter *)r->state = (struct partition_iter){.ops = ops, .topics = topics};
+    return resume_iteration(r);
 }

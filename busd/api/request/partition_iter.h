@@ -12,7 +12,7 @@ struct api_request;
 
 /** What a walk does. `topic` and `partition` are places in the request, not numbers of partitions.
  */
-struct walk_steps {
+struct partition_iter_ops {
     int32_t (*count)(const struct api_request *r, int32_t topic); /* partitions it names */
     int (*begin)(struct api_request *r, int32_t topic);           /* 0 or a failure of all */
     void (*visit)(struct api_request *r, int32_t topic, int32_t partition);
@@ -20,21 +20,21 @@ struct walk_steps {
 };
 
 /** Where it stands. What r->state points at begins with one. */
-struct walk {
-    const struct walk_steps *steps;
+struct partition_iter {
+    const struct partition_iter_ops *ops;
     int32_t topics;
     int32_t topic, partition;
     int32_t begun; /* topics */
-    bool again;
+    bool retry;
 };
 
 /** Within visit(): this partition is to be visited once more, in LOG_RETRY_MS. */
-void walk_again(struct api_request *r);
+void partition_iter_retry(struct api_request *r);
 
 /**
  * Walks through so many topics of the request; returns as a handler. With r->state NULL it makes
  * one. Fails with INVALID_REQUEST as peer_check_count().
  */
-int walk_partitions(struct api_request *r, const struct walk_steps *steps, int32_t topics);
+int partition_iter_run(struct api_request *r, const struct partition_iter_ops *ops, int32_t topics);
 
 #endif

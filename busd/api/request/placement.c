@@ -5,11 +5,11 @@
 #include "controller/controller.h"
 #include "metadata/record.h"
 
-struct command_replicas
+struct replica_assignment
 placement_choose(const struct api_request *r)
 {
-    return (struct command_replicas){
-        .nodes = {controller_node(r->api->wiring.controller)},
+    return (struct replica_assignment){
+        .nodes = {controller_node_id(r->api->deps.controller)},
         .count = 1,
     };
 }
@@ -17,7 +17,7 @@ placement_choose(const struct api_request *r)
 int
 placement_check(const struct api_request *r, const int32_t *nodes, int32_t count)
 {
-    int32_t own = controller_node(r->api->wiring.controller);
+    int32_t own = controller_node_id(r->api->deps.controller);
     if (count == 1 && nodes[0] == own)
         return 0;
     return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -35,10 +35,10 @@ placement_check_factor(const struct api_request *r, int16_t factor)
 }
 
 struct placement_address
-placement_reach(const struct api_request *r, const struct cluster_node *node)
+placement_node_address(const struct api_request *r, const struct node_info *node)
 {
-    const struct api_listener *listener = r->peer->listener;
-    if (listener && node->id == controller_node(r->api->wiring.controller))
+    const struct listener_info *listener = r->session->listener;
+    if (listener && node->id == controller_node_id(r->api->deps.controller))
         return (struct placement_address){listener->host, listener->port};
     return (struct placement_address){node->host, node->port};
 }

@@ -7,10 +7,10 @@
 #include <stdint.h>
 
 struct api_request;
-struct cluster_node;
+struct node_info;
 
 /** The replicas for new partitions: this node, as long as it is alone. */
-struct command_replicas placement_choose(const struct api_request *r);
+struct replica_assignment placement_choose(const struct api_request *r);
 
 /** Whether a client's own choice can be had: 0 or -BUS_ERR_INVALID_REPLICA_ASSIGNMENT. */
 int placement_check(const struct api_request *r, const int32_t *nodes, int32_t count);
@@ -26,7 +26,7 @@ struct placement_address {
 
 /** How the peer of a request reaches a node: this one where the peer came in, the others where they
  * have registered. */
-struct placement_address placement_reach(
-    const struct api_request *r, const struct cluster_node *node);
+struct placement_address placement_node_address(
+    const struct api_request *r, const struct node_info *node);
 
 #endif

@@ -17,33 +17,33 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { PASSING_BYTES_MAX = 65536 }; /* what a request may keep in memory while others pass it */
+enum { PIPELINED_BYTES_MAX = 65536 }; /* what a request may keep in memory while others pass it */
 
 void
-api_answer_fini(struct api_answer *answer)
+encoded_response_fini(struct encoded_response *response)
 {
-    for (int i = 0; i < answer->fd_count; i++)
-        close(answer->fds[i]);
-    answer->fd_count = 0;
-    for (size_t i = 0; i < answer->piece_count; i++)
-        log_slice_release(&answer->pieces[i].slice);
-    free(answer->pieces);
-    answer->pieces = NULL;
-    answer->piece_count = 0;
-    buf_fini(&answer->frame);
+    for (int i = 0; i < response->fd_count; i++)
+        close(response->fds[i]);
+    response->fd_count = 0;
+    for (size_t i = 0; i < response->region_count; i++)
+        log_slice_release(&response->regions[i].slice);
+    free(response->regions);
+    response->regions = NULL;
+    response->region_count = 0;
+    buf_fini(&response->frame);
 }
 
 int64_t
 request_now_ms(const struct api_request *r)
 {
-    return clock_source_mono_ms(r->api->wiring.clock);
+    return clock_source_mono_ms(r->api->deps.clock);
 }
 
 bool
 request_yields(struct api_request *r, int64_t since_ms)
 {
     int64_t now_ms = request_now_ms(r);
-    if (now_ms - since_ms < REQUESTS_TURN_MS)
+    if (now_ms - since_ms < REQUEST_TIME_SLICE_MS)
         return false;
     r->deadline_ms = now_ms;
     return true;
@@ -52,13 +52,13 @@ request_yields(struct api_request *r, int64_t since_ms)
 int64_t
 request_wall_ms(const struct api_request *r)
 {
-    return clock_source_wall_ms(r->api->wiring.clock);
+    return clock_source_wall_ms(r->api->deps.clock);
 }
 
-const struct cluster *
+const struct metadata_image *
 request_cluster(const struct api_request *r)
 {
-    return &r->api->wiring.controller->cluster;
+    return &r->api->deps.controller->image;
 }
 
 void
@@ -77,67 +77,67 @@ run_task(void *context)
 }
 
 struct api_request *
-request_new(struct api *api, struct api_peer *peer)
+request_new(struct api *api, struct session *session)
 {
     struct api_request *r = calloc(1, sizeof *r);
     if (!r) {
         err_no_memory();
         return NULL;
     }
-    if (task_init(&r->task, api->wiring.tasks, TASK_REQUEST, run_task, r) < 0) {
+    if (task_init(&r->task, api->deps.tasks, TASK_REQUEST, run_task, r) < 0) {
         free(r);
         return NULL;
     }
     r->api = api;
-    r->peer = peer;
+    r->session = session;
     r->deadline_ms = -1;
     arena_init(&r->arena, REQUEST_ARENA_BYTES_MAX);
-    buf_init(&r->answer.frame);
+    buf_init(&r->encoded.frame);
     return r;
 }
 
 static void
-line_up(struct api_request *r)
+enqueue_request(struct api_request *r)
 {
-    MUST(!r->peer->request || r->peer->request->prev->passed);
-    DL_APPEND2(r->peer->request, r, prev, behind);
-    r->in_line = true;
-    r->peer->request_count++;
+    MUST(!r->session->requests || r->session->requests->prev->pipelined);
+    DL_APPEND2(r->session->requests, r, prev, queue_next);
+    r->queued = true;
+    r->session->request_count++;
 }
 
 static void
-leave_line(struct api_request *r)
+dequeue_request(struct api_request *r)
 {
-    if (!r->in_line)
+    if (!r->queued)
         return;
-    DL_DELETE2(r->peer->request, r, prev, behind);
-    r->in_line = false;
-    r->peer->request_count--;
+    DL_DELETE2(r->session->requests, r, prev, queue_next);
+    r->queued = false;
+    r->session->request_count--;
 }
 
 static void
 request_free(struct api_request *r)
 {
-    leave_line(r);
-    if (r->peer->quota)
-        quota_release(r->peer->quota, QUOTA_BYTES, r->charged);
+    dequeue_request(r);
+    if (r->session->limits)
+        resource_limit_release(r->session->limits, RESOURCE_BYTES, r->charged);
     if (r->end)
         r->end(r);
     wait_list_remove(&r->waiter);
     task_fini(&r->task);
-    api_answer_fini(&r->answer);
+    encoded_response_fini(&r->encoded);
     arena_fini(&r->arena);
     free(r);
 }
 
 /** What it keeps in memory while it waits is the peer's expense, turn by turn. */
 static int
-charge(struct api_request *r)
+charge_memory(struct api_request *r)
 {
-    int64_t bytes = (int64_t)(r->arena.used + sizeof *r + r->answer.frame.capacity);
-    if (!r->peer->quota || bytes <= r->charged)
+    int64_t bytes = (int64_t)(r->arena.used + sizeof *r + r->encoded.frame.capacity);
+    if (!r->session->limits || bytes <= r->charged)
         return 0;
-    int rc = quota_charge(r->peer->quota, QUOTA_BYTES, bytes - r->charged);
+    int rc = resource_limit_charge(r->session->limits, RESOURCE_BYTES, bytes - r->charged);
     if (rc < 0)
         return err_prefix(rc, "%s cannot wait", r->info->name);
     r->charged = bytes;
@@ -148,25 +148,25 @@ charge(struct api_request *r)
 static int
 park(struct api_request *r)
 {
-    int rc = charge(r);
+    int rc = charge_memory(r);
     /* Who was passed has little, and its end would leave a gap in front of other answers. */
-    if (r->passed)
+    if (r->pipelined)
         return 0;
     if (rc < 0 || r->parked)
         return rc;
-    line_up(r);
+    enqueue_request(r);
     r->parked = true;
     return 0;
 }
 
 /** Moves the slices that records of the response stand for into the answer. */
 static int
-take_pieces(struct api_answer *answer, const struct wire_gaps *gaps)
+take_file_regions(struct encoded_response *response, const struct wire_gaps *gaps)
 {
     if (gaps->bytes == 0)
         return 0;
-    answer->pieces = calloc(gaps->count, sizeof *answer->pieces);
-    if (!answer->pieces)
+    response->regions = calloc(gaps->count, sizeof *response->regions);
+    if (!response->regions)
         return err_no_memory();
     for (size_t i = 0; i < gaps->count; i++) {
         /* Where the codec sees bytes, the handler put the slice that has them; see request.h. */
@@ -174,26 +174,26 @@ take_pieces(struct api_answer *answer, const struct wire_gaps *gaps)
         if (gaps->items[i].bytes == 0)
             continue;
         MUST(slice->bytes == gaps->items[i].bytes);
-        answer->pieces[answer->piece_count++] =
-            (struct api_piece){.at = gaps->items[i].at, .slice = *slice};
+        response->regions[response->region_count++] =
+            (struct file_region){.at = gaps->items[i].at, .slice = *slice};
         *slice = (struct log_slice){.fd = -1};
     }
     return 0;
 }
 
 static int
-encode(struct api_request *r)
+encode_response(struct api_request *r)
 {
-    struct buf *out = &r->answer.frame;
+    struct buf *out = &r->encoded.frame;
     struct wire_gaps gaps = {0};
-    out->limit = REQUEST_ANSWER_BYTES_MAX; /* bytes that are named often are encoded as often */
+    out->limit = REQUEST_RESPONSE_BYTES_MAX; /* bytes that are named often are encoded as often */
     size_t start = frame_begin(out);
     response_header_encode(out, r->info, r->header.api_version, r->header.correlation_id);
     int rc = wire_encode_gaps(r->info->response, r->header.api_version, r->response, out, &gaps);
     if (rc == 0)
         rc = frame_end(out, start, gaps.bytes);
     if (rc == 0)
-        rc = take_pieces(&r->answer, &gaps);
+        rc = take_file_regions(&r->encoded, &gaps);
     wire_gaps_fini(&gaps);
     if (rc < 0)
         buf_clear(out);
@@ -202,96 +202,97 @@ encode(struct api_request *r)
 
 /** Lets the peer's next request be handled, if the last one has nothing against it. */
 static void
-let_pass(struct api_peer *peer)
+try_pipeline(struct session *session)
 {
-    struct api_request *last = peer->request ? peer->request->prev : NULL;
-    if (!last || !last->lets_pass || last->passed || !peer->ops->pass ||
-        peer->request_count > API_PASSING_MAX || last->arena.used > PASSING_BYTES_MAX)
+    struct api_request *last = session->requests ? session->requests->prev : NULL;
+    if (!last || !last->can_pipeline || last->pipelined || !session->ops->pipeline ||
+        session->request_count > API_PIPELINED_MAX || last->arena.used > PIPELINED_BYTES_MAX)
         return;
-    last->passed = true;
-    peer->ops->pass(peer);
+    last->pipelined = true;
+    session->ops->pipeline(session);
 }
 
 /** Gives the answer away; the request is gone then. */
 static void
-send_answer(struct api_request *r)
+send_response(struct api_request *r)
 {
-    struct api_answer answer = {0};
-    struct api_peer *peer = r->peer;
-    if (!r->cut) {
-        answer = r->answer;
-        r->answer = (struct api_answer){0};
+    struct encoded_response response = {0};
+    struct session *session = r->session;
+    if (!r->discarded) {
+        response = r->encoded;
+        r->encoded = (struct encoded_response){0};
     }
-    if (r->why)
-        err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", r->why);
+    if (r->close_reason)
+        err_set(BUS_ERR_NETWORK_EXCEPTION, "%s", r->close_reason);
     request_free(r);
-    for (struct api_request *next = peer->request; next && answer.close; next = next->behind)
-        next->cut = true;
-    peer->ops->answer(peer, &answer);
+    for (struct api_request *next = session->requests; next && response.close;
+         next = next->queue_next)
+        next->discarded = true;
+    session->ops->respond(session, &response);
 }
 
 /** The answer waits until it is its turn. */
 static int
-keep_answer(struct api_request *r)
+hold_response(struct api_request *r)
 {
-    r->answered = true;
-    if (r->answer.close)
-        r->why = request_error_text(r);
-    int rc = charge(r);
-    if (rc < 0 && !r->in_line) {
+    r->completed = true;
+    if (r->encoded.close)
+        r->close_reason = request_error_text(r);
+    int rc = charge_memory(r);
+    if (rc < 0 && !r->queued) {
         request_free(r);
         return rc;
     }
-    if (!r->in_line)
-        line_up(r);
-    let_pass(r->peer);
+    if (!r->queued)
+        enqueue_request(r);
+    try_pipeline(r->session);
     return API_PARKED;
 }
 
 /** The answer is complete: it leaves, and so do those that have waited for that. */
 static int
-answer(struct api_request *r)
+complete_request(struct api_request *r)
 {
-    struct api_peer *peer = r->peer;
-    if (peer->request && peer->request != r)
-        return keep_answer(r);
-    send_answer(r);
-    while (peer->request && peer->request->answered)
-        send_answer(peer->request);
-    let_pass(peer);
-    return API_ANSWERED;
+    struct session *session = r->session;
+    if (session->requests && session->requests != r)
+        return hold_response(r);
+    send_response(r);
+    while (session->requests && session->requests->completed)
+        send_response(session->requests);
+    try_pipeline(session);
+    return API_RESPONDED;
 }
 
 int
-request_settle(struct api_request *r, int rc)
+request_handle_result(struct api_request *r, int rc)
 {
     if (rc >= 0)
-        throttle_turn(r, rc != HANDLED_PARKED);
+        throttle_end(r, rc != HANDLED_PARKED);
     if (rc == HANDLED_PARKED && park(r) < 0)
         rc = -BUS_ERR_LIMIT_REACHED;
     if (rc == HANDLED_PARKED) {
         task_set_deadline(&r->task, r->deadline_ms);
-        let_pass(r->peer);
+        try_pipeline(r->session);
         return API_PARKED;
     }
     bool last = rc == HANDLED_LAST;
     if ((rc == HANDLED_DONE || last) && !r->raw)
-        rc = encode(r);
+        rc = encode_response(r);
     r->parked = false;
-    if (rc < 0 && !r->in_line) {
+    if (rc < 0 && !r->queued) {
         request_free(r);
         return rc;
     }
-    r->answer.close = rc < 0 || rc == HANDLED_CLOSE || last;
-    return answer(r);
+    r->encoded.close = rc < 0 || rc == HANDLED_CLOSE || last;
+    return complete_request(r);
 }
 
 void
 request_wake(struct api_request *r)
 {
-    struct coordinator *coordinator = r->api->wiring.coordinator;
+    struct coordinator *coordinator = r->api->deps.coordinator;
     throttle_begin(r);
-    request_settle(r, r->wake(r));
+    request_handle_result(r, r->wake(r));
     coordinator_schedule(coordinator);
 }
 
@@ -305,11 +306,11 @@ request_cancel(struct api_request *r)
 bool
 request_add_fd(struct api_request *r, int fd)
 {
-    if (r->answer.fd_count == API_FDS_MAX) {
+    if (r->encoded.fd_count == API_FDS_MAX) {
         close(fd);
         return false;
     }
-    r->answer.fds[r->answer.fd_count++] = fd;
+    r->encoded.fds[r->encoded.fd_count++] = fd;
     return true;
 }
 

@@ -10,26 +10,26 @@
 #include "protocol/wire.h"
 #include "runtime/task.h"
 
-struct cluster;
-struct suspects;
+struct metadata_image;
+struct login_limiter;
 
 enum {
-    REQUEST_ARENA_BYTES_MAX = 256 << 20,  /* decoded request and response without records */
-    REQUEST_ANSWER_BYTES_MAX = 256 << 20, /* encoded, without records */
+    REQUEST_ARENA_BYTES_MAX = 256 << 20,    /* decoded request and response without records */
+    REQUEST_RESPONSE_BYTES_MAX = 256 << 20, /* encoded, without records */
     REQUEST_DECODED_BYTES_MAX = 32 << 20, /* of them the request: what is decoded keeps the loop */
-    REQUESTS_TURN_MS = 20,                /* how long one, or all of a tick, keep the loop */
+    REQUEST_TIME_SLICE_MS = 20,           /* how long one, or all of a tick, keep the loop */
 };
 
 struct api {
-    struct api_wiring wiring;
+    struct api_deps deps;
     int64_t producer_id, producer_id_end; /* the block that new producers get their ids from */
     int64_t started_ms;
     uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
     bool has_sasl_secret;
-    struct suspects *suspects;          /* owned */
-    struct throttled *quotas;           /* owned; hash table of users; see api/request/throttle.h */
-    struct api_peer *attached;          /* list of those with partitions attached */
-    uint64_t reviews;                   /* how many there were */
+    struct login_limiter *limiter;      /* owned */
+    struct client_quota *quotas;        /* owned; hash table of users; see api/request/throttle.h */
+    struct session *attached;           /* list of those with partitions attached */
+    uint64_t reauthorize_pass;          /* how many there were */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
 
@@ -52,14 +52,14 @@ enum handled {
 /** Lives from the dispatch until it is answered or its peer is gone. */
 struct api_request {
     struct api *api;
-    struct api_peer *peer;
+    struct session *session;
     const struct api_info *info;
     struct request_header header;
     struct arena arena; /* owns `message`, `response` and what hangs on them */
     void *message;      /* the decoded request; struct bytes in it end with the dispatch */
     void *response;     /* after wire_init(); the handler fills it. In RECORDS fields bytes.data
                            is a struct log_slice with that many bytes, which the answer takes */
-    struct api_answer answer; /* fds that the handler adds go with the response */
+    struct encoded_response encoded; /* fds that the handler adds go with the response */
 
     /* What quotas count. */
     size_t bytes;     /* of its frame; for a Fetch of the records in the answer */
@@ -77,14 +77,14 @@ struct api_request {
     struct waiter waiter; /* for request_wait() */
 
     /* Its place among those of its peer: answers leave in the order of the requests. */
-    bool lets_pass;             /* the handler's: others may be handled while this one waits */
-    bool passed;                /* the door knows of that */
-    bool in_line;               /* in the peer's list */
-    bool answered;              /* `answer` is complete, and waits for those before it */
-    bool cut;                   /* an answer before it ends the connection: nothing follows that */
-    const char *why;            /* in words, when that answer ends the connection */
-    struct api_request *behind; /* the next in line */
-    struct api_request *prev;   /* see base/list.h */
+    bool can_pipeline;        /* the handler's: others may be handled while this one waits */
+    bool pipelined;           /* the door knows of that */
+    bool queued;              /* in the peer's list */
+    bool completed;           /* `answer` is complete, and waits for those before it */
+    bool discarded;           /* an answer before it ends the connection: nothing follows that */
+    const char *close_reason; /* in words, when that answer ends the connection */
+    struct api_request *queue_next; /* the next in line */
+    struct api_request *prev;       /* see base/list.h */
 };
 
 /** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */
@@ -111,7 +111,7 @@ bool request_yields(struct api_request *r, int64_t since_ms);
 int64_t request_wall_ms(const struct api_request *r);
 
 /** The state of the cluster. Borrowed. */
-const struct cluster *request_cluster(const struct api_request *r);
+const struct metadata_image *request_cluster(const struct api_request *r);
 
 /** Adds an fd to the answer, which takes it. False, with the fd closed, when there is no room. */
 bool request_add_fd(struct api_request *r, int fd);
@@ -122,11 +122,11 @@ const char *request_error_text(struct api_request *r);
 /* For dispatch.c. */
 
 /** A request without content, NULL without memory. */
-struct api_request *request_new(struct api *api, struct api_peer *peer);
+struct api_request *request_new(struct api *api, struct session *session);
 
 /** Does what a handler's result asks for; the request is parked or gone then. Returns as
  * api_dispatch(). */
-int request_settle(struct api_request *r, int rc);
+int request_handle_result(struct api_request *r, int rc);
 
 /** Has the handler of a parked request look again. */
 void request_wake(struct api_request *r);

@@ -22,7 +22,7 @@ enum {
     BUSY_PAUSE_MS_MAX = 1000, /* the same as Kafka's: this one also holds up heartbeats */
     NAME_BYTES = API_PRINCIPAL_BYTES + 64,
     /* Lines in the trace: one a second, and of a user none before he was left alone for so long. */
-    TELL_ANEW_MS = 60000,
+    LOG_REPEAT_MS = 60000,
 };
 
 /** What is limited. */
@@ -33,15 +33,15 @@ enum usage {
     USAGES
 };
 
-static const unsigned setting_rows[USAGES] = {
+static const unsigned quota_settings[USAGES] = {
     BROKER_QUOTA_PRODUCER_DEFAULT, BROKER_QUOTA_CONSUMER_DEFAULT, BROKER_QUOTA_REQUEST_DEFAULT};
 
 /** Users, and hosts of those who need not say who they are. */
-struct throttled {
+struct client_quota {
     UT_hash_handle hh; /* in api.quotas, by name */
-    int peers;
-    int64_t held_ms; /* when he had to pause last, from when that was told on */
-    struct bucket buckets[USAGES];
+    int sessions;
+    int64_t throttled_ms; /* when he had to pause last, from when that was told on */
+    struct token_bucket buckets[USAGES];
     char name[NAME_BYTES];
 };
 
@@ -49,7 +49,7 @@ struct throttled {
 static int64_t
 limit_of(const struct api_request *r, enum usage usage)
 {
-    int64_t limit = settings_int(&request_cluster(r)->settings, setting_rows[usage]);
+    int64_t limit = settings_int(&request_cluster(r)->settings, quota_settings[usage]);
     if (usage != USAGE_BUSY)
         return limit;
     return limit == 100 ? INT64_MAX : limit * WINDOW_MS / 100;
@@ -59,69 +59,69 @@ limit_of(const struct api_request *r, enum usage usage)
 
 /** Releases those who have no peers and owe nothing. */
 static void
-forget_idle(struct api *api, int64_t now_ms)
+free_idle_quotas(struct api *api, int64_t now_ms)
 {
-    for (struct throttled *who = api->quotas, *next; who; who = next) {
-        next = who->hh.next;
-        bool idle = who->peers == 0;
+    for (struct client_quota *user = api->quotas, *next; user; user = next) {
+        next = user->hh.next;
+        bool idle = user->sessions == 0;
         for (int i = 0; i < USAGES; i++)
-            idle = idle && bucket_is_full(&who->buckets[i], now_ms);
+            idle = idle && token_bucket_is_full(&user->buckets[i], now_ms);
         if (!idle)
             continue;
-        HASH_DEL(api->quotas, who);
-        free(who);
+        HASH_DEL(api->quotas, user);
+        free(user);
     }
 }
 
 /** The user of a request, made if need be; NULL without memory: then he is let through. */
-static struct throttled *
-user_of(const struct api_request *r)
+static struct client_quota *
+get_client_quota(const struct api_request *r)
 {
     struct api *api = r->api;
-    struct api_peer *peer = r->peer;
+    struct session *session = r->session;
     char name[NAME_BYTES];
-    if (peer->throttled)
-        return peer->throttled;
-    const char *principal = authorize_principal(api, peer);
+    if (session->client_quota)
+        return session->client_quota;
+    const char *principal = authorize_principal(api, session);
     bool anonymous = strcmp(principal, "User:ANONYMOUS") == 0;
-    snprintf(name, sizeof name, "%s%s", principal, anonymous ? peer->address : "");
-    forget_idle(api, request_now_ms(r));
-    struct throttled *who;
-    HASH_FIND_STR(api->quotas, name, who);
-    if (!who) {
-        who = calloc(1, sizeof *who);
-        if (!who)
+    snprintf(name, sizeof name, "%s%s", principal, anonymous ? session->address : "");
+    free_idle_quotas(api, request_now_ms(r));
+    struct client_quota *user;
+    HASH_FIND_STR(api->quotas, name, user);
+    if (!user) {
+        user = calloc(1, sizeof *user);
+        if (!user)
             return NULL;
-        memcpy(who->name, name, strlen(name) + 1);
-        who->held_ms = -TELL_ANEW_MS;
-        HASH_ADD_STR(api->quotas, name, who);
-        if (!hash_added(&who->hh)) {
-            free(who);
+        memcpy(user->name, name, strlen(name) + 1);
+        user->throttled_ms = -LOG_REPEAT_MS;
+        HASH_ADD_STR(api->quotas, name, user);
+        if (!hash_added(&user->hh)) {
+            free(user);
             return NULL;
         }
     }
-    who->peers++;
-    peer->throttled = who;
-    return who;
+    user->sessions++;
+    session->client_quota = user;
+    return user;
 }
 
 void
-throttle_leave(struct api *api, struct api_peer *peer)
+throttle_release_session(struct api *api, struct session *session)
 {
-    if (!peer->throttled)
+    if (!session->client_quota)
         return;
-    peer->throttled->peers--;
-    peer->throttled = NULL;
-    forget_idle(api, clock_source_mono_ms(api->wiring.clock));
+    session->client_quota->sessions--;
+    session->client_quota = NULL;
+    free_idle_quotas(api, clock_source_mono_ms(api->deps.clock));
 }
 
 void
-throttle_forget_all(struct api *api)
+throttle_free_all(struct api *api)
 {
     while (api->quotas) {
-        struct throttled *who = api->quotas;
-        HASH_DEL(api->quotas, who);
-        free(who);
+        struct client_quota *user = api->quotas;
+        HASH_DEL(api->quotas, user);
+        free(user);
     }
 }
 
@@ -130,38 +130,39 @@ throttle_forget_all(struct api *api)
 /** Tells of a user who begins to be held back; who is left out here is told of at his next pause.
  */
 static void
-note_pause(const struct api_request *r, struct throttled *who, enum usage usage)
+log_throttled(const struct api_request *r, struct client_quota *user, enum usage usage)
 {
     struct api *api = r->api;
     int64_t now_ms = request_now_ms(r);
-    if (now_ms - who->held_ms >= TELL_ANEW_MS) {
+    if (now_ms - user->throttled_ms >= LOG_REPEAT_MS) {
         if (!log_limit_allow(&api->throttled_limit, now_ms, 1))
             return;
-        trace(TRACE_NOTICE, "%s (%s) is held back: it uses more than %s", r->peer->name,
-            authorize_principal(api, r->peer), setting_table_broker.rows[setting_rows[usage]].name);
+        trace(TRACE_NOTICE, "%s (%s) is held back: it uses more than %s", r->session->name,
+            authorize_principal(api, r->session),
+            setting_table_broker.defs[quota_settings[usage]].name);
     }
-    who->held_ms = now_ms;
+    user->throttled_ms = now_ms;
 }
 
 /** Counts; gives for how long to pause, ms. */
 static int64_t
-use(const struct api_request *r, enum usage usage, int64_t amount)
+record_usage(const struct api_request *r, enum usage usage, int64_t amount)
 {
     int64_t limit = limit_of(r, usage);
-    struct throttled *who = limit < INT64_MAX ? user_of(r) : NULL;
-    if (!who)
+    struct client_quota *user = limit < INT64_MAX ? get_client_quota(r) : NULL;
+    if (!user)
         return 0;
-    struct bucket_size size = {
+    struct token_rate size = {
         limit, WINDOW_MS, usage == USAGE_BUSY ? BUSY_PAUSE_MS_MAX : PAUSE_MS_MAX};
-    int64_t pause_ms = bucket_take(&who->buckets[usage], &size, amount, request_now_ms(r));
+    int64_t pause_ms = token_bucket_take(&user->buckets[usage], &size, amount, request_now_ms(r));
     if (pause_ms > 0)
-        note_pause(r, who, usage);
+        log_throttled(r, user, usage);
     return pause_ms;
 }
 
 /** Puts the pause into the response, where that has a field for it. */
 static void
-tell(const struct api_request *r, int32_t pause_ms)
+set_throttle_time(const struct api_request *r, int32_t pause_ms)
 {
     const struct schema *schema = r->info->response;
     for (uint32_t i = 0; i < schema->field_count; i++)
@@ -182,22 +183,22 @@ throttle_begin(struct api_request *r)
 }
 
 void
-throttle_turn(struct api_request *r, bool done)
+throttle_end(struct api_request *r, bool done)
 {
     int64_t pause_ms = 0, bytes_ms = 0;
-    if (!r->peer->authenticated || !r->response)
+    if (!r->session->authenticated || !r->response)
         return;
     /* Most turns are shorter than the clock's step. Those into which a step falls count for the
      * others, so the sum is right. */
     if (r->since_ms >= 0)
-        pause_ms = use(r, USAGE_BUSY, request_now_ms(r) - r->since_ms);
+        pause_ms = record_usage(r, USAGE_BUSY, request_now_ms(r) - r->since_ms);
     if (!done)
         return;
     if (r->info->key == API_PRODUCE)
-        bytes_ms = use(r, USAGE_PRODUCED, (int64_t)r->bytes);
+        bytes_ms = record_usage(r, USAGE_PRODUCED, (int64_t)r->bytes);
     else if (r->info->key == API_FETCH)
-        bytes_ms = use(r, USAGE_FETCHED, (int64_t)r->bytes);
-    r->answer.mute_ms = bytes_ms > pause_ms ? bytes_ms : pause_ms;
-    if (r->answer.mute_ms > 0)
-        tell(r, (int32_t)r->answer.mute_ms);
+        bytes_ms = record_usage(r, USAGE_FETCHED, (int64_t)r->bytes);
+    r->encoded.mute_ms = bytes_ms > pause_ms ? bytes_ms : pause_ms;
+    if (r->encoded.mute_ms > 0)
+        set_throttle_time(r, (int32_t)r->encoded.mute_ms);
 }

@@ -11,22 +11,22 @@
 #include <stdbool.h>
 
 struct api;
-struct api_peer;
+struct session;
 struct api_request;
 
 /** A handler is about to look at the request. */
 void throttle_begin(struct api_request *r);
 
 /** It has looked: counts that, and, when the request is `done`, puts the pause into its answer. */
-void throttle_turn(struct api_request *r, bool done);
+void throttle_end(struct api_request *r, bool done);
 
 /** Whether its user may have to pause behind a Produce request. */
 bool throttle_limits_produce(const struct api_request *r);
 
 /** The peer is going away; what its user owes is remembered until it is made up for. */
-void throttle_leave(struct api *api, struct api_peer *peer);
+void throttle_release_session(struct api *api, struct session *session);
 
 /** Releases everything; there are no peers any more. */
-void throttle_forget_all(struct api *api);
+void throttle_free_all(struct api *api);
 
 #endif

@@ -13,58 +13,58 @@
 enum { TEXT_BYTES = 300 };
 
 static void
-tell(const struct api_request *r, const char *what, const struct acl_rule *rule)
+log_acl_change(const struct api_request *r, const char *what, const struct acl_binding *rule)
 {
     char text[TEXT_BYTES];
-    acl_text(rule, text, sizeof text);
-    trace(TRACE_NOTICE, "%s (%s) %s the access rule \"%s\"", r->peer->name,
-        authorize_principal(r->api, r->peer), what, text);
+    acl_format(rule, text, sizeof text);
+    trace(TRACE_NOTICE, "%s (%s) %s the access rule \"%s\"", r->session->name,
+        authorize_principal(r->api, r->session), what, text);
 }
 
 /* ---- CreateAcls ----------------------------------------------------------------------------- */
 
 static int
-create(struct api_request *r, const struct create_acls_request_creation *wanted)
+create_acl(struct api_request *r, const struct create_acls_request_creation *requested)
 {
-    struct controller *controller = r->api->wiring.controller;
-    const struct acl_rule rule = {
-        .resource = (enum acl_resource)wanted->resource_type,
-        .pattern = (enum acl_pattern)wanted->resource_pattern_type,
-        .name = wanted->resource_name,
-        .principal = wanted->principal,
-        .host = wanted->host,
-        .operation = (enum acl_operation)wanted->operation,
-        .permission = (enum acl_permission)wanted->permission_type,
+    struct controller *controller = r->api->deps.controller;
+    const struct acl_binding rule = {
+        .resource = (enum acl_resource)requested->resource_type,
+        .pattern = (enum acl_pattern)requested->resource_pattern_type,
+        .name = requested->resource_name,
+        .principal = requested->principal,
+        .host = requested->host,
+        .operation = (enum acl_operation)requested->operation,
+        .permission = (enum acl_permission)requested->permission_type,
     };
-    struct command command = {.type = COMMAND_ACL_ADD, .acl = &rule};
-    int rc = peer_check_admin(r, "change the access rules");
+    struct metadata_record record = {.type = METADATA_ACL_ADD, .acl = &rule};
+    int rc = check_cluster_admin(r, "change the access rules");
     if (rc == 0)
         rc = acl_check(&rule);
     if (rc == 0)
         rc = acl_check_host(rule.host);
     /* It is there already: that is what was asked for. */
-    if (rc == 0 && acl_set_twin(&request_cluster(r)->acls, &rule))
+    if (rc == 0 && acl_set_find(&request_cluster(r)->acls, &rule))
         return 0;
     if (rc == 0)
-        rc = controller_new_id(&command.id);
+        rc = controller_new_id(&record.id);
     if (rc == 0)
-        rc = controller_propose(controller, &command);
+        rc = controller_propose(controller, &record);
     if (rc == 0)
-        tell(r, "added", &rule);
+        log_acl_change(r, "added", &rule);
     return rc;
 }
 
 static int
-create_on(struct api_request *r)
+continue_create(struct api_request *r)
 {
     const struct create_acls_request *request = r->message;
     struct create_acls_response *out = r->response;
     int64_t since_ms = request_now_ms(r);
-    r->wake = create_on;
+    r->wake = continue_create;
     while (out->results_count < request->creations_count) {
         int32_t i = out->results_count++;
-        int rc = create(r, &request->creations[i]);
-        out->results[i].error_code = peer_error(r, rc);
+        int rc = create_acl(r, &request->creations[i]);
+        out->results[i].error_code = request_error_code(r, rc);
         out->results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
@@ -79,42 +79,42 @@ handle_create_acls(struct api_request *r)
     struct create_acls_response *out = r->response;
     out->results = wire_array(
         &create_acls_response_result_schema, &r->arena, (size_t)request->creations_count);
-    return out->results ? create_on(r) : -BUS_ERR_NO_MEMORY;
+    return out->results ? continue_create(r) : -BUS_ERR_NO_MEMORY;
 }
 
 /* ---- DeleteAcls ----------------------------------------------------------------------------- */
 
 /** The rules that a filter found, as they were then. */
-struct deletion {
+struct acl_deletion {
     struct uuid *ids;
     size_t count, at;
     bool begun;
 };
 
-static struct acl_rule
-filter_of(const struct delete_acls_request_filter *wanted)
+static struct acl_binding
+filter_of(const struct delete_acls_request_filter *requested)
 {
-    return (struct acl_rule){
-        .resource = (enum acl_resource)wanted->resource_type_filter,
-        .pattern = (enum acl_pattern)wanted->pattern_type_filter,
-        .name = wanted->resource_name_filter,
-        .principal = wanted->principal_filter,
-        .host = wanted->host_filter,
-        .operation = (enum acl_operation)wanted->operation,
-        .permission = (enum acl_permission)wanted->permission_type,
+    return (struct acl_binding){
+        .resource = (enum acl_resource)requested->resource_type_filter,
+        .pattern = (enum acl_pattern)requested->pattern_type_filter,
+        .name = requested->resource_name_filter,
+        .principal = requested->principal_filter,
+        .host = requested->host_filter,
+        .operation = (enum acl_operation)requested->operation,
+        .permission = (enum acl_permission)requested->permission_type,
     };
 }
 
 /** Looks for the rules of a filter. 0, NO_MEMORY, or what is told in the filter's result. */
 static int
-begin(struct api_request *r, const struct delete_acls_request_filter *wanted,
+find_matches(struct api_request *r, const struct delete_acls_request_filter *requested,
     struct delete_acls_response_result *out)
 {
     const struct acl_set *set = &request_cluster(r)->acls;
-    struct deletion *deletion = r->state;
-    struct acl_rule filter = filter_of(wanted);
-    *deletion = (struct deletion){.begun = true};
-    int rc = peer_check_admin(r, "change the access rules");
+    struct acl_deletion *deletion = r->state;
+    struct acl_binding filter = filter_of(requested);
+    *deletion = (struct acl_deletion){.begun = true};
+    int rc = check_cluster_admin(r, "change the access rules");
     if (rc == 0)
         rc = acl_check_filter(&filter);
     if (rc < 0)
@@ -123,16 +123,16 @@ begin(struct api_request *r, const struct delete_acls_request_filter *wanted,
     if (!deletion->ids)
         return -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; i < set->count; i++)
-        if (acl_matches(&filter, &set->rules[i]->rule))
-            deletion->ids[deletion->count++] = set->rules[i]->id;
+        if (acl_matches(&filter, &set->items[i]->binding))
+            deletion->ids[deletion->count++] = set->items[i]->id;
     out->matching_acls =
         wire_array(&delete_acls_response_result_acl_schema, &r->arena, deletion->count);
     return out->matching_acls ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
 static int
-tell_rule(
-    struct api_request *r, const struct acl_rule *rule, struct delete_acls_response_result_acl *out)
+fill_matching_acl(struct api_request *r, const struct acl_binding *rule,
+    struct delete_acls_response_result_acl *out)
 {
     out->resource_type = (int8_t)rule->resource;
     out->pattern_type = (int8_t)rule->pattern;
@@ -148,30 +148,30 @@ tell_rule(
 static int
 delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_response_result *out)
 {
-    struct command command = {.type = COMMAND_ACL_REMOVE, .id = *id};
-    const struct acl *acl = acl_set_of_id(&request_cluster(r)->acls, id);
+    struct metadata_record record = {.type = METADATA_ACL_REMOVE, .id = *id};
+    const struct acl *acl = acl_set_find_by_id(&request_cluster(r)->acls, id);
     if (!acl)
         return 0;
-    struct delete_acls_response_result_acl *row = &out->matching_acls[out->matching_acls_count];
-    int rc = tell_rule(r, &acl->rule, row);
+    struct delete_acls_response_result_acl *entry = &out->matching_acls[out->matching_acls_count];
+    int rc = fill_matching_acl(r, &acl->binding, entry);
     if (rc < 0)
         return rc;
-    tell(r, "removes", &acl->rule);
+    log_acl_change(r, "removes", &acl->binding);
     out->matching_acls_count++;
-    rc = controller_propose(r->api->wiring.controller, &command);
-    row->error_code = peer_error(r, rc);
-    row->error_message = rc < 0 ? request_error_text(r) : NULL;
+    rc = controller_propose(r->api->deps.controller, &record);
+    entry->error_code = request_error_code(r, rc);
+    entry->error_message = rc < 0 ? request_error_text(r) : NULL;
     return 0;
 }
 
 /** The filter at hand. 0, or what is told in its result; NO_MEMORY ends the request. */
 static int
-delete_some(struct api_request *r, const struct delete_acls_request_filter *wanted,
+delete_some(struct api_request *r, const struct delete_acls_request_filter *requested,
     struct delete_acls_response_result *out, bool *ended)
 {
-    struct deletion *deletion = r->state;
+    struct acl_deletion *deletion = r->state;
     int64_t since_ms = request_now_ms(r);
-    int rc = deletion->begun ? 0 : begin(r, wanted, out);
+    int rc = deletion->begun ? 0 : find_matches(r, requested, out);
     *ended = false;
     while (rc == 0 && deletion->at < deletion->count) {
         rc = delete_one(r, &deletion->ids[deletion->at++], out);
@@ -183,19 +183,19 @@ delete_some(struct api_request *r, const struct delete_acls_request_filter *want
 }
 
 static int
-delete_on(struct api_request *r)
+continue_delete(struct api_request *r)
 {
     const struct delete_acls_request *request = r->message;
     struct delete_acls_response *out = r->response;
-    struct deletion *deletion = r->state;
-    r->wake = delete_on;
+    struct acl_deletion *deletion = r->state;
+    r->wake = continue_delete;
     while (out->filter_results_count < request->filters_count) {
         int32_t i = out->filter_results_count;
         bool ended;
         int rc = delete_some(r, &request->filters[i], &out->filter_results[i], &ended);
         if (rc == -BUS_ERR_NO_MEMORY)
             return rc;
-        out->filter_results[i].error_code = peer_error(r, rc);
+        out->filter_results[i].error_code = request_error_code(r, rc);
         out->filter_results[i].error_message = rc < 0 ? request_error_text(r) : NULL;
         if (!ended)
             return HANDLED_PARKED;
@@ -210,8 +210,8 @@ handle_delete_acls(struct api_request *r)
 {
     const struct delete_acls_request *request = r->message;
     struct delete_acls_response *out = r->response;
-    r->state = arena_alloc(&r->arena, sizeof(struct deletion));
+    r->state = arena_alloc(&r->arena, sizeof(struct acl_deletion));
     out->filter_results =
         wire_array(&delete_acls_response_result_schema, &r->arena, (size_t)request->filters_count);
-    return r->state && out->filter_results ? delete_on(r) : -BUS_ERR_NO_MEMORY;
+    return r->state && out->filter_results ? continue_delete(r) : -BUS_ERR_NO_MEMORY;
 }

@@ -7,66 +7,67 @@
 
 #include <stdlib.h>
 
-struct login {
-    struct errand errand;           /* first */
+struct password_check {
+    struct async_job job;           /* first */
     struct sasl_password *password; /* owned */
     int rc;                         /* valid once the errand is done */
 };
 
 static void
-login_free(struct errand *errand)
+password_check_free(struct async_job *job)
 {
-    struct login *login = (struct login *)errand;
-    sasl_password_free(&login->password);
-    free(login);
+    struct password_check *check = (struct password_check *)job;
+    sasl_password_free(&check->password);
+    free(check);
 }
 
 /** The clerk's thread. */
 static void
-compare(struct errand *errand)
+verify_password(struct async_job *job)
 {
-    struct login *login = (struct login *)errand;
-    login->rc = sasl_compare(login->password);
+    struct password_check *check = (struct password_check *)job;
+    check->rc = sasl_verify_password(check->password);
 }
 
 int
-login_start(struct api_request *r, struct sasl_password **password, struct login **login)
+password_check_start(
+    struct api_request *r, struct sasl_password **password, struct password_check **check)
 {
-    struct login *l = calloc(1, sizeof *l);
+    struct password_check *l = calloc(1, sizeof *l);
     if (!l) {
         sasl_password_free(password);
         return err_no_memory();
     }
-    l->errand = (struct errand){.run = compare, .free = login_free};
+    l->job = (struct async_job){.run = verify_password, .free = password_check_free};
     l->password = *password;
     *password = NULL;
-    int rc = errand_start(&l->errand, &r->task, r->api->wiring.clerk);
+    int rc = async_job_start(&l->job, &r->task, r->api->deps.auth_worker);
     if (rc == 0)
-        *login = l;
+        *check = l;
     else
-        errand_end(&l->errand);
+        async_job_release(&l->job);
     return rc;
 }
 
 bool
-login_is_done(const struct login *login, int *rc)
+password_check_is_done(const struct password_check *check, int *rc)
 {
-    if (!errand_is_done(&login->errand))
+    if (!async_job_is_done(&check->job))
         return false;
-    *rc = login->rc;
+    *rc = check->rc;
     return true;
 }
 
 const struct sasl_password *
-login_password(const struct login *login)
+password_check_password(const struct password_check *check)
 {
-    return login->password;
+    return check->password;
 }
 
 void
-login_end(struct login **login)
+password_check_end(struct password_check **check)
 {
-    if (*login)
-        errand_end(&(*login)->errand);
-    *login = NULL;
+    if (*check)
+        async_job_release(&(*check)->job);
+    *check = NULL;
 }

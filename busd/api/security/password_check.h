@@ -9,21 +9,22 @@
 #include "security/sasl.h"
 
 struct api_request;
-struct login;
+struct password_check;
 
 /**
  * Has a password compared by the clerk. Takes it, also on failure.
  * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. The request is woken when it is done.
  */
-int login_start(struct api_request *r, struct sasl_password **password, struct login **login);
+int password_check_start(
+    struct api_request *r, struct sasl_password **password, struct password_check **check);
 
 /** Whether it is done; `*rc` is then the outcome of sasl_compare(). */
-bool login_is_done(const struct login *login, int *rc);
+bool password_check_is_done(const struct password_check *check, int *rc);
 
 /** The password; borrowed. */
-const struct sasl_password *login_password(const struct login *login);
+const struct sasl_password *password_check_password(const struct password_check *check);
 
 /** Forgets it, done or not. Nulls the pointer. */
-void login_end(struct login **login);
+void password_check_end(struct password_check **check);
 
 #endif

@@ -18,9 +18,9 @@
 #include <string.h>
 
 enum {
-    NONCE_BYTES = 18,      /* 24 letters */
-    NONCE_TEXT_BYTES = 25, /* with a NUL */
-    RENEW_MS_MIN = 1000,   /* between two authentications of one connection */
+    NONCE_BYTES = 18,              /* 24 letters */
+    NONCE_TEXT_BYTES = 25,         /* with a NUL */
+    REAUTH_INTERVAL_MS_MIN = 1000, /* between two authentications of one connection */
 };
 
 struct api_sasl {
@@ -33,10 +33,10 @@ struct api_sasl {
 
 /** The mechanisms that the peer's listener offers; 0: it has no SASL. */
 static unsigned
-offered(const struct api_request *r)
+enabled_mechanisms(const struct api_request *r)
 {
     static const unsigned all[] = {SASL_SCRAM_SHA_256, SASL_SCRAM_SHA_512, SASL_PLAIN};
-    const struct api_listener *listener = r->peer->listener;
+    const struct listener_info *listener = r->session->listener;
     const struct settings *settings = &request_cluster(r)->settings;
     unsigned mechanisms = 0;
     if (!listener || !listener->sasl)
@@ -48,39 +48,39 @@ offered(const struct api_request *r)
 }
 
 static struct api_sasl *
-sasl_of(struct api_peer *peer)
+sasl_of(struct session *session)
 {
-    if (!peer->sasl) {
-        peer->sasl = calloc(1, sizeof *peer->sasl);
-        if (peer->sasl)
-            peer->sasl->expires_ms = -1;
+    if (!session->sasl) {
+        session->sasl = calloc(1, sizeof *session->sasl);
+        if (session->sasl)
+            session->sasl->expires_ms = -1;
         else
             err_no_memory();
     }
-    return peer->sasl;
+    return session->sasl;
 }
 
 void
-sasl_end(struct api_peer *peer)
+sasl_end(struct session *session)
 {
-    if (!peer->sasl)
+    if (!session->sasl)
         return;
-    sasl_fini(&peer->sasl->machine);
-    free(peer->sasl);
-    peer->sasl = NULL;
+    sasl_fini(&session->sasl->machine);
+    free(session->sasl);
+    session->sasl = NULL;
 }
 
 bool
-sasl_takes_raw(const struct api_peer *peer)
+sasl_expects_raw_token(const struct session *session)
 {
-    const struct api_sasl *sasl = peer->sasl;
+    const struct api_sasl *sasl = session->sasl;
     return sasl && sasl->machine.raw && sasl->machine.state != SASL_IDLE;
 }
 
 bool
-sasl_is_over(const struct api_request *r)
+sasl_is_expired(const struct api_request *r)
 {
-    const struct api_sasl *sasl = r->peer->sasl;
+    const struct api_sasl *sasl = r->session->sasl;
     return sasl && sasl->expires_ms >= 0 && request_now_ms(r) >= sasl->expires_ms;
 }
 
@@ -92,7 +92,7 @@ static int
 make_secret(struct api *api)
 {
     static const char purpose[] = "salts of unknown users";
-    const struct meta_identity *identity = meta_identity(api->wiring.controller->meta);
+    const struct metastore_identity *identity = metastore_identity(api->deps.controller->metastore);
     uint8_t secret[CRYPTO_BYTES_MAX];
     if (api->has_sasl_secret)
         return 0;
@@ -110,7 +110,7 @@ make_nonce(char nonce[NONCE_TEXT_BYTES])
     struct buf text;
     buf_init(&text);
     int rc = crypto_random(bytes, sizeof bytes);
-    base64_put(&text, bytes, sizeof bytes);
+    base64_encode(&text, bytes, sizeof bytes);
     if (rc == 0 && buf_failed(&text))
         rc = err_no_memory();
     if (rc == 0)
@@ -147,46 +147,48 @@ fail_later(struct api_request *r)
 
 /** Counts a login that failed, and tells when those to come from there have to wait. */
 static void
-note_failure(const struct api_request *r)
+record_failed_login(const struct api_request *r)
 {
-    const struct api_peer *peer = r->peer;
-    int64_t free = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
+    const struct session *session = r->session;
+    int64_t allowed = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
     int64_t now_ms = request_now_ms(r);
-    bool waited = suspects_wait_ms(r->api->suspects, peer->network, free, now_ms) > 0;
-    if (suspects_note(r->api->suspects, peer->network, free, now_ms) > 0 && !waited)
+    bool waited = login_limiter_wait_ms(r->api->limiter, session->network, allowed, now_ms) > 0;
+    if (login_limiter_record_failure(r->api->limiter, session->network, allowed, now_ms) > 0 &&
+        !waited)
         trace(TRACE_NOTICE,
             "%s: too many logins from there have failed (failed.logins.per.minute): the next ones "
             "have to wait, %d ms at most",
-            peer->address + 1, SUSPECT_WAIT_MS_MAX);
+            session->address + 1, LOGIN_WAIT_MS_MAX);
 }
 
 /* ---- a step --------------------------------------------------------------------------------- */
 
 static void
-admit(struct api_request *r)
+set_authenticated(struct api_request *r)
 {
-    struct api_peer *peer = r->peer;
-    struct api_sasl *sasl = peer->sasl;
-    int64_t lasts_ms =
+    struct session *session = r->session;
+    struct api_sasl *sasl = session->sasl;
+    int64_t lifetime_ms =
         settings_int(&request_cluster(r)->settings, BROKER_CONNECTIONS_MAX_REAUTH_MS);
     int64_t now_ms = request_now_ms(r);
     sasl->since_ms = now_ms;
-    sasl->expires_ms = lasts_ms > 0 && lasts_ms < INT64_MAX - now_ms ? now_ms + lasts_ms : -1;
-    snprintf(peer->principal, sizeof peer->principal, "User:%s", sasl->machine.user);
-    peer->authenticated = true;
-    trace(TRACE_DEBUG, "%s is %s", peer->name, peer->principal);
+    sasl->expires_ms =
+        lifetime_ms > 0 && lifetime_ms < INT64_MAX - now_ms ? now_ms + lifetime_ms : -1;
+    snprintf(session->principal, sizeof session->principal, "User:%s", sasl->machine.user);
+    session->authenticated = true;
+    trace(TRACE_DEBUG, "%s is %s", session->name, session->principal);
 }
 
 /** Puts our token into the answer: a frame of its own, or a field. */
 static int
-put_token(struct api_request *r, int outcome, const struct buf *token)
+put_token(struct api_request *r, int result, const struct buf *token)
 {
     if (buf_failed(token))
         return err_no_memory();
     if (r->raw) {
-        size_t start = frame_begin(&r->answer.frame);
-        buf_put(&r->answer.frame, token->data, token->length);
-        return frame_end(&r->answer.frame, start, 0);
+        size_t start = frame_begin(&r->encoded.frame);
+        buf_put(&r->encoded.frame, token->data, token->length);
+        return frame_end(&r->encoded.frame, start, 0);
     }
     struct sasl_authenticate_response *out = r->response;
     uint8_t *copy = arena_alloc(&r->arena, token->length);
@@ -195,7 +197,7 @@ put_token(struct api_request *r, int outcome, const struct buf *token)
     if (token->length > 0)
         memcpy(copy, token->data, token->length);
     out->auth_bytes = (struct bytes){copy, (int32_t)token->length};
-    if (outcome == SASL_DONE)
+    if (result == SASL_DONE)
         out->session_lifetime_ms =
             settings_int(&request_cluster(r)->settings, BROKER_CONNECTIONS_MAX_REAUTH_MS);
     return 0;
@@ -203,100 +205,102 @@ put_token(struct api_request *r, int outcome, const struct buf *token)
 
 /** Answers with the outcome of a step, SASL_DONE, SASL_MORE or a failure, and our token. */
 static int
-conclude(struct api_request *r, int outcome, const struct buf *token)
+finish_step(struct api_request *r, int result, const struct buf *token)
 {
-    if (outcome == SASL_DONE)
-        admit(r);
-    int rc = outcome < 0 ? outcome : put_token(r, outcome, token);
+    if (result == SASL_DONE)
+        set_authenticated(r);
+    int rc = result < 0 ? result : put_token(r, result, token);
     if (rc == 0)
         return HANDLED_DONE;
     if (rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED)
-        note_failure(r);
+        record_failed_login(r);
     if (r->raw)
         return fail_later(r);
     /* What is wrong on our side is for the trace. */
     struct sasl_authenticate_response *out = r->response;
-    bool theirs = rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED || rc == -BUS_ERR_ILLEGAL_SASL_STATE;
-    out->error_code = theirs ? (int16_t)-rc : (int16_t)BUS_ERR_SASL_AUTHENTICATION_FAILED;
-    out->error_message = theirs ? request_error_text(r) : "busd cannot authenticate at the moment";
+    bool client_error =
+        rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED || rc == -BUS_ERR_ILLEGAL_SASL_STATE;
+    out->error_code = client_error ? (int16_t)-rc : (int16_t)BUS_ERR_SASL_AUTHENTICATION_FAILED;
+    out->error_message =
+        client_error ? request_error_text(r) : "busd cannot authenticate at the moment";
     return fail_later(r);
 }
 
 static void
-end_login(struct api_request *r)
+end_password_check(struct api_request *r)
 {
-    struct login *login = r->state;
-    login_end(&login);
+    struct password_check *check = r->state;
+    password_check_end(&check);
     r->state = NULL;
     r->end = NULL;
 }
 
 /** Goes on when the password has been compared. */
 static int
-await_login(struct api_request *r)
+await_password_check(struct api_request *r)
 {
-    struct sasl *machine = &r->peer->sasl->machine;
+    struct sasl *machine = &r->session->sasl->machine;
     const struct buf nothing = {0};
     int rc;
-    if (!login_is_done(r->state, &rc))
+    if (!password_check_is_done(r->state, &rc))
         return HANDLED_PARKED;
-    rc = sasl_compared(machine, login_password(r->state), rc);
-    end_login(r);
-    return conclude(r, rc, &nothing);
+    rc = sasl_finish_verify(machine, password_check_password(r->state), rc);
+    end_password_check(r);
+    return finish_step(r, rc, &nothing);
 }
 
 static int
-begin_login(struct api_request *r)
+begin_password_check(struct api_request *r)
 {
-    struct login *login;
+    struct password_check *check;
     const struct buf nothing = {0};
-    int rc = login_start(r, &r->peer->sasl->machine.password, &login);
+    int rc = password_check_start(r, &r->session->sasl->machine.password, &check);
     if (rc < 0)
-        return conclude(r, rc, &nothing);
-    r->state = login;
-    r->end = end_login;
-    r->wake = await_login;
-    return await_login(r);
+        return finish_step(r, rc, &nothing);
+    r->state = check;
+    r->end = end_password_check;
+    r->wake = await_password_check;
+    return await_password_check(r);
 }
 
 static int
-step(struct api_request *r, const uint8_t *token, size_t n, struct buf *out)
+run_step(struct api_request *r, const uint8_t *token, size_t n, struct buf *out)
 {
     struct api *api = r->api;
     char nonce[NONCE_TEXT_BYTES];
-    struct sasl_world world = {
+    struct sasl_context context = {
         .users = &request_cluster(r)->users, .secret = api->sasl_secret, .nonce = nonce};
-    int rc = sasl_of(r->peer) ? 0 : -BUS_ERR_NO_MEMORY;
+    int rc = sasl_of(r->session) ? 0 : -BUS_ERR_NO_MEMORY;
     if (rc == 0)
         rc = make_secret(api);
     if (rc == 0)
         rc = make_nonce(nonce);
-    return rc < 0 ? rc : sasl_step(&r->peer->sasl->machine, &world, token, n, out);
+    return rc < 0 ? rc : sasl_step(&r->session->sasl->machine, &context, token, n, out);
 }
 
 static int
-take_token(struct api_request *r, const uint8_t *token, size_t n)
+handle_token(struct api_request *r, const uint8_t *token, size_t n)
 {
-    struct buf ours;
-    buf_init(&ours);
-    int rc = step(r, token, n, &ours);
-    rc = rc == SASL_COMPARE ? begin_login(r) : conclude(r, rc, &ours);
-    buf_fini(&ours);
+    struct buf reply;
+    buf_init(&reply);
+    int rc = run_step(r, token, n, &reply);
+    rc = rc == SASL_VERIFY ? begin_password_check(r) : finish_step(r, rc, &reply);
+    buf_fini(&reply);
     return rc;
 }
 
 int
-sasl_raw(struct api_request *r, const uint8_t *token, size_t n)
+sasl_handle_raw_token(struct api_request *r, const uint8_t *token, size_t n)
 {
     r->info = api_find(API_SASL_AUTHENTICATE);
     r->raw = true;
-    return take_token(r, token, n);
+    return handle_token(r, token, n);
 }
 
 static bool
-has_sasl(const struct api_peer *peer)
+has_sasl(const struct session *session)
 {
-    return peer->listener && peer->listener->sasl;
+    return session->listener && session->listener->sasl;
 }
 
 int
@@ -305,11 +309,11 @@ handle_sasl_authenticate(struct api_request *r)
     const struct sasl_authenticate_request *request = r->message;
     struct sasl_authenticate_response *out = r->response;
     out->auth_bytes = (struct bytes){(const uint8_t *)"", 0};
-    if (!has_sasl(r->peer)) {
+    if (!has_sasl(r->session)) {
         out->error_code = BUS_ERR_ILLEGAL_SASL_STATE;
         return HANDLED_DONE;
     }
-    return take_token(r, request->auth_bytes.data, (size_t)request->auth_bytes.len);
+    return handle_token(r, request->auth_bytes.data, (size_t)request->auth_bytes.len);
 }
 
 /* ---- the handshake -------------------------------------------------------------------------- */
@@ -328,35 +332,36 @@ list_mechanisms(struct api_request *r, unsigned mechanisms)
 }
 
 static int
-choose(struct api_request *r, unsigned mechanisms)
+choose_mechanism(struct api_request *r, unsigned mechanisms)
 {
     const struct sasl_handshake_request *request = r->message;
-    struct api_sasl *sasl = sasl_of(r->peer);
+    struct api_sasl *sasl = sasl_of(r->session);
     if (!sasl)
         return -BUS_ERR_NO_MEMORY;
-    if (sasl->machine.authenticated && request_now_ms(r) - sasl->since_ms < RENEW_MS_MIN)
+    if (sasl->machine.authenticated && request_now_ms(r) - sasl->since_ms < REAUTH_INTERVAL_MS_MIN)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
             "an authentication that is less than a second old is not renewed");
-    return sasl_choose(&sasl->machine, mechanisms, request->mechanism, r->header.api_version == 0);
+    return sasl_handshake(
+        &sasl->machine, mechanisms, request->mechanism, r->header.api_version == 0);
 }
 
 /** How long a client has to wait because of those that failed to log in from where it is. */
 static int64_t
-wait_ms(const struct api_request *r)
+login_delay_ms(const struct api_request *r)
 {
-    int64_t free = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
-    if (r->peer->authenticated)
+    int64_t allowed = settings_int(&request_cluster(r)->settings, BROKER_FAILED_LOGINS_PER_MINUTE);
+    if (r->session->authenticated)
         return 0;
-    return suspects_wait_ms(r->api->suspects, r->peer->network, free, request_now_ms(r));
+    return login_limiter_wait_ms(r->api->limiter, r->session->network, allowed, request_now_ms(r));
 }
 
 static int
-shake_hands(struct api_request *r)
+complete_handshake(struct api_request *r)
 {
     struct sasl_handshake_response *out = r->response;
     if (request_now_ms(r) < r->deadline_ms)
         return HANDLED_PARKED;
-    int rc = choose(r, offered(r));
+    int rc = choose_mechanism(r, enabled_mechanisms(r));
     if (rc == 0)
         return HANDLED_DONE;
     if (rc == -BUS_ERR_NO_MEMORY)
@@ -369,16 +374,16 @@ int
 handle_sasl_handshake(struct api_request *r)
 {
     struct sasl_handshake_response *out = r->response;
-    unsigned mechanisms = offered(r);
+    unsigned mechanisms = enabled_mechanisms(r);
     int rc = list_mechanisms(r, mechanisms);
     if (rc < 0)
         return rc;
     /* Without SASL the connection is none the worse for the question. */
-    if (!has_sasl(r->peer)) {
+    if (!has_sasl(r->session)) {
         out->error_code = BUS_ERR_ILLEGAL_SASL_STATE;
         return HANDLED_DONE;
     }
-    r->deadline_ms = request_now_ms(r) + wait_ms(r);
-    r->wake = shake_hands;
-    return shake_hands(r);
+    r->deadline_ms = request_now_ms(r) + login_delay_ms(r);
+    r->wake = complete_handshake;
+    return complete_handshake(r);
 }

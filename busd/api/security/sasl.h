@@ -8,19 +8,19 @@
 #include <stddef.h>
 #include <stdint.h>
 
-struct api_peer;
+struct session;
 struct api_request;
 
 /** Whether the peer's next frame is a token without a header, after a SaslHandshake 0. */
-bool sasl_takes_raw(const struct api_peer *peer);
+bool sasl_expects_raw_token(const struct session *session);
 
 /** Handles such a frame; as a handler. */
-int sasl_raw(struct api_request *r, const uint8_t *token, size_t n);
+int sasl_handle_raw_token(struct api_request *r, const uint8_t *token, size_t n);
 
 /** Whether the peer's authentication has expired. */
-bool sasl_is_over(const struct api_request *r);
+bool sasl_is_expired(const struct api_request *r);
 
 /** Forgets what a peer that goes away has said. */
-void sasl_end(struct api_peer *peer);
+void sasl_end(struct session *session);
 
 #endif

@@ -23,26 +23,27 @@ static int
 add_user(struct api_request *r, const char *name)
 {
     struct describe_user_scram_credentials_response *out = r->response;
-    struct describe_user_scram_credentials_response_result *row =
+    struct describe_user_scram_credentials_response_result *entry =
         &out->results[out->results_count++];
     static const enum scram_mechanism all[MECHANISMS] = {SCRAM_SHA_256, SCRAM_SHA_512};
-    row->user = arena_string(&r->arena, name, strlen(name));
-    row->credential_infos = wire_array(
+    entry->user = arena_string(&r->arena, name, strlen(name));
+    entry->credential_infos = wire_array(
         &describe_user_scram_credentials_response_result_info_schema, &r->arena, MECHANISMS);
-    if (!row->user || !row->credential_infos)
+    if (!entry->user || !entry->credential_infos)
         return -BUS_ERR_NO_MEMORY;
     for (int i = 0; i < MECHANISMS; i++) {
-        const struct user_row *user = user_set_find(&request_cluster(r)->users, name, all[i]);
+        const struct user_credential *user =
+            user_set_find(&request_cluster(r)->users, name, all[i]);
         if (user)
-            row->credential_infos[row->credential_infos_count++] =
+            entry->credential_infos[entry->credential_infos_count++] =
                 (struct describe_user_scram_credentials_response_result_info){
                     (int8_t)all[i], user->credential.iterations};
     }
-    if (row->credential_infos_count > 0)
+    if (entry->credential_infos_count > 0)
         return 0;
     int rc = err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no User:%.100s with a password", name);
-    row->error_code = peer_error(r, rc);
-    row->error_message = request_error_text(r);
+    entry->error_code = request_error_code(r, rc);
+    entry->error_message = request_error_text(r);
     return 0;
 }
 
@@ -55,8 +56,8 @@ list_all(struct api_request *r)
         &describe_user_scram_credentials_response_result_schema, &r->arena, users->count);
     int rc = out->results ? 0 : -BUS_ERR_NO_MEMORY;
     for (size_t i = 0; rc == 0 && i < users->count; i++)
-        if (i == 0 || strcmp(users->rows[i - 1]->name, users->rows[i]->name) != 0)
-            rc = add_user(r, users->rows[i]->name);
+        if (i == 0 || strcmp(users->entries[i - 1]->name, users->entries[i]->name) != 0)
+            rc = add_user(r, users->entries[i]->name);
     return rc;
 }
 
@@ -83,11 +84,11 @@ add_named(struct api_request *r, int32_t index)
     int rc = add_user(r, name);
     if (rc < 0 || !is_named(request, index + 1, request->users_count, name))
         return rc;
-    struct describe_user_scram_credentials_response_result *row =
+    struct describe_user_scram_credentials_response_result *entry =
         &out->results[out->results_count - 1];
-    row->error_code = BUS_ERR_DUPLICATE_RESOURCE;
-    row->error_message = "the request names this user twice";
-    row->credential_infos_count = 0;
+    entry->error_code = BUS_ERR_DUPLICATE_RESOURCE;
+    entry->error_message = "the request names this user twice";
+    entry->credential_infos_count = 0;
     return 0;
 }
 
@@ -113,12 +114,12 @@ handle_describe_user_scram_credentials(struct api_request *r)
 {
     const struct describe_user_scram_credentials_request *request = r->message;
     struct describe_user_scram_credentials_response *out = r->response;
-    int rc = peer_check_cluster(r, ACL_DESCRIBE, "see the users", false);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "see the users", false);
     if (rc == 0)
         rc = request->users_count <= 0 ? list_all(r) : list_named(r);
     if (rc == -BUS_ERR_NO_MEMORY)
         return rc;
-    out->error_code = peer_error(r, rc);
+    out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
     return HANDLED_DONE;
 }
@@ -128,7 +129,7 @@ handle_describe_user_scram_credentials(struct api_request *r)
 enum { CHANGES_MAX = 1000 }; /* in one request; each is compared with each */
 
 /** One change: a deletion, or an upsertion. */
-struct change {
+struct credential_change {
     const char *name;
     enum scram_mechanism mechanism;
     const struct alter_user_scram_credentials_request_upsertion *upsertion; /* NULL: a deletion */
@@ -141,24 +142,24 @@ count_changes(const struct alter_user_scram_credentials_request *request)
 }
 
 /** Change number `i`: deletions first. */
-static struct change
+static struct credential_change
 change_at(const struct alter_user_scram_credentials_request *request, int32_t i)
 {
     if (i < request->deletions_count)
-        return (struct change){request->deletions[i].name,
+        return (struct credential_change){request->deletions[i].name,
             (enum scram_mechanism)request->deletions[i].mechanism, NULL};
     const struct alter_user_scram_credentials_request_upsertion *u =
         &request->upsertions[i - request->deletions_count];
-    return (struct change){u->name, (enum scram_mechanism)u->mechanism, u};
+    return (struct credential_change){u->name, (enum scram_mechanism)u->mechanism, u};
 }
 
 /** Whether the request has another change for the same user and mechanism. */
 static bool
-is_named_twice(const struct alter_user_scram_credentials_request *request, int32_t index)
+is_duplicate(const struct alter_user_scram_credentials_request *request, int32_t index)
 {
-    struct change one = change_at(request, index);
+    struct credential_change one = change_at(request, index);
     for (int32_t i = 0; i < count_changes(request); i++) {
-        struct change other = change_at(request, i);
+        struct credential_change other = change_at(request, i);
         if (i != index && other.mechanism == one.mechanism && strcmp(other.name, one.name) == 0)
             return true;
     }
@@ -167,51 +168,51 @@ is_named_twice(const struct alter_user_scram_credentials_request *request, int32
 
 /** What is kept of a salted password. */
 static int
-make_credential(const struct alter_user_scram_credentials_request_upsertion *wanted,
+make_credential(const struct alter_user_scram_credentials_request_upsertion *requested,
     struct scram_credential *credential)
 {
     *credential = (struct scram_credential){
-        .mechanism = (enum scram_mechanism)wanted->mechanism,
-        .iterations = wanted->iterations,
-        .salt_bytes = (size_t)wanted->salt.len,
+        .mechanism = (enum scram_mechanism)requested->mechanism,
+        .iterations = requested->iterations,
+        .salt_bytes = (size_t)requested->salt.len,
     };
     int rc = scram_check(credential);
     if (rc < 0)
         return rc;
     size_t n = crypto_bytes(scram_hash(credential->mechanism));
-    if ((size_t)wanted->salted_password.len != n)
+    if ((size_t)requested->salted_password.len != n)
         return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
             "a password that is salted for %s has %zu bytes, this one %d",
-            scram_name(credential->mechanism), n, wanted->salted_password.len);
-    memcpy(credential->salt, wanted->salt.data, credential->salt_bytes);
-    return scram_keys(credential, wanted->salted_password.data);
+            scram_name(credential->mechanism), n, requested->salted_password.len);
+    memcpy(credential->salt, requested->salt.data, credential->salt_bytes);
+    return scram_derive_keys(credential, requested->salted_password.data);
 }
 
 /** A change as a command, checked and, if `really`, done. */
 static int
-apply(const struct api_request *r, int32_t index, bool really)
+apply_change(const struct api_request *r, int32_t index, bool commit)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
-    struct controller *controller = r->api->wiring.controller;
-    struct change change = change_at(request, index);
+    struct controller *controller = r->api->deps.controller;
+    struct credential_change change = change_at(request, index);
     struct scram_credential credential;
-    struct command command = {
-        .type = COMMAND_USER_REMOVE, .name = change.name, .count = (int32_t)change.mechanism};
+    struct metadata_record record = {
+        .type = METADATA_USER_REMOVE, .name = change.name, .count = (int32_t)change.mechanism};
     int rc = 0;
     if (change.upsertion) {
-        command = (struct command){
-            .type = COMMAND_USER_SET, .name = change.name, .credential = &credential};
+        record = (struct metadata_record){
+            .type = METADATA_USER_SET, .name = change.name, .credential = &credential};
         rc = make_credential(change.upsertion, &credential);
     }
-    if (rc == 0 && is_named_twice(request, index))
+    if (rc == 0 && is_duplicate(request, index))
         rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
             "the request names User:%.80s twice with the same mechanism", change.name);
     if (rc == 0)
-        rc = really ? controller_propose(controller, &command)
-                    : controller_check(controller, &command);
-    if (rc == 0 && really)
-        trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->peer->name,
-            authorize_principal(r->api, r->peer), change.upsertion ? "set" : "removed",
+        rc = commit ? controller_propose(controller, &record)
+                    : controller_check(controller, &record);
+    if (rc == 0 && commit)
+        trace(TRACE_NOTICE, "%s (%s) %s the %s password of User:%.100s", r->session->name,
+            authorize_principal(r->api, r->session), change.upsertion ? "set" : "removed",
             scram_name(change.mechanism), change.name);
     crypto_wipe(&credential, sizeof credential);
     return rc;
@@ -222,11 +223,11 @@ static int
 apply_all(const struct api_request *r, const char *name)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
-    int rc = peer_check_admin(r, "change users");
-    for (int really = 0; really <= 1; really++)
+    int rc = check_cluster_admin(r, "change users");
+    for (int commit = 0; commit <= 1; commit++)
         for (int32_t i = 0; rc == 0 && i < count_changes(request); i++)
             if (strcmp(change_at(request, i).name, name) == 0)
-                rc = apply(r, i, really);
+                rc = apply_change(r, i, commit);
     return rc;
 }
 
@@ -240,25 +241,25 @@ has_result(const struct alter_user_scram_credentials_response *out, const char *
 }
 
 /** Where a request that takes several turns is. */
-struct place {
+struct change_cursor {
     int32_t at;
 };
 
 static int
-alter_on(struct api_request *r)
+continue_alter(struct api_request *r)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
     struct alter_user_scram_credentials_response *out = r->response;
-    struct place *place = r->state;
+    struct change_cursor *cursor = r->state;
     int64_t since_ms = request_now_ms(r);
-    r->wake = alter_on;
-    while (place->at < count_changes(request)) {
-        const char *name = change_at(request, place->at++).name;
+    r->wake = continue_alter;
+    while (cursor->at < count_changes(request)) {
+        const char *name = change_at(request, cursor->at++).name;
         if (has_result(out, name))
             continue;
         int rc = apply_all(r, name);
         out->results[out->results_count++] = (struct alter_user_scram_credentials_response_result){
-            name, peer_error(r, rc), rc < 0 ? request_error_text(r) : NULL};
+            name, request_error_code(r, rc), rc < 0 ? request_error_text(r) : NULL};
         if (request_yields(r, since_ms))
             return HANDLED_PARKED;
     }
@@ -267,7 +268,7 @@ alter_on(struct api_request *r)
 
 /** The frame goes with the dispatch, and a request that takes several turns outlives it. */
 static int
-keep_bytes(struct api_request *r)
+copy_request_bytes(struct api_request *r)
 {
     const struct alter_user_scram_credentials_request *request = r->message;
     for (int32_t i = 0; i < request->upsertions_count; i++) {
@@ -294,10 +295,10 @@ handle_alter_user_scram_credentials(struct api_request *r)
         return err_set(BUS_ERR_INVALID_REQUEST,
             "%d changes of users in one request: at most %d are done at a time",
             count_changes(request), CHANGES_MAX);
-    r->state = arena_alloc(&r->arena, sizeof(struct place));
+    r->state = arena_alloc(&r->arena, sizeof(struct change_cursor));
     out->results = wire_array(&alter_user_scram_credentials_response_result_schema, &r->arena,
         (size_t)count_changes(request));
-    if (!r->state || !out->results || keep_bytes(r) < 0)
+    if (!r->state || !out->results || copy_request_bytes(r) < 0)
         return -BUS_ERR_NO_MEMORY;
-    return alter_on(r);
+    return continue_alter(r);
 }

@@ -13,7 +13,7 @@
  * `partitions` tells how many a topic has (`n` bytes of name, no NUL); 0: it is not there. True
  * also where it cannot be told, as of groups that are none of consumers. Thread: any. Blocks: no.
  */
-bool coverage_is_whole(const struct group *group,
+bool assignment_is_complete(const struct group *group,
     int32_t (*partitions)(void *context, const char *topic, size_t n), void *context);
 
 #endif

@@ -29,16 +29,16 @@ now_ms(const struct coordinator *c)
 /* ---- saving --------------------------------------------------------------------------------- */
 
 /** A save that is under way. */
-struct saving {
+struct pending_save {
     struct coordinator *coordinator;
     uint64_t number;
     char group[];
 };
 
 static void
-saved(void *context, int rc)
+on_group_saved(void *context, int rc)
 {
-    struct saving *s = context;
+    struct pending_save *s = context;
     if (rc != 0)
         trace(TRACE_WARNING, "group %s is not stored: %s", s->group, err_text());
     groups_saved(
@@ -63,7 +63,7 @@ fill_member(struct group_metadata_value_member *out, const struct group_member *
 }
 
 static int
-store(struct coordinator *c, const struct group *group, struct saving *saving)
+store_group(struct coordinator *c, const struct group *group, struct pending_save *pending_save)
 {
     struct group_metadata_value value = {
         .protocol_type = group->protocol_type ? group->protocol_type : "",
@@ -72,7 +72,7 @@ store(struct coordinator *c, const struct group *group, struct saving *saving)
         .leader = group->leader ? group->leader->id : NULL,
         .current_state_timestamp = -1,
     };
-    const struct offsets_waiter waiter = {saved, saving};
+    const struct offsets_waiter waiter = {on_group_saved, pending_save};
     value.members = calloc((size_t)group->member_count + 1, sizeof *value.members);
     if (!value.members)
         return err_no_memory();
@@ -84,21 +84,21 @@ store(struct coordinator *c, const struct group *group, struct saving *saving)
 }
 
 static int
-save(void *context, const struct group *group, uint64_t number)
+save_group(void *context, const struct group *group, uint64_t number)
 {
     struct coordinator *c = context;
     size_t bytes = strlen(group->id) + 1;
-    struct saving *saving = malloc(sizeof *saving + bytes);
-    if (!saving)
+    struct pending_save *pending_save = malloc(sizeof *pending_save + bytes);
+    if (!pending_save)
         return err_no_memory();
-    saving->coordinator = c;
-    saving->number = number;
-    memcpy(saving->group, group->id, bytes);
-    int rc = store(c, group, saving);
+    pending_save->coordinator = c;
+    pending_save->number = number;
+    memcpy(pending_save->group, group->id, bytes);
+    int rc = store_group(c, group, pending_save);
     if (rc == 0)
         return 0;
     trace(TRACE_WARNING, "group %s is not stored: %s", group->id, err_text());
-    free(saving);
+    free(pending_save);
     return rc > 0 ? -rc : rc;
 }
 
@@ -111,20 +111,20 @@ partitions_of(void *context, const char *topic, size_t n)
         return 0;
     memcpy(name, topic, n);
     name[n] = '\0';
-    const struct cluster_topic *its = cluster_topic(c->options.cluster, name);
-    return its ? its->partition_count : 0;
+    const struct topic_image *found = image_find_topic(c->options.image, name);
+    return found ? found->partition_count : 0;
 }
 
 static bool
-is_settled(void *context, const struct group *group)
+is_assignment_complete(void *context, const struct group *group)
 {
-    return coverage_is_whole(group, partitions_of, context);
+    return assignment_is_complete(group, partitions_of, context);
 }
 
 /* ---- loading -------------------------------------------------------------------------------- */
 
 static int
-restore(struct coordinator *c, const char *id, const struct group_metadata_value *value)
+restore_group(struct coordinator *c, const char *id, const struct group_metadata_value *value)
 {
     struct group_image image = {
         .id = id,
@@ -155,7 +155,7 @@ restore_one(void *context, const char *id, const struct group_metadata_value *va
     struct coordinator *c = context;
     if (!value || offsets_ready(c->options.offsets, id) != 0 || groups_find(&c->groups, id))
         return 0;
-    int rc = restore(c, id, value);
+    int rc = restore_group(c, id, value);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_ERROR, "%s; its members have to join again", err_text());
         return 0;
@@ -199,17 +199,17 @@ coordinator_ready(struct coordinator *c, const char *group)
 {
     int rc = offsets_ready(c->options.offsets, group);
     if (rc == 0 && c->is_loading && !groups_find(&c->groups, group))
-        rc = offsets_group(c->options.offsets, group, restore_one, c);
+        rc = offsets_visit_group(c->options.offsets, group, restore_one, c);
     return rc == 0 ? BUS_ERR_NONE : coordinator_error(rc);
 }
 
 /* ---- the coordinator ------------------------------------------------------------------------ */
 
-static struct group_rules
-rules_in_force(const struct coordinator *c)
+static struct group_config
+effective_config(const struct coordinator *c)
 {
-    const struct settings *s = &c->options.cluster->settings;
-    return (struct group_rules){
+    const struct settings *s = &c->options.image->settings;
+    return (struct group_config){
         .initial_delay_ms = settings_int(s, BROKER_GROUP_INITIAL_REBALANCE_DELAY_MS),
         .session_min_ms = settings_int(s, BROKER_GROUP_MIN_SESSION_TIMEOUT_MS),
         .session_max_ms = settings_int(s, BROKER_GROUP_MAX_SESSION_TIMEOUT_MS),
@@ -228,15 +228,16 @@ coordinator_tick(void *context)
 }
 
 int
-coordinator_new(const struct coordinator_options *options, struct coordinator **made)
+coordinator_new(const struct coordinator_options *options, struct coordinator **out)
 {
     struct coordinator *c = calloc(1, sizeof *c);
     if (!c)
         return err_no_memory();
     c->options = *options;
-    const struct group_ops ops = {options->joined, options->synced, save, is_settled, c};
-    const struct group_rules rules = rules_in_force(c);
-    groups_init(&c->groups, &ops, &rules);
+    const struct group_ops ops = {
+        options->joined, options->synced, save_group, is_assignment_complete, c};
+    const struct group_config config = effective_config(c);
+    groups_init(&c->groups, &ops, &config);
     int rc = task_init(&c->task, options->tasks, TASK_SYSTEM, coordinator_tick, c);
     if (rc == 0)
         rc = restore_all(c);
@@ -245,7 +246,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         return err_prefix(rc, "loading groups");
     }
     coordinator_schedule(c);
-    *made = c;
+    *out = c;
     return 0;
 }
 
@@ -269,8 +270,8 @@ coordinator_groups(struct coordinator *c)
 void
 coordinator_configure(struct coordinator *c)
 {
-    const struct group_rules rules = rules_in_force(c);
-    groups_configure(&c->groups, &rules);
+    const struct group_config config = effective_config(c);
+    groups_configure(&c->groups, &config);
     coordinator_schedule(c);
 }
 
@@ -284,7 +285,7 @@ coordinator_schedule(struct coordinator *c)
 /* ---- what the offsets ask ------------------------------------------------------------------- */
 
 static int
-note_members(void *context, const char *id, const struct group_metadata_value *metadata)
+check_has_members(void *context, const char *id, const struct group_metadata_value *metadata)
 {
     bool *has_members = context;
     (void)id;
@@ -297,7 +298,7 @@ static enum offsets_usage
 stored_usage(const struct coordinator *c, const char *id)
 {
     bool has_members = false;
-    offsets_group(c->options.offsets, id, note_members, &has_members);
+    offsets_visit_group(c->options.offsets, id, check_has_members, &has_members);
     return has_members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 
@@ -309,14 +310,15 @@ coordinator_usage(struct coordinator *c, const char *id, offsets_topic_read *eac
         return stored_usage(c, id);
     if (group->state == GROUP_EMPTY)
         return OFFSETS_UNUSED;
-    if (group->state != GROUP_STABLE || subscription_walk(group, each, context) != SUBSCRIPTION_ALL)
+    if (group->state != GROUP_STABLE ||
+        subscription_each_topic(group, each, context) != SUBSCRIPTION_ALL)
         return OFFSETS_READS_ANY;
-    return OFFSETS_READS_TOLD;
+    return OFFSETS_READS_LISTED;
 }
 
 void
-coordinator_forgotten(struct coordinator *c, const char *group)
+coordinator_on_group_removed(struct coordinator *c, const char *group)
 {
-    groups_forget(&c->groups, group);
+    groups_delete(&c->groups, group);
     coordinator_schedule(c);
 }

@@ -9,7 +9,7 @@
 #include "coordinator/offsets/offsets.h"
 
 struct clock_source;
-struct cluster;
+struct metadata_image;
 struct coordinator;
 struct task_queue;
 
@@ -17,11 +17,13 @@ struct task_queue;
 struct coordinator_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
-    const struct cluster *cluster;
+    const struct metadata_image *image;
     struct offsets *offsets;
     /* Complete a waiting JoinGroup or SyncGroup request; see struct group_ops. */
-    void (*joined)(void *context, struct group_waiter *waiter, const struct group_joined *result);
-    void (*synced)(void *context, struct group_waiter *waiter, const struct group_synced *result);
+    void (*joined)(
+        void *context, struct group_waiter *waiter, const struct group_join_result *result);
+    void (*synced)(
+        void *context, struct group_waiter *waiter, const struct group_sync_result *result);
 };
 
 /** A coordinator with the groups that options->offsets knows. Gives *coordinator. 0 or a failure.
@@ -48,7 +50,7 @@ enum offsets_usage coordinator_usage(
     struct coordinator *coordinator, const char *group, offsets_topic_read *each, void *context);
 
 /** For offsets_ops: nothing is left of a group. */
-void coordinator_forgotten(struct coordinator *coordinator, const char *group);
+void coordinator_on_group_removed(struct coordinator *coordinator, const char *group);
 
 /** Whether some groups cannot be told of yet. */
 bool coordinator_is_loading(struct coordinator *coordinator);

@@ -60,7 +60,7 @@ rebalance_timeout_ms(const struct group_join *join)
 }
 
 static void
-take_terms(struct group_member *member, const struct group_join *join)
+apply_join_params(struct group_member *member, const struct group_join *join)
 {
     member->protocol_count = join->protocol_count;
     member->session_timeout_ms = join->session_timeout_ms;
@@ -91,7 +91,7 @@ member_new(const struct group_join *join, const char *id)
         member_free(member);
         return NULL;
     }
-    take_terms(member, join);
+    apply_join_params(member, join);
     member->bytes =
         fixed_bytes(join, id) + group_protocols_bytes(join->protocols, join->protocol_count);
     member->deadline_ms = INT64_MAX;
@@ -112,10 +112,10 @@ member_free(struct group_member *member)
 }
 
 static void
-recharge(struct groups *groups, struct group_member *member, size_t less, size_t more)
+recharge(struct groups *groups, struct group_member *member, size_t removed, size_t added)
 {
-    member->bytes = member->bytes - less + more;
-    groups->bytes += (int64_t)more - (int64_t)less;
+    member->bytes = member->bytes - removed + added;
+    groups->bytes += (int64_t)added - (int64_t)removed;
 }
 
 bool
@@ -128,7 +128,7 @@ member_update(struct groups *groups, struct group_member *member, const struct g
         group_protocols_bytes(join->protocols, join->protocol_count));
     free(member->protocols);
     member->protocols = protocols;
-    take_terms(member, join);
+    apply_join_params(member, join);
     return true;
 }
 
@@ -189,10 +189,10 @@ void
 member_remove(struct groups *groups, struct group_member *member)
 {
     struct group *group = member->group;
-    static const struct group_joined sorry = {
+    static const struct group_join_result unknown_member = {
         .error = BUS_ERR_UNKNOWN_MEMBER_ID, .member_id = "", .leader = ""};
-    member_answer_join(groups, member, &sorry);
-    member_answer_sync(groups, member, BUS_ERR_UNKNOWN_MEMBER_ID);
+    member_respond_join(groups, member, &unknown_member);
+    member_respond_sync(groups, member, BUS_ERR_UNKNOWN_MEMBER_ID);
     group_index_drop(groups, group, member);
     DL_DELETE(group->first, member);
     if (group->leader == member)
@@ -202,20 +202,20 @@ member_remove(struct groups *groups, struct group_member *member)
     member_free(member);
 }
 
-struct group_pending *
+struct group_pending_id *
 group_pending_find(struct group *group, const char *id)
 {
-    struct group_pending *pending = group->pending;
+    struct group_pending_id *pending = group->pending;
     while (pending && strcmp(pending->id, id) != 0)
         pending = pending->next;
     return pending;
 }
 
 void
-group_pending_drop(struct groups *groups, struct group_pending *pending)
+group_pending_drop(struct groups *groups, struct group_pending_id *pending)
 {
     DL_DELETE(pending->group->pending, pending);
-    LL_DELETE2(*pending->given, pending, older);
+    LL_DELETE2(*pending->pending_ids, pending, older);
     groups->bytes -= (int64_t)(sizeof *pending + strlen(pending->id) + 1);
     free(pending);
 }
@@ -223,8 +223,8 @@ group_pending_drop(struct groups *groups, struct group_pending *pending)
 /* ---- parked requests ------------------------------------------------------------------------ */
 
 void
-member_answer_join(
-    struct groups *groups, struct group_member *member, const struct group_joined *answer)
+member_respond_join(
+    struct groups *groups, struct group_member *member, const struct group_join_result *response)
 {
     struct group_waiter *waiter = member->join;
     if (!waiter)
@@ -232,32 +232,32 @@ member_answer_join(
     member->join = NULL;
     member->group->joined_count--;
     waiter->member = NULL;
-    groups->ops.joined(groups->ops.context, waiter, answer);
+    groups->ops.joined(groups->ops.context, waiter, response);
 }
 
 void
-member_answer_sync(struct groups *groups, struct group_member *member, enum bus_err error)
+member_respond_sync(struct groups *groups, struct group_member *member, enum bus_err error)
 {
     struct group_waiter *waiter = member->sync;
-    struct group_synced answer = {.error = error};
+    struct group_sync_result response = {.error = error};
     if (!waiter)
         return;
     if (error == BUS_ERR_NONE) {
-        answer.group = member->group;
-        answer.assignment = member->assignment;
+        response.group = member->group;
+        response.assignment = member->assignment;
     }
     member->sync = NULL;
     waiter->member = NULL;
-    groups->ops.synced(groups->ops.context, waiter, &answer);
+    groups->ops.synced(groups->ops.context, waiter, &response);
 }
 
 void
 member_park_join(struct groups *groups, struct group_member *member, struct group_waiter *waiter)
 {
-    struct group_joined again = {
+    struct group_join_result retry = {
         .error = BUS_ERR_REBALANCE_IN_PROGRESS, .member_id = member->id, .leader = ""};
     MUST(!waiter->member);
-    member_answer_join(groups, member, &again);
+    member_respond_join(groups, member, &retry);
     member->save = 0;
     member->join = waiter;
     member->group->joined_count++;
@@ -268,9 +268,9 @@ void
 member_park_sync(struct groups *groups, struct group_member *member, struct group_waiter *waiter)
 {
     MUST(!waiter->member);
-    member_answer_sync(groups, member, BUS_ERR_REBALANCE_IN_PROGRESS);
+    member_respond_sync(groups, member, BUS_ERR_REBALANCE_IN_PROGRESS);
     member->sync = waiter;
-    *waiter = (struct group_waiter){.member = member, .syncs = true};
+    *waiter = (struct group_waiter){.member = member, .is_sync = true};
 }
 
 /* ---- time ----------------------------------------------------------------------------------- */
@@ -278,14 +278,14 @@ member_park_sync(struct groups *groups, struct group_member *member, struct grou
 void
 member_touch(struct group_member *member, int64_t time_ms)
 {
-    member_expect(member, time_ms, member->session_timeout_ms);
+    member_set_deadline(member, time_ms, member->session_timeout_ms);
 }
 
 void
-member_expect(struct group_member *member, int64_t time_ms, int64_t span_ms)
+member_set_deadline(struct group_member *member, int64_t time_ms, int64_t span_ms)
 {
     member->deadline_ms = time_ms + span_ms;
-    member->looks = span_ms < GROUP_CALL_MS;
+    member->expiry_checks = span_ms < GROUP_PRECHECK_MS;
 }
 
 /*
@@ -294,27 +294,27 @@ member_expect(struct group_member *member, int64_t time_ms, int64_t span_ms)
  * there was such a stall, and time stands still then (groups.c); behind the second the sockets are
  * read.
  */
-enum { LAST_LOOK = 2 };
-static const int64_t ahead_ms[LAST_LOOK + 1] = {GROUP_CALL_MS, GROUP_READ_MS, 0};
+enum { LAST_CHECK = 2 };
+static const int64_t check_lead_ms[LAST_CHECK + 1] = {GROUP_PRECHECK_MS, GROUP_READ_MS, 0};
 
 int64_t
 member_deadline_ms(const struct group_member *member)
 {
-    bool is_owed = member->sync || (member->join && !member->is_new);
-    if (is_owed || member->deadline_ms == INT64_MAX)
+    bool awaits_response = member->sync || (member->join && !member->is_new);
+    if (awaits_response || member->deadline_ms == INT64_MAX)
         return INT64_MAX;
-    return member->deadline_ms - ahead_ms[member->looks];
+    return member->deadline_ms - check_lead_ms[member->expiry_checks];
 }
 
 bool
-member_is_gone(struct group_member *member, int64_t time_ms)
+member_check_expired(struct group_member *member, int64_t time_ms)
 {
     if (member_deadline_ms(member) > time_ms)
         return false;
-    if (member->looks == LAST_LOOK)
+    if (member->expiry_checks == LAST_CHECK)
         return true;
-    member->looks++;
-    if (member->looks == LAST_LOOK && member->deadline_ms < time_ms + GROUP_READ_MS)
+    member->expiry_checks++;
+    if (member->expiry_checks == LAST_CHECK && member->deadline_ms < time_ms + GROUP_READ_MS)
         member->deadline_ms = time_ms + GROUP_READ_MS;
     return false;
 }

@@ -15,7 +15,7 @@ struct group *groups_add(struct groups *groups, const char *id);
 void groups_remove(struct groups *groups, struct group *group);
 
 /** Gives the group another text of its own (taken; NULL: none), which is charged to it. */
-void groups_set_text(struct groups *groups, char **text, char *fresh);
+void groups_set_string(struct groups *groups, char **text, char *value);
 
 /** The machine's time: without what busd itself had stopped. */
 int64_t groups_time(const struct groups *groups, int64_t now_ms);
@@ -62,29 +62,29 @@ void member_park_sync(
     struct groups *groups, struct group_member *member, struct group_waiter *waiter);
 
 /** Answers the parked join, if there is one. */
-void member_answer_join(
-    struct groups *groups, struct group_member *member, const struct group_joined *answer);
+void member_respond_join(
+    struct groups *groups, struct group_member *member, const struct group_join_result *response);
 
 /** Answers the parked sync, if there is one, with the member's assignment or with an error. */
-void member_answer_sync(struct groups *groups, struct group_member *member, enum bus_err error);
+void member_respond_sync(struct groups *groups, struct group_member *member, enum bus_err error);
 
 /** The member has been heard of. */
 void member_touch(struct group_member *member, int64_t time_ms);
 
 /** The member's session ends after this span, unless it is heard of. */
-void member_expect(struct group_member *member, int64_t time_ms, int64_t span_ms);
+void member_set_deadline(struct group_member *member, int64_t time_ms, int64_t span_ms);
 
 /** When the member is to be looked at; INT64_MAX while an answer is owed to it. */
 int64_t member_deadline_ms(const struct group_member *member);
 
 /** A look at the member, when it is time for it. Whether its session is over. */
-bool member_is_gone(struct group_member *member, int64_t time_ms);
+bool member_check_expired(struct group_member *member, int64_t time_ms);
 
 /** The pending id; NULL when there is none. */
-struct group_pending *group_pending_find(struct group *group, const char *id);
+struct group_pending_id *group_pending_find(struct group *group, const char *id);
 
 /** Forgets a pending id. */
-void group_pending_drop(struct groups *groups, struct group_pending *pending);
+void group_pending_drop(struct groups *groups, struct group_pending_id *pending);
 
 /* ---- group_index.c -------------------------------------------------------------------------- */
 
@@ -111,16 +111,16 @@ const char *group_vote(const struct group *group);
 /* ---- group_rebalance.c ---------------------------------------------------------------------- */
 
 /** Starts a rebalance, unless one has started. */
-void group_prepare(struct groups *groups, struct group *group, int64_t time_ms);
+void group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time_ms);
 
 /**
  * Ends the joining when it is time to; puts the group's timer right. The last thing of every event:
  * a group that nobody needs is gone afterwards.
  */
-void group_proceed(struct groups *groups, struct group *group, int64_t time_ms);
+void group_try_complete_join(struct groups *groups, struct group *group, int64_t time_ms);
 
 /** Members have gone: those who stay share their partitions. */
-void group_shrunk(struct groups *groups, struct group *group, int64_t time_ms);
+void group_on_member_left(struct groups *groups, struct group *group, int64_t time_ms);
 
 /** Does what the group's timers ask for. */
 void group_expire(struct groups *groups, struct group *group, int64_t time_ms);
@@ -132,7 +132,7 @@ int64_t group_deadline_ms(const struct group *group);
 void group_empty_saved(struct group *group, int64_t time_ms, int rc);
 
 /** Begins a save; what waits for it has the number returned. Never 0. */
-uint64_t group_save(struct groups *groups, const struct group *group, int *outcome);
+uint64_t group_save(struct groups *groups, const struct group *group, int *status);
 
 /* ---- group_sync.c --------------------------------------------------------------------------- */
 

@@ -8,15 +8,15 @@
 #include <string.h>
 
 void
-groups_init(struct groups *groups, const struct group_ops *ops, const struct group_rules *rules)
+groups_init(struct groups *groups, const struct group_ops *ops, const struct group_config *config)
 {
-    *groups = (struct groups){.ops = *ops, .rules = *rules};
+    *groups = (struct groups){.ops = *ops, .config = *config};
 }
 
 void
-groups_configure(struct groups *groups, const struct group_rules *rules)
+groups_configure(struct groups *groups, const struct group_config *config)
 {
-    groups->rules = *rules;
+    groups->config = *config;
 }
 
 /* ---- the table ------------------------------------------------------------------------------ */
@@ -48,11 +48,11 @@ text_bytes(const char *text)
 }
 
 void
-groups_set_text(struct groups *groups, char **text, char *fresh)
+groups_set_string(struct groups *groups, char **text, char *value)
 {
-    groups->bytes += text_bytes(fresh) - text_bytes(*text);
+    groups->bytes += text_bytes(value) - text_bytes(*text);
     free(*text);
-    *text = fresh;
+    *text = value;
 }
 
 struct group *
@@ -70,7 +70,7 @@ groups_add(struct groups *groups, const char *id)
         return NULL;
     }
     group->id = copy;
-    group->sync_ms = group->store_ms = INT64_MAX;
+    group->sync_ms = group->save_retry_ms = INT64_MAX;
     groups->count++;
     groups->bytes += own_bytes(group);
     return group;
@@ -82,20 +82,20 @@ groups_remove(struct groups *groups, struct group *group)
     MUST(!group->first);
     while (group->pending)
         group_pending_drop(groups, group->pending);
-    group->store_ms = INT64_MAX;
+    group->save_retry_ms = INT64_MAX;
     groups_arm(groups, group);
     MUST(!heap_node_is_queued(&group->timer));
     HASH_DEL(groups->by_id, group);
     groups->count--;
     groups->bytes -= own_bytes(group);
-    groups_set_text(groups, &group->protocol_type, NULL);
-    groups_set_text(groups, &group->protocol, NULL);
+    groups_set_string(groups, &group->protocol_type, NULL);
+    groups_set_string(groups, &group->protocol, NULL);
     free(group->id);
     free(group);
 }
 
 enum bus_err
-groups_forget(struct groups *groups, const char *id)
+groups_delete(struct groups *groups, const char *id)
 {
     struct group *group = groups_find(groups, id);
     if (!group)
@@ -138,14 +138,14 @@ groups_arm(struct groups *groups, struct group *group)
 int64_t
 groups_time(const struct groups *groups, int64_t now_ms)
 {
-    return now_ms - groups->late_ms;
+    return now_ms - groups->stalled_ms;
 }
 
 int64_t
 groups_deadline_ms(const struct groups *groups)
 {
     const struct heap_node *timer = heap_first(&groups->timers);
-    return timer ? timer->key + groups->late_ms : INT64_MAX;
+    return timer ? timer->key + groups->stalled_ms : INT64_MAX;
 }
 
 /**
@@ -154,20 +154,20 @@ groups_deadline_ms(const struct groups *groups)
  * A busd that is slow all the time reads its sockets between two ticks.
  */
 static void
-forgive_stall(struct groups *groups, int64_t now_ms)
+compensate_stall(struct groups *groups, int64_t now_ms)
 {
     int64_t deadline_ms = groups_deadline_ms(groups);
     int64_t stall_ms = deadline_ms == INT64_MAX ? 0 : now_ms - deadline_ms;
     bool is_long = stall_ms >= GROUP_LONG_STALL_MS;
     if (is_long || (stall_ms > GROUP_STALL_MS && !groups->was_late))
-        groups->late_ms += stall_ms + (is_long ? GROUP_PARDON_MS : GROUP_READ_MS);
+        groups->stalled_ms += stall_ms + (is_long ? GROUP_GRACE_MS : GROUP_READ_MS);
     groups->was_late = stall_ms > GROUP_STALL_MS;
 }
 
 void
 groups_tick(struct groups *groups, int64_t now_ms)
 {
-    forgive_stall(groups, now_ms);
+    compensate_stall(groups, now_ms);
     int64_t time_ms = groups_time(groups, now_ms);
     struct heap_node *timer;
     while ((timer = heap_first(&groups->timers)) && timer->key <= time_ms)
@@ -188,7 +188,7 @@ save_error(int rc)
 }
 
 static void
-settle_save(struct groups *groups, struct group *group, int64_t time_ms, uint64_t save, int rc)
+complete_save(struct groups *groups, struct group *group, int64_t time_ms, uint64_t save, int rc)
 {
     if (group->assignment_save == save) {
         group_assignment_saved(groups, group, time_ms, save_error(rc));
@@ -212,6 +212,6 @@ groups_saved(struct groups *groups, int64_t now_ms, const char *group_id, uint64
     struct group *group = groups_find(groups, group_id);
     if (!group || save == 0)
         return;
-    settle_save(groups, group, time_ms, save, rc);
-    group_proceed(groups, group, time_ms);
+    complete_save(groups, group, time_ms, save, rc);
+    group_try_complete_join(groups, group, time_ms);
 }

@@ -8,7 +8,7 @@
 #include <string.h>
 
 /** One join on its way. */
-struct joining {
+struct join_context {
     struct groups *groups;
     struct group *group;
     const struct group_join *join;
@@ -17,31 +17,32 @@ struct joining {
 };
 
 static void
-refuse(const struct joining *j, enum bus_err error, const char *member_id)
+reject_join(const struct join_context *j, enum bus_err error, const char *member_id)
 {
-    struct group_joined answer = {.error = error, .member_id = member_id, .leader = ""};
-    j->groups->ops.joined(j->groups->ops.context, j->waiter, &answer);
+    struct group_join_result response = {.error = error, .member_id = member_id, .leader = ""};
+    j->groups->ops.joined(j->groups->ops.context, j->waiter, &response);
 }
 
 /** The generation as it is, to a member that missed it. */
 static void
-tell_generation(const struct joining *j, struct group_member *member, bool lists_members)
+send_current_generation(
+    const struct join_context *j, struct group_member *member, bool lists_members)
 {
-    struct group_joined answer = {
+    struct group_join_result response = {
         .member_id = member->id,
         .group = j->group,
         .leader = j->group->leader->id,
         .lists_members = lists_members,
     };
     member_touch(member, j->time_ms);
-    j->groups->ops.joined(j->groups->ops.context, j->waiter, &answer);
+    j->groups->ops.joined(j->groups->ops.context, j->waiter, &response);
 }
 
 /* ---- limits --------------------------------------------------------------------------------- */
 
 /** Who the one who joins is, or whose place it takes; NULL for a newcomer. */
 static const struct group_member *
-present_member(const struct group *group, const struct group_join *join)
+existing_member(const struct group *group, const struct group_join *join)
 {
     const struct group_member *member = group_member_find(group, join->member_id);
     if (!member && join->instance_id)
@@ -51,10 +52,10 @@ present_member(const struct group *group, const struct group_join *join)
 
 /** Whether there is room for the one who joins. While members are joining those count who have. */
 static bool
-has_room(const struct joining *j)
+fits_group_size(const struct join_context *j)
 {
-    const struct group_member *member = present_member(j->group, j->join);
-    int64_t size_max = j->groups->rules.size_max;
+    const struct group_member *member = existing_member(j->group, j->join);
+    int64_t size_max = j->groups->config.size_max;
     if (j->group->state == GROUP_EMPTY)
         return true;
     if (j->group->state == GROUP_PREPARING)
@@ -64,23 +65,23 @@ has_room(const struct joining *j)
 
 /** Who is in already and asks for no more than before is not to suffer from others. */
 static bool
-fits_memory(const struct joining *j)
+fits_memory(const struct join_context *j)
 {
     const struct group *group = groups_find(j->groups, j->join->group_id);
-    const struct group_member *member = group ? present_member(group, j->join) : NULL;
-    int64_t more = (int64_t)group_protocols_bytes(j->join->protocols, j->join->protocol_count);
+    const struct group_member *member = group ? existing_member(group, j->join) : NULL;
+    int64_t growth = (int64_t)group_protocols_bytes(j->join->protocols, j->join->protocol_count);
     if (member)
-        more -= (int64_t)group_protocols_bytes(member->protocols, member->protocol_count);
-    return (member && more <= 0) || j->groups->bytes + more < j->groups->rules.bytes_max;
+        growth -= (int64_t)group_protocols_bytes(member->protocols, member->protocol_count);
+    return (member && growth <= 0) || j->groups->bytes + growth < j->groups->config.bytes_max;
 }
 
 /** Who has never been answered may wait for long, also when its join comes again on another
  * connection; others are owed an answer, and their sessions do not end before it. */
 static void
-park(const struct joining *j, struct group_member *member)
+park_join(const struct join_context *j, struct group_member *member)
 {
     if (member->is_new)
-        member_expect(member, j->time_ms, GROUP_NEW_MEMBER_MS);
+        member_set_deadline(member, j->time_ms, GROUP_NEW_MEMBER_TIMEOUT_MS);
     member_park_join(j->groups, member, j->waiter);
 }
 
@@ -88,28 +89,28 @@ park(const struct joining *j, struct group_member *member)
 
 /** The client has to come back with this id, so that retries do not become members of their own. */
 static void
-give_id(const struct joining *j)
+issue_member_id(const struct join_context *j)
 {
-    const char *id = j->join->fresh_id;
+    const char *id = j->join->new_id;
     size_t bytes = strlen(id) + 1;
-    struct group_pending *pending = malloc(sizeof *pending + bytes);
+    struct group_pending_id *pending = malloc(sizeof *pending + bytes);
     if (!pending) {
-        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
+        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
     memcpy(pending->id, id, bytes);
     pending->deadline_ms = j->time_ms + j->join->session_timeout_ms;
-    pending->given = j->join->given;
-    LL_PREPEND2(*pending->given, pending, older);
+    pending->pending_ids = j->join->pending_ids;
+    LL_PREPEND2(*pending->pending_ids, pending, older);
     pending->group = j->group;
     DL_PREPEND(j->group->pending, pending);
     j->groups->bytes += (int64_t)(sizeof *pending + bytes);
-    refuse(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
+    reject_join(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
 }
 
 /** The first member says what kind of group it is. */
 static bool
-take_type(const struct joining *j)
+adopt_protocol_type(const struct join_context *j)
 {
     struct group *group = j->group;
     if (group->first ||
@@ -118,42 +119,42 @@ take_type(const struct joining *j)
     char *type = strdup(j->join->protocol_type);
     if (!type)
         return false;
-    groups_set_text(j->groups, &group->protocol_type, type);
+    groups_set_string(j->groups, &group->protocol_type, type);
     return true;
 }
 
 static void
-add_member(const struct joining *j, const char *id, struct group_pending *pending)
+add_member(const struct join_context *j, const char *id, struct group_pending_id *pending)
 {
     struct group_member *member = member_new(j->join, id);
-    if (!member || !group_index_add(j->groups, j->group, member) || !take_type(j)) {
+    if (!member || !group_index_add(j->groups, j->group, member) || !adopt_protocol_type(j)) {
         if (member) {
             group_index_drop(j->groups, j->group, member);
             member_free(member);
         }
-        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
+        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
     member->is_new = true;
     member->knows_id = pending != NULL;
     if (pending)
         group_pending_drop(j->groups, pending);
-    j->group->has_newcomer = j->group->state == GROUP_PREPARING && j->group->is_initial;
+    j->group->has_new_member = j->group->state == GROUP_PREPARING && j->group->is_initial;
     member_add(j->groups, j->group, member);
-    park(j, member);
-    group_prepare(j->groups, j->group, j->time_ms);
+    park_join(j, member);
+    group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
 
 /* ---- static members ------------------------------------------------------------------------- */
 
 /** The old process of a static member learns that it has a successor. */
 static void
-fence(const struct joining *j, struct group_member *member)
+fence_member(const struct join_context *j, struct group_member *member)
 {
-    struct group_joined fenced = {
+    struct group_join_result fenced = {
         .error = BUS_ERR_FENCED_INSTANCE_ID, .member_id = member->id, .leader = ""};
-    member_answer_join(j->groups, member, &fenced);
-    member_answer_sync(j->groups, member, BUS_ERR_FENCED_INSTANCE_ID);
+    member_respond_join(j->groups, member, &fenced);
+    member_respond_sync(j->groups, member, BUS_ERR_FENCED_INSTANCE_ID);
 }
 
 void
@@ -162,7 +163,7 @@ group_replacement_saved(
 {
     struct group *group = member->group;
     bool leads = member == group->leader;
-    struct group_joined answer = {
+    struct group_join_result response = {
         .error = error,
         .member_id = error ? "" : member->id,
         .group = error ? NULL : group,
@@ -170,43 +171,43 @@ group_replacement_saved(
     };
     member->save = 0;
     if (!error && leads && member->skips_assignment)
-        answer.lists_members = answer.skips_assignment = true;
+        response.lists_members = response.skips_assignment = true;
     /* An old client would work out an assignment that nobody asks for: it must not know. */
     if (!error && leads && !member->skips_assignment && member->replaced_id)
-        answer.leader = member->replaced_id;
+        response.leader = member->replaced_id;
     if (member->join)
         member_touch(member, time_ms);
-    member_answer_join(groups, member, &answer);
+    member_respond_join(groups, member, &response);
 }
 
 /** The group stays as it is, only the member's id is another one. */
 static void
-save_replacement(const struct joining *j, struct group_member *member)
+save_replacement(const struct join_context *j, struct group_member *member)
 {
-    int outcome;
-    member->save = group_save(j->groups, j->group, &outcome);
-    if (outcome != 0)
+    int status;
+    member->save = group_save(j->groups, j->group, &status);
+    if (status != 0)
         group_replacement_saved(j->groups, member, j->time_ms,
-            outcome < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE);
+            status < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE);
 }
 
 static bool
-is_settled(const struct joining *j)
+is_assignment_complete(const struct join_context *j)
 {
     const struct group_ops *ops = &j->groups->ops;
-    return !ops->settled || ops->settled(ops->context, j->group);
+    return !ops->is_assignment_complete || ops->is_assignment_complete(ops->context, j->group);
 }
 
 static void
-replace_member(const struct joining *j, struct group_member *member)
+replace_member(const struct join_context *j, struct group_member *member)
 {
-    char *id = strdup(j->join->fresh_id);
+    char *id = strdup(j->join->new_id);
     if (!id || !member_update(j->groups, member, j->join)) {
         free(id);
-        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
+        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
-    fence(j, member);
+    fence_member(j, member);
     free(member->replaced_id);
     group_index_drop(j->groups, j->group, member);
     member->replaced_id = member->id;
@@ -214,50 +215,50 @@ replace_member(const struct joining *j, struct group_member *member)
     if (!group_index_add(j->groups, j->group, member)) {
         /* Restoring the old id could fail too. The client's retry joins as a new member. */
         member_remove(j->groups, member);
-        group_shrunk(j->groups, j->group, j->time_ms);
-        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
+        group_on_member_left(j->groups, j->group, j->time_ms);
+        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, "");
         return;
     }
     member_touch(member, j->time_ms);
-    park(j, member);
+    park_join(j, member);
     bool same_protocol =
         j->group->protocol && strcmp(group_vote(j->group), j->group->protocol) == 0;
-    if (j->group->state == GROUP_STABLE && same_protocol && is_settled(j))
+    if (j->group->state == GROUP_STABLE && same_protocol && is_assignment_complete(j))
         save_replacement(j, member);
     else
-        group_prepare(j->groups, j->group, j->time_ms);
+        group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
 
 static void
-join_new(const struct joining *j)
+join_new(const struct join_context *j)
 {
     struct group_member *same =
         j->join->instance_id ? group_instance_find(j->group, j->join->instance_id) : NULL;
     if (!group_supports(j->group, j->join))
-        refuse(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, "");
+        reject_join(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, "");
     else if (same)
         replace_member(j, same);
     else if (j->join->needs_known_id && !j->join->instance_id)
-        give_id(j);
+        issue_member_id(j);
     else
-        add_member(j, j->join->fresh_id, NULL);
+        add_member(j, j->join->new_id, NULL);
 }
 
 /* ---- members that come again ---------------------------------------------------------------- */
 
 static void
-rejoin(const struct joining *j, struct group_member *member)
+rejoin(const struct join_context *j, struct group_member *member)
 {
     if (!member_update(j->groups, member, j->join)) {
-        refuse(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, member->id);
+        reject_join(j, BUS_ERR_COORDINATOR_NOT_AVAILABLE, member->id);
         return;
     }
-    park(j, member);
-    group_prepare(j->groups, j->group, j->time_ms);
+    park_join(j, member);
+    group_prepare_rebalance(j->groups, j->group, j->time_ms);
 }
 
 static void
-join_member(const struct joining *j, struct group_member *member)
+join_member(const struct join_context *j, struct group_member *member)
 {
     bool leads = member == j->group->leader;
     bool same = member_matches(member, j->join);
@@ -265,14 +266,14 @@ join_member(const struct joining *j, struct group_member *member)
     case GROUP_COMPLETING:
         /* It did not get the answer to its last join, then. */
         if (same)
-            tell_generation(j, member, leads);
+            send_current_generation(j, member, leads);
         else
             rejoin(j, member);
         return;
     case GROUP_STABLE:
         /* A leader joins again for reasons that its metadata need not show: new partitions. */
         if (same && !leads)
-            tell_generation(j, member, false);
+            send_current_generation(j, member, false);
         else
             rejoin(j, member);
         return;
@@ -283,21 +284,21 @@ join_member(const struct joining *j, struct group_member *member)
 }
 
 static void
-join_known(const struct joining *j)
+join_known(const struct join_context *j)
 {
     const char *id = j->join->member_id;
     if (!group_supports(j->group, j->join)) {
-        refuse(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, id);
+        reject_join(j, BUS_ERR_INCONSISTENT_GROUP_PROTOCOL, id);
         return;
     }
-    struct group_pending *pending = group_pending_find(j->group, id);
+    struct group_pending_id *pending = group_pending_find(j->group, id);
     if (pending && !j->join->instance_id) {
         add_member(j, id, pending);
         return;
     }
     enum bus_err error = group_check_member(j->group, id, j->join->instance_id);
     if (error)
-        refuse(j, error, id);
+        reject_join(j, error, id);
     else
         join_member(j, group_member_find(j->group, id));
 }
@@ -305,14 +306,14 @@ join_known(const struct joining *j)
 /* ---- the event ------------------------------------------------------------------------------ */
 
 static enum bus_err
-check_terms(const struct joining *j)
+validate_join(const struct join_context *j)
 {
-    const struct group_rules *rules = &j->groups->rules;
+    const struct group_config *config = &j->groups->config;
     const struct group_join *join = j->join;
     if (join->group_id[0] == '\0')
         return BUS_ERR_INVALID_GROUP_ID;
-    if (join->session_timeout_ms < rules->session_min_ms ||
-        join->session_timeout_ms > rules->session_max_ms)
+    if (join->session_timeout_ms < config->session_min_ms ||
+        join->session_timeout_ms > config->session_max_ms)
         return BUS_ERR_INVALID_SESSION_TIMEOUT;
     if (join->protocol_count > GROUP_PROTOCOLS_MAX)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
@@ -321,16 +322,16 @@ check_terms(const struct joining *j)
 
 /** The group; a newcomer without id founds it. */
 static enum bus_err
-find_group(struct joining *j)
+find_group(struct join_context *j)
 {
     j->group = groups_find(j->groups, j->join->group_id);
     if (j->group)
-        return has_room(j) ? BUS_ERR_NONE : BUS_ERR_GROUP_MAX_SIZE_REACHED;
+        return fits_group_size(j) ? BUS_ERR_NONE : BUS_ERR_GROUP_MAX_SIZE_REACHED;
     if (j->join->member_id[0] != '\0')
         return BUS_ERR_UNKNOWN_MEMBER_ID;
     if (j->join->protocol_type[0] == '\0' || j->join->protocol_count == 0)
         return BUS_ERR_INCONSISTENT_GROUP_PROTOCOL;
-    if ((int64_t)j->groups->count >= j->groups->rules.groups_max)
+    if ((int64_t)j->groups->count >= j->groups->config.groups_max)
         return BUS_ERR_GROUP_MAX_SIZE_REACHED;
     j->group = groups_add(j->groups, j->join->group_id);
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
@@ -338,10 +339,10 @@ find_group(struct joining *j)
 
 /** Who is not let in does not stay in either: the last ones to join again are too many. */
 static void
-drop_refused(const struct joining *j)
+drop_rejected(const struct join_context *j)
 {
     struct group_member *member = group_member_find(j->group, j->join->member_id);
-    struct group_pending *pending;
+    struct group_pending_id *pending;
     if (member)
         member_remove(j->groups, member);
     else if ((pending = group_pending_find(j->group, j->join->member_id)))
@@ -350,43 +351,44 @@ drop_refused(const struct joining *j)
 
 /** Keeps the newest `most` ids of a connection. */
 static void
-keep_given(struct groups *groups, int64_t now_ms, struct group_pending **given, int most)
+trim_pending_ids(
+    struct groups *groups, int64_t now_ms, struct group_pending_id **pending_ids, int keep)
 {
-    for (int i = 0; i < most && *given; i++)
-        given = &(*given)->older;
-    while (*given) {
-        struct group *group = (*given)->group;
-        group_pending_drop(groups, *given);
-        group_proceed(groups, group, groups_time(groups, now_ms));
+    for (int i = 0; i < keep && *pending_ids; i++)
+        pending_ids = &(*pending_ids)->older;
+    while (*pending_ids) {
+        struct group *group = (*pending_ids)->group;
+        group_pending_drop(groups, *pending_ids);
+        group_try_complete_join(groups, group, groups_time(groups, now_ms));
     }
 }
 
 void
-group_forget_given(struct groups *groups, int64_t now_ms, struct group_pending **given)
+group_drop_pending_ids(struct groups *groups, int64_t now_ms, struct group_pending_id **pending_ids)
 {
-    keep_given(groups, now_ms, given, 0);
+    trim_pending_ids(groups, now_ms, pending_ids, 0);
 }
 
 void
 group_join(struct groups *groups, int64_t now_ms, const struct group_join *join,
     struct group_waiter *waiter)
 {
-    struct joining j = {
+    struct join_context j = {
         .groups = groups, .join = join, .waiter = waiter, .time_ms = groups_time(groups, now_ms)};
     if (join->member_id[0] == '\0')
-        keep_given(groups, now_ms, join->given, GROUP_IDS_GIVEN_MAX - 1);
-    enum bus_err error = check_terms(&j);
+        trim_pending_ids(groups, now_ms, join->pending_ids, GROUP_PENDING_IDS_MAX - 1);
+    enum bus_err error = validate_join(&j);
     if (!error)
         error = find_group(&j);
     if (error) {
         if (j.group)
-            drop_refused(&j);
-        refuse(&j, error, error == BUS_ERR_GROUP_MAX_SIZE_REACHED ? "" : join->member_id);
+            drop_rejected(&j);
+        reject_join(&j, error, error == BUS_ERR_GROUP_MAX_SIZE_REACHED ? "" : join->member_id);
     } else if (join->member_id[0] == '\0') {
         join_new(&j);
     } else {
         join_known(&j);
     }
     if (j.group)
-        group_proceed(groups, j.group, j.time_ms);
+        group_try_complete_join(groups, j.group, j.time_ms);
 }

@@ -41,7 +41,8 @@ group_supports(const struct group *group, const struct group_join *join)
 /** Number of the member's favourite among those of `first` that all know. Each join is checked, so
  * there is one. */
 static int32_t
-favourite(const struct group_member *first, const bool *common, const struct group_member *member)
+preferred_protocol(
+    const struct group_member *first, const bool *common, const struct group_member *member)
 {
     for (int32_t i = 0; i < member->protocol_count; i++)
         for (int32_t j = 0; j < first->protocol_count; j++)
@@ -60,7 +61,7 @@ group_vote(const struct group *group)
     for (int32_t i = 0; i < first->protocol_count; i++)
         common[i] = all_offer(group, first->protocols[i].name);
     for (const struct group_member *m = first; m; m = m->next)
-        votes[favourite(first, common, m)]++;
+        votes[preferred_protocol(first, common, m)]++;
     for (int32_t i = 1; i < first->protocol_count; i++)
         if (votes[i] > votes[best])
             best = i;

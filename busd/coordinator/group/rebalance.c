@@ -7,14 +7,14 @@
 #include <string.h>
 
 static int64_t
-earlier(int64_t a, int64_t b)
+min_ms(int64_t a, int64_t b)
 {
     return a < b ? a : b;
 }
 
 /** As long as the most patient member asks for. */
 static int64_t
-patience_ms(const struct group *group)
+max_rebalance_timeout_ms(const struct group *group)
 {
     int64_t ms = 0;
     for (const struct group_member *m = group->first; m; m = m->next)
@@ -33,7 +33,7 @@ drop_assignment(struct groups *groups, struct group *group, int64_t time_ms)
     for (struct group_member *m = group->first; m; m = m->next) {
         member_assign(groups, m, (struct bytes){NULL, 0});
         if (m->sync) {
-            member_answer_sync(groups, m, BUS_ERR_REBALANCE_IN_PROGRESS);
+            member_respond_sync(groups, m, BUS_ERR_REBALANCE_IN_PROGRESS);
             member_touch(m, time_ms);
         }
     }
@@ -48,18 +48,18 @@ stop_sync_timer(struct group *group)
 }
 
 void
-group_prepare(struct groups *groups, struct group *group, int64_t time_ms)
+group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time_ms)
 {
     if (group->state == GROUP_PREPARING)
         return;
     if (group->state == GROUP_COMPLETING)
         drop_assignment(groups, group, time_ms);
     stop_sync_timer(group);
-    int64_t wait_ms = patience_ms(group);
+    int64_t wait_ms = max_rebalance_timeout_ms(group);
     group->is_initial = group->state == GROUP_EMPTY;
-    group->has_newcomer = false;
+    group->has_new_member = false;
     if (group->is_initial) {
-        int64_t delay_ms = groups->rules.initial_delay_ms;
+        int64_t delay_ms = groups->config.initial_delay_ms;
         group->wait_left_ms = wait_ms > delay_ms ? wait_ms - delay_ms : 0;
         wait_ms = delay_ms;
     }
@@ -67,7 +67,7 @@ group_prepare(struct groups *groups, struct group *group, int64_t time_ms)
     for (struct group_member *m = group->first; m; m = m->next)
         m->save = 0;
     group->state = GROUP_PREPARING;
-    group->store_ms = INT64_MAX;
+    group->save_retry_ms = INT64_MAX;
     group->rebalance_ms = time_ms + wait_ms;
 }
 
@@ -86,7 +86,7 @@ drop_absent(struct groups *groups, struct group *group)
 
 /** Someone who has joined leads. False: nobody has. */
 static bool
-elect(struct group *group)
+elect_leader(struct group *group)
 {
     struct group_member *member = group->leader;
     if (!member || !member->join)
@@ -98,10 +98,10 @@ elect(struct group *group)
 }
 
 uint64_t
-group_save(struct groups *groups, const struct group *group, int *outcome)
+group_save(struct groups *groups, const struct group *group, int *status)
 {
     uint64_t save = ++groups->last_save;
-    *outcome = groups->ops.save(groups->ops.context, group, save);
+    *status = groups->ops.save(groups->ops.context, group, save);
     return save;
 }
 
@@ -109,7 +109,7 @@ static void
 next_generation(struct groups *groups, struct group *group, char *protocol)
 {
     group->generation = group->generation == INT32_MAX ? 1 : group->generation + 1;
-    groups_set_text(groups, &group->protocol, protocol);
+    groups_set_string(groups, &group->protocol, protocol);
 }
 
 void
@@ -117,18 +117,18 @@ group_empty_saved(struct group *group, int64_t time_ms, int rc)
 {
     group->empty_save = 0;
     if (rc < 0 && group->state == GROUP_EMPTY)
-        group->store_ms = time_ms + GROUP_STORE_AGAIN_MS;
+        group->save_retry_ms = time_ms + GROUP_SAVE_RETRY_MS;
 }
 
 /** What the group has committed ages from when this is stored. */
 static void
-store_empty(struct groups *groups, struct group *group, int64_t time_ms)
+save_empty(struct groups *groups, struct group *group, int64_t time_ms)
 {
-    int outcome;
-    group->store_ms = INT64_MAX;
-    group->empty_save = group_save(groups, group, &outcome);
-    if (outcome != 0)
-        group_empty_saved(group, time_ms, outcome);
+    int status;
+    group->save_retry_ms = INT64_MAX;
+    group->empty_save = group_save(groups, group, &status);
+    if (status != 0)
+        group_empty_saved(group, time_ms, status);
 }
 
 static void
@@ -136,14 +136,14 @@ become_empty(struct groups *groups, struct group *group, int64_t time_ms)
 {
     next_generation(groups, group, NULL);
     group->state = GROUP_EMPTY;
-    store_empty(groups, group, time_ms);
+    save_empty(groups, group, time_ms);
 }
 
 static void
-answer_joins(struct groups *groups, struct group *group, int64_t time_ms)
+respond_to_joins(struct groups *groups, struct group *group, int64_t time_ms)
 {
     for (struct group_member *m = group->first; m; m = m->next) {
-        struct group_joined answer = {
+        struct group_join_result response = {
             .member_id = m->id,
             .group = group,
             .leader = group->leader->id,
@@ -155,54 +155,54 @@ answer_joins(struct groups *groups, struct group *group, int64_t time_ms)
         free(m->replaced_id);
         m->replaced_id = NULL;
         member_touch(m, time_ms);
-        member_answer_join(groups, m, &answer);
+        member_respond_join(groups, m, &response);
     }
 }
 
 static void
-try_again(struct group *group, int64_t time_ms)
+extend_rebalance(struct group *group, int64_t time_ms)
 {
-    int64_t wait_ms = patience_ms(group);
-    if (wait_ms < GROUP_REBALANCE_AGAIN_MS_MIN)
-        wait_ms = GROUP_REBALANCE_AGAIN_MS_MIN;
+    int64_t wait_ms = max_rebalance_timeout_ms(group);
+    if (wait_ms < GROUP_REBALANCE_RETRY_MS_MIN)
+        wait_ms = GROUP_REBALANCE_RETRY_MS_MIN;
     group->rebalance_ms = time_ms + wait_ms;
 }
 
 /** Those who have joined make the next generation; static members belong to it in any case. */
 static void
-complete(struct groups *groups, struct group *group, int64_t time_ms)
+complete_join(struct groups *groups, struct group *group, int64_t time_ms)
 {
     drop_absent(groups, group);
     if (!group->first) {
         become_empty(groups, group, time_ms);
         return;
     }
-    char *protocol = elect(group) ? strdup(group_vote(group)) : NULL;
+    char *protocol = elect_leader(group) ? strdup(group_vote(group)) : NULL;
     if (!protocol) {
-        try_again(group, time_ms);
+        extend_rebalance(group, time_ms);
         return;
     }
     next_generation(groups, group, protocol);
     group->state = GROUP_COMPLETING;
-    group->sync_ms = time_ms + patience_ms(group);
-    answer_joins(groups, group, time_ms);
+    group->sync_ms = time_ms + max_rebalance_timeout_ms(group);
+    respond_to_joins(groups, group, time_ms);
 }
 
 /** Whether the first members of a group are still being collected. */
 static bool
-waits_for_newcomers(const struct group *group, int64_t time_ms)
+in_initial_delay(const struct group *group, int64_t time_ms)
 {
     return group->is_initial && time_ms < group->rebalance_ms;
 }
 
 /** Newcomers make the initial wait longer, as long as the members' patience allows. */
 static bool
-waits_longer(const struct groups *groups, struct group *group)
+extend_initial_delay(const struct groups *groups, struct group *group)
 {
-    int64_t more_ms = earlier(groups->rules.initial_delay_ms, group->wait_left_ms);
-    if (!group->is_initial || !group->has_newcomer || more_ms == 0)
+    int64_t more_ms = min_ms(groups->config.initial_delay_ms, group->wait_left_ms);
+    if (!group->is_initial || !group->has_new_member || more_ms == 0)
         return false;
-    group->has_newcomer = false;
+    group->has_new_member = false;
     group->wait_left_ms -= more_ms;
     group->rebalance_ms += more_ms;
     return true;
@@ -210,32 +210,32 @@ waits_longer(const struct groups *groups, struct group *group)
 
 /** Whether nobody would miss the group: it never had a generation, and nobody is on the way. */
 static bool
-is_blank(const struct group *group)
+is_unused(const struct group *group)
 {
     return group->state == GROUP_EMPTY && group->generation == 0 && !group->pending;
 }
 
 void
-group_proceed(struct groups *groups, struct group *group, int64_t time_ms)
+group_try_complete_join(struct groups *groups, struct group *group, int64_t time_ms)
 {
-    if (group->state == GROUP_PREPARING && !waits_for_newcomers(group, time_ms) &&
-        !waits_longer(groups, group)) {
+    if (group->state == GROUP_PREPARING && !in_initial_delay(group, time_ms) &&
+        !extend_initial_delay(groups, group)) {
         bool all_joined = group->joined_count == group->member_count && !group->pending;
         group->is_initial = false;
         if (all_joined || time_ms >= group->rebalance_ms)
-            complete(groups, group, time_ms);
+            complete_join(groups, group, time_ms);
     }
-    if (is_blank(group))
+    if (is_unused(group))
         groups_remove(groups, group);
     else
         groups_arm(groups, group);
 }
 
 void
-group_shrunk(struct groups *groups, struct group *group, int64_t time_ms)
+group_on_member_left(struct groups *groups, struct group *group, int64_t time_ms)
 {
     if (group->state == GROUP_STABLE || group->state == GROUP_COMPLETING)
-        group_prepare(groups, group, time_ms);
+        group_prepare_rebalance(groups, group, time_ms);
 }
 
 /* ---- timers --------------------------------------------------------------------------------- */
@@ -243,20 +243,20 @@ group_shrunk(struct groups *groups, struct group *group, int64_t time_ms)
 int64_t
 group_deadline_ms(const struct group *group)
 {
-    int64_t ms = earlier(group->sync_ms, group->store_ms);
+    int64_t ms = min_ms(group->sync_ms, group->save_retry_ms);
     if (group->state == GROUP_PREPARING)
-        ms = earlier(ms, group->rebalance_ms);
-    for (const struct group_pending *p = group->pending; p; p = p->next)
-        ms = earlier(ms, p->deadline_ms);
+        ms = min_ms(ms, group->rebalance_ms);
+    for (const struct group_pending_id *p = group->pending; p; p = p->next)
+        ms = min_ms(ms, p->deadline_ms);
     for (const struct group_member *m = group->first; m; m = m->next)
-        ms = earlier(ms, member_deadline_ms(m));
+        ms = min_ms(ms, member_deadline_ms(m));
     return ms;
 }
 
 static void
 expire_pending(struct groups *groups, struct group *group, int64_t time_ms)
 {
-    for (struct group_pending *pending = group->pending, *next; pending; pending = next) {
+    for (struct group_pending_id *pending = group->pending, *next; pending; pending = next) {
         next = pending->next;
         if (pending->deadline_ms <= time_ms)
             group_pending_drop(groups, pending);
@@ -268,15 +268,15 @@ expire_members(struct groups *groups, struct group *group, int64_t time_ms)
 {
     bool any = false;
     struct group_member *next;
-    bool syncs_end = group->sync_ms <= time_ms;
+    bool sync_expired = group->sync_ms <= time_ms;
     for (struct group_member *m = group->first; m; m = next) {
         next = m->next;
-        if (member_is_gone(m, time_ms) || (syncs_end && m->is_unsynced)) {
+        if (member_check_expired(m, time_ms) || (sync_expired && m->is_unsynced)) {
             member_remove(groups, m);
             any = true;
         }
     }
-    if (syncs_end)
+    if (sync_expired)
         group->sync_ms = INT64_MAX;
     return any;
 }
@@ -286,8 +286,8 @@ group_expire(struct groups *groups, struct group *group, int64_t time_ms)
 {
     expire_pending(groups, group, time_ms);
     if (expire_members(groups, group, time_ms))
-        group_shrunk(groups, group, time_ms);
-    if (group->store_ms <= time_ms)
-        store_empty(groups, group, time_ms);
-    group_proceed(groups, group, time_ms);
+        group_on_member_left(groups, group, time_ms);
+    if (group->save_retry_ms <= time_ms)
+        save_empty(groups, group, time_ms);
+    group_try_complete_join(groups, group, time_ms);
 }

@@ -12,12 +12,12 @@ copy_text(struct groups *groups, char **to, const char *from)
 {
     if (!from || from[0] == '\0')
         return true;
-    groups_set_text(groups, to, strdup(from));
+    groups_set_string(groups, to, strdup(from));
     return *to != NULL;
 }
 
 static bool
-makes_sense(const struct group_image *image)
+image_is_valid(const struct group_image *image)
 {
     if (!image->id || image->id[0] == '\0' || image->generation < 0 || image->member_count < 0)
         return false;
@@ -59,7 +59,8 @@ add_member(struct groups *groups, struct group *group, int64_t time_ms,
 }
 
 static bool
-fill(struct groups *groups, struct group *group, int64_t time_ms, const struct group_image *image)
+fill_group(
+    struct groups *groups, struct group *group, int64_t time_ms, const struct group_image *image)
 {
     if (!copy_text(groups, &group->protocol_type, image->protocol_type) ||
         !copy_text(groups, &group->protocol, image->protocol))
@@ -77,14 +78,14 @@ int
 groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *image)
 {
     int64_t time_ms = groups_time(groups, now_ms);
-    if (!makes_sense(image) || groups_find(groups, image->id))
+    if (!image_is_valid(image) || groups_find(groups, image->id))
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the metadata of group %s makes no sense",
             image->id ? image->id : "(null)");
     struct group *group = groups_add(groups, image->id);
     if (!group)
         return err_no_memory();
     group->generation = image->generation;
-    bool filled = fill(groups, group, time_ms, image);
+    bool filled = fill_group(groups, group, time_ms, image);
     if (!filled) {
         while (group->first)
             member_remove(groups, group->first);

@@ -7,8 +7,8 @@
 
 enum { HEAD_BYTES = 6 }; /* a version, and how many topics follow */
 
-enum subscription_end
-subscription_walk_metadata(
+enum subscription_status
+subscription_each_topic_in(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context)
 {
     const uint8_t *at = metadata.data, *end = at + (metadata.len > 0 ? metadata.len : 0);
@@ -26,65 +26,64 @@ subscription_walk_metadata(
     return SUBSCRIPTION_ALL;
 }
 
-enum subscription_end
-subscription_walk(const struct group *group,
+enum subscription_status
+subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context)
 {
-    enum subscription_end end = SUBSCRIPTION_ALL;
+    enum subscription_status end = SUBSCRIPTION_ALL;
     if (!group->first)
         return SUBSCRIPTION_ALL;
     if (!group->protocol_type || strcmp(group->protocol_type, SUBSCRIPTION_CONSUMER) != 0)
         return SUBSCRIPTION_UNREADABLE;
     for (const struct group_member *m = group->first; m && end != SUBSCRIPTION_FOUND; m = m->next) {
-        enum subscription_end one =
-            subscription_walk_metadata(m->protocols[0].metadata, each, context);
+        enum subscription_status one =
+            subscription_each_topic_in(m->protocols[0].metadata, each, context);
         if (one != SUBSCRIPTION_ALL)
             end = one;
     }
     return end;
 }
 
-struct questions {
-    struct subscription_question *sorted;
+struct query_set {
+    struct subscription_query *sorted;
     size_t count;
 };
 
 static int
-by_topic(const void *a, const void *b)
+compare_queries(const void *a, const void *b)
 {
-    const struct subscription_question *x = a, *y = b;
+    const struct subscription_query *x = a, *y = b;
     return x->n != y->n ? (x->n > y->n) - (x->n < y->n) : memcmp(x->topic, y->topic, x->n);
 }
 
-static struct subscription_question *
-find(const struct questions *all, const char *topic, size_t n)
+static struct subscription_query *
+find_query(const struct query_set *all, const char *topic, size_t n)
 {
-    const struct subscription_question wanted = {.topic = topic, .n = n};
-    return bsearch(&wanted, all->sorted, all->count, sizeof wanted, by_topic);
+    const struct subscription_query key = {.topic = topic, .n = n};
+    return bsearch(&key, all->sorted, all->count, sizeof key, compare_queries);
 }
 
 static bool
-note_read(void *context, const char *topic, size_t n)
+mark_subscribed(void *context, const char *topic, size_t n)
 {
-    const struct subscription_question *found = find(context, topic, n);
+    const struct subscription_query *found = find_query(context, topic, n);
     if (found)
-        *found->is_read = true;
+        *found->is_subscribed = true;
     return false;
 }
 
 void
-subscription_answer(
-    const struct group *group, struct subscription_question *questions, size_t count)
+subscription_resolve(const struct group *group, struct subscription_query *queries, size_t count)
 {
-    struct questions all = {questions, count};
+    struct query_set all = {queries, count};
     if (count == 0)
         return;
-    qsort(questions, count, sizeof *questions, by_topic);
+    qsort(queries, count, sizeof *queries, compare_queries);
     for (size_t i = 0; i < count; i++)
-        *questions[i].is_read = false;
-    bool unreadable = subscription_walk(group, note_read, &all) != SUBSCRIPTION_ALL;
+        *queries[i].is_subscribed = false;
+    bool unreadable = subscription_each_topic(group, mark_subscribed, &all) != SUBSCRIPTION_ALL;
     /* Of several questions for one topic a search always finds the same. */
     for (size_t i = 0; i < count; i++)
-        *questions[i].is_read =
-            unreadable || *find(&all, questions[i].topic, questions[i].n)->is_read;
+        *queries[i].is_subscribed =
+            unreadable || *find_query(&all, queries[i].topic, queries[i].n)->is_subscribed;
 }

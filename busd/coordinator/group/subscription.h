@@ -11,7 +11,7 @@
 #define SUBSCRIPTION_CONSUMER "consumer"
 
 /** What a walk over the topics of a group ended with. */
-enum subscription_end {
+enum subscription_status {
     SUBSCRIPTION_ALL = 0,        /* each() has seen all */
     SUBSCRIPTION_FOUND = 1,      /* each() returned true */
     SUBSCRIPTION_UNREADABLE = 2, /* some member's metadata cannot be read */
@@ -21,23 +21,23 @@ enum subscription_end {
  * Calls `each` with every topic (`n` bytes, no NUL) that a member of the group reads, until it
  * returns true. Borrows all. Thread: any. Blocks: no.
  */
-enum subscription_end subscription_walk(const struct group *group,
+enum subscription_status subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context);
 
 /** The same for the metadata that a member joins with. */
-enum subscription_end subscription_walk_metadata(
+enum subscription_status subscription_each_topic_in(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context);
 
 /** A topic that is asked about. */
-struct subscription_question {
+struct subscription_query {
     const char *topic; /* borrowed; `n` bytes */
     size_t n;
-    bool *is_read; /* gets the answer */
+    bool *is_subscribed; /* gets the answer */
 };
 
 /** Whether members of the group read these topics, in one walk; also true where that cannot be
  * told. It changes the order of the questions. */
-void subscription_answer(
-    const struct group *group, struct subscription_question *questions, size_t count);
+void subscription_resolve(
+    const struct group *group, struct subscription_query *queries, size_t count);
 
 #endif

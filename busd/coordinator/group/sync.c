@@ -20,20 +20,20 @@ group_check_member(const struct group *group, const char *member_id, const char 
 }
 
 static enum bus_err
-check_claim(const struct group *group, const struct group_claim *claim)
+check_member_ref(const struct group *group, const struct group_member_ref *ref)
 {
-    enum bus_err error = group_check_member(group, claim->member_id, claim->instance_id);
+    enum bus_err error = group_check_member(group, ref->member_id, ref->instance_id);
     if (error)
         return error;
-    return claim->generation == group->generation ? BUS_ERR_NONE : BUS_ERR_ILLEGAL_GENERATION;
+    return ref->generation == group->generation ? BUS_ERR_NONE : BUS_ERR_ILLEGAL_GENERATION;
 }
 
 /* ---- SyncGroup ------------------------------------------------------------------------------ */
 
 static bool
-differs(const char *told, const char *is)
+differs(const char *requested, const char *actual)
 {
-    return told && (!is || strcmp(told, is) != 0);
+    return requested && (!actual || strcmp(requested, actual) != 0);
 }
 
 static enum bus_err
@@ -41,7 +41,7 @@ check_sync(const struct group *group, const struct group_sync *sync)
 {
     if (!group)
         return BUS_ERR_UNKNOWN_MEMBER_ID;
-    enum bus_err error = check_claim(group, &sync->claim);
+    enum bus_err error = check_member_ref(group, &sync->ref);
     if (error)
         return error;
     if (differs(sync->protocol_type, group->protocol_type) ||
@@ -51,7 +51,7 @@ check_sync(const struct group *group, const struct group_sync *sync)
 }
 
 static void
-note_sync(struct group_member *member)
+mark_synced(struct group_member *member)
 {
     struct group *group = member->group;
     member->is_unsynced = false;
@@ -63,18 +63,18 @@ note_sync(struct group_member *member)
 
 /** Gives every member what the leader has for it; who is not named gets nothing. */
 static bool
-assign(struct groups *groups, struct group *group, const struct group_sync *sync)
+apply_assignments(struct groups *groups, struct group *group, const struct group_sync *sync)
 {
     for (struct group_member *m = group->first; m; m = m->next)
         member_assign(groups, m, (struct bytes){NULL, 0});
     int64_t bytes = groups->bytes;
-    for (int32_t i = 0; i < sync->share_count; i++)
-        bytes += sync->shares[i].assignment.len;
-    if (bytes > groups->rules.bytes_max)
+    for (int32_t i = 0; i < sync->assignment_count; i++)
+        bytes += sync->assignments[i].assignment.len;
+    if (bytes > groups->config.bytes_max)
         return false;
-    for (int32_t i = 0; i < sync->share_count; i++) {
-        struct group_member *m = group_member_find(group, sync->shares[i].member_id);
-        if (m && !member_assign(groups, m, sync->shares[i].assignment))
+    for (int32_t i = 0; i < sync->assignment_count; i++) {
+        struct group_member *m = group_member_find(group, sync->assignments[i].member_id);
+        if (m && !member_assign(groups, m, sync->assignments[i].assignment))
             return false;
     }
     return true;
@@ -91,27 +91,27 @@ group_assignment_saved(
         if (error)
             member_assign(groups, m, (struct bytes){NULL, 0});
         if (m->sync) {
-            member_answer_sync(groups, m, error);
+            member_respond_sync(groups, m, error);
             member_touch(m, time_ms);
         }
     }
     if (error)
-        group_prepare(groups, group, time_ms);
+        group_prepare_rebalance(groups, group, time_ms);
 }
 
 /** The leader's word counts once it is on stable storage. */
 static void
-take_assignment(
+accept_assignment(
     struct groups *groups, struct group *group, const struct group_sync *sync, int64_t time_ms)
 {
-    int outcome = -BUS_ERR_NO_MEMORY;
+    int status = -BUS_ERR_NO_MEMORY;
     if (group->assignment_save != 0)
         return;
-    if (assign(groups, group, sync))
-        group->assignment_save = group_save(groups, group, &outcome);
-    if (outcome != 0)
+    if (apply_assignments(groups, group, sync))
+        group->assignment_save = group_save(groups, group, &status);
+    if (status != 0)
         group_assignment_saved(
-            groups, group, time_ms, outcome < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE);
+            groups, group, time_ms, status < 0 ? BUS_ERR_COORDINATOR_NOT_AVAILABLE : BUS_ERR_NONE);
 }
 
 void
@@ -119,21 +119,21 @@ group_sync(struct groups *groups, int64_t now_ms, const struct group_sync *sync,
     struct group_waiter *waiter)
 {
     int64_t time_ms = groups_time(groups, now_ms);
-    struct group *group = groups_find(groups, sync->claim.group_id);
-    struct group_synced refused = {.error = check_sync(group, sync)};
-    if (refused.error) {
-        groups->ops.synced(groups->ops.context, waiter, &refused);
+    struct group *group = groups_find(groups, sync->ref.group_id);
+    struct group_sync_result rejected = {.error = check_sync(group, sync)};
+    if (rejected.error) {
+        groups->ops.synced(groups->ops.context, waiter, &rejected);
         return;
     }
-    struct group_member *member = group_member_find(group, sync->claim.member_id);
-    note_sync(member);
+    struct group_member *member = group_member_find(group, sync->ref.member_id);
+    mark_synced(member);
     member_touch(member, time_ms);
     member_park_sync(groups, member, waiter);
     if (group->state == GROUP_STABLE)
-        member_answer_sync(groups, member, BUS_ERR_NONE);
+        member_respond_sync(groups, member, BUS_ERR_NONE);
     else if (member == group->leader)
-        take_assignment(groups, group, sync, time_ms);
-    group_proceed(groups, group, time_ms);
+        accept_assignment(groups, group, sync, time_ms);
+    group_try_complete_join(groups, group, time_ms);
 }
 
 void
@@ -146,7 +146,7 @@ group_cancel(struct groups *groups, int64_t now_ms, struct group_waiter *waiter)
     struct group *group = member->group;
     waiter->member = NULL;
     member_touch(member, time_ms);
-    if (waiter->syncs) {
+    if (waiter->is_sync) {
         member->sync = NULL;
     } else {
         member->join = NULL;
@@ -154,68 +154,68 @@ group_cancel(struct groups *groups, int64_t now_ms, struct group_waiter *waiter)
         if (!member->knows_id && !member->instance_id)
             member_remove(groups, member);
     }
-    group_proceed(groups, group, time_ms);
+    group_try_complete_join(groups, group, time_ms);
 }
 
 /* ---- Heartbeat, OffsetCommit ---------------------------------------------------------------- */
 
 enum bus_err
-group_heartbeat(struct groups *groups, int64_t now_ms, const struct group_claim *claim)
+group_heartbeat(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref)
 {
-    struct group *group = groups_find(groups, claim->group_id);
-    enum bus_err error = group ? check_claim(group, claim) : BUS_ERR_UNKNOWN_MEMBER_ID;
+    struct group *group = groups_find(groups, ref->group_id);
+    enum bus_err error = group ? check_member_ref(group, ref) : BUS_ERR_UNKNOWN_MEMBER_ID;
     if (error)
         return error;
     /* A later deadline needs no new timer: when the old one comes, it looks again. */
-    member_touch(group_member_find(group, claim->member_id), groups_time(groups, now_ms));
+    member_touch(group_member_find(group, ref->member_id), groups_time(groups, now_ms));
     return group->state == GROUP_PREPARING ? BUS_ERR_REBALANCE_IN_PROGRESS : BUS_ERR_NONE;
 }
 
 enum bus_err
-group_commit(struct groups *groups, int64_t now_ms, const struct group_claim *claim)
+group_check_commit(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref)
 {
-    struct group *group = groups_find(groups, claim->group_id);
-    if (claim->generation < 0 && (!group || group->state == GROUP_EMPTY))
+    struct group *group = groups_find(groups, ref->group_id);
+    if (ref->generation < 0 && (!group || group->state == GROUP_EMPTY))
         return BUS_ERR_NONE;
     if (!group)
         return BUS_ERR_GROUP_ID_NOT_FOUND;
-    enum bus_err error = check_claim(group, claim);
+    enum bus_err error = check_member_ref(group, ref);
     if (error)
         return error;
     if (group->state == GROUP_COMPLETING)
         return BUS_ERR_REBALANCE_IN_PROGRESS;
-    member_touch(group_member_find(group, claim->member_id), groups_time(groups, now_ms));
+    member_touch(group_member_find(group, ref->member_id), groups_time(groups, now_ms));
     return BUS_ERR_NONE;
 }
 
 /* ---- LeaveGroup ----------------------------------------------------------------------------- */
 
 enum bus_err
-group_leave(struct groups *groups, int64_t now_ms, const struct group_claim *claim)
+group_leave(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref)
 {
     int64_t time_ms = groups_time(groups, now_ms);
-    struct group *group = groups_find(groups, claim->group_id);
-    struct group_pending *pending;
+    struct group *group = groups_find(groups, ref->group_id);
+    struct group_pending_id *pending;
     struct group_member *member = NULL;
     if (!group)
         return BUS_ERR_UNKNOWN_MEMBER_ID;
-    if (claim->member_id[0] != '\0' && (pending = group_pending_find(group, claim->member_id))) {
+    if (ref->member_id[0] != '\0' && (pending = group_pending_find(group, ref->member_id))) {
         group_pending_drop(groups, pending);
     } else {
         /* An operator sends a static member away by its instance id alone. */
-        if (claim->member_id[0] == '\0' && claim->instance_id)
-            member = group_instance_find(group, claim->instance_id);
-        else if (claim->member_id[0] != '\0') {
-            enum bus_err error = group_check_member(group, claim->member_id, claim->instance_id);
+        if (ref->member_id[0] == '\0' && ref->instance_id)
+            member = group_instance_find(group, ref->instance_id);
+        else if (ref->member_id[0] != '\0') {
+            enum bus_err error = group_check_member(group, ref->member_id, ref->instance_id);
             if (error)
                 return error;
-            member = group_member_find(group, claim->member_id);
+            member = group_member_find(group, ref->member_id);
         }
         if (!member)
             return BUS_ERR_UNKNOWN_MEMBER_ID;
         member_remove(groups, member);
-        group_shrunk(groups, group, time_ms);
+        group_on_member_left(groups, group, time_ms);
     }
-    group_proceed(groups, group, time_ms);
+    group_try_complete_join(groups, group, time_ms);
     return BUS_ERR_NONE;
 }

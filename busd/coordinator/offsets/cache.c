@@ -10,7 +10,7 @@
 #include <string.h>
 
 enum {
-    ROW_BYTES = 80, /* key, numbers and what the tree needs for them */
+    ENTRY_OVERHEAD_BYTES = 80, /* key, numbers and what the tree needs for them */
     PAGE_BYTES = 4096,
     PAGE_HEAD_BYTES = 64, /* with what is in front of the text */
 };
@@ -18,25 +18,25 @@ enum {
 /* ---- what it takes in LMDB ------------------------------------------------------------------ */
 
 size_t
-offsets_row_bytes(size_t text_bytes)
+offsets_stored_bytes(size_t text_bytes)
 {
     /* What is longer than half a page has pages of its own. */
-    if (ROW_BYTES + text_bytes <= PAGE_BYTES / 2)
-        return ROW_BYTES + text_bytes;
+    if (ENTRY_OVERHEAD_BYTES + text_bytes <= PAGE_BYTES / 2)
+        return ENTRY_OVERHEAD_BYTES + text_bytes;
     size_t pages = (PAGE_HEAD_BYTES + text_bytes + PAGE_BYTES - 1) / PAGE_BYTES;
-    return ROW_BYTES + pages * PAGE_BYTES;
+    return ENTRY_OVERHEAD_BYTES + pages * PAGE_BYTES;
 }
 
 static size_t
 group_bytes(const struct offsets_group *group)
 {
-    return offsets_row_bytes(strlen(group->name) + group->metadata_bytes);
+    return offsets_stored_bytes(strlen(group->name) + group->metadata_bytes);
 }
 
 static size_t
 entry_bytes(const struct offsets_entry *entry)
 {
-    return offsets_row_bytes(entry->metadata ? strlen(entry->metadata) : 0);
+    return offsets_stored_bytes(entry->metadata ? strlen(entry->metadata) : 0);
 }
 
 /* ---- groups --------------------------------------------------------------------------------- */
@@ -67,36 +67,36 @@ offsets_group_get(struct offsets *o, const char *name)
         err_no_memory();
         return NULL;
     }
-    group->thing.kind = OFFSETS_GROUP;
+    group->node.kind = OFFSETS_GROUP;
     group->number = o->next_number++;
-    group->partition = offsets_partition(o, name);
+    group->partition = offsets_partition_for(o, name);
     group->simple = true;
     o->bytes += group_bytes(group);
-    offsets_dirty(o, &group->thing);
+    offsets_mark_dirty(o, &group->node);
     return group;
 }
 
 /** What the metadata says about how offsets age. */
 static void
-note_kind(struct offsets_group *group)
+classify_group(struct offsets_group *group)
 {
     struct group_metadata_value value;
     group->simple = true;
-    group->members = false;
+    group->has_members = false;
     if (!group->metadata)
         return;
     struct arena arena;
     arena_init(&arena, OFFSETS_ARENA_BYTES_MAX);
     if (offsets_metadata_read(group->metadata, group->metadata_bytes, &value, &arena) == 0) {
         group->simple = value.protocol_type[0] == '\0';
-        group->members = value.members_count > 0;
+        group->has_members = value.members_count > 0;
     }
     arena_fini(&arena);
 }
 
 int
-offsets_group_set(
-    struct offsets *o, struct offsets_group *group, const uint8_t *value, size_t n, int64_t life_ms)
+offsets_group_set_metadata(struct offsets *o, struct offsets_group *group, const uint8_t *value,
+    size_t n, int64_t uptime_ms)
 {
     uint8_t *copy = NULL;
     if (value) {
@@ -111,9 +111,9 @@ offsets_group_set(
     group->metadata = copy;
     group->metadata_bytes = value ? n : 0;
     o->bytes += group_bytes(group);
-    group->since_life_ms = life_ms;
-    note_kind(group);
-    offsets_dirty(o, &group->thing);
+    group->metadata_uptime_ms = uptime_ms;
+    classify_group(group);
+    offsets_mark_dirty(o, &group->node);
     return 0;
 }
 
@@ -126,7 +126,7 @@ offsets_group_drop(struct offsets *o, struct offsets_group *group)
     MUST(o->bytes >= group_bytes(group));
     HASH_DEL(o->groups, group);
     o->bytes -= group_bytes(group);
-    offsets_gone(o, &group->thing);
+    offsets_mark_deleted(o, &group->node);
     free(group->name);
     free(group);
     return true;
@@ -176,10 +176,10 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
         err_no_memory();
         return NULL;
     }
-    topic->thing.kind = OFFSETS_TOPIC_NAME;
+    topic->node.kind = OFFSETS_TOPIC_NAME;
     topic->number = number;
-    const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
-    topic->dead = !now || memcmp(&now->id, id, sizeof *id) != 0;
+    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    topic->dead = !current || memcmp(&current->id, id, sizeof *id) != 0;
     return topic;
 }
 
@@ -187,10 +187,10 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
 struct offsets_topic *
 offsets_topic_find(const struct offsets *o, const char *name)
 {
-    const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
+    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
     struct offsets_topic *topic;
-    if (now)
-        HASH_FIND(hh, o->topics, &now->id, sizeof now->id, topic);
+    if (current)
+        HASH_FIND(hh, o->topics, &current->id, sizeof current->id, topic);
     else
         HASH_FIND_STR(o->unknown_topics, name, topic);
     return topic;
@@ -199,15 +199,15 @@ offsets_topic_find(const struct offsets *o, const char *name)
 struct offsets_topic *
 offsets_topic_get(struct offsets *o, const char *name)
 {
-    static const struct uuid none;
+    static const struct uuid zero_id;
     struct offsets_topic *topic = offsets_topic_find(o, name);
     if (topic)
         return topic;
-    const struct cluster_topic *now = cluster_topic(&o->given.controller->cluster, name);
-    topic = offsets_topic_add(o, name, now ? &now->id : &none, o->next_number);
+    const struct topic_image *current = image_find_topic(&o->options.controller->image, name);
+    topic = offsets_topic_add(o, name, current ? &current->id : &zero_id, o->next_number);
     if (topic) {
         o->next_number++;
-        offsets_dirty(o, &topic->thing);
+        offsets_mark_dirty(o, &topic->node);
     }
     return topic;
 }
@@ -215,9 +215,9 @@ offsets_topic_get(struct offsets *o, const char *name)
 void
 offsets_topic_drop(struct offsets *o, struct offsets_topic *topic)
 {
-    if (topic->entries > 0)
+    if (topic->entry_count > 0)
         return;
-    offsets_gone(o, &topic->thing);
+    offsets_mark_deleted(o, &topic->node);
     free_topic(o, topic);
 }
 
@@ -259,7 +259,7 @@ offsets_entry_get(
         err_no_memory();
         return NULL;
     }
-    entry->thing.kind = OFFSETS_ENTRY;
+    entry->node.kind = OFFSETS_ENTRY;
     entry->group = group;
     entry->topic = topic;
     entry->partition = partition;
@@ -271,13 +271,13 @@ offsets_entry_get(
     }
     DL_PREPEND(group->entries, entry);
     group->entry_count++;
-    topic->entries++;
+    topic->entry_count++;
     o->bytes += entry_bytes(entry);
     return entry;
 }
 
 int
-offsets_entry_describe(
+offsets_entry_set_metadata(
     struct offsets *o, struct offsets_entry *entry, const char *metadata, size_t n)
 {
     char *copy = n > 0 ? strndup(metadata, n) : NULL;
@@ -294,21 +294,21 @@ offsets_entry_describe(
 void
 offsets_entry_drop(struct offsets *o, struct offsets_entry *entry)
 {
-    MUST(entry->group->entry_count > 0 && entry->topic->entries > 0);
+    MUST(entry->group->entry_count > 0 && entry->topic->entry_count > 0);
     HASH_DEL(o->entries, entry);
     DL_DELETE(entry->group->entries, entry);
     entry->group->entry_count--;
     MUST(o->bytes >= entry_bytes(entry));
     o->bytes -= entry_bytes(entry);
-    offsets_gone(o, &entry->thing);
-    if (--entry->topic->entries == 0)
+    offsets_mark_deleted(o, &entry->node);
+    if (--entry->topic->entry_count == 0)
         offsets_topic_drop(o, entry->topic);
     free(entry->metadata);
     free(entry);
 }
 
 struct offsets_entry *
-offsets_entry_named(
+offsets_entry_lookup(
     const struct offsets *o, const char *group_name, const char *topic_name, int32_t partition)
 {
     struct offsets_group *group = offsets_group_find(o, group_name);
@@ -331,7 +331,7 @@ free_group(struct offsets_group *group)
 }
 
 void
-offsets_state_clear(struct offsets *o)
+offsets_cache_clear(struct offsets *o)
 {
     HASH_CLEAR(hh, o->entries);
     while (o->groups) {
@@ -343,6 +343,6 @@ offsets_state_clear(struct offsets *o)
         free_topic(o, o->topics);
     while (o->unknown_topics)
         free_topic(o, o->unknown_topics);
-    o->dirtiest = NULL;
+    o->dirty_head = NULL;
     o->dirty_count = o->bytes = 0;
 }

@@ -17,42 +17,42 @@
 
 enum {
     PREALLOCATE_BYTES = 1 << 20, /* of __consumer_offsets, which grows slowly and has many parts */
-    CODE_INVALID = 0xfffd,       /* what Java makes of bytes that are no UTF-8 */
+    REPLACEMENT_CHARACTER = 0xfffd, /* what Java makes of bytes that are no UTF-8 */
 };
 
 int64_t
-offsets_life_ms(const struct offsets *o)
+offsets_uptime_ms(const struct offsets *o)
 {
-    return o->life_base_ms + clock_source_mono_ms(o->given.clock) - o->opened_ms;
+    return o->uptime_base_ms + clock_source_mono_ms(o->options.clock) - o->opened_ms;
 }
 
 int64_t
-offsets_setting(const struct offsets *o, enum broker_setting row)
+offsets_setting(const struct offsets *o, enum broker_setting id)
 {
-    return settings_int(&o->given.controller->cluster.settings, row);
+    return settings_int(&o->options.controller->image.settings, id);
 }
 
-static const struct cluster_topic *
-own_topic(const struct offsets *o)
+static const struct topic_image *
+find_offsets_topic(const struct offsets *o)
 {
-    return cluster_topic(&o->given.controller->cluster, OFFSETS_TOPIC);
+    return image_find_topic(&o->options.controller->image, OFFSETS_TOPIC);
 }
 
 /* ---- which partition ------------------------------------------------------------------------ */
 
 /** The next code point of UTF-8; `*at` moves behind it. */
 static uint32_t
-next_code(const char **at)
+next_code_point(const char **at)
 {
     const uint8_t *p = (const uint8_t *)*at;
-    int more = p[0] < 0x80 ? 0 : (p[0] & 0xe0) == 0xc0 ? 1 : (p[0] & 0xf0) == 0xe0 ? 2 : 3;
-    bool good = p[0] < 0x80 || (p[0] >= 0xc2 && p[0] <= 0xf4);
-    uint32_t code = more == 0 ? p[0] : p[0] & (0x3fu >> more);
+    int trailing = p[0] < 0x80 ? 0 : (p[0] & 0xe0) == 0xc0 ? 1 : (p[0] & 0xf0) == 0xe0 ? 2 : 3;
+    bool valid = p[0] < 0x80 || (p[0] >= 0xc2 && p[0] <= 0xf4);
+    uint32_t code = trailing == 0 ? p[0] : p[0] & (0x3fu >> trailing);
     int n = 1;
-    while (good && n <= more && (p[n] & 0xc0) == 0x80)
+    while (valid && n <= trailing && (p[n] & 0xc0) == 0x80)
         code = code << 6 | (p[n++] & 0x3f);
     *at += n;
-    return good && n == more + 1 ? code : CODE_INVALID;
+    return valid && n == trailing + 1 ? code : REPLACEMENT_CHARACTER;
 }
 
 /** Java's String.hashCode(): over the UTF-16 of the text. */
@@ -61,7 +61,7 @@ java_hash(const char *text)
 {
     uint32_t hash = 0;
     while (*text) {
-        uint32_t code = next_code(&text);
+        uint32_t code = next_code_point(&text);
         if (code > 0xffff) {
             code -= 0x10000;
             hash = hash * 31 + (0xd800 | code >> 10);
@@ -73,36 +73,37 @@ java_hash(const char *text)
 }
 
 int32_t
-offsets_partition(const struct offsets *o, const char *group)
+offsets_partition_for(const struct offsets *o, const char *group)
 {
     int32_t hash = java_hash(group);
-    if (o->part_count == 0 || hash == INT32_MIN)
+    if (o->partition_count == 0 || hash == INT32_MIN)
         return 0;
-    return (hash < 0 ? -hash : hash) % o->part_count;
+    return (hash < 0 ? -hash : hash) % o->partition_count;
 }
 
 int
 offsets_ready(const struct offsets *o, const char *group)
 {
-    if (o->part_count == 0)
+    if (o->partition_count == 0)
         return 0;
-    const struct offsets_part *part = &o->parts[offsets_partition(o, group)];
-    if (part->ready)
+    const struct offsets_partition *partition = &o->partitions[offsets_partition_for(o, group)];
+    if (partition->ready)
         return 0;
-    if (part->failed)
+    if (partition->failed)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-            OFFSETS_TOPIC "-%" PRId32 " is offline: see busd's trace, and restart it", part->index);
+            OFFSETS_TOPIC "-%" PRId32 " is offline: see busd's trace, and restart it",
+            partition->index);
     return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
-        OFFSETS_TOPIC "-%" PRId32 " cannot be read yet", part->index);
+        OFFSETS_TOPIC "-%" PRId32 " cannot be read yet", partition->index);
 }
 
 bool
 offsets_is_loading(const struct offsets *o)
 {
     int32_t i = 0;
-    while (i < o->part_count && (o->parts[i].ready || o->parts[i].failed))
+    while (i < o->partition_count && (o->partitions[i].ready || o->partitions[i].failed))
         i++;
-    return i < o->part_count;
+    return i < o->partition_count;
 }
 
 /* ---- reading -------------------------------------------------------------------------------- */
@@ -120,7 +121,7 @@ bool
 offsets_find(const struct offsets *o, const char *group, const char *topic, int32_t partition,
     struct offsets_position *position)
 {
-    const struct offsets_entry *entry = offsets_entry_named(o, group, topic, partition);
+    const struct offsets_entry *entry = offsets_entry_lookup(o, group, topic, partition);
     if (!entry || entry->topic->dead)
         return false;
     *position = position_of(entry);
@@ -165,14 +166,14 @@ offsets_each(const struct offsets *o, const char *name,
 }
 
 bool
-offsets_known(const struct offsets *o, const char *name)
+offsets_has_group(const struct offsets *o, const char *name)
 {
     const struct offsets_group *group = offsets_group_find(o, name);
     return group && (group->metadata || group->entries);
 }
 
 static int
-visit(const struct offsets_group *group, offsets_group_visit *each, void *context)
+visit_group(const struct offsets_group *group, offsets_group_visit *each, void *context)
 {
     struct group_metadata_value metadata;
     struct arena arena;
@@ -193,15 +194,16 @@ offsets_each_group(const struct offsets *o, offsets_group_visit *each, void *con
     int rc = 0;
     for (const struct offsets_group *group = o->groups; group && rc == 0; group = group->hh.next)
         if (group->metadata || group->entries)
-            rc = visit(group, each, context);
+            rc = visit_group(group, each, context);
     return rc;
 }
 
 int
-offsets_group(const struct offsets *o, const char *name, offsets_group_visit *each, void *context)
+offsets_visit_group(
+    const struct offsets *o, const char *name, offsets_group_visit *each, void *context)
 {
     const struct offsets_group *group = offsets_group_find(o, name);
-    return group && (group->metadata || group->entries) ? visit(group, each, context) : 0;
+    return group && (group->metadata || group->entries) ? visit_group(group, each, context) : 0;
 }
 
 int
@@ -219,7 +221,7 @@ offsets_each_name(
 
 /** Makes __consumer_offsets. The listener takes it into use. */
 static int
-make_topic(struct offsets *o)
+create_offsets_topic(struct offsets *o)
 {
     char count[24], segment[24], reserve[24];
     snprintf(segment, sizeof segment, "%" PRId64,
@@ -227,50 +229,50 @@ make_topic(struct offsets *o)
     snprintf(reserve, sizeof reserve, "%d", PREALLOCATE_BYTES);
     snprintf(
         count, sizeof count, "%" PRId64, offsets_setting(o, BROKER_OFFSETS_TOPIC_NUM_PARTITIONS));
-    struct command_setting settings[] = {
+    struct setting_change settings[] = {
         {"cleanup.policy", "compact", SETTING_OP_SET},
         {"storage.type", "disk", SETTING_OP_SET},
         {"segment.bytes", segment, SETTING_OP_SET},
         {"segment.preallocate.bytes", reserve, SETTING_OP_SET},
     };
-    struct command command = {
-        .type = COMMAND_TOPIC_CREATE,
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_CREATE,
         .name = OFFSETS_TOPIC,
         .count = (int32_t)strtol(count, NULL, 10),
-        .replicas = {{controller_node(o->given.controller)}, 1},
+        .replicas = {{controller_node_id(o->options.controller)}, 1},
         .settings = settings,
         .setting_count = sizeof settings / sizeof settings[0],
     };
-    int rc = controller_new_id(&command.id);
+    int rc = controller_new_id(&record.id);
     if (rc == 0)
-        rc = controller_propose(o->given.controller, &command);
+        rc = controller_propose(o->options.controller, &record);
     return rc;
 }
 
 /** The partition of a group, ready to take changes. */
 static int
-part_for(struct offsets *o, const char *group, struct offsets_part **part)
+get_ready_partition(struct offsets *o, const char *group, struct offsets_partition **partition)
 {
-    if (o->part_count == 0 && make_topic(o) < 0)
+    if (o->partition_count == 0 && create_offsets_topic(o) < 0)
         return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "making " OFFSETS_TOPIC);
-    if (o->part_count == 0)
+    if (o->partition_count == 0)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " is not there");
     int rc = offsets_ready(o, group);
-    *part = &o->parts[offsets_partition(o, group)];
+    *partition = &o->partitions[offsets_partition_for(o, group)];
     return rc;
 }
 
 /** Queues the job or, after a failure, frees it. */
 static int
-submit(struct offsets_job *made, int rc, struct offsets_job **job)
+submit_job(struct offsets_job *new_job, int rc, struct offsets_job **job)
 {
     if (rc < 0) {
-        offsets_job_free(made);
+        offsets_job_free(new_job);
         return rc;
     }
-    offsets_job_queue(made);
+    offsets_job_queue(new_job);
     if (job)
-        *job = made;
+        *job = new_job;
     return 0;
 }
 
@@ -283,14 +285,14 @@ text_bytes(const char *text)
 /** Each record has the name of the group, so a request may stand for a thousand times its size:
  * what cannot fit a batch is refused before any is made. */
 static int
-check_size(const struct offsets_part *part, const struct offsets_commit *commit)
+check_size(const struct offsets_partition *partition, const struct offsets_commit *commit)
 {
     size_t bytes = commit->count * strlen(commit->group);
     for (size_t i = 0; i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
         bytes += strlen(item->topic) + (item->metadata ? wire_text_bytes(item->metadata) : 0);
     }
-    if (bytes <= offsets_part_bytes_max(part))
+    if (bytes <= offsets_partition_bytes_max(partition))
         return 0;
     return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
         "a change of %zu bytes is more than max.message.bytes of " OFFSETS_TOPIC, bytes);
@@ -298,20 +300,20 @@ check_size(const struct offsets_part *part, const struct offsets_commit *commit)
 
 /** By how much a commit makes more of what is stored. */
 static size_t
-growth(const struct offsets *o, const struct offsets_commit *commit)
+commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit)
 {
-    size_t more = 0;
+    size_t growth = 0;
     if (!offsets_group_find(o, commit->group))
-        more = offsets_row_bytes(strlen(commit->group));
+        growth = offsets_stored_bytes(strlen(commit->group));
     for (size_t i = 0; i < commit->count; i++) {
         const struct offsets_item *item = &commit->items[i];
         const struct offsets_entry *entry =
-            offsets_entry_named(o, commit->group, item->topic, item->partition);
-        size_t has = entry ? offsets_row_bytes(text_bytes(entry->metadata)) : 0;
-        size_t needs = offsets_row_bytes(text_bytes(item->metadata));
-        more += needs > has ? needs - has : 0;
+            offsets_entry_lookup(o, commit->group, item->topic, item->partition);
+        size_t old_bytes = entry ? offsets_stored_bytes(text_bytes(entry->metadata)) : 0;
+        size_t new_bytes = offsets_stored_bytes(text_bytes(item->metadata));
+        growth += new_bytes > old_bytes ? new_bytes - old_bytes : 0;
     }
-    return more;
+    return growth;
 }
 
 /**
@@ -320,18 +322,18 @@ growth(const struct offsets *o, const struct offsets_commit *commit)
  * already can always be replaced.
  */
 static int
-check_room(struct offsets *o, size_t more)
+check_space(struct offsets *o, size_t growth)
 {
-    size_t most = (size_t)offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
-    bool full = more > 0 && o->bytes + o->queued_bytes + more > most;
+    size_t max = (size_t)offsets_setting(o, BROKER_METADATA_MAP_BYTES) / 2;
+    bool full = growth > 0 && o->bytes + o->queued_bytes + growth > max;
     if (!full)
         return 0;
     err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
         "committed offsets fill half of metadata.map.bytes: delete groups that nobody needs, or "
         "raise it");
-    if (!o->told_full)
+    if (!o->logged_full)
         trace(TRACE_WARNING, "%s", err_text());
-    o->told_full = true;
+    o->logged_full = true;
     return -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE;
 }
 
@@ -339,90 +341,91 @@ int
 offsets_commit(struct offsets *o, const struct offsets_commit *commit,
     const struct offsets_waiter *waiter, struct offsets_job **job)
 {
-    struct offsets_part *part;
-    int rc = part_for(o, commit->group, &part);
+    struct offsets_partition *partition;
+    int rc = get_ready_partition(o, commit->group, &partition);
     if (rc == 0)
-        rc = check_size(part, commit);
-    size_t more = rc == 0 ? growth(o, commit) : 0;
+        rc = check_size(partition, commit);
+    size_t growth = rc == 0 ? commit_growth_bytes(o, commit) : 0;
     if (rc == 0)
-        rc = check_room(o, more);
-    struct offsets_job *made = rc == 0 ? offsets_job_new(part, waiter) : NULL;
-    if (!made)
+        rc = check_space(o, growth);
+    struct offsets_job *new_job = rc == 0 ? offsets_job_new(partition, waiter) : NULL;
+    if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
-    made->charged = more;
-    o->queued_bytes += more;
-    int64_t wall_ms = clock_source_wall_ms(o->given.clock);
+    new_job->charged = growth;
+    o->queued_bytes += growth;
+    int64_t wall_ms = clock_source_wall_ms(o->options.clock);
     for (size_t i = 0; i < commit->count && rc == 0; i++)
-        rc = offsets_put_commit(made, commit, &commit->items[i], wall_ms);
-    return submit(made, rc, job);
+        rc = offsets_put_commit(new_job, commit, &commit->items[i], wall_ms);
+    return submit_job(new_job, rc, job);
 }
 
 int
-offsets_delete(struct offsets *o, const struct offsets_commit *wanted,
+offsets_delete(struct offsets *o, const struct offsets_commit *request,
     const struct offsets_waiter *waiter, struct offsets_job **job)
 {
-    struct offsets_part *part;
-    int rc = part_for(o, wanted->group, &part);
+    struct offsets_partition *partition;
+    int rc = get_ready_partition(o, request->group, &partition);
     if (rc == 0)
-        rc = check_size(part, wanted);
-    struct offsets_job *made = rc == 0 ? offsets_job_new(part, waiter) : NULL;
-    if (!made)
+        rc = check_size(partition, request);
+    struct offsets_job *new_job = rc == 0 ? offsets_job_new(partition, waiter) : NULL;
+    if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
-    for (size_t i = 0; i < wanted->count && rc == 0; i++)
-        rc = offsets_put_removal(
-            made, wanted->group, wanted->items[i].topic, wanted->items[i].partition);
-    return submit(made, rc, job);
+    for (size_t i = 0; i < request->count && rc == 0; i++)
+        rc = offsets_put_tombstone(
+            new_job, request->group, request->items[i].topic, request->items[i].partition);
+    return submit_job(new_job, rc, job);
 }
 
 /** A group on its way out. */
-struct farewell {
+struct group_deletion {
     const char *group;
     struct offsets_job *job;
     int rc;
 };
 
 static void
-remove_one(struct farewell *farewell, const char *topic, int32_t partition)
+add_tombstone(struct group_deletion *deletion, const char *topic, int32_t partition)
 {
-    if (farewell->rc == 0)
-        farewell->rc = offsets_put_removal(farewell->job, farewell->group, topic, partition);
-    if (farewell->rc < 0 || !offsets_job_is_full(farewell->job))
+    if (deletion->rc == 0)
+        deletion->rc = offsets_put_tombstone(deletion->job, deletion->group, topic, partition);
+    if (deletion->rc < 0 || !offsets_job_is_full(deletion->job))
         return;
-    struct offsets_job *next = offsets_job_new(farewell->job->part, NULL);
+    struct offsets_job *next = offsets_job_new(deletion->job->partition, NULL);
     if (!next) {
-        farewell->rc = -BUS_ERR_NO_MEMORY;
+        deletion->rc = -BUS_ERR_NO_MEMORY;
         return;
     }
     next->continues = true;
-    offsets_job_queue(farewell->job);
-    farewell->job = next;
+    offsets_job_queue(deletion->job);
+    deletion->job = next;
 }
 
 static void
-remove_pending(void *context, const struct offsets_record *record)
+tombstone_pending_commit(void *context, const struct offsets_record *record)
 {
-    struct farewell *farewell = context;
-    if (strcmp(record->group, farewell->group) == 0)
-        remove_one(farewell, record->topic, record->partition);
+    struct group_deletion *deletion = context;
+    if (strcmp(record->group, deletion->group) == 0)
+        add_tombstone(deletion, record->topic, record->partition);
 }
 
 int
 offsets_delete_group(struct offsets *o, const char *name, const struct offsets_waiter *waiter,
     struct offsets_job **job)
 {
-    struct offsets_part *part;
-    int rc = part_for(o, name, &part);
-    struct farewell farewell = {.group = name, .job = rc == 0 ? offsets_job_new(part, NULL) : NULL};
-    if (!farewell.job)
+    struct offsets_partition *partition;
+    int rc = get_ready_partition(o, name, &partition);
+    struct group_deletion deletion = {
+        .group = name, .job = rc == 0 ? offsets_job_new(partition, NULL) : NULL};
+    if (!deletion.job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
-    offsets_each_pending(part, remove_pending, &farewell);
+    offsets_each_pending(partition, tombstone_pending_commit, &deletion);
     const struct offsets_group *group = offsets_group_find(o, name);
     for (const struct offsets_entry *e = group ? group->entries : NULL; e; e = e->next)
-        remove_one(&farewell, e->topic->name, e->partition);
-    rc = farewell.rc < 0 ? farewell.rc : offsets_put_group(farewell.job, name, NULL);
+        add_tombstone(&deletion, e->topic->name, e->partition);
+    rc = deletion.rc < 0 ? deletion.rc : offsets_put_group(deletion.job, name, NULL);
     if (waiter)
-        farewell.job->waiter = *waiter;
-    return submit(farewell.job, rc, job);
+        deletion.job->waiter = *waiter;
+    return submit_job(deletion.job, rc, job);
 }
 
 int
@@ -430,20 +433,20 @@ offsets_store_group(struct offsets *o, const char *group,
     const struct group_metadata_value *metadata, const struct offsets_waiter *waiter,
     struct offsets_job **job)
 {
-    struct offsets_part *part;
-    int rc = part_for(o, group, &part);
-    struct offsets_job *made = rc == 0 ? offsets_job_new(part, waiter) : NULL;
-    if (!made)
+    struct offsets_partition *partition;
+    int rc = get_ready_partition(o, group, &partition);
+    struct offsets_job *new_job = rc == 0 ? offsets_job_new(partition, waiter) : NULL;
+    if (!new_job)
         return rc < 0 ? rc : -BUS_ERR_NO_MEMORY;
     struct group_metadata_value stored = *metadata;
     if (stored.current_state_timestamp < 0)
-        stored.current_state_timestamp = clock_source_wall_ms(o->given.clock);
-    rc = offsets_put_group(made, group, &stored);
-    return submit(made, rc, job);
+        stored.current_state_timestamp = clock_source_wall_ms(o->options.clock);
+    rc = offsets_put_group(new_job, group, &stored);
+    return submit_job(new_job, rc, job);
 }
 
 void
-offsets_forget_waiter(struct offsets_job *job)
+offsets_cancel_wait(struct offsets_job *job)
 {
     job->waiter.done = NULL;
 }
@@ -451,46 +454,46 @@ offsets_forget_waiter(struct offsets_job *job)
 /* ---- the whole ------------------------------------------------------------------------------ */
 
 static void
-run_parts(struct offsets *o)
+run_partitions(struct offsets *o)
 {
-    for (int32_t i = 0; i < o->part_count; i++)
-        offsets_part_run(&o->parts[i]);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        offsets_partition_run(&o->partitions[i]);
 }
 
 /** The topic of the offsets came into being. */
 static void
-take_topic(struct offsets *o, const struct cluster_topic *topic)
+on_offsets_topic_created(struct offsets *o, const struct topic_image *topic)
 {
-    if (offsets_parts_open(o, topic) < 0) {
+    if (offsets_partitions_open(o, topic) < 0) {
         trace(TRACE_ERROR, OFFSETS_TOPIC ": %s", err_text());
         return;
     }
-    run_parts(o);
+    run_partitions(o);
 }
 
 /** The topic of the offsets was deleted, and all that was in it. */
 static void
-lose_topic(struct offsets *o)
+on_offsets_topic_deleted(struct offsets *o)
 {
-    for (int32_t i = 0; i < o->part_count; i++)
-        offsets_rows_forget(o, i);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        offsets_discard_partition(o, i);
     err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " was deleted");
-    offsets_parts_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    offsets_partitions_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
 }
 
 static void
-changed(void *context, const struct changes *changes)
+on_metadata_changed(void *context, const struct metadata_delta *delta)
 {
     struct offsets *o = context;
     if (!o->listening)
         return;
-    bool own = changes->topic && strcmp(changes->topic->name, OFFSETS_TOPIC) == 0;
-    if (changes->type == COMMAND_TOPIC_CREATE && own)
-        take_topic(o, changes->topic);
-    else if (changes->type == COMMAND_TOPIC_DELETE && own)
-        lose_topic(o);
-    else if (changes->type == COMMAND_TOPIC_DELETE)
-        offsets_topic_deleted(o, changes->topic);
+    bool is_offsets_topic = delta->topic && strcmp(delta->topic->name, OFFSETS_TOPIC) == 0;
+    if (delta->type == METADATA_TOPIC_CREATE && is_offsets_topic)
+        on_offsets_topic_created(o, delta->topic);
+    else if (delta->type == METADATA_TOPIC_DELETE && is_offsets_topic)
+        on_offsets_topic_deleted(o);
+    else if (delta->type == METADATA_TOPIC_DELETE)
+        offsets_topic_deleted(o, delta->topic);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
 }
 
@@ -500,9 +503,9 @@ offsets_run(struct offsets *o)
     if (o->running)
         return;
     o->running = true;
-    run_parts(o);
+    run_partitions(o);
     offsets_expire_run(o);
-    offsets_rows_run(o);
+    offsets_snapshot_run(o);
     o->running = false;
     task_set_deadline(&o->task, offsets_deadline_ms(o));
 }
@@ -514,7 +517,7 @@ run_task(void *context)
 }
 
 static void
-earlier(int64_t *deadline, int64_t other)
+update_deadline(int64_t *deadline, int64_t other)
 {
     if (other >= 0 && (*deadline < 0 || other < *deadline))
         *deadline = other;
@@ -524,31 +527,31 @@ int64_t
 offsets_deadline_ms(const struct offsets *o)
 {
     int64_t deadline = -1;
-    for (int32_t i = 0; i < o->part_count; i++)
-        earlier(&deadline, offsets_part_deadline_ms(&o->parts[i]));
-    if (!o->saving.running && !o->saving.broken)
-        earlier(&deadline, o->saving.due_ms);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        update_deadline(&deadline, offsets_partition_deadline_ms(&o->partitions[i]));
+    if (!o->snapshot.running && !o->snapshot.broken)
+        update_deadline(&deadline, o->snapshot.due_ms);
     if (o->groups)
-        earlier(&deadline, o->check_ms);
+        update_deadline(&deadline, o->expiration_check_ms);
     return deadline;
 }
 
 static int
-load(struct offsets *o)
+load_offsets(struct offsets *o)
 {
-    const struct cluster_topic *topic = own_topic(o);
-    int rc = topic ? offsets_parts_open(o, topic) : 0;
+    const struct topic_image *topic = find_offsets_topic(o);
+    int rc = topic ? offsets_partitions_open(o, topic) : 0;
     if (rc == 0)
-        rc = offsets_rows_load(o);
+        rc = offsets_snapshot_load(o);
     return rc;
 }
 
 static void
-release(struct offsets *o)
+free_offsets(struct offsets *o)
 {
-    offsets_parts_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    offsets_state_clear(o);
-    offsets_rows_fini(o);
+    offsets_partitions_close(o, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    offsets_cache_clear(o);
+    offsets_snapshot_fini(o);
     task_fini(&o->task);
     arena_fini(&o->arena);
     buf_fini(&o->scratch);
@@ -561,23 +564,24 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
     struct offsets *o = calloc(1, sizeof *o);
     if (!o)
         return err_no_memory();
-    o->given = *options;
-    o->saving.due_ms = -1;
+    o->options = *options;
+    o->snapshot.due_ms = -1;
     o->opened_ms = clock_source_mono_ms(options->clock);
-    o->check_ms = o->opened_ms + offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
+    o->expiration_check_ms =
+        o->opened_ms + offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     buf_init(&o->scratch);
     arena_init(&o->arena, OFFSETS_ARENA_BYTES_MAX);
     int rc = task_init(&o->task, options->tasks, TASK_SYSTEM, run_task, o);
     if (rc == 0)
-        rc = load(o);
+        rc = load_offsets(o);
     if (rc < 0) {
-        release(o);
+        free_offsets(o);
         return err_prefix(rc, "committed offsets");
     }
-    run_parts(o);
+    run_partitions(o);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
     o->listening = true;
-    o->listener = (struct controller_listener){.changed = changed, .context = o};
+    o->listener = (struct controller_listener){.changed = on_metadata_changed, .context = o};
     controller_listen(options->controller, &o->listener);
     *offsets = o;
     return 0;
@@ -589,10 +593,10 @@ offsets_close(struct offsets **offsets)
     struct offsets *o = *offsets;
     if (!o)
         return;
-    for (int32_t i = 0; i < o->part_count; i++)
-        offsets_part_settle(&o->parts[i]);
-    offsets_rows_settle(o);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        offsets_partition_drain(&o->partitions[i]);
+    offsets_snapshot_flush(o);
     err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "busd is ending");
-    release(o);
+    free_offsets(o);
     *offsets = NULL;
 }

@@ -24,7 +24,7 @@
 
 struct clock_source;
 struct controller;
-struct logs;
+struct log_cache;
 struct task_queue;
 struct worker;
 
@@ -35,9 +35,9 @@ struct offsets_job;
 
 /** How a group is used at the moment: what its offsets expire by. */
 enum offsets_usage {
-    OFFSETS_UNUSED = 0,     /* it has no members */
-    OFFSETS_READS_ANY = 1,  /* it cannot be told what its members read: all offsets stay */
-    OFFSETS_READS_TOLD = 2, /* those of the topics that were told stay */
+    OFFSETS_UNUSED = 0,       /* it has no members */
+    OFFSETS_READS_ANY = 1,    /* it cannot be told what its members read: all offsets stay */
+    OFFSETS_READS_LISTED = 2, /* those of the topics that were told stay */
 };
 
 /** Is told of a topic that members read: `n` bytes from a client, no NUL behind. Returns false. */
@@ -50,7 +50,7 @@ struct offsets_ops {
         void *context, const char *group, offsets_topic_read *each, void *each_context);
     /** Nothing is left of a group: its last offset expired or was deleted with its topic, and it
      * has no members. May be NULL. */
-    void (*forgotten)(void *context, const char *group);
+    void (*on_group_removed)(void *context, const char *group);
 };
 
 struct offsets_options {
@@ -59,7 +59,7 @@ struct offsets_options {
     const struct clock_source *clock;
     struct task_queue *tasks;
     struct controller *controller;
-    struct logs *logs;
+    struct log_cache *cache;
     struct worker *worker; /* does the LMDB transactions */
 };
 
@@ -84,7 +84,7 @@ void offsets_run(struct offsets *offsets);
 int64_t offsets_deadline_ms(const struct offsets *offsets);
 
 /** Which partition of the topic a group belongs to; 0 while there is no topic. */
-int32_t offsets_partition(const struct offsets *offsets, const char *group);
+int32_t offsets_partition_for(const struct offsets *offsets, const char *group);
 
 /** Whether the group can be served: 0, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. */
 int offsets_ready(const struct offsets *offsets, const char *group);
@@ -117,7 +117,7 @@ int offsets_each(const struct offsets *offsets, const char *group,
     void *context);
 
 /** Whether anything is stored of a group: offsets or metadata. */
-bool offsets_known(const struct offsets *offsets, const char *group);
+bool offsets_has_group(const struct offsets *offsets, const char *group);
 
 /** Called with a group and its metadata (read back from the record, borrowed during the call), or
  * NULL when it has offsets only. May change nothing here. 0 or a failure. */
@@ -131,7 +131,7 @@ typedef int offsets_group_visit(
 int offsets_each_group(const struct offsets *offsets, offsets_group_visit *each, void *context);
 
 /** The same for one group; 0 without a call when nothing is stored of it. */
-int offsets_group(
+int offsets_visit_group(
     const struct offsets *offsets, const char *group, offsets_group_visit *each, void *context);
 
 /** As offsets_each_group(), names only. */
@@ -180,7 +180,7 @@ int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
 
 /** OffsetDelete: removes the offsets of `items` (topic and partition count; those that do not
  * exist are passed over). Otherwise as offsets_commit(). */
-int offsets_delete(struct offsets *offsets, const struct offsets_commit *wanted,
+int offsets_delete(struct offsets *offsets, const struct offsets_commit *request,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 
 /** Removes all of a group, metadata too. A large one takes several batches: after a failure some of
@@ -198,6 +198,6 @@ int offsets_store_group(struct offsets *offsets, const char *group,
     struct offsets_job **job);
 
 /** Whoever waits for the job is gone: nobody is told. The change happens all the same. */
-void offsets_forget_waiter(struct offsets_job *job);
+void offsets_cancel_wait(struct offsets_job *job);
 
 #endif

@@ -24,14 +24,14 @@ enum {
 /* ---- jobs ----------------------------------------------------------------------------------- */
 
 struct offsets_job *
-offsets_job_new(struct offsets_part *part, const struct offsets_waiter *waiter)
+offsets_job_new(struct offsets_partition *partition, const struct offsets_waiter *waiter)
 {
     struct offsets_job *job = calloc(1, sizeof *job);
     if (!job) {
         err_no_memory();
         return NULL;
     }
-    job->part = part;
+    job->partition = partition;
     if (waiter)
         job->waiter = *waiter;
     buf_init(&job->records);
@@ -41,15 +41,16 @@ offsets_job_new(struct offsets_part *part, const struct offsets_waiter *waiter)
 void
 offsets_job_free(struct offsets_job *job)
 {
-    MUST(job->part->offsets->queued_bytes >= job->charged);
-    job->part->offsets->queued_bytes -= job->charged;
+    MUST(job->partition->offsets->queued_bytes >= job->charged);
+    job->partition->offsets->queued_bytes -= job->charged;
     buf_fini(&job->records);
     free(job);
 }
 
 /** Appends length, version and content of a key or a value. */
 static int
-put_part(struct offsets_job *job, const struct schema *schema, int16_t version, const void *content)
+put_field(
+    struct offsets_job *job, const struct schema *schema, int16_t version, const void *content)
 {
     size_t at = job->records.length;
     buf_extend(&job->records, LENGTH_BYTES + VERSION_BYTES);
@@ -70,9 +71,9 @@ put_part(struct offsets_job *job, const struct schema *schema, int16_t version, 
 static int
 put_tombstone(struct offsets_job *job)
 {
-    uint8_t none[LENGTH_BYTES];
-    bytes_put_i32(none, -1);
-    buf_put(&job->records, none, sizeof none);
+    uint8_t null_length[LENGTH_BYTES];
+    bytes_put_i32(null_length, -1);
+    buf_put(&job->records, null_length, sizeof null_length);
     return buf_failed(&job->records) ? err_no_memory() : 0;
 }
 
@@ -109,20 +110,20 @@ offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
             value.expire_timestamp = INT64_MAX;
     }
     size_t before = job->records.length;
-    job->commits = true;
-    int rc = put_part(job, &offset_commit_key_schema, KEY_COMMIT, &key);
+    job->has_commits = true;
+    int rc = put_field(job, &offset_commit_key_schema, KEY_COMMIT, &key);
     if (rc == 0)
-        rc = put_part(job, &offset_commit_value_schema, version, &value);
+        rc = put_field(job, &offset_commit_value_schema, version, &value);
     return end_record(job, before, rc);
 }
 
 int
-offsets_put_removal(
+offsets_put_tombstone(
     struct offsets_job *job, const char *group, const char *topic, int32_t partition)
 {
     struct offset_commit_key key = {.group = group, .topic = topic, .partition = partition};
     size_t before = job->records.length;
-    int rc = put_part(job, &offset_commit_key_schema, KEY_COMMIT, &key);
+    int rc = put_field(job, &offset_commit_key_schema, KEY_COMMIT, &key);
     if (rc == 0)
         rc = put_tombstone(job);
     return end_record(job, before, rc);
@@ -134,15 +135,15 @@ offsets_put_group(
 {
     struct group_metadata_key key = {.group = group};
     size_t before = job->records.length;
-    int rc = put_part(job, &group_metadata_key_schema, KEY_GROUP, &key);
+    int rc = put_field(job, &group_metadata_key_schema, KEY_GROUP, &key);
     if (rc == 0)
-        rc = metadata ? put_part(job, &group_metadata_value_schema, VALUE_GROUP, metadata)
+        rc = metadata ? put_field(job, &group_metadata_value_schema, VALUE_GROUP, metadata)
                       : put_tombstone(job);
     return end_record(job, before, rc);
 }
 
 static const uint8_t *
-next_part(const struct offsets_job *job, size_t *at, int32_t *n)
+next_field(const struct offsets_job *job, size_t *at, int32_t *n)
 {
     const uint8_t *from = job->records.data + *at;
     *n = bytes_get_i32(from);
@@ -151,12 +152,12 @@ next_part(const struct offsets_job *job, size_t *at, int32_t *n)
 }
 
 bool
-offsets_next_record(const struct offsets_job *job, size_t *at, struct offsets_raw *raw)
+offsets_next_record(const struct offsets_job *job, size_t *at, struct offsets_raw_record *raw)
 {
     if (*at >= job->records.length)
         return false;
-    raw->key = next_part(job, at, &raw->key_bytes);
-    raw->value = next_part(job, at, &raw->value_bytes);
+    raw->key = next_field(job, at, &raw->key_bytes);
+    raw->value = next_field(job, at, &raw->value_bytes);
     MUST(raw->key && *at <= job->records.length);
     return true;
 }
@@ -171,14 +172,15 @@ version_of(const uint8_t *bytes, int64_t n)
 }
 
 static int
-no_sense(const char *what, int16_t version)
+fail_bad_version(const char *what, int16_t version)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "a record of " OFFSETS_TOPIC " has %s of version %d",
         what, version);
 }
 
 static int
-read_commit(const struct offsets_raw *raw, struct offsets_record *record, struct arena *arena)
+read_commit(
+    const struct offsets_raw_record *raw, struct offsets_record *record, struct arena *arena)
 {
     struct offset_commit_key key;
     int rc = wire_decode(&offset_commit_key_schema, version_of(raw->key, raw->key_bytes),
@@ -189,11 +191,11 @@ read_commit(const struct offsets_raw *raw, struct offsets_record *record, struct
     record->group = key.group;
     record->topic = key.topic;
     record->partition = key.partition;
-    if (record->removed)
+    if (record->is_tombstone)
         return 0;
     int16_t version = version_of(raw->value, raw->value_bytes);
     if (version < 0 || version > offset_commit_value_schema.max)
-        return no_sense("an offset", version);
+        return fail_bad_version("an offset", version);
     return wire_decode(&offset_commit_value_schema, version, raw->value + VERSION_BYTES,
         (size_t)raw->value_bytes - VERSION_BYTES, &record->commit, arena);
 }
@@ -204,13 +206,13 @@ offsets_metadata_read(
 {
     int16_t version = version_of(value, (int64_t)n);
     if (version < 0 || version > group_metadata_value_schema.max)
-        return no_sense("a group", version);
+        return fail_bad_version("a group", version);
     return wire_decode(&group_metadata_value_schema, version, value + VERSION_BYTES,
         n - VERSION_BYTES, metadata, arena);
 }
 
 static int
-read_group(const struct offsets_raw *raw, struct offsets_record *record, struct arena *arena)
+read_group(const struct offsets_raw_record *raw, struct offsets_record *record, struct arena *arena)
 {
     struct group_metadata_key key;
     int rc = wire_decode(&group_metadata_key_schema, KEY_GROUP, raw->key + VERSION_BYTES,
@@ -219,23 +221,23 @@ read_group(const struct offsets_raw *raw, struct offsets_record *record, struct 
         return rc;
     record->type = OFFSETS_RECORD_GROUP;
     record->group = key.group;
-    return record->removed ? 0
-                           : offsets_metadata_read(
-                                 raw->value, (size_t)raw->value_bytes, &record->metadata, arena);
+    return record->is_tombstone ? 0
+                                : offsets_metadata_read(raw->value, (size_t)raw->value_bytes,
+                                      &record->metadata, arena);
 }
 
 int
 offsets_record_read(
-    const struct offsets_raw *raw, struct offsets_record *record, struct arena *arena)
+    const struct offsets_raw_record *raw, struct offsets_record *record, struct arena *arena)
 {
-    *record = (struct offsets_record){.removed = raw->value_bytes < 0};
+    *record = (struct offsets_record){.is_tombstone = raw->value_bytes < 0};
     int16_t version = version_of(raw->key, raw->key_bytes);
     if (version == KEY_GROUP)
         return read_group(raw, record, arena);
     if (version >= 0 && version <= KEY_COMMIT)
         return read_commit(raw, record, arena);
     /* Kafka's newer groups have keys of their own, which mean nothing here. */
-    return version < 0 ? no_sense("a key", version) : 0;
+    return version < 0 ? fail_bad_version("a key", version) : 0;
 }
 
 /* ---- into force ----------------------------------------------------------------------------- */
@@ -262,54 +264,54 @@ apply_commit(struct offsets *o, const struct offsets_record *record)
     entry->leader_epoch = record->commit.leader_epoch;
     entry->commit_ms = record->commit.commit_timestamp;
     entry->retention_ms = retention_of(&record->commit);
-    entry->life_ms = offsets_life_ms(o);
-    offsets_dirty(o, &entry->thing);
+    entry->uptime_ms = offsets_uptime_ms(o);
+    offsets_mark_dirty(o, &entry->node);
     const char *metadata = record->commit.metadata;
-    return offsets_entry_describe(o, entry, metadata, strlen(metadata));
+    return offsets_entry_set_metadata(o, entry, metadata, strlen(metadata));
 }
 
 static void
-apply_removal(struct offsets *o, const struct offsets_record *record)
+apply_tombstone(struct offsets *o, const struct offsets_record *record)
 {
     struct offsets_entry *entry =
-        offsets_entry_named(o, record->group, record->topic, record->partition);
+        offsets_entry_lookup(o, record->group, record->topic, record->partition);
     if (!entry)
         return;
     struct offsets_group *group = entry->group;
     offsets_entry_drop(o, entry);
-    if (offsets_group_drop(o, group) && o->given.ops->forgotten)
-        o->given.ops->forgotten(o->given.context, record->group);
+    if (offsets_group_drop(o, group) && o->options.ops->on_group_removed)
+        o->options.ops->on_group_removed(o->options.context, record->group);
 }
 
 static int
-apply_group(struct offsets *o, const struct offsets_raw *raw, const char *name)
+apply_group(struct offsets *o, const struct offsets_raw_record *raw, const char *name)
 {
     struct offsets_group *group;
     if (raw->value_bytes >= 0) {
         group = offsets_group_get(o, name);
-        return group ? offsets_group_set(
-                           o, group, raw->value, (size_t)raw->value_bytes, offsets_life_ms(o))
+        return group ? offsets_group_set_metadata(
+                           o, group, raw->value, (size_t)raw->value_bytes, offsets_uptime_ms(o))
                      : -BUS_ERR_NO_MEMORY;
     }
     group = offsets_group_find(o, name);
     if (!group)
         return 0;
-    offsets_group_set(o, group, NULL, 0, 0);
-    if (offsets_group_drop(o, group) && o->given.ops->forgotten)
-        o->given.ops->forgotten(o->given.context, name);
+    offsets_group_set_metadata(o, group, NULL, 0, 0);
+    if (offsets_group_drop(o, group) && o->options.ops->on_group_removed)
+        o->options.ops->on_group_removed(o->options.context, name);
     return 0;
 }
 
 int
-offsets_apply(struct offsets *o, const struct offsets_raw *raw)
+offsets_apply(struct offsets *o, const struct offsets_raw_record *raw)
 {
     struct offsets_record record;
     arena_reset(&o->arena);
     int rc = offsets_record_read(raw, &record, &o->arena);
     if (rc == 0 && record.type == OFFSETS_RECORD_GROUP)
         rc = apply_group(o, raw, record.group);
-    else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT && record.removed)
-        apply_removal(o, &record);
+    else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT && record.is_tombstone)
+        apply_tombstone(o, &record);
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT)
         rc = apply_commit(o, &record);
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY) {

@@ -20,11 +20,11 @@
 #include <string.h>
 
 enum {
-    SAVE_MS = 1000,        /* how long LMDB may lag behind */
-    THINGS_AT_ONCE = 8192, /* in one transaction */
-    SAVING = 1,            /* saving.rc while the worker is at it */
+    SAVE_DELAY_MS = 1000, /* how long LMDB may lag behind */
+    NODES_PER_TXN = 8192, /* in one transaction */
+    SAVING = 1,           /* saving.rc while the worker is at it */
 
-    KEY_LIFE = '0',
+    KEY_UPTIME = '0',
     KEY_PARTITION = '1',
     KEY_TOPIC = '2',
     KEY_GROUP = '3',
@@ -52,13 +52,13 @@ key_of(int kind, uint32_t number)
 }
 
 static struct key
-key_of_thing(const struct offsets_thing *thing)
+key_of_node(const struct cache_node *node)
 {
-    if (thing->kind == OFFSETS_GROUP)
-        return key_of(KEY_GROUP, ((const struct offsets_group *)thing)->number);
-    if (thing->kind == OFFSETS_TOPIC_NAME)
-        return key_of(KEY_TOPIC, ((const struct offsets_topic *)thing)->number);
-    const struct offsets_entry *entry = (const struct offsets_entry *)thing;
+    if (node->kind == OFFSETS_GROUP)
+        return key_of(KEY_GROUP, ((const struct offsets_group *)node)->number);
+    if (node->kind == OFFSETS_TOPIC_NAME)
+        return key_of(KEY_TOPIC, ((const struct offsets_topic *)node)->number);
+    const struct offsets_entry *entry = (const struct offsets_entry *)node;
     struct key key = key_of(KEY_ENTRY, entry->group->number);
     bytes_put_u32(key.bytes + 5, entry->topic->number);
     bytes_put_i32(key.bytes + 9, entry->partition);
@@ -68,24 +68,24 @@ key_of_thing(const struct offsets_thing *thing)
 
 /** Adds a row; returns where its value of `n` bytes goes, NULL without memory (or for n = 0). */
 static uint8_t *
-put_row(struct offsets_rows *rows, const struct key *key, size_t n)
+put_key(struct snapshot_buffer *batch, const struct key *key, size_t n)
 {
-    uint8_t *at = buf_extend(&rows->bytes, HEAD_BYTES + key->n + n);
+    uint8_t *at = buf_extend(&batch->bytes, HEAD_BYTES + key->n + n);
     if (!at)
         return NULL;
     at[0] = (uint8_t)key->n;
     bytes_put_u32(at + 1, (uint32_t)n);
     memcpy(at + HEAD_BYTES, key->bytes, key->n);
-    rows->count++;
+    batch->count++;
     return at + HEAD_BYTES + key->n;
 }
 
 static void
-put_topic(struct offsets_rows *rows, const struct offsets_topic *topic)
+put_topic(struct snapshot_buffer *batch, const struct offsets_topic *topic)
 {
-    struct key key = key_of_thing(&topic->thing);
+    struct key key = key_of_node(&topic->node);
     size_t n = strlen(topic->name);
-    uint8_t *at = put_row(rows, &key, ID_BYTES + n);
+    uint8_t *at = put_key(batch, &key, ID_BYTES + n);
     if (!at)
         return;
     memcpy(at, topic->id.b, ID_BYTES);
@@ -93,14 +93,14 @@ put_topic(struct offsets_rows *rows, const struct offsets_topic *topic)
 }
 
 static void
-put_group(struct offsets_rows *rows, const struct offsets_group *group)
+put_group(struct snapshot_buffer *batch, const struct offsets_group *group)
 {
-    struct key key = key_of_thing(&group->thing);
+    struct key key = key_of_node(&group->node);
     size_t n = strlen(group->name);
-    uint8_t *at = put_row(rows, &key, 8 + 4 + n + group->metadata_bytes);
+    uint8_t *at = put_key(batch, &key, 8 + 4 + n + group->metadata_bytes);
     if (!at)
         return;
-    bytes_put_i64(at, group->since_life_ms);
+    bytes_put_i64(at, group->metadata_uptime_ms);
     bytes_put_u32(at + 8, (uint32_t)n);
     memcpy(at + 12, group->name, n);
     if (group->metadata_bytes > 0)
@@ -108,117 +108,118 @@ put_group(struct offsets_rows *rows, const struct offsets_group *group)
 }
 
 static void
-put_entry(struct offsets_rows *rows, const struct offsets_entry *entry)
+put_entry(struct snapshot_buffer *batch, const struct offsets_entry *entry)
 {
-    struct key key = key_of_thing(&entry->thing);
+    struct key key = key_of_node(&entry->node);
     size_t n = entry->metadata ? strlen(entry->metadata) : 0;
-    uint8_t *at = put_row(rows, &key, ENTRY_BYTES + n);
+    uint8_t *at = put_key(batch, &key, ENTRY_BYTES + n);
     if (!at)
         return;
     bytes_put_i64(at, entry->offset);
     bytes_put_i32(at + 8, entry->leader_epoch);
     bytes_put_i64(at + 12, entry->commit_ms);
-    bytes_put_i64(at + 20, entry->life_ms);
+    bytes_put_i64(at + 20, entry->uptime_ms);
     bytes_put_i64(at + 28, entry->retention_ms);
     if (n > 0)
         memcpy(at + ENTRY_BYTES, entry->metadata, n);
 }
 
 static void
-put_thing(struct offsets_rows *rows, const struct offsets_thing *thing)
+put_node(struct snapshot_buffer *batch, const struct cache_node *node)
 {
-    if (thing->kind == OFFSETS_GROUP)
-        put_group(rows, (const struct offsets_group *)thing);
-    else if (thing->kind == OFFSETS_TOPIC_NAME)
-        put_topic(rows, (const struct offsets_topic *)thing);
+    if (node->kind == OFFSETS_GROUP)
+        put_group(batch, (const struct offsets_group *)node);
+    else if (node->kind == OFFSETS_TOPIC_NAME)
+        put_topic(batch, (const struct offsets_topic *)node);
     else
-        put_entry(rows, (const struct offsets_entry *)thing);
+        put_entry(batch, (const struct offsets_entry *)node);
 }
 
 /** How far the topic is in the rows, and the clock of ages. */
 static void
-put_ends(const struct offsets *o, struct offsets_rows *rows)
+put_positions(const struct offsets *o, struct snapshot_buffer *batch)
 {
-    for (int32_t i = 0; i < o->part_count; i++) {
+    for (int32_t i = 0; i < o->partition_count; i++) {
         struct key key = key_of(KEY_PARTITION, (uint32_t)i);
-        uint8_t *at = put_row(rows, &key, ID_BYTES + 8);
+        uint8_t *at = put_key(batch, &key, ID_BYTES + 8);
         if (!at)
             return;
         memcpy(at, o->topic_id.b, ID_BYTES);
-        bytes_put_i64(at + ID_BYTES, o->parts[i].round_applied);
+        bytes_put_i64(at + ID_BYTES, o->partitions[i].round_applied);
     }
-    struct key key = key_of(KEY_LIFE, 0);
-    uint8_t *at = put_row(rows, &key, 8);
+    struct key key = key_of(KEY_UPTIME, 0);
+    uint8_t *at = put_key(batch, &key, 8);
     if (at)
-        bytes_put_i64(at, offsets_life_ms(o));
+        bytes_put_i64(at, offsets_uptime_ms(o));
 }
 
 static void
-rows_clear(struct offsets_rows *rows)
+snapshot_buffer_clear(struct snapshot_buffer *batch)
 {
-    buf_clear(&rows->bytes);
-    rows->count = 0;
+    buf_clear(&batch->bytes);
+    batch->count = 0;
 }
 
 /* ---- what has changed ----------------------------------------------------------------------- */
 
 static void
-save_soon(struct offsets *o)
+schedule_save(struct offsets *o)
 {
-    if (o->saving.due_ms < 0)
-        o->saving.due_ms = clock_source_mono_ms(o->given.clock) + SAVE_MS;
+    if (o->snapshot.due_ms < 0)
+        o->snapshot.due_ms = clock_source_mono_ms(o->options.clock) + SAVE_DELAY_MS;
 }
 
 static void
-unlink_dirty(struct offsets *o, struct offsets_thing *thing)
+unlink_dirty(struct offsets *o, struct cache_node *node)
 {
-    MUST(thing->dirty && o->dirty_count > 0);
-    DL_DELETE(o->dirtiest, thing);
-    thing->dirty = false;
+    MUST(node->dirty && o->dirty_count > 0);
+    DL_DELETE(o->dirty_head, node);
+    node->dirty = false;
     o->dirty_count--;
 }
 
 void
-offsets_dirty(struct offsets *o, struct offsets_thing *thing)
+offsets_mark_dirty(struct offsets *o, struct cache_node *node)
 {
-    save_soon(o);
-    if (thing->dirty)
+    schedule_save(o);
+    if (node->dirty)
         return;
-    thing->dirty = true;
-    DL_APPEND(o->dirtiest, thing);
+    node->dirty = true;
+    DL_APPEND(o->dirty_head, node);
     o->dirty_count++;
 }
 
 static void
-remove_row(struct offsets *o, const struct key *key)
+queue_key_deletion(struct offsets *o, const struct key *key)
 {
-    put_row(&o->saving.removed, key, 0);
-    if (buf_failed(&o->saving.removed.bytes))
-        o->saving.broken = true;
-    save_soon(o);
+    put_key(&o->snapshot.deletions, key, 0);
+    if (buf_failed(&o->snapshot.deletions.bytes))
+        o->snapshot.broken = true;
+    schedule_save(o);
 }
 
 void
-offsets_gone(struct offsets *o, struct offsets_thing *thing)
+offsets_mark_deleted(struct offsets *o, struct cache_node *node)
 {
-    if (thing->dirty)
-        unlink_dirty(o, thing);
-    if (!thing->stored)
+    if (node->dirty)
+        unlink_dirty(o, node);
+    if (!node->stored)
         return;
-    struct key key = key_of_thing(thing);
-    remove_row(o, &key);
+    struct key key = key_of_node(node);
+    queue_key_deletion(o, &key);
 }
 
 /* ---- saving --------------------------------------------------------------------------------- */
 
 /** The rows as LMDB's folder takes them. The caller frees. NULL without memory. */
-static struct meta_row *
-as_meta_rows(const struct offsets_rows *rows)
+static struct metastore_entry *
+to_metastore_entries(const struct snapshot_buffer *batch)
 {
-    struct meta_row *list = calloc(rows->count, sizeof *list);
-    const uint8_t *at = rows->bytes.data;
-    for (size_t i = 0; list && i < rows->count; i++) {
-        list[i] = (struct meta_row){.key_bytes = at[0], .value_bytes = bytes_get_u32(at + 1)};
+    struct metastore_entry *list = calloc(batch->count, sizeof *list);
+    const uint8_t *at = batch->bytes.data;
+    for (size_t i = 0; list && i < batch->count; i++) {
+        list[i] =
+            (struct metastore_entry){.key_bytes = at[0], .value_bytes = bytes_get_u32(at + 1)};
         list[i].key = at + HEAD_BYTES;
         list[i].value = at + HEAD_BYTES + list[i].key_bytes;
         at += HEAD_BYTES + list[i].key_bytes + list[i].value_bytes;
@@ -228,69 +229,69 @@ as_meta_rows(const struct offsets_rows *rows)
 
 /** On the worker's thread, which has `rows` to itself meanwhile. */
 static void
-save(void *context)
+run_save(void *context)
 {
     struct offsets *o = context;
-    struct offsets_saving *saving = &o->saving;
-    struct meta_row *list = as_meta_rows(&saving->rows);
-    int rc =
-        list ? meta_table_save(o->given.controller->meta, META_OFFSETS, list, saving->rows.count)
-             : err_no_memory();
+    struct offsets_snapshot *snapshot = &o->snapshot;
+    struct metastore_entry *list = to_metastore_entries(&snapshot->batch);
+    int rc = list ? metastore_table_save(o->options.controller->metastore, METASTORE_OFFSETS, list,
+                        snapshot->batch.count)
+                  : err_no_memory();
     if (rc < 0)
         trace(TRACE_DEBUG, "saving committed offsets: %s", err_text());
     free(list);
     /* Release: pairs with the load in end_save(). */
-    atomic_store_explicit(&saving->rc, rc, memory_order_release);
+    atomic_store_explicit(&snapshot->rc, rc, memory_order_release);
     task_wake(&o->task);
 }
 
 static void
 begin_round(struct offsets *o)
 {
-    MUST(o->saving.round_left == 0);
-    o->saving.round_left = o->dirty_count;
-    for (int32_t i = 0; i < o->part_count; i++)
-        o->parts[i].round_applied = o->parts[i].applied;
+    MUST(o->snapshot.round_left == 0);
+    o->snapshot.round_left = o->dirty_count;
+    for (int32_t i = 0; i < o->partition_count; i++)
+        o->partitions[i].round_applied = o->partitions[i].applied;
 }
 
 /** Collects the next part of a round. Without memory nothing is collected. */
 static int
-collect(struct offsets *o)
+collect_dirty(struct offsets *o)
 {
-    struct offsets_rows *rows = &o->saving.rows;
-    struct offsets_thing *thing = o->dirtiest;
-    MUST(!o->saving.running && rows->count == 0);
-    if (o->saving.round_left == 0)
+    struct snapshot_buffer *batch = &o->snapshot.batch;
+    struct cache_node *node = o->dirty_head;
+    MUST(!o->snapshot.running && batch->count == 0);
+    if (o->snapshot.round_left == 0)
         begin_round(o);
-    size_t left = o->saving.round_left;
-    buf_put(&rows->bytes, o->saving.removed.bytes.data, o->saving.removed.bytes.length);
-    rows->count += o->saving.removed.count;
-    for (int n = 0; thing && n < THINGS_AT_ONCE; n++, thing = thing->next) {
-        put_thing(rows, thing);
+    size_t left = o->snapshot.round_left;
+    buf_put(&batch->bytes, o->snapshot.deletions.bytes.data, o->snapshot.deletions.bytes.length);
+    batch->count += o->snapshot.deletions.count;
+    for (int n = 0; node && n < NODES_PER_TXN; n++, node = node->next) {
+        put_node(batch, node);
         left -= left > 0;
     }
-    left = thing ? left : 0;
+    left = node ? left : 0;
     if (left == 0)
-        put_ends(o, rows);
-    if (buf_failed(&rows->bytes)) {
-        rows_clear(rows);
+        put_positions(o, batch);
+    if (buf_failed(&batch->bytes)) {
+        snapshot_buffer_clear(batch);
         return err_no_memory();
     }
-    o->saving.round_left = left;
-    rows_clear(&o->saving.removed);
-    while (o->dirtiest != thing) {
-        o->dirtiest->stored = true;
-        unlink_dirty(o, o->dirtiest);
+    o->snapshot.round_left = left;
+    snapshot_buffer_clear(&o->snapshot.deletions);
+    while (o->dirty_head != node) {
+        o->dirty_head->stored = true;
+        unlink_dirty(o, o->dirty_head);
     }
     return 0;
 }
 
 /** A round may have taken along what changed after it began, but has not told so. */
 static bool
-is_behind(const struct offsets *o)
+positions_are_stale(const struct offsets *o)
 {
-    for (int32_t i = 0; i < o->part_count; i++)
-        if (o->parts[i].round_applied != o->parts[i].applied)
+    for (int32_t i = 0; i < o->partition_count; i++)
+        if (o->partitions[i].round_applied != o->partitions[i].applied)
             return true;
     return false;
 }
@@ -299,127 +300,127 @@ is_behind(const struct offsets *o)
 static void
 end_save(struct offsets *o)
 {
-    struct offsets_saving *saving = &o->saving;
+    struct offsets_snapshot *snapshot = &o->snapshot;
     /* Acquire: pairs with the store in save(). */
-    int rc = atomic_load_explicit(&saving->rc, memory_order_acquire);
+    int rc = atomic_load_explicit(&snapshot->rc, memory_order_acquire);
     if (rc == SAVING)
         return;
-    saving->running = false;
-    if (rc < 0 && !saving->failed)
+    snapshot->running = false;
+    if (rc < 0 && !snapshot->logged_failure)
         trace(TRACE_ERROR,
             "committed offsets are safe in " OFFSETS_TOPIC
             ", but could not be saved in LMDB (error %d): it is tried again",
             -rc);
-    saving->failed = rc < 0;
+    snapshot->logged_failure = rc < 0;
     if (rc == 0)
-        rows_clear(&saving->rows);
-    saving->due_ms = -1;
-    if (rc == 0 && saving->round_left > 0)
-        saving->due_ms = clock_source_mono_ms(o->given.clock);
-    else if (rc < 0 || o->dirtiest || saving->removed.count > 0 || is_behind(o))
-        save_soon(o);
+        snapshot_buffer_clear(&snapshot->batch);
+    snapshot->due_ms = -1;
+    if (rc == 0 && snapshot->round_left > 0)
+        snapshot->due_ms = clock_source_mono_ms(o->options.clock);
+    else if (rc < 0 || o->dirty_head || snapshot->deletions.count > 0 || positions_are_stale(o))
+        schedule_save(o);
 }
 
 static void
 start_save(struct offsets *o)
 {
-    struct offsets_saving *saving = &o->saving;
-    MUST(!saving->running && !saving->broken);
-    saving->due_ms = -1;
-    if (saving->rows.count == 0 && collect(o) < 0) {
-        atomic_store_explicit(&saving->rc, -BUS_ERR_NO_MEMORY, memory_order_relaxed);
+    struct offsets_snapshot *snapshot = &o->snapshot;
+    MUST(!snapshot->running && !snapshot->broken);
+    snapshot->due_ms = -1;
+    if (snapshot->batch.count == 0 && collect_dirty(o) < 0) {
+        atomic_store_explicit(&snapshot->rc, -BUS_ERR_NO_MEMORY, memory_order_relaxed);
         return;
     }
-    atomic_store_explicit(&saving->rc, SAVING, memory_order_relaxed);
-    saving->running = true;
-    if (worker_post(o->given.worker, save, o) < 0)
-        atomic_store_explicit(&saving->rc, -BUS_ERR_QUEUE_FULL, memory_order_relaxed);
+    atomic_store_explicit(&snapshot->rc, SAVING, memory_order_relaxed);
+    snapshot->running = true;
+    if (worker_post(o->options.worker, run_save, o) < 0)
+        atomic_store_explicit(&snapshot->rc, -BUS_ERR_QUEUE_FULL, memory_order_relaxed);
 }
 
 void
-offsets_rows_run(struct offsets *o)
+offsets_snapshot_run(struct offsets *o)
 {
-    struct offsets_saving *saving = &o->saving;
-    if (saving->running)
+    struct offsets_snapshot *snapshot = &o->snapshot;
+    if (snapshot->running)
         end_save(o);
-    int64_t now = clock_source_mono_ms(o->given.clock);
-    if (saving->running || saving->broken || saving->due_ms < 0 || now < saving->due_ms)
+    int64_t now = clock_source_mono_ms(o->options.clock);
+    if (snapshot->running || snapshot->broken || snapshot->due_ms < 0 || now < snapshot->due_ms)
         return;
     start_save(o);
     end_save(o);
 }
 
 void
-offsets_rows_settle(struct offsets *o)
+offsets_snapshot_flush(struct offsets *o)
 {
-    struct offsets_saving *saving = &o->saving;
-    if (saving->running)
-        worker_drain(o->given.worker);
-    if (saving->running)
+    struct offsets_snapshot *snapshot = &o->snapshot;
+    if (snapshot->running)
+        worker_drain(o->options.worker);
+    if (snapshot->running)
         end_save(o);
-    o->given.worker = worker_inline();
-    saving->failed = false;
-    while (!saving->broken && !saving->failed &&
-           (saving->rows.count > 0 || o->dirtiest || saving->removed.count > 0 ||
-               saving->due_ms >= 0)) {
+    o->options.worker = worker_inline();
+    snapshot->logged_failure = false;
+    while (!snapshot->broken && !snapshot->logged_failure &&
+           (snapshot->batch.count > 0 || o->dirty_head || snapshot->deletions.count > 0 ||
+               snapshot->due_ms >= 0)) {
         start_save(o);
         end_save(o);
     }
 }
 
 void
-offsets_rows_fini(struct offsets *o)
+offsets_snapshot_fini(struct offsets *o)
 {
-    buf_fini(&o->saving.rows.bytes);
-    buf_fini(&o->saving.removed.bytes);
+    buf_fini(&o->snapshot.batch.bytes);
+    buf_fini(&o->snapshot.deletions.bytes);
 }
 
 /* ---- loading -------------------------------------------------------------------------------- */
 
 /** The groups and topics by number, while rows are loaded: they come in order. */
-struct loading {
+struct snapshot_loader {
     struct offsets *offsets;
-    struct offsets_thing **topics, **groups;
+    struct cache_node **topics, **groups;
     size_t topic_count, group_count;
-    size_t topic_room, group_room;
+    size_t topic_capacity, group_capacity;
 };
 
 static int
-remember(struct offsets_thing ***list, size_t *count, size_t *room, struct offsets_thing *thing)
+append_node(struct cache_node ***list, size_t *count, size_t *capacity, struct cache_node *node)
 {
-    if (!ARRAY_RESERVE(*list, *room, *count + 1))
+    if (!ARRAY_RESERVE(*list, *capacity, *count + 1))
         return -BUS_ERR_NO_MEMORY;
-    (*list)[(*count)++] = thing;
+    (*list)[(*count)++] = node;
     return 0;
 }
 
 static uint32_t
-number_of(const struct offsets_thing *thing)
+number_of(const struct cache_node *node)
 {
-    MUST(thing->kind != OFFSETS_ENTRY);
-    return thing->kind == OFFSETS_GROUP ? ((const struct offsets_group *)thing)->number
-                                        : ((const struct offsets_topic *)thing)->number;
+    MUST(node->kind != OFFSETS_ENTRY);
+    return node->kind == OFFSETS_GROUP ? ((const struct offsets_group *)node)->number
+                                       : ((const struct offsets_topic *)node)->number;
 }
 
 static int
 compare_number(const void *key, const void *item)
 {
-    uint32_t a = *(const uint32_t *)key, b = number_of(*(struct offsets_thing *const *)item);
+    uint32_t a = *(const uint32_t *)key, b = number_of(*(struct cache_node *const *)item);
     return (a > b) - (a < b);
 }
 
-static struct offsets_thing *
-recall(struct offsets_thing *const *list, size_t count, uint32_t number)
+static struct cache_node *
+find_node(struct cache_node *const *list, size_t count, uint32_t number)
 {
     size_t at = array_lower_bound(&number, list, count, sizeof *list, compare_number);
     return at < count && number_of(list[at]) == number ? list[at] : NULL;
 }
 
 static int
-malformed(const struct meta_row *row)
+fail_malformed(const struct metastore_entry *stored)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "a row of committed offsets with %zu + %zu bytes",
-        row->key_bytes, row->value_bytes);
+        stored->key_bytes, stored->value_bytes);
 }
 
 /** A NUL-terminated copy for the length of the call; NULL without memory. */
@@ -433,130 +434,132 @@ text_of(struct offsets *o, const uint8_t *bytes, size_t n)
 }
 
 static void
-note_number(struct offsets *o, uint32_t number)
+reserve_number(struct offsets *o, uint32_t number)
 {
     if (number >= o->next_number)
         o->next_number = number + 1;
 }
 
 static int
-load_partition(struct offsets *o, const struct meta_row *row)
+load_partition(struct offsets *o, const struct metastore_entry *stored)
 {
-    const uint8_t *value = row->value;
-    uint32_t index = bytes_get_u32((const uint8_t *)row->key + 1);
-    if (row->value_bytes != ID_BYTES + 8)
-        return malformed(row);
-    if (index < (uint32_t)o->part_count && memcmp(value, o->topic_id.b, ID_BYTES) == 0)
-        o->parts[index].applied = bytes_get_i64(value + ID_BYTES);
+    const uint8_t *value = stored->value;
+    uint32_t index = bytes_get_u32((const uint8_t *)stored->key + 1);
+    if (stored->value_bytes != ID_BYTES + 8)
+        return fail_malformed(stored);
+    if (index < (uint32_t)o->partition_count && memcmp(value, o->topic_id.b, ID_BYTES) == 0)
+        o->partitions[index].applied = bytes_get_i64(value + ID_BYTES);
     return 0;
 }
 
 static int
-load_topic(struct loading *loading, const struct meta_row *row)
+load_topic(struct snapshot_loader *loader, const struct metastore_entry *stored)
 {
-    struct offsets *o = loading->offsets;
-    const uint8_t *value = row->value;
-    if (row->value_bytes <= ID_BYTES)
-        return malformed(row);
+    struct offsets *o = loader->offsets;
+    const uint8_t *value = stored->value;
+    if (stored->value_bytes <= ID_BYTES)
+        return fail_malformed(stored);
     struct uuid id;
     memcpy(id.b, value, ID_BYTES);
-    const char *name = text_of(o, value + ID_BYTES, row->value_bytes - ID_BYTES);
-    uint32_t number = bytes_get_u32((const uint8_t *)row->key + 1);
+    const char *name = text_of(o, value + ID_BYTES, stored->value_bytes - ID_BYTES);
+    uint32_t number = bytes_get_u32((const uint8_t *)stored->key + 1);
     struct offsets_topic *topic = name ? offsets_topic_add(o, name, &id, number) : NULL;
     if (!topic)
         return err_no_memory();
-    topic->thing.stored = true;
-    note_number(o, number);
-    return remember(&loading->topics, &loading->topic_count, &loading->topic_room, &topic->thing);
+    topic->node.stored = true;
+    reserve_number(o, number);
+    return append_node(
+        &loader->topics, &loader->topic_count, &loader->topic_capacity, &topic->node);
 }
 
 static int
-load_group(struct loading *loading, const struct meta_row *row)
+load_group(struct snapshot_loader *loader, const struct metastore_entry *stored)
 {
-    struct offsets *o = loading->offsets;
-    const uint8_t *value = row->value;
-    size_t name_bytes = row->value_bytes > 12 ? bytes_get_u32(value + 8) : 0;
-    if (name_bytes == 0 || name_bytes > row->value_bytes - 12)
-        return malformed(row);
+    struct offsets *o = loader->offsets;
+    const uint8_t *value = stored->value;
+    size_t name_bytes = stored->value_bytes > 12 ? bytes_get_u32(value + 8) : 0;
+    if (name_bytes == 0 || name_bytes > stored->value_bytes - 12)
+        return fail_malformed(stored);
     const char *name = text_of(o, value + 12, name_bytes);
     if (name && offsets_group_find(o, name))
-        return malformed(row);
+        return fail_malformed(stored);
     struct offsets_group *group = name ? offsets_group_get(o, name) : NULL;
     if (!group)
         return err_no_memory();
-    group->number = bytes_get_u32((const uint8_t *)row->key + 1);
-    note_number(o, group->number);
-    size_t rest = row->value_bytes - 12 - name_bytes;
+    group->number = bytes_get_u32((const uint8_t *)stored->key + 1);
+    reserve_number(o, group->number);
+    size_t metadata_bytes = stored->value_bytes - 12 - name_bytes;
     int rc = 0;
-    if (rest > 0)
-        rc = offsets_group_set(o, group, value + 12 + name_bytes, rest, bytes_get_i64(value));
-    if (group->thing.dirty)
-        unlink_dirty(o, &group->thing);
-    group->thing.stored = true;
+    if (metadata_bytes > 0)
+        rc = offsets_group_set_metadata(
+            o, group, value + 12 + name_bytes, metadata_bytes, bytes_get_i64(value));
+    if (group->node.dirty)
+        unlink_dirty(o, &group->node);
+    group->node.stored = true;
     return rc < 0 ? rc
-                  : remember(&loading->groups, &loading->group_count, &loading->group_room,
-                        &group->thing);
+                  : append_node(&loader->groups, &loader->group_count, &loader->group_capacity,
+                        &group->node);
 }
 
 static int
-fill_entry(struct offsets *o, struct offsets_entry *entry, const struct meta_row *row)
+fill_entry(struct offsets *o, struct offsets_entry *entry, const struct metastore_entry *stored)
 {
-    const uint8_t *value = row->value;
-    size_t n = row->value_bytes - ENTRY_BYTES;
-    entry->thing.stored = true;
+    const uint8_t *value = stored->value;
+    size_t n = stored->value_bytes - ENTRY_BYTES;
+    entry->node.stored = true;
     entry->offset = bytes_get_i64(value);
     entry->leader_epoch = bytes_get_i32(value + 8);
     entry->commit_ms = bytes_get_i64(value + 12);
-    entry->life_ms = bytes_get_i64(value + 20);
+    entry->uptime_ms = bytes_get_i64(value + 20);
     entry->retention_ms = bytes_get_i64(value + 28);
-    return offsets_entry_describe(o, entry, (const char *)value + ENTRY_BYTES, n);
+    return offsets_entry_set_metadata(o, entry, (const char *)value + ENTRY_BYTES, n);
 }
 
 static int
-load_entry(struct loading *loading, const struct meta_row *row)
+load_entry(struct snapshot_loader *loader, const struct metastore_entry *stored)
 {
-    struct offsets *o = loading->offsets;
-    const uint8_t *key = row->key;
-    if (row->key_bytes != ENTRY_KEY_BYTES || row->value_bytes < ENTRY_BYTES)
-        return malformed(row);
-    struct offsets_thing *group =
-        recall(loading->groups, loading->group_count, bytes_get_u32(key + 1));
-    struct offsets_thing *topic =
-        recall(loading->topics, loading->topic_count, bytes_get_u32(key + 5));
+    struct offsets *o = loader->offsets;
+    const uint8_t *key = stored->key;
+    if (stored->key_bytes != ENTRY_KEY_BYTES || stored->value_bytes < ENTRY_BYTES)
+        return fail_malformed(stored);
+    struct cache_node *group =
+        find_node(loader->groups, loader->group_count, bytes_get_u32(key + 1));
+    struct cache_node *topic =
+        find_node(loader->topics, loader->topic_count, bytes_get_u32(key + 5));
     if (!group || !topic)
-        return malformed(row);
+        return fail_malformed(stored);
     struct offsets_entry *entry = offsets_entry_get(
         o, (struct offsets_group *)group, (struct offsets_topic *)topic, bytes_get_i32(key + 9));
-    return entry ? fill_entry(o, entry, row) : -BUS_ERR_NO_MEMORY;
+    return entry ? fill_entry(o, entry, stored) : -BUS_ERR_NO_MEMORY;
 }
 
 static int
-load_row(void *context, const struct meta_row *row)
+load_stored(void *context, const struct metastore_entry *stored)
 {
-    struct loading *loading = context;
-    if (row->key_bytes < 5)
-        return malformed(row);
-    switch (*(const uint8_t *)row->key) {
-    case KEY_LIFE:
-        if (row->value_bytes != 8)
-            return malformed(row);
-        loading->offsets->life_base_ms = bytes_get_i64(row->value);
+    struct snapshot_loader *loader = context;
+    if (stored->key_bytes < 5)
+        return fail_malformed(stored);
+    switch (*(const uint8_t *)stored->key) {
+    case KEY_UPTIME:
+        if (stored->value_bytes != 8)
+            return fail_malformed(stored);
+        loader->offsets->uptime_base_ms = bytes_get_i64(stored->value);
         return 0;
     case KEY_PARTITION:
-        return load_partition(loading->offsets, row);
+        return load_partition(loader->offsets, stored);
     case KEY_TOPIC:
-        return load_topic(loading, row);
+        return load_topic(loader, stored);
     case KEY_GROUP:
-        return load_group(loading, row);
+        return load_group(loader, stored);
     case KEY_ENTRY:
-        return load_entry(loading, row);
+        return load_entry(loader, stored);
     default:
-        return malformed(row);
+        return fail_malformed(stored);
     }
 }
 
 void
-offsets_rows_forget(struct offsets *o, int32_t partition)
+offsets_discard_partition(struct offsets *o, int32_t partition)
 {
     for (struct offsets_group *group = o->groups, *next; group; group = next) {
         next = group->hh.next;
@@ -564,40 +567,41 @@ offsets_rows_forget(struct offsets *o, int32_t partition)
             continue;
         while (group->entries)
             offsets_entry_drop(o, group->entries);
-        offsets_group_set(o, group, NULL, 0, 0);
+        offsets_group_set_metadata(o, group, NULL, 0, 0);
         offsets_group_drop(o, group);
     }
 }
 
 /** Begins with nothing, and with nothing in LMDB. */
 static int
-start_anew(struct offsets *o)
+reset_snapshot(struct offsets *o)
 {
-    offsets_state_clear(o);
-    rows_clear(&o->saving.removed);
-    o->life_base_ms = 0;
-    for (int32_t i = 0; i < o->part_count; i++)
-        o->parts[i].applied = -1;
-    return meta_table_clear(o->given.controller->meta, META_OFFSETS);
+    offsets_cache_clear(o);
+    snapshot_buffer_clear(&o->snapshot.deletions);
+    o->uptime_base_ms = 0;
+    for (int32_t i = 0; i < o->partition_count; i++)
+        o->partitions[i].applied = -1;
+    return metastore_table_clear(o->options.controller->metastore, METASTORE_OFFSETS);
 }
 
 int
-offsets_rows_load(struct offsets *o)
+offsets_snapshot_load(struct offsets *o)
 {
-    struct loading loading = {.offsets = o};
-    int rc = meta_table_each(o->given.controller->meta, META_OFFSETS, load_row, &loading);
-    free(loading.topics);
-    free(loading.groups);
+    struct snapshot_loader loader = {.offsets = o};
+    int rc = metastore_table_each(
+        o->options.controller->metastore, METASTORE_OFFSETS, load_stored, &loader);
+    free(loader.topics);
+    free(loader.groups);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_WARNING, "%s; all of " OFFSETS_TOPIC " is read again", err_text());
-        return start_anew(o);
+        return reset_snapshot(o);
     }
-    if (rc < 0 || (o->part_count == 0 && !o->groups))
+    if (rc < 0 || (o->partition_count == 0 && !o->groups))
         return rc;
-    if (o->part_count == 0)
-        return start_anew(o);
-    for (int32_t i = 0; i < o->part_count; i++)
-        if (o->parts[i].applied < 0)
-            offsets_rows_forget(o, i);
+    if (o->partition_count == 0)
+        return reset_snapshot(o);
+    for (int32_t i = 0; i < o->partition_count; i++)
+        if (o->partitions[i].applied < 0)
+            offsets_discard_partition(o, i);
     return 0;
 }

@@ -17,7 +17,7 @@ set_port(struct address *address, uint16_t port)
 }
 
 int
-address_of(const struct listener_spec *spec, struct address *address)
+address_resolve(const struct endpoint *spec, struct address *address)
 {
     struct addrinfo hints = {.ai_flags = AI_PASSIVE, .ai_socktype = SOCK_STREAM};
     struct addrinfo *found;
@@ -43,7 +43,7 @@ address_of(const struct listener_spec *spec, struct address *address)
 
 /** The IPv4 address in host order, also one inside IPv6; false: it is none. */
 static bool
-take_v4(const struct address *address, uint32_t *host)
+get_ipv4(const struct address *address, uint32_t *host)
 {
     if (address->any.sa_family == AF_INET) {
         *host = ntohl(address->v4.sin_addr.s_addr);
@@ -60,7 +60,7 @@ bool
 address_is_loopback(const struct address *address)
 {
     uint32_t v4;
-    if (take_v4(address, &v4))
+    if (get_ipv4(address, &v4))
         return v4 >> 24 == IN_LOOPBACKNET;
     return IN6_IS_ADDR_LOOPBACK(&address->v6.sin6_addr);
 }
@@ -70,7 +70,7 @@ address_host(const struct address *address, char text[ADDRESS_TEXT_BYTES])
 {
     uint32_t v4;
     text[0] = '\0';
-    if (take_v4(address, &v4)) {
+    if (get_ipv4(address, &v4)) {
         struct in_addr in = {htonl(v4)};
         inet_ntop(AF_INET, &in, text, ADDRESS_TEXT_BYTES);
     } else {
@@ -99,14 +99,14 @@ address_key(const struct address *address, uint8_t key[16])
 {
     uint32_t v4;
     memset(key, 0, 16);
-    if (take_v4(address, &v4))
+    if (get_ipv4(address, &v4))
         memcpy(key, &v4, sizeof v4);
     else
         memcpy(key, address->v6.sin6_addr.s6_addr, 16);
 }
 
 int
-address_own(int fd, struct address *address)
+address_local(int fd, struct address *address)
 {
     address->bytes = sizeof address->v6;
     if (getsockname(fd, &address->any, &address->bytes) < 0)

@@ -22,7 +22,7 @@ struct address {
 
 /** The address of a listener. 0, or INVALID_CONFIG: the host is not known. Blocks: for the resolver
  * when the host is a name. */
-int address_of(const struct listener_spec *spec, struct address *address);
+int address_resolve(const struct endpoint *spec, struct address *address);
 
 /** Whether only this machine reaches it. */
 bool address_is_loopback(const struct address *address);
@@ -40,7 +40,7 @@ void address_text(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 void address_key(const struct address *address, uint8_t key[16]);
 
 /** The address of this side of a socket. 0 or SYSTEM. */
-int address_own(int fd, struct address *address);
+int address_local(int fd, struct address *address);
 
 /** That of the other side. */
 int address_peer(int fd, struct address *address);

@@ -17,15 +17,15 @@
 
 /** Puts the groups behind the peer's own; what does not fit does not count. */
 static void
-take_groups(struct api_peer *peer, const gid_t *groups, size_t count)
+add_groups(struct session *session, const gid_t *groups, size_t count)
 {
-    for (size_t i = 0; i < count && peer->group_count < API_GROUPS_MAX; i++)
-        peer->groups[peer->group_count++] = groups[i];
+    for (size_t i = 0; i < count && session->group_count < API_GROUPS_MAX; i++)
+        session->groups[session->group_count++] = groups[i];
 }
 
 /** A peer in many groups: the kernel tells how many there are. */
 static int
-read_many_groups(int fd, struct api_peer *peer, socklen_t bytes)
+read_many_groups(int fd, struct session *session, socklen_t bytes)
 {
     gid_t *groups = malloc(bytes);
     if (!groups)
@@ -34,22 +34,22 @@ read_many_groups(int fd, struct api_peer *peer, socklen_t bytes)
     if (rc < 0)
         rc = err_sys(errno, "SO_PEERGROUPS");
     else
-        take_groups(peer, groups, bytes / sizeof groups[0]);
+        add_groups(session, groups, bytes / sizeof groups[0]);
     free(groups);
     return rc;
 }
 
 static int
-read_groups(int fd, struct api_peer *peer)
+read_groups(int fd, struct session *session)
 {
     gid_t groups[API_GROUPS_MAX];
     socklen_t bytes = sizeof groups;
     if (getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, groups, &bytes) == 0) {
-        take_groups(peer, groups, bytes / sizeof groups[0]);
+        add_groups(session, groups, bytes / sizeof groups[0]);
         return 0;
     }
     if (errno == ERANGE && bytes > sizeof groups)
-        return read_many_groups(fd, peer, bytes);
+        return read_many_groups(fd, session, bytes);
     /* A kernel before 4.13 cannot tell: the peer's own group has to do. */
     return errno == ENOPROTOOPT ? 0 : err_sys(errno, "SO_PEERGROUPS");
 }
@@ -71,7 +71,7 @@ proc_is_ours(void)
  * lists the ids of all namespaces that it is in, from this one down. Not known: false.
  */
 static bool
-shares_pids(pid_t pid)
+in_our_pid_namespace(pid_t pid)
 {
     char path[32], line[256];
     bool one = false;
@@ -94,16 +94,16 @@ shares_pids(pid_t pid)
 }
 
 int
-peer_cred_read(int fd, struct api_peer *peer)
+peer_cred_read(int fd, struct session *session)
 {
     struct ucred cred;
     socklen_t bytes = sizeof cred;
     if (getsockopt(fd, SOL_SOCKET, SO_PEERCRED, &cred, &bytes) < 0)
         return err_sys(errno, "SO_PEERCRED");
-    peer->uid = cred.uid;
-    peer->pid = cred.pid;
-    peer->same_pids = shares_pids(cred.pid);
-    peer->groups[0] = cred.gid;
-    peer->group_count = 1;
-    return read_groups(fd, peer);
+    session->uid = cred.uid;
+    session->pid = cred.pid;
+    session->same_pid_namespace = in_our_pid_namespace(cred.pid);
+    session->groups[0] = cred.gid;
+    session->group_count = 1;
+    return read_groups(fd, session);
 }

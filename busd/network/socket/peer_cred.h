@@ -4,10 +4,10 @@
 #ifndef NETWORK_SOCKET_PEER_CRED_H
 #define NETWORK_SOCKET_PEER_CRED_H
 
-struct api_peer;
+struct session;
 
 /** Fills uid, pid, same_pids and groups of a peer, its own group first. 0 or a failure of the
  * system. Blocks: no. */
-int peer_cred_read(int fd, struct api_peer *peer);
+int peer_cred_read(int fd, struct session *session);
 
 #endif

@@ -28,7 +28,7 @@ struct stream {
     const struct stream_ops *ops;
     void *state;      /* of the ops */
     int fd;           /* a socket that does not block; owned by the connection */
-    bool greets;      /* keys are still agreed upon, which takes much time */
+    bool handshaking; /* keys are still agreed upon, which takes much time */
     bool wants_write; /* to receive it has to send first: call receive when it is writable */
 };
 

@@ -15,13 +15,13 @@
 #include <unistd.h>
 
 /** A question about one socket, as it goes to the kernel. */
-struct question {
+struct diag_query {
     struct nlmsghdr header;
     struct inet_diag_req_v2 request;
 };
 
 /** The kernel's answer, with room for what it may add. */
-union answer {
+union diag_response {
     struct nlmsghdr header;
     char bytes[1024];
 };
@@ -35,7 +35,7 @@ is_v4(const struct sockaddr_storage *name)
 
 /** Takes the address apart as the kernel wants it; a v4 address in a v6 one is a v4 address. */
 static void
-put(const struct sockaddr_storage *name, __be32 address[4], __be16 *port)
+split_address(const struct sockaddr_storage *name, __be32 address[4], __be16 *port)
 {
     const struct sockaddr_in *v4 = (const void *)name;
     const struct sockaddr_in6 *v6 = (const void *)name;
@@ -51,25 +51,26 @@ put(const struct sockaddr_storage *name, __be32 address[4], __be16 *port)
 
 /** Asks for the socket whose own end is our peer, and whose peer is our own end. */
 static bool
-make_question(int fd, struct question *question)
+make_query(int fd, struct diag_query *query)
 {
-    struct sockaddr_storage own, peer;
-    socklen_t own_bytes = sizeof own, peer_bytes = sizeof peer;
-    if (getsockname(fd, (struct sockaddr *)&own, &own_bytes) < 0 ||
+    struct sockaddr_storage local, peer;
+    socklen_t local_bytes = sizeof local, peer_bytes = sizeof peer;
+    if (getsockname(fd, (struct sockaddr *)&local, &local_bytes) < 0 ||
         getpeername(fd, (struct sockaddr *)&peer, &peer_bytes) < 0 ||
-        own.ss_family != peer.ss_family || (own.ss_family != AF_INET && own.ss_family != AF_INET6))
+        local.ss_family != peer.ss_family ||
+        (local.ss_family != AF_INET && local.ss_family != AF_INET6))
         return false;
-    *question = (struct question){
-        .header = {.nlmsg_len = sizeof *question,
+    *query = (struct diag_query){
+        .header = {.nlmsg_len = sizeof *query,
             .nlmsg_type = SOCK_DIAG_BY_FAMILY,
             .nlmsg_flags = NLM_F_REQUEST},
-        .request = {.sdiag_family = is_v4(&own) ? AF_INET : AF_INET6,
+        .request = {.sdiag_family = is_v4(&local) ? AF_INET : AF_INET6,
             .sdiag_protocol = IPPROTO_TCP,
             .idiag_states = ~0u},
     };
-    struct inet_diag_sockid *id = &question->request.id;
-    put(&peer, id->idiag_src, &id->idiag_sport);
-    put(&own, id->idiag_dst, &id->idiag_dport);
+    struct inet_diag_sockid *id = &query->request.id;
+    split_address(&peer, id->idiag_src, &id->idiag_sport);
+    split_address(&local, id->idiag_dst, &id->idiag_dport);
     id->idiag_cookie[0] = id->idiag_cookie[1] = INET_DIAG_NOCOOKIE;
     return true;
 }
@@ -80,31 +81,30 @@ make_question(int fd, struct question *question)
  * have asked for something. Where there is none such, the kernel may tell of one that listens
  * there.
  */
-static enum local_uid
-take(const struct inet_diag_msg *told, const struct question *question, uid_t *uid)
+static enum tcp_peer_uid
+parse_response(const struct inet_diag_msg *info, const struct diag_query *query, uid_t *uid)
 {
-    if (told->idiag_state == TCP_LISTEN ||
-        told->id.idiag_sport != question->request.id.idiag_sport ||
-        told->id.idiag_dport != question->request.id.idiag_dport)
-        return LOCAL_UID_ELSEWHERE;
-    if (told->idiag_inode == 0)
-        return LOCAL_UID_GONE;
-    *uid = told->idiag_uid;
-    return LOCAL_UID_KNOWN;
+    if (info->idiag_state == TCP_LISTEN || info->id.idiag_sport != query->request.id.idiag_sport ||
+        info->id.idiag_dport != query->request.id.idiag_dport)
+        return TCP_PEER_UID_REMOTE;
+    if (info->idiag_inode == 0)
+        return TCP_PEER_UID_CLOSED;
+    *uid = info->idiag_uid;
+    return TCP_PEER_UID_KNOWN;
 }
 
 static int
-ask(int netlink, const struct question *question, uid_t *uid)
+query_kernel(int netlink, const struct diag_query *query, uid_t *uid)
 {
-    union answer answer;
-    const size_t least = NLMSG_LENGTH(sizeof(struct inet_diag_msg));
-    if (send(netlink, question, sizeof *question, 0) != (ssize_t)sizeof *question)
+    union diag_response response;
+    const size_t min_bytes = NLMSG_LENGTH(sizeof(struct inet_diag_msg));
+    if (send(netlink, query, sizeof *query, 0) != (ssize_t)sizeof *query)
         return err_sys(errno, "ask for the owner of a socket");
-    ssize_t n = recv(netlink, &answer, sizeof answer, MSG_DONTWAIT);
-    if (n < (ssize_t)least || answer.header.nlmsg_len < least ||
-        answer.header.nlmsg_type != SOCK_DIAG_BY_FAMILY)
-        return LOCAL_UID_ELSEWHERE;
-    return (int)take(NLMSG_DATA(&answer.header), question, uid);
+    ssize_t n = recv(netlink, &response, sizeof response, MSG_DONTWAIT);
+    if (n < (ssize_t)min_bytes || response.header.nlmsg_len < min_bytes ||
+        response.header.nlmsg_type != SOCK_DIAG_BY_FAMILY)
+        return TCP_PEER_UID_REMOTE;
+    return (int)parse_response(NLMSG_DATA(&response.header), query, uid);
 }
 
 /** Who has reset the connection has no socket that the kernel could tell of, nor have we a peer. */
@@ -117,15 +117,15 @@ has_peer(int fd)
 }
 
 int
-local_uid_read(int fd, uid_t *uid)
+tcp_peer_uid_read(int fd, uid_t *uid)
 {
-    struct question question;
-    if (!make_question(fd, &question))
-        return has_peer(fd) ? LOCAL_UID_ELSEWHERE : LOCAL_UID_GONE;
+    struct diag_query query;
+    if (!make_query(fd, &query))
+        return has_peer(fd) ? TCP_PEER_UID_REMOTE : TCP_PEER_UID_CLOSED;
     int netlink = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
     if (netlink < 0)
         return err_sys(errno, "open a netlink socket");
-    int rc = ask(netlink, &question, uid);
+    int rc = query_kernel(netlink, &query, uid);
     close(netlink);
-    return rc == LOCAL_UID_ELSEWHERE && !has_peer(fd) ? LOCAL_UID_GONE : rc;
+    return rc == TCP_PEER_UID_REMOTE && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;
 }

@@ -8,10 +8,10 @@
 #include <stdbool.h>
 #include <sys/types.h>
 
-enum local_uid {
-    LOCAL_UID_ELSEWHERE, /* on another machine or in another network namespace */
-    LOCAL_UID_KNOWN,
-    LOCAL_UID_GONE, /* closed or reset: nobody can say any more who it was */
+enum tcp_peer_uid {
+    TCP_PEER_UID_REMOTE, /* on another machine or in another network namespace */
+    TCP_PEER_UID_KNOWN,
+    TCP_PEER_UID_CLOSED, /* closed or reset: nobody can say any more who it was */
 };
 
 /**
@@ -19,6 +19,6 @@ enum local_uid {
  * LOCAL_UID_KNOWN alone. An enum local_uid, or SYSTEM when the kernel cannot be asked. Thread: any.
  * Blocks: no.
  */
-int local_uid_read(int fd, uid_t *uid);
+int tcp_peer_uid_read(int fd, uid_t *uid);
 
 #endif

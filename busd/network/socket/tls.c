@@ -28,9 +28,9 @@ struct tls_stream {
     SSL *ssl;
     const struct tls_events *events;
     bool established;
-    bool failed;    /* nothing more may be written */
-    bool by_kernel; /* kTLS: the kernel encrypts what is sent */
-    int reads;      /* in this call */
+    bool failed; /* nothing more may be written */
+    bool ktls;   /* kTLS: the kernel encrypts what is sent */
+    int reads;   /* in this call */
 };
 
 /* ---- certificates --------------------------------------------------------------------------- */
@@ -38,7 +38,7 @@ struct tls_stream {
 /** Refuses the file of a setting; `what` it should hold. Of OpenSSL's failures the first is the
  * cause, and its words help only where it takes the file for what it is and refuses it. */
 static int
-refuse_file(const char *setting, const char *path, const char *what)
+file_error(const char *setting, const char *path, const char *what)
 {
     unsigned long code = ERR_peek_error();
     const char *reason = ERR_reason_error_string(code);
@@ -53,9 +53,9 @@ refuse_file(const char *setting, const char *path, const char *what)
 
 /** OpenSSL would ask at the terminal, and busd stand still until somebody answers. */
 static int
-know_no_password(char *space, int bytes, int writes, void *context)
+no_password_callback(char *buffer, int bytes, int writes, void *context)
 {
-    (void)space;
+    (void)buffer;
     (void)bytes;
     (void)writes;
     (void)context;
@@ -77,13 +77,13 @@ load_key(SSL_CTX *context, const char *certificate, const char *key)
             certificate);
     }
     if (!key[0])
-        return refuse_file("ssl.certificate.location", certificate,
+        return file_error("ssl.certificate.location", certificate,
             "key in PEM form: set ssl.key.location, if that is in another file");
-    return refuse_file("ssl.key.location", key, "key in PEM form that needs no password");
+    return file_error("ssl.key.location", key, "key in PEM form that needs no password");
 }
 
 static int
-load_own(SSL_CTX *context, const struct settings *settings)
+load_certificate(SSL_CTX *context, const struct settings *settings)
 {
     const char *certificate = settings_text(settings, BROKER_SSL_CERTIFICATE_LOCATION);
     const char *key = settings_text(settings, BROKER_SSL_KEY_LOCATION);
@@ -91,34 +91,34 @@ load_own(SSL_CTX *context, const struct settings *settings)
         return err_set(BUS_ERR_INVALID_CONFIG,
             "a listener with TLS needs a certificate: set ssl.certificate.location, and "
             "ssl.key.location if the key is in another file");
-    SSL_CTX_set_default_passwd_cb(context, know_no_password);
+    SSL_CTX_set_default_passwd_cb(context, no_password_callback);
     if (SSL_CTX_use_certificate_chain_file(context, certificate) != 1)
-        return refuse_file("ssl.certificate.location", certificate, "certificate in PEM form");
+        return file_error("ssl.certificate.location", certificate, "certificate in PEM form");
     return load_key(context, certificate, key);
 }
 
 static int
-load_authorities(SSL_CTX *context, const struct settings *settings)
+load_ca_certificates(SSL_CTX *context, const struct settings *settings)
 {
     static const int modes[] = {
         SSL_VERIFY_NONE, SSL_VERIFY_PEER, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT};
-    const char *authorities = settings_text(settings, BROKER_SSL_CA_LOCATION);
+    const char *ca_path = settings_text(settings, BROKER_SSL_CA_LOCATION);
     int64_t auth = settings_int(settings, BROKER_SSL_CLIENT_AUTH);
     if (auth == TLS_CLIENT_NONE)
         return 0;
-    if (!authorities[0])
+    if (!ca_path[0])
         return err_set(BUS_ERR_INVALID_CONFIG,
             "ssl.client.auth needs to know whose certificates count: set ssl.ca.location");
-    if (SSL_CTX_load_verify_file(context, authorities) != 1)
-        return refuse_file("ssl.ca.location", authorities, "certificate in PEM form");
-    SSL_CTX_set_client_CA_list(context, SSL_load_client_CA_file(authorities));
+    if (SSL_CTX_load_verify_file(context, ca_path) != 1)
+        return file_error("ssl.ca.location", ca_path, "certificate in PEM form");
+    SSL_CTX_set_client_CA_list(context, SSL_load_client_CA_file(ca_path));
     SSL_CTX_set_verify(context, modes[auth], NULL);
     ERR_clear_error();
     return 0;
 }
 
 static int
-make_context(const struct settings *settings, SSL_CTX **made)
+make_context(const struct settings *settings, SSL_CTX **out)
 {
     static const unsigned char name[] = "shmbus";
     ERR_clear_error();
@@ -135,13 +135,13 @@ make_context(const struct settings *settings, SSL_CTX **made)
      * would keep the loop. */
     SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     SSL_CTX_set_session_id_context(context, name, sizeof name - 1);
-    int rc = load_own(context, settings);
+    int rc = load_certificate(context, settings);
     if (rc == 0)
-        rc = load_authorities(context, settings);
+        rc = load_ca_certificates(context, settings);
     if (rc < 0)
         SSL_CTX_free(context);
     else
-        *made = context;
+        *out = context;
     return rc;
 }
 
@@ -163,12 +163,12 @@ tls_open(const struct settings *settings, struct tls **tls)
 int
 tls_reload(struct tls *tls, const struct settings *settings)
 {
-    SSL_CTX *fresh;
-    int rc = make_context(settings, &fresh);
+    SSL_CTX *new_context;
+    int rc = make_context(settings, &new_context);
     if (rc < 0)
         return rc;
     SSL_CTX_free(tls->context);
-    tls->context = fresh;
+    tls->context = new_context;
     return 0;
 }
 
@@ -198,7 +198,7 @@ last_reason(char text[REASON_BYTES])
 
 /** What a call that gave `n` means, as errno. */
 static ssize_t
-judge(struct stream *stream, int n)
+translate_result(struct stream *stream, int n)
 {
     struct tls_stream *t = stream->state;
     int why = errno;
@@ -250,7 +250,8 @@ subject_of(const SSL *ssl, char text[SUBJECT_BYTES])
 /** Sees each message of the handshake protocol. The kernel goes on with the old key when a client
  * asks for new ones, which nobody could read: the client has to come again. */
 static void
-watch_keys(int sent, int version, int type, const void *bytes, size_t n, SSL *ssl, void *context)
+on_tls_message(
+    int sent, int version, int type, const void *bytes, size_t n, SSL *ssl, void *context)
 {
     enum { REQUESTED_AT = 4 }; /* behind type and length; RFC 8446, 4.6.3 */
     struct tls_stream *t = context;
@@ -267,51 +268,50 @@ watch_keys(int sent, int version, int type, const void *bytes, size_t n, SSL *ss
 
 /** Whether batches are copied is seen in the load alone, so it is told once. */
 static void
-tell_who_encrypts(bool by_kernel)
+log_encryption_mode(bool ktls)
 {
-    static bool told;
-    if (!told)
+    static bool logged;
+    if (!logged)
         trace(TRACE_INFO, "%s",
-            by_kernel
-                ? "TLS: the kernel encrypts, so batches are not copied"
-                : "TLS: busd encrypts, so batches are copied; the kernel would do it with its "
-                  "module tls ('modprobe tls')");
-    told = true;
+            ktls ? "TLS: the kernel encrypts, so batches are not copied"
+                 : "TLS: busd encrypts, so batches are copied; the kernel would do it with its "
+                   "module tls ('modprobe tls')");
+    logged = true;
 }
 
 static bool
-establish(struct stream *stream)
+run_handshake(struct stream *stream)
 {
     struct tls_stream *t = stream->state;
     char subject[SUBJECT_BYTES];
     ERR_clear_error();
     int n = SSL_accept(t->ssl);
     if (n != 1) {
-        if (judge(stream, n) == 0)
+        if (translate_result(stream, n) == 0)
             errno = ECONNRESET;
         return false;
     }
     t->established = true;
-    stream->greets = false;
-    t->by_kernel = BIO_get_ktls_send(SSL_get_wbio(t->ssl));
-    if (t->by_kernel) {
-        SSL_set_msg_callback(t->ssl, watch_keys);
+    stream->handshaking = false;
+    t->ktls = BIO_get_ktls_send(SSL_get_wbio(t->ssl));
+    if (t->ktls) {
+        SSL_set_msg_callback(t->ssl, on_tls_message);
         SSL_set_msg_callback_arg(t->ssl, t);
     }
-    tell_who_encrypts(t->by_kernel);
+    log_encryption_mode(t->ktls);
     t->events->established(t->events->context, subject_of(t->ssl, subject));
     return true;
 }
 
 static ssize_t
-read_on(struct stream *stream, void *to, size_t bytes)
+read_plaintext(struct stream *stream, void *to, size_t bytes)
 {
     struct tls_stream *t = stream->state;
-    if (!t->established && !establish(stream))
+    if (!t->established && !run_handshake(stream))
         return -1;
     ERR_clear_error();
     int n = SSL_read(t->ssl, to, (int)(bytes > INT32_MAX ? INT32_MAX : bytes));
-    return n > 0 ? n : judge(stream, n);
+    return n > 0 ? n : translate_result(stream, n);
 }
 
 static ssize_t
@@ -323,7 +323,7 @@ tls_receive(struct stream *stream, void *to, size_t bytes)
         errno = EPROTO;
         return -1;
     }
-    ssize_t n = read_on(stream, to, bytes);
+    ssize_t n = read_plaintext(stream, to, bytes);
     stream->wants_write = n < 0 && SSL_want_write(t->ssl);
     return n;
 }
@@ -338,7 +338,7 @@ tls_write(struct stream *stream, const void *from, size_t bytes)
     }
     ERR_clear_error();
     int n = SSL_write(t->ssl, from, (int)(bytes > RECORD_BYTES ? RECORD_BYTES : bytes));
-    return n > 0 ? n : judge(stream, n);
+    return n > 0 ? n : translate_result(stream, n);
 }
 
 /** Piece by piece; what has gone counts, and what follows is for the next call. */
@@ -348,9 +348,9 @@ tls_send(struct stream *stream, const struct msghdr *message, bool more)
     ssize_t sent = 0;
     (void)more;
     for (size_t i = 0; i < message->msg_iovlen; i++) {
-        const struct iovec *part = &message->msg_iov[i];
-        for (size_t at = 0; at < part->iov_len;) {
-            ssize_t n = tls_write(stream, (const uint8_t *)part->iov_base + at, part->iov_len - at);
+        const struct iovec *iov = &message->msg_iov[i];
+        for (size_t at = 0; at < iov->iov_len;) {
+            ssize_t n = tls_write(stream, (const uint8_t *)iov->iov_base + at, iov->iov_len - at);
             if (n <= 0)
                 return sent > 0 ? sent : n;
             at += (size_t)n;
@@ -365,7 +365,7 @@ tls_send(struct stream *stream, const struct msghdr *message, bool more)
  * knows no more, and takes whoever has left for a mistake of ours.
  */
 static ssize_t
-send_by_kernel(struct stream *stream, int fd, off_t position, size_t bytes)
+ktls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
 {
     struct tls_stream *t = stream->state;
     ERR_clear_error();
@@ -385,11 +385,11 @@ static ssize_t
 tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
 {
     struct tls_stream *t = stream->state;
-    uint8_t space[RECORD_BYTES];
-    if (t->by_kernel && !t->failed)
-        return send_by_kernel(stream, fd, position, bytes);
-    ssize_t n = pread(fd, space, bytes > sizeof space ? sizeof space : bytes, position);
-    return n <= 0 ? n : tls_write(stream, space, (size_t)n);
+    uint8_t buffer[RECORD_BYTES];
+    if (t->ktls && !t->failed)
+        return ktls_send_file(stream, fd, position, bytes);
+    ssize_t n = pread(fd, buffer, bytes > sizeof buffer ? sizeof buffer : bytes, position);
+    return n <= 0 ? n : tls_write(stream, buffer, (size_t)n);
 }
 
 /** Half a record does not count: its rest is still to come from the socket. */
@@ -439,7 +439,7 @@ tls_begin(struct tls *tls, const struct tls_events *events, struct stream *strea
     BIO_set_callback_arg(bio, (char *)t);
     stream->state = t;
     stream->ops = &ops;
-    stream->greets = true;
+    stream->handshaking = true;
     return 0;
 }
 

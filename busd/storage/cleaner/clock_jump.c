@@ -6,13 +6,13 @@
 #include <stdbool.h>
 
 void
-walltime_init(struct walltime *time)
+clock_history_init(struct clock_history *history)
 {
-    *time = (struct walltime){.boot_ms = -1};
+    *history = (struct clock_history){.boot_ms = -1};
 }
 
 static int64_t
-jump_size(const struct walltime_jump *jump)
+jump_size(const struct clock_jump *jump)
 {
     return jump->after_ms - jump->before_ms;
 }
@@ -20,77 +20,79 @@ jump_size(const struct walltime_jump *jump)
 /* The two oldest become one that is at least as careful as both: what is older than the later one
  * counts as younger by the sum. */
 static void
-melt_oldest(struct walltime *time)
+merge_oldest_jumps(struct clock_history *history)
 {
-    MUST(time->count >= 2);
-    struct walltime_jump *jumps = time->jumps;
-    jumps[0] = (struct walltime_jump){
+    MUST(history->count >= 2);
+    struct clock_jump *jumps = history->jumps;
+    jumps[0] = (struct clock_jump){
         .before_ms = jumps[1].before_ms, .after_ms = jumps[1].after_ms + jump_size(&jumps[0])};
-    time->count--;
-    for (size_t i = 1; i < time->count; i++)
+    history->count--;
+    for (size_t i = 1; i < history->count; i++)
         jumps[i] = jumps[i + 1];
 }
 
 static void
-add_jump(struct walltime *time, int64_t before_ms, int64_t after_ms)
+add_jump(struct clock_history *history, int64_t before_ms, int64_t after_ms)
 {
-    MUST(time->count <= WALLTIME_JUMPS_MAX);
-    if (time->count == WALLTIME_JUMPS_MAX)
-        melt_oldest(time);
-    time->jumps[time->count++] =
-        (struct walltime_jump){.before_ms = before_ms, .after_ms = after_ms};
+    MUST(history->count <= CLOCK_JUMPS_MAX);
+    if (history->count == CLOCK_JUMPS_MAX)
+        merge_oldest_jumps(history);
+    history->jumps[history->count++] =
+        (struct clock_jump){.before_ms = before_ms, .after_ms = after_ms};
 }
 
 /* The clock was set right again: the newest jumps are explained first. */
 static void
-take_back(struct walltime *time, int64_t back_ms)
+cancel_jumps(struct clock_history *history, int64_t back_ms)
 {
-    while (time->count > 0 && back_ms > 0) {
-        struct walltime_jump *last = &time->jumps[time->count - 1];
+    while (history->count > 0 && back_ms > 0) {
+        struct clock_jump *last = &history->jumps[history->count - 1];
         int64_t size = jump_size(last);
         if (size > back_ms) {
             last->after_ms -= back_ms;
             break;
         }
         back_ms -= size;
-        time->count--;
+        history->count--;
     }
     /* A correction of about the size of the jump is the end of it. */
-    if (time->count > 0 && jump_size(&time->jumps[time->count - 1]) <= WALLTIME_TOLERANCE_MS)
-        time->count--;
+    if (history->count > 0 &&
+        jump_size(&history->jumps[history->count - 1]) <= CLOCK_JUMP_TOLERANCE_MS)
+        history->count--;
 }
 
-enum walltime_outcome
-walltime_note(struct walltime *time, int64_t wall_ms, int64_t boot_ms, int64_t *jump_ms)
+enum clock_change
+clock_history_update(
+    struct clock_history *history, int64_t wall_ms, int64_t boot_ms, int64_t *jump_ms)
 {
     *jump_ms = 0;
-    int64_t expected_ms = time->wall_ms + (boot_ms - time->boot_ms);
-    bool first = time->boot_ms < 0;
-    int64_t off_ms = first ? 0 : wall_ms - expected_ms;
-    if (!first && off_ms <= WALLTIME_TOLERANCE_MS && off_ms >= -WALLTIME_TOLERANCE_MS)
-        return WALLTIME_STEADY;
-    time->wall_ms = wall_ms;
-    time->boot_ms = boot_ms;
-    *jump_ms = off_ms;
-    if (off_ms > 0)
-        add_jump(time, expected_ms, wall_ms);
-    else if (off_ms < 0)
-        take_back(time, -off_ms);
-    return off_ms > 0 ? WALLTIME_FORWARD : off_ms < 0 ? WALLTIME_BACK : WALLTIME_STEADY;
+    int64_t expected_ms = history->wall_ms + (boot_ms - history->boot_ms);
+    bool first = history->boot_ms < 0;
+    int64_t drift_ms = first ? 0 : wall_ms - expected_ms;
+    if (!first && drift_ms <= CLOCK_JUMP_TOLERANCE_MS && drift_ms >= -CLOCK_JUMP_TOLERANCE_MS)
+        return CLOCK_JUMP_NONE;
+    history->wall_ms = wall_ms;
+    history->boot_ms = boot_ms;
+    *jump_ms = drift_ms;
+    if (drift_ms > 0)
+        add_jump(history, expected_ms, wall_ms);
+    else if (drift_ms < 0)
+        cancel_jumps(history, -drift_ms);
+    return drift_ms > 0 ? CLOCK_JUMP_FORWARD : drift_ms < 0 ? CLOCK_JUMP_BACKWARD : CLOCK_JUMP_NONE;
 }
 
 int64_t
-walltime_past(const struct walltime *time, int64_t wall_ms, int64_t span_ms)
+clock_history_cutoff(const struct clock_history *history, int64_t wall_ms, int64_t age_ms)
 {
-    int64_t border;
-    if (span_ms < 0 || __builtin_sub_overflow(wall_ms, span_ms, &border))
+    int64_t cutoff;
+    if (age_ms < 0 || __builtin_sub_overflow(wall_ms, age_ms, &cutoff))
         return INT64_MIN;
-    for (size_t i = time->count; i > 0; i--) {
-        const struct walltime_jump *jump = &time->jumps[i - 1];
-        if (border >= jump->after_ms)
+    for (size_t i = history->count; i > 0; i--) {
+        const struct clock_jump *jump = &history->jumps[i - 1];
+        if (cutoff >= jump->after_ms)
             break;
-        if (__builtin_sub_overflow(border, jump_size(jump), &border))
+        if (__builtin_sub_overflow(cutoff, jump_size(jump), &cutoff))
             return INT64_MIN;
     }
-    return border;
+    return cutoff;
 }

@@ -16,40 +16,40 @@
 #include <stdint.h>
 
 enum {
-    WALLTIME_JUMPS_MAX = 16,      /* more than these melt into one */
-    WALLTIME_TOLERANCE_MS = 60000 /* no jump, but a correction */
+    CLOCK_JUMPS_MAX = 16,           /* more than these melt into one */
+    CLOCK_JUMP_TOLERANCE_MS = 60000 /* no jump, but a correction */
 };
 
-struct walltime_jump {
+struct clock_jump {
     int64_t before_ms; /* what the wall clock would have shown */
     int64_t after_ms;  /* what it showed; greater */
 };
 
-struct walltime {
+struct clock_history {
     int64_t wall_ms, boot_ms; /* the two clocks at one instant; boot_ms -1: not looked at yet */
-    struct walltime_jump jumps[WALLTIME_JUMPS_MAX]; /* the oldest first */
+    struct clock_jump jumps[CLOCK_JUMPS_MAX]; /* the oldest first */
     size_t count;
 };
 
 /** Outcomes of walltime_note(). */
-enum walltime_outcome {
-    WALLTIME_STEADY = 0,
-    WALLTIME_FORWARD = 1, /* it has jumped since the last look */
-    WALLTIME_BACK = 2,
+enum clock_change {
+    CLOCK_JUMP_NONE = 0,
+    CLOCK_JUMP_FORWARD = 1, /* it has jumped since the last look */
+    CLOCK_JUMP_BACKWARD = 2,
 };
 
 /** No jumps, and no look at the clocks yet. */
-void walltime_init(struct walltime *time);
+void clock_history_init(struct clock_history *history);
 
 /** A look at both clocks, say once a second. *jump_ms is by how much the wall clock is off what it
  * should show, 0 when steady. */
-enum walltime_outcome walltime_note(
-    struct walltime *time, int64_t wall_ms, int64_t boot_ms, int64_t *jump_ms);
+enum clock_change clock_history_update(
+    struct clock_history *history, int64_t wall_ms, int64_t boot_ms, int64_t *jump_ms);
 
 /**
  * The border of age: what carries a time below the result is at least `span_ms` old, now that the
  * wall clock shows `wall_ms`. INT64_MIN when nothing can be that old.
  */
-int64_t walltime_past(const struct walltime *time, int64_t wall_ms, int64_t span_ms);
+int64_t clock_history_cutoff(const struct clock_history *history, int64_t wall_ms, int64_t age_ms);
 
 #endif

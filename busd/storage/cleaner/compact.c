@@ -17,29 +17,29 @@
 #include <unistd.h>
 
 void
-clean_job_free(struct clean_job **job)
+cleaner_job_free(struct cleaner_job **job)
 {
-    struct clean_job *old = *job;
+    struct cleaner_job *old = *job;
     *job = NULL;
     if (!old)
         return;
-    if (old->folder >= 0)
-        close(old->folder);
-    clean_map_fini(&old->map);
-    clean_filter_fini(&old->filter);
+    if (old->dir_fd >= 0)
+        close(old->dir_fd);
+    offset_map_fini(&old->map);
+    cleaner_filter_fini(&old->filter);
     free(old->sources);
     free(old);
 }
 
 static int
-interrupted(void)
+interrupted_error(void)
 {
     return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "compaction was interrupted");
 }
 
 /* What a damaged or unreadable segment fails with, as opposed to a failure of the whole. */
 static bool
-is_damage(int rc)
+is_segment_error(int rc)
 {
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc == -BUS_ERR_UNSUPPORTED_CODEC ||
            rc == -BUS_ERR_SYSTEM;
@@ -47,30 +47,31 @@ is_damage(int rc)
 
 /* Traced, and the first of them told to whoever asks how the run went. */
 static void
-leave_alone(struct clean_job *job, struct clean_source *source)
+skip_source(struct cleaner_job *job, struct cleaner_source *source)
 {
-    if (source->left_alone)
+    if (source->skipped)
         return;
     trace(TRACE_ERROR, "%s: compaction leaves segment %020" PRId64 ".log as it is: %s", job->name,
         source->base_offset, err_text());
-    if (job->text[0] == '\0')
-        snprintf(job->text, sizeof job->text, "segment %020" PRId64 ".log stays as it is: %s",
-            source->base_offset, err_text());
-    source->left_alone = true;
+    if (job->error_text[0] == '\0')
+        snprintf(job->error_text, sizeof job->error_text,
+            "segment %020" PRId64 ".log stays as it is: %s", source->base_offset, err_text());
+    source->skipped = true;
 }
 
 /* Without a source there is nothing to compact any more: retention was faster. */
 static int
-open_source(struct clean_reader *reader, struct clean_job *job, const struct clean_source *source)
+open_source(
+    struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
 {
-    int rc = clean_reader_open(reader, job, source);
+    int rc = cleaner_reader_open(reader, job, source);
     if (rc < 0 && errno == ENOENT)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "a segment was removed meanwhile");
     return rc;
 }
 
 static void
-note_done(struct clean_job *job, int64_t bytes)
+add_progress(struct cleaner_job *job, int64_t bytes)
 {
     /* Relaxed: for whoever looks. */
     atomic_fetch_add_explicit(&job->bytes_done, bytes, memory_order_relaxed);
@@ -81,21 +82,21 @@ note_done(struct clean_job *job, int64_t bytes)
 enum { MAP_DONE = 0, MAP_FULL = 1 };
 
 static int
-map_records(struct clean_job *job, const struct clean_batch *batch)
+map_records(struct cleaner_job *job, const struct cleaner_batch *batch)
 {
     struct batch_iter iter;
-    struct clean_keys keys;
-    const struct clean_keyed *one;
+    struct key_prefetcher keys;
+    const struct hashed_record *entry;
     int rc = batch_iter_init(&iter, batch->bytes, batch->size, &batch->header, &job->filter.scratch,
-        CLEAN_BATCH_BYTES_MAX);
+        CLEANER_BATCH_BYTES_MAX);
     if (rc < 0)
         return rc;
-    clean_keys_init(&keys, &iter, &job->map);
-    while ((rc = clean_keys_next(&keys, &one)) == 1) {
-        if (one->record.offset < job->clean_offset || one->record.key_bytes < 0)
+    key_prefetcher_init(&keys, &iter, &job->map);
+    while ((rc = key_prefetcher_next(&keys, &entry)) == 1) {
+        if (entry->record.offset < job->clean_offset || entry->record.key_bytes < 0)
             continue;
-        if (!clean_map_put(&job->map, one->hash, one->record.offset)) {
-            job->up_to = one->record.offset;
+        if (!offset_map_put(&job->map, entry->hash, entry->record.offset)) {
+            job->map_end_offset = entry->record.offset;
             return MAP_FULL;
         }
     }
@@ -103,7 +104,7 @@ map_records(struct clean_job *job, const struct clean_batch *batch)
 }
 
 static int
-map_batch(struct clean_job *job, const struct clean_batch *batch)
+map_batch(struct cleaner_job *job, const struct cleaner_batch *batch)
 {
     const struct batch_header *header = &batch->header;
     if (batch_next_offset(header) <= job->clean_offset || header->attributes & BATCH_ATTR_CONTROL)
@@ -111,40 +112,40 @@ map_batch(struct clean_job *job, const struct clean_batch *batch)
     int rc = map_records(job, batch);
     /* Without room for it the producer's older batches stay, which harms nobody. */
     if (rc == MAP_DONE && header->producer_id >= 0)
-        (void)clean_map_put(
-            &job->map, clean_map_producer(&job->map, header->producer_id), header->base_offset);
+        (void)offset_map_put(&job->map, offset_map_hash_producer(&job->map, header->producer_id),
+            header->base_offset);
     return rc;
 }
 
 static int
-map_source(struct clean_job *job, const struct clean_source *source)
+map_source(struct cleaner_job *job, const struct cleaner_source *source)
 {
-    struct clean_reader reader;
-    struct clean_batch batch;
+    struct cleaner_reader reader;
+    struct cleaner_batch batch;
     int rc = open_source(&reader, job, source);
-    while (rc == 0 && (rc = clean_reader_next(&reader, &batch)) == CLEAN_READER_BATCH) {
-        rc = clean_stopped(job) ? interrupted() : map_batch(job, &batch);
-        note_done(job, (int64_t)batch.size);
+    while (rc == 0 && (rc = cleaner_reader_next(&reader, &batch)) == CLEANER_READER_BATCH) {
+        rc = cleaner_should_stop(job) ? interrupted_error() : map_batch(job, &batch);
+        add_progress(job, (int64_t)batch.size);
     }
-    clean_reader_close(&reader);
+    cleaner_reader_close(&reader);
     return rc;
 }
 
 /* Notes the last record of each key in the dirty part, or in as much of it as there is memory for.
  */
 static int
-fill_map(struct clean_job *job)
+build_offset_map(struct cleaner_job *job)
 {
     MUST(!job->map.slots);
-    int rc = clean_map_init(&job->map, job->map_bytes, job->dirty_offset - job->clean_offset);
-    job->up_to = job->dirty_offset;
+    int rc = offset_map_init(&job->map, job->map_bytes, job->dirty_offset - job->clean_offset);
+    job->map_end_offset = job->dirty_offset;
     for (size_t i = 0; rc == 0 && i < job->source_count; i++) {
-        struct clean_source *source = &job->sources[i];
+        struct cleaner_source *source = &job->sources[i];
         if (source->next_offset <= job->clean_offset)
             continue;
         rc = map_source(job, source);
-        if (is_damage(rc)) {
-            leave_alone(job, source);
+        if (is_segment_error(rc)) {
+            skip_source(job, source);
             rc = 0;
         }
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND)
@@ -155,15 +156,16 @@ fill_map(struct clean_job *job)
 }
 
 static void
-prepare_filter(struct clean_job *job)
+prepare_filter(struct cleaner_job *job)
 {
-    struct clean_filter *filter = &job->filter;
+    struct cleaner_filter *filter = &job->filter;
     filter->map = &job->map;
-    filter->end_offset = job->up_to;
-    filter->horizon_ms = job->dirt.horizon_ms;
-    filter->passed_ms = job->dirt.passed_ms;
+    filter->end_offset = job->map_end_offset;
+    filter->horizon_ms = job->cleanable.horizon_ms;
+    filter->horizon_cutoff_ms = job->cleanable.horizon_cutoff_ms;
     int64_t total = atomic_load_explicit(&job->bytes_done, memory_order_relaxed);
-    for (size_t i = 0; i < job->source_count && job->sources[i].base_offset < job->up_to; i++)
+    for (size_t i = 0; i < job->source_count && job->sources[i].base_offset < job->map_end_offset;
+         i++)
         total += job->sources[i].bytes;
     atomic_store_explicit(&job->bytes_total, total, memory_order_relaxed);
 }
@@ -171,60 +173,63 @@ prepare_filter(struct clean_job *job)
 /* ---- new segments --------------------------------------------------------------------------- */
 
 static int
-write_batch(struct clean_job *job, struct clean_writer *writer, const struct clean_batch *batch)
+write_batch(
+    struct cleaner_job *job, struct cleaner_writer *writer, const struct cleaner_batch *batch)
 {
-    struct clean_filter *filter = &job->filter;
-    int fate = clean_filter_batch(filter, batch);
-    job->group.unreadable = fate < 0;
-    if (fate < 0)
-        return fate;
-    if (fate == CLEAN_GONE)
+    struct cleaner_filter *filter = &job->filter;
+    int result = cleaner_filter_batch(filter, batch);
+    job->group.read_failed = result < 0;
+    if (result < 0)
+        return result;
+    if (result == FILTER_DROPPED)
         return 0;
-    if (fate == CLEAN_SAME)
-        return clean_writer_put(writer, &batch->header, batch->bytes, batch->size);
+    if (result == FILTER_UNCHANGED)
+        return cleaner_writer_put(writer, &batch->header, batch->bytes, batch->size);
     struct batch_header header;
     int rc = batch_header_read(filter->out.data, filter->out.length, &header);
-    return rc != BATCH_OK ? rc
-                          : clean_writer_put(writer, &header, filter->out.data, filter->out.length);
+    return rc != BATCH_OK
+               ? rc
+               : cleaner_writer_put(writer, &header, filter->out.data, filter->out.length);
 }
 
 static int
-open_to_filter(
-    struct clean_reader *reader, struct clean_job *job, const struct clean_source *source)
+open_source_for_filter(
+    struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
 {
     /* That one still has what was deleted while it could not be read. */
-    if (job->left_offset >= 0 && source->next_offset > job->left_offset)
-        job->filter.keep_deletions = true;
+    if (job->skipped_offset >= 0 && source->next_offset > job->skipped_offset)
+        job->filter.keep_tombstones = true;
     job->filter.closed_ms = source->closed_ms;
     return open_source(reader, job, source);
 }
 
 static int
-write_source(struct clean_job *job, struct clean_writer *writer, const struct clean_source *source)
+write_source(
+    struct cleaner_job *job, struct cleaner_writer *writer, const struct cleaner_source *source)
 {
-    struct clean_reader reader;
-    struct clean_batch batch;
-    int rc = open_to_filter(&reader, job, source);
-    job->group.unreadable = rc < 0;
+    struct cleaner_reader reader;
+    struct cleaner_batch batch;
+    int rc = open_source_for_filter(&reader, job, source);
+    job->group.read_failed = rc < 0;
     while (rc == 0) {
-        rc = clean_reader_next(&reader, &batch);
-        job->group.unreadable = rc < 0;
-        if (rc != CLEAN_READER_BATCH)
+        rc = cleaner_reader_next(&reader, &batch);
+        job->group.read_failed = rc < 0;
+        if (rc != CLEANER_READER_BATCH)
             break;
-        rc = clean_stopped(job) ? interrupted() : write_batch(job, writer, &batch);
-        note_done(job, (int64_t)batch.size);
+        rc = cleaner_should_stop(job) ? interrupted_error() : write_batch(job, writer, &batch);
+        add_progress(job, (int64_t)batch.size);
     }
-    clean_reader_close(&reader);
-    clean_filter_shrink(&job->filter);
+    cleaner_reader_close(&reader);
+    cleaner_filter_shrink(&job->filter);
     return rc;
 }
 
 /* The producers' room is not touched. */
 static int
-check_space(const struct clean_job *job, const struct clean_source *source)
+check_space(const struct cleaner_job *job, const struct cleaner_source *source)
 {
     struct statvfs disk;
-    if (fstatvfs(job->folder, &disk) < 0)
+    if (fstatvfs(job->dir_fd, &disk) < 0)
         return err_sys(errno, "look at the free space");
     int64_t free_bytes = (int64_t)(disk.f_bavail * disk.f_frsize);
     if (free_bytes >= source->bytes + job->reserve_bytes)
@@ -237,12 +242,12 @@ check_space(const struct clean_job *job, const struct clean_source *source)
 
 /* Whether a source belongs to the group, when those before it have left so many bytes. */
 static bool
-joins(const struct clean_job *job, int64_t bytes, size_t at)
+fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
 {
-    const struct clean_source *source = &job->sources[at];
+    const struct cleaner_source *source = &job->sources[at];
     if (at == job->group.first)
         return true;
-    return !source->left_alone && source->base_offset < job->up_to &&
+    return !source->skipped && source->base_offset < job->map_end_offset &&
            bytes + source->bytes <= job->segment_bytes &&
            source->next_offset - job->sources[job->group.first].base_offset <= INT32_MAX;
 }
@@ -250,16 +255,16 @@ joins(const struct clean_job *job, int64_t bytes, size_t at)
 /* Writes sources from group->first up to `limit` into one segment, as many as fit. When one is
  * damaged, group->end is its number. */
 static int
-build_group(struct clean_job *job, size_t limit)
+build_group(struct cleaner_job *job, size_t limit)
 {
     MUST(job->group.first < limit && limit <= job->source_count);
-    struct clean_group *group = &job->group;
-    struct clean_writer writer;
+    struct cleaner_group *group = &job->group;
+    struct cleaner_writer writer;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
-    int rc = clean_writer_open(&writer, job, job->sources[group->first].base_offset);
+    int rc = cleaner_writer_open(&writer, job, job->sources[group->first].base_offset);
     group->end = group->first;
-    while (rc == 0 && group->end < limit && joins(job, writer.position, group->end)) {
-        const struct clean_source *source = &job->sources[group->end];
+    while (rc == 0 && group->end < limit && fits_in_group(job, writer.position, group->end)) {
+        const struct cleaner_source *source = &job->sources[group->end];
         rc = check_space(job, source);
         if (rc == 0)
             rc = write_source(job, &writer, source);
@@ -267,15 +272,15 @@ build_group(struct clean_job *job, size_t limit)
             group->end++;
     }
     if (rc == 0)
-        rc = clean_writer_finish(&writer, &job->sources[group->end - 1]);
+        rc = cleaner_writer_finish(&writer, &job->sources[group->end - 1]);
     group->position = writer.position;
     group->index = writer.index;
-    clean_writer_close(&writer);
+    cleaner_writer_close(&writer);
     if (rc == 0)
         return 0;
     job->filter.dropped = dropped;
     job->filter.kept = kept;
-    clean_writer_discard(job, job->sources[group->first].base_offset);
+    cleaner_writer_discard(job, job->sources[group->first].base_offset);
     return rc;
 }
 
@@ -283,69 +288,71 @@ enum { GROUP_NONE = 0, GROUP_READY = 1 };
 
 /* Reads up to the first batch that changes. What fails here is met again by build_group(). */
 static bool
-is_same(struct clean_job *job, const struct clean_source *source)
+is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
 {
-    struct clean_reader reader;
-    struct clean_batch batch;
+    struct cleaner_reader reader;
+    struct cleaner_batch batch;
     int64_t dropped = job->filter.dropped, kept = job->filter.kept;
-    int rc = open_to_filter(&reader, job, source);
-    bool same = rc == 0;
-    while (same && (rc = clean_reader_next(&reader, &batch)) != CLEAN_READER_END)
-        same =
-            rc > 0 && !clean_stopped(job) && clean_filter_batch(&job->filter, &batch) == CLEAN_SAME;
-    clean_reader_close(&reader);
-    clean_filter_shrink(&job->filter);
-    if (!same) {
+    int rc = open_source_for_filter(&reader, job, source);
+    bool unchanged = rc == 0;
+    while (unchanged && (rc = cleaner_reader_next(&reader, &batch)) != CLEANER_READER_END)
+        unchanged = rc > 0 && !cleaner_should_stop(job) &&
+                    cleaner_filter_batch(&job->filter, &batch) == FILTER_UNCHANGED;
+    cleaner_reader_close(&reader);
+    cleaner_filter_shrink(&job->filter);
+    if (!unchanged) {
         job->filter.dropped = dropped;
         job->filter.kept = kept;
     }
-    return same;
+    return unchanged;
 }
 
 /* A segment in which nothing changes, and that no other one joins, is not written again. */
 static bool
-stays(struct clean_job *job)
+can_keep_segment(struct cleaner_job *job)
 {
-    const struct clean_source *source = &job->sources[job->at];
-    if (job->at + 1 < job->source_count && joins(job, source->bytes, job->at + 1))
+    const struct cleaner_source *source = &job->sources[job->next_source];
+    if (job->next_source + 1 < job->source_count &&
+        fits_in_group(job, source->bytes, job->next_source + 1))
         return false;
-    return is_same(job, source);
+    return is_unchanged(job, source);
 }
 
 /* Tries to build the group that begins at job->at. GROUP_NONE: not with this segment. */
 static int
-try_group(struct clean_job *job)
+try_group(struct cleaner_job *job)
 {
-    MUST(job->at < job->source_count);
-    struct clean_group *group = &job->group;
-    group->first = job->at;
-    if (stays(job)) {
-        note_done(job, job->sources[job->at++].bytes);
+    MUST(job->next_source < job->source_count);
+    struct cleaner_group *group = &job->group;
+    group->first = job->next_source;
+    if (can_keep_segment(job)) {
+        add_progress(job, job->sources[job->next_source++].bytes);
         return GROUP_NONE;
     }
     int rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
         /* Retention removes from the first on, so those before it are gone as well. */
-        job->at = group->end + 1;
+        job->next_source = group->end + 1;
         return GROUP_NONE;
     }
-    if (group->unreadable && is_damage(rc)) {
-        leave_alone(job, &job->sources[group->end]);
+    if (group->read_failed && is_segment_error(rc)) {
+        skip_source(job, &job->sources[group->end]);
         rc = group->end > group->first ? build_group(job, group->end) : GROUP_NONE;
-        if (job->sources[group->first].left_alone)
+        if (job->sources[group->first].skipped)
             return rc;
     }
     return rc < 0 ? rc : GROUP_READY;
 }
 
 static int
-next_group(struct clean_job *job)
+next_group(struct cleaner_job *job)
 {
-    while (job->at < job->source_count && job->sources[job->at].base_offset < job->up_to) {
-        if (job->sources[job->at].left_alone) {
+    while (job->next_source < job->source_count &&
+           job->sources[job->next_source].base_offset < job->map_end_offset) {
+        if (job->sources[job->next_source].skipped) {
             /* What it holds could come to life again without the deletions behind it. */
-            job->filter.keep_deletions = true;
-            job->at++;
+            job->filter.keep_tombstones = true;
+            job->next_source++;
             continue;
         }
         int rc = try_group(job);
@@ -355,22 +362,22 @@ next_group(struct clean_job *job)
     return GROUP_NONE;
 }
 
-enum clean_state
-clean_run(struct clean_job *job)
+enum cleaner_phase
+cleaner_job_run(struct cleaner_job *job)
 {
-    MUST(job->state == CLEAN_READING || job->state == CLEAN_REWRITING);
+    MUST(job->phase == CLEANER_READING || job->phase == CLEANER_REWRITING);
     int rc = 0;
-    if (job->state == CLEAN_READING) {
-        job->began_ns = clock_mono_ns();
-        rc = fill_map(job);
+    if (job->phase == CLEANER_READING) {
+        job->start_ns = clock_mono_ns();
+        rc = build_offset_map(job);
         prepare_filter(job);
     }
     if (rc == 0)
         rc = next_group(job);
     if (rc == GROUP_READY)
-        return CLEAN_INSTALL;
+        return CLEANER_INSTALLING;
     job->result = rc;
     if (rc < 0)
-        snprintf(job->text, sizeof job->text, "%s", err_text());
-    return CLEAN_ENDED;
+        snprintf(job->error_text, sizeof job->error_text, "%s", err_text());
+    return CLEANER_FINISHED;
 }

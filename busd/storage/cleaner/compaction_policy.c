@@ -3,62 +3,65 @@
 
 #include "storage/cleaner/retention_policy.h"
 
-enum { ASKED = 3, OVERDUE = 2 }; /* more urgent than any ratio */
+enum { PRIORITY_REQUESTED = 3, PRIORITY_OVERDUE = 2 }; /* more urgent than any ratio */
 
 static bool
-may_clean(const struct clean_rules *rules, const struct store_facts *segment)
+is_cleanable(const struct compaction_policy *policy, const struct segment_stats *segment)
 {
-    return segment->next_offset <= rules->limit_offset &&
-           retain_newest_ms(segment->max_timestamp, segment->closed_ms) < rules->young_ms;
+    return segment->next_offset <= policy->limit_offset &&
+           retention_timestamp_ms(segment->max_timestamp, segment->closed_ms) <
+               policy->min_lag_cutoff_ms;
 }
 
 /* Whether the oldest dirty segment has waited too long. */
 static bool
-is_overdue(const struct clean_rules *rules, const struct store_facts *first)
+is_overdue(const struct compaction_policy *policy, const struct segment_stats *first)
 {
-    return first && retain_newest_ms(first->first_timestamp, first->closed_ms) < rules->overdue_ms;
+    return first && retention_timestamp_ms(first->first_timestamp, first->closed_ms) <
+                        policy->max_lag_cutoff_ms;
 }
 
 static void
-judge(const struct clean_rules *rules, bool overdue, bool any, struct store_dirt *verdict)
+decide(const struct compaction_policy *policy, bool overdue, bool any,
+    struct cleanable_range *decision)
 {
-    int64_t all = verdict->clean_bytes + verdict->dirty_bytes;
-    double ratio = all > 0 ? (double)verdict->dirty_bytes / (double)all : 0;
-    verdict->urgency = ratio;
+    int64_t all = decision->clean_bytes + decision->dirty_bytes;
+    double ratio = all > 0 ? (double)decision->dirty_bytes / (double)all : 0;
+    decision->priority = ratio;
     /* Who asks gets a pass even without anything dirty: deletions may have become old enough. */
-    if (rules->asked)
-        verdict->due = any;
+    if (policy->requested)
+        decision->due = any;
     else
-        verdict->due = verdict->dirty_bytes > 0 && (ratio > rules->dirty_ratio || overdue);
-    if (rules->asked)
-        verdict->urgency += ASKED;
+        decision->due = decision->dirty_bytes > 0 && (ratio > policy->dirty_ratio || overdue);
+    if (policy->requested)
+        decision->priority += PRIORITY_REQUESTED;
     else if (overdue)
-        verdict->urgency += OVERDUE;
+        decision->priority += PRIORITY_OVERDUE;
 }
 
 void
-clean_assess(const struct clean_rules *rules, const struct store_facts *segments, size_t count,
-    struct store_dirt *verdict)
+compaction_evaluate(const struct compaction_policy *policy, const struct segment_stats *segments,
+    size_t count, struct cleanable_range *decision)
 {
-    *verdict = (struct store_dirt){.end_offset = rules->clean_offset};
-    const struct store_facts *first = NULL;
+    *decision = (struct cleanable_range){.end_offset = policy->clean_offset};
+    const struct segment_stats *first = NULL;
     size_t i = 0;
-    if (!rules->compact)
+    if (!policy->compact)
         return;
-    for (; i < count && segments[i].next_offset <= rules->clean_offset; i++)
-        verdict->clean_bytes += segments[i].bytes;
+    for (; i < count && segments[i].next_offset <= policy->clean_offset; i++)
+        decision->clean_bytes += segments[i].bytes;
     bool any = i > 0;
-    for (; i < count && may_clean(rules, &segments[i]); i++) {
+    for (; i < count && is_cleanable(policy, &segments[i]); i++) {
         if (!first)
             first = &segments[i];
-        verdict->dirty_bytes += segments[i].bytes;
-        verdict->end_offset = segments[i].next_offset;
+        decision->dirty_bytes += segments[i].bytes;
+        decision->end_offset = segments[i].next_offset;
     }
-    judge(rules, is_overdue(rules, first), any || first, verdict);
+    decide(policy, is_overdue(policy, first), any || first, decision);
 }
 
 int64_t
-clean_horizon_ms(int64_t now_ms, int64_t delete_retention_ms)
+compaction_delete_horizon_ms(int64_t now_ms, int64_t delete_retention_ms)
 {
     int64_t horizon;
     return __builtin_add_overflow(now_ms, delete_retention_ms, &horizon) ? INT64_MAX : horizon;

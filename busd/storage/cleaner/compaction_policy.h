@@ -17,21 +17,22 @@
 #include <stddef.h>
 #include <stdint.h>
 
-struct clean_rules {
-    bool compact;         /* the policy has `compact` */
-    bool asked;           /* somebody wants it now, whatever the ratio */
-    double dirty_ratio;   /* of dirty to all bytes; more than this is time */
-    int64_t young_ms;     /* records at or above this are too young; INT64_MAX: none is */
-    int64_t overdue_ms;   /* the oldest dirty record below this is overdue; INT64_MIN: none is */
-    int64_t clean_offset; /* up to here the log was cleaned */
-    int64_t limit_offset; /* a segment that reaches beyond is not touched */
+struct compaction_policy {
+    bool compact;              /* the policy has `compact` */
+    bool requested;            /* somebody wants it now, whatever the ratio */
+    double dirty_ratio;        /* of dirty to all bytes; more than this is time */
+    int64_t min_lag_cutoff_ms; /* records at or above this are too young; INT64_MAX: none is */
+    int64_t
+        max_lag_cutoff_ms; /* the oldest dirty record below this is overdue; INT64_MIN: none is */
+    int64_t clean_offset;  /* up to here the log was cleaned */
+    int64_t limit_offset;  /* a segment that reaches beyond is not touched */
 };
 
 /** Looks at the closed segments of a partition, the oldest first. */
-void clean_assess(const struct clean_rules *rules, const struct store_facts *segments, size_t count,
-    struct store_dirt *verdict);
+void compaction_evaluate(const struct compaction_policy *policy,
+    const struct segment_stats *segments, size_t count, struct cleanable_range *decision);
 
 /** When a deletion that is seen for the first time at `now_ms` may go: Kafka's delete horizon. */
-int64_t clean_horizon_ms(int64_t now_ms, int64_t delete_retention_ms);
+int64_t compaction_delete_horizon_ms(int64_t now_ms, int64_t delete_retention_ms);
 
 #endif

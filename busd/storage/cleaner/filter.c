@@ -12,28 +12,28 @@
 enum { KEPT_BUFFER_BYTES = 4 * 1024 * 1024 };
 
 void
-clean_filter_init(struct clean_filter *filter)
+cleaner_filter_init(struct cleaner_filter *filter)
 {
-    *filter = (struct clean_filter){0};
+    *filter = (struct cleaner_filter){0};
     buf_init(&filter->out);
     buf_init(&filter->records);
     buf_init(&filter->scratch);
-    buf_init(&filter->verdicts);
+    buf_init(&filter->keep_flags);
 }
 
 void
-clean_filter_fini(struct clean_filter *filter)
+cleaner_filter_fini(struct cleaner_filter *filter)
 {
     buf_fini(&filter->out);
     buf_fini(&filter->records);
     buf_fini(&filter->scratch);
-    buf_fini(&filter->verdicts);
+    buf_fini(&filter->keep_flags);
 }
 
 void
-clean_filter_shrink(struct clean_filter *filter)
+cleaner_filter_shrink(struct cleaner_filter *filter)
 {
-    struct buf *buffers[] = {&filter->out, &filter->records, &filter->scratch, &filter->verdicts};
+    struct buf *buffers[] = {&filter->out, &filter->records, &filter->scratch, &filter->keep_flags};
     for (size_t i = 0; i < sizeof buffers / sizeof buffers[0]; i++)
         if (buffers[i]->capacity > KEPT_BUFFER_BYTES)
             buf_fini(buffers[i]);
@@ -42,76 +42,77 @@ clean_filter_shrink(struct clean_filter *filter)
 /* ---- which records stay --------------------------------------------------------------------- */
 
 /* One batch under the filter. */
-struct sieve {
-    struct clean_filter *filter;
-    const struct clean_batch *batch;
-    struct batch_iter first; /* before its first record: it is unpacked once */
-    bool passed;             /* the horizon of its deletions has passed */
-    bool may_mark;           /* all of it was seen, so a horizon may be set */
-    int32_t kept;            /* records */
-    bool dropped;            /* any */
-    bool deletions;          /* any that stay */
-    bool marked;             /* their horizon is noted now */
-    int64_t newest;          /* time of what stays */
-    int64_t base_before;     /* the records' deltas count from here */
-    int64_t base_after;      /* and will count from here */
+struct batch_filter {
+    struct cleaner_filter *filter;
+    const struct cleaner_batch *batch;
+    struct batch_iter first;    /* before its first record: it is unpacked once */
+    bool horizon_passed;        /* the horizon of its deletions has passed */
+    bool may_set_horizon;       /* all of it was seen, so a horizon may be set */
+    int32_t kept;               /* records */
+    bool dropped;               /* any */
+    bool has_tombstones;        /* any that stay */
+    bool set_horizon;           /* their horizon is noted now */
+    int64_t max_timestamp;      /* time of what stays */
+    int64_t old_base_timestamp; /* the records' deltas count from here */
+    int64_t new_base_timestamp; /* and will count from here */
 };
 
 static bool
-stays(const struct sieve *sieve, const struct clean_keyed *one)
+should_keep(const struct batch_filter *state, const struct hashed_record *entry)
 {
-    const struct record *record = &one->record;
-    const struct clean_filter *filter = sieve->filter;
+    const struct record *record = &entry->record;
+    const struct cleaner_filter *filter = state->filter;
     if (record->offset >= filter->end_offset)
         return true;
     if (record->key_bytes < 0)
         return false;
-    if (clean_map_get(filter->map, one->hash) > record->offset)
+    if (offset_map_get(filter->map, entry->hash) > record->offset)
         return false;
-    return record->value_bytes >= 0 || !sieve->passed || filter->keep_deletions;
+    return record->value_bytes >= 0 || !state->horizon_passed || filter->keep_tombstones;
 }
 
 static void
-count(struct sieve *sieve, const struct record *record, bool keep)
+count_record(struct batch_filter *state, const struct record *record, bool keep)
 {
-    sieve->dropped |= !keep;
+    state->dropped |= !keep;
     if (!keep)
         return;
-    sieve->newest =
-        sieve->kept == 0 || record->timestamp > sieve->newest ? record->timestamp : sieve->newest;
-    sieve->kept++;
-    sieve->deletions |= record->value_bytes < 0;
+    state->max_timestamp = state->kept == 0 || record->timestamp > state->max_timestamp
+                               ? record->timestamp
+                               : state->max_timestamp;
+    state->kept++;
+    state->has_tombstones |= record->value_bytes < 0;
 }
 
 static int
-judge_records(struct sieve *sieve)
+select_records(struct batch_filter *state)
 {
-    struct buf *verdicts = &sieve->filter->verdicts;
-    struct clean_keys keys;
-    const struct clean_keyed *one;
+    struct buf *keep_flags = &state->filter->keep_flags;
+    struct key_prefetcher keys;
+    const struct hashed_record *entry;
     int rc;
-    buf_clear(verdicts);
-    clean_keys_init(&keys, &sieve->first, sieve->filter->map);
-    while ((rc = clean_keys_next(&keys, &one)) == 1) {
-        uint8_t keep = stays(sieve, one);
-        count(sieve, &one->record, keep);
-        buf_put(verdicts, &keep, sizeof keep);
+    buf_clear(keep_flags);
+    key_prefetcher_init(&keys, &state->first, state->filter->map);
+    while ((rc = key_prefetcher_next(&keys, &entry)) == 1) {
+        uint8_t keep = should_keep(state, entry);
+        count_record(state, &entry->record, keep);
+        buf_put(keep_flags, &keep, sizeof keep);
     }
-    return buf_failed(verdicts) ? err_no_memory() : rc;
+    return buf_failed(keep_flags) ? err_no_memory() : rc;
 }
 
 /* ---- the records that stay, behind each other ----------------------------------------------- */
 
 /* Without another base the bytes of a record do not change. */
 static void
-copy_record(struct sieve *sieve, const uint8_t *from, const uint8_t *to)
+copy_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to)
 {
-    buf_put(&sieve->filter->records, from, (size_t)(to - from));
+    buf_put(&state->filter->records, from, (size_t)(to - from));
 }
 
 /* With another base its time is encoded anew; what follows the time stays. */
 static void
-move_record(struct sieve *sieve, const uint8_t *from, const uint8_t *to)
+rebase_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to)
 {
     uint8_t head[VARINT_32_BYTES_MAX + 1 + VARINT_64_BYTES_MAX];
     int32_t length;
@@ -123,32 +124,33 @@ move_record(struct sieve *sieve, const uint8_t *from, const uint8_t *to)
     if (!varint_get_i64(&p, to, &delta))
         return;
     /* Sums wrap, as in whoever reads them. */
-    delta = (int64_t)((uint64_t)delta + (uint64_t)sieve->base_before - (uint64_t)sieve->base_after);
-    size_t rest = (size_t)(to - p);
+    delta = (int64_t)((uint64_t)delta + (uint64_t)state->old_base_timestamp -
+                      (uint64_t)state->new_base_timestamp);
+    size_t remaining = (size_t)(to - p);
     uint8_t *end =
-        varint_put_i32(head, (int32_t)(1 + varint_size_u64(varint_zigzag_64(delta)) + rest));
+        varint_put_i32(head, (int32_t)(1 + varint_size_u64(varint_zigzag_64(delta)) + remaining));
     *end++ = attributes;
     end = varint_put_i64(end, delta);
-    buf_put(&sieve->filter->records, head, (size_t)(end - head));
-    buf_put(&sieve->filter->records, p, rest);
+    buf_put(&state->filter->records, head, (size_t)(end - head));
+    buf_put(&state->filter->records, p, remaining);
 }
 
 static int
-gather_records(struct sieve *sieve)
+copy_kept_records(struct batch_filter *state)
 {
-    struct batch_iter iter = sieve->first;
+    struct batch_iter iter = state->first;
     struct record record;
     for (size_t i = 0;; i++) {
         const uint8_t *from = iter.at;
         int rc = batch_iter_next(&iter, &record);
         if (rc <= 0)
             return rc;
-        if (!sieve->filter->verdicts.data[i])
+        if (!state->filter->keep_flags.data[i])
             continue;
-        if (sieve->base_before == sieve->base_after)
-            copy_record(sieve, from, iter.at);
+        if (state->old_base_timestamp == state->new_base_timestamp)
+            copy_record(state, from, iter.at);
         else
-            move_record(sieve, from, iter.at);
+            rebase_record(state, from, iter.at);
     }
 }
 
@@ -156,11 +158,11 @@ gather_records(struct sieve *sieve)
 
 /* Only the header is left; it keeps what says which sequences the producer has used. */
 static int
-build_empty(struct sieve *sieve)
+build_empty_batch(struct batch_filter *state)
 {
-    MUST(sieve->kept == 0);
-    struct buf *out = &sieve->filter->out;
-    struct batch_header header = sieve->batch->header;
+    MUST(state->kept == 0);
+    struct buf *out = &state->filter->out;
+    struct batch_header header = state->batch->header;
     header.length = BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES;
     header.attributes &= (int16_t) ~(BATCH_ATTR_CODEC | BATCH_ATTR_DELETE_HORIZON);
     header.base_timestamp = -1;
@@ -170,105 +172,105 @@ build_empty(struct sieve *sieve)
         return err_no_memory();
     batch_header_write(p, &header);
     batch_seal(p, BATCH_HEADER_BYTES);
-    return CLEAN_CHANGED;
+    return FILTER_REWRITTEN;
 }
 
 static int
-seal(struct sieve *sieve)
+seal_batch(struct batch_filter *state)
 {
-    struct buf *out = &sieve->filter->out;
-    struct batch_header header = sieve->batch->header;
-    if (buf_failed(out) || buf_failed(&sieve->filter->records))
+    struct buf *out = &state->filter->out;
+    struct batch_header header = state->batch->header;
+    if (buf_failed(out) || buf_failed(&state->filter->records))
         return err_no_memory();
     if (out->length > INT32_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch would grow beyond 2 GiB");
     MUST(out->length >= BATCH_HEADER_BYTES);
     header.length = (int32_t)(out->length - BATCH_OVERHEAD_BYTES);
-    header.count = sieve->kept;
-    header.base_timestamp = sieve->base_after;
-    if (sieve->marked)
+    header.count = state->kept;
+    header.base_timestamp = state->new_base_timestamp;
+    if (state->set_horizon)
         header.attributes |= BATCH_ATTR_DELETE_HORIZON;
     if (!(header.attributes & BATCH_ATTR_LOG_APPEND))
-        header.max_timestamp = sieve->newest;
+        header.max_timestamp = state->max_timestamp;
     batch_header_write(out->data, &header);
     batch_seal(out->data, out->length);
-    return CLEAN_CHANGED;
+    return FILTER_REWRITTEN;
 }
 
 /* The records that stay, with their old codec. */
 static int
-build(struct sieve *sieve)
+build_batch(struct batch_filter *state)
 {
-    MUST(sieve->kept > 0);
-    struct clean_filter *filter = sieve->filter;
-    int codec = batch_codec(&sieve->batch->header);
+    MUST(state->kept > 0);
+    struct cleaner_filter *filter = state->filter;
+    int codec = batch_codec(&state->batch->header);
     buf_clear(&filter->records);
-    int rc = gather_records(sieve);
+    int rc = copy_kept_records(state);
     if (rc < 0)
         return rc;
     if (!buf_extend(&filter->out, BATCH_HEADER_BYTES) || buf_failed(&filter->records))
         return err_no_memory();
     rc = codec_compress(codec, 0, filter->records.data, filter->records.length, &filter->out);
-    return rc < 0 ? rc : seal(sieve);
+    return rc < 0 ? rc : seal_batch(state);
 }
 
 /* ---- the decision --------------------------------------------------------------------------- */
 
 /* Whether an empty batch still tells something about its producer. */
 static bool
-tells_of_producer(const struct sieve *sieve)
+is_last_of_active_producer(const struct batch_filter *state)
 {
-    const struct clean_filter *filter = sieve->filter;
-    const struct batch_header *header = &sieve->batch->header;
-    bool silent = header->max_timestamp < filter->producer_before_ms &&
-                  filter->closed_ms < filter->producer_before_ms;
-    if (header->producer_id < 0 || silent)
+    const struct cleaner_filter *filter = state->filter;
+    const struct batch_header *header = &state->batch->header;
+    bool expired = header->max_timestamp < filter->producer_cutoff_ms &&
+                   filter->closed_ms < filter->producer_cutoff_ms;
+    if (header->producer_id < 0 || expired)
         return false;
-    return clean_map_get(filter->map, clean_map_producer(filter->map, header->producer_id)) <=
-           header->base_offset;
+    return offset_map_get(filter->map,
+               offset_map_hash_producer(filter->map, header->producer_id)) <= header->base_offset;
 }
 
 static int
-decide(struct sieve *sieve)
+finish_batch(struct batch_filter *state)
 {
-    struct clean_filter *filter = sieve->filter;
-    const struct batch_header *header = &sieve->batch->header;
-    sieve->marked =
-        sieve->deletions && sieve->may_mark && !(header->attributes & BATCH_ATTR_DELETE_HORIZON);
-    filter->kept += sieve->kept;
-    filter->dropped += header->count - sieve->kept;
-    if (sieve->kept == 0) {
-        if (!sieve->batch->last && !tells_of_producer(sieve))
-            return CLEAN_GONE;
-        return header->count == 0 ? CLEAN_SAME : build_empty(sieve);
+    struct cleaner_filter *filter = state->filter;
+    const struct batch_header *header = &state->batch->header;
+    state->set_horizon = state->has_tombstones && state->may_set_horizon &&
+                         !(header->attributes & BATCH_ATTR_DELETE_HORIZON);
+    filter->kept += state->kept;
+    filter->dropped += header->count - state->kept;
+    if (state->kept == 0) {
+        if (!state->batch->last && !is_last_of_active_producer(state))
+            return FILTER_DROPPED;
+        return header->count == 0 ? FILTER_UNCHANGED : build_empty_batch(state);
     }
-    if (!sieve->dropped && !sieve->marked)
-        return CLEAN_SAME;
-    if (sieve->marked)
-        sieve->base_after = filter->horizon_ms;
-    return build(sieve);
+    if (!state->dropped && !state->set_horizon)
+        return FILTER_UNCHANGED;
+    if (state->set_horizon)
+        state->new_base_timestamp = filter->horizon_ms;
+    return build_batch(state);
 }
 
 int
-clean_filter_batch(struct clean_filter *filter, const struct clean_batch *batch)
+cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *batch)
 {
     const struct batch_header *header = &batch->header;
-    bool marked = header->attributes & BATCH_ATTR_DELETE_HORIZON;
-    struct sieve sieve = {.filter = filter,
+    bool has_horizon = header->attributes & BATCH_ATTR_DELETE_HORIZON;
+    struct batch_filter state = {.filter = filter,
         .batch = batch,
-        .passed = marked && header->base_timestamp <= filter->passed_ms,
-        .may_mark = batch_next_offset(header) <= filter->end_offset,
-        .base_before = header->base_timestamp,
-        .base_after = header->base_timestamp};
+        .horizon_passed = has_horizon && header->base_timestamp <= filter->horizon_cutoff_ms,
+        .may_set_horizon = batch_next_offset(header) <= filter->end_offset,
+        .old_base_timestamp = header->base_timestamp,
+        .new_base_timestamp = header->base_timestamp};
     buf_clear(&filter->out);
     /* Control batches are no records of the application. */
     if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
         filter->kept += header->count;
-        return CLEAN_SAME;
+        return FILTER_UNCHANGED;
     }
     int rc = batch_iter_init(
-        &sieve.first, batch->bytes, batch->size, header, &filter->scratch, CLEAN_BATCH_BYTES_MAX);
+        &state.first, batch->bytes, batch->size, header, &filter->scratch, CLEANER_BATCH_BYTES_MAX);
     if (rc >= 0)
-        rc = judge_records(&sieve);
-    return rc < 0 ? rc : decide(&sieve);
+        rc = select_records(&state);
+    return rc < 0 ? rc : finish_batch(&state);
 }

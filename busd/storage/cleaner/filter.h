@@ -18,44 +18,44 @@
 #include <stdint.h>
 
 enum {
-    CLEAN_BATCH_BYTES_MAX = 256 * 1024 * 1024, /* larger ones, packed or not, are left alone */
+    CLEANER_BATCH_BYTES_MAX = 256 * 1024 * 1024, /* larger ones, packed or not, are left alone */
 };
 
 /** What became of a batch. */
-enum clean_fate {
-    CLEAN_GONE = 0,    /* nothing is left */
-    CLEAN_SAME = 1,    /* it stays as it is */
-    CLEAN_CHANGED = 2, /* filter->out holds what is left */
+enum filter_result {
+    FILTER_DROPPED = 0,   /* nothing is left */
+    FILTER_UNCHANGED = 1, /* it stays as it is */
+    FILTER_REWRITTEN = 2, /* filter->out holds what is left */
 };
 
-struct clean_filter {
-    const struct clean_map *map; /* borrowed; last records of the keys below `end_offset` */
-    int64_t end_offset;          /* records from here on stay */
-    int64_t horizon_ms;          /* for deletions that are seen for the first time */
-    int64_t passed_ms;           /* horizons up to here have passed */
-    int64_t producer_before_ms;  /* producers that were silent since then are forgotten */
-    int64_t closed_ms;   /* when the segment was written last, whatever times records have */
-    bool keep_deletions; /* a segment before this one could not be cleaned */
+struct cleaner_filter {
+    const struct offset_map *map; /* borrowed; last records of the keys below `end_offset` */
+    int64_t end_offset;           /* records from here on stay */
+    int64_t horizon_ms;           /* for deletions that are seen for the first time */
+    int64_t horizon_cutoff_ms;    /* horizons up to here have passed */
+    int64_t producer_cutoff_ms;   /* producers that were silent since then are forgotten */
+    int64_t closed_ms;    /* when the segment was written last, whatever times records have */
+    bool keep_tombstones; /* a segment before this one could not be cleaned */
 
-    struct buf out;      /* the batch, when it was changed */
-    struct buf records;  /* before they are packed */
-    struct buf scratch;  /* unpacked */
-    struct buf verdicts; /* a byte for each record: whether it stays */
-    int64_t dropped;     /* records, in all */
-    int64_t kept;        /* records, in all */
+    struct buf out;        /* the batch, when it was changed */
+    struct buf records;    /* before they are packed */
+    struct buf scratch;    /* unpacked */
+    struct buf keep_flags; /* a byte for each record: whether it stays */
+    int64_t dropped;       /* records, in all */
+    int64_t kept;          /* records, in all */
 };
 
 /** Prepares the buffers; the caller fills the rest. */
-void clean_filter_init(struct clean_filter *filter);
+void cleaner_filter_init(struct cleaner_filter *filter);
 
 /** Releases the buffers. */
-void clean_filter_fini(struct clean_filter *filter);
+void cleaner_filter_fini(struct cleaner_filter *filter);
 
 /** Empties the memory of buffers that one large batch has blown up. */
-void clean_filter_shrink(struct clean_filter *filter);
+void cleaner_filter_shrink(struct cleaner_filter *filter);
 
 /** A batch in private memory whose CRC is right. */
-struct clean_batch {
+struct cleaner_batch {
     const uint8_t *bytes; /* borrowed */
     size_t size;
     struct batch_header header;
@@ -66,6 +66,6 @@ struct clean_batch {
  * Decides on one batch. Returns enum clean_fate, or CORRUPT_MESSAGE, UNSUPPORTED_CODEC (its segment
  * is to be left alone), NO_MEMORY.
  */
-int clean_filter_batch(struct clean_filter *filter, const struct clean_batch *batch);
+int cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *batch);
 
 #endif

@@ -2,7 +2,8 @@
 #include "storage/cleaner/key_prefetch.h"
 
 void
-clean_keys_init(struct clean_keys *keys, const struct batch_iter *iter, const struct clean_map *map)
+key_prefetcher_init(
+    struct key_prefetcher *keys, const struct batch_iter *iter, const struct offset_map *map)
 {
     keys->iter = *iter;
     keys->map = map;
@@ -11,23 +12,23 @@ clean_keys_init(struct clean_keys *keys, const struct batch_iter *iter, const st
 }
 
 static void
-read_ahead(struct clean_keys *keys)
+read_ahead(struct key_prefetcher *keys)
 {
     keys->at = keys->count = 0;
-    while (keys->rc == 1 && keys->count < CLEAN_KEYS_AHEAD) {
-        struct clean_keyed *one = &keys->ahead[keys->count];
-        keys->rc = batch_iter_next(&keys->iter, &one->record);
+    while (keys->rc == 1 && keys->count < KEY_PREFETCH_COUNT) {
+        struct hashed_record *entry = &keys->ahead[keys->count];
+        keys->rc = batch_iter_next(&keys->iter, &entry->record);
         if (keys->rc != 1)
             return;
         keys->count++;
-        if (one->record.key_bytes >= 0)
-            one->hash = clean_map_hash(
-                keys->map, CLEAN_KEY_RECORD, one->record.key, (size_t)one->record.key_bytes);
+        if (entry->record.key_bytes >= 0)
+            entry->hash = offset_map_hash(keys->map, OFFSET_MAP_KEY_RECORD, entry->record.key,
+                (size_t)entry->record.key_bytes);
     }
 }
 
 int
-clean_keys_next(struct clean_keys *keys, const struct clean_keyed **next)
+key_prefetcher_next(struct key_prefetcher *keys, const struct hashed_record **next)
 {
     if (keys->at == keys->count)
         read_ahead(keys);

@@ -10,26 +10,26 @@
 #include "record/batch_iter.h"
 #include "storage/cleaner/offset_map.h"
 
-enum { CLEAN_KEYS_AHEAD = 16 };
+enum { KEY_PREFETCH_COUNT = 16 };
 
-struct clean_keyed {
+struct hashed_record {
     struct record record;
-    struct clean_hash hash; /* of its key, if it has one */
+    struct key_hash hash; /* of its key, if it has one */
 };
 
-struct clean_keys {
+struct key_prefetcher {
     struct batch_iter iter;
-    const struct clean_map *map; /* borrowed */
-    int at, count;               /* of `ahead`: the next to give, and how many it has */
-    int rc;                      /* of the last batch_iter_next() */
-    struct clean_keyed ahead[CLEAN_KEYS_AHEAD];
+    const struct offset_map *map; /* borrowed */
+    int at, count;                /* of `ahead`: the next to give, and how many it has */
+    int rc;                       /* of the last batch_iter_next() */
+    struct hashed_record ahead[KEY_PREFETCH_COUNT];
 };
 
 /** Begins where `iter` is, which does not move. */
-void clean_keys_init(
-    struct clean_keys *keys, const struct batch_iter *iter, const struct clean_map *map);
+void key_prefetcher_init(
+    struct key_prefetcher *keys, const struct batch_iter *iter, const struct offset_map *map);
 
 /** As batch_iter_next(); *next is borrowed until the next call. */
-int clean_keys_next(struct clean_keys *keys, const struct clean_keyed **next);
+int key_prefetcher_next(struct key_prefetcher *keys, const struct hashed_record **next);
 
 #endif

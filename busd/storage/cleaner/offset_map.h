@@ -15,17 +15,17 @@
 #include <stdint.h>
 
 /** What a map knows a key by. */
-struct clean_hash {
+struct key_hash {
     uint64_t words[2];
 };
 
-struct clean_slot {
-    struct clean_hash hash;
+struct offset_map_slot {
+    struct key_hash hash;
     int64_t offset; /* + 1; 0: the slot is free */
 };
 
-struct clean_map {
-    struct clean_slot *slots; /* owned */
+struct offset_map {
+    struct offset_map_slot *slots; /* owned */
     size_t capacity;
     size_t used;
     size_t limit; /* no more than so many are used, so that searches stay short */
@@ -33,36 +33,36 @@ struct clean_map {
 };
 
 /** What a key stands for. */
-enum clean_key {
-    CLEAN_KEY_RECORD = 0,
-    CLEAN_KEY_PRODUCER = 1, /* the bytes are a producer id */
+enum offset_map_key_kind {
+    OFFSET_MAP_KEY_RECORD = 0,
+    OFFSET_MAP_KEY_PRODUCER = 1, /* the bytes are a producer id */
 };
 
 /** A map of at most `bytes`, not larger than `keys` need. 0, NO_MEMORY or SYSTEM. */
-int clean_map_init(struct clean_map *map, size_t bytes, int64_t keys);
+int offset_map_init(struct offset_map *map, size_t bytes, int64_t keys);
 
 /** Releases the memory. Also for a zeroed map. */
-void clean_map_fini(struct clean_map *map);
+void offset_map_fini(struct offset_map *map);
 
 /** The hash of a key in this map. Starts to fetch its slot, without waiting for it. */
-struct clean_hash clean_map_hash(
-    const struct clean_map *map, enum clean_key kind, const void *key, size_t bytes);
+struct key_hash offset_map_hash(
+    const struct offset_map *map, enum offset_map_key_kind kind, const void *key, size_t bytes);
 
 /** The same of a producer. */
-static inline struct clean_hash
-clean_map_producer(const struct clean_map *map, int64_t producer_id)
+static inline struct key_hash
+offset_map_hash_producer(const struct offset_map *map, int64_t producer_id)
 {
-    return clean_map_hash(map, CLEAN_KEY_PRODUCER, &producer_id, sizeof producer_id);
+    return offset_map_hash(map, OFFSET_MAP_KEY_PRODUCER, &producer_id, sizeof producer_id);
 }
 
 /** Notes that the key's last record is at `offset`. False: the map is full, nothing was noted. */
-bool clean_map_put(struct clean_map *map, struct clean_hash key, int64_t offset);
+bool offset_map_put(struct offset_map *map, struct key_hash key, int64_t offset);
 
 /** The offset of the key's last record, -1 when the map does not have it. */
-int64_t clean_map_get(const struct clean_map *map, struct clean_hash key);
+int64_t offset_map_get(const struct offset_map *map, struct key_hash key);
 
 /** SipHash-2-4 with a result of 128 bits. */
-void clean_siphash(
-    const uint64_t secret[2], enum clean_key kind, const void *key, size_t bytes, uint64_t out[2]);
+void offset_map_siphash(const uint64_t secret[2], enum offset_map_key_kind kind, const void *key,
+    size_t bytes, uint64_t out[2]);
 
 #endif

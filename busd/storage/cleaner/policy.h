@@ -10,8 +10,8 @@
 #include <stdint.h>
 
 /** The settings of a topic that these rules go by. */
-struct log_rules {
-    bool remove;                 /* cleanup.policy has delete */
+struct cleanup_config {
+    bool delete_enabled;         /* cleanup.policy has delete */
     bool compact;                /* cleanup.policy has compact */
     int64_t retention_ms;        /* -1 no limit */
     int64_t retention_bytes;     /* -1 no limit */
@@ -22,7 +22,7 @@ struct log_rules {
 };
 
 /** A closed segment. */
-struct store_facts {
+struct segment_stats {
     int64_t base_offset;
     int64_t next_offset; /* of the segment behind */
     int64_t bytes;
@@ -32,36 +32,36 @@ struct store_facts {
 };
 
 /** A partition. */
-struct store_facts_log {
-    const struct store_facts *segments; /* the closed ones, the oldest first */
+struct log_stats {
+    const struct segment_stats *segments; /* the closed ones, the oldest first */
     size_t count;
     int64_t total_bytes; /* with the segment being written */
     int64_t log_start_offset;
     int64_t limit_offset; /* what reaches beyond is not touched */
     int64_t clean_offset; /* up to here the log was compacted */
-    bool asked;           /* somebody wants it compacted now */
+    bool requested;       /* somebody wants it compacted now */
 };
 
 /** What is to be compacted. */
-struct store_dirt {
+struct cleanable_range {
     bool due;
-    double urgency; /* the largest goes first */
+    double priority; /* the largest goes first */
     int64_t end_offset;
     int64_t clean_bytes, dirty_bytes;
-    int64_t horizon_ms; /* for deletions that are seen for the first time */
-    int64_t passed_ms;  /* delete horizons up to here have passed */
+    int64_t horizon_ms;        /* for deletions that are seen for the first time */
+    int64_t horizon_cutoff_ms; /* delete horizons up to here have passed */
 };
 
 /** The settings of busd that go with them. */
-struct store_upkeep {
-    int64_t retention_check_ms;    /* how often retention looks at a partition */
-    int64_t retention_delay_ms;    /* from the start to its first look, at most */
-    int64_t backoff_ms;            /* between two looks for something to compact */
-    int64_t producer_ms;           /* compaction forgets who wrote nothing for so long */
-    size_t dedupe_bytes;           /* of the offset map */
-    int64_t bytes_per_second_max;  /* read and written by the cleaner */
-    int64_t busy_bytes_per_second; /* the same beside streams, see clean_pace.h; 0: any */
-    bool clean;                    /* a cleaner runs */
+struct maintenance_config {
+    int64_t retention_check_ms;     /* how often retention looks at a partition */
+    int64_t retention_delay_ms;     /* from the start to its first look, at most */
+    int64_t backoff_ms;             /* between two looks for something to compact */
+    int64_t producer_expiration_ms; /* compaction forgets who wrote nothing for so long */
+    size_t dedupe_bytes;            /* of the offset map */
+    int64_t bytes_per_second_max;   /* read and written by the cleaner */
+    int64_t busy_bytes_per_second;  /* the same beside streams, see clean_pace.h; 0: any */
+    bool cleaner_enabled;           /* a cleaner runs */
 };
 
 #endif

@@ -17,19 +17,19 @@
 
 enum {
     WINDOW_BYTES = 128 * 1024, /* a kernel without preemption lets nobody else run meanwhile */
-    PAUSE_MS = 50,             /* the rate is kept in steps of this */
-    REST_MS = 10,              /* and the pace: each waking up costs the readers something */
+    RATE_SLEEP_MS = 50,        /* the rate is kept in steps of this */
+    THROTTLE_SLEEP_MS = 10,    /* and the pace: each waking up costs the readers something */
 };
 
 void
-clean_file_name(char name[CLEAN_FILE_BYTES], int64_t base_offset, const char *suffix)
+cleaner_file_name(char name[CLEANER_FILE_NAME_BYTES], int64_t base_offset, const char *suffix)
 {
-    int n = snprintf(name, CLEAN_FILE_BYTES, "%020" PRId64 "%s", base_offset, suffix);
-    MUST(n > 0 && n < CLEAN_FILE_BYTES);
+    int n = snprintf(name, CLEANER_FILE_NAME_BYTES, "%020" PRId64 "%s", base_offset, suffix);
+    MUST(n > 0 && n < CLEANER_FILE_NAME_BYTES);
 }
 
 bool
-clean_stopped(const struct clean_job *job)
+cleaner_should_stop(const struct cleaner_job *job)
 {
     /* Relaxed: nothing else is read because of it. */
     return atomic_load_explicit(&job->cancelled, memory_order_relaxed) ||
@@ -37,69 +37,71 @@ clean_stopped(const struct clean_job *job)
 }
 
 static int64_t
-ahead_ms(struct clean_job *job)
+throttle_delay_ms(struct cleaner_job *job)
 {
-    const struct clean_news *news = job->news;
-    const struct clean_traffic traffic = {
-        .appended_ms = atomic_load_explicit(&news->appended_ms, memory_order_relaxed),
-        .compacted_bytes = atomic_load_explicit(&news->compacted_bytes, memory_order_relaxed)};
+    const struct cleaner_signals *signals = job->signals;
+    const struct append_traffic traffic = {
+        .appended_ms = atomic_load_explicit(&signals->appended_ms, memory_order_relaxed),
+        .compacted_bytes = atomic_load_explicit(&signals->compacted_bytes, memory_order_relaxed)};
     /* A pass that cannot take all keys rewrites the whole log for a part of its dirt: at the pace
      * it might never catch up. */
-    bool hurries = job->map_full || clean_stopped(job) ||
-                   atomic_load_explicit(&news->awaited, memory_order_relaxed);
-    return clean_pace_ahead_ms(job->pace, hurries ? 0 : job->busy_rate, &traffic, clock_mono_ms());
+    bool urgent = job->map_full || cleaner_should_stop(job) ||
+                  atomic_load_explicit(&signals->urgent, memory_order_relaxed);
+    return throttler_delay_ms(
+        job->throttler, urgent ? 0 : job->busy_rate, &traffic, clock_mono_ms());
 }
 
 static void
-keep_pace(struct clean_job *job, size_t bytes)
+enforce_busy_rate(struct cleaner_job *job, size_t bytes)
 {
-    const struct timespec rest = {.tv_nsec = REST_MS * 1000000};
-    while (ahead_ms(job) >= REST_MS)
-        nanosleep(&rest, NULL);
-    clean_pace_add(job->pace, (int64_t)bytes);
+    const struct timespec pause = {.tv_nsec = THROTTLE_SLEEP_MS * 1000000};
+    while (throttle_delay_ms(job) >= THROTTLE_SLEEP_MS)
+        nanosleep(&pause, NULL);
+    throttler_add(job->throttler, (int64_t)bytes);
 }
 
 static void
-keep_rate(struct clean_job *job, size_t bytes)
+enforce_max_rate(struct cleaner_job *job, size_t bytes)
 {
-    MUST(job->rate > 0);
-    int64_t moved = atomic_fetch_add_explicit(&job->moved, (int64_t)bytes, memory_order_relaxed) +
-                    (int64_t)bytes;
-    while (!clean_stopped(job)) {
-        int64_t passed_ns = clock_mono_ns() - job->began_ns;
-        double due_ns = (double)moved / (double)job->rate * 1e9;
-        if ((double)passed_ns >= due_ns)
+    MUST(job->max_rate > 0);
+    int64_t io_bytes =
+        atomic_fetch_add_explicit(&job->io_bytes, (int64_t)bytes, memory_order_relaxed) +
+        (int64_t)bytes;
+    while (!cleaner_should_stop(job)) {
+        int64_t elapsed_ns = clock_mono_ns() - job->start_ns;
+        double due_ns = (double)io_bytes / (double)job->max_rate * 1e9;
+        if ((double)elapsed_ns >= due_ns)
             return;
-        double left_ns = due_ns - (double)passed_ns;
+        double left_ns = due_ns - (double)elapsed_ns;
         struct timespec pause = {
-            .tv_nsec = left_ns < PAUSE_MS * 1e6 ? (long)left_ns : PAUSE_MS * 1000000L};
+            .tv_nsec = left_ns < RATE_SLEEP_MS * 1e6 ? (long)left_ns : RATE_SLEEP_MS * 1000000L};
         nanosleep(&pause, NULL);
     }
 }
 
 void
-clean_throttle(struct clean_job *job, size_t bytes)
+cleaner_throttle(struct cleaner_job *job, size_t bytes)
 {
     /* A low priority is a small share, not the last place: now and then the kernel prefers the
      * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
-    cpu_step_aside(&job->kept_steps);
-    keep_pace(job, bytes);
-    keep_rate(job, bytes);
+    cpu_yield_adaptive(&job->yield_state);
+    enforce_busy_rate(job, bytes);
+    enforce_max_rate(job, bytes);
 }
 
 int
-clean_reader_open(
-    struct clean_reader *reader, struct clean_job *job, const struct clean_source *source)
+cleaner_reader_open(
+    struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
 {
-    char name[CLEAN_FILE_BYTES];
-    *reader = (struct clean_reader){
-        .job = job, .source = source, .fd = -1, .expected = source->base_offset};
-    clean_file_name(name, source->base_offset, ".log");
+    char name[CLEANER_FILE_NAME_BYTES];
+    *reader = (struct cleaner_reader){
+        .job = job, .source = source, .fd = -1, .min_offset = source->base_offset};
+    cleaner_file_name(name, source->base_offset, ".log");
     reader->window = malloc(WINDOW_BYTES);
     reader->capacity = WINDOW_BYTES;
     if (!reader->window)
         return err_no_memory();
-    reader->fd = openat(job->folder, name, O_RDONLY | O_CLOEXEC);
+    reader->fd = openat(job->dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (reader->fd < 0)
         return err_sys(errno, "open %s", name);
     posix_fadvise(reader->fd, 0, 0, POSIX_FADV_SEQUENTIAL);
@@ -107,7 +109,7 @@ clean_reader_open(
 }
 
 void
-clean_reader_close(struct clean_reader *reader)
+cleaner_reader_close(struct cleaner_reader *reader)
 {
     if (reader->fd >= 0)
         close(reader->fd);
@@ -117,11 +119,11 @@ clean_reader_close(struct clean_reader *reader)
 }
 
 static int
-make_room(struct clean_reader *reader, size_t bytes)
+grow_window(struct cleaner_reader *reader, size_t bytes)
 {
     if (bytes <= reader->capacity)
         return 0;
-    if (bytes > CLEAN_BATCH_BYTES_MAX)
+    if (bytes > CLEANER_BATCH_BYTES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": a batch of %zu bytes is too large to be compacted",
             reader->position, bytes);
@@ -135,17 +137,17 @@ make_room(struct clean_reader *reader, size_t bytes)
 
 /* The bytes from the position on, at least `bytes` of them, which the segment has. */
 static int
-need(struct clean_reader *reader, size_t bytes, const uint8_t **p)
+fill_window(struct cleaner_reader *reader, size_t bytes, const uint8_t **p)
 {
     int64_t skip = reader->position - reader->window_position;
     MUST(skip >= 0);
     if (reader->window_bytes < (size_t)skip + bytes) {
-        int rc = make_room(reader, bytes);
+        int rc = grow_window(reader, bytes);
         int64_t left = reader->source->bytes - reader->position;
         size_t fill = (int64_t)reader->capacity < left ? reader->capacity : (size_t)left;
         reader->window_bytes = 0;
         if (rc == 0)
-            rc = walk_read(reader->fd, reader->window, fill, reader->position);
+            rc = pread_exact(reader->fd, reader->window, fill, reader->position);
         /* As opposed to a disk that fails what is written. */
         if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
             rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": the disk cannot read it",
@@ -153,7 +155,7 @@ need(struct clean_reader *reader, size_t bytes, const uint8_t **p)
         if (rc < 0)
             return rc;
         MUST(fill >= bytes);
-        clean_throttle(reader->job, fill);
+        cleaner_throttle(reader->job, fill);
         reader->window_position = reader->position;
         reader->window_bytes = fill;
         skip = 0;
@@ -163,53 +165,53 @@ need(struct clean_reader *reader, size_t bytes, const uint8_t **p)
 }
 
 static int
-misplaced(const struct clean_reader *reader, const char *what)
+corrupt_error(const struct cleaner_reader *reader, const char *what)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": %s", reader->position, what);
 }
 
 /* No checksum covers the offsets. */
 static int
-check(const struct clean_reader *reader, const struct clean_batch *batch)
+check_batch(const struct cleaner_reader *reader, const struct cleaner_batch *batch)
 {
     const struct batch_header *header = &batch->header;
-    if (header->base_offset < reader->expected ||
+    if (header->base_offset < reader->min_offset ||
         batch_next_offset(header) > reader->source->next_offset)
-        return misplaced(reader, "the offsets of the batch do not belong here");
+        return corrupt_error(reader, "the offsets of the batch do not belong here");
     if (!batch_crc_ok(batch->bytes, batch->size))
-        return misplaced(reader, "the checksum of the batch is wrong");
+        return corrupt_error(reader, "the checksum of the batch is wrong");
     return 0;
 }
 
 static int
-read_batch(struct clean_reader *reader, struct clean_batch *batch)
+read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
 {
     int64_t left = reader->source->bytes - reader->position;
     if (left < BATCH_HEADER_BYTES)
-        return misplaced(reader, "the segment ends before its last offset");
-    int rc = need(reader, BATCH_HEADER_BYTES, &batch->bytes);
+        return corrupt_error(reader, "the segment ends before its last offset");
+    int rc = fill_window(reader, BATCH_HEADER_BYTES, &batch->bytes);
     if (rc < 0)
         return rc;
     rc = batch_header_read(batch->bytes, BATCH_HEADER_BYTES, &batch->header);
     if (rc < 0)
         return err_prefix(rc, "position %" PRId64, reader->position);
     if (rc == BATCH_END || (int64_t)batch_bytes(&batch->header) > left)
-        return misplaced(reader, "the segment ends before its last offset");
+        return corrupt_error(reader, "the segment ends before its last offset");
     batch->size = batch_bytes(&batch->header);
-    rc = need(reader, batch->size, &batch->bytes);
-    return rc < 0 ? rc : check(reader, batch);
+    rc = fill_window(reader, batch->size, &batch->bytes);
+    return rc < 0 ? rc : check_batch(reader, batch);
 }
 
 int
-clean_reader_next(struct clean_reader *reader, struct clean_batch *batch)
+cleaner_reader_next(struct cleaner_reader *reader, struct cleaner_batch *batch)
 {
-    if (reader->expected >= reader->source->next_offset)
-        return CLEAN_READER_END;
+    if (reader->min_offset >= reader->source->next_offset)
+        return CLEANER_READER_END;
     int rc = read_batch(reader, batch);
     if (rc < 0)
         return rc;
-    reader->expected = batch_next_offset(&batch->header);
+    reader->min_offset = batch_next_offset(&batch->header);
     reader->position += (int64_t)batch->size;
-    batch->last = reader->expected >= reader->source->next_offset;
-    return CLEAN_READER_BATCH;
+    batch->last = reader->min_offset >= reader->source->next_offset;
+    return CLEANER_READER_BATCH;
 }

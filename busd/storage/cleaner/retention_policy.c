@@ -2,33 +2,34 @@
 #include "storage/cleaner/retention_policy.h"
 
 int64_t
-retain_newest_ms(int64_t max_timestamp, int64_t closed_ms)
+retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms)
 {
-    bool future =
-        closed_ms < INT64_MAX - RETAIN_FUTURE_MS && max_timestamp > closed_ms + RETAIN_FUTURE_MS;
+    bool future = closed_ms < INT64_MAX - RETENTION_CLOCK_SKEW_MS &&
+                  max_timestamp > closed_ms + RETENTION_CLOCK_SKEW_MS;
     return max_timestamp < 0 || future ? closed_ms : max_timestamp;
 }
 
 static bool
-is_over(const struct retain_rules *rules, const struct store_facts *segment, int64_t total_bytes)
+is_deletable(
+    const struct retention_policy *policy, const struct segment_stats *segment, int64_t total_bytes)
 {
-    if (segment->next_offset > rules->limit_offset)
+    if (segment->next_offset > policy->limit_offset)
         return false;
-    if (segment->next_offset <= rules->log_start_offset)
+    if (segment->next_offset <= policy->log_start_offset)
         return true;
-    if (!rules->remove)
+    if (!policy->delete_enabled)
         return false;
-    if (retain_newest_ms(segment->max_timestamp, segment->closed_ms) < rules->before_ms)
+    if (retention_timestamp_ms(segment->max_timestamp, segment->closed_ms) < policy->cutoff_ms)
         return true;
-    return rules->retention_bytes >= 0 && total_bytes - segment->bytes >= rules->retention_bytes;
+    return policy->retention_bytes >= 0 && total_bytes - segment->bytes >= policy->retention_bytes;
 }
 
 size_t
-retain_count(const struct retain_rules *rules, const struct store_facts *segments, size_t count,
-    int64_t total_bytes)
+retention_count_deletable(const struct retention_policy *policy,
+    const struct segment_stats *segments, size_t count, int64_t total_bytes)
 {
-    size_t gone = 0;
-    while (gone < count && is_over(rules, &segments[gone], total_bytes))
-        total_bytes -= segments[gone++].bytes;
-    return gone;
+    size_t deletable = 0;
+    while (deletable < count && is_deletable(policy, &segments[deletable], total_bytes))
+        total_bytes -= segments[deletable++].bytes;
+    return deletable;
 }

@@ -17,24 +17,24 @@
 #include <stdint.h>
 
 /** How far a record may be ahead of the file that holds it: clocks of producers differ. */
-#define RETAIN_FUTURE_MS INT64_C(3600000)
+#define RETENTION_CLOCK_SKEW_MS INT64_C(3600000)
 
-struct retain_rules {
-    bool remove;              /* the policy has `delete`; without it only the log start counts */
-    int64_t before_ms;        /* newest records below this are too old; INT64_MIN: no limit */
+struct retention_policy {
+    bool delete_enabled;      /* the policy has `delete`; without it only the log start counts */
+    int64_t cutoff_ms;        /* newest records below this are too old; INT64_MIN: no limit */
     int64_t retention_bytes;  /* -1: no limit */
     int64_t log_start_offset; /* what lies wholly below goes in any case */
     int64_t limit_offset;     /* what reaches beyond stays in any case */
 };
 
 /** The time of the newest record of a segment, as far as it can be believed. */
-int64_t retain_newest_ms(int64_t max_timestamp, int64_t closed_ms);
+int64_t retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms);
 
 /**
  * How many of the `count` closed segments go, the oldest first. `total_bytes` is the size of the
  * partition, the segment being written included.
  */
-size_t retain_count(const struct retain_rules *rules, const struct store_facts *segments,
-    size_t count, int64_t total_bytes);
+size_t retention_count_deletable(const struct retention_policy *policy,
+    const struct segment_stats *segments, size_t count, int64_t total_bytes);
 
 #endif

@@ -6,52 +6,54 @@
 #include <stdbool.h>
 
 static bool
-is_quiet(const struct clean_traffic *traffic, int64_t now_ms)
+is_idle(const struct append_traffic *traffic, int64_t now_ms)
 {
-    return traffic->appended_ms == 0 || now_ms - traffic->appended_ms >= CLEAN_PACE_QUIET_MS;
+    return traffic->appended_ms == 0 || now_ms - traffic->appended_ms >= THROTTLER_IDLE_MS;
 }
 
 static double
-larger(double a, double b)
+max_double(double a, double b)
 {
     return a > b ? a : b;
 }
 
 static void
-measure_appends(struct clean_pace *pace, const struct clean_traffic *traffic, int64_t now_ms)
+measure_appends(struct throttler *throttler, const struct append_traffic *traffic, int64_t now_ms)
 {
-    int64_t span_ms = now_ms - pace->window_ms;
-    if (pace->window_ms > 0 && span_ms < CLEAN_PACE_WINDOW_MS)
+    int64_t span_ms = now_ms - throttler->window_ms;
+    if (throttler->window_ms > 0 && span_ms < THROTTLER_WINDOW_MS)
         return;
-    if (pace->window_ms > 0)
-        pace->appended_per_ms =
-            (double)(traffic->compacted_bytes - pace->window_bytes) / (double)span_ms;
-    pace->window_ms = now_ms;
-    pace->window_bytes = traffic->compacted_bytes;
+    if (throttler->window_ms > 0)
+        throttler->appended_per_ms =
+            (double)(traffic->compacted_bytes - throttler->window_bytes) / (double)span_ms;
+    throttler->window_ms = now_ms;
+    throttler->window_bytes = traffic->compacted_bytes;
 }
 
 void
-clean_pace_add(struct clean_pace *pace, int64_t bytes)
+throttler_add(struct throttler *throttler, int64_t bytes)
 {
     MUST(bytes >= 0);
-    pace->committed += (double)bytes;
-    pace->peak += (double)bytes;
+    throttler->committed += (double)bytes;
+    throttler->peak += (double)bytes;
 }
 
 int64_t
-clean_pace_ahead_ms(
-    struct clean_pace *pace, int64_t rate, const struct clean_traffic *traffic, int64_t now_ms)
+throttler_delay_ms(
+    struct throttler *throttler, int64_t rate, const struct append_traffic *traffic, int64_t now_ms)
 {
-    double passed_ms = (double)(now_ms - pace->asked_ms);
-    pace->asked_ms = now_ms;
-    measure_appends(pace, traffic, now_ms);
-    if (rate == 0 || is_quiet(traffic, now_ms)) {
-        pace->committed = pace->peak = 0;
+    double elapsed_ms = (double)(now_ms - throttler->updated_ms);
+    throttler->updated_ms = now_ms;
+    measure_appends(throttler, traffic, now_ms);
+    if (rate == 0 || is_idle(traffic, now_ms)) {
+        throttler->committed = throttler->peak = 0;
         return 0;
     }
-    double per_ms = larger((double)rate / 1000, CLEAN_PACE_FACTOR * pace->appended_per_ms);
-    double peak_per_ms = CLEAN_PACE_PEAK * per_ms;
-    pace->committed = larger(pace->committed - per_ms * passed_ms, -per_ms * CLEAN_PACE_CREDIT_MS);
-    pace->peak = larger(pace->peak - peak_per_ms * passed_ms, 0);
-    return (int64_t)larger(pace->committed / per_ms, pace->peak / peak_per_ms);
+    double per_ms =
+        max_double((double)rate / 1000, THROTTLER_APPEND_FACTOR * throttler->appended_per_ms);
+    double peak_per_ms = THROTTLER_PEAK_FACTOR * per_ms;
+    throttler->committed =
+        max_double(throttler->committed - per_ms * elapsed_ms, -per_ms * THROTTLER_CREDIT_MS);
+    throttler->peak = max_double(throttler->peak - peak_per_ms * elapsed_ms, 0);
+    return (int64_t)max_double(throttler->committed / per_ms, throttler->peak / peak_per_ms);
 }

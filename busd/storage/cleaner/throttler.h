@@ -18,33 +18,33 @@
 #include <stdint.h>
 
 enum {
-    CLEAN_PACE_QUIET_MS = 2500,  /* so long without an append; the keeper looks each second */
-    CLEAN_PACE_WINDOW_MS = 4000, /* how fast producers append is taken over so long at least */
-    CLEAN_PACE_CREDIT_MS = 1000, /* of lost time is made up for, */
-    CLEAN_PACE_PEAK = 2,         /* at so many times the rate */
-    CLEAN_PACE_FACTOR = 4,       /* bytes that may be moved for one that is appended */
+    THROTTLER_IDLE_MS = 2500,    /* so long without an append; the keeper looks each second */
+    THROTTLER_WINDOW_MS = 4000,  /* how fast producers append is taken over so long at least */
+    THROTTLER_CREDIT_MS = 1000,  /* of lost time is made up for, */
+    THROTTLER_PEAK_FACTOR = 2,   /* at so many times the rate */
+    THROTTLER_APPEND_FACTOR = 4, /* bytes that may be moved for one that is appended */
 };
 
 /** What producers do. */
-struct clean_traffic {
+struct append_traffic {
     int64_t appended_ms;     /* when any log was last seen to have grown, monotonic; 0: never */
     int64_t compacted_bytes; /* appended to compacted logs so far */
 };
 
 /** Zeroed at first. It goes from one job to the next, for a job may be over in a moment. */
-struct clean_pace {
+struct throttler {
     int64_t window_ms, window_bytes; /* when the window began, and traffic's compacted_bytes then */
     double appended_per_ms;          /* in the window before */
-    int64_t asked_ms;                /* the last call */
+    int64_t updated_ms;              /* the last call */
     double committed, peak;          /* bytes that were moved before their time */
 };
 
 /** Counts bytes that were read or written. */
-void clean_pace_add(struct clean_pace *pace, int64_t bytes);
+void throttler_add(struct throttler *throttler, int64_t bytes);
 
 /** By how many ms the cleaner is ahead; ask again after a rest. `rate`: the modest one in bytes per
  * second, 0 when it is not held back. `now_ms`: monotonic, above 0. */
-int64_t clean_pace_ahead_ms(
-    struct clean_pace *pace, int64_t rate, const struct clean_traffic *traffic, int64_t now_ms);
+int64_t throttler_delay_ms(struct throttler *throttler, int64_t rate,
+    const struct append_traffic *traffic, int64_t now_ms);
 
 #endif

@@ -16,45 +16,45 @@
 
 enum {
     BUFFER_BYTES = 32 * 1024, /* new pages may take 10 us each; see WINDOW_BYTES of clean_read.c */
-    START_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
+    WRITEBACK_STEP_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
 };
 
 static struct index_files
-index_of(const struct clean_writer *writer)
+writer_index_files(const struct cleaner_writer *writer)
 {
     return (struct index_files){
-        .folder = writer->job->path, .base_offset = writer->base_offset, .fresh = true};
+        .dir = writer->job->path, .base_offset = writer->base_offset, .temporary = true};
 }
 
 void
-clean_writer_discard(const struct clean_job *job, int64_t base_offset)
+cleaner_writer_discard(const struct cleaner_job *job, int64_t base_offset)
 {
     static const char *const suffixes[] = {".log.clean", ".index.clean", ".timeindex.clean"};
     for (size_t i = 0; i < sizeof suffixes / sizeof suffixes[0]; i++) {
-        char name[CLEAN_FILE_BYTES];
-        clean_file_name(name, base_offset, suffixes[i]);
-        (void)unlinkat(job->folder, name, 0);
+        char name[CLEANER_FILE_NAME_BYTES];
+        cleaner_file_name(name, base_offset, suffixes[i]);
+        (void)unlinkat(job->dir_fd, name, 0);
     }
 }
 
 int
-clean_writer_open(struct clean_writer *writer, struct clean_job *job, int64_t base_offset)
+cleaner_writer_open(struct cleaner_writer *writer, struct cleaner_job *job, int64_t base_offset)
 {
-    char name[CLEAN_FILE_BYTES];
-    *writer = (struct clean_writer){.job = job, .base_offset = base_offset, .fd = -1};
+    char name[CLEANER_FILE_NAME_BYTES];
+    *writer = (struct cleaner_writer){.job = job, .base_offset = base_offset, .fd = -1};
     index_reset(&writer->index);
-    clean_writer_discard(job, base_offset);
-    clean_file_name(name, base_offset, ".log.clean");
+    cleaner_writer_discard(job, base_offset);
+    cleaner_file_name(name, base_offset, ".log.clean");
     writer->buffer = malloc(BUFFER_BYTES);
     writer->entries = calloc(1, sizeof *writer->entries);
     if (!writer->buffer || !writer->entries)
         return err_no_memory();
-    writer->fd = openat(job->folder, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    writer->fd = openat(job->dir_fd, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     return writer->fd < 0 ? err_sys(errno, "create %s", name) : 0;
 }
 
 void
-clean_writer_close(struct clean_writer *writer)
+cleaner_writer_close(struct cleaner_writer *writer)
 {
     if (writer->fd >= 0)
         close(writer->fd);
@@ -68,9 +68,9 @@ clean_writer_close(struct clean_writer *writer)
 /* ---- the segment ---------------------------------------------------------------------------- */
 
 static int
-write_out(struct clean_writer *writer, const uint8_t *bytes, size_t n)
+write_out(struct cleaner_writer *writer, const uint8_t *bytes, size_t n)
 {
-    clean_throttle(writer->job, n);
+    cleaner_throttle(writer->job, n);
     while (n > 0) {
         ssize_t put = pwrite(writer->fd, bytes, n, writer->written);
         if (put < 0 && errno == EINTR)
@@ -82,16 +82,16 @@ write_out(struct clean_writer *writer, const uint8_t *bytes, size_t n)
         writer->written += put;
     }
     /* Only a hint: the flush at the end is what counts. */
-    if (writer->job->sync && writer->written - writer->started >= START_BYTES) {
-        (void)sync_file_range(
-            writer->fd, writer->started, writer->written - writer->started, SYNC_FILE_RANGE_WRITE);
-        writer->started = writer->written;
+    if (writer->job->sync && writer->written - writer->writeback_position >= WRITEBACK_STEP_BYTES) {
+        (void)sync_file_range(writer->fd, writer->writeback_position,
+            writer->written - writer->writeback_position, SYNC_FILE_RANGE_WRITE);
+        writer->writeback_position = writer->written;
     }
     return 0;
 }
 
 static int
-empty_buffer(struct clean_writer *writer)
+flush_buffer(struct cleaner_writer *writer)
 {
     int rc = write_out(writer, writer->buffer, writer->buffered);
     writer->buffered = 0;
@@ -101,17 +101,17 @@ empty_buffer(struct clean_writer *writer)
 /* Always a whole buffer at a time, however large batches are: no call takes long, and aligned
  * pieces get one folio each, which the kernel writes and frees faster than many small ones. */
 static int
-put_bytes(struct clean_writer *writer, const uint8_t *bytes, size_t size)
+put_bytes(struct cleaner_writer *writer, const uint8_t *bytes, size_t size)
 {
     MUST(writer->buffered < BUFFER_BYTES);
     int rc = 0;
     for (size_t at = 0, n; rc == 0 && at < size; at += n) {
-        size_t room = BUFFER_BYTES - writer->buffered;
-        n = size - at < room ? size - at : room;
+        size_t space = BUFFER_BYTES - writer->buffered;
+        n = size - at < space ? size - at : space;
         memcpy(writer->buffer + writer->buffered, bytes + at, n);
         writer->buffered += n;
-        if (n == room)
-            rc = empty_buffer(writer);
+        if (n == space)
+            rc = flush_buffer(writer);
     }
     return rc;
 }
@@ -119,9 +119,9 @@ put_bytes(struct clean_writer *writer, const uint8_t *bytes, size_t size)
 /* ---- its indexes ---------------------------------------------------------------------------- */
 
 static int
-write_entries(struct clean_writer *writer)
+write_entries(struct cleaner_writer *writer)
 {
-    struct index_files files = index_of(writer);
+    struct index_files files = writer_index_files(writer);
     int rc = index_append(&writer->index, &files, writer->entries);
     writer->index.entries += (uint32_t)writer->entries->count;
     writer->index.time_entries += (uint32_t)writer->entries->time_count;
@@ -130,14 +130,15 @@ write_entries(struct clean_writer *writer)
 }
 
 static int
-note(struct clean_writer *writer, const struct batch_header *header)
+index_batch(struct cleaner_writer *writer, const struct batch_header *header)
 {
-    index_take(&writer->index, writer->entries, header, writer->position, writer->job->interval);
+    index_add_batch(&writer->index, writer->entries, header, writer->position,
+        writer->job->index_interval_bytes);
     return writer->entries->count >= INDEX_BATCH_MAX - 1 ? write_entries(writer) : 0;
 }
 
 int
-clean_writer_put(struct clean_writer *writer, const struct batch_header *header,
+cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *header,
     const uint8_t *bytes, size_t size)
 {
     MUST(!writer->index.complete);
@@ -145,14 +146,14 @@ clean_writer_put(struct clean_writer *writer, const struct batch_header *header,
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the segment would grow beyond 2 GiB");
     int rc = put_bytes(writer, bytes, size);
     if (rc == 0)
-        rc = note(writer, header);
+        rc = index_batch(writer, header);
     writer->position += (int64_t)size;
     return rc;
 }
 
 /* Retention goes by it where the records' own times cannot be. */
 static int
-set_age(const struct clean_writer *writer, int64_t closed_ms)
+set_mtime(const struct cleaner_writer *writer, int64_t closed_ms)
 {
     const struct timespec written = {
         .tv_sec = closed_ms / 1000, .tv_nsec = closed_ms % 1000 * 1000000};
@@ -163,19 +164,19 @@ set_age(const struct clean_writer *writer, int64_t closed_ms)
 }
 
 int
-clean_writer_finish(struct clean_writer *writer, const struct clean_source *last)
+cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source *last)
 {
     MUST(writer->written + (int64_t)writer->buffered == writer->position);
-    struct index_files files = index_of(writer);
-    int rc = empty_buffer(writer);
-    index_close(&writer->index, writer->entries);
+    struct index_files files = writer_index_files(writer);
+    int rc = flush_buffer(writer);
+    index_add_time_entry(&writer->index, writer->entries);
     writer->index.position = writer->position;
     writer->index.offset = last->next_offset;
     if (rc == 0)
         rc = write_entries(writer);
     writer->index.complete = true;
     if (rc == 0)
-        rc = set_age(writer, last->closed_ms);
+        rc = set_mtime(writer, last->closed_ms);
     if (rc == 0 && writer->job->sync && fdatasync(writer->fd) < 0)
         rc = err_sys(errno, "flush a compacted segment");
     if (rc == 0 && writer->job->sync)

@@ -11,13 +11,13 @@
 
 #include <inttypes.h>
 
-enum { ROOMS_MAX = 3 }; /* how often one append makes room before it gives up */
+enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* how often one append makes room before it gives up */
 
 /* ---- the holder of the append lock ---------------------------------------------------------- */
 
 /* Looks at the lock once more. LOG_STALL_EVICTED here means that the holder is due for it. */
-static enum log_stall_outcome
-sample(struct log *log)
+static enum log_stall_status
+sample_append_lock(struct log *log)
 {
     const struct shm_control *control = log->generation->view.control;
     uint32_t owner = shm_lock_owner(&control->append_lock);
@@ -27,7 +27,7 @@ sample(struct log *log)
         (uint64_t)(log->end_offset - segments_active(log)->base_offset));
     if (owner == 0) {
         log->stall_owner = 0;
-        return LOG_STALL_OVER;
+        return LOG_STALL_CLEARED;
     }
     if (owner != log->stall_owner || seq != log->stall_seq || published != log->stall_published) {
         log->stall_owner = owner;
@@ -37,77 +37,77 @@ sample(struct log *log)
         return LOG_STALL_WAIT;
     }
     int64_t held_ms = (now_ns - log->stall_since_ns) / 1000000;
-    return held_ms < log->store->options.append_lock_timeout_ms ? LOG_STALL_WAIT
-                                                                : LOG_STALL_EVICTED;
+    return held_ms < log->manager->options.append_lock_timeout_ms ? LOG_STALL_WAIT
+                                                                  : LOG_STALL_EVICTED;
 }
 
 /* Under log->mutex. */
 static int
-look(struct log *log, uint32_t generation)
+check_stall(struct log *log, uint32_t generation)
 {
     struct shm_tail tail;
-    if (generation != log->number)
-        return LOG_STALL_OVER;
+    if (generation != log->generation_number)
+        return LOG_STALL_CLEARED;
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
-    return tail.state == SHM_STATE_OPEN ? (int)sample(log) : LOG_STALL_OVER;
+    return tail.state == SHM_STATE_OPEN ? (int)sample_append_lock(log) : LOG_STALL_CLEARED;
 }
 
 static void
-tell_eviction(const struct log *log, uint32_t owner)
+report_eviction(const struct log *log, uint32_t owner)
 {
     trace(TRACE_WARNING,
         "%s-%" PRId32 ": thread %" PRIu32 " held the append lock for more than %" PRId64
         " ms and was evicted: generation %" PRIu32 " begins at offset %" PRId64,
-        log->topic, log->options.partition, owner, log->store->options.append_lock_timeout_ms,
-        log->number, log->end_offset);
+        log->topic, log->options.partition, owner, log->manager->options.append_lock_timeout_ms,
+        log->generation_number, log->end_offset);
 }
 
 /* Takes the locks in their order and looks again: the holder may have woken up meanwhile. */
 static int
-evict(struct log *log, uint32_t generation)
+evict_lock_holder(struct log *log, uint32_t generation)
 {
-    if (!log_service_try(log))
+    if (!log_maintenance_trylock(log))
         return LOG_STALL_WAIT;
     pthread_mutex_lock(&log->mutex);
-    int rc = look(log, generation);
+    int rc = check_stall(log, generation);
     if (rc == LOG_STALL_EVICTED) {
         uint32_t owner = log->stall_owner;
         rc = log_evict(log);
         if (rc == 0) {
-            tell_eviction(log, owner);
+            report_eviction(log, owner);
             rc = LOG_STALL_EVICTED;
         }
     }
     pthread_mutex_unlock(&log->mutex);
-    pthread_mutex_unlock(&log->service);
+    pthread_mutex_unlock(&log->maintenance_lock);
     return rc;
 }
 
 int
-log_stalled(struct log *log, uint32_t generation)
+log_check_stall(struct log *log, uint32_t generation)
 {
     pthread_mutex_lock(&log->mutex);
-    int rc = look(log, generation);
+    int rc = check_stall(log, generation);
     pthread_mutex_unlock(&log->mutex);
-    return rc == LOG_STALL_EVICTED ? evict(log, generation) : rc;
+    return rc == LOG_STALL_EVICTED ? evict_lock_holder(log, generation) : rc;
 }
 
 int
 log_revoke(struct log *log)
 {
-    if (!log_service_try(log))
-        return LOG_REVOKE_LATER;
+    if (!log_maintenance_trylock(log))
+        return LOG_REVOKE_BUSY;
     pthread_mutex_lock(&log->mutex);
     int rc = log_evict(log);
     if (rc == 0)
         trace(TRACE_NOTICE,
             "%s-%" PRId32 ": somebody may no more use it directly: generation %" PRIu32
             " begins at offset %" PRId64,
-            log->topic, log->options.partition, log->number, log->end_offset);
+            log->topic, log->options.partition, log->generation_number, log->end_offset);
     pthread_mutex_unlock(&log->mutex);
-    pthread_mutex_unlock(&log->service);
+    pthread_mutex_unlock(&log->maintenance_lock);
     return rc < 0 ? rc : LOG_REVOKED;
 }
 
@@ -116,7 +116,7 @@ log_revoke(struct log *log)
 /* The caller has looked at the CRC: who reads the batch need not look at its bytes again. Only when
  * it lies where the log ended before. */
 static void
-note_verified(struct log *log, const struct shm_tail *before, const struct append_batch *batch)
+mark_verified(struct log *log, const struct shm_tail *before, const struct append_batch *batch)
 {
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0 || tail.seq != before->seq ||
@@ -124,7 +124,7 @@ note_verified(struct log *log, const struct shm_tail *before, const struct appen
         return;
     struct segment *active = segments_active(log);
     int16_t attributes = bytes_get_i16((const uint8_t *)batch->bytes + BATCH_AT_ATTRIBUTES);
-    spans_add(&active->verified, before->position, tail.position);
+    range_set_add(&active->verified, before->position, tail.position);
     active->codecs |= 1u << (attributes & BATCH_ATTR_CODEC);
 }
 
@@ -135,18 +135,18 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    *generation = log->number;
+    *generation = log->generation_number;
     log->writers_seen = true;
     if (rc == 0)
         rc = shm_append(&log->generation->view, batch, deadline_ns, result);
     if (rc == APPEND_DONE) {
-        note_verified(log, &tail, batch);
-        log->fill.own += (int64_t)batch->size_bytes;
+        mark_verified(log, &tail, batch);
+        log->zero_fill.broker_bytes += (int64_t)batch->size_bytes;
     }
-    if (rc == APPEND_FENCED || rc == APPEND_UNSURE)
-        rc = log_damage(log, "its state was changed");
+    if (rc == APPEND_FENCED || rc == APPEND_INDETERMINATE)
+        rc = log_mark_corrupt(log, "its state was changed");
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-        rc = log_damage(log, err_text());
+        rc = log_mark_corrupt(log, err_text());
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
@@ -156,23 +156,23 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
     struct append_result *result)
 {
     int64_t deadline_ns = clock_mono_ns() + timeout_ms * 1000000;
-    for (int rooms = 0; rooms < ROOMS_MAX;) {
+    for (int attempts = 0; attempts < PREALLOC_ATTEMPTS_MAX;) {
         uint32_t generation;
         int rc = append_once(log, batch, deadline_ns, result, &generation);
         if (rc == APPEND_BUSY) {
-            rc = log_stalled(log, generation);
+            rc = log_check_stall(log, generation);
             if (rc == LOG_STALL_EVICTED)
                 continue;
             return rc < 0 ? rc : LOG_APPEND_BUSY;
         }
-        if (rc != APPEND_NO_ROOM)
+        if (rc != APPEND_NO_SPACE)
             return rc < 0 ? err_prefix(rc, "%s-%" PRId32, log->topic, log->options.partition)
                           : LOG_APPENDED;
-        rooms++;
-        rc = log_try_room(log, (int64_t)batch->size_bytes);
+        attempts++;
+        rc = log_try_preallocate(log, (int64_t)batch->size_bytes);
         if (rc != 0)
             return rc < 0 ? rc : LOG_APPEND_BUSY;
     }
     return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": no room could be made in %s", log->topic,
-        log->options.partition, log->folder);
+        log->options.partition, log->dir);
 }

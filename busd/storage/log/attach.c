@@ -24,7 +24,7 @@ void
 log_attachment_close(struct log_attachment *attachment)
 {
     close_fd(&attachment->control);
-    close_fd(&attachment->bell);
+    close_fd(&attachment->doorbell);
     close_fd(&attachment->writers);
     for (int i = 0; i < attachment->segment_count; i++)
         close_fd(&attachment->segments[i].fd);
@@ -34,23 +34,23 @@ log_attachment_close(struct log_attachment *attachment)
 /* An open file description of its own: what the kernel locks with it lives as long as the client.
  */
 static int
-open_writers(const struct log *log, int *fd)
+lock_writers_file(const struct log *log, int *fd)
 {
-    *fd = open(log->writers, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    *fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (*fd < 0)
-        return err_sys(errno, "open %s", log->writers);
+        return err_sys(errno, "open %s", log->writers_lock_path);
     if (flock(*fd, LOCK_SH | LOCK_NB) == 0)
         return 0;
-    int rc = err_sys(errno, "lock %s", log->writers);
+    int rc = err_sys(errno, "lock %s", log->writers_lock_path);
     close_fd(fd);
     return rc;
 }
 
 static int
-open_object(const struct log *log, const char *suffix, bool writable, int *fd)
+open_shm_object(const struct log *log, const char *suffix, bool writable, int *fd)
 {
     char name[GENERATION_NAME_BYTES];
-    generation_name(log, log->number, suffix, name);
+    generation_name(log, log->generation_number, suffix, name);
     int rc = shm_object_open(name, writable);
     if (rc == SHM_OBJECT_NONE)
         return err_set(BUS_ERR_PARTITION_OFFLINE, "the shared memory object %s is gone", name);
@@ -62,14 +62,14 @@ open_object(const struct log *log, const char *suffix, bool writable, int *fd)
 
 /* Whether the file has all the bytes that writers were promised; one of them may have cut it. */
 static int
-check_length(struct log *log, const struct segment *segment, int fd)
+check_file_size(struct log *log, const struct segment *segment, int fd)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "look at a segment");
-    bool written = segment->seq >= 0 && segment->next_offset < 0;
-    return written && status.st_size < segment->reserved
-               ? log_damage(log, "the file of a segment was cut off")
+    bool active = segment->seq >= 0 && segment->next_offset < 0;
+    return active && status.st_size < segment->allocated
+               ? log_mark_corrupt(log, "the file of a segment was cut off")
                : 0;
 }
 
@@ -92,7 +92,7 @@ open_segment(
         rc = err_no_memory();
     if (rc == 0) {
         out->fd = open(path, (out->writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
-        rc = out->fd < 0 ? err_sys(errno, "open %s", path) : check_length(log, segment, out->fd);
+        rc = out->fd < 0 ? err_sys(errno, "open %s", path) : check_file_size(log, segment, out->fd);
     }
     free(path);
     if (rc < 0)
@@ -120,14 +120,14 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
-    attachment->generation = log->number;
-    rc = open_object(log, "ctl", writes, &attachment->control);
+    attachment->generation = log->generation_number;
+    rc = open_shm_object(log, "ctl", writes, &attachment->control);
     if (rc < 0)
         /* Somebody removed the name under us: clients could never meet on it again. */
-        return rc == -BUS_ERR_PARTITION_OFFLINE ? log_damage(log, err_text()) : rc;
-    rc = open_object(log, "bell", true, &attachment->bell);
+        return rc == -BUS_ERR_PARTITION_OFFLINE ? log_mark_corrupt(log, err_text()) : rc;
+    rc = open_shm_object(log, "bell", true, &attachment->doorbell);
     if (rc == 0 && writes)
-        rc = open_writers(log, &attachment->writers);
+        rc = lock_writers_file(log, &attachment->writers);
     if (rc == 0)
         rc = attach_segment(log, segments_active(log), access, attachment);
     if (rc == 0 && writes && log->spare)
@@ -138,7 +138,7 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
 int
 log_attach(struct log *log, enum log_access access, struct log_attachment *attachment)
 {
-    *attachment = (struct log_attachment){.control = -1, .bell = -1, .writers = -1};
+    *attachment = (struct log_attachment){.control = -1, .doorbell = -1, .writers = -1};
     pthread_mutex_lock(&log->mutex);
     int rc = attach_locked(log, access, attachment);
     pthread_mutex_unlock(&log->mutex);
@@ -150,68 +150,70 @@ log_attach(struct log *log, enum log_access access, struct log_attachment *attac
 }
 
 static int
-find_by_seq(struct log *log, const struct log_segment_wanted *wanted, struct segment **segment)
+find_by_seq(struct log *log, const struct log_segment_query *query, struct segment **segment)
 {
-    if (wanted->generation != log->number)
+    if (query->generation != log->generation_number)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
             "%s-%" PRId32 ": generation %" PRIu32 " is over, attach again", log->topic,
-            log->options.partition, wanted->generation);
+            log->options.partition, query->generation);
     *segment = NULL;
-    if (log->spare && log->spare->seq == wanted->seq)
+    if (log->spare && log->spare->seq == query->seq)
         *segment = log->spare;
     for (size_t i = 0; i < log->count; i++)
-        if (log->segments[i]->seq == wanted->seq)
+        if (log->segments[i]->seq == query->seq)
             *segment = log->segments[i];
     if (!*segment)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s-%" PRId32 ": there is no segment %" PRId64,
-            log->topic, log->options.partition, wanted->seq);
+            log->topic, log->options.partition, query->seq);
     return 0;
 }
 
 /* Where the batch of an offset begins. Clients walk on from there, so it must lie behind whatever
  * is destroyed before it; where the batch itself is, they are told how far that reaches. */
 static int
-place_in(struct log *log, struct segment *segment, int64_t offset, int64_t *position)
+find_position(struct log *log, struct segment *segment, int64_t offset, int64_t *position)
 {
-    struct walk walk;
-    int rc = log_locate(log, segment, offset, &walk);
-    *position = rc == WALK_BATCH ? walk.batch_position : walk.position;
-    walk_fini(&walk);
+    struct batch_reader reader;
+    int rc = log_locate(log, segment, offset, &reader);
+    *position = rc == READER_BATCH ? reader.batch_position : reader.position;
+    batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
 }
 
 static int
-segment_locked(
-    struct log *log, const struct log_segment_wanted *wanted, struct log_segment *segment)
+open_segment_locked(
+    struct log *log, const struct log_segment_query *query, struct log_segment *segment)
 {
     struct shm_tail tail;
     struct segment *found;
     int rc = log_tail(log, &tail);
-    if (rc == 0 && wanted->seq < 0 && wanted->generation != 0 && wanted->generation != log->number)
-        rc = find_by_seq(log, wanted, &found);
-    if (rc == 0 && wanted->seq < 0)
-        rc = log_check_range(log, &tail, wanted->offset);
+    if (rc == 0 && query->seq < 0 && query->generation != 0 &&
+        query->generation != log->generation_number)
+        rc = find_by_seq(log, query, &found);
+    if (rc == 0 && query->seq < 0)
+        rc = log_check_range(log, &tail, query->offset);
     else if (rc == 0)
-        rc = find_by_seq(log, wanted, &found);
+        rc = find_by_seq(log, query, &found);
     if (rc < 0)
         return rc;
-    if (wanted->seq < 0)
-        found = log->segments[segments_find(log, wanted->offset)];
-    if (wanted->seq < 0)
-        rc = place_in(log, found, wanted->offset, &segment->position);
+    if (query->seq < 0)
+        found = log->segments[segments_find(log, query->offset)];
+    if (query->seq < 0)
+        rc = find_position(log, found, query->offset, &segment->position);
     int64_t position = segment->position;
     if (rc == 0)
-        rc = open_segment(log, found, wanted->access, segment);
+        rc = open_segment(log, found, query->access, segment);
     segment->position = position;
     return rc;
 }
 
 int
-log_segment(struct log *log, const struct log_segment_wanted *wanted, struct log_segment *segment)
+log_open_segment(
+    struct log *log, const struct log_segment_query *query, struct log_segment *segment)
 {
     *segment = (struct log_segment){.fd = -1};
     pthread_mutex_lock(&log->mutex);
-    int rc = segment_locked(log, wanted, segment);
+    int rc = open_segment_locked(log, query, segment);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }

@@ -10,39 +10,39 @@
 int
 log_load_checkpoint(struct log *log)
 {
-    const struct store_checkpoints *checkpoints = &log->store->options.checkpoints;
+    const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
     int rc = checkpoints->load(
-        checkpoints->context, log->options.topic_id, log->options.partition, &log->saved);
+        checkpoints->context, log->options.topic_id, log->options.partition, &log->checkpoint);
     if (rc < 0)
         return rc;
-    if (rc == STORE_CHECKPOINT_NONE)
-        log->saved = (struct store_checkpoint){0};
-    memcpy(log->saved.topic_id, log->options.topic_id, STORE_ID_BYTES);
-    log->saved.partition = log->options.partition;
-    log->start_offset = log->saved.log_start_offset;
+    if (rc == CHECKPOINT_NONE)
+        log->checkpoint = (struct log_checkpoint){0};
+    memcpy(log->checkpoint.topic_id, log->options.topic_id, STORAGE_ID_BYTES);
+    log->checkpoint.partition = log->options.partition;
+    log->start_offset = log->checkpoint.log_start_offset;
     log->high_watermark = log->start_offset;
-    log->number = log->saved.generation;
+    log->generation_number = log->checkpoint.generation;
     return 0;
 }
 
-struct store_checkpoint
-log_saved(struct log *log)
+struct log_checkpoint
+log_get_checkpoint(struct log *log)
 {
-    pthread_mutex_lock(&log->store->saving);
-    struct store_checkpoint saved = log->saved;
-    pthread_mutex_unlock(&log->store->saving);
+    pthread_mutex_lock(&log->manager->checkpoint_lock);
+    struct log_checkpoint saved = log->checkpoint;
+    pthread_mutex_unlock(&log->manager->checkpoint_lock);
     return saved;
 }
 
 int
-log_checkpoint(struct log *log, const struct store_checkpoint *checkpoint)
+log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
 {
-    struct store *store = log->store;
-    const struct store_checkpoints *checkpoints = &store->options.checkpoints;
-    pthread_mutex_lock(&store->saving);
+    struct log_manager *manager = log->manager;
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    pthread_mutex_lock(&manager->checkpoint_lock);
     int rc = checkpoints->save(checkpoints->context, checkpoint, 1);
     if (rc == 0)
-        log->saved = *checkpoint;
-    pthread_mutex_unlock(&store->saving);
+        log->checkpoint = *checkpoint;
+    pthread_mutex_unlock(&manager->checkpoint_lock);
     return err_prefix(rc, "checkpoint of %s-%" PRId32, log->topic, log->options.partition);
 }

@@ -33,7 +33,7 @@ enum {
  * starts the next one in the same line of a script does not wait for that.
  */
 static int
-lock_patiently(int fd)
+lock_with_retry(int fd)
 {
     for (int tries = 1; flock(fd, LOCK_EX | LOCK_NB) < 0; tries++) {
         if (errno != EWOULDBLOCK || tries == LOCK_TRIES)
@@ -45,78 +45,78 @@ lock_patiently(int fd)
 }
 
 static int
-take_lock(struct store *store)
+lock_data_dir(struct log_manager *manager)
 {
-    char *path = files_path(store->data, "lock");
+    char *path = files_path(manager->data_dir, "lock");
     if (!path)
         return err_no_memory();
     int rc = 0;
-    store->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
-    if (store->lock_fd < 0)
+    manager->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    if (manager->lock_fd < 0)
         rc = err_sys(errno, "open %s", path);
-    else if (lock_patiently(store->lock_fd) < 0)
+    else if (lock_with_retry(manager->lock_fd) < 0)
         rc = errno == EWOULDBLOCK
                  ? err_set(BUS_ERR_DATA_LOCKED,
                        "the data folder %s is used by another busd: stop that one, or choose "
                        "another folder with --data",
-                       store->data)
+                       manager->data_dir)
                  : err_sys(errno, "lock %s", path);
     free(path);
     return rc;
 }
 
 static int
-damaged_format(const struct store *store, const char *why)
+corrupt_format_error(const struct log_manager *manager, const char *why)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
         "the file format is damaged: %s. Remedy: unless a newer busd wrote it, cd %s && mv format "
         "format.damaged, and start busd again: it makes the file anew",
-        why, store->data);
+        why, manager->data_dir);
 }
 
 /* "shmbus-data <version>\ninstance <32 hex digits>\n" */
 static int
-parse_format(struct store *store, const char *text)
+parse_format(struct log_manager *manager, const char *text)
 {
     int version, at = 0;
     if (sscanf(text, "shmbus-data %d\ninstance %n", &version, &at) < 1)
-        return damaged_format(store, "it does not say what version the folder has");
-    if (version > STORE_FORMAT)
+        return corrupt_format_error(manager, "it does not say what version the folder has");
+    if (version > DATA_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
             "the data folder %s has format %d, this busd knows up to %d: use a newer busd",
-            store->data, version, STORE_FORMAT);
-    if (version < 1 || at == 0 || !hex_parse(store->instance, text + at, STORE_ID_BYTES))
-        return damaged_format(store, "it does not name the instance");
+            manager->data_dir, version, DATA_FORMAT_VERSION);
+    if (version < 1 || at == 0 || !hex_parse(manager->instance, text + at, STORAGE_ID_BYTES))
+        return corrupt_format_error(manager, "it does not name the instance");
     return 0;
 }
 
 static int
-create_format(struct store *store, const char *path)
+create_format(struct log_manager *manager, const char *path)
 {
     char text[FORMAT_TEXT_BYTES];
-    if (getrandom(store->instance, STORE_ID_BYTES, 0) != STORE_ID_BYTES)
+    if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
         return err_sys(errno, "get random bytes");
-    char hex[HEX_BYTES(STORE_ID_BYTES)];
-    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", STORE_FORMAT,
-        hex_format(hex, store->instance, STORE_ID_BYTES));
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
+        hex_format(hex, manager->instance, STORAGE_ID_BYTES));
     return file_replace(path, text, strlen(text), FILE_SYNC_ALL);
 }
 
 static int
-load_format(struct store *store)
+load_format(struct log_manager *manager)
 {
-    char *path = files_path(store->data, "format");
+    char *path = files_path(manager->data_dir, "format");
     if (!path)
         return err_no_memory();
     char text[FORMAT_TEXT_BYTES] = {0};
     int rc = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT)
-        rc = create_format(store, path);
+        rc = create_format(manager, path);
     else if (fd < 0 || read(fd, text, sizeof text - 1) < 0)
         rc = err_sys(errno, "read %s", path);
     else
-        rc = parse_format(store, text);
+        rc = parse_format(manager, text);
     if (fd >= 0)
         close(fd);
     free(path);
@@ -127,58 +127,59 @@ load_format(struct store *store)
 
 /* Finishes deletions that a crash interrupted. */
 static int
-empty_folder(const char *path)
+remove_dir_contents(const char *path)
 {
-    DIR *dir = opendir(path);
-    if (!dir)
+    DIR *stream = opendir(path);
+    if (!stream)
         return errno == ENOENT ? 0 : err_sys(errno, "open the folder %s", path);
     int rc = 0;
     struct dirent *entry;
-    while (rc == 0 && (entry = readdir(dir))) {
+    while (rc == 0 && (entry = readdir(stream))) {
         if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0)
             continue;
-        char *folder = files_path(path, entry->d_name);
-        rc = folder ? files_remove_folder(folder) : err_no_memory();
-        free(folder);
+        char *dir = files_path(path, entry->d_name);
+        rc = dir ? files_remove_dir(dir) : err_no_memory();
+        free(dir);
     }
-    closedir(dir);
+    closedir(stream);
     return rc;
 }
 
 /* What cannot be removed takes up space, and is no reason not to start. */
 static void
-finish_deletions(const struct store *store)
+finish_deletions(const struct log_manager *manager)
 {
-    if (empty_folder(store->deleted) < 0)
+    if (remove_dir_contents(manager->deleted_dir) < 0)
         trace(TRACE_WARNING, "deleted topics are left behind: %s", err_text());
-    int rc = store_memory_check(store);
+    int rc = log_manager_check_memory_dirs(manager);
     if (rc == 0)
-        rc = empty_folder(store->memory_deleted);
+        rc = remove_dir_contents(manager->memory_deleted_dir);
     if (rc < 0)
         trace(TRACE_WARNING, "deleted memory topics are left behind: %s", err_text());
 }
 
 static int
-name_folders(struct store *store)
+build_paths(struct log_manager *manager)
 {
-    char hex[HEX_BYTES(STORE_ID_BYTES)];
-    hex_format(hex, store->instance, STORE_ID_BYTES);
-    if (asprintf(&store->memory, "/dev/shm/shmbus-%s", hex) < 0)
-        store->memory = NULL;
-    store->topics = files_path(store->data, "topics");
-    store->deleted = files_path(store->data, "deleted");
-    store->trash = files_path(store->data, "trash");
-    store->stray = files_path(store->data, "stray");
-    store->memory_deleted = store->memory ? files_path(store->memory, "deleted") : NULL;
-    bool all =
-        store->topics && store->deleted && store->trash && store->stray && store->memory_deleted;
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
+    hex_format(hex, manager->instance, STORAGE_ID_BYTES);
+    if (asprintf(&manager->memory_dir, "/dev/shm/shmbus-%s", hex) < 0)
+        manager->memory_dir = NULL;
+    manager->topics_dir = files_path(manager->data_dir, "topics");
+    manager->deleted_dir = files_path(manager->data_dir, "deleted");
+    manager->trash_dir = files_path(manager->data_dir, "trash");
+    manager->stray_dir = files_path(manager->data_dir, "stray");
+    manager->memory_deleted_dir =
+        manager->memory_dir ? files_path(manager->memory_dir, "deleted") : NULL;
+    bool all = manager->topics_dir && manager->deleted_dir && manager->trash_dir &&
+               manager->stray_dir && manager->memory_deleted_dir;
     return all ? 0 : err_no_memory();
 }
 
 /* Everybody may create names in /dev/shm, and this one can be guessed. What is not a folder of ours
  * may lead anywhere. 0 also when it is missing. */
 static int
-check_own(const char *path)
+check_dir_owner(const char *path)
 {
     struct stat status;
     if (lstat(path, &status) < 0)
@@ -190,90 +191,90 @@ check_own(const char *path)
 }
 
 int
-store_memory_check(const struct store *store)
+log_manager_check_memory_dirs(const struct log_manager *manager)
 {
-    int rc = check_own(store->memory);
-    return rc < 0 ? rc : check_own(store->memory_deleted);
+    int rc = check_dir_owner(manager->memory_dir);
+    return rc < 0 ? rc : check_dir_owner(manager->memory_deleted_dir);
 }
 
 int
-store_memory_folder(const struct store *store)
+log_manager_create_memory_dirs(const struct log_manager *manager)
 {
-    if (mkdir(store->memory, 0700) < 0 && errno != EEXIST)
-        return err_sys(errno, "create the folder %s", store->memory);
-    int rc = check_own(store->memory);
-    if (rc == 0 && mkdir(store->memory_deleted, 0700) < 0 && errno != EEXIST)
-        rc = err_sys(errno, "create the folder %s", store->memory_deleted);
-    return rc < 0 ? rc : check_own(store->memory_deleted);
+    if (mkdir(manager->memory_dir, 0700) < 0 && errno != EEXIST)
+        return err_sys(errno, "create the folder %s", manager->memory_dir);
+    int rc = check_dir_owner(manager->memory_dir);
+    if (rc == 0 && mkdir(manager->memory_deleted_dir, 0700) < 0 && errno != EEXIST)
+        rc = err_sys(errno, "create the folder %s", manager->memory_deleted_dir);
+    return rc < 0 ? rc : check_dir_owner(manager->memory_deleted_dir);
 }
 
 static int
-open_folder(struct store *store)
+open_data_dir(struct log_manager *manager)
 {
-    int rc = files_make_folder(store->data);
+    int rc = files_make_dir(manager->data_dir);
     if (rc == 0)
-        rc = take_lock(store);
+        rc = lock_data_dir(manager);
     if (rc == 0)
-        rc = load_format(store);
+        rc = load_format(manager);
     if (rc == 0)
-        rc = name_folders(store);
+        rc = build_paths(manager);
     if (rc == 0)
-        rc = files_make_folder(store->topics);
+        rc = files_make_dir(manager->topics_dir);
     if (rc == 0)
-        rc = files_make_folder(store->deleted);
+        rc = files_make_dir(manager->deleted_dir);
     if (rc == 0)
-        finish_deletions(store);
+        finish_deletions(manager);
     if (rc == 0)
-        rc = shm_boot_id(store->boot_id);
+        rc = shm_boot_id(manager->boot_id);
     return rc;
 }
 
 /* ---- life ----------------------------------------------------------------------------------- */
 
 int
-store_open(const struct store_options *options, struct store **store)
+log_manager_open(const struct log_manager_options *options, struct log_manager **manager)
 {
-    struct store *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct log_manager *new_manager = calloc(1, sizeof *new_manager);
+    if (!new_manager)
         return err_no_memory();
-    fresh->options = *options;
-    fresh->lock_fd = -1;
-    fresh->opened_ms = clock_mono_ms();
-    pthread_mutex_init(&fresh->mutex, NULL);
-    pthread_mutex_init(&fresh->saving, NULL);
-    pthread_mutex_init(&fresh->cleaning, NULL);
-    pthread_cond_init(&fresh->unused, NULL);
-    fresh->data = strdup(options->data);
-    fresh->options.data = fresh->data;
-    int rc = fresh->data ? open_folder(fresh) : err_no_memory();
+    new_manager->options = *options;
+    new_manager->lock_fd = -1;
+    new_manager->opened_ms = clock_mono_ms();
+    pthread_mutex_init(&new_manager->mutex, NULL);
+    pthread_mutex_init(&new_manager->checkpoint_lock, NULL);
+    pthread_mutex_init(&new_manager->job_lock, NULL);
+    pthread_cond_init(&new_manager->log_unpinned, NULL);
+    new_manager->data_dir = strdup(options->data_dir);
+    new_manager->options.data_dir = new_manager->data_dir;
+    int rc = new_manager->data_dir ? open_data_dir(new_manager) : err_no_memory();
     if (rc < 0)
-        store_close(&fresh);
+        log_manager_close(&new_manager);
     else
-        *store = fresh;
+        *manager = new_manager;
     return rc;
 }
 
 void
-store_close(struct store **store)
+log_manager_close(struct log_manager **manager)
 {
-    struct store *old = *store;
-    *store = NULL;
+    struct log_manager *old = *manager;
+    *manager = NULL;
     if (!old)
         return;
     if (old->lock_fd >= 0)
         close(old->lock_fd);
-    clean_job_free(&old->job);
+    cleaner_job_free(&old->job);
     pthread_mutex_destroy(&old->mutex);
-    pthread_mutex_destroy(&old->cleaning);
-    pthread_mutex_destroy(&old->saving);
-    pthread_cond_destroy(&old->unused);
-    free(old->data);
-    free(old->topics);
-    free(old->deleted);
-    free(old->trash);
-    free(old->stray);
-    free(old->memory);
-    free(old->memory_deleted);
+    pthread_mutex_destroy(&old->job_lock);
+    pthread_mutex_destroy(&old->checkpoint_lock);
+    pthread_cond_destroy(&old->log_unpinned);
+    free(old->data_dir);
+    free(old->topics_dir);
+    free(old->deleted_dir);
+    free(old->trash_dir);
+    free(old->stray_dir);
+    free(old->memory_dir);
+    free(old->memory_deleted_dir);
     free(old);
 }
 

@@ -12,16 +12,16 @@
 #include <stdint.h>
 
 enum {
-    STORE_ID_BYTES = 16, /* topic id, instance id */
-    STORE_FORMAT = 1,    /* of the data folder, in <data>/format */
+    STORAGE_ID_BYTES = 16,   /* topic id, instance id */
+    DATA_FORMAT_VERSION = 1, /* of the data folder, in <data>/format */
 };
 
 struct log;
-struct store;
+struct log_manager;
 
 /** What is remembered of a partition, so that recovery need not look at all of it. */
-struct store_checkpoint {
-    uint8_t topic_id[STORE_ID_BYTES];
+struct log_checkpoint {
+    uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;
     uint32_t generation;      /* of the control object */
     int64_t segment_base;     /* base offset of the segment that `position` lies in */
@@ -31,17 +31,17 @@ struct store_checkpoint {
 };
 
 /** Outcome of store_checkpoints.load(). */
-enum { STORE_CHECKPOINT_NONE = 1 };
+enum { CHECKPOINT_NONE = 1 };
 
 /** Where checkpoints are kept: LMDB in busd. Called by any thread; may block. */
-struct store_checkpoints {
+struct checkpoint_ops {
     /** Fills *checkpoint. 0, STORE_CHECKPOINT_NONE or a failure. */
-    int (*load)(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition,
-        struct store_checkpoint *checkpoint);
+    int (*load)(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
+        struct log_checkpoint *checkpoint);
     /** Stores `count` checkpoints durably in one transaction. 0 or a failure. */
-    int (*save)(void *context, const struct store_checkpoint *checkpoints, size_t count);
+    int (*save)(void *context, const struct log_checkpoint *checkpoints, size_t count);
     /** Forgets one; 0 also when there is none. */
-    int (*drop)(void *context, const uint8_t topic_id[STORE_ID_BYTES], int32_t partition);
+    int (*drop)(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition);
     void *context;
 };
 
@@ -59,12 +59,12 @@ struct age_clock {
  */
 int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
 
-struct store_options {
-    const char *data;                     /* the data folder; created when missing; copied */
-    struct store_checkpoints checkpoints; /* copied */
+struct log_manager_options {
+    const char *data_dir;              /* the data folder; created when missing; copied */
+    struct checkpoint_ops checkpoints; /* copied */
     /** A log wants store_service(): wake the keeper. Any thread, with locks of the store held, so
      * it must not call back. May be NULL. */
-    void (*kick)(void *context);
+    void (*wake_maintenance)(void *context);
     /** The cleaner has something to do: have it call store_clean(). Any thread, with locks held.
      * May be NULL. */
     void (*wake_cleaner)(void *context);
@@ -73,7 +73,7 @@ struct store_options {
     void (*wake_flusher)(void *context);
     /** Segments were removed: have store_empty_trash() called soon. Any thread, with locks held.
      * May be NULL. */
-    void (*wake_remover)(void *context);
+    void (*wake_deleter)(void *context);
     void *context;
     struct age_clock clock;         /* copied */
     int64_t append_lock_timeout_ms; /* a lock held longer without progress is taken away */
@@ -84,10 +84,10 @@ struct store_options {
  * of deleted topics. Failures: DATA_LOCKED and DATA_VERSION, both naming the folder, PERMISSION,
  * DISK_FULL, SYSTEM. Gives *store. Blocks: for the disk.
  */
-int store_open(const struct store_options *options, struct store **store);
+int log_manager_open(const struct log_manager_options *options, struct log_manager **manager);
 
 /** Closes the folder and nulls the pointer. Every log was closed and no pass is running. */
-void store_close(struct store **store);
+void log_manager_close(struct log_manager **manager);
 
 /**
  * Remover: frees removed segments that nobody has open any more (storage/log/trash.h), also those
@@ -95,6 +95,6 @@ void store_close(struct store **store);
  * wake_remover(). 0, or why a file stays. Thread: one at a time; no lock is held. Blocks: for the
  * disk.
  */
-int store_empty_trash(struct store *store, int64_t *again_ms);
+int log_manager_empty_trash(struct log_manager *manager, int64_t *retry_ms);
 
 #endif

@@ -12,23 +12,25 @@
 #include <time.h>
 
 enum {
-    STEP_BYTES = 512 * 1024, /* between two points where others may have the CPU; some 50 us */
-    GIVE_WAY_MS = 20,        /* so long it does */
-    STRETCHES_MAX = 16,      /* of one pass: a writer may be faster than the disk */
-    PASS_MS = 30000,         /* a background flush that takes longer is left to the next pass */
+    WRITEBACK_STEP_BYTES =
+        512 * 1024,            /* between two points where others may have the CPU; some 50 us */
+    YIELD_WINDOW_MS = 20,      /* so long it does */
+    WRITEBACK_RANGES_MAX = 16, /* of one pass: a writer may be faster than the disk */
+    BACKGROUND_FLUSH_TIMEOUT_MS =
+        30000,               /* a background flush that takes longer is left to the next pass */
     RETRY_MS = 1,            /* between two looks for the generation that follows a fenced one */
-    PATIENCE_MS = 20,        /* with a log that has none: others wait for this thread as well */
+    OFFLINE_TIMEOUT_MS = 20, /* with a log that has none: others wait for this thread as well */
 };
 
 /* Bytes of one file. */
-struct stretch {
+struct file_range {
     struct log_file *file; /* a reference */
     int64_t from, to;
 };
 
 /* The generation to flush, and the offset, never behind the end. */
 static int
-begin(struct log *log, int64_t *offset, struct generation **generation)
+begin_flush(struct log *log, int64_t *offset, struct generation **generation)
 {
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
@@ -50,7 +52,7 @@ timespec_of(int64_t ns)
 
 /* One thread of busd at a time uses the view for flushes. */
 static bool
-take_view(struct generation *generation, int64_t deadline_ns)
+acquire_flush_view(struct generation *generation, int64_t deadline_ns)
 {
     struct timespec deadline = timespec_of(deadline_ns);
     int rc = 0;
@@ -64,7 +66,7 @@ take_view(struct generation *generation, int64_t deadline_ns)
 }
 
 static void
-give_view(struct generation *generation)
+release_flush_view(struct generation *generation)
 {
     pthread_mutex_lock(&generation->flush_mutex);
     MUST(generation->flushing);
@@ -75,9 +77,9 @@ give_view(struct generation *generation)
 
 /* Lets go of segments that were flushed for the last time. */
 static void
-drop_closed(struct generation *generation)
+unmap_closed_segments(struct generation *generation)
 {
-    struct shm_segment **segments = generation->flush.segments;
+    struct shm_segment **segments = generation->flush_view.segments;
     int64_t newest = -1;
     for (int i = 0; i < SHM_SLOTS; i++)
         if (segments[i] && segments[i]->seq > newest)
@@ -93,28 +95,28 @@ flush_generation(struct generation *generation, int64_t offset, int64_t deadline
 {
     if (shm_durable_offset(&generation->view) >= offset)
         return FLUSH_DONE;
-    if (!take_view(generation, deadline_ns))
+    if (!acquire_flush_view(generation, deadline_ns))
         return FLUSH_TIMED_OUT;
-    int rc = shm_flush(&generation->flush, offset, deadline_ns);
-    drop_closed(generation);
-    give_view(generation);
+    int rc = shm_flush(&generation->flush_view, offset, deadline_ns);
+    unmap_closed_segments(generation);
+    release_flush_view(generation);
     return rc;
 }
 
 void
-generation_drop_segments(struct generation *generation)
+generation_unmap_segments(struct generation *generation)
 {
     for (int i = 0; i < SHM_SLOTS; i++)
         shm_segment_unref(&generation->view.segments[i]);
-    if (!take_view(generation, 0))
+    if (!acquire_flush_view(generation, 0))
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&generation->flush.segments[i]);
-    give_view(generation);
+        shm_segment_unref(&generation->flush_view.segments[i]);
+    release_flush_view(generation);
 }
 
 void
-log_go_offline(struct log *log)
+log_set_offline(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     log->flush_failed = true; /* the page says it too, but pages can be ruined */
@@ -125,31 +127,32 @@ log_go_offline(struct log *log)
 
 /* Whether another generation took its place meanwhile, which does not have its segments. */
 static bool
-is_over(struct log *log, const struct generation *generation)
+is_superseded(struct log *log, const struct generation *generation)
 {
     pthread_mutex_lock(&log->mutex);
-    bool over = log->generation != generation;
+    bool superseded = log->generation != generation;
     pthread_mutex_unlock(&log->mutex);
-    return over;
+    return superseded;
 }
 
 int
 log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
 {
-    int64_t patience_ns = clock_mono_ns() + PATIENCE_MS * INT64_C(1000000);
+    int64_t offline_deadline_ns = clock_mono_ns() + OFFLINE_TIMEOUT_MS * INT64_C(1000000);
     for (;;) {
         struct generation *generation;
-        int rc = begin(log, &offset, &generation);
+        int rc = begin_flush(log, &offset, &generation);
         bool retry = rc == -BUS_ERR_PARTITION_OFFLINE;
-        int64_t until_ns = retry && patience_ns < deadline_ns ? patience_ns : deadline_ns;
+        int64_t until_ns =
+            retry && offline_deadline_ns < deadline_ns ? offline_deadline_ns : deadline_ns;
         if (rc == 0) {
             rc = flush_generation(generation, offset, deadline_ns);
             /* The kernel tells of it once. So the heir of a generation that ended meanwhile has to
              * hear of it as well, and its flush would prove nothing. */
             bool failed = rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
             if (failed)
-                log_go_offline(log);
-            retry = rc == FLUSH_FENCED || (rc < 0 && !failed && is_over(log, generation));
+                log_set_offline(log);
+            retry = rc == FLUSH_FENCED || (rc < 0 && !failed && is_superseded(log, generation));
             generation_unref(&generation);
         }
         if (!retry)
@@ -165,7 +168,7 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
  * the active one: a fast log may have rolled whenever the flusher comes. One that ends at the
  * offset does not count, for it may have been compacted since. */
 static const struct segment *
-last_followed(const struct log *log, int64_t offset)
+last_indexed_segment(const struct log *log, int64_t offset)
 {
     for (size_t i = log->count; i > 0; i--) {
         const struct segment *segment = log->segments[i - 1];
@@ -179,18 +182,18 @@ last_followed(const struct log *log, int64_t offset)
 
 /* How far the keeper has followed the log: a batch boundary whose offset is known. */
 static void
-note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
+compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
 {
     const struct segment *active = segments_active(log);
-    checkpoint->generation = log->number;
+    checkpoint->generation = log->generation_number;
     checkpoint->log_start_offset = log->start_offset;
-    const struct segment *followed = last_followed(log, checkpoint->durable_offset);
-    if (followed) {
-        checkpoint->segment_base = followed->base_offset;
-        checkpoint->position = followed->index.position;
+    const struct segment *indexed = last_indexed_segment(log, checkpoint->durable_offset);
+    if (indexed) {
+        checkpoint->segment_base = indexed->base_offset;
+        checkpoint->position = indexed->index.position;
         /* The two differ where the keeper has stepped over a damaged end. */
         checkpoint->durable_offset =
-            followed->index.complete ? followed->next_offset : followed->index.offset;
+            indexed->index.complete ? indexed->next_offset : indexed->index.offset;
     }
     /* A segment without records, right behind a roll: all before it is followed. */
     bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;
@@ -202,7 +205,7 @@ note_checkpoint(struct log *log, struct store_checkpoint *checkpoint)
 }
 
 static bool
-differs(const struct store_checkpoint *a, const struct store_checkpoint *b)
+checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *b)
 {
     return a->generation != b->generation || a->segment_base != b->segment_base ||
            a->position != b->position || a->durable_offset != b->durable_offset ||
@@ -211,25 +214,25 @@ differs(const struct store_checkpoint *a, const struct store_checkpoint *b)
 
 /* The next bytes of one segment that were written since the last pass. False: no more. */
 static bool
-next_stretch(struct log *log, struct stretch *stretch)
+next_dirty_range(struct log *log, struct file_range *range)
 {
-    struct log_written *written = &log->written;
+    struct writeback_position *writeback = &log->writeback;
     struct log_file *file;
     struct shm_tail tail;
     bool found = false;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     int64_t durable = rc < 0 ? 0 : shm_durable_offset(&log->generation->view);
-    int64_t since = durable > written->base_offset ? durable : written->base_offset;
+    int64_t since = durable > writeback->base_offset ? durable : writeback->base_offset;
     size_t at = rc < 0 || durable >= tail.end_offset ? log->count : segments_find(log, since);
     for (; !found && at < log->count; at++) {
         struct segment *segment = log->segments[at];
-        int64_t from = segment->base_offset == written->base_offset ? written->position : 0;
-        int64_t to = at + 1 == log->count ? log->end_position : segment->reserved;
+        int64_t from = segment->base_offset == writeback->base_offset ? writeback->position : 0;
+        int64_t to = at + 1 == log->count ? log->end_position : segment->allocated;
         found = from < to && segment_file(log, segment, &file) == 0;
         if (found) {
-            *stretch = (struct stretch){log_file_ref(file), from, to};
-            *written = (struct log_written){segment->base_offset, to};
+            *range = (struct file_range){log_file_ref(file), from, to};
+            *writeback = (struct writeback_position){segment->base_offset, to};
         }
     }
     pthread_mutex_unlock(&log->mutex);
@@ -239,39 +242,41 @@ next_stretch(struct log *log, struct stretch *stretch)
 /* Has the kernel begin to write what the flush will wait for, in steps. The flush would do it in
  * one system call, and a kernel without preemption leaves its processor to nobody meanwhile. */
 static void
-start_writing(struct log *log)
+start_writeback(struct log *log)
 {
-    struct stretch stretch;
-    int64_t until_ns = clock_mono_ns() + GIVE_WAY_MS * INT64_C(1000000);
-    for (int i = 0; i < STRETCHES_MAX && next_stretch(log, &stretch); i++) {
-        for (int64_t at = stretch.from; at < stretch.to; at += STEP_BYTES) {
-            int64_t bytes = stretch.to - at < STEP_BYTES ? stretch.to - at : STEP_BYTES;
+    struct file_range range;
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    for (int i = 0; i < WRITEBACK_RANGES_MAX && next_dirty_range(log, &range); i++) {
+        for (int64_t at = range.from; at < range.to; at += WRITEBACK_STEP_BYTES) {
+            int64_t bytes =
+                range.to - at < WRITEBACK_STEP_BYTES ? range.to - at : WRITEBACK_STEP_BYTES;
             /* Only a hint: the flush is what counts. */
-            (void)sync_file_range(stretch.file->fd, at, bytes, SYNC_FILE_RANGE_WRITE);
-            if (at + STEP_BYTES < stretch.to)
-                cpu_give_way(until_ns);
+            (void)sync_file_range(range.file->fd, at, bytes, SYNC_FILE_RANGE_WRITE);
+            if (at + WRITEBACK_STEP_BYTES < range.to)
+                cpu_yield_until(until_ns);
         }
-        log_file_unref(&stretch.file);
+        log_file_unref(&range.file);
     }
 }
 
 int
-log_flush_pass(struct log *log, struct store_checkpoint *checkpoint, bool *moved)
+log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *advanced)
 {
     struct shm_tail tail;
-    *moved = false;
-    struct store_checkpoint saved = log_saved(log);
+    *advanced = false;
+    struct log_checkpoint saved = log_get_checkpoint(log);
     *checkpoint = saved;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0)
-        note_checkpoint(log, checkpoint);
+        compute_checkpoint(log, checkpoint);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0 || tail.state != SHM_STATE_OPEN)
         return 0;
-    if (!log->memory)
-        start_writing(log);
-    rc = log_flush(log, tail.end_offset, clock_mono_ns() + PASS_MS * INT64_C(1000000));
-    *moved = rc == LOG_FLUSHED && differs(checkpoint, &saved);
+    if (!log->in_memory)
+        start_writeback(log);
+    rc = log_flush(
+        log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * INT64_C(1000000));
+    *advanced = rc == LOG_FLUSHED && checkpoints_differ(checkpoint, &saved);
     return rc < 0 ? rc : 0;
 }

@@ -21,9 +21,9 @@ void
 generation_name(
     const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES])
 {
-    char instance[HEX_BYTES(STORE_ID_BYTES)], topic[HEX_BYTES(STORE_ID_BYTES)];
-    hex_format(instance, log->store->instance, STORE_ID_BYTES);
-    hex_format(topic, log->options.topic_id, STORE_ID_BYTES);
+    char instance[HEX_BYTES(STORAGE_ID_BYTES)], topic[HEX_BYTES(STORAGE_ID_BYTES)];
+    hex_format(instance, log->manager->instance, STORAGE_ID_BYTES);
+    hex_format(topic, log->options.topic_id, STORAGE_ID_BYTES);
     int n = snprintf(name, GENERATION_NAME_BYTES, "/shmbus-%s-%s-%" PRId32 "-%" PRIu32 ".%s",
         instance, topic, log->options.partition, number, suffix);
     MUST(n > 0 && n < GENERATION_NAME_BYTES);
@@ -32,18 +32,18 @@ generation_name(
 static struct generation *
 generation_new(uint32_t number)
 {
-    struct generation *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct generation *generation = calloc(1, sizeof *generation);
+    if (!generation)
         return NULL;
-    atomic_init(&fresh->references, 1);
-    fresh->number = number;
+    atomic_init(&generation->references, 1);
+    generation->number = number;
     pthread_condattr_t attributes;
     pthread_condattr_init(&attributes);
     pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC);
-    pthread_mutex_init(&fresh->flush_mutex, NULL);
-    pthread_cond_init(&fresh->flush_done, &attributes);
+    pthread_mutex_init(&generation->flush_mutex, NULL);
+    pthread_cond_init(&generation->flush_done, &attributes);
     pthread_condattr_destroy(&attributes);
-    return fresh;
+    return generation;
 }
 
 static void
@@ -72,7 +72,7 @@ generation_unref(struct generation **generation)
     if (!old || atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel) > 1)
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
-        shm_segment_unref(&old->flush.segments[i]);
+        shm_segment_unref(&old->flush_view.segments[i]);
     shm_partition_fini(&old->view);
     generation_free(old);
 }
@@ -82,23 +82,23 @@ static int
 generation_map(
     struct log *log, uint32_t number, struct shm_partition_fds fds, struct generation **generation)
 {
-    struct generation *fresh = generation_new(number);
-    if (!fresh) {
+    struct generation *mapped = generation_new(number);
+    if (!mapped) {
         close(fds.control);
-        close(fds.bell);
+        close(fds.doorbell);
         return err_no_memory();
     }
-    int rc = shm_partition_init(&fresh->view, fds, true, log->options.topic_id,
+    int rc = shm_partition_init(&mapped->view, fds, true, log->options.topic_id,
         log->options.partition, log_source_locked(log));
     if (rc < 0) {
-        generation_free(fresh);
+        generation_free(mapped);
         return rc;
     }
-    fresh->flush = (struct shm_partition){.control = fresh->view.control,
-        .bell = fresh->view.bell,
+    mapped->flush_view = (struct shm_partition){.control = mapped->view.control,
+        .doorbell = mapped->view.doorbell,
         .writable = true,
         .source = log_source_unlocked(log)};
-    *generation = fresh;
+    *generation = mapped;
     return 0;
 }
 
@@ -109,7 +109,7 @@ check_identity(const struct log *log, const struct generation *generation)
     const struct shm_control *control = generation->view.control;
     if (control->generation != generation->number)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another generation");
-    if (memcmp(control->boot_id, log->store->boot_id, STORE_ID_BYTES) != 0)
+    if (memcmp(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another boot");
     return 0;
 }
@@ -126,12 +126,12 @@ generation_open(struct log *log, uint32_t number, struct generation **generation
     if (fds.control < 0)
         return fds.control;
     generation_name(log, number, "bell", name);
-    fds.bell = shm_object_open(name, true);
-    if (fds.bell < 0) {
+    fds.doorbell = shm_object_open(name, true);
+    if (fds.doorbell < 0) {
         close(fds.control);
-        if (fds.bell == SHM_OBJECT_NONE)
+        if (fds.doorbell == SHM_OBJECT_NONE)
             return err_set(BUS_ERR_CORRUPT_MESSAGE, "the bell page is missing");
-        return fds.bell;
+        return fds.doorbell;
     }
     struct generation *found;
     int rc = generation_map(log, number, fds, &found);
@@ -153,7 +153,7 @@ prepare_slot(struct log *log, struct shm_control *control, size_t at, int64_t se
     bool active = at + 1 == log->count;
     int64_t end = active ? log->end_position : segment->end;
     int64_t next = active ? log->end_offset : segment->next_offset;
-    int64_t limit = segment->reserved > end ? segment->reserved : end;
+    int64_t limit = segment->allocated > end ? segment->allocated : end;
     segment->seq = seq;
     shm_slot_prepare(control, seq, segment->base_offset, (uint32_t)end,
         (uint32_t)(next - segment->base_offset), (uint32_t)limit);
@@ -180,8 +180,8 @@ fill_options(const struct log *log, const struct generation_options *options,
         .durable_offset = options->durable_offset,
         .first_seq = (int64_t)(log->count - 1 - options->first),
         .offline = log->flush_failed};
-    memcpy(control->topic_id, log->options.topic_id, STORE_ID_BYTES);
-    memcpy(control->boot_id, log->store->boot_id, STORE_ID_BYTES);
+    memcpy(control->topic_id, log->options.topic_id, STORAGE_ID_BYTES);
+    memcpy(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }
 
 /* Creates both objects; the number is fresh, so what has the names is left over from a crash. */
@@ -194,9 +194,9 @@ create_objects(
         return rc;
     char name[GENERATION_NAME_BYTES];
     generation_name(log, options->number, "bell", name);
-    fds->bell = shm_bell_create(name);
-    if (fds->bell < 0)
-        return fds->bell;
+    fds->doorbell = shm_doorbell_create(name);
+    if (fds->doorbell < 0)
+        return fds->doorbell;
     struct shm_control_options control;
     fill_options(log, options, &control);
     generation_name(log, options->number, "ctl", name);
@@ -204,7 +204,7 @@ create_objects(
     if (fds->control >= 0)
         return 0;
     rc = fds->control;
-    close(fds->bell);
+    close(fds->doorbell);
     return rc;
 }
 
@@ -232,7 +232,7 @@ generation_create(
 }
 
 void
-generation_end(struct log *log)
+generation_fence_current(struct log *log)
 {
     MUST(log->generation);
     struct shm_partition *view = &log->generation->view;
@@ -252,8 +252,8 @@ generation_unlink(struct log *log, uint32_t number)
     generation_name(log, number, "ctl", name);
     int rc = shm_object_unlink(name);
     generation_name(log, number, "bell", name);
-    int rc_bell = shm_object_unlink(name);
-    return rc < 0 ? rc : rc_bell;
+    int rc_doorbell = shm_object_unlink(name);
+    return rc < 0 ? rc : rc_doorbell;
 }
 
 /* Works on any page, also one whose identity is destroyed: whoever maps it must see the end. */
@@ -261,7 +261,7 @@ static void
 fence_page(void *page, enum shm_state state)
 {
     struct shm_partition view = {.control = page, .writable = true};
-    if (guard_add(page, SHM_PAGE_BYTES, &view.damaged) < 0)
+    if (guard_add(page, SHM_PAGE_BYTES, &view.corrupt) < 0)
         return;
     shm_fence(&view, state);
     guard_remove(page);
@@ -287,7 +287,7 @@ generation_fence(struct log *log, uint32_t number, enum shm_state state)
 }
 
 void
-generation_void(struct log *log, uint32_t number)
+generation_invalidate(struct log *log, uint32_t number)
 {
     char name[GENERATION_NAME_BYTES];
     generation_name(log, number, "ctl", name);
@@ -309,11 +309,11 @@ trim_object(const char *name)
         return;
     /* Blocks may lie behind the end. The pages of a machine may be larger than ours. */
     int64_t page = sysconf(_SC_PAGESIZE) > SHM_PAGE_BYTES ? sysconf(_SC_PAGESIZE) : SHM_PAGE_BYTES;
-    bool large = fstat(fd, &status) == 0 &&
-                 (status.st_size > SHM_PAGE_BYTES || (int64_t)status.st_blocks * 512 > page);
-    if (large && ftruncate(fd, SHM_PAGE_BYTES) < 0)
+    bool oversized = fstat(fd, &status) == 0 &&
+                     (status.st_size > SHM_PAGE_BYTES || (int64_t)status.st_blocks * 512 > page);
+    if (oversized && ftruncate(fd, SHM_PAGE_BYTES) < 0)
         trace(TRACE_WARNING, "cutting %s to its page: %s", name, strerror(errno));
-    else if (large)
+    else if (oversized)
         trace(TRACE_WARNING, "%s had grown to %" PRId64 " bytes, which were given back", name,
             (int64_t)status.st_blocks * 512);
     close(fd);
@@ -322,11 +322,11 @@ trim_object(const char *name)
 void
 generation_trim(struct log *log)
 {
-    char control[GENERATION_NAME_BYTES], bell[GENERATION_NAME_BYTES];
+    char control[GENERATION_NAME_BYTES], doorbell[GENERATION_NAME_BYTES];
     pthread_mutex_lock(&log->mutex);
-    generation_name(log, log->number, "ctl", control);
-    generation_name(log, log->number, "bell", bell);
+    generation_name(log, log->generation_number, "ctl", control);
+    generation_name(log, log->generation_number, "bell", doorbell);
     pthread_mutex_unlock(&log->mutex);
     trim_object(control);
-    trim_object(bell);
+    trim_object(doorbell);
 }

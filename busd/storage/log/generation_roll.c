@@ -17,28 +17,28 @@
 enum { CARRIED_MAX = SHM_SLOTS - 3 };
 
 int
-log_drop_spares(struct log *log)
+log_delete_unused_spares(struct log *log)
 {
     struct files_list list;
-    int rc = files_list_read(log->folder, &list);
+    int rc = files_list_read(log->dir, &list);
     for (size_t i = 0; rc == 0 && i < list.count; i++) {
         const struct files_entry *entry = &list.entries[i];
-        if (!entry->spare || (log->spare && log->spare->spare == entry->number))
+        if (!entry->spare || (log->spare && log->spare->spare_number == entry->number))
             continue;
         bool activated = false;
         for (size_t s = 0; s < log->count; s++)
-            activated |= log->segments[s]->spare == entry->number;
+            activated |= log->segments[s]->spare_number == entry->number;
         char name[FILES_NAME_BYTES_MAX];
         files_spare_name(name, entry->number);
         if (!activated)
-            rc = files_remove(log->folder, name);
+            rc = files_remove(log->dir, name);
     }
     files_list_fini(&list);
     return rc;
 }
 
 int
-log_drop_old(struct log *log)
+log_delete_old_segments(struct log *log)
 {
     size_t old = 0;
     while (old + 1 < log->count && log->segments[old + 1]->base_offset <= log->start_offset)
@@ -49,7 +49,7 @@ log_drop_old(struct log *log)
     size_t dropped = 0;
     while (rc == 0 && dropped < old) {
         trash_add(log, log->segments[dropped]->base_offset);
-        rc = files_remove_segment(log->folder, log->segments[dropped]->base_offset);
+        rc = files_remove_segment(log->dir, log->segments[dropped]->base_offset);
         if (rc == 0)
             segment_free(&log->segments[dropped++]);
     }
@@ -58,19 +58,19 @@ log_drop_old(struct log *log)
     log->count -= dropped;
     MUST(log->count > 0);
     log_hints_clear(log);
-    trash_tell(log);
+    trash_wake_deleter(log);
     return rc;
 }
 
 /* Ends the last segment for good. An empty one is removed, so that its name is free: an evicted
  * writer keeps scribbling in a file that nobody else has. */
 static int
-close_active(struct log *log)
+close_active_segment(struct log *log)
 {
     struct segment *active = segments_active(log);
     if (!active)
         return 0;
-    if (active->spare >= 0 && log->end_position > 0) {
+    if (active->spare_number >= 0 && log->end_position > 0) {
         int rc = segment_rename(log, active);
         if (rc < 0)
             return rc;
@@ -80,7 +80,7 @@ close_active(struct log *log)
         active->next_offset = log->end_offset;
         return 0;
     }
-    int rc = active->spare >= 0 ? 0 : files_remove_segment(log->folder, active->base_offset);
+    int rc = active->spare_number >= 0 ? 0 : files_remove_segment(log->dir, active->base_offset);
     if (rc < 0)
         return rc;
     log->count--;
@@ -92,21 +92,21 @@ close_active(struct log *log)
 }
 
 static int
-open_next(struct log *log)
+create_next_segment(struct log *log)
 {
-    struct segment_wanted wanted = {.base_offset = log->end_offset,
-        .spare = -1,
-        .bytes = room_first(&log->options),
+    struct segment_spec spec = {.base_offset = log->end_offset,
+        .spare_number = -1,
+        .bytes = prealloc_min_step(&log->options),
         .capacity = log->options.segment_bytes};
-    struct segment *fresh;
+    struct segment *segment;
     char name[FILES_NAME_BYTES_MAX];
-    files_name(name, wanted.base_offset, ".log");
+    files_name(name, spec.base_offset, ".log");
     /* Left over from an attempt that failed: nobody was ever told of it. */
-    int rc = files_remove_segment(log->folder, wanted.base_offset);
+    int rc = files_remove_segment(log->dir, spec.base_offset);
     if (rc == 0)
-        rc = segment_create(log, &wanted, &fresh);
+        rc = segment_create(log, &spec, &segment);
     if (rc == 0)
-        rc = segments_push(log, fresh);
+        rc = segments_push(log, segment);
     if (rc == 0)
         log->end_position = 0;
     return rc;
@@ -131,11 +131,11 @@ sync_segment(struct log *log, const struct segment *segment)
 /* The first segment that the new page shows: all that is not flushed, if there is a slot for it;
  * what is older is flushed now. */
 static int
-choose_first(struct log *log, int64_t durable_offset, size_t *first)
+choose_first_segment(struct log *log, int64_t durable_offset, size_t *first)
 {
     MUST(log->count > 0);
     *first = log->count - 1;
-    if (log->memory || durable_offset >= log->end_offset)
+    if (log->in_memory || durable_offset >= log->end_offset)
         return 0;
     size_t dirty = *first;
     while (dirty > 0 && log->segments[dirty - 1]->next_offset > durable_offset)
@@ -159,9 +159,9 @@ choose_first(struct log *log, int64_t durable_offset, size_t *first)
 
 /* Saved before the new pages exist: so that a number is never used twice. */
 static int
-save_number(struct log *log, uint32_t number, int64_t durable_offset)
+save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
 {
-    struct store_checkpoint checkpoint = log_saved(log);
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
     checkpoint.generation = number;
     checkpoint.log_start_offset = log->start_offset;
     if (durable_offset >= log->end_offset && !log->flush_failed) {
@@ -169,7 +169,7 @@ save_number(struct log *log, uint32_t number, int64_t durable_offset)
         checkpoint.position = log->end_position;
         checkpoint.durable_offset = log->end_offset;
     }
-    return log_checkpoint(log, &checkpoint);
+    return log_save_checkpoint(log, &checkpoint);
 }
 
 static int
@@ -177,48 +177,49 @@ start_generation(struct log *log, int64_t durable_offset)
 {
     MUST(durable_offset <= log->end_offset);
     struct generation_options options = {
-        .number = log->number + 1, .durable_offset = durable_offset};
-    int rc = choose_first(log, durable_offset, &options.first);
+        .number = log->generation_number + 1, .durable_offset = durable_offset};
+    int rc = choose_first_segment(log, durable_offset, &options.first);
     if (rc < 0 && !log->flush_failed)
         return rc;
     /* The first number of all needs no note: it follows from there being none. */
-    rc = log->number > 0 ? save_number(log, options.number, durable_offset) : 0;
-    struct generation *fresh;
+    rc = log->generation_number > 0 ? save_generation_number(log, options.number, durable_offset)
+                                    : 0;
+    struct generation *generation;
     if (rc == 0)
-        rc = generation_create(log, &options, &fresh);
+        rc = generation_create(log, &options, &generation);
     if (rc < 0)
         return rc;
     if (log->flush_failed && log->generation)
         shm_fence(&log->generation->view, SHM_STATE_FENCED); /* see generation_end() */
     generation_unref(&log->generation);
-    log->generation = fresh;
-    for (uint32_t old = log->number; old > 0 && old + 1 >= log->number; old--)
+    log->generation = generation;
+    for (uint32_t old = log->generation_number; old > 0 && old + 1 >= log->generation_number; old--)
         if (generation_unlink(log, old) < 0)
             trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition,
                 err_text());
-    log->number = options.number;
+    log->generation_number = options.number;
     return 0;
 }
 
 int
-log_renew(struct log *log, bool reuse, int64_t durable_offset)
+generation_roll(struct log *log, bool reuse, int64_t durable_offset)
 {
     MUST(!reuse || log->count > 0);
     int rc = 0;
     segment_free(&log->spare);
     if (!reuse)
-        rc = close_active(log);
+        rc = close_active_segment(log);
     if (rc == 0)
-        rc = log_drop_spares(log);
+        rc = log_delete_unused_spares(log);
     if (rc == 0 && !reuse)
-        rc = open_next(log);
+        rc = create_next_segment(log);
     if (rc == 0 && reuse && segments_active(log)->capacity < log->options.segment_bytes)
         segments_active(log)->capacity = log->options.segment_bytes;
     if (durable_offset > log->end_offset)
         durable_offset = log->end_offset;
     if (rc == 0)
         rc = start_generation(log, durable_offset);
-    log->damaged = rc < 0;
+    log->corrupt = rc < 0;
     log->stall_owner = 0;
     log->active_since_ms = -1;
     return rc;
@@ -232,17 +233,17 @@ log_evict(struct log *log)
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
-    generation_end(log);
+    generation_fence_current(log);
     log->fencing = true;
     rc = log_tail(log, &tail);
     log->fencing = false;
     if (rc < 0)
         return rc;
     int64_t durable = shm_durable_offset(&log->generation->view);
-    int64_t saved = log_saved(log).durable_offset;
+    int64_t saved = log_get_checkpoint(log).durable_offset;
     if (durable < saved)
         durable = saved;
-    rc = log_renew(log, false, durable);
+    rc = generation_roll(log, false, durable);
     if (rc < 0)
         return rc;
     log->evictions++;

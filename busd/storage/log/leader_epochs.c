@@ -23,7 +23,7 @@
 static const char file_name[] = "leader-epoch-checkpoint";
 
 int
-epochs_note(struct log *log, int32_t epoch, int64_t offset)
+epochs_assign(struct log *log, int32_t epoch, int64_t offset)
 {
     /* Writers stamp what they like into their batches; each one taken would stay in memory. */
     if (epoch < 0 || epoch > log->options.leader_epoch)
@@ -36,14 +36,14 @@ epochs_note(struct log *log, int32_t epoch, int64_t offset)
         n--;
     if (!ARRAY_RESERVE(log->epochs, log->epoch_capacity, n + 1))
         return err_no_memory();
-    log->epochs[n] = (struct epoch){.epoch = epoch, .start_offset = offset};
+    log->epochs[n] = (struct epoch_entry){.epoch = epoch, .start_offset = offset};
     log->epoch_count = n + 1;
     log->epochs_dirty = true;
     return 0;
 }
 
 void
-epochs_cut(struct log *log, int64_t end_offset)
+epochs_truncate(struct log *log, int64_t end_offset)
 {
     while (log->epoch_count > 0 && log->epochs[log->epoch_count - 1].start_offset > end_offset) {
         log->epoch_count--;
@@ -53,7 +53,7 @@ epochs_cut(struct log *log, int64_t end_offset)
 
 /* Reads the lines; false when the file is not as we write it. */
 static bool
-parse(struct log *log, FILE *file)
+parse_file(struct log *log, FILE *file)
 {
     int version, count;
     if (fscanf(file, "%d %d", &version, &count) != 2 || version != 0 || count < 0)
@@ -63,7 +63,7 @@ parse(struct log *log, FILE *file)
         int64_t start;
         size_t before = log->epoch_count;
         if (fscanf(file, "%" SCNd32 " %" SCNd64, &epoch, &start) != 2 || start < 0 ||
-            epochs_note(log, epoch, start) < 0 || log->epoch_count != before + 1)
+            epochs_assign(log, epoch, start) < 0 || log->epoch_count != before + 1)
             return false;
     }
     return true;
@@ -73,11 +73,11 @@ parse(struct log *log, FILE *file)
 static int
 load_file(struct log *log)
 {
-    char *path = files_path(log->folder, file_name);
+    char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
     FILE *file = fopen(path, "re");
-    int rc = file ? parse(log, file) : 0;
+    int rc = file ? parse_file(log, file) : 0;
     if (file)
         fclose(file);
     free(path);
@@ -89,25 +89,25 @@ load_file(struct log *log)
 
 /* The epochs of one segment that begin after what is known. */
 static int
-collect(struct log *log, struct segment *segment)
+scan_segment(struct log *log, struct segment *segment)
 {
     struct log_file *file;
-    struct walk walk;
+    struct batch_reader reader;
     int64_t end;
     int rc = segment_end(log, segment, &end);
     if (rc == 0)
         rc = segment_file(log, segment, &file);
     if (rc == 0)
-        rc = walk_init(&walk, file->fd, 0, end);
+        rc = batch_reader_init(&reader, file->fd, 0, end);
     if (rc < 0)
         return rc;
-    walk.holes = log_holes(log);
-    while ((rc = walk_next(&walk)) == WALK_BATCH) {
-        rc = epochs_note(log, walk.batch.leader_epoch, walk.batch.base_offset);
+    reader.allow_gaps = log_has_gaps(log);
+    while ((rc = batch_reader_next(&reader)) == READER_BATCH) {
+        rc = epochs_assign(log, reader.batch.leader_epoch, reader.batch.base_offset);
         if (rc < 0)
             break;
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
@@ -116,33 +116,34 @@ static int32_t
 first_epoch(struct log *log, struct segment *segment)
 {
     struct log_file *file;
-    struct walk walk = {0};
+    struct batch_reader reader = {0};
     int32_t epoch = -1;
     int64_t end;
     if (segment_end(log, segment, &end) == 0 && segment_file(log, segment, &file) == 0 &&
-        walk_init(&walk, file->fd, 0, end) == 0 && walk_next(&walk) == WALK_BATCH)
-        epoch = walk.batch.leader_epoch;
-    walk_fini(&walk);
+        batch_reader_init(&reader, file->fd, 0, end) == 0 &&
+        batch_reader_next(&reader) == READER_BATCH)
+        epoch = reader.batch.leader_epoch;
+    batch_reader_fini(&reader);
     return epoch;
 }
 
 /* Without the file: only segments at whose end another epoch is in use are read. The last one is
  * followed by the keeper anyway. */
 static int
-load_segments(struct log *log)
+rebuild_from_segments(struct log *log)
 {
     int32_t epoch = log->count > 1 ? first_epoch(log, log->segments[0]) : -1;
     for (size_t i = 0; i + 1 < log->count; i++) {
-        int rc = epochs_note(log, epoch, log->segments[i]->base_offset);
+        int rc = epochs_assign(log, epoch, log->segments[i]->base_offset);
         int32_t next = first_epoch(log, log->segments[i + 1]);
         if (rc == 0 && next != epoch)
-            rc = collect(log, log->segments[i]);
+            rc = scan_segment(log, log->segments[i]);
         if (rc < 0)
             return rc;
-        segment_rest(log, log->segments[i]);
+        segment_close_file(log, log->segments[i]);
         epoch = next;
     }
-    return log->count > 0 ? collect(log, segments_active(log)) : 0;
+    return log->count > 0 ? scan_segment(log, segments_active(log)) : 0;
 }
 
 int
@@ -152,21 +153,21 @@ epochs_load(struct log *log)
     if (rc < 0)
         return rc;
     if (rc == 0 && log->end_offset > 0)
-        rc = load_segments(log);
-    epochs_cut(log, log->end_offset);
+        rc = rebuild_from_segments(log);
+    epochs_truncate(log, log->end_offset);
     return rc < 0 ? rc : 0;
 }
 
 static int
-replace_file(struct log *log, const struct epoch *epochs, size_t count)
+replace_file(struct log *log, const struct epoch_entry *epochs, size_t count)
 {
     struct buf text;
     buf_init(&text);
     buf_printf(&text, "0\n%zu\n", count);
     for (size_t i = 0; i < count; i++)
         buf_printf(&text, "%" PRId32 " %" PRId64 "\n", epochs[i].epoch, epochs[i].start_offset);
-    char *path = files_path(log->folder, file_name);
-    enum file_sync sync = log->memory ? FILE_SYNC_NONE : FILE_SYNC_ALL;
+    char *path = files_path(log->dir, file_name);
+    enum file_sync sync = log->in_memory ? FILE_SYNC_NONE : FILE_SYNC_ALL;
     int rc = path && !buf_failed(&text) ? file_replace(path, text.data, text.length, sync)
                                         : err_no_memory();
     free(path);
@@ -179,7 +180,7 @@ epochs_save(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     size_t count = log->epoch_count;
-    struct epoch *copy = NULL;
+    struct epoch_entry *copy = NULL;
     /* The first one need not be remembered while it has no records. Of a later one the start would
      * be lost with a busd that is killed between its first record and the next save. */
     bool dirty = log->epochs_dirty && count > 0 &&

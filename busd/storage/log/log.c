@@ -16,12 +16,13 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { STALL_LOCK_MS = 5 };
+enum { APPEND_LOCK_TIMEOUT_MS = 5 };
 
 char *
-log_folder(const struct store *store, const struct log_options *options)
+log_dir(const struct log_manager *manager, const struct log_options *options)
 {
-    const char *parent = options->flags & SHM_FLAG_MEMORY ? store->memory : store->topics;
+    const char *parent =
+        options->flags & SHM_FLAG_MEMORY ? manager->memory_dir : manager->topics_dir;
     char *path;
     int n = asprintf(&path, "%s/%s-%" PRId32, parent, options->topic, options->partition);
     return n < 0 ? NULL : path;
@@ -48,7 +49,7 @@ log_publish_settings(struct log *log)
     atomic_store_explicit(&control->segment_bytes, (uint32_t)bytes, memory_order_relaxed);
     atomic_store_explicit(&control->leader_epoch, log->options.leader_epoch, memory_order_relaxed);
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
-    room_tell_writers(log);
+    prealloc_publish_threshold(log);
     /* Release: pairs with cursor.c's visible_end(). */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_release);
 }
@@ -60,12 +61,12 @@ change_epoch(struct log *log, int32_t leader_epoch)
 {
     struct shm_control *control = log->generation->view.control;
     struct shm_tail tail;
-    int64_t deadline_ns = clock_mono_ns() + STALL_LOCK_MS * INT64_C(1000000);
-    enum shm_lock_outcome lock = shm_lock(&control->append_lock, deadline_ns);
+    int64_t deadline_ns = clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * INT64_C(1000000);
+    enum shm_lock_status lock = shm_lock(&control->append_lock, deadline_ns);
     /* Release: as strong as the lock that may be missing. */
     atomic_store_explicit(&control->leader_epoch, leader_epoch, memory_order_release);
     if (log_tail(log, &tail) == 0)
-        (void)epochs_note(log, leader_epoch, tail.end_offset);
+        (void)epochs_assign(log, leader_epoch, tail.end_offset);
     if (lock == SHM_LOCK_TAKEN || lock == SHM_LOCK_OWNER_DIED)
         shm_unlock(&control->append_lock);
 }
@@ -93,13 +94,13 @@ log_bounds(struct log *log, struct log_bounds *bounds)
     if (rc == 0) {
         *bounds = (struct log_bounds){.start_offset = log->start_offset,
             .end_offset = tail.end_offset,
-            .visible_offset = log_visible(log, &tail, LOG_READ_VISIBLE),
+            .visible_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE),
             .durable_offset = tail.end_offset,
             .leader_epoch = log->options.leader_epoch,
-            .generation = log->number,
+            .generation = log->generation_number,
             .state = tail.state};
         int64_t durable = shm_durable_offset(&log->generation->view);
-        if (!log->memory && durable < bounds->durable_offset)
+        if (!log->in_memory && durable < bounds->durable_offset)
             bounds->durable_offset = durable;
     }
     pthread_mutex_unlock(&log->mutex);
@@ -124,15 +125,15 @@ log_set_high_watermark(struct log *log, int64_t offset)
 }
 
 int
-log_watch(struct log *log, struct wait_set *set, struct log_watch **hold)
+log_watch(struct log *log, struct wait_set *set, struct log_watch **handle)
 {
     struct log_watch *watch = malloc(sizeof *watch);
     if (!watch)
         return err_no_memory();
     pthread_mutex_lock(&log->mutex);
     int rc = 0;
-    if (!log->generation || log->damaged)
-        rc = log_damage(log, "it is watched");
+    if (!log->generation || log->corrupt)
+        rc = log_mark_corrupt(log, "it is watched");
     else if (!wait_add(set, &log->generation->view))
         rc = err_set(BUS_ERR_LIMIT_REACHED, "one thread can watch %d partitions", WAIT_WORDS_MAX);
     else
@@ -141,15 +142,15 @@ log_watch(struct log *log, struct wait_set *set, struct log_watch **hold)
     if (rc < 0)
         free(watch);
     else
-        *hold = watch;
+        *handle = watch;
     return rc;
 }
 
 void
-log_watch_end(struct log_watch **hold)
+log_unwatch(struct log_watch **handle)
 {
-    struct log_watch *watch = *hold;
-    *hold = NULL;
+    struct log_watch *watch = *handle;
+    *handle = NULL;
     if (!watch)
         return;
     generation_unref(&watch->generation);
@@ -167,7 +168,7 @@ log_usage(struct log *log, struct log_usage *usage)
         const struct segment *segment = log->segments[i];
         usage->bytes += segment == segments_active(log) ? log->end_position
                         : segment->end >= 0             ? segment->end
-                                                        : segment->reserved;
+                                                        : segment->allocated;
     }
     pthread_mutex_unlock(&log->mutex);
 }
@@ -179,24 +180,25 @@ log_options(const struct log *log)
 }
 
 bool
-log_service_try(struct log *log)
+log_maintenance_trylock(struct log *log)
 {
     /* Relaxed: a hint to whoever has the lock; nothing depends on when it is seen. */
-    bool taken = pthread_mutex_trylock(&log->service) == 0;
-    atomic_store_explicit(&log->awaited, !taken, memory_order_relaxed);
+    bool taken = pthread_mutex_trylock(&log->maintenance_lock) == 0;
+    atomic_store_explicit(&log->maintenance_contended, !taken, memory_order_relaxed);
     return taken;
 }
 
 int64_t
 log_segment_ms(const struct log_options *options, int64_t base_offset)
 {
-    uint8_t key[STORE_ID_BYTES + 4 + 8];
-    int64_t most_ms = options->segment_jitter_ms < options->segment_ms ? options->segment_jitter_ms
-                                                                       : options->segment_ms;
-    if (most_ms <= 0)
+    uint8_t key[STORAGE_ID_BYTES + 4 + 8];
+    int64_t max_jitter_ms = options->segment_jitter_ms < options->segment_ms
+                                ? options->segment_jitter_ms
+                                : options->segment_ms;
+    if (max_jitter_ms <= 0)
         return options->segment_ms;
-    memcpy(key, options->topic_id, STORE_ID_BYTES);
-    bytes_put_i32(key + STORE_ID_BYTES, options->partition);
-    bytes_put_i64(key + STORE_ID_BYTES + 4, base_offset);
-    return options->segment_ms - murmur2(key, sizeof key) % most_ms;
+    memcpy(key, options->topic_id, STORAGE_ID_BYTES);
+    bytes_put_i32(key + STORAGE_ID_BYTES, options->partition);
+    bytes_put_i64(key + STORAGE_ID_BYTES + 4, base_offset);
+    return options->segment_ms - murmur2(key, sizeof key) % max_jitter_ms;
 }

@@ -23,7 +23,7 @@ struct log_watch;
 
 struct log_options {
     const char *topic; /* copied */
-    uint8_t topic_id[STORE_ID_BYTES];
+    uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;
     uint32_t flags;                /* enum shm_flag; SHM_FLAG_MEMORY cannot change later */
     int32_t leader_epoch;          /* stamped into new batches */
@@ -33,7 +33,7 @@ struct log_options {
     uint32_t index_interval_bytes; /* between two index entries */
     int64_t segment_ms;            /* a segment with records is rolled at this age; ≤ 0 never */
     int64_t segment_jitter_ms;     /* or up to so much earlier, each segment by another span */
-    struct log_rules rules;        /* of retention and compaction */
+    struct cleanup_config cleanup; /* of retention and compaction */
 };
 
 /** A new leader epoch for the batches to come; never lower than the present one. Short. */
@@ -57,7 +57,7 @@ int log_bounds(struct log *log, struct log_bounds *bounds);
 void log_set_high_watermark(struct log *log, int64_t offset);
 
 /** Outcomes of log_append(). */
-enum log_append_outcome {
+enum log_append_status {
     LOG_APPENDED = 0,
     LOG_APPEND_BUSY = 1, /* another writer holds the lock, or the keeper makes room: call again in
                           * LOG_RETRY_MS; a holder that makes no progress is evicted by such a
@@ -88,10 +88,10 @@ struct log_read_options {
     enum log_isolation isolation;
     bool at_least_one; /* the first batch is given even if it is larger than max_bytes */
     bool skip_empty; /* no batches that compaction has emptied, if the segment has others behind */
-    unsigned unwanted_codecs; /* bits 1 << enum codec: the slice tells whether it has one */
+    unsigned unsupported_codecs; /* bits 1 << enum codec: the slice tells whether it has one */
     /* How many bytes may yet be read to check them, if nobody has before; counted down, and 0 when
      * the slice ends for that reason. Borrowed; NULL: all. at_least_one goes before it. */
-    size_t *check_bytes;
+    size_t *verify_budget;
 };
 
 /** Whole batches in one segment file, for sendfile() or log_slice_copy(). */
@@ -102,13 +102,13 @@ struct log_slice {
     size_t bytes;          /* 0: nothing to give */
     int64_t first_offset;  /* base offset of the first batch: may lie below the offset asked for */
     int64_t next_offset;   /* behind the last batch; without bytes the offset asked for */
-    bool unwanted;         /* a batch has one of the unwanted_codecs */
-    bool more;             /* behind it was more that the reader may see */
-    bool has_records;      /* false: compaction has emptied all of its batches */
+    bool has_unsupported_codec; /* a batch has one of the unwanted_codecs */
+    bool has_more;              /* behind it was more that the reader may see */
+    bool has_records;           /* false: compaction has emptied all of its batches */
 };
 
 /** Outcomes of log_read(). */
-enum log_read_outcome {
+enum log_read_status {
     LOG_READ_OK = 0,       /* also at the visible end, with no bytes: park and ask again */
     LOG_READ_TOO_SMALL = 1 /* the first batch exceeds max_bytes and at_least_one is not set */
 };
@@ -129,17 +129,17 @@ int log_slice_copy(const struct log_slice *slice, struct buf *out);
 void log_slice_release(struct log_slice *slice);
 
 /** A found record. */
-struct log_found {
+struct timestamp_offset {
     int64_t offset;       /* -1: there is none */
     int64_t timestamp;    /* -1 with offset -1 */
     int32_t leader_epoch; /* of the batch; -1 with offset -1 */
 };
 
 /** The first visible record with a timestamp ≥ `timestamp_ms`. 0 or a failure as log_read(). */
-int log_find_time(struct log *log, int64_t timestamp_ms, struct log_found *found);
+int log_find_time(struct log *log, int64_t timestamp_ms, struct timestamp_offset *found);
 
 /** The visible record with the largest timestamp (the first of them). 0 or a failure. */
-int log_find_max_time(struct log *log, struct log_found *found);
+int log_find_max_time(struct log *log, struct timestamp_offset *found);
 
 /** The epoch of the batch at `offset`; the current one at the end. 0 or a failure. */
 int log_find_epoch(struct log *log, int64_t offset, int32_t *leader_epoch);
@@ -154,7 +154,7 @@ struct log_epoch_end {
 int log_find_epoch_end(struct log *log, int32_t leader_epoch, struct log_epoch_end *end);
 
 /** Outcomes of log_flush(). */
-enum log_flush_outcome { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
+enum log_flush_status { LOG_FLUSHED = 0, LOG_FLUSH_TIMED_OUT = 1 };
 
 /**
  * Returns when all below `offset` is on stable storage, in this generation or a later one.
@@ -181,9 +181,9 @@ struct log_segment {
 /** Everything a client needs for the data path; the fds are the caller's (close or send). */
 struct log_attachment {
     uint32_t generation;
-    int control; /* O_RDWR for writers, O_RDONLY for readers */
-    int bell;    /* O_RDWR */
-    int writers; /* a shared flock() for writers, who keep it as long as they may write; or -1 */
+    int control;  /* O_RDWR for writers, O_RDONLY for readers */
+    int doorbell; /* O_RDWR */
+    int writers;  /* a shared flock() for writers, who keep it as long as they may write; or -1 */
     int segment_count;              /* 1 or 2 */
     struct log_segment segments[2]; /* the active one, and for writers the spare if it is ready */
 };
@@ -195,7 +195,7 @@ int log_attach(struct log *log, enum log_access access, struct log_attachment *a
 void log_attachment_close(struct log_attachment *attachment);
 
 /** Which segment. */
-struct log_segment_wanted {
+struct log_segment_query {
     uint32_t generation; /* 0: any, with seq -1 */
     int64_t seq;         /* -1: by offset */
     int64_t offset;
@@ -208,18 +208,19 @@ struct log_segment_wanted {
  * again), RESOURCE_NOT_FOUND when there is no such seq (yet), CORRUPT_MESSAGE when the batch with
  * this offset is destroyed (the text says where to go on). Short.
  */
-int log_segment(
-    struct log *log, const struct log_segment_wanted *wanted, struct log_segment *segment);
+int log_open_segment(
+    struct log *log, const struct log_segment_query *query, struct log_segment *segment);
 
 /**
  * A direct writer found no room: reserves now. 0: there is room, or will be in a moment;
  * -BUS_ERR_DISK_FULL, -BUS_ERR_PARTITION_OFFLINE. Blocks: for the disk.
  */
-int log_make_room(struct log *log);
+int log_preallocate(struct log *log);
 
 /** Outcomes of log_stalled(). */
-enum log_stall_outcome {
-    LOG_STALL_OVER = 0, /* the lock moved on, or the generation is over: try again / attach again */
+enum log_stall_status {
+    LOG_STALL_CLEARED =
+        0, /* the lock moved on, or the generation is over: try again / attach again */
     LOG_STALL_WAIT =
         1, /* held without progress, but not yet for long: call again in LOG_RETRY_MS */
     LOG_STALL_EVICTED = 2, /* the holder was evicted: attach again */
@@ -230,12 +231,12 @@ enum log_stall_outcome {
  * when it was seen held by the same thread without progress for append.lock.timeout.ms, starts a
  * new generation. Outcomes above, or a failure of starting it. Short; blocks for the disk to evict.
  */
-int log_stalled(struct log *log, uint32_t generation);
+int log_check_stall(struct log *log, uint32_t generation);
 
 /** Outcomes of log_revoke(). */
-enum log_revoke_outcome {
+enum log_revoke_status {
     LOG_REVOKED = 0,
-    LOG_REVOKE_LATER = 1, /* the log is being worked on: call again in LOG_RETRY_MS */
+    LOG_REVOKE_BUSY = 1, /* the log is being worked on: call again in LOG_RETRY_MS */
 };
 
 /**
@@ -250,10 +251,10 @@ int log_revoke(struct log *log);
  * producers. *hold keeps the pages mapped until log_watch_end(). Returns 0, or -BUS_ERR_LIMIT_
  * REACHED when the set is full, or PARTITION_OFFLINE. Short.
  */
-int log_watch(struct log *log, struct wait_set *set, struct log_watch **hold);
+int log_watch(struct log *log, struct wait_set *set, struct log_watch **handle);
 
 /** Ends a watch; nulls the pointer. After the last use of the set. Thread: any. */
-void log_watch_end(struct log_watch **hold);
+void log_unwatch(struct log_watch **handle);
 
 /** What the log occupies, for DescribeLogDirs and metrics. */
 struct log_usage {

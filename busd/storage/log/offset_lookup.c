@@ -6,26 +6,27 @@
 #include <inttypes.h>
 
 void
-log_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position)
+log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position)
 {
-    log->hints[log->next_hint++ % HINTS] =
-        (struct hint){.base_offset = segment->base_offset, .offset = offset, .position = position};
+    log->hints[log->next_hint++ % POSITION_HINTS] = (struct position_hint){
+        .base_offset = segment->base_offset, .offset = offset, .position = position};
 }
 
 /* A place to start at. */
-struct start {
+struct scan_start {
     int64_t position;
-    int64_t expected; /* base offset of the batch there, -1 not known */
-    int64_t next;     /* the offset behind that batch, -1 not known */
+    int64_t expected_offset; /* base offset of the batch there, -1 not known */
+    int64_t next_offset;     /* the offset behind that batch, -1 not known */
 };
 
 static bool
-find_hint(const struct log *log, const struct segment *segment, int64_t offset, struct start *start)
+find_hint(
+    const struct log *log, const struct segment *segment, int64_t offset, struct scan_start *start)
 {
-    for (int i = 0; i < HINTS; i++)
+    for (int i = 0; i < POSITION_HINTS; i++)
         if (log->hints[i].base_offset == segment->base_offset && log->hints[i].offset == offset) {
-            *start =
-                (struct start){.position = log->hints[i].position, .expected = offset, .next = -1};
+            *start = (struct scan_start){
+                .position = log->hints[i].position, .expected_offset = offset, .next_offset = -1};
             return true;
         }
     return false;
@@ -34,13 +35,13 @@ find_hint(const struct log *log, const struct segment *segment, int64_t offset, 
 /* From a hint or from the index; the beginning in the worst case. An index that cannot be read is
  * begun anew. */
 static int
-find_start(struct log *log, struct segment *segment, int64_t offset, struct start *start)
+find_start(struct log *log, struct segment *segment, int64_t offset, struct scan_start *start)
 {
     if (find_hint(log, segment, offset, start))
         return 0;
-    *start = (struct start){.expected = segment->base_offset, .next = -1};
+    *start = (struct scan_start){.expected_offset = segment->base_offset, .next_offset = -1};
     /* The index only saves time: without it the walk begins at the start of the segment. */
-    if (segment_index(log, segment) < 0)
+    if (segment_load_index(log, segment) < 0)
         return 0;
     struct index_files files = segment_index_files(log, segment);
     struct index_entry entry;
@@ -49,13 +50,13 @@ find_start(struct log *log, struct segment *segment, int64_t offset, struct star
         entry.offset = -1;
     }
     if (entry.offset >= 0)
-        *start =
-            (struct start){.position = entry.position, .expected = -1, .next = entry.offset + 1};
+        *start = (struct scan_start){
+            .position = entry.position, .expected_offset = -1, .next_offset = entry.offset + 1};
     return 0;
 }
 
 static int
-damaged(struct log *log, const struct segment *segment, int64_t from, int64_t to)
+corrupt_range_error(struct log *log, const struct segment *segment, int64_t from, int64_t to)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "%s-%" PRId32 ": offsets %" PRId64 " to %" PRId64
@@ -64,31 +65,32 @@ damaged(struct log *log, const struct segment *segment, int64_t from, int64_t to
 }
 
 int
-log_skip(struct log *log, const struct segment *segment, struct walk *walk, int64_t *from)
+log_skip_corrupt(
+    struct log *log, const struct segment *segment, struct batch_reader *reader, int64_t *from)
 {
-    struct walk_range range = {
-        .least = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
-    return walk_skip(walk, &range, from);
+    struct offset_bounds range = {
+        .min_offset = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
+    return batch_reader_resync(reader, &range, from);
 }
 
 bool
-log_is_verified(const struct segment *segment, const struct walk *walk)
+log_batch_is_verified(const struct segment *segment, const struct batch_reader *reader)
 {
-    return spans_have(&segment->verified, walk->batch_position, walk->position);
+    return range_set_contains(&segment->verified, reader->batch_position, reader->position);
 }
 
 int
-log_verified(struct segment *segment, struct walk *walk)
+log_verify_batch(struct segment *segment, struct batch_reader *reader)
 {
-    int64_t from = walk->batch_position, to = walk->position;
-    if (log_is_verified(segment, walk))
+    int64_t from = reader->batch_position, to = reader->position;
+    if (log_batch_is_verified(segment, reader))
         return 1;
-    int rc = walk_crc_ok(walk);
-    walk->checked_bytes += (size_t)(to - from);
+    int rc = batch_reader_crc_ok(reader);
+    reader->checked_bytes += (size_t)(to - from);
     if (rc != 1)
         return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
-    spans_add(&segment->verified, from, to);
-    segment->codecs |= 1u << batch_codec(&walk->batch);
+    range_set_add(&segment->verified, from, to);
+    segment->codecs |= 1u << batch_codec(&reader->batch);
     return 1;
 }
 
@@ -96,47 +98,49 @@ log_verified(struct segment *segment, struct walk *walk)
  * batch that seems to hold the offset is looked at completely: its own offsets may be what is
  * wrong. */
 static int
-step(struct log *log, struct segment *segment, int64_t offset, struct walk *walk)
+advance_toward(
+    struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
     int64_t from;
-    int rc = walk_next(walk);
-    bool sound = rc == WALK_BATCH || (rc == WALK_END && walk->position >= walk->end);
-    if (rc == WALK_BATCH && batch_next_offset(&walk->batch) > offset) {
-        rc = log_verified(segment, walk);
-        sound = rc == 1;
+    int rc = batch_reader_next(reader);
+    bool valid = rc == READER_BATCH || (rc == READER_END && reader->position >= reader->end);
+    if (rc == READER_BATCH && batch_next_offset(&reader->batch) > offset) {
+        rc = log_verify_batch(segment, reader);
+        valid = rc == 1;
     }
-    if (sound || (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE))
+    if (valid || (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE))
         return rc;
-    rc = log_skip(log, segment, walk, &from);
+    rc = log_skip_corrupt(log, segment, reader, &from);
     if (rc < 0)
         return rc;
-    if (rc == WALK_END)
-        return damaged(log, segment, from, segment_end_offset(log, segment));
-    if (walk->batch.base_offset > offset)
-        return damaged(log, segment, from, walk->batch.base_offset);
-    return WALK_BATCH;
+    if (rc == READER_END)
+        return corrupt_range_error(log, segment, from, segment_end_offset(log, segment));
+    if (reader->batch.base_offset > offset)
+        return corrupt_range_error(log, segment, from, reader->batch.base_offset);
+    return READER_BATCH;
 }
 
 /* Starts at a place, if what is there is what the index says; a wrong index is begun anew. */
 static void
-begin(struct segment *segment, const struct start *start, struct walk *walk)
+seek_to_start(struct segment *segment, const struct scan_start *start, struct batch_reader *reader)
 {
-    walk_seek(walk, start->position, start->expected);
-    if (start->next < 0)
+    batch_reader_seek(reader, start->position, start->expected_offset);
+    if (start->next_offset < 0)
         return;
-    bool fits = walk_next(walk) == WALK_BATCH && batch_next_offset(&walk->batch) == start->next;
-    walk_seek(walk, start->position, fits ? walk->batch.base_offset : -1);
-    if (fits)
+    bool matches = batch_reader_next(reader) == READER_BATCH &&
+                   batch_next_offset(&reader->batch) == start->next_offset;
+    batch_reader_seek(reader, start->position, matches ? reader->batch.base_offset : -1);
+    if (matches)
         return;
     index_reset(&segment->index);
-    walk_seek(walk, 0, segment->base_offset);
+    batch_reader_seek(reader, 0, segment->base_offset);
 }
 
 int
-log_locate(struct log *log, struct segment *segment, int64_t offset, struct walk *walk)
+log_locate(struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
-    *walk = (struct walk){0};
-    struct start start = {.next = -1};
+    *reader = (struct batch_reader){0};
+    struct scan_start start = {.next_offset = -1};
     int64_t end;
     struct log_file *file;
     int rc = segment_end(log, segment, &end);
@@ -145,13 +149,13 @@ log_locate(struct log *log, struct segment *segment, int64_t offset, struct walk
     if (rc == 0)
         rc = segment_file(log, segment, &file);
     if (rc == 0)
-        rc = walk_init(walk, file->fd, 0, end);
+        rc = batch_reader_init(reader, file->fd, 0, end);
     if (rc < 0)
         return rc;
-    walk->holes = log_holes(log);
-    begin(segment, &start, walk);
+    reader->allow_gaps = log_has_gaps(log);
+    seek_to_start(segment, &start, reader);
     do
-        rc = step(log, segment, offset, walk);
-    while (rc == WALK_BATCH && batch_next_offset(&walk->batch) <= offset);
+        rc = advance_toward(log, segment, offset, reader);
+    while (rc == READER_BATCH && batch_next_offset(&reader->batch) <= offset);
     return rc;
 }

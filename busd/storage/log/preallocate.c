@@ -13,69 +13,70 @@
 #include <unistd.h>
 
 enum {
-    FIRST_BYTES = 1024 * 1024, /* ahead of a log to which little is written, at least */
+    STEP_BYTES_MIN = 1024 * 1024, /* ahead of a log to which little is written, at least */
     STEP_BYTES_MAX = 512 * 1024 * 1024,
     FAST_MS = 200,   /* half a step that lasts no longer asks for more than the usual one */
-    SOON_MS = 10000, /* for more, up to the usual one; see ROOM_LATE_MS too */
+    GROW_MS = 10000, /* for more, up to the usual one; see ROOM_LATE_MS too */
 };
 
 static int64_t
-least_of(int64_t a, int64_t b)
+min_i64(int64_t a, int64_t b)
 {
     return a < b ? a : b;
 }
 
 static int64_t
-most_of(int64_t a, int64_t b)
+max_i64(int64_t a, int64_t b)
 {
     return a > b ? a : b;
 }
 
 static int64_t
-whole_pages(int64_t bytes)
+round_up_to_page(int64_t bytes)
 {
     return (bytes + 4095) & ~INT64_C(4095);
 }
 
 int64_t
-room_step(int64_t step, int64_t lasted_ms, int64_t least, int64_t usual)
+prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured)
 {
-    if (lasted_ms > ROOM_LATE_MS)
-        step = least_of(step, usual) / 4;
-    else if (lasted_ms > SOON_MS)
-        step = least_of(step, usual);
-    else if (step < usual)
-        step = least_of(4 * step, usual);
+    if (lasted_ms > PREALLOC_IDLE_MS)
+        step = min_i64(step, configured) / 4;
+    else if (lasted_ms > GROW_MS)
+        step = min_i64(step, configured);
+    else if (step < configured)
+        step = min_i64(4 * step, configured);
     else if (lasted_ms < FAST_MS && step <= STEP_BYTES_MAX / 2)
         step = 2 * step;
-    return most_of(step, least);
+    return max_i64(step, min);
 }
 
 int64_t
-room_first(const struct log_options *options)
+prealloc_min_step(const struct log_options *options)
 {
     /* Half of it is always there, so the largest batch fits, also while busd is away. */
-    int64_t two = whole_pages(INT64_C(2) * options->max_message_bytes);
-    int64_t bytes = most_of(two, least_of(FIRST_BYTES, options->preallocate_bytes));
-    return least_of(bytes, options->segment_bytes);
+    int64_t two_batches = round_up_to_page(INT64_C(2) * options->max_message_bytes);
+    int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
+    return min_i64(bytes, options->segment_bytes);
 }
 
 void
-room_found(struct log *log)
+prealloc_resume(struct log *log)
 {
     MUST(log->count > 0);
-    int64_t left = segments_active(log)->reserved - log->end_position;
-    log->step = most_of(least_of(left, log->options.preallocate_bytes), room_first(&log->options));
+    int64_t left = segments_active(log)->allocated - log->end_position;
+    log->prealloc_step =
+        max_i64(min_i64(left, log->options.preallocate_bytes), prealloc_min_step(&log->options));
 }
 
 void
-room_adapt(struct log *log)
+prealloc_adjust_step(struct log *log)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t lasted_ms = (now_ns - log->step_ns) / 1000000;
-    log->step =
-        room_step(log->step, lasted_ms, room_first(&log->options), log->options.preallocate_bytes);
-    log->step_ns = now_ns;
+    int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / 1000000;
+    log->prealloc_step = prealloc_next_step(log->prealloc_step, lasted_ms,
+        prealloc_min_step(&log->options), log->options.preallocate_bytes);
+    log->prealloc_step_ns = now_ns;
 }
 
 static bool
@@ -86,89 +87,93 @@ is_open(const struct shm_tail *tail)
 
 /* Relaxed: whoever is not heard asks again. */
 static uint32_t
-ask_at(const struct log *log)
+load_request_word(const struct log *log)
 {
-    return atomic_load_explicit(&log->generation->view.control->ask_at, memory_order_relaxed);
+    return atomic_load_explicit(
+        &log->generation->view.control->prealloc_trigger, memory_order_relaxed);
 }
 
 /* The size of a batch for which a writer found no room; 0: none. */
 static int64_t
-lacking_bytes(const struct log *log)
+requested_bytes(const struct log *log)
 {
-    uint32_t asked = ask_at(log);
-    return asked & SHM_ASKED ? least_of(asked & ~SHM_ASKED, log->options.max_message_bytes) : 0;
+    uint32_t word = load_request_word(log);
+    return word & SHM_PREALLOC_REQUESTED
+               ? min_i64(word & ~SHM_PREALLOC_REQUESTED, log->options.max_message_bytes)
+               : 0;
 }
 
 /* Whether there is less ahead than there should be, and can be. room_tell_writers() has them ask at
  * the same place. */
 static bool
-is_short(const struct log *log, int64_t least)
+needs_extension(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
-    int64_t left = active->reserved - log->end_position;
-    return active->reserved < active->capacity && (left < log->step / 2 || left < least);
+    int64_t left = active->allocated - log->end_position;
+    return active->allocated < active->capacity && (left < log->prealloc_step / 2 || left < min);
 }
 
 /* Where writers leave the active segment. */
 static int64_t
-segment_bytes(const struct log *log)
+roll_position(const struct log *log)
 {
-    return least_of(log->options.segment_bytes, segments_active(log)->capacity);
+    return min_i64(log->options.segment_bytes, segments_active(log)->capacity);
 }
 
 bool
-room_for(const struct log *log, const struct shm_tail *tail, int64_t bytes)
+prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 {
     int64_t end = log->end_position + bytes;
     /* As append.c's must_roll(). */
-    bool rolls = tail->sealed || end > segment_bytes(log) ||
+    bool rolls = tail->sealed || end > roll_position(log) ||
                  tail->end_offset - tail->base_offset > INT32_MAX / 2;
     if (rolls)
-        return log->spare && bytes <= log->spare->reserved;
-    return end <= segments_active(log)->reserved;
+        return log->spare && bytes <= log->spare->allocated;
+    return end <= segments_active(log)->allocated;
 }
 
 /* Behind this position a log that is written to needs a spare. */
 static int64_t
-spare_from(const struct log *log)
+spare_threshold(const struct log *log)
 {
-    int64_t bytes = segment_bytes(log);
-    return least_of(bytes / 2, bytes - most_of(log->step, log->options.max_message_bytes));
+    int64_t bytes = roll_position(log);
+    return min_i64(bytes / 2, bytes - max_i64(log->prealloc_step, log->options.max_message_bytes));
 }
 
 static bool
 needs_spare(const struct log *log, const struct shm_tail *tail)
 {
-    if (log->spare || !(log->writers_seen || lacking_bytes(log) > 0))
+    if (log->spare || !(log->writers_seen || requested_bytes(log) > 0))
         return false;
     /* Small records can fill a segment by their number, see append.c's must_roll(). */
-    return tail->position > spare_from(log) || tail->sealed ||
+    return tail->position > spare_threshold(log) || tail->sealed ||
            tail->end_offset - tail->base_offset > INT32_MAX / 4;
 }
 
 bool
-room_wanted(struct log *log, const struct shm_tail *tail)
+prealloc_is_needed(struct log *log, const struct shm_tail *tail)
 {
-    return is_open(tail) && (ask_at(log) & SHM_ASKED || is_short(log, 0) || needs_spare(log, tail));
+    return is_open(tail) && (load_request_word(log) & SHM_PREALLOC_REQUESTED ||
+                                needs_extension(log, 0) || needs_spare(log, tail));
 }
 
 void
-room_tell_writers(struct log *log)
+prealloc_publish_threshold(struct log *log)
 {
     MUST(log->generation && log->count > 0);
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
     /* On a full disk they need not ask before nothing is left. */
-    if (active->reserved < active->capacity && !log->disk_full)
-        at = active->reserved - log->step / 2;
+    if (active->allocated < active->capacity && !log->disk_full)
+        at = active->allocated - log->prealloc_step / 2;
     if (!log->spare && !log->disk_full)
-        at = least_of(at, spare_from(log));
-    atomic_store_explicit(
-        &log->generation->view.control->ask_at, (uint32_t)most_of(at, 0), memory_order_relaxed);
+        at = min_i64(at, spare_threshold(log));
+    atomic_store_explicit(&log->generation->view.control->prealloc_trigger,
+        (uint32_t)max_i64(at, 0), memory_order_relaxed);
 }
 
 static void
-tell_full(struct log *log, bool full)
+set_disk_full(struct log *log, bool full)
 {
     if (full == log->disk_full)
         return;
@@ -176,210 +181,212 @@ tell_full(struct log *log, bool full)
     if (full)
         trace(TRACE_ERROR,
             "%s-%" PRId32 ": the disk is full: writers will have to wait for space in %s",
-            log->topic, log->options.partition, log->folder);
+            log->topic, log->options.partition, log->dir);
     else
         trace(TRACE_NOTICE, "%s-%" PRId32 ": there is disk space again", log->topic,
             log->options.partition);
 }
 
 void
-room_limit(struct log *log, struct segment *segment, int64_t reserved)
+prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
 {
-    segment->reserved = reserved;
+    segment->allocated = allocated;
     if (segment->seq < 0 || !log->generation)
         return;
     struct shm_slot *slot = &log->generation->view.control->slots[segment->seq % SHM_SLOTS];
     /* Relaxed: the blocks are on disk, which needs no ordering between processors. */
     if (atomic_load_explicit(&slot->seq, memory_order_relaxed) == segment->seq)
-        atomic_store_explicit(&slot->limit, (uint32_t)reserved, memory_order_relaxed);
+        atomic_store_explicit(&slot->limit, (uint32_t)allocated, memory_order_relaxed);
 }
 
 /* Extends the file without log->mutex, for others must not wait for the disk. */
 static int
-extend(struct log *log, struct segment *segment, const struct files_reservation *want)
+extend_segment(struct log *log, struct segment *segment, const struct prealloc_request *request)
 {
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
-    int64_t reserved = want->have;
+    int64_t allocated = request->current;
     bool full = false;
     int fd = open(path, O_RDWR | O_CLOEXEC);
     int rc = fd < 0 ? err_sys(errno, "open %s", path) : 0;
     if (rc == 0)
-        rc = err_prefix(files_reserve(fd, want, &reserved, &full), "%s", path);
+        rc = err_prefix(files_preallocate(fd, request, &allocated, &full), "%s", path);
     if (fd >= 0)
         close(fd);
     free(path);
     pthread_mutex_lock(&log->mutex);
-    if (reserved > segment->reserved)
-        room_limit(log, segment, reserved);
+    if (allocated > segment->allocated)
+        prealloc_set_limit(log, segment, allocated);
     if (full && segment == segments_active(log))
         /* Asks again when half of what there was is used, and not with each append. */
-        log->step = most_of(least_of(log->step, reserved - log->end_position), FILES_RESERVE_MIN);
+        log->prealloc_step =
+            max_i64(min_i64(log->prealloc_step, allocated - log->end_position), FILES_PREALLOC_MIN);
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0)
-        tell_full(log, full && reserved < want->least);
+        set_disk_full(log, full && allocated < request->min);
     return rc;
 }
 
 /* What the file should have, and what it needs to be of any use. */
-static struct files_reservation
-reservation(const struct log *log, int64_t least)
+static struct prealloc_request
+active_request(const struct log *log, int64_t min)
 {
     const struct segment *active = segments_active(log);
-    int64_t wanted = log->end_position + most_of(log->step, least);
-    least = log->end_position + most_of(least, FILES_RESERVE_MIN);
-    return (struct files_reservation){.have = active->reserved,
-        .wanted = least_of(whole_pages(wanted), active->capacity),
-        .least = least_of(least, active->capacity)};
+    int64_t target = log->end_position + max_i64(log->prealloc_step, min);
+    min = log->end_position + max_i64(min, FILES_PREALLOC_MIN);
+    return (struct prealloc_request){.current = active->allocated,
+        .target = min_i64(round_up_to_page(target), active->capacity),
+        .min = min_i64(min, active->capacity)};
 }
 
 /* The spare was made when the log was slower, perhaps. Under log->mutex. */
-static struct files_reservation
-spare_reservation(const struct log *log)
+static struct prealloc_request
+spare_request(const struct log *log)
 {
     const struct segment *spare = log->spare;
-    struct files_reservation want = {0};
-    if (spare && spare->reserved < log->step)
-        want = (struct files_reservation){.have = spare->reserved,
-            .least = spare->reserved,
-            .wanted = least_of(whole_pages(log->step), spare->capacity)};
-    return want;
+    struct prealloc_request request = {0};
+    if (spare && spare->allocated < log->prealloc_step)
+        request = (struct prealloc_request){.current = spare->allocated,
+            .min = spare->allocated,
+            .target = min_i64(round_up_to_page(log->prealloc_step), spare->capacity)};
+    return request;
 }
 
 int
-room_reserve(struct log *log, int64_t least)
+prealloc_extend(struct log *log, int64_t min)
 {
-    MUST(least >= 0);
+    MUST(min >= 0);
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     struct segment *active = segments_active(log), *spare = log->spare;
-    struct files_reservation want = {0}, behind = {0};
+    struct prealloc_request request = {0}, spare_req = {0};
     if (rc == 0)
-        least = most_of(least, lacking_bytes(log));
-    if (rc == 0 && is_open(&tail) && is_short(log, least)) {
-        room_adapt(log);
-        want = reservation(log, least);
-        behind = spare_reservation(log);
+        min = max_i64(min, requested_bytes(log));
+    if (rc == 0 && is_open(&tail) && needs_extension(log, min)) {
+        prealloc_adjust_step(log);
+        request = active_request(log, min);
+        spare_req = spare_request(log);
     }
     pthread_mutex_unlock(&log->mutex);
-    if (rc == 0 && want.wanted > want.have)
-        rc = extend(log, active, &want);
+    if (rc == 0 && request.target > request.current)
+        rc = extend_segment(log, active, &request);
     /* Not the last of a short disk, which the active segment needs first. */
-    if (rc == 0 && behind.wanted > behind.have && active->reserved >= want.wanted)
-        rc = extend(log, spare, &behind);
+    if (rc == 0 && spare_req.target > spare_req.current && active->allocated >= request.target)
+        rc = extend_segment(log, spare, &spare_req);
     return rc;
 }
 
 /* Puts a spare into its slot, if that is still the next one. Under log->mutex. */
 static void
-take_spare(struct log *log, struct segment *spare)
+install_spare(struct log *log, struct segment *spare)
 {
     MUST(spare->base_offset == -1 && spare->seq == -1);
     struct shm_tail tail;
-    if (log_tail(log, &tail) < 0 || !is_open(&tail) || log->spare || tail.seq + 1 != spare->spare) {
+    if (log_tail(log, &tail) < 0 || !is_open(&tail) || log->spare ||
+        tail.seq + 1 != spare->spare_number) {
         segment_free(&spare);
         return;
     }
-    spare->seq = spare->spare;
+    spare->seq = spare->spare_number;
     shm_slot_prepare(
-        log->generation->view.control, spare->seq, -1, 0, 0, (uint32_t)spare->reserved);
+        log->generation->view.control, spare->seq, -1, 0, 0, (uint32_t)spare->allocated);
     log->spare = spare;
 }
 
 static int
-make_spare(struct log *log, const struct segment_wanted *wanted)
+create_spare(struct log *log, const struct segment_spec *spec)
 {
     char name[FILES_NAME_BYTES_MAX];
-    files_spare_name(name, wanted->spare);
+    files_spare_name(name, spec->spare_number);
     struct segment *spare;
-    int rc = files_remove(log->folder, name);
+    int rc = files_remove(log->dir, name);
     if (rc == 0)
-        rc = segment_create(log, wanted, &spare);
+        rc = segment_create(log, spec, &spare);
     if (rc == -BUS_ERR_DISK_FULL) {
-        tell_full(log, true);
+        set_disk_full(log, true);
         return 0;
     }
     if (rc < 0)
         return rc;
-    if (spare->reserved < least_of(wanted->bytes, FILES_RESERVE_MIN)) {
+    if (spare->allocated < min_i64(spec->bytes, FILES_PREALLOC_MIN)) {
         segment_free(&spare);
-        tell_full(log, true);
-        return files_remove(log->folder, name);
+        set_disk_full(log, true);
+        return files_remove(log->dir, name);
     }
     pthread_mutex_lock(&log->mutex);
-    take_spare(log, spare);
-    bool enough = !is_short(log, lacking_bytes(log));
+    install_spare(log, spare);
+    bool enough = !needs_extension(log, requested_bytes(log));
     pthread_mutex_unlock(&log->mutex);
     if (enough)
-        tell_full(log, false);
+        set_disk_full(log, false);
     return 0;
 }
 
 /* Without a checkpoint recovery verifies the last segment only, so there is no second one before
  * the first checkpoint. */
 static int
-first_checkpoint(struct log *log)
+ensure_first_checkpoint(struct log *log)
 {
-    struct store_checkpoint checkpoint = log_saved(log);
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
     if (checkpoint.generation > 0)
         return 0;
     pthread_mutex_lock(&log->mutex);
-    checkpoint.generation = log->number;
+    checkpoint.generation = log->generation_number;
     checkpoint.segment_base = log->segments[0]->base_offset;
     checkpoint.log_start_offset = log->start_offset;
     checkpoint.durable_offset = checkpoint.segment_base;
-    int rc = log_checkpoint(log, &checkpoint);
+    int rc = log_save_checkpoint(log, &checkpoint);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 
 int
-room_names(struct log *log)
+prealloc_rename_spares(struct log *log)
 {
     bool renamed = false;
     int rc = 0;
     pthread_mutex_lock(&log->mutex);
     for (size_t i = 0; rc == 0 && i < log->count; i++) {
-        if (log->segments[i]->spare < 0)
+        if (log->segments[i]->spare_number < 0)
             continue;
         rc = segment_rename(log, log->segments[i]);
         renamed = true;
     }
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
-    if (rc == 0 && renamed && !log->memory)
-        rc = file_sync_dir(log->folder);
+    if (rc == 0 && renamed && !log->in_memory)
+        rc = file_sync_dir(log->dir);
     return rc;
 }
 
 int
-room_spare(struct log *log, bool now)
+prealloc_ensure_spare(struct log *log, bool now)
 {
     struct shm_tail tail;
-    struct segment_wanted wanted = {.base_offset = -1};
+    struct segment_spec spec = {.base_offset = -1};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     bool needed = rc == 0 && is_open(&tail) && !log->spare && (now || needs_spare(log, &tail));
     if (needed) {
-        wanted.spare = tail.seq + 1;
-        wanted.capacity = log->options.segment_bytes;
-        wanted.bytes = least_of(log->step, wanted.capacity);
+        spec.spare_number = tail.seq + 1;
+        spec.capacity = log->options.segment_bytes;
+        spec.bytes = min_i64(log->prealloc_step, spec.capacity);
     }
     pthread_mutex_unlock(&log->mutex);
     if (needed)
-        rc = first_checkpoint(log);
+        rc = ensure_first_checkpoint(log);
     if (needed && rc == 0)
         /* One spare at a time has its first name, or recovery could not put them in order. */
-        rc = room_names(log);
-    return needed && rc == 0 ? make_spare(log, &wanted) : rc;
+        rc = prealloc_rename_spares(log);
+    return needed && rc == 0 ? create_spare(log, &spec) : rc;
 }
 
 /* What came of making room, under log->mutex. A failure, of the spare perhaps, is no matter for
  * whoever has room all the same. */
 static int
-judge_room(struct log *log, int64_t bytes, int made)
+check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 {
     struct shm_tail tail;
     int rc = log_tail(log, &tail);
@@ -389,35 +396,35 @@ judge_room(struct log *log, int64_t bytes, int made)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s-%" PRId32 " is offline: a flush failed; see busd's log", log->topic,
             log->options.partition);
-    if (room_for(log, &tail, bytes))
+    if (prealloc_fits(log, &tail, bytes))
         return 0;
-    if (made == 0 && log->disk_full)
+    if (prealloc_rc == 0 && log->disk_full)
         return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full: make space in %s",
-            log->topic, log->options.partition, log->folder);
-    return made;
+            log->topic, log->options.partition, log->dir);
+    return prealloc_rc;
 }
 
 int
-log_try_room(struct log *log, int64_t bytes)
+log_try_preallocate(struct log *log, int64_t bytes)
 {
-    if (!log_service_try(log))
-        return LOG_ROOM_BUSY;
-    int rc = room_reserve(log, bytes);
+    if (!log_maintenance_trylock(log))
+        return LOG_PREALLOC_BUSY;
+    int rc = prealloc_extend(log, bytes);
     if (rc == 0)
-        rc = room_spare(log, false);
-    pthread_mutex_unlock(&log->service);
+        rc = prealloc_ensure_spare(log, false);
+    pthread_mutex_unlock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
-    rc = judge_room(log, bytes, rc);
+    rc = check_prealloc_result(log, bytes, rc);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
 
 int
-log_make_room(struct log *log)
+log_preallocate(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     int64_t bytes = log->options.max_message_bytes;
     pthread_mutex_unlock(&log->mutex);
-    int rc = log_try_room(log, bytes);
+    int rc = log_try_preallocate(log, bytes);
     return rc < 0 ? rc : 0;
 }

@@ -13,153 +13,155 @@
 #include <inttypes.h>
 
 enum {
-    PIECE_BYTES = 64 * 1024 * 1024,     /* told at once, of what the indexes have passed already */
-    LAST_PIECE_BYTES = 8 * 1024 * 1024, /* the loop may wait for it */
-    STEP_BATCHES = 16,                  /* between two points where others may have the CPU */
-    GIVE_WAY_MS = 20,                   /* so long it does */
-    RETRY_S = 60,                       /* until what could not be read is tried once more */
+    CHUNK_BYTES = 64 * 1024 * 1024, /* told at once, of what the indexes have passed already */
+    DELETE_CHUNK_BYTES = 8 * 1024 * 1024, /* the loop may wait for it */
+    YIELD_INTERVAL_BATCHES = 16,          /* between two points where others may have the CPU */
+    YIELD_WINDOW_MS = 20,                 /* so long it does */
+    RETRY_S = 60,                         /* until what could not be read is tried once more */
 };
 
 void
-store_set_producers(struct store *store, const struct store_producers *producers)
+log_manager_set_producer_ops(struct log_manager *manager, const struct producer_state_ops *ops)
 {
-    store->producers = producers ? *producers : (struct store_producers){0};
+    manager->producer_ops = ops ? *ops : (struct producer_state_ops){0};
 }
 
 /* ---- telling -------------------------------------------------------------------------------- */
 
 static void
-tell(struct telling *telling, const struct batch_header *batch, int64_t next_offset)
+apply_range(struct producer_scan *scan, const struct batch_header *batch, int64_t next_offset)
 {
-    MUST(telling->from >= 0 && telling->from < next_offset);
-    const struct store_producers *producers = &telling->log->store->producers;
-    struct store_told told = {.from = telling->from, .next_offset = next_offset, .batch = batch};
-    producers->tell(producers->context, telling->log, &told);
-    telling->from = next_offset;
+    MUST(scan->from >= 0 && scan->from < next_offset);
+    const struct producer_state_ops *ops = &scan->log->manager->producer_ops;
+    struct scanned_range range = {.from = scan->from, .next_offset = next_offset, .batch = batch};
+    ops->apply(ops->context, scan->log, &range);
+    scan->from = next_offset;
 }
 
 void
-telling_batch(struct telling *telling, const struct batch_header *batch)
+producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch)
 {
     int64_t next_offset = batch_next_offset(batch);
     /* Batches of nobody in particular are told together, by the next one that counts. */
-    if (telling->from >= 0 && batch->producer_id >= 0 && next_offset > telling->from)
-        tell(telling, batch, next_offset);
+    if (scan->from >= 0 && batch->producer_id >= 0 && next_offset > scan->from)
+        apply_range(scan, batch, next_offset);
 }
 
 void
-telling_end(struct telling *telling, int64_t next_offset)
+producer_scan_end(struct producer_scan *scan, int64_t next_offset)
 {
-    if (telling->from >= 0 && next_offset > telling->from)
-        tell(telling, NULL, next_offset);
+    if (scan->from >= 0 && next_offset > scan->from)
+        apply_range(scan, NULL, next_offset);
 }
 
 /* ---- what was not told in time -------------------------------------------------------------- */
 
 /* The batches of a segment that are left to tell. */
-struct rest {
-    struct walk walk;
+struct segment_cursor {
+    struct batch_reader reader;
     struct log_file *file; /* a reference */
-    struct walk_range range;
+    struct offset_bounds range;
 };
 
 /* The next batch, whatever lies before it. */
 static int
-next_batch(struct rest *rest, int64_t expected)
+next_batch(struct segment_cursor *cursor, int64_t expected)
 {
-    struct walk *walk = &rest->walk;
+    struct batch_reader *reader = &cursor->reader;
     int64_t lost;
-    int rc = walk_next(walk);
-    if (rc == WALK_BATCH && batch_next_offset(&walk->batch) <= rest->range.end_offset)
+    int rc = batch_reader_next(reader);
+    if (rc == READER_BATCH && batch_next_offset(&reader->batch) <= cursor->range.end_offset)
         return rc;
-    if (rc == WALK_END && walk->position >= walk->end)
+    if (rc == READER_END && reader->position >= reader->end)
         return rc;
     /* No checksum covers the base offset. */
-    if (rc == WALK_BATCH)
-        walk_seek(walk, walk->batch_position, expected);
-    return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : walk_skip(walk, &rest->range, &lost);
+    if (rc == READER_BATCH)
+        batch_reader_seek(reader, reader->batch_position, expected);
+    return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE
+               ? rc
+               : batch_reader_resync(reader, &cursor->range, &lost);
 }
 
 /* Goes to the batch that contains `offset`, or to the next one. */
 static int
-begin_rest(struct log *log, int64_t offset, struct rest *rest)
+open_cursor(struct log *log, int64_t offset, struct segment_cursor *cursor)
 {
     pthread_mutex_lock(&log->mutex);
     struct segment *segment = log->segments[segments_find(log, offset)];
-    rest->range = (struct walk_range){
-        .least = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
-    int rc = log_locate(log, segment, offset, &rest->walk);
+    cursor->range = (struct offset_bounds){
+        .min_offset = segment->base_offset, .end_offset = segment_end_offset(log, segment)};
+    int rc = log_locate(log, segment, offset, &cursor->reader);
     if (segment->file)
-        rest->file = log_file_ref(segment->file);
+        cursor->file = log_file_ref(segment->file);
     pthread_mutex_unlock(&log->mutex);
-    if (rc != WALK_BATCH && rc != -BUS_ERR_CORRUPT_MESSAGE)
+    if (rc != READER_BATCH && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
     /* Corrupt: the offset itself is lost, and this is the batch behind it. */
-    walk_seek(&rest->walk, rest->walk.batch_position, -1);
-    return next_batch(rest, offset);
+    batch_reader_seek(&cursor->reader, cursor->reader.batch_position, -1);
+    return next_batch(cursor, offset);
 }
 
 /* Tells of a segment up to `offset`, or of `bytes` of it, which are counted down. *end_offset is
  * the segment's. */
 static int
-tell_segment(struct telling *telling, int64_t offset, int64_t *bytes, int64_t *end_offset)
+scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t *end_offset)
 {
-    MUST(*bytes > 0 && telling->from < offset);
-    struct rest rest = {0};
-    int64_t until_ns = clock_mono_ns() + GIVE_WAY_MS * INT64_C(1000000);
-    int rc = begin_rest(telling->log, telling->from, &rest);
-    int64_t at = telling->from, begin = rest.walk.batch_position;
-    for (int n = 1; rc == WALK_BATCH; n++) {
-        telling_batch(telling, &rest.walk.batch);
-        at = batch_next_offset(&rest.walk.batch);
-        if (at >= offset || rest.walk.position - begin >= *bytes)
+    MUST(*bytes > 0 && scan->from < offset);
+    struct segment_cursor cursor = {0};
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    int rc = open_cursor(scan->log, scan->from, &cursor);
+    int64_t at = scan->from, start_position = cursor.reader.batch_position;
+    for (int n = 1; rc == READER_BATCH; n++) {
+        producer_scan_batch(scan, &cursor.reader.batch);
+        at = batch_next_offset(&cursor.reader.batch);
+        if (at >= offset || cursor.reader.position - start_position >= *bytes)
             break;
-        if (n % STEP_BATCHES == 0 && !log_is_awaited(telling->log))
-            cpu_give_way(until_ns);
-        rc = next_batch(&rest, at);
+        if (n % YIELD_INTERVAL_BATCHES == 0 && !log_maintenance_should_yield(scan->log))
+            cpu_yield_until(until_ns);
+        rc = next_batch(&cursor, at);
     }
-    *bytes -= rest.walk.position - begin;
-    *end_offset = rest.range.end_offset;
-    walk_fini(&rest.walk);
-    log_file_unref(&rest.file);
+    *bytes -= cursor.reader.position - start_position;
+    *end_offset = cursor.range.end_offset;
+    batch_reader_fini(&cursor.reader);
+    log_file_unref(&cursor.file);
     if (rc >= 0)
-        telling_end(telling, rc == WALK_BATCH ? at : rest.range.end_offset);
+        producer_scan_end(scan, rc == READER_BATCH ? at : cursor.range.end_offset);
     return rc < 0 ? rc : 0;
 }
 
 /* What cannot be read may be read later, but not for ever. Whether the segment is passed over. */
 static bool
-gives_up(const struct telling *telling, bool is_last)
+should_skip_segment(const struct producer_scan *scan, bool before_delete)
 {
-    struct log_told *told = &telling->log->told;
-    if (is_last || (told->retry_ns > 0 && told->failed_offset == telling->from)) {
+    struct producer_scan_state *state = &scan->log->producer_scan;
+    if (before_delete || (state->retry_ns > 0 && state->failed_offset == scan->from)) {
         trace(TRACE_WARNING, "%s-%" PRId32 ": who wrote offset %" PRId64 " is not known: %s",
-            telling->log->topic, telling->log->options.partition, telling->from, err_text());
+            scan->log->topic, scan->log->options.partition, scan->from, err_text());
         return true;
     }
-    told->failed_offset = telling->from;
-    told->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
+    state->failed_offset = scan->from;
+    state->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
     return false;
 }
 
 /* Tells of what lies below `offset`, or of some `bytes` of it. */
 static int
-catch_up(struct telling *telling, int64_t offset, int64_t bytes, bool is_last)
+catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_delete)
 {
-    struct log *log = telling->log;
+    struct log *log = scan->log;
     int64_t end_offset;
-    if (!is_last && clock_mono_ns() < log->told.retry_ns)
+    if (!before_delete && clock_mono_ns() < log->producer_scan.retry_ns)
         return 0;
     pthread_mutex_lock(&log->mutex);
-    if (telling->from < log->segments[0]->base_offset)
-        telling->from = log->segments[0]->base_offset;
+    if (scan->from < log->segments[0]->base_offset)
+        scan->from = log->segments[0]->base_offset;
     pthread_mutex_unlock(&log->mutex);
-    while (telling->from < offset && bytes > 0) {
-        int rc = tell_segment(telling, offset, &bytes, &end_offset);
-        if (rc < 0 && !gives_up(telling, is_last))
+    while (scan->from < offset && bytes > 0) {
+        int rc = scan_segment(scan, offset, &bytes, &end_offset);
+        if (rc < 0 && !should_skip_segment(scan, before_delete))
             return rc;
         if (rc < 0)
-            telling_end(telling, end_offset);
+            producer_scan_end(scan, end_offset);
     }
     return 0;
 }
@@ -168,64 +170,64 @@ catch_up(struct telling *telling, int64_t offset, int64_t bytes, bool is_last)
 
 /* Begins behind what is known. False: there is nobody to be told, or he cannot hear now. */
 static bool
-begin(struct telling *telling, struct log *log)
+init_scan(struct producer_scan *scan, struct log *log)
 {
-    const struct store_producers *producers = &log->store->producers;
-    *telling = (struct telling){.log = log, .from = -1};
-    if (producers->tell)
-        telling->from = producers->known(producers->context, log);
-    return telling->from >= 0;
+    const struct producer_state_ops *ops = &log->manager->producer_ops;
+    *scan = (struct producer_scan){.log = log, .from = -1};
+    if (ops->apply)
+        scan->from = ops->scanned_offset(ops->context, log);
+    return scan->from >= 0;
 }
 
 /* Whether older segments will be told of when they get their indexes. */
 static bool
-is_ahead(struct log *log, const struct segment *segment)
+has_unindexed_predecessor(struct log *log, const struct segment *segment)
 {
-    bool ahead = false;
+    bool found = false;
     pthread_mutex_lock(&log->mutex);
-    for (size_t i = 0; !ahead && log->segments[i] != segment; i++)
-        ahead = !log->segments[i]->index.complete;
+    for (size_t i = 0; !found && log->segments[i] != segment; i++)
+        found = !log->segments[i]->index.complete;
     pthread_mutex_unlock(&log->mutex);
-    return ahead;
+    return found;
 }
 
 void
-telling_begin(
-    struct telling *telling, struct log *log, const struct segment *segment, int64_t offset)
+producer_scan_begin(
+    struct producer_scan *scan, struct log *log, const struct segment *segment, int64_t offset)
 {
-    if (begin(telling, log) && telling->from < offset && !is_ahead(log, segment))
-        (void)catch_up(telling, offset, PIECE_BYTES, false);
-    if (telling->from < offset)
-        telling->from = -1;
+    if (init_scan(scan, log) && scan->from < offset && !has_unindexed_predecessor(log, segment))
+        (void)catch_up(scan, offset, CHUNK_BYTES, false);
+    if (scan->from < offset)
+        scan->from = -1;
 }
 
 bool
-telling_rest(struct log *log)
+producer_scan_catch_up(struct log *log)
 {
-    struct telling telling;
+    struct producer_scan scan;
     pthread_mutex_lock(&log->mutex);
     int64_t end_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
-    if (log->told.offset >= end_offset || !begin(&telling, log))
+    if (log->producer_scan.offset >= end_offset || !init_scan(&scan, log))
         return false;
-    int64_t before = telling.from;
-    int rc = catch_up(&telling, end_offset, PIECE_BYTES, false);
-    log->told.offset = telling.from;
-    return rc == 0 && telling.from > before && telling.from < end_offset;
+    int64_t before = scan.from;
+    int rc = catch_up(&scan, end_offset, CHUNK_BYTES, false);
+    log->producer_scan.offset = scan.from;
+    return rc == 0 && scan.from > before && scan.from < end_offset;
 }
 
 bool
-telling_last(struct log *log, int64_t offset)
+producer_scan_before_delete(struct log *log, int64_t offset)
 {
-    const struct store_producers *producers = &log->store->producers;
-    struct telling telling;
-    if (!producers->tell)
+    const struct producer_state_ops *ops = &log->manager->producer_ops;
+    struct producer_scan scan;
+    if (!ops->apply)
         return true;
-    int rc = begin(&telling, log) ? catch_up(&telling, offset, LAST_PIECE_BYTES, true) : -1;
-    if (rc == 0 && telling.from < offset)
+    int rc = init_scan(&scan, log) ? catch_up(&scan, offset, DELETE_CHUNK_BYTES, true) : -1;
+    if (rc == 0 && scan.from < offset)
         return false;
     if (rc == 0)
-        rc = producers->keep(producers->context, log);
+        rc = ops->persist(ops->context, log);
     /* Space on a full disk is worth more than this knowledge. */
     if (rc < 0)
         trace(TRACE_WARNING, "%s-%" PRId32 ": who wrote what is removed may be forgotten: %s",

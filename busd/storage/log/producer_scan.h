@@ -10,27 +10,28 @@
 
 struct batch_header;
 struct log;
-struct store;
+struct log_manager;
 
 /** A stretch of a log. */
-struct store_told {
+struct scanned_range {
     int64_t from, next_offset;        /* these offsets, the second one not included */
     const struct batch_header *batch; /* the one batch that is there; NULL: none that counts */
 };
 
 /** Those who keep it: they learn what the headers say, and nobody has read the records. Called by
  * the keeper, and by whoever deletes records; may block. */
-struct store_producers {
+struct producer_state_ops {
     /** All below the result was told already; -1: it is not known now, ask again. */
-    int64_t (*known)(void *context, struct log *log);
+    int64_t (*scanned_offset)(void *context, struct log *log);
     /** Some of it may have been told before. What is not connected to it does not count. */
-    void (*tell)(void *context, struct log *log, const struct store_told *told);
+    void (*apply)(void *context, struct log *log, const struct scanned_range *range);
     /** What was told is to be on stable storage: the records go. 0 or a failure. */
-    int (*keep)(void *context, struct log *log);
+    int (*persist)(void *context, struct log *log);
     void *context;
 };
 
 /** Before the first log_open(); NULL, the default, after the last log_close(). Copied. */
-void store_set_producers(struct store *store, const struct store_producers *producers);
+void log_manager_set_producer_ops(
+    struct log_manager *manager, const struct producer_state_ops *ops);
 
 #endif

@@ -9,17 +9,17 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { LEAP_BYTES_MIN = 32 * 1024 }; /* fewer are read sooner than the index is searched */
+enum { SKIP_BYTES_MIN = 32 * 1024 }; /* fewer are read sooner than the index is searched */
 
 /* A read on its way. */
-struct reading {
+struct read_state {
     struct log *log;
     const struct log_read_options *options;
-    int64_t bound; /* no batch beyond this offset is given */
+    int64_t limit_offset; /* no batch beyond this offset is given */
     struct segment *segment;
-    struct walk walk;
+    struct batch_reader reader;
     struct log_slice *slice;
-    bool leapt; /* or has tried to */
+    bool skip_tried; /* or has tried to */
 };
 
 int
@@ -33,25 +33,26 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
 }
 
 int
-log_locate_any(struct log *log, int64_t offset, struct segment **segment, struct walk *walk)
+log_locate_any(
+    struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader)
 {
     for (size_t at = segments_find(log, offset); at < log->count; at++) {
-        int rc = log_locate(log, log->segments[at], offset, walk);
-        if (rc != WALK_END) {
+        int rc = log_locate(log, log->segments[at], offset, reader);
+        if (rc != READER_END) {
             *segment = log->segments[at];
             return rc;
         }
         if (at + 1 < log->count)
-            walk_fini(walk);
+            batch_reader_fini(reader);
     }
-    return WALK_END;
+    return READER_END;
 }
 
 /* Takes from what may be checked; what was looked at to find the offset counts as well. */
 static void
-charge(const struct log_read_options *options, size_t bytes)
+charge_verify_budget(const struct log_read_options *options, size_t bytes)
 {
-    size_t *left = options->check_bytes;
+    size_t *left = options->verify_budget;
     if (left)
         *left = bytes <= *left ? *left - bytes : 0;
 }
@@ -59,170 +60,171 @@ charge(const struct log_read_options *options, size_t bytes)
 /* Whether the batch given last, of so many bytes, may be checked in this read; `first`: the slice
  * has nothing yet that counts. */
 static bool
-may_check(const struct reading *reading, size_t bytes, bool first)
+may_verify(const struct read_state *state, size_t bytes, bool first)
 {
-    size_t *left = reading->options->check_bytes;
-    bool needed = reading->options->at_least_one && first;
-    if (!left || log_is_verified(reading->segment, &reading->walk))
+    size_t *left = state->options->verify_budget;
+    bool needed = state->options->at_least_one && first;
+    if (!left || log_batch_is_verified(state->segment, &state->reader))
         return true;
     bool fits = bytes <= *left;
-    charge(reading->options, bytes);
+    charge_verify_budget(state->options, bytes);
     return fits || needed;
 }
 
 /* Adds the batch given last to the slice: 1 added, 0 the slice ends before it. */
 static int
-add_batch(struct reading *reading)
+add_batch(struct read_state *state)
 {
-    struct log_slice *slice = reading->slice;
-    struct walk *walk = &reading->walk;
-    bool first = slice->bytes == 0 || (reading->options->skip_empty && !slice->has_records);
+    struct log_slice *slice = state->slice;
+    struct batch_reader *reader = &state->reader;
+    bool first = slice->bytes == 0 || (state->options->skip_empty && !slice->has_records);
     size_t before = first ? 0 : slice->bytes;
-    size_t bytes = (size_t)(walk->position - walk->batch_position);
-    if (batch_next_offset(&walk->batch) > reading->bound)
+    size_t bytes = (size_t)(reader->position - reader->batch_position);
+    if (batch_next_offset(&reader->batch) > state->limit_offset)
         return 0;
-    if (before + bytes > reading->options->max_bytes && !(first && reading->options->at_least_one))
+    if (before + bytes > state->options->max_bytes && !(first && state->options->at_least_one))
         return 0;
-    if (!may_check(reading, bytes, first))
+    if (!may_verify(state, bytes, first))
         return 0;
-    int rc = log_verified(reading->segment, walk);
+    int rc = log_verify_batch(state->segment, reader);
     if (rc != 1)
         return rc;
     if (first) {
-        slice->position = walk->batch_position;
-        slice->first_offset = walk->batch.base_offset;
-        slice->unwanted = false;
+        slice->position = reader->batch_position;
+        slice->first_offset = reader->batch.base_offset;
+        slice->has_unsupported_codec = false;
     }
     slice->bytes = before + bytes;
-    if (reading->options->unwanted_codecs & 1u << batch_codec(&walk->batch))
-        slice->unwanted = true;
-    slice->has_records = slice->has_records || walk->batch.count > 0;
-    slice->next_offset = batch_next_offset(&walk->batch);
+    if (state->options->unsupported_codecs & 1u << batch_codec(&reader->batch))
+        slice->has_unsupported_codec = true;
+    slice->has_records = slice->has_records || reader->batch.count > 0;
+    slice->next_offset = batch_next_offset(&reader->batch);
     return 1;
 }
 
 static bool
-is_long_enough(const struct reading *reading)
+slice_is_full(const struct read_state *state)
 {
-    const struct log_slice *slice = reading->slice;
-    return slice->bytes >= reading->options->max_bytes &&
-           (slice->has_records || !reading->options->skip_empty);
+    const struct log_slice *slice = state->slice;
+    return slice->bytes >= state->options->max_bytes &&
+           (slice->has_records || !state->options->skip_empty);
 }
 
 /* Adds all up to a place between two batches to the slice, and goes on from there. */
 static void
-land(struct reading *reading, int64_t position, int64_t offset)
+extend_slice_to(struct read_state *state, int64_t position, int64_t offset)
 {
-    MUST(position >= reading->slice->position);
-    reading->slice->bytes = (size_t)(position - reading->slice->position);
-    reading->slice->next_offset = offset;
-    walk_seek(&reading->walk, position, offset);
+    MUST(position >= state->slice->position);
+    state->slice->bytes = (size_t)(position - state->slice->position);
+    state->slice->next_offset = offset;
+    batch_reader_seek(&state->reader, position, offset);
 }
 
 /* To the last batch that the index knows within `reach`, if it is what the index says. */
 static void
-leap_by_index(struct reading *reading, int64_t reach)
+skip_by_index(struct read_state *state, int64_t verified_end)
 {
-    struct walk *walk = &reading->walk;
-    struct index_files files = segment_index_files(reading->log, reading->segment);
-    struct index_entry entry, most = {.offset = reading->bound - 1, .position = reach};
-    int64_t from = walk->position;
-    if (segment_index(reading->log, reading->segment) < 0 ||
-        index_find_within(&reading->segment->index, &files, most, &entry) < 0 ||
+    struct batch_reader *reader = &state->reader;
+    struct index_files files = segment_index_files(state->log, state->segment);
+    struct index_entry entry, limit = {.offset = state->limit_offset - 1, .position = verified_end};
+    int64_t from = reader->position;
+    if (segment_load_index(state->log, state->segment) < 0 ||
+        index_find_within(&state->segment->index, &files, limit, &entry) < 0 ||
         entry.position <= from)
         return;
-    walk_seek(walk, entry.position, -1);
-    if (walk_next(walk) == WALK_BATCH && batch_next_offset(&walk->batch) == entry.offset + 1 &&
-        walk->batch.base_offset > reading->slice->next_offset)
-        land(reading, entry.position, walk->batch.base_offset);
+    batch_reader_seek(reader, entry.position, -1);
+    if (batch_reader_next(reader) == READER_BATCH &&
+        batch_next_offset(&reader->batch) == entry.offset + 1 &&
+        reader->batch.base_offset > state->slice->next_offset)
+        extend_slice_to(state, entry.position, reader->batch.base_offset);
     else
-        land(reading, from, reading->slice->next_offset);
+        extend_slice_to(state, from, state->slice->next_offset);
 }
 
 /* Whether the file still goes up to the end of the walk. */
 static bool
-is_whole(const struct walk *walk)
+file_is_intact(const struct batch_reader *reader)
 {
     uint8_t last;
-    return walk_read(walk->fd, &last, 1, walk->end - 1) == 0;
+    return pread_exact(reader->fd, &last, 1, reader->end - 1) == 0;
 }
 
 /* To read the headers of small batches is to read all of them. Those that were verified have
  * nothing more to tell, so the slice takes them unseen. */
 static void
-leap(struct reading *reading)
+skip_verified(struct read_state *state)
 {
-    MUST(reading->slice->bytes > 0);
-    const struct walk *walk = &reading->walk;
-    int64_t end_offset = segment_end_offset(reading->log, reading->segment);
-    int64_t reach = spans_reach(&reading->segment->verified, walk->position);
-    if ((size_t)(reach - reading->slice->position) > reading->options->max_bytes)
-        reach = reading->slice->position + (int64_t)reading->options->max_bytes;
-    if (reach >= walk->end && end_offset <= reading->bound && is_whole(walk))
-        land(reading, walk->end, end_offset);
-    else if (reach - walk->position >= LEAP_BYTES_MIN)
-        leap_by_index(reading, reach);
-    reading->leapt = true;
+    MUST(state->slice->bytes > 0);
+    const struct batch_reader *reader = &state->reader;
+    int64_t end_offset = segment_end_offset(state->log, state->segment);
+    int64_t verified_end = range_set_covered_end(&state->segment->verified, reader->position);
+    if ((size_t)(verified_end - state->slice->position) > state->options->max_bytes)
+        verified_end = state->slice->position + (int64_t)state->options->max_bytes;
+    if (verified_end >= reader->end && end_offset <= state->limit_offset && file_is_intact(reader))
+        extend_slice_to(state, reader->end, end_offset);
+    else if (verified_end - reader->position >= SKIP_BYTES_MIN)
+        skip_by_index(state, verified_end);
+    state->skip_tried = true;
 }
 
 static bool
-may_leap(const struct reading *reading)
+may_skip(const struct read_state *state)
 {
-    const struct walk *walk = &reading->walk;
-    return !reading->leapt && reading->slice->has_records && walk->position < walk->end &&
-           walk->batch.length < WALK_LARGE_BATCH_BYTES &&
-           !(reading->segment->codecs & reading->options->unwanted_codecs);
+    const struct batch_reader *reader = &state->reader;
+    return !state->skip_tried && state->slice->has_records && reader->position < reader->end &&
+           reader->batch.length < READER_LARGE_BATCH_BYTES &&
+           !(state->segment->codecs & state->options->unsupported_codecs);
 }
 
 static int
-collect(struct reading *reading)
+fill_slice(struct read_state *state)
 {
-    struct log_slice *slice = reading->slice;
-    bool visible = batch_next_offset(&reading->walk.batch) <= reading->bound;
+    struct log_slice *slice = state->slice;
+    bool visible = batch_next_offset(&state->reader.batch) <= state->limit_offset;
     int rc;
-    while ((rc = add_batch(reading)) == 1 && !is_long_enough(reading)) {
-        if (may_leap(reading))
-            leap(reading);
-        if (walk_next(&reading->walk) != WALK_BATCH)
+    while ((rc = add_batch(state)) == 1 && !slice_is_full(state)) {
+        if (may_skip(state))
+            skip_verified(state);
+        if (batch_reader_next(&state->reader) != READER_BATCH)
             break;
     }
     if (slice->bytes == 0)
         return rc < 0 ? rc : visible ? LOG_READ_TOO_SMALL : LOG_READ_OK;
-    MUST(reading->segment->file);
-    slice->file = log_file_ref(reading->segment->file);
+    MUST(state->segment->file);
+    slice->file = log_file_ref(state->segment->file);
     slice->fd = slice->file->fd;
-    log_hint(reading->log, reading->segment, slice->next_offset,
-        slice->position + (int64_t)slice->bytes);
+    log_add_hint(
+        state->log, state->segment, slice->next_offset, slice->position + (int64_t)slice->bytes);
     return LOG_READ_OK;
 }
 
 /* Whether nothing may be given, so that nothing need be looked at. */
 static bool
-is_full(const struct log_read_options *options)
+budget_is_exhausted(const struct log_read_options *options)
 {
     return (options->max_bytes == 0 && !options->at_least_one) ||
-           (options->check_bytes && *options->check_bytes == 0);
+           (options->verify_budget && *options->verify_budget == 0);
 }
 
 static int
 read_locked(struct log *log, const struct log_read_options *options, struct log_slice *slice)
 {
     struct shm_tail tail;
-    struct reading reading = {.log = log, .options = options, .slice = slice};
+    struct read_state state = {.log = log, .options = options, .slice = slice};
     int rc = log_tail(log, &tail);
     if (rc == 0)
         rc = log_check_range(log, &tail, options->offset);
     if (rc < 0)
         return rc;
-    reading.bound = log_visible(log, &tail, options->isolation);
-    if (options->offset >= reading.bound || is_full(options))
+    state.limit_offset = log_read_limit(log, &tail, options->isolation);
+    if (options->offset >= state.limit_offset || budget_is_exhausted(options))
         return LOG_READ_OK;
-    rc = log_locate_any(log, options->offset, &reading.segment, &reading.walk);
-    charge(options, reading.walk.checked_bytes);
-    if (rc == WALK_BATCH)
-        rc = collect(&reading);
-    walk_fini(&reading.walk);
-    slice->more = slice->next_offset < reading.bound;
+    rc = log_locate_any(log, options->offset, &state.segment, &state.reader);
+    charge_verify_budget(options, state.reader.checked_bytes);
+    if (rc == READER_BATCH)
+        rc = fill_slice(&state);
+    batch_reader_fini(&state.reader);
+    slice->has_more = slice->next_offset < state.limit_offset;
     return rc;
 }
 
@@ -244,7 +246,7 @@ log_slice_copy(const struct log_slice *slice, struct buf *out)
     uint8_t *to = slice->bytes > 0 ? buf_extend(out, slice->bytes) : out->data;
     if (slice->bytes > 0 && !to)
         return err_no_memory();
-    int rc = walk_read(slice->fd, to, slice->bytes, slice->position);
+    int rc = pread_exact(slice->fd, to, slice->bytes, slice->position);
     if (rc < 0)
         out->length = before;
     return rc;

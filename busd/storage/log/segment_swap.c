@@ -37,44 +37,44 @@ enum { TEXT_BYTES = 256 };
 /* ---- the file ------------------------------------------------------------------------------- */
 
 static bool
-parse(const char *text, struct log_cleaning *cleaning)
+parse_checkpoint(const char *text, struct cleaner_state *state)
 {
     int version, used = 0;
-    if (sscanf(text, "%d clean %" SCNd64 " rewritten %" SCNd64 "%n", &version,
-            &cleaning->clean_offset, &cleaning->rewritten_offset, &used) != 3 ||
-        version != 0 || cleaning->clean_offset < 0 || cleaning->rewritten_offset < 0)
+    if (sscanf(text, "%d clean %" SCNd64 " rewritten %" SCNd64 "%n", &version, &state->clean_offset,
+            &state->rewritten_offset, &used) != 3 ||
+        version != 0 || state->clean_offset < 0 || state->rewritten_offset < 0)
         return false;
     int more = 0;
-    if (sscanf(text + used, " left %" SCNd64 "%n", &cleaning->left_offset, &more) == 1)
+    if (sscanf(text + used, " left %" SCNd64 "%n", &state->skipped_offset, &more) == 1)
         used += more;
-    struct clean_swap swap;
+    struct segment_swap swap;
     if (sscanf(text + used, " swap %" SCNd64 " %" SCNd64 " %" SCNd64, &swap.base_offset,
             &swap.end_offset, &swap.bytes) == 3 &&
         swap.base_offset >= 0 && swap.end_offset > swap.base_offset && swap.bytes >= 0)
-        cleaning->swap = swap;
+        state->swap = swap;
     return true;
 }
 
 int
-clean_load(struct log *log)
+cleaner_state_load(struct log *log)
 {
-    struct log_cleaning *cleaning = &log->cleaning;
+    struct cleaner_state *state = &log->cleaner;
     char text[TEXT_BYTES] = {0};
-    char *path = files_path(log->folder, file_name);
+    char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
-    cleaning->clean_offset = cleaning->rewritten_offset = 0;
-    cleaning->swap.base_offset = cleaning->left_offset = -1;
+    state->clean_offset = state->rewritten_offset = 0;
+    state->swap.base_offset = state->skipped_offset = -1;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) < 0)
         rc = err_sys(errno, "read %s", path);
     if (fd >= 0)
         close(fd);
-    if (rc == 0 && fd >= 0 && !parse(text, cleaning)) {
+    if (rc == 0 && fd >= 0 && !parse_checkpoint(text, state)) {
         trace(TRACE_WARNING, "%s is damaged: the log is compacted from its start", path);
-        cleaning->clean_offset = 0;
-        cleaning->rewritten_offset = INT64_MAX;
+        state->clean_offset = 0;
+        state->rewritten_offset = INT64_MAX;
     }
     free(path);
     return rc;
@@ -84,24 +84,24 @@ clean_load(struct log *log)
 static int
 replace_file(struct log *log, const char *text)
 {
-    char *path = files_path(log->folder, file_name);
-    enum file_sync sync = log->memory ? FILE_SYNC_NONE : FILE_SYNC_CONTENT;
+    char *path = files_path(log->dir, file_name);
+    enum file_sync sync = log->in_memory ? FILE_SYNC_NONE : FILE_SYNC_CONTENT;
     int rc = path ? file_replace(path, text, strlen(text), sync) : err_no_memory();
     free(path);
     return rc;
 }
 
 static int
-put_file(struct log *log)
+write_checkpoint(struct log *log)
 {
-    const struct log_cleaning *cleaning = &log->cleaning;
-    const struct clean_swap *swap = &cleaning->swap;
+    const struct cleaner_state *state = &log->cleaner;
+    const struct segment_swap *swap = &state->swap;
     char text[TEXT_BYTES];
     int n = snprintf(text, sizeof text, "0\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
-        cleaning->clean_offset, cleaning->rewritten_offset);
-    if (cleaning->left_offset >= 0)
+        state->clean_offset, state->rewritten_offset);
+    if (state->skipped_offset >= 0)
         n += snprintf(
-            text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", cleaning->left_offset);
+            text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", state->skipped_offset);
     if (swap->base_offset >= 0)
         snprintf(text + n, sizeof text - (size_t)n, "swap %" PRId64 " %" PRId64 " %" PRId64 "\n",
             swap->base_offset, swap->end_offset, swap->bytes);
@@ -109,28 +109,28 @@ put_file(struct log *log)
 }
 
 static int
-sync_folder(const struct log *log)
+sync_dir(const struct log *log)
 {
-    return log->memory ? 0 : file_sync_dir(log->folder);
+    return log->in_memory ? 0 : file_sync_dir(log->dir);
 }
 
 int
-clean_save(struct log *log)
+cleaner_state_save(struct log *log)
 {
-    int rc = put_file(log);
-    return rc < 0 ? rc : sync_folder(log);
+    int rc = write_checkpoint(log);
+    return rc < 0 ? rc : sync_dir(log);
 }
 
 /* ---- files ---------------------------------------------------------------------------------- */
 
 /* The size of "<base><suffix>", -1 when there is none. */
 static int64_t
-size_of(const struct log *log, int64_t base_offset, const char *suffix)
+file_size(const struct log *log, int64_t base_offset, const char *suffix)
 {
-    char name[CLEAN_FILE_BYTES];
+    char name[CLEANER_FILE_NAME_BYTES];
     struct stat status;
-    clean_file_name(name, base_offset, suffix);
-    char *path = files_path(log->folder, name);
+    cleaner_file_name(name, base_offset, suffix);
+    char *path = files_path(log->dir, name);
     int64_t bytes = path && stat(path, &status) == 0 ? status.st_size : -1;
     free(path);
     return bytes;
@@ -138,14 +138,14 @@ size_of(const struct log *log, int64_t base_offset, const char *suffix)
 
 /* "<base><suffix>.clean" gets the name "<base><suffix>"; an absent one is no failure. */
 static int
-take_name(const struct log *log, int64_t base_offset, const char *suffix)
+rename_cleaned_file(const struct log *log, int64_t base_offset, const char *suffix)
 {
-    char name[CLEAN_FILE_BYTES], whole[CLEAN_FILE_BYTES];
-    clean_file_name(name, base_offset, suffix);
-    char *to = files_path(log->folder, name);
-    snprintf(whole, sizeof whole, "%s.clean", suffix);
-    clean_file_name(name, base_offset, whole);
-    char *from = files_path(log->folder, name);
+    char name[CLEANER_FILE_NAME_BYTES], tmp_suffix[CLEANER_FILE_NAME_BYTES];
+    cleaner_file_name(name, base_offset, suffix);
+    char *to = files_path(log->dir, name);
+    snprintf(tmp_suffix, sizeof tmp_suffix, "%s.clean", suffix);
+    cleaner_file_name(name, base_offset, tmp_suffix);
+    char *from = files_path(log->dir, name);
     int rc = 0;
     if (!from || !to)
         rc = err_no_memory();
@@ -161,33 +161,33 @@ remove_indexes(const struct log *log, int64_t base_offset)
 {
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".index");
-    int rc = files_remove(log->folder, name);
+    int rc = files_remove(log->dir, name);
     files_name(name, base_offset, ".timeindex");
-    return rc < 0 ? rc : files_remove(log->folder, name);
+    return rc < 0 ? rc : files_remove(log->dir, name);
 }
 
 static int
-take_indexes(const struct log *log, int64_t base_offset)
+install_indexes(const struct log *log, int64_t base_offset)
 {
-    int rc = take_name(log, base_offset, ".timeindex");
-    return rc < 0 ? rc : take_name(log, base_offset, ".index");
+    int rc = rename_cleaned_file(log, base_offset, ".timeindex");
+    return rc < 0 ? rc : rename_cleaned_file(log, base_offset, ".index");
 }
 
 /* The old indexes go first: they must not be taken for those of the new segment. */
 static int
-take_names(const struct log *log, int64_t base_offset)
+install_segment_file(const struct log *log, int64_t base_offset)
 {
     int rc = remove_indexes(log, base_offset);
-    return rc < 0 ? rc : take_name(log, base_offset, ".log");
+    return rc < 0 ? rc : rename_cleaned_file(log, base_offset, ".log");
 }
 
 /* Calls `visit` with each name in the folder. */
 static int
-each_file(struct log *log, int (*visit)(struct log *log, const char *name))
+for_each_file(struct log *log, int (*visit)(struct log *log, const char *name))
 {
-    DIR *dir = opendir(log->folder);
+    DIR *dir = opendir(log->dir);
     if (!dir)
-        return err_sys(errno, "open the folder %s", log->folder);
+        return err_sys(errno, "open the folder %s", log->dir);
     int rc = 0;
     for (struct dirent *entry; rc == 0 && (entry = readdir(dir));)
         rc = visit(log, entry->d_name);
@@ -198,14 +198,14 @@ each_file(struct log *log, int (*visit)(struct log *log, const char *name))
 static int
 remove_covered(struct log *log, const char *name)
 {
-    const struct clean_swap *swap = &log->cleaning.swap;
+    const struct segment_swap *swap = &log->cleaner.swap;
     int64_t number;
-    bool covered = files_parse(name, &number) == FILES_LOG && number > swap->base_offset &&
+    bool covered = files_parse_name(name, &number) == FILES_LOG && number > swap->base_offset &&
                    number < swap->end_offset;
     if (!covered)
         return 0;
     trash_add(log, number);
-    return files_remove_segment(log->folder, number);
+    return files_remove_segment(log->dir, number);
 }
 
 static int
@@ -215,76 +215,76 @@ remove_unfinished(struct log *log, const char *name)
     if (n <= 6 || strcmp(name + n - 6, ".clean") != 0)
         return 0;
     trash_add_file(log, name);
-    int rc = files_remove(log->folder, name);
-    trash_tell(log);
+    int rc = files_remove(log->dir, name);
+    trash_wake_deleter(log);
     return rc;
 }
 
 void
-clean_drop(struct log *log)
+segment_swap_discard(struct log *log)
 {
-    (void)each_file(log, remove_unfinished);
+    (void)for_each_file(log, remove_unfinished);
 }
 
 static int
 remove_replaced(struct log *log)
 {
-    int rc = each_file(log, remove_covered);
-    trash_tell(log);
-    return rc < 0 ? rc : sync_folder(log);
+    int rc = for_each_file(log, remove_covered);
+    trash_wake_deleter(log);
+    return rc < 0 ? rc : sync_dir(log);
 }
 
 static int
-forget_swap(struct log *log)
+clear_swap(struct log *log)
 {
-    MUST(log->cleaning.swap.base_offset >= 0);
-    struct clean_swap *swap = &log->cleaning.swap, done = *swap;
+    MUST(log->cleaner.swap.base_offset >= 0);
+    struct segment_swap *swap = &log->cleaner.swap, done = *swap;
     swap->base_offset = -1;
-    int rc = clean_save(log);
+    int rc = cleaner_state_save(log);
     if (rc < 0)
         *swap = done;
     return rc;
 }
 
 int
-clean_finish(struct log *log)
+segment_swap_finish(struct log *log)
 {
-    if (log->cleaning.swap.base_offset < 0 || log->cleaning.stuck)
+    if (log->cleaner.swap.base_offset < 0 || log->cleaner.swap_failed)
         return 0;
     int rc = remove_replaced(log);
-    return rc < 0 ? rc : forget_swap(log);
+    return rc < 0 ? rc : clear_swap(log);
 }
 
 /* 1 when the batches of the file reach to the end of the swap, 0, or a failure to read it. */
 static int
-spans_swap(int fd, const struct clean_swap *swap)
+covers_swap_range(int fd, const struct segment_swap *swap)
 {
-    struct walk walk;
-    int rc = walk_init(&walk, fd, 0, swap->bytes);
-    walk.holes = true;
+    struct batch_reader reader;
+    int rc = batch_reader_init(&reader, fd, 0, swap->bytes);
+    reader.allow_gaps = true;
     if (rc == 0)
-        while ((rc = walk_next(&walk)) == WALK_BATCH)
+        while ((rc = batch_reader_next(&reader)) == READER_BATCH)
             continue;
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         return 0;
-    return rc < 0 ? rc : walk.expected == swap->end_offset;
+    return rc < 0 ? rc : reader.expected_offset == swap->end_offset;
 }
 
 /* 1 when "<base>.log" is the new segment, 0, or a failure. Its size does not prove it: where keys
  * stay the same and values are of one size, so are the segments of all runs. */
 static int
-is_in_place(const struct log *log, const struct clean_swap *swap)
+is_installed(const struct log *log, const struct segment_swap *swap)
 {
     char name[FILES_NAME_BYTES_MAX];
     struct log_file *file;
-    if (size_of(log, swap->base_offset, ".log") != swap->bytes)
+    if (file_size(log, swap->base_offset, ".log") != swap->bytes)
         return 0;
     files_name(name, swap->base_offset, ".log");
-    char *path = files_path(log->folder, name);
+    char *path = files_path(log->dir, name);
     int rc = path ? log_file_open(path, &file) : err_no_memory();
     if (rc == 0) {
-        rc = err_prefix(spans_swap(file->fd, swap), "%s", path);
+        rc = err_prefix(covers_swap_range(file->fd, swap), "%s", path);
         log_file_unref(&file);
     }
     free(path);
@@ -293,7 +293,7 @@ is_in_place(const struct log *log, const struct clean_swap *swap)
 
 /* That a swap is over can be noted later: the log has to open for its retention to make space. */
 static int
-unless_full(int rc)
+ignore_disk_full(int rc)
 {
     return rc == -BUS_ERR_DISK_FULL ? 0 : rc;
 }
@@ -301,47 +301,47 @@ unless_full(int rc)
 /* A committed swap is finished. Where neither file is the one that was committed, nothing of it can
  * be done, and nothing is removed. */
 static int
-redo(struct log *log)
+redo_swap(struct log *log)
 {
-    MUST(log->cleaning.swap.base_offset >= 0);
-    struct clean_swap *swap = &log->cleaning.swap;
+    MUST(log->cleaner.swap.base_offset >= 0);
+    struct segment_swap *swap = &log->cleaner.swap;
     int rc = 0;
-    if (size_of(log, swap->base_offset, ".log.clean") == swap->bytes) {
+    if (file_size(log, swap->base_offset, ".log.clean") == swap->bytes) {
         trash_add(log, swap->base_offset);
-        rc = take_names(log, swap->base_offset);
+        rc = install_segment_file(log, swap->base_offset);
     }
-    int in_place = rc < 0 ? rc : is_in_place(log, swap);
-    if (in_place < 0)
-        return in_place;
-    if (!in_place) {
+    int installed = rc < 0 ? rc : is_installed(log, swap);
+    if (installed < 0)
+        return installed;
+    if (!installed) {
         trace(TRACE_ERROR,
-            "%s/%020" PRId64 ".log: the compacted segment is gone: the old ones stay", log->folder,
+            "%s/%020" PRId64 ".log: the compacted segment is gone: the old ones stay", log->dir,
             swap->base_offset);
         swap->base_offset = -1;
-        return unless_full(clean_save(log));
+        return ignore_disk_full(cleaner_state_save(log));
     }
-    rc = take_indexes(log, swap->base_offset);
+    rc = install_indexes(log, swap->base_offset);
     if (rc == 0)
         rc = remove_replaced(log);
-    return rc < 0 ? rc : unless_full(forget_swap(log));
+    return rc < 0 ? rc : ignore_disk_full(clear_swap(log));
 }
 
 int
-clean_settle(struct log *log)
+segment_swap_recover(struct log *log)
 {
-    log->cleaning.stuck = false;
-    int rc = log->cleaning.swap.base_offset >= 0 ? redo(log) : 0;
-    return rc < 0 ? rc : each_file(log, remove_unfinished);
+    log->cleaner.swap_failed = false;
+    int rc = log->cleaner.swap.base_offset >= 0 ? redo_swap(log) : 0;
+    return rc < 0 ? rc : for_each_file(log, remove_unfinished);
 }
 
 /* ---- the swap ------------------------------------------------------------------------------- */
 
 /* Where the sources of the group are in the table; false: something happened to them. */
 static bool
-find_sources(struct log *log, const struct clean_job *job, size_t *at)
+find_sources(struct log *log, const struct cleaner_job *job, size_t *at)
 {
-    const struct clean_group *group = &job->group;
-    const struct clean_source *sources = &job->sources[group->first];
+    const struct cleaner_group *group = &job->group;
+    const struct cleaner_source *sources = &job->sources[group->first];
     size_t n = group->end - group->first;
     *at = log->count > 0 ? segments_find(log, sources[0].base_offset) : 0;
     if (*at + n >= log->count)
@@ -350,38 +350,38 @@ find_sources(struct log *log, const struct clean_job *job, size_t *at)
         if (log->segments[*at + i]->base_offset != sources[i].base_offset ||
             log->segments[*at + i]->next_offset != sources[i].next_offset)
             return false;
-    return log_saved(log).segment_base >= sources[n - 1].next_offset;
+    return log_get_checkpoint(log).segment_base >= sources[n - 1].next_offset;
 }
 
 static struct segment *
-new_segment(const struct clean_job *job, const struct clean_swap *swap)
+new_segment(const struct cleaner_job *job, const struct segment_swap *swap)
 {
-    struct segment *fresh = segment_new(swap->base_offset, -1);
-    if (!fresh)
+    struct segment *segment = segment_new(swap->base_offset, -1);
+    if (!segment)
         return NULL;
-    fresh->end = fresh->reserved = fresh->capacity = swap->bytes;
-    fresh->next_offset = swap->end_offset;
-    fresh->trimmed = true;
-    fresh->index = job->group.index;
-    return fresh;
+    segment->end = segment->allocated = segment->capacity = swap->bytes;
+    segment->next_offset = swap->end_offset;
+    segment->trimmed = true;
+    segment->index = job->group.index;
+    return segment;
 }
 
 /* Under log->mutex: names and table change together for everybody who looks. */
 static int
-exchange(struct log *log, const struct clean_job *job, struct segment *fresh)
+replace_segments_locked(struct log *log, const struct cleaner_job *job, struct segment *cleaned)
 {
     size_t at, n = job->group.end - job->group.first;
     if (!find_sources(log, job, &at))
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "segments were removed meanwhile");
-    int rc = take_names(log, fresh->base_offset);
+    int rc = install_segment_file(log, cleaned->base_offset);
     if (rc < 0)
         return rc;
-    if (take_indexes(log, fresh->base_offset) < 0)
-        index_reset(&fresh->index);
-    fresh->closed_ms = log->segments[at + n - 1]->closed_ms;
+    if (install_indexes(log, cleaned->base_offset) < 0)
+        index_reset(&cleaned->index);
+    cleaned->closed_ms = log->segments[at + n - 1]->closed_ms;
     for (size_t i = 0; i < n; i++)
         segment_free(&log->segments[at + i]);
-    log->segments[at] = fresh;
+    log->segments[at] = cleaned;
     memmove(&log->segments[at + 1], &log->segments[at + n],
         (log->count - at - n) * sizeof log->segments[0]);
     log->count -= n - 1;
@@ -394,69 +394,69 @@ exchange(struct log *log, const struct clean_job *job, struct segment *fresh)
 /* Notes that the swap will happen, but for the flush of the folder. What fails here has not
  * happened. */
 static int
-commit(struct log *log, const struct clean_job *job, const struct clean_swap *swap)
+commit_swap(struct log *log, const struct cleaner_job *job, const struct segment_swap *swap)
 {
-    struct log_cleaning *cleaning = &log->cleaning;
+    struct cleaner_state *state = &log->cleaner;
     size_t at;
     pthread_mutex_lock(&log->mutex);
-    bool compact = log->options.rules.compact;
-    bool same = compact && find_sources(log, job, &at) &&
-                size_of(log, swap->base_offset, ".log.clean") == swap->bytes;
-    if (same && cleaning->rewritten_offset < swap->end_offset)
-        cleaning->rewritten_offset = swap->end_offset;
+    bool compact = log->options.cleanup.compact;
+    bool valid = compact && find_sources(log, job, &at) &&
+                 file_size(log, swap->base_offset, ".log.clean") == swap->bytes;
+    if (valid && state->rewritten_offset < swap->end_offset)
+        state->rewritten_offset = swap->end_offset;
     /* Readers may meet holes from now on. */
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
-    if (!same)
+    if (!valid)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
             compact ? "segments were removed meanwhile" : "it is to be compacted no more");
-    cleaning->swap = *swap;
-    int rc = put_file(log);
+    state->swap = *swap;
+    int rc = write_checkpoint(log);
     if (rc < 0)
-        cleaning->swap.base_offset = -1;
+        state->swap.base_offset = -1;
     return rc;
 }
 
 /* The first of the old files loses its name under log->mutex, for which requests wait. It is kept
  * open meanwhile, or one that is not in the trash would be freed there. */
 static int
-replace(struct log *log, const struct clean_job *job, struct segment *fresh)
+replace_segments(struct log *log, const struct cleaner_job *job, struct segment *cleaned)
 {
-    char name[CLEAN_FILE_BYTES];
-    clean_file_name(name, fresh->base_offset, ".log");
-    int old = openat(job->folder, name, O_RDONLY | O_CLOEXEC);
-    trash_add(log, fresh->base_offset);
+    char name[CLEANER_FILE_NAME_BYTES];
+    cleaner_file_name(name, cleaned->base_offset, ".log");
+    int old = openat(job->dir_fd, name, O_RDONLY | O_CLOEXEC);
+    trash_add(log, cleaned->base_offset);
     pthread_mutex_lock(&log->mutex);
-    int rc = exchange(log, job, fresh);
+    int rc = replace_segments_locked(log, job, cleaned);
     pthread_mutex_unlock(&log->mutex);
     if (old >= 0)
         close(old);
-    trash_tell(log);
+    trash_wake_deleter(log);
     return rc;
 }
 
 int
-clean_install(struct log *log, struct clean_job *job)
+segment_swap_install(struct log *log, struct cleaner_job *job)
 {
-    const struct clean_group *group = &job->group;
+    const struct cleaner_group *group = &job->group;
     MUST(group->first < group->end && group->end <= job->source_count);
-    struct clean_swap swap = {.base_offset = job->sources[group->first].base_offset,
+    struct segment_swap swap = {.base_offset = job->sources[group->first].base_offset,
         .end_offset = job->sources[group->end - 1].next_offset,
         .bytes = group->position};
-    struct segment *fresh = new_segment(job, &swap);
-    int rc = fresh ? commit(log, job, &swap) : err_no_memory();
+    struct segment *cleaned = new_segment(job, &swap);
+    int rc = cleaned ? commit_swap(log, job, &swap) : err_no_memory();
     if (rc < 0) {
-        segment_free(&fresh);
-        clean_drop(log);
+        segment_free(&cleaned);
+        segment_swap_discard(log);
         return rc;
     }
-    rc = sync_folder(log);
+    rc = sync_dir(log);
     if (rc == 0)
-        rc = replace(log, job, fresh);
+        rc = replace_segments(log, job, cleaned);
     if (rc == 0)
-        return clean_finish(log);
-    segment_free(&fresh);
+        return segment_swap_finish(log);
+    segment_free(&cleaned);
     /* What is committed stays so: the next opening finishes it. */
-    log->cleaning.stuck = true;
+    log->cleaner.swap_failed = true;
     return rc;
 }

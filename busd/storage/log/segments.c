@@ -28,7 +28,7 @@ segment_new(int64_t base_offset, int64_t spare)
     if (!segment)
         return NULL;
     segment->base_offset = base_offset;
-    segment->spare = spare;
+    segment->spare_number = spare;
     segment->seq = segment->end = segment->next_offset = -1;
     return segment;
 }
@@ -86,17 +86,17 @@ char *
 segment_path(const struct log *log, const struct segment *segment)
 {
     char name[FILES_NAME_BYTES_MAX];
-    if (segment->spare >= 0)
-        files_spare_name(name, segment->spare);
+    if (segment->spare_number >= 0)
+        files_spare_name(name, segment->spare_number);
     else
         files_name(name, segment->base_offset, ".log");
-    return files_path(log->folder, name);
+    return files_path(log->dir, name);
 }
 
 int
 segment_file(struct log *log, struct segment *segment, struct log_file **file)
 {
-    segment->used = true;
+    segment->recently_used = true;
     if (!segment->file) {
         char *path = segment_path(log, segment);
         if (!path)
@@ -111,7 +111,7 @@ segment_file(struct log *log, struct segment *segment, struct log_file **file)
 }
 
 void
-segment_rest(const struct log *log, struct segment *segment)
+segment_close_file(const struct log *log, struct segment *segment)
 {
     if (segment != segments_active(log))
         log_file_unref(&segment->file);
@@ -120,7 +120,7 @@ segment_rest(const struct log *log, struct segment *segment)
 struct index_files
 segment_index_files(const struct log *log, const struct segment *segment)
 {
-    return (struct index_files){.folder = log->folder, .base_offset = segment->base_offset};
+    return (struct index_files){.dir = log->dir, .base_offset = segment->base_offset};
 }
 
 int64_t
@@ -133,58 +133,59 @@ segment_end_offset(const struct log *log, const struct segment *segment)
  * time index tells: a time index that was cut between two entries cannot be known otherwise. What
  * cannot be read, or is destroyed, is no evidence. */
 static bool
-last_entry_fits(const struct index *index, int fd, int64_t size)
+last_entry_matches(const struct index *index, int fd, int64_t size)
 {
-    struct walk walk;
-    if (index->entries == 0 || walk_init(&walk, fd, index->last.position, size) < 0)
+    struct batch_reader reader;
+    if (index->entries == 0 || batch_reader_init(&reader, fd, index->last.position, size) < 0)
         return true;
-    bool sound = walk_next(&walk) == WALK_BATCH && walk_crc_ok(&walk) == 1;
-    bool fits =
-        !sound ||
-        (batch_next_offset(&walk.batch) == index->last.offset + 1 &&
-            (walk.batch.count == 0 || walk.batch.max_timestamp <= index->indexed_timestamp));
-    walk_fini(&walk);
-    return fits;
+    bool valid = batch_reader_next(&reader) == READER_BATCH && batch_reader_crc_ok(&reader) == 1;
+    bool matches =
+        !valid ||
+        (batch_next_offset(&reader.batch) == index->last.offset + 1 &&
+            (reader.batch.count == 0 || reader.batch.max_timestamp <= index->indexed_timestamp));
+    batch_reader_fini(&reader);
+    return matches;
 }
 
 /* Whether the largest time is that of the batch which should have it: retention goes by it, and a
  * bit that has changed may leave it plausible. */
 static bool
-largest_time_fits(const struct log *log, const struct segment *segment, int fd, int64_t size)
+max_timestamp_matches(const struct log *log, const struct segment *segment, int fd, int64_t size)
 {
     const struct index *index = &segment->index;
     struct index_files files = segment_index_files(log, segment);
     struct index_entry entry;
-    struct walk walk;
+    struct batch_reader reader;
     if (index->time_entries == 0 ||
         index_find_offset(index, &files, index->max_offset, &entry) < 0 ||
-        walk_init(&walk, fd, entry.offset >= 0 ? entry.position : 0, size) < 0)
+        batch_reader_init(&reader, fd, entry.offset >= 0 ? entry.position : 0, size) < 0)
         return true;
     int rc;
-    walk.holes = log_holes(log);
+    reader.allow_gaps = log_has_gaps(log);
     do
-        rc = walk_next(&walk);
-    while (rc == WALK_BATCH && batch_next_offset(&walk.batch) <= index->max_offset);
-    bool fits = rc != WALK_BATCH || walk_crc_ok(&walk) != 1 ||
-                (walk.batch.count > 0 && batch_next_offset(&walk.batch) == index->max_offset + 1 &&
-                    walk.batch.max_timestamp == index->max_timestamp);
-    walk_fini(&walk);
-    return fits;
+        rc = batch_reader_next(&reader);
+    while (rc == READER_BATCH && batch_next_offset(&reader.batch) <= index->max_offset);
+    bool matches =
+        rc != READER_BATCH || batch_reader_crc_ok(&reader) != 1 ||
+        (reader.batch.count > 0 && batch_next_offset(&reader.batch) == index->max_offset + 1 &&
+            reader.batch.max_timestamp == index->max_timestamp);
+    batch_reader_fini(&reader);
+    return matches;
 }
 
 static bool
-index_fits(struct log *log, struct segment *segment)
+index_matches_segment(struct log *log, struct segment *segment)
 {
     struct log_file *file;
     struct stat status;
     if (segment_file(log, segment, &file) < 0 || fstat(file->fd, &status) < 0)
         return true;
-    return last_entry_fits(&segment->index, file->fd, status.st_size) &&
-           largest_time_fits(log, segment, file->fd, status.st_size);
+    return last_entry_matches(&segment->index, file->fd, status.st_size) &&
+           max_timestamp_matches(log, segment, file->fd, status.st_size);
 }
 
 int
-segment_index(struct log *log, struct segment *segment)
+segment_load_index(struct log *log, struct segment *segment)
 {
     if (segment->index.loaded)
         return 0;
@@ -195,10 +196,10 @@ segment_index(struct log *log, struct segment *segment)
         end = INT32_MAX;
     struct index_files files = segment_index_files(log, segment);
     int rc = index_load(&segment->index, &files, segment_end_offset(log, segment), end);
-    if (rc < 0 || index_fits(log, segment))
+    if (rc < 0 || index_matches_segment(log, segment))
         return rc;
     trace(TRACE_NOTICE, "%s/%020" PRId64 ".index does not fit its segment: it is written again",
-        log->folder, segment->base_offset);
+        log->dir, segment->base_offset);
     index_reset(&segment->index);
     return 0;
 }
@@ -206,24 +207,25 @@ segment_index(struct log *log, struct segment *segment)
 /* Walks from `position` to where the next segment takes over. WALK_BATCH: *end is the end.
  * WALK_END: the last batches are destroyed. */
 static int
-walk_to_end(const struct segment *segment, int fd, int64_t position, int64_t size, int64_t *end)
+scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t size, int64_t *end)
 {
-    struct walk walk;
-    int rc = walk_init(&walk, fd, position, size);
-    walk.holes = segment->holes;
-    struct walk_range range = {.least = segment->base_offset, .end_offset = segment->next_offset};
+    struct batch_reader reader;
+    int rc = batch_reader_init(&reader, fd, position, size);
+    reader.allow_gaps = segment->has_gaps;
+    struct offset_bounds range = {
+        .min_offset = segment->base_offset, .end_offset = segment->next_offset};
     int64_t offset = segment->base_offset, from;
     while (rc >= 0 && offset < segment->next_offset) {
-        rc = walk_next(&walk);
-        if (rc == WALK_END || rc == -BUS_ERR_CORRUPT_MESSAGE)
-            rc = walk_skip(&walk, &range, &from);
-        if (rc != WALK_BATCH)
+        rc = batch_reader_next(&reader);
+        if (rc == READER_END || rc == -BUS_ERR_CORRUPT_MESSAGE)
+            rc = batch_reader_resync(&reader, &range, &from);
+        if (rc != READER_BATCH)
             break;
-        offset = batch_next_offset(&walk.batch);
+        offset = batch_next_offset(&reader.batch);
     }
-    *end = walk.position;
-    walk_fini(&walk);
-    return rc < 0 ? rc : offset >= segment->next_offset ? WALK_BATCH : WALK_END;
+    *end = reader.position;
+    batch_reader_fini(&reader);
+    return rc < 0 ? rc : offset >= segment->next_offset ? READER_BATCH : READER_END;
 }
 
 /* From the last index entry or, when that leads nowhere, from the beginning. What lies behind the
@@ -237,16 +239,16 @@ find_end(struct segment *segment, int fd)
     if (fstat(fd, &status) < 0)
         return err_sys(errno, "look at a segment");
     int64_t position = segment->index.last.position, end;
-    int64_t size = status.st_size < segment->reserved ? status.st_size : segment->reserved;
-    int rc = walk_to_end(segment, fd, position, size, &end);
-    if (rc == WALK_END && position > 0) {
-        rc = walk_to_end(segment, fd, 0, size, &end);
-        if (rc == WALK_BATCH)
+    int64_t size = status.st_size < segment->allocated ? status.st_size : segment->allocated;
+    int rc = scan_to_end(segment, fd, position, size, &end);
+    if (rc == READER_END && position > 0) {
+        rc = scan_to_end(segment, fd, 0, size, &end);
+        if (rc == READER_BATCH)
             index_reset(&segment->index);
     }
     if (rc < 0)
         return rc;
-    segment->end = rc == WALK_BATCH ? end : size;
+    segment->end = rc == READER_BATCH ? end : size;
     return 0;
 }
 
@@ -259,10 +261,10 @@ segment_end(struct log *log, struct segment *segment, int64_t *end)
     }
     if (segment->end < 0) {
         struct log_file *file;
-        int rc = segment_index(log, segment);
+        int rc = segment_load_index(log, segment);
         if (rc == 0)
             rc = segment_file(log, segment, &file);
-        segment->holes = log_holes(log);
+        segment->has_gaps = log_has_gaps(log);
         if (rc == 0)
             rc = find_end(segment, file->fd);
         if (rc < 0)
@@ -273,7 +275,7 @@ segment_end(struct log *log, struct segment *segment, int64_t *end)
 }
 
 int
-segment_punch(const struct log *log, const struct segment *segment, int64_t from, int64_t to)
+segment_punch_hole(const struct log *log, const struct segment *segment, int64_t from, int64_t to)
 {
     char *path = segment_path(log, segment);
     if (!path)
@@ -282,9 +284,9 @@ segment_punch(const struct log *log, const struct segment *segment, int64_t from
     int fd = open(path, O_RDWR | O_CLOEXEC);
     int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "open %s", path) : 0;
     if (rc == 0)
-        rc = err_prefix(files_punch(fd, from, to), "%s", path);
+        rc = err_prefix(files_punch_hole(fd, from, to), "%s", path);
     const struct timespec times[2] = {before.st_atim, before.st_mtim};
-    if (rc == 0 && segment->old && futimens(fd, times) < 0)
+    if (rc == 0 && segment->preexisting && futimens(fd, times) < 0)
         rc = err_sys(errno, "set the time of %s", path);
     if (fd >= 0)
         close(fd);
@@ -300,32 +302,32 @@ prepare_file(struct log *log, struct segment *segment, const char *path, int64_t
     if (fd < 0)
         return err_sys(errno, "create %s", path);
     bool full;
-    struct files_reservation want = {.wanted = bytes};
-    int rc = files_reserve(fd, &want, &segment->reserved, &full);
+    struct prealloc_request request = {.target = bytes};
+    int rc = files_preallocate(fd, &request, &segment->allocated, &full);
     close(fd);
-    if (rc == 0 && !log->memory)
-        rc = file_sync_dir(log->folder);
+    if (rc == 0 && !log->in_memory)
+        rc = file_sync_dir(log->dir);
     if (rc < 0)
         unlink(path);
     return err_prefix(rc, "%s", path);
 }
 
 int
-segment_create(struct log *log, const struct segment_wanted *wanted, struct segment **segment)
+segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment)
 {
-    MUST(wanted->base_offset < 0 || wanted->spare < 0);
-    struct segment *fresh = segment_new(wanted->base_offset, wanted->spare);
-    char *path = fresh ? segment_path(log, fresh) : NULL;
+    MUST(spec->base_offset < 0 || spec->spare_number < 0);
+    struct segment *new_segment = segment_new(spec->base_offset, spec->spare_number);
+    char *path = new_segment ? segment_path(log, new_segment) : NULL;
     int rc = path ? 0 : err_no_memory();
     if (rc == 0) {
-        fresh->capacity = wanted->capacity;
-        rc = prepare_file(log, fresh, path, wanted->bytes);
+        new_segment->capacity = spec->capacity;
+        rc = prepare_file(log, new_segment, path, spec->bytes);
     }
     free(path);
     if (rc < 0)
-        segment_free(&fresh);
+        segment_free(&new_segment);
     else
-        *segment = fresh;
+        *segment = new_segment;
     return rc;
 }
 
@@ -333,8 +335,8 @@ int
 segment_rename(struct log *log, struct segment *segment)
 {
     char *from = segment_path(log, segment);
-    int64_t spare = segment->spare;
-    segment->spare = -1;
+    int64_t spare = segment->spare_number;
+    segment->spare_number = -1;
     char *to = segment_path(log, segment);
     int rc = 0;
     if (!from || !to)
@@ -342,7 +344,7 @@ segment_rename(struct log *log, struct segment *segment)
     else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) < 0)
         rc = err_sys(errno, "rename %s to %s", from, to);
     if (rc < 0)
-        segment->spare = spare;
+        segment->spare_number = spare;
     free(from);
     free(to);
     return rc;
@@ -351,6 +353,6 @@ segment_rename(struct log *log, struct segment *segment)
 void
 log_hints_clear(struct log *log)
 {
-    for (int i = 0; i < HINTS; i++)
+    for (int i = 0; i < POSITION_HINTS; i++)
         log->hints[i].base_offset = -1;
 }

@@ -10,23 +10,23 @@
 #include <stdlib.h>
 
 void
-log_kick(struct log *log)
+log_wake_maintenance(struct log *log)
 {
-    const struct store_options *options = &log->store->options;
-    if (options->kick)
-        options->kick(options->context);
+    const struct log_manager_options *options = &log->manager->options;
+    if (options->wake_maintenance)
+        options->wake_maintenance(options->context);
 }
 
 int
-log_damage(struct log *log, const char *what)
+log_mark_corrupt(struct log *log, const char *what)
 {
-    if (!log->damaged) {
+    if (!log->corrupt) {
         trace(TRACE_ERROR,
             "%s-%" PRId32 ": the shared page of generation %" PRIu32
             " is damaged (%s): a new one follows",
-            log->topic, log->options.partition, log->number, what);
-        log->damaged = true;
-        log_kick(log);
+            log->topic, log->options.partition, log->generation_number, what);
+        log->corrupt = true;
+        log_wake_maintenance(log);
     }
     return err_set(BUS_ERR_PARTITION_OFFLINE,
         "%s-%" PRId32 ": its shared memory was damaged and is being replaced; try again",
@@ -35,22 +35,22 @@ log_damage(struct log *log, const char *what)
 
 /* Closes the active segment where the control page says, and takes the spare in its place. */
 static int
-note_roll(struct log *log, const struct shm_tail *tail)
+apply_roll(struct log *log, const struct shm_tail *tail)
 {
     struct segment *active = segments_active(log);
     struct segment *spare = log->spare;
     struct shm_tail old;
     if (!spare || spare->seq != tail->seq ||
         !shm_slot_read(log->generation->view.control, active->seq, &old) || !old.sealed ||
-        old.base_offset != active->base_offset || old.position > active->reserved ||
+        old.base_offset != active->base_offset || old.position > active->allocated ||
         old.position < log->end_position || old.end_offset < log->end_offset ||
         tail->base_offset != old.end_offset)
-        return log_damage(log, "a roll does not fit");
+        return log_mark_corrupt(log, "a roll does not fit");
     spare->base_offset = tail->base_offset;
     log->spare = NULL;
     int rc = segments_push(log, spare);
     if (rc < 0)
-        return log_damage(log, "out of memory");
+        return log_mark_corrupt(log, "out of memory");
     active->end = old.position;
     active->next_offset = old.end_offset;
     shm_segment_unref(&log->generation->view.segments[active->seq % SHM_SLOTS]);
@@ -69,18 +69,18 @@ check_tail(struct log *log, const struct shm_tail *tail)
      * well. */
     log->flush_failed |= tail->state == SHM_STATE_OFFLINE;
     if ((tail->state == SHM_STATE_FENCED && !log->fencing) || tail->state == SHM_STATE_DELETED)
-        return log_damage(log, "its state was changed");
+        return log_mark_corrupt(log, "its state was changed");
     if (tail->seq != active->seq) {
-        int rc = note_roll(log, tail);
+        int rc = apply_roll(log, tail);
         if (rc < 0)
             return rc;
         active = segments_active(log);
     }
     if (tail->base_offset != active->base_offset || tail->position < log->end_position ||
         tail->end_offset < log->end_offset)
-        return log_damage(log, "its end went back");
-    if (tail->limit > active->reserved || tail->position > active->reserved)
-        return log_damage(log, "its end lies beyond the reservation");
+        return log_mark_corrupt(log, "its end went back");
+    if (tail->limit > active->allocated || tail->position > active->allocated)
+        return log_mark_corrupt(log, "its end lies beyond the reservation");
     return 0;
 }
 
@@ -89,15 +89,15 @@ log_tail(struct log *log, struct shm_tail *tail)
 {
     if (log->deleted)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
-    if (log->damaged || !log->generation)
-        return log_damage(log, "nothing could be started yet");
+    if (log->corrupt || !log->generation)
+        return log_mark_corrupt(log, "nothing could be started yet");
     /* Read before the end: a flush that is going on moves it up to an end that we see later. */
     int64_t durable = shm_durable_offset(&log->generation->view);
     int rc = shm_partition_tail(&log->generation->view, tail);
     if (rc < 0)
-        return log_damage(log, err_text());
+        return log_mark_corrupt(log, err_text());
     if (durable < 0 || durable > tail->end_offset)
-        return log_damage(log, "more is durable than there is");
+        return log_mark_corrupt(log, "more is durable than there is");
     rc = check_tail(log, tail);
     if (rc < 0)
         return rc;
@@ -108,20 +108,20 @@ log_tail(struct log *log, struct shm_tail *tail)
 }
 
 bool
-log_failed(int rc)
+log_is_maintenance_error(int rc)
 {
     return rc < 0 && rc != -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
 }
 
 int64_t
-log_visible(struct log *log, const struct shm_tail *tail, enum log_isolation isolation)
+log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation isolation)
 {
     int64_t end = tail->end_offset;
     if (isolation == LOG_READ_END)
         return end;
     if ((log->options.flags & SHM_FLAG_REPLICATED) && log->high_watermark < end)
         end = log->high_watermark;
-    if (isolation == LOG_READ_DURABLE && !log->memory) {
+    if (isolation == LOG_READ_DURABLE && !log->in_memory) {
         /* Acquire: pairs with flush.c's raise_durable(). */
         int64_t durable = atomic_load_explicit(
             &log->generation->view.control->durable_offset, memory_order_acquire);
@@ -132,7 +132,7 @@ log_visible(struct log *log, const struct shm_tail *tail, enum log_isolation iso
 }
 
 static struct segment *
-by_seq(struct log *log, int64_t seq)
+find_segment_by_seq(struct log *log, int64_t seq)
 {
     if (log->spare && log->spare->seq == seq)
         return log->spare;
@@ -146,7 +146,7 @@ by_seq(struct log *log, int64_t seq)
 static int
 map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
 {
-    struct segment *segment = by_seq(log, seq);
+    struct segment *segment = find_segment_by_seq(log, seq);
     if (!segment)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no segment %" PRId64, seq);
     char *path = segment_path(log, segment);
@@ -195,7 +195,7 @@ open_unlocked(
 static void
 source_kick(void *context)
 {
-    log_kick(context);
+    log_wake_maintenance(context);
 }
 
 struct shm_source

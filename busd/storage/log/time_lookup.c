@@ -7,31 +7,31 @@
 #include <inttypes.h>
 
 /* No batch may unpack to more than this while a timestamp is looked for. */
-enum { UNPACKED_BYTES_MAX = 256 * 1024 * 1024 };
+enum { DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024 };
 
 /* A search for a record by time. */
 struct search {
     struct log *log;
     int64_t timestamp;
-    int64_t bound; /* only records below this offset count */
-    bool newest;   /* not the first record of a batch that fits, but the first of its newest */
-    struct log_found *found;
+    int64_t limit_offset; /* only records below this offset count */
+    bool find_max; /* not the first record of a batch that fits, but the first of its newest */
+    struct timestamp_offset *found;
 };
 
 static int
-copy_batch(const struct walk *walk, struct buf *bytes)
+copy_batch(const struct batch_reader *reader, struct buf *bytes)
 {
-    size_t n = (size_t)(walk->position - walk->batch_position);
+    size_t n = (size_t)(reader->position - reader->batch_position);
     buf_clear(bytes);
     uint8_t *to = buf_extend(bytes, n);
-    return to ? walk_read(walk->fd, to, n, walk->batch_position) : err_no_memory();
+    return to ? pread_exact(reader->fd, to, n, reader->batch_position) : err_no_memory();
 }
 
 static bool
-fits(const struct search *search, const struct record *record)
+record_matches(const struct search *search, const struct record *record)
 {
     return record->timestamp >= search->timestamp && record->offset >= search->log->start_offset &&
-           record->offset < search->bound;
+           record->offset < search->limit_offset;
 }
 
 /* Looks at the records of a batch that was copied; 1 when one fits. */
@@ -44,14 +44,15 @@ search_records(struct search *search, const struct buf *bytes, struct buf *scrat
     int rc = batch_header_read(bytes->data, bytes->length, &header);
     if (rc == BATCH_OK)
         rc = batch_iter_init(
-            &iter, bytes->data, bytes->length, &header, scratch, UNPACKED_BYTES_MAX);
+            &iter, bytes->data, bytes->length, &header, scratch, DECOMPRESSED_BYTES_MAX);
     if (rc != 0)
         return rc < 0 ? rc : 0;
     bool any = false;
-    while ((!any || search->newest) && (rc = batch_iter_next(&iter, &record)) == 1) {
-        if (!fits(search, &record) || (any && record.timestamp <= search->found->timestamp))
+    while ((!any || search->find_max) && (rc = batch_iter_next(&iter, &record)) == 1) {
+        if (!record_matches(search, &record) ||
+            (any && record.timestamp <= search->found->timestamp))
             continue;
-        *search->found = (struct log_found){.offset = record.offset,
+        *search->found = (struct timestamp_offset){.offset = record.offset,
             .timestamp = record.timestamp,
             .leader_epoch = header.leader_epoch};
         any = true;
@@ -61,15 +62,15 @@ search_records(struct search *search, const struct buf *bytes, struct buf *scrat
 
 /* A damaged batch has no records that anybody can read, so the search passes over it. */
 static int
-search_batch(struct search *search, struct walk *walk)
+search_batch(struct search *search, struct batch_reader *reader)
 {
     struct buf bytes, scratch;
-    int rc = walk_crc_ok(walk);
+    int rc = batch_reader_crc_ok(reader);
     if (rc != 1)
         return rc;
     buf_init(&bytes);
     buf_init(&scratch);
-    rc = copy_batch(walk, &bytes);
+    rc = copy_batch(reader, &bytes);
     if (rc == 0)
         rc = search_records(search, &bytes, &scratch);
     buf_fini(&bytes);
@@ -91,18 +92,18 @@ covered_offset(const struct index *index)
 /* A bit that has changed within a time index may leave it plausible, and only its last entry was
  * looked at in the log. The batch that an entry speaks of has the time itself. */
 static bool
-is_true(struct log *log, struct segment *segment, const struct index_time_entry *entry)
+time_entry_is_valid(struct log *log, struct segment *segment, const struct index_time_entry *entry)
 {
-    struct walk walk;
-    int rc = log_locate(log, segment, entry->offset, &walk);
-    bool agrees = rc == WALK_BATCH && walk.batch.max_timestamp == entry->timestamp;
-    walk_fini(&walk);
-    return agrees;
+    struct batch_reader reader;
+    int rc = log_locate(log, segment, entry->offset, &reader);
+    bool valid = rc == READER_BATCH && reader.batch.max_timestamp == entry->timestamp;
+    batch_reader_fini(&reader);
+    return valid;
 }
 
 /* From which offset on records that late can lie in a segment; -1: nowhere. */
 static int64_t
-start_in(struct search *search, struct segment *segment)
+search_start_offset(struct search *search, struct segment *segment)
 {
     const struct index *index = &segment->index;
     struct index_files files = segment_index_files(search->log, segment);
@@ -114,7 +115,7 @@ start_in(struct search *search, struct segment *segment)
         if (covered_offset(index) > offset)
             offset = covered_offset(index);
     } else if (index_find_time(index, &files, search->timestamp, &entry) == 0 &&
-               entry.offset >= 0 && is_true(search->log, segment, &entry)) {
+               entry.offset >= 0 && time_entry_is_valid(search->log, segment, &entry)) {
         offset = entry.offset + 1;
     }
     return offset > search->log->start_offset ? offset : search->log->start_offset;
@@ -122,44 +123,45 @@ start_in(struct search *search, struct segment *segment)
 
 /* The next batch, whatever is destroyed before it. */
 static int
-next_batch(struct search *search, struct segment *segment, struct walk *walk)
+next_batch(struct search *search, struct segment *segment, struct batch_reader *reader)
 {
     int64_t from;
-    int rc = walk_next(walk);
-    if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == WALK_END && walk->position < walk->end))
+    int rc = batch_reader_next(reader);
+    if (rc != -BUS_ERR_CORRUPT_MESSAGE && !(rc == READER_END && reader->position < reader->end))
         return rc;
-    return log_skip(search->log, segment, walk, &from);
+    return log_skip_corrupt(search->log, segment, reader, &from);
 }
 
 /* The batch to begin with: if the offset itself lies in damage, the first one behind that. */
 static int
-first_batch(struct search *search, struct segment *segment, int64_t offset, struct walk *walk)
+first_batch(
+    struct search *search, struct segment *segment, int64_t offset, struct batch_reader *reader)
 {
-    int rc = log_locate(search->log, segment, offset, walk);
-    if (rc == -BUS_ERR_CORRUPT_MESSAGE && walk->window)
-        rc = walk->position < walk->end ? WALK_BATCH : WALK_END;
+    int rc = log_locate(search->log, segment, offset, reader);
+    if (rc == -BUS_ERR_CORRUPT_MESSAGE && reader->window)
+        rc = reader->position < reader->end ? READER_BATCH : READER_END;
     return rc;
 }
 
 static int
 search_segment(struct search *search, struct segment *segment)
 {
-    struct walk walk;
-    int rc = segment_index(search->log, segment);
+    struct batch_reader reader;
+    int rc = segment_load_index(search->log, segment);
     if (rc < 0)
         return rc;
-    int64_t offset = start_in(search, segment);
+    int64_t offset = search_start_offset(search, segment);
     if (offset < 0)
         return 0;
-    rc = first_batch(search, segment, offset, &walk);
+    rc = first_batch(search, segment, offset, &reader);
     int found = 0;
-    while (rc == WALK_BATCH && found == 0 && walk.batch.base_offset < search->bound) {
-        if (walk.batch.max_timestamp >= search->timestamp)
-            found = search_batch(search, &walk);
+    while (rc == READER_BATCH && found == 0 && reader.batch.base_offset < search->limit_offset) {
+        if (reader.batch.max_timestamp >= search->timestamp)
+            found = search_batch(search, &reader);
         if (found == 0)
-            rc = next_batch(search, segment, &walk);
+            rc = next_batch(search, segment, &reader);
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return found != 0 ? found : rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
 }
 
@@ -167,12 +169,12 @@ static int
 search_log(struct search *search)
 {
     struct log *log = search->log;
-    *search->found = (struct log_found){.offset = -1, .timestamp = -1, .leader_epoch = -1};
+    *search->found = (struct timestamp_offset){.offset = -1, .timestamp = -1, .leader_epoch = -1};
     for (size_t i = segments_find(log, log->start_offset); i < log->count; i++) {
-        if (log->segments[i]->base_offset >= search->bound)
+        if (log->segments[i]->base_offset >= search->limit_offset)
             break;
         int rc = search_segment(search, log->segments[i]);
-        segment_rest(log, log->segments[i]);
+        segment_close_file(log, log->segments[i]);
         if (rc != 0)
             return rc < 0 ? rc : 0;
     }
@@ -180,14 +182,14 @@ search_log(struct search *search)
 }
 
 int
-log_find_time(struct log *log, int64_t timestamp_ms, struct log_found *found)
+log_find_time(struct log *log, int64_t timestamp_ms, struct timestamp_offset *found)
 {
     struct search search = {.log = log, .timestamp = timestamp_ms, .found = found};
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0) {
-        search.bound = log_visible(log, &tail, LOG_READ_VISIBLE);
+        search.limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
         rc = search_log(&search);
     }
     pthread_mutex_unlock(&log->mutex);
@@ -197,14 +199,17 @@ log_find_time(struct log *log, int64_t timestamp_ms, struct log_found *found)
 /* Raises *max to the largest timestamp of the batch given last. Where the log starts within it, its
  * header may tell of a record that is gone. */
 static int
-max_time_of_batch(struct log *log, struct walk *walk, int64_t *max)
+batch_max_timestamp(struct log *log, struct batch_reader *reader, int64_t *max)
 {
-    struct log_found found = {.timestamp = walk->batch.max_timestamp};
-    struct search search = {
-        .log = log, .timestamp = *max, .bound = INT64_MAX, .newest = true, .found = &found};
-    int rc = walk->batch.count > 0 && found.timestamp > *max;
-    if (rc == 1 && walk->batch.base_offset < log->start_offset)
-        rc = search_batch(&search, walk);
+    struct timestamp_offset found = {.timestamp = reader->batch.max_timestamp};
+    struct search search = {.log = log,
+        .timestamp = *max,
+        .limit_offset = INT64_MAX,
+        .find_max = true,
+        .found = &found};
+    int rc = reader->batch.count > 0 && found.timestamp > *max;
+    if (rc == 1 && reader->batch.base_offset < log->start_offset)
+        rc = search_batch(&search, reader);
     if (rc == 1)
         *max = found.timestamp;
     return rc < 0 ? rc : 0;
@@ -212,43 +217,44 @@ max_time_of_batch(struct log *log, struct walk *walk, int64_t *max)
 
 /* The largest timestamp in a visible batch of a segment. */
 static int
-max_time(struct log *log, struct segment *segment, int64_t bound, int64_t *max)
+segment_max_timestamp(struct log *log, struct segment *segment, int64_t limit_offset, int64_t *max)
 {
-    struct walk walk;
-    int rc = segment_index(log, segment);
+    struct batch_reader reader;
+    int rc = segment_load_index(log, segment);
     if (rc < 0)
         return rc;
     const struct index *index = &segment->index;
     int64_t from = covered_offset(index);
-    bool covered = from >= 0 && from <= bound && segment->base_offset >= log->start_offset;
+    bool covered = from >= 0 && from <= limit_offset && segment->base_offset >= log->start_offset;
     if (covered && index->max_timestamp > *max)
         *max = index->max_timestamp;
     if (covered && index->complete)
         return 0;
     if (!covered)
         from = segment->base_offset;
-    rc = log_locate(log, segment, from > log->start_offset ? from : log->start_offset, &walk);
-    while (rc == WALK_BATCH && walk.batch.base_offset < bound) {
-        rc = max_time_of_batch(log, &walk, max);
+    rc = log_locate(log, segment, from > log->start_offset ? from : log->start_offset, &reader);
+    while (rc == READER_BATCH && reader.batch.base_offset < limit_offset) {
+        rc = batch_max_timestamp(log, &reader, max);
         if (rc == 0)
-            rc = walk_next(&walk);
+            rc = batch_reader_next(&reader);
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
 }
 
 int
-log_find_max_time(struct log *log, struct log_found *found)
+log_find_max_time(struct log *log, struct timestamp_offset *found)
 {
     struct search search = {.log = log, .timestamp = -1, .found = found};
     struct shm_tail tail;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0) {
-        search.bound = log_visible(log, &tail, LOG_READ_VISIBLE);
+        search.limit_offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
         for (size_t i = segments_find(log, log->start_offset); rc == 0 && i < log->count; i++) {
-            rc = max_time(log, log->segments[i], search.bound, &search.timestamp);
-            segment_rest(log, log->segments[i]);
+            rc = segment_max_timestamp(
+                log, log->segments[i], search.limit_offset, &search.timestamp);
+            segment_close_file(log, log->segments[i]);
         }
         if (rc == 0)
             rc = search_log(&search);
@@ -262,17 +268,17 @@ log_find_epoch(struct log *log, int64_t offset, int32_t *leader_epoch)
 {
     struct shm_tail tail;
     struct segment *segment;
-    struct walk walk = {0};
+    struct batch_reader reader = {0};
     pthread_mutex_lock(&log->mutex);
     *leader_epoch = log->options.leader_epoch;
     int rc = log_tail(log, &tail);
     if (rc == 0)
         rc = log_check_range(log, &tail, offset);
     if (rc == 0 && offset < tail.end_offset)
-        rc = log_locate_any(log, offset, &segment, &walk);
-    if (rc == WALK_BATCH)
-        *leader_epoch = walk.batch.leader_epoch;
-    walk_fini(&walk);
+        rc = log_locate_any(log, offset, &segment, &reader);
+    if (rc == READER_BATCH)
+        *leader_epoch = reader.batch.leader_epoch;
+    batch_reader_fini(&reader);
     pthread_mutex_unlock(&log->mutex);
     return rc < 0 ? rc : 0;
 }

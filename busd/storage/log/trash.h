@@ -24,6 +24,6 @@ void trash_add(const struct log *log, int64_t base_offset);
 void trash_add_file(const struct log *log, const char *name);
 
 /** After segments have lost their names and were closed: wakes the remover. */
-void trash_tell(const struct log *log);
+void trash_wake_deleter(const struct log *log);
 
 #endif

@@ -17,29 +17,29 @@
 #include <pthread.h>
 #include <stdint.h>
 
-enum { UPKEEP_ID_BYTES = 16 };
+enum { BOOT_ID_BYTES = 16 };
 
-struct upkeep {
+struct clock_monitor {
     pthread_mutex_t mutex; /* guards all below */
-    struct walltime time;
+    struct clock_history history;
     char *path; /* owned */
-    uint8_t boot_id[UPKEEP_ID_BYTES];
+    uint8_t boot_id[BOOT_ID_BYTES];
 };
 
 /** Reads what is known of the clock. A damaged file is told and forgotten. 0 or a failure. */
-int upkeep_init(struct upkeep *upkeep, const char *data_folder);
+int clock_monitor_init(struct clock_monitor *monitor, const char *data_dir);
 
 /** Releases it. Also when zeroed. */
-void upkeep_fini(struct upkeep *upkeep);
+void clock_monitor_fini(struct clock_monitor *monitor);
 
 /** Looks at the clocks; a jump is told in the trace and noted on disk. Thread: any. Blocks: disk.
  */
-void upkeep_look(struct upkeep *upkeep);
+void clock_monitor_poll(struct clock_monitor *monitor);
 
 /** Returns a clock that compensates for the jumps seen by the monitor, which it borrows. */
-struct age_clock clock_monitor_age_clock(struct upkeep *upkeep);
+struct age_clock clock_monitor_age_clock(struct clock_monitor *monitor);
 
 /** The settings of busd that the store goes by. */
-struct store_upkeep upkeep_settings(const struct settings *settings);
+struct maintenance_config maintenance_config_from_settings(const struct settings *settings);
 
 #endif

@@ -17,18 +17,18 @@
 /* ---- a job ---------------------------------------------------------------------------------- */
 
 static int
-copy_sources(struct clean_job *job, const struct log_facts *facts)
+copy_sources(struct cleaner_job *job, const struct cleanup_snapshot *snapshot)
 {
-    const struct store_facts *segments = facts->log.segments;
+    const struct segment_stats *segments = snapshot->log.segments;
     size_t count = 0;
-    while (count < facts->log.count && segments[count].next_offset <= job->dirty_offset)
+    while (count < snapshot->log.count && segments[count].next_offset <= job->dirty_offset)
         count++;
     job->sources = calloc(count > 0 ? count : 1, sizeof *job->sources);
     if (!job->sources)
         return err_no_memory();
     job->source_count = count;
     for (size_t i = 0; i < count; i++) {
-        job->sources[i] = (struct clean_source){.base_offset = segments[i].base_offset,
+        job->sources[i] = (struct cleaner_source){.base_offset = segments[i].base_offset,
             .next_offset = segments[i].next_offset,
             .bytes = segments[i].bytes,
             .closed_ms = segments[i].closed_ms};
@@ -41,77 +41,79 @@ copy_sources(struct clean_job *job, const struct log_facts *facts)
 }
 
 static int
-open_folder(struct clean_job *job, const struct log *log)
+open_dir(struct cleaner_job *job, const struct log *log)
 {
-    job->folder = open(log->folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (job->folder < 0)
-        return err_sys(errno, "open the folder %s", log->folder);
-    snprintf(job->path, sizeof job->path, "/proc/self/fd/%d", job->folder);
+    job->dir_fd = open(log->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (job->dir_fd < 0)
+        return err_sys(errno, "open the folder %s", log->dir);
+    snprintf(job->path, sizeof job->path, "/proc/self/fd/%d", job->dir_fd);
     snprintf(job->name, sizeof job->name, "%s-%" PRId32, log->topic, log->options.partition);
     return 0;
 }
 
 static void
-fill_settings(struct clean_job *job, const struct log *log, const struct store_upkeep *upkeep)
+fill_settings(
+    struct cleaner_job *job, const struct log *log, const struct maintenance_config *config)
 {
-    bool memory = log->memory;
+    bool memory = log->in_memory;
     job->sync = !memory;
-    job->interval = log->options.index_interval_bytes;
+    job->index_interval_bytes = log->options.index_interval_bytes;
     job->segment_bytes = log->options.segment_bytes;
     job->reserve_bytes = memory ? 0 : log->options.preallocate_bytes;
-    job->map_bytes = upkeep->dedupe_bytes;
-    job->filter.producer_before_ms = age_cutoff(&log->store->options.clock, upkeep->producer_ms);
-    job->rate = upkeep->bytes_per_second_max > 0 ? upkeep->bytes_per_second_max : INT64_MAX;
-    job->busy_rate = upkeep->busy_bytes_per_second;
-    job->pace = &log->store->pace;
-    job->stop = &log->store->stopping;
-    job->news = &log->store->news;
+    job->map_bytes = config->dedupe_bytes;
+    job->filter.producer_cutoff_ms =
+        age_cutoff(&log->manager->options.clock, config->producer_expiration_ms);
+    job->max_rate = config->bytes_per_second_max > 0 ? config->bytes_per_second_max : INT64_MAX;
+    job->busy_rate = config->busy_bytes_per_second;
+    job->throttler = &log->manager->throttler;
+    job->stop = &log->manager->stopping;
+    job->signals = &log->manager->cleaner_signals;
 }
 
 static int
-job_new(struct log *log, const struct log_facts *facts, const struct store_dirt *dirt,
-    struct clean_job **job)
+job_new(struct log *log, const struct cleanup_snapshot *snapshot,
+    const struct cleanable_range *cleanable, struct cleaner_job **job)
 {
     *job = NULL;
-    struct clean_job *fresh = calloc(1, sizeof *fresh);
-    if (!fresh)
+    struct cleaner_job *new_job = calloc(1, sizeof *new_job);
+    if (!new_job)
         return err_no_memory();
-    fresh->log = log;
-    fresh->folder = -1;
-    fresh->clean_offset = facts->log.clean_offset;
-    fresh->asked = facts->asked;
-    fresh->asked_offset = facts->asked_offset;
-    fresh->left_offset = facts->left_offset;
-    fresh->dirty_offset = dirt->end_offset;
-    fresh->dirt = *dirt;
-    clean_filter_init(&fresh->filter);
-    int rc = copy_sources(fresh, facts);
+    new_job->log = log;
+    new_job->dir_fd = -1;
+    new_job->clean_offset = snapshot->log.clean_offset;
+    new_job->requested = snapshot->requested;
+    new_job->requested_offset = snapshot->requested_offset;
+    new_job->skipped_offset = snapshot->left_offset;
+    new_job->dirty_offset = cleanable->end_offset;
+    new_job->cleanable = *cleanable;
+    cleaner_filter_init(&new_job->filter);
+    int rc = copy_sources(new_job, snapshot);
     if (rc == 0)
-        rc = open_folder(fresh, log);
+        rc = open_dir(new_job, log);
     if (rc < 0)
-        clean_job_free(&fresh);
+        cleaner_job_free(&new_job);
     else
-        *job = fresh;
+        *job = new_job;
     return rc;
 }
 
 /* ---- the choice ----------------------------------------------------------------------------- */
 
-enum { FAILED_REST_MS = 60000 }; /* so long others come first */
+enum { FAILURE_BACKOFF_MS = 60000 }; /* so long others come first */
 
-struct choice {
-    struct store *store;
-    struct store_upkeep upkeep;
-    bool rests;     /* the best so far failed lately */
-    double urgency; /* of the best so far */
+struct selection {
+    struct log_manager *manager;
+    struct maintenance_config config;
+    bool in_backoff; /* the best so far failed lately */
+    double priority; /* of the best so far */
 };
 
 /* What was flushed is not looked at again by a recovery, so it may be rewritten. */
 static int64_t
-limit_of(struct log *log)
+cleanable_limit(struct log *log)
 {
-    struct store_checkpoint saved = log_saved(log);
-    int64_t limit = saved.generation > 0 ? saved.segment_base : 0;
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    int64_t limit = checkpoint.generation > 0 ? checkpoint.segment_base : 0;
     if (log->options.flags & SHM_FLAG_REPLICATED && log->high_watermark < limit)
         limit = log->high_watermark;
     return limit;
@@ -120,135 +122,141 @@ limit_of(struct log *log)
 /* Whether it comes after those that did not fail lately: what stands in its way may stay, and would
  * keep all others from being compacted. */
 static bool
-rests(struct log *log, const struct log_facts *facts)
+is_in_backoff(struct log *log, const struct cleanup_snapshot *snapshot)
 {
     pthread_mutex_lock(&log->mutex);
-    int64_t failed_ms = log->cleaning.failed_ms;
+    int64_t failed_ms = log->cleaner.failed_ms;
     pthread_mutex_unlock(&log->mutex);
-    return !facts->asked && failed_ms > 0 && clock_mono_ms() - failed_ms < FAILED_REST_MS;
+    return !snapshot->requested && failed_ms > 0 &&
+           clock_mono_ms() - failed_ms < FAILURE_BACKOFF_MS;
 }
 
 /* A job on this log in the place of the one chosen so far. */
 static void
-prefer(struct choice *choice, struct log *log, const struct log_facts *facts,
-    const struct store_dirt *dirt)
+select_log(struct selection *selection, struct log *log, const struct cleanup_snapshot *snapshot,
+    const struct cleanable_range *cleanable)
 {
-    struct store *store = choice->store;
-    struct clean_job *job;
-    if (job_new(log, facts, dirt, &job) < 0) {
+    struct log_manager *manager = selection->manager;
+    struct cleaner_job *job;
+    if (job_new(log, snapshot, cleanable, &job) < 0) {
         trace(TRACE_ERROR, "%s-%" PRId32 ": compaction: %s", log->topic, log->options.partition,
             err_text());
         return;
     }
-    fill_settings(job, log, &choice->upkeep);
-    choice->rests = rests(log, facts);
-    choice->urgency = dirt->urgency;
-    pthread_mutex_lock(&store->cleaning);
-    clean_job_free(&store->job);
-    store->job = job;
-    pthread_mutex_unlock(&store->cleaning);
+    fill_settings(job, log, &selection->config);
+    selection->in_backoff = is_in_backoff(log, snapshot);
+    selection->priority = cleanable->priority;
+    pthread_mutex_lock(&manager->job_lock);
+    cleaner_job_free(&manager->job);
+    manager->job = job;
+    pthread_mutex_unlock(&manager->job_lock);
 }
 
 /* Whether `offset` is behind all that somebody wants compacted. */
 static bool
-is_enough(const struct log_facts *facts, int64_t offset)
+covers_request(const struct cleanup_snapshot *snapshot, int64_t offset)
 {
-    return !facts->asked || facts->asked_offset <= facts->log.log_start_offset ||
-           facts->asked_offset <= offset;
+    return !snapshot->requested || snapshot->requested_offset <= snapshot->log.log_start_offset ||
+           snapshot->requested_offset <= offset;
 }
 
 /* Up to here segments are closed and followed. */
 static int64_t
-followed_offset(const struct log_facts *facts)
+indexed_offset(const struct cleanup_snapshot *snapshot)
 {
-    size_t count = facts->log.count;
-    return count > 0 ? facts->log.segments[count - 1].next_offset : 0;
+    size_t count = snapshot->log.count;
+    return count > 0 ? snapshot->log.segments[count - 1].next_offset : 0;
 }
 
 /* Comes back with the next pass; whoever waits does not wait for the flusher's time. */
 static void
-look_again(struct log *log, bool followed)
+retry_selection(struct log *log, bool indexed)
 {
-    const struct store_options *options = &log->store->options;
+    const struct log_manager_options *options = &log->manager->options;
     pthread_mutex_lock(&log->mutex);
-    bool hurry = followed && log->cleaning.hurry;
-    log->cleaning.hurry = log->cleaning.hurry && !hurry;
+    bool wake_flusher = indexed && log->cleaner.needs_flush;
+    log->cleaner.needs_flush = log->cleaner.needs_flush && !wake_flusher;
     pthread_mutex_unlock(&log->mutex);
     /* Release: pairs with clean_choose(). */
-    atomic_store_explicit(&log->store->asked, true, memory_order_release);
-    if (hurry && options->wake_flusher)
+    atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
+    if (wake_flusher && options->wake_flusher)
         options->wake_flusher(options->context);
 }
 
 static void
-note_dirt(struct log *log, const struct log_facts *facts, const struct store_dirt *dirt)
+record_evaluation(struct log *log, const struct cleanup_snapshot *snapshot,
+    const struct cleanable_range *cleanable)
 {
-    int64_t all = dirt->clean_bytes + dirt->dirty_bytes;
+    int64_t all = cleanable->clean_bytes + cleanable->dirty_bytes;
     pthread_mutex_lock(&log->mutex);
-    log->cleaning.dirty_ratio = all > 0 ? (double)dirt->dirty_bytes / (double)all : 0;
-    if (!dirt->due && facts->asked)
-        log->cleaning.asked = false;
-    if (!dirt->due)
-        log->cleaning.again = false;
+    log->cleaner.dirty_ratio = all > 0 ? (double)cleanable->dirty_bytes / (double)all : 0;
+    if (!cleanable->due && snapshot->requested)
+        log->cleaner.requested = false;
+    if (!cleanable->due)
+        log->cleaner.needs_another_pass = false;
     pthread_mutex_unlock(&log->mutex);
 }
 
 static bool
-is_better(const struct choice *choice, const struct store_dirt *dirt, bool rests)
+is_better(
+    const struct selection *selection, const struct cleanable_range *cleanable, bool in_backoff)
 {
-    return rests == choice->rests ? dirt->urgency > choice->urgency : choice->rests;
+    return in_backoff == selection->in_backoff ? cleanable->priority > selection->priority
+                                               : selection->in_backoff;
 }
 
-struct store_dirt
-compaction_evaluate(
-    const struct age_clock *clock, const struct log_rules *rules, const struct store_facts_log *log)
+struct cleanable_range
+compaction_find_range(
+    const struct age_clock *clock, const struct cleanup_config *rules, const struct log_stats *log)
 {
-    struct clean_rules limits = {.compact = rules->compact,
-        .asked = log->asked,
+    struct compaction_policy limits = {.compact = rules->compact,
+        .requested = log->requested,
         .dirty_ratio = rules->dirty_ratio,
-        .young_ms = rules->min_lag_ms > 0 ? age_cutoff(clock, rules->min_lag_ms) : INT64_MAX,
-        .overdue_ms = age_cutoff(clock, rules->max_lag_ms),
+        .min_lag_cutoff_ms =
+            rules->min_lag_ms > 0 ? age_cutoff(clock, rules->min_lag_ms) : INT64_MAX,
+        .max_lag_cutoff_ms = age_cutoff(clock, rules->max_lag_ms),
         .clean_offset = log->clean_offset,
         .limit_offset = log->limit_offset};
-    struct store_dirt range;
-    clean_assess(&limits, log->segments, log->count, &range);
+    struct cleanable_range range;
+    compaction_evaluate(&limits, log->segments, log->count, &range);
     int64_t now_ms = age_cutoff(clock, 0);
-    range.horizon_ms = clean_horizon_ms(now_ms, rules->delete_retention_ms);
+    range.horizon_ms = compaction_delete_horizon_ms(now_ms, rules->delete_retention_ms);
     /* A delete horizon was set delete.retention.ms in advance, by the wall clock of that time. */
     int64_t cutoff_ms = age_cutoff(clock, rules->delete_retention_ms);
-    range.passed_ms = cutoff_ms == INT64_MIN
-                          ? INT64_MIN
-                          : clean_horizon_ms(cutoff_ms, rules->delete_retention_ms);
+    range.horizon_cutoff_ms = cutoff_ms == INT64_MIN ? INT64_MIN
+                                                     : compaction_delete_horizon_ms(
+                                                           cutoff_ms, rules->delete_retention_ms);
     return range;
 }
 
 static void
-look_at(struct choice *choice, struct log *log)
+evaluate_log(struct selection *selection, struct log *log)
 {
-    struct log_facts facts;
-    struct store_dirt dirt = {0};
-    if (log_collect_facts(log, &facts) < 0)
+    struct cleanup_snapshot snapshot;
+    struct cleanable_range cleanable = {0};
+    if (log_cleanup_snapshot(log, &snapshot) < 0)
         return;
-    facts.log.limit_offset = limit_of(log);
-    bool followed = is_enough(&facts, followed_offset(&facts));
-    if (followed && is_enough(&facts, facts.log.limit_offset)) {
-        dirt = compaction_evaluate(&log->store->options.clock, &facts.rules, &facts.log);
-        note_dirt(log, &facts, &dirt);
-        if (dirt.due && is_better(choice, &dirt, rests(log, &facts))) {
+    snapshot.log.limit_offset = cleanable_limit(log);
+    bool indexed = covers_request(&snapshot, indexed_offset(&snapshot));
+    if (indexed && covers_request(&snapshot, snapshot.log.limit_offset)) {
+        cleanable =
+            compaction_find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
+        record_evaluation(log, &snapshot, &cleanable);
+        if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
             /* Of a producer's batches it leaves the last one only. */
-            if (telling_last(log, dirt.end_offset))
-                prefer(choice, log, &facts, &dirt);
+            if (producer_scan_before_delete(log, cleanable.end_offset))
+                select_log(selection, log, &snapshot, &cleanable);
             else
-                look_again(log, followed);
+                retry_selection(log, indexed);
         }
     } else {
-        look_again(log, followed);
+        retry_selection(log, indexed);
     }
-    free(facts.segments);
+    free(snapshot.segments);
 }
 
 static int
-not_compacted(const struct log *log)
+not_compacted_error(const struct log *log)
 {
     return err_set(BUS_ERR_POLICY_VIOLATION,
         "%s-%" PRId32 " is not compacted: its cleanup.policy lacks compact", log->topic,
@@ -257,12 +265,12 @@ not_compacted(const struct log *log)
 
 /* Why what somebody asked for cannot be begun; 0: it will be. Under log->mutex. */
 static int
-obstacle(struct log *log)
+check_can_compact(struct log *log)
 {
     struct shm_tail tail;
-    if (!log->options.rules.compact)
-        return not_compacted(log);
-    if (log->cleaning.stuck)
+    if (!log->options.cleanup.compact)
+        return not_compacted_error(log);
+    if (log->cleaner.swap_failed)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
             "a compaction was cut off half-way: the next start of busd finishes it");
     int rc = log_tail(log, &tail);
@@ -271,154 +279,155 @@ obstacle(struct log *log)
     if (tail.state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_PARTITION_OFFLINE, "it is offline: a flush failed; see busd's log");
     /* Without another segment the one that is written is not closed. */
-    bool closed = segments_active(log)->base_offset >= log->cleaning.asked_offset;
+    bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
     if (!closed && log->disk_full && !log->spare)
-        return err_set(BUS_ERR_DISK_FULL, "the disk is full: make space in %s", log->folder);
+        return err_set(BUS_ERR_DISK_FULL, "the disk is full: make space in %s", log->dir);
     return 0;
 }
 
 /* Nobody waits for what will not come. Under log->mutex. */
 static void
-answer_asked(struct log *log)
+fail_impossible_request(struct log *log)
 {
-    struct log_cleaning *cleaning = &log->cleaning;
-    if (!cleaning->asked || obstacle(log) == 0)
+    struct cleaner_state *state = &log->cleaner;
+    if (!state->requested || check_can_compact(log) == 0)
         return;
-    cleaning->asked = false;
-    cleaning->ended_ms = clock_wall_ms();
-    snprintf(cleaning->failure, sizeof cleaning->failure, "%s", err_text());
+    state->requested = false;
+    state->ended_ms = clock_wall_ms();
+    snprintf(state->failure, sizeof state->failure, "%s", err_text());
 }
 
 static void
-set_awaited(struct store *store, bool awaited)
+set_urgent(struct log_manager *manager, bool urgent)
 {
     /* Relaxed: it changes the cleaner's pace, and nothing else. */
-    atomic_store_explicit(&store->news.awaited, awaited, memory_order_relaxed);
+    atomic_store_explicit(&manager->cleaner_signals.urgent, urgent, memory_order_relaxed);
 }
 
 static void
-visit(void *context, struct log *log)
+visit_log(void *context, struct log *log)
 {
-    struct choice *choice = context;
-    pthread_mutex_lock(&log->service);
+    struct selection *selection = context;
+    pthread_mutex_lock(&log->maintenance_lock);
     pthread_mutex_lock(&log->mutex);
-    answer_asked(log);
-    if (log->cleaning.asked)
-        set_awaited(log->store, true);
-    bool candidate = log->options.rules.compact && log->cleaning.swap.base_offset < 0 &&
-                     log->generation && !log->damaged;
+    fail_impossible_request(log);
+    if (log->cleaner.requested)
+        set_urgent(log->manager, true);
+    bool candidate = log->options.cleanup.compact && log->cleaner.swap.base_offset < 0 &&
+                     log->generation && !log->corrupt;
     pthread_mutex_unlock(&log->mutex);
     if (candidate)
-        look_at(choice, log);
-    pthread_mutex_unlock(&log->service);
+        evaluate_log(selection, log);
+    pthread_mutex_unlock(&log->maintenance_lock);
 }
 
 /* Hands the chosen job to the cleaner. */
 static void
-hand_over(struct store *store)
+start_selected_job(struct log_manager *manager)
 {
-    const struct store_options *options = &store->options;
-    pthread_mutex_lock(&store->cleaning);
-    struct clean_job *job = store->job;
+    const struct log_manager_options *options = &manager->options;
+    pthread_mutex_lock(&manager->job_lock);
+    struct cleaner_job *job = manager->job;
     if (job && !job->log)
-        clean_job_free(&store->job);
+        cleaner_job_free(&manager->job);
     else if (job)
-        job->state = CLEAN_READING;
-    pthread_mutex_unlock(&store->cleaning);
+        job->phase = CLEANER_READING;
+    pthread_mutex_unlock(&manager->job_lock);
     if (job && options->wake_cleaner)
         options->wake_cleaner(options->context);
 }
 
 void
-clean_choose(struct store *store)
+compaction_schedule(struct log_manager *manager)
 {
-    struct choice choice = {.store = store, .rests = true, .urgency = -1};
+    struct selection selection = {.manager = manager, .in_backoff = true, .priority = -1};
     int64_t now_ms = clock_mono_ms();
-    pthread_mutex_lock(&store->mutex);
-    choice.upkeep = store->upkeep;
-    pthread_mutex_unlock(&store->mutex);
-    pthread_mutex_lock(&store->cleaning);
-    bool busy = store->job != NULL;
-    pthread_mutex_unlock(&store->cleaning);
-    if (busy || !choice.upkeep.clean ||
-        atomic_load_explicit(&store->stopping, memory_order_relaxed))
+    pthread_mutex_lock(&manager->mutex);
+    selection.config = manager->config;
+    pthread_mutex_unlock(&manager->mutex);
+    pthread_mutex_lock(&manager->job_lock);
+    bool busy = manager->job != NULL;
+    pthread_mutex_unlock(&manager->job_lock);
+    if (busy || !selection.config.cleaner_enabled ||
+        atomic_load_explicit(&manager->stopping, memory_order_relaxed))
         return;
     /* Acq_rel: pairs with whoever asks. */
-    bool asked = atomic_exchange_explicit(&store->asked, false, memory_order_acq_rel);
-    if (!asked && now_ms < store->choose_ms)
+    bool requested =
+        atomic_exchange_explicit(&manager->compaction_requested, false, memory_order_acq_rel);
+    if (!requested && now_ms < manager->next_selection_ms)
         return;
-    store->choose_ms = now_ms + choice.upkeep.backoff_ms;
-    set_awaited(store, false);
-    store_each(store, visit, &choice);
-    hand_over(store);
+    manager->next_selection_ms = now_ms + selection.config.backoff_ms;
+    set_urgent(manager, false);
+    log_manager_for_each(manager, visit_log, &selection);
+    start_selected_job(manager);
 }
 
 void
-clean_note_growth(struct log *log, int64_t bytes)
+compaction_record_append(struct log *log, int64_t bytes)
 {
-    struct clean_news *news = &log->store->news;
-    atomic_store_explicit(&news->appended_ms, clock_mono_ms(), memory_order_relaxed);
-    if (log->options.rules.compact)
-        atomic_fetch_add_explicit(&news->compacted_bytes, bytes, memory_order_relaxed);
+    struct cleaner_signals *signals = &log->manager->cleaner_signals;
+    atomic_store_explicit(&signals->appended_ms, clock_mono_ms(), memory_order_relaxed);
+    if (log->options.cleanup.compact)
+        atomic_fetch_add_explicit(&signals->compacted_bytes, bytes, memory_order_relaxed);
 }
 
 /* ---- the end of a job ----------------------------------------------------------------------- */
 
 bool
-clean_waits(struct log *log)
+compaction_needs_maintenance(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->cleaning);
-    const struct clean_job *job = store->job;
-    bool waits =
-        job && job->log == log && (job->state == CLEAN_INSTALL || job->state == CLEAN_ENDED);
-    pthread_mutex_unlock(&store->cleaning);
-    return waits;
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->job_lock);
+    const struct cleaner_job *job = manager->job;
+    bool pending = job && job->log == log &&
+                   (job->phase == CLEANER_INSTALLING || job->phase == CLEANER_FINISHED);
+    pthread_mutex_unlock(&manager->job_lock);
+    return pending;
 }
 
 void
-clean_forget(struct log *log)
+compaction_detach(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->cleaning);
-    bool mine = store->job && store->job->log == log;
-    if (mine) {
-        store->job->log = NULL;
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->job_lock);
+    bool owns_job = manager->job && manager->job->log == log;
+    if (owns_job) {
+        manager->job->log = NULL;
         /* Relaxed: the job alone is looked at because of it. */
-        atomic_store_explicit(&store->job->cancelled, true, memory_order_relaxed);
+        atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
     }
-    pthread_mutex_unlock(&store->cleaning);
-    if (mine && store->options.wake_cleaner)
-        store->options.wake_cleaner(store->options.context);
+    pthread_mutex_unlock(&manager->job_lock);
+    if (owns_job && manager->options.wake_cleaner)
+        manager->options.wake_cleaner(manager->options.context);
 }
 
 void
-clean_cancel(struct log *log)
+compaction_cancel(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->cleaning);
-    if (store->job && store->job->log == log)
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->job_lock);
+    if (manager->job && manager->job->log == log)
         /* Relaxed: the job alone is looked at because of it. */
-        atomic_store_explicit(&store->job->cancelled, true, memory_order_relaxed);
-    pthread_mutex_unlock(&store->cleaning);
+        atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
+    pthread_mutex_unlock(&manager->job_lock);
 }
 
 static void
-tell(struct log *log, const struct clean_job *job)
+report_result(struct log *log, const struct cleaner_job *job)
 {
-    struct log_cleaning *cleaning = &log->cleaning;
+    struct cleaner_state *state = &log->cleaner;
     bool quiet =
         job->result == -BUS_ERR_RESOURCE_NOT_FOUND || job->result == -BUS_ERR_DAEMON_UNAVAILABLE;
-    if (job->result < 0 && !quiet && !cleaning->told)
-        trace(
-            TRACE_ERROR, "%s: compaction failed, the old segments stay: %s", job->name, job->text);
+    if (job->result < 0 && !quiet && !state->logged_error)
+        trace(TRACE_ERROR, "%s: compaction failed, the old segments stay: %s", job->name,
+            job->error_text);
     if (job->result == 0)
         trace(TRACE_INFO,
             "%s: compacted up to offset %" PRId64 " in %" PRId64 " ms: %" PRId64 " -> %" PRId64
             " bytes, %" PRId64 " records removed",
-            job->name, job->up_to, (clock_mono_ns() - job->began_ns) / 1000000, job->bytes_before,
-            job->bytes_after, job->filter.dropped);
-    cleaning->told = job->result < 0 && !quiet;
+            job->name, job->map_end_offset, (clock_mono_ns() - job->start_ns) / 1000000,
+            job->bytes_before, job->bytes_after, job->filter.dropped);
+    state->logged_error = job->result < 0 && !quiet;
 }
 
 /* Bytes of the closed segments up to `offset`. Under log->mutex. */
@@ -434,15 +443,15 @@ bytes_up_to(struct log *log, int64_t offset)
 
 /* What the cleaner found damaged is looked at again by those who read it. */
 static void
-doubt_damaged(struct log *log, const struct clean_job *job)
+invalidate_verified_ranges(struct log *log, const struct cleaner_job *job)
 {
     for (size_t i = 0; i < job->source_count; i++) {
         int64_t base_offset = job->sources[i].base_offset;
-        if (!job->sources[i].left_alone || log->count == 0 ||
+        if (!job->sources[i].skipped || log->count == 0 ||
             base_offset < log->segments[0]->base_offset)
             continue;
         struct segment *segment = log->segments[segments_find(log, base_offset)];
-        segment->verified = (struct spans){0};
+        segment->verified = (struct range_set){0};
     }
 }
 
@@ -450,89 +459,89 @@ doubt_damaged(struct log *log, const struct clean_job *job)
  * now has to be compacted with the keys of all that follow it: the log is dirty from there on. It
  * may have been joined with others since, or be gone, and then the next one may be such a one. */
 static void
-note_left(struct log_cleaning *cleaning, const struct clean_job *job)
+update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job)
 {
     MUST(job->result == 0);
-    int64_t before = cleaning->left_offset, left = -1;
-    const struct clean_source *healed = NULL;
+    int64_t previous = state->skipped_offset, skipped = -1;
+    const struct cleaner_source *recovered = NULL;
     for (size_t i = job->source_count; i > 0; i--) {
-        const struct clean_source *source = &job->sources[i - 1];
-        if (source->left_alone)
-            left = source->base_offset;
-        if (before >= 0 && source->next_offset > before)
-            healed = source;
+        const struct cleaner_source *source = &job->sources[i - 1];
+        if (source->skipped)
+            skipped = source->base_offset;
+        if (previous >= 0 && source->next_offset > previous)
+            recovered = source;
     }
-    cleaning->left_offset = left;
-    if (!healed || healed->left_alone)
+    state->skipped_offset = skipped;
+    if (!recovered || recovered->skipped)
         return;
-    if (before < healed->base_offset)
-        before = healed->base_offset;
-    if (before >= job->up_to) { /* this run did not come so far */
-        cleaning->left_offset = left >= 0 && left < before ? left : before;
+    if (previous < recovered->base_offset)
+        previous = recovered->base_offset;
+    if (previous >= job->map_end_offset) { /* this run did not come so far */
+        state->skipped_offset = skipped >= 0 && skipped < previous ? skipped : previous;
         return;
     }
-    cleaning->clean_offset = before;
-    cleaning->again = true;
+    state->clean_offset = previous;
+    state->needs_another_pass = true;
 }
 
 /* A pass that goes on where the last one had to end adds to its figures. */
 static void
-note_figures(struct log_cleaning *cleaning, const struct clean_job *job)
+update_totals(struct cleaner_state *state, const struct cleaner_job *job)
 {
-    int64_t freed = cleaning->again ? cleaning->bytes_before - cleaning->bytes_after : 0;
-    cleaning->bytes_before = freed + job->bytes_before;
-    cleaning->bytes_after = job->bytes_after;
-    cleaning->dropped = (cleaning->again ? cleaning->dropped : 0) + job->filter.dropped;
+    int64_t freed = state->needs_another_pass ? state->bytes_before - state->bytes_after : 0;
+    state->bytes_before = freed + job->bytes_before;
+    state->bytes_after = job->bytes_after;
+    state->dropped = (state->needs_another_pass ? state->dropped : 0) + job->filter.dropped;
 }
 
 static void
-note_end(struct log *log, struct clean_job *job)
+record_result(struct log *log, struct cleaner_job *job)
 {
-    struct log_cleaning *cleaning = &log->cleaning;
+    struct cleaner_state *state = &log->cleaner;
     pthread_mutex_lock(&log->mutex);
     /* There may be more keys than the map holds, or somebody may have asked for more since. */
     bool is_done =
-        job->result < 0 || (!job->map_full && cleaning->asked_offset <= job->asked_offset);
-    cleaning->asked = cleaning->asked && !(job->asked && is_done);
+        job->result < 0 || (!job->map_full && state->requested_offset <= job->requested_offset);
+    state->requested = state->requested && !(job->requested && is_done);
     job->bytes_after = bytes_up_to(log, job->dirty_offset);
-    doubt_damaged(log, job);
+    invalidate_verified_ranges(log, job);
     if (job->result == 0) {
-        cleaning->clean_offset = job->up_to;
-        cleaning->runs++;
-        note_figures(cleaning, job);
-        cleaning->again = job->map_full;
-        note_left(cleaning, job);
+        state->clean_offset = job->map_end_offset;
+        state->runs++;
+        update_totals(state, job);
+        state->needs_another_pass = job->map_full;
+        update_skipped_offset(state, job);
     }
-    cleaning->failed_ms = job->result < 0 ? clock_mono_ms() : 0;
-    cleaning->ended_ms = clock_wall_ms();
-    memcpy(cleaning->failure, job->text, sizeof cleaning->failure);
+    state->failed_ms = job->result < 0 ? clock_mono_ms() : 0;
+    state->ended_ms = clock_wall_ms();
+    memcpy(state->failure, job->error_text, sizeof state->failure);
     pthread_mutex_unlock(&log->mutex);
 }
 
 static int
-end_job(struct log *log, struct clean_job *job)
+finish_job(struct log *log, struct cleaner_job *job)
 {
-    struct store *store = log->store;
-    note_end(log, job);
-    int rc = job->result == 0 ? clean_save(log) : 0;
-    tell(log, job);
+    struct log_manager *manager = log->manager;
+    record_result(log, job);
+    int rc = job->result == 0 ? cleaner_state_save(log) : 0;
+    report_result(log, job);
     /* There may be more to do; what fails by itself is tried again after a rest. */
-    if (job->asked || job->result == 0)
+    if (job->requested || job->result == 0)
         /* Release: pairs with clean_choose(). */
-        atomic_store_explicit(&store->asked, true, memory_order_release);
-    pthread_mutex_lock(&store->cleaning);
-    clean_job_free(&store->job);
-    pthread_mutex_unlock(&store->cleaning);
-    log_kick(log);
+        atomic_store_explicit(&manager->compaction_requested, true, memory_order_release);
+    pthread_mutex_lock(&manager->job_lock);
+    cleaner_job_free(&manager->job);
+    pthread_mutex_unlock(&manager->job_lock);
+    log_wake_maintenance(log);
     return rc;
 }
 
 /* Retention may have removed sources meanwhile, from the first on. What was made of them goes, and
  * the job goes on behind them. */
 static bool
-passes_over_removed(struct log *log, struct clean_job *job)
+skip_deleted_sources(struct log *log, struct cleaner_job *job)
 {
-    const struct clean_group *group = &job->group;
+    const struct cleaner_group *group = &job->group;
     pthread_mutex_lock(&log->mutex);
     int64_t oldest = log->count > 0 ? log->segments[0]->base_offset : 0;
     pthread_mutex_unlock(&log->mutex);
@@ -541,133 +550,134 @@ passes_over_removed(struct log *log, struct clean_job *job)
         at++;
     if (at == group->first)
         return false;
-    clean_drop(log);
+    segment_swap_discard(log);
     job->group.end = at;
     return true;
 }
 
 static int
-go_on(struct log *log, struct clean_job *job)
+install_and_resume(struct log *log, struct cleaner_job *job)
 {
-    MUST(job->state == CLEAN_INSTALL);
-    struct store *store = log->store;
-    int rc = passes_over_removed(log, job) ? 0 : clean_install(log, job);
+    MUST(job->phase == CLEANER_INSTALLING);
+    struct log_manager *manager = log->manager;
+    int rc = skip_deleted_sources(log, job) ? 0 : segment_swap_install(log, job);
     if (rc < 0) {
         job->result = rc;
-        snprintf(job->text, sizeof job->text, "%s", err_text());
-        return end_job(log, job);
+        snprintf(job->error_text, sizeof job->error_text, "%s", err_text());
+        return finish_job(log, job);
     }
-    pthread_mutex_lock(&store->cleaning);
-    job->at = job->group.end;
-    job->state = CLEAN_REWRITING;
-    pthread_mutex_unlock(&store->cleaning);
-    if (store->options.wake_cleaner)
-        store->options.wake_cleaner(store->options.context);
+    pthread_mutex_lock(&manager->job_lock);
+    job->next_source = job->group.end;
+    job->phase = CLEANER_REWRITING;
+    pthread_mutex_unlock(&manager->job_lock);
+    if (manager->options.wake_cleaner)
+        manager->options.wake_cleaner(manager->options.context);
     return 0;
 }
 
 int
-clean_serve(struct log *log)
+compaction_maintain(struct log *log)
 {
-    int rc = clean_finish(log);
-    if (rc < 0 || !clean_waits(log))
+    int rc = segment_swap_finish(log);
+    if (rc < 0 || !compaction_needs_maintenance(log))
         return rc;
     /* It is in the keeper's hands, and the log stays open meanwhile. */
-    struct clean_job *job = log->store->job;
-    return job->state == CLEAN_INSTALL ? go_on(log, job) : end_job(log, job);
+    struct cleaner_job *job = log->manager->job;
+    return job->phase == CLEANER_INSTALLING ? install_and_resume(log, job) : finish_job(log, job);
 }
 
 /* ---- for the other floors ------------------------------------------------------------------- */
 
 void
-store_configure(struct store *store, const struct store_upkeep *upkeep)
+log_manager_configure(struct log_manager *manager, const struct maintenance_config *config)
 {
-    pthread_mutex_lock(&store->mutex);
-    store->upkeep = *upkeep;
-    pthread_mutex_unlock(&store->mutex);
+    pthread_mutex_lock(&manager->mutex);
+    manager->config = *config;
+    pthread_mutex_unlock(&manager->mutex);
 }
 
 bool
-store_clean(struct store *store)
+log_manager_compact(struct log_manager *manager)
 {
-    pthread_mutex_lock(&store->cleaning);
-    struct clean_job *job = store->job;
+    pthread_mutex_lock(&manager->job_lock);
+    struct cleaner_job *job = manager->job;
     bool dropped = job && !job->log;
-    bool runs = job && job->log && (job->state == CLEAN_READING || job->state == CLEAN_REWRITING);
+    bool runs =
+        job && job->log && (job->phase == CLEANER_READING || job->phase == CLEANER_REWRITING);
     if (dropped)
-        clean_job_free(&store->job);
-    pthread_mutex_unlock(&store->cleaning);
+        cleaner_job_free(&manager->job);
+    pthread_mutex_unlock(&manager->job_lock);
     if (!runs)
         return dropped;
-    enum clean_state next = clean_run(job);
-    pthread_mutex_lock(&store->cleaning);
-    job->state = next;
+    enum cleaner_phase next = cleaner_job_run(job);
+    pthread_mutex_lock(&manager->job_lock);
+    job->phase = next;
     if (!job->log)
-        clean_job_free(&store->job);
-    pthread_mutex_unlock(&store->cleaning);
-    if (store->options.kick)
-        store->options.kick(store->options.context);
+        cleaner_job_free(&manager->job);
+    pthread_mutex_unlock(&manager->job_lock);
+    if (manager->options.wake_maintenance)
+        manager->options.wake_maintenance(manager->options.context);
     return true;
 }
 
 void
-store_clean_stop(struct store *store)
+log_manager_stop_cleanup(struct log_manager *manager)
 {
     /* Relaxed: nothing else is read because of it. */
-    atomic_store_explicit(&store->stopping, true, memory_order_relaxed);
+    atomic_store_explicit(&manager->stopping, true, memory_order_relaxed);
 }
 
 int
-log_compact(struct log *log)
+log_request_compaction(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     struct shm_tail tail;
-    bool compact = log->options.rules.compact;
+    bool compact = log->options.cleanup.compact;
     if (compact)
         (void)log_tail(log, &tail);
-    log->cleaning.asked = log->cleaning.hurry = compact;
-    log->cleaning.asked_offset = log->end_offset;
+    log->cleaner.requested = log->cleaner.needs_flush = compact;
+    log->cleaner.requested_offset = log->end_offset;
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
-        return not_compacted(log);
-    set_awaited(log->store, true);
+        return not_compacted_error(log);
+    set_urgent(log->manager, true);
     /* Release: pairs with clean_choose(). */
-    atomic_store_explicit(&log->store->asked, true, memory_order_release);
-    log_kick(log);
+    atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
+    log_wake_maintenance(log);
     return 0;
 }
 
 static void
-add_progress(struct log *log, struct log_cleaning_status *status)
+add_progress(struct log *log, struct log_compaction_status *status)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->cleaning);
-    struct clean_job *job = store->job;
-    if (job && job->log == log && job->state != CLEAN_CHOSEN) {
-        bool reading = job->state == CLEAN_READING;
-        status->state = reading ? LOG_CLEANING_READING : LOG_CLEANING_REWRITING;
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->job_lock);
+    struct cleaner_job *job = manager->job;
+    if (job && job->log == log && job->phase != CLEANER_SELECTED) {
+        bool reading = job->phase == CLEANER_READING;
+        status->state = reading ? LOG_COMPACTION_READING : LOG_COMPACTION_REWRITING;
         /* Relaxed: a view. */
         status->bytes_done = atomic_load_explicit(&job->bytes_done, memory_order_relaxed);
         status->bytes_total = atomic_load_explicit(&job->bytes_total, memory_order_relaxed);
     }
-    pthread_mutex_unlock(&store->cleaning);
+    pthread_mutex_unlock(&manager->job_lock);
 }
 
 void
-log_cleaning_status(struct log *log, struct log_cleaning_status *status)
+log_compaction_status(struct log *log, struct log_compaction_status *status)
 {
     pthread_mutex_lock(&log->mutex);
-    const struct log_cleaning *cleaning = &log->cleaning;
-    *status = (struct log_cleaning_status){
-        .state = cleaning->asked ? LOG_CLEANING_ASKED : LOG_CLEANING_IDLE,
-        .clean_offset = cleaning->clean_offset,
-        .dirty_ratio = cleaning->dirty_ratio,
-        .runs = cleaning->runs,
-        .ended_ms = cleaning->ended_ms,
-        .bytes_before = cleaning->bytes_before,
-        .bytes_after = cleaning->bytes_after,
-        .records_dropped = cleaning->dropped};
-    memcpy(status->failure, cleaning->failure, sizeof status->failure);
+    const struct cleaner_state *state = &log->cleaner;
+    *status = (struct log_compaction_status){
+        .state = state->requested ? LOG_COMPACTION_REQUESTED : LOG_COMPACTION_IDLE,
+        .clean_offset = state->clean_offset,
+        .dirty_ratio = state->dirty_ratio,
+        .runs = state->runs,
+        .ended_ms = state->ended_ms,
+        .bytes_before = state->bytes_before,
+        .bytes_after = state->bytes_after,
+        .records_dropped = state->dropped};
+    memcpy(status->failure, state->failure, sizeof status->failure);
     pthread_mutex_unlock(&log->mutex);
     add_progress(log, status);
 }

@@ -17,38 +17,39 @@
 static int
 remove_files(struct log *log)
 {
-    struct store *store = log->store;
-    bool memory = log->memory;
-    char *gone;
-    int n = asprintf(&gone, "%s/%s-%" PRId32, memory ? store->memory_deleted : store->deleted,
-        log->topic, log->options.partition);
+    struct log_manager *manager = log->manager;
+    bool memory = log->in_memory;
+    char *deleted_path;
+    int n = asprintf(&deleted_path, "%s/%s-%" PRId32,
+        memory ? manager->memory_deleted_dir : manager->deleted_dir, log->topic,
+        log->options.partition);
     if (n < 0)
         return err_no_memory();
-    bool foreign = false;
-    uint8_t owner[STORE_ID_BYTES];
-    int rc = memory ? store_memory_check(store) : 0;
+    bool mismatch = false;
+    uint8_t topic_id[STORAGE_ID_BYTES];
+    int rc = memory ? log_manager_check_memory_dirs(manager) : 0;
     if (rc == 0)
-        rc = log_is_foreign(log, &foreign, owner);
-    if (rc == 0 && !foreign)
-        rc = files_remove_folder(gone);
-    if (rc == 0 && !foreign && rename(log->folder, gone) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "rename %s", log->folder);
+        rc = partition_metadata_check(log, &mismatch, topic_id);
+    if (rc == 0 && !mismatch)
+        rc = files_remove_dir(deleted_path);
+    if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
+        rc = err_sys(errno, "rename %s", log->dir);
     if (rc == 0 && !memory)
-        rc = file_sync_dir(store->topics);
+        rc = file_sync_dir(manager->topics_dir);
     if (rc == 0)
-        rc = files_remove_folder(gone);
-    free(gone);
+        rc = files_remove_dir(deleted_path);
+    free(deleted_path);
     return rc;
 }
 
 static int
 remove_all(struct log *log)
 {
-    const struct store_checkpoints *checkpoints = &log->store->options.checkpoints;
+    const struct checkpoint_ops *checkpoints = &log->manager->options.checkpoints;
     int rc = log_load_checkpoint(log);
     if (rc < 0)
         return rc;
-    uint32_t newest = log->number > 0 ? log->number : 1;
+    uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
     for (uint32_t number = newest; number > 0 && number + 1 >= newest; number--) {
         generation_fence(log, number, SHM_STATE_DELETED);
         rc = generation_unlink(log, number);
@@ -62,9 +63,9 @@ remove_all(struct log *log)
 }
 
 int
-log_remove(struct store *store, const struct log_options *options)
+log_remove(struct log_manager *manager, const struct log_options *options)
 {
-    struct log *log = log_new(store, options);
+    struct log *log = log_new(manager, options);
     if (!log)
         return err_no_memory();
     int rc = remove_all(log);
@@ -73,7 +74,7 @@ log_remove(struct store *store, const struct log_options *options)
 }
 
 void
-log_end(struct log *log)
+log_mark_deleted(struct log *log)
 {
     /* Clients learn it from the page that they map, whatever its name is now. */
     pthread_mutex_lock(&log->mutex);
@@ -87,45 +88,46 @@ int
 log_delete(struct log **log)
 {
     struct log *old = *log;
-    struct store *store = old->store;
+    struct log_manager *manager = old->manager;
     struct log_options options = old->options;
     char *topic = strdup(options.topic);
-    log_end(old);
+    log_mark_deleted(old);
     log_close(log);
     if (!topic)
         return err_no_memory();
     options.topic = topic;
-    int rc = log_remove(store, &options);
+    int rc = log_remove(manager, &options);
     free(topic);
     return rc;
 }
 
 int
-log_set_start(struct log *log, int64_t offset, int64_t *start)
+log_delete_records(struct log *log, int64_t offset, int64_t *start)
 {
     struct shm_tail tail;
-    if (!log_service_try(log))
-        return LOG_START_LATER;
+    if (!log_maintenance_trylock(log))
+        return LOG_DELETE_RECORDS_BUSY;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0 && offset == -1)
-        offset = log_visible(log, &tail, LOG_READ_VISIBLE);
-    if (rc == 0 && (offset < 0 || offset > log_visible(log, &tail, LOG_READ_VISIBLE)))
+        offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
+    if (rc == 0 && (offset < 0 || offset > log_read_limit(log, &tail, LOG_READ_VISIBLE)))
         rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
             "%s-%" PRId32 ": offset %" PRId64 " is outside the log, %" PRId64 " to %" PRId64,
             log->topic, log->options.partition, offset, log->start_offset, tail.end_offset);
-    bool moves = rc == 0 && offset > log->start_offset;
+    bool advances = rc == 0 && offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    if (moves)
-        rc = telling_last(log, offset) ? log_move_start(log, offset) : LOG_START_LATER;
+    if (advances)
+        rc = producer_scan_before_delete(log, offset) ? log_advance_start(log, offset)
+                                                      : LOG_DELETE_RECORDS_BUSY;
     pthread_mutex_lock(&log->mutex);
     *start = log->start_offset;
     pthread_mutex_unlock(&log->mutex);
-    pthread_mutex_unlock(&log->service);
-    if (moves && rc == 0) {
+    pthread_mutex_unlock(&log->maintenance_lock);
+    if (advances && rc == 0) {
         /* The keeper removes the files. Relaxed: as in log_service(). */
-        atomic_store_explicit(&log->unfinished, true, memory_order_relaxed);
-        log_kick(log);
+        atomic_store_explicit(&log->maintenance_pending, true, memory_order_relaxed);
+        log_wake_maintenance(log);
     }
     return rc;
 }

@@ -14,35 +14,35 @@
 #include <unistd.h>
 
 /* Bytes of a segment that one call looks at; more waits for the next call. */
-enum { FOLLOW_BYTES_MAX = 64 * 1024 * 1024 };
+enum { INDEX_CHUNK_BYTES = 64 * 1024 * 1024 };
 
 enum {
-    STEP_BATCHES = 16, /* between two points where others may have the CPU; some 50 us */
-    GIVE_WAY_MS = 20,  /* so long it does */
-    LAG_SEGMENTS = 4,  /* closed ones without a whole index, until those who wait have to */
+    YIELD_INTERVAL_BATCHES = 16, /* between two points where others may have the CPU; some 50 us */
+    YIELD_WINDOW_MS = 20,        /* so long it does */
+    LAG_SEGMENTS = 4, /* closed ones without a whole index, until those who wait have to */
 };
 
 enum { RETRY_S = 60 }; /* until a closed segment that could not be read is looked at again */
 
 /* One piece of work: a stretch of one segment, and what comes of it. */
-struct follow {
+struct indexer {
     struct log *log;
     struct segment *segment;
     struct log_file *file; /* a reference */
     int64_t end;           /* bytes that may be looked at */
     int64_t end_offset;
     bool closed;
-    bool holes;         /* offsets may be missing */
+    bool allow_gaps;    /* offsets may be missing */
     int64_t interval;   /* index.interval.bytes */
     int64_t flushed;    /* below this, damage is the disk's, not a scribbler's */
-    bool damaged;       /* no batch where one should be: the generation must go */
+    bool corrupt;       /* no batch where one should be: the generation must go */
     struct index index; /* the segment's, ahead of it */
     struct index_batch *batch;
-    struct telling telling;
+    struct producer_scan producer_scan;
 };
 
 static bool
-is_due(const struct segment *segment, int64_t now_ns)
+needs_indexing(const struct segment *segment, int64_t now_ns)
 {
     return !segment->index.complete && segment->retry_ns <= now_ns;
 }
@@ -52,14 +52,14 @@ is_due(const struct segment *segment, int64_t now_ns)
  * too fast, or that an earlier busd has not completed, the oldest first, since retention waits for
  * it. */
 static struct segment *
-choose(const struct log *log)
+choose_segment(const struct log *log)
 {
     MUST(log->count > 0);
     struct segment *active = segments_active(log);
     int64_t now_ns = clock_mono_ns();
     for (size_t i = log->count - 1; i > 0; i--) {
         struct segment *segment = log->segments[i - 1];
-        if (segment->index.loaded && is_due(segment, now_ns))
+        if (segment->index.loaded && needs_indexing(segment, now_ns))
             return segment;
         if (!segment->index.loaded)
             break;
@@ -67,71 +67,71 @@ choose(const struct log *log)
     if (!active->index.loaded || active->index.position < log->end_position)
         return active;
     for (size_t i = 0; i + 1 < log->count; i++)
-        if (is_due(log->segments[i], now_ns))
+        if (needs_indexing(log->segments[i], now_ns))
             return log->segments[i];
     return NULL;
 }
 
 bool
-log_lags(struct log *log)
+log_indexing_lags(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
     int64_t now_ns = clock_mono_ns();
     bool lags = false;
     for (size_t i = 0; !lags && i + 1 + LAG_SEGMENTS < log->count; i++)
-        lags = is_due(log->segments[i], now_ns);
+        lags = needs_indexing(log->segments[i], now_ns);
     pthread_mutex_unlock(&log->mutex);
     return lags;
 }
 
 static int
-prepare(struct follow *follow)
+prepare_indexer(struct indexer *indexer)
 {
-    struct log *log = follow->log;
-    struct segment *segment = follow->segment;
+    struct log *log = indexer->log;
+    struct segment *segment = indexer->segment;
     struct log_file *file;
-    int rc = segment_index(log, segment);
+    int rc = segment_load_index(log, segment);
     if (rc == 0)
-        rc = segment_end(log, segment, &follow->end);
+        rc = segment_end(log, segment, &indexer->end);
     if (rc == 0)
         rc = segment_file(log, segment, &file);
     if (rc < 0)
         return rc;
-    follow->file = log_file_ref(file);
-    follow->end_offset = segment_end_offset(log, segment);
-    follow->closed = segment != segments_active(log);
-    follow->holes = log_holes(log);
-    follow->interval = (int64_t)log->options.index_interval_bytes;
-    struct store_checkpoint saved = log_saved(log);
-    if (follow->closed)
-        follow->flushed = INT64_MAX;
-    else if (saved.generation > 0 && saved.segment_base == segment->base_offset)
-        follow->flushed = saved.position;
+    indexer->file = log_file_ref(file);
+    indexer->end_offset = segment_end_offset(log, segment);
+    indexer->closed = segment != segments_active(log);
+    indexer->allow_gaps = log_has_gaps(log);
+    indexer->interval = (int64_t)log->options.index_interval_bytes;
+    struct log_checkpoint checkpoint = log_get_checkpoint(log);
+    if (indexer->closed)
+        indexer->flushed = INT64_MAX;
+    else if (checkpoint.generation > 0 && checkpoint.segment_base == segment->base_offset)
+        indexer->flushed = checkpoint.position;
     MUST(segment->index.loaded);
-    follow->index = segment->index;
+    indexer->index = segment->index;
     return 0;
 }
 
 /* No checksum covers the base offset. Only compaction, and a start that is not known, leave holes.
  */
 static bool
-fits(const struct follow *follow, const struct batch_header *batch)
+batch_continues_index(const struct indexer *indexer, const struct batch_header *batch)
 {
-    const struct index *index = &follow->index;
-    bool holes = index->offset < 0 || follow->holes;
-    int64_t least = index->offset >= 0 ? index->offset : follow->segment->base_offset;
-    return (holes ? batch->base_offset >= least : batch->base_offset == least) &&
-           batch_next_offset(batch) <= follow->end_offset;
+    const struct index *index = &indexer->index;
+    bool gaps = index->offset < 0 || indexer->allow_gaps;
+    int64_t min_offset = index->offset >= 0 ? index->offset : indexer->segment->base_offset;
+    return (gaps ? batch->base_offset >= min_offset : batch->base_offset == min_offset) &&
+           batch_next_offset(batch) <= indexer->end_offset;
 }
 
 static int
-note_epoch(struct follow *follow, const struct batch_header *batch)
+record_epoch(struct indexer *indexer, const struct batch_header *batch)
 {
-    struct log *log = follow->log;
-    if (follow->closed)
+    struct log *log = indexer->log;
+    if (indexer->closed)
         return 0;
     pthread_mutex_lock(&log->mutex);
-    int rc = epochs_note(log, batch->leader_epoch, batch->base_offset);
+    int rc = epochs_assign(log, batch->leader_epoch, batch->base_offset);
     pthread_mutex_unlock(&log->mutex);
     return rc;
 }
@@ -139,47 +139,47 @@ note_epoch(struct follow *follow, const struct batch_header *batch)
 /* No batch where one should be. Behind the checkpoint of the active segment somebody scribbled.
  * Elsewhere it is damage on disk: told, withheld, and stepped over. */
 static int
-meet_damage(struct follow *follow, struct walk *walk)
+handle_corruption(struct indexer *indexer, struct batch_reader *reader)
 {
-    const struct log *log = follow->log;
-    struct index *index = &follow->index;
-    if (index->position >= follow->flushed) {
-        follow->damaged = true;
-        return WALK_END;
+    const struct log *log = indexer->log;
+    struct index *index = &indexer->index;
+    if (index->position >= indexer->flushed) {
+        indexer->corrupt = true;
+        return READER_END;
     }
     trace(TRACE_ERROR,
         "%s-%" PRId32 ": segment %020" PRId64 ".log is damaged on disk at position %" PRId64,
-        log->topic, log->options.partition, follow->segment->base_offset, index->position);
-    struct walk_range range = {
-        .least = follow->segment->base_offset, .end_offset = follow->end_offset};
+        log->topic, log->options.partition, indexer->segment->base_offset, index->position);
+    struct offset_bounds range = {
+        .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
     int64_t from;
-    int rc = walk_skip(walk, &range, &from);
-    if (rc == WALK_END)
-        index->position = follow->end;
+    int rc = batch_reader_resync(reader, &range, &from);
+    if (rc == READER_END)
+        index->position = indexer->end;
     return rc;
 }
 
 /* The next batch, if it belongs here. */
 static int
-next_batch(struct follow *follow, struct walk *walk)
+next_batch(struct indexer *indexer, struct batch_reader *reader)
 {
-    int rc = walk_next(walk);
-    if (rc == WALK_BATCH && fits(follow, &walk->batch))
+    int rc = batch_reader_next(reader);
+    if (rc == READER_BATCH && batch_continues_index(indexer, &reader->batch))
         return rc;
-    if (rc == WALK_END && walk->position >= follow->end)
+    if (rc == READER_END && reader->position >= indexer->end)
         return rc;
-    if (rc == WALK_BATCH)
-        walk_seek(walk, walk->batch_position, follow->index.offset);
-    return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : meet_damage(follow, walk);
+    if (rc == READER_BATCH)
+        batch_reader_seek(reader, reader->batch_position, indexer->index.offset);
+    return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : handle_corruption(indexer, reader);
 }
 
 /* Where the walk begins, as an offset: a batch that may have been looked at before. */
 static int64_t
-first_offset(const struct follow *follow)
+first_offset(const struct indexer *indexer)
 {
-    const struct index *index = &follow->index;
+    const struct index *index = &indexer->index;
     if (index->position == 0)
-        return follow->segment->base_offset;
+        return indexer->segment->base_offset;
     return index->offset >= 0 ? index->offset : index->last.offset;
 }
 
@@ -187,120 +187,120 @@ first_offset(const struct follow *follow)
  * thread that has begun its time slice is not interrupted for a reader of the log that wakes up;
  * but not while somebody waits for log->service. */
 static int
-look(struct follow *follow)
+index_batches(struct indexer *indexer)
 {
-    struct walk walk;
-    int64_t stop = follow->index.position + FOLLOW_BYTES_MAX;
+    struct batch_reader reader;
+    int64_t stop = indexer->index.position + INDEX_CHUNK_BYTES;
     int32_t epoch = -1;
-    int taken = 0;
-    int64_t until_ns = clock_mono_ns() + GIVE_WAY_MS * INT64_C(1000000);
-    int rc = walk_init(&walk, follow->file->fd, 0, follow->end);
-    walk.holes = follow->holes;
-    walk_seek(&walk, follow->index.position,
-        follow->index.position == 0 ? follow->segment->base_offset : follow->index.offset);
-    while (rc >= 0 && walk.position < stop && follow->batch->count < INDEX_BATCH_MAX - 1) {
-        rc = next_batch(follow, &walk);
-        if (rc != WALK_BATCH)
+    int count = 0;
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    int rc = batch_reader_init(&reader, indexer->file->fd, 0, indexer->end);
+    reader.allow_gaps = indexer->allow_gaps;
+    batch_reader_seek(&reader, indexer->index.position,
+        indexer->index.position == 0 ? indexer->segment->base_offset : indexer->index.offset);
+    while (rc >= 0 && reader.position < stop && indexer->batch->count < INDEX_BATCH_MAX - 1) {
+        rc = next_batch(indexer, &reader);
+        if (rc != READER_BATCH)
             break;
-        if (walk.batch.leader_epoch != epoch)
-            rc = note_epoch(follow, &walk.batch);
-        epoch = walk.batch.leader_epoch;
-        index_take(
-            &follow->index, follow->batch, &walk.batch, walk.batch_position, follow->interval);
-        telling_batch(&follow->telling, &walk.batch);
-        if (++taken % STEP_BATCHES == 0 && !log_is_awaited(follow->log))
-            cpu_give_way(until_ns);
+        if (reader.batch.leader_epoch != epoch)
+            rc = record_epoch(indexer, &reader.batch);
+        epoch = reader.batch.leader_epoch;
+        index_add_batch(&indexer->index, indexer->batch, &reader.batch, reader.batch_position,
+            indexer->interval);
+        producer_scan_batch(&indexer->producer_scan, &reader.batch);
+        if (++count % YIELD_INTERVAL_BATCHES == 0 && !log_maintenance_should_yield(indexer->log))
+            cpu_yield_until(until_ns);
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return rc < 0 ? rc : 0;
 }
 
 /* Puts the results where lookups see them, unless the index was begun anew meanwhile. */
 static void
-publish(struct follow *follow)
+publish_index(struct indexer *indexer)
 {
-    struct segment *segment = follow->segment;
-    struct index *index = &follow->index;
+    struct segment *segment = indexer->segment;
+    struct index *index = &indexer->index;
     bool same = segment->index.loaded && segment->index.position <= index->position &&
                 segment->index.entries == index->entries;
     if (!same)
         return;
-    if (!segment->old && index->position > segment->index.position)
-        clean_note_growth(follow->log, index->position - segment->index.position);
-    index->entries += (uint32_t)follow->batch->count;
-    index->time_entries += (uint32_t)follow->batch->time_count;
+    if (!segment->preexisting && index->position > segment->index.position)
+        compaction_record_append(indexer->log, index->position - segment->index.position);
+    index->entries += (uint32_t)indexer->batch->count;
+    index->time_entries += (uint32_t)indexer->batch->time_count;
     segment->index = *index;
-    if (follow->damaged)
-        log_damage(follow->log, "its batches make no sense");
+    if (indexer->corrupt)
+        log_mark_corrupt(indexer->log, "its batches make no sense");
 }
 
 static int
-run(struct follow *follow)
+index_chunk(struct indexer *indexer)
 {
-    struct log *log = follow->log;
-    telling_begin(&follow->telling, log, follow->segment, first_offset(follow));
-    int rc = look(follow);
+    struct log *log = indexer->log;
+    producer_scan_begin(&indexer->producer_scan, log, indexer->segment, first_offset(indexer));
+    int rc = index_batches(indexer);
     if (rc < 0)
         return rc;
-    if (follow->closed && !follow->damaged && follow->index.position >= follow->end) {
-        index_close(&follow->index, follow->batch);
-        follow->index.complete = true;
+    if (indexer->closed && !indexer->corrupt && indexer->index.position >= indexer->end) {
+        index_add_time_entry(&indexer->index, indexer->batch);
+        indexer->index.complete = true;
     }
-    telling_end(
-        &follow->telling, follow->index.complete ? follow->end_offset : follow->index.offset);
-    struct index_files files = segment_index_files(log, follow->segment);
-    rc = index_append(&follow->index, &files, follow->batch);
-    if (rc == 0 && follow->index.complete && !log->memory)
+    producer_scan_end(&indexer->producer_scan,
+        indexer->index.complete ? indexer->end_offset : indexer->index.offset);
+    struct index_files files = segment_index_files(log, indexer->segment);
+    rc = index_append(&indexer->index, &files, indexer->batch);
+    if (rc == 0 && indexer->index.complete && !log->in_memory)
         rc = index_sync(&files);
     return rc;
 }
 
 /* Space that was reserved behind the end of a closed segment goes back to the disk. */
 static int
-trim(struct log *log, struct segment *segment)
+trim_segment(struct log *log, struct segment *segment)
 {
     int64_t from = (segment->end + 4095) & ~INT64_C(4095);
     segment->trimmed = true;
-    return segment_punch(log, segment, from, segment->capacity);
+    return segment_punch_hole(log, segment, from, segment->capacity);
 }
 
 /* What cannot be read must not keep the indexes of newer segments, and with them the checkpoints,
  * from going on. */
 static void
-put_off(struct follow *follow)
+defer_segment(struct indexer *indexer)
 {
-    if (follow->segment != segments_active(follow->log))
-        follow->segment->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
+    if (indexer->segment != segments_active(indexer->log))
+        indexer->segment->retry_ns = clock_mono_ns() + RETRY_S * INT64_C(1000000000);
 }
 
 int
-log_follow(struct log *log, bool *more)
+log_index_tail(struct log *log, bool *more)
 {
-    struct follow follow = {.log = log};
+    struct indexer indexer = {.log = log};
     struct shm_tail tail;
     *more = false;
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
-    if (rc == 0 && (follow.segment = choose(log)) && (rc = prepare(&follow)) < 0)
-        put_off(&follow);
+    if (rc == 0 && (indexer.segment = choose_segment(log)) && (rc = prepare_indexer(&indexer)) < 0)
+        defer_segment(&indexer);
     pthread_mutex_unlock(&log->mutex);
-    if (rc == 0 && !follow.segment)
-        *more = telling_rest(log);
-    if (rc < 0 || !follow.segment)
+    if (rc == 0 && !indexer.segment)
+        *more = producer_scan_catch_up(log);
+    if (rc < 0 || !indexer.segment)
         return rc;
-    follow.batch = calloc(1, sizeof *follow.batch);
-    rc = follow.batch ? run(&follow) : err_no_memory();
+    indexer.batch = calloc(1, sizeof *indexer.batch);
+    rc = indexer.batch ? index_chunk(&indexer) : err_no_memory();
     pthread_mutex_lock(&log->mutex);
     if (rc == 0)
-        publish(&follow);
+        publish_index(&indexer);
     else
-        put_off(&follow);
+        defer_segment(&indexer);
     /* Behind a closed one there may be something left to tell, when nothing is left to follow. */
-    *more = follow.closed || (rc == 0 && choose(log) != NULL);
+    *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
     pthread_mutex_unlock(&log->mutex);
-    free(follow.batch);
-    log_file_unref(&follow.file);
-    if (rc == 0 && follow.index.complete && !follow.segment->trimmed)
-        rc = trim(log, follow.segment);
+    free(indexer.batch);
+    log_file_unref(&indexer.file);
+    if (rc == 0 && indexer.index.complete && !indexer.segment->trimmed)
+        rc = trim_segment(log, indexer.segment);
     return rc;
 }

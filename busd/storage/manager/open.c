@@ -16,12 +16,12 @@ log_free(struct log *log)
 {
     segments_clear(log);
     generation_unref(&log->generation);
-    pthread_mutex_destroy(&log->service);
+    pthread_mutex_destroy(&log->maintenance_lock);
     pthread_mutex_destroy(&log->mutex);
     free(log->epochs);
     free(log->topic);
-    free(log->folder);
-    free(log->writers);
+    free(log->dir);
+    free(log->writers_lock_path);
     free(log);
 }
 
@@ -38,31 +38,31 @@ copy_settings(struct log_options *to, const struct log_options *from)
     to->index_interval_bytes = from->index_interval_bytes;
     to->segment_ms = from->segment_ms;
     to->segment_jitter_ms = from->segment_jitter_ms;
-    to->rules = from->rules;
+    to->cleanup = from->cleanup;
 }
 
 struct log *
-log_new(struct store *store, const struct log_options *options)
+log_new(struct log_manager *manager, const struct log_options *options)
 {
     struct log *log = calloc(1, sizeof *log);
     if (!log)
         return NULL;
-    log->store = store;
+    log->manager = manager;
     log->options = *options;
-    log->memory = options->flags & SHM_FLAG_MEMORY;
+    log->in_memory = options->flags & SHM_FLAG_MEMORY;
     copy_settings(&log->options, options);
-    log->step = room_first(&log->options);
-    log->step_ns = clock_mono_ns();
-    log->active_since_ms = log->retained_ms = -1;
-    log->cleaning.swap.base_offset = log->cleaning.left_offset = -1;
-    pthread_mutex_init(&log->service, NULL);
+    log->prealloc_step = prealloc_min_step(&log->options);
+    log->prealloc_step_ns = clock_mono_ns();
+    log->active_since_ms = log->retention_checked_ms = -1;
+    log->cleaner.swap.base_offset = log->cleaner.skipped_offset = -1;
+    pthread_mutex_init(&log->maintenance_lock, NULL);
     pthread_mutex_init(&log->mutex, NULL);
     log_hints_clear(log);
     log->topic = strdup(options->topic);
     log->options.topic = log->topic;
-    log->folder = log_folder(store, options);
-    log->writers = log->folder ? files_path(log->folder, "writers.lock") : NULL;
-    if (!log->topic || !log->writers) {
+    log->dir = log_dir(manager, options);
+    log->writers_lock_path = log->dir ? files_path(log->dir, "writers.lock") : NULL;
+    if (!log->topic || !log->writers_lock_path) {
         log_free(log);
         return NULL;
     }
@@ -72,13 +72,13 @@ log_new(struct store *store, const struct log_options *options)
 /* Since when the active segment has records: its file tells when nobody remembers. A file that
  * began as a spare is older than its first record, and is rolled a little early. */
 static int64_t
-age_from_file(struct log *log)
+active_since_from_file(struct log *log)
 {
     int64_t now_ms = clock_wall_ms();
     char *path = segment_path(log, segments_active(log));
-    int64_t born_ms = path ? files_born_ms(path) : now_ms;
+    int64_t birth_ms = path ? files_birth_time_ms(path) : now_ms;
     free(path);
-    return born_ms < now_ms ? born_ms : now_ms;
+    return birth_ms < now_ms ? birth_ms : now_ms;
 }
 
 /* Once the log is there: what is derived from it, and what a crash may have left undone. */
@@ -87,72 +87,72 @@ finish_open(struct log *log)
 {
     int rc = epochs_load(log);
     if (rc == 0)
-        rc = epochs_note(log, log->options.leader_epoch, log->end_offset);
+        rc = epochs_assign(log, log->options.leader_epoch, log->end_offset);
     if (rc == 0)
-        rc = log_drop_old(log);
+        rc = log_delete_old_segments(log);
     if (rc < 0)
         return rc;
     struct shm_control *control = log->generation->view.control;
     /* Relaxed: only a view of what this log decides. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
     if (log->end_position > 0)
-        log->active_since_ms = age_from_file(log);
+        log->active_since_ms = active_since_from_file(log);
     return 0;
 }
 
 static void
-list_add(struct log *log)
+register_log(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->mutex);
-    DL_PREPEND(store->logs, log);
-    pthread_mutex_unlock(&store->mutex);
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->mutex);
+    DL_PREPEND(manager->logs, log);
+    pthread_mutex_unlock(&manager->mutex);
 }
 
 int
-log_open(struct store *store, const struct log_options *options, struct log **log)
+log_open(struct log_manager *manager, const struct log_options *options, struct log **log)
 {
-    struct log *fresh = log_new(store, options);
-    if (!fresh)
+    struct log *new_log = log_new(manager, options);
+    if (!new_log)
         return err_no_memory();
     int rc = 0;
     if (options->flags & SHM_FLAG_MEMORY)
-        rc = store_memory_folder(store);
+        rc = log_manager_create_memory_dirs(manager);
     if (rc == 0)
-        rc = log_claim(fresh);
-    pthread_mutex_lock(&fresh->service);
-    pthread_mutex_lock(&fresh->mutex);
+        rc = partition_metadata_ensure(new_log);
+    pthread_mutex_lock(&new_log->maintenance_lock);
+    pthread_mutex_lock(&new_log->mutex);
     if (rc == 0)
-        rc = log_recover(fresh);
+        rc = log_recover(new_log);
     if (rc == 0)
-        rc = finish_open(fresh);
+        rc = finish_open(new_log);
     /* What is written from now on, however old by its times, stays for an interval. */
-    if (rc == 0 && fresh->end_offset == fresh->start_offset)
-        fresh->retained_ms = clock_mono_ms();
-    pthread_mutex_unlock(&fresh->mutex);
-    pthread_mutex_unlock(&fresh->service);
+    if (rc == 0 && new_log->end_offset == new_log->start_offset)
+        new_log->retention_checked_ms = clock_mono_ms();
+    pthread_mutex_unlock(&new_log->mutex);
+    pthread_mutex_unlock(&new_log->maintenance_lock);
     if (rc < 0) {
         err_prefix(rc, "%s-%" PRId32, options->topic, options->partition);
-        log_free(fresh);
+        log_free(new_log);
         return rc;
     }
-    log_configure(fresh, options);
-    list_add(fresh);
-    log_kick(fresh);
-    *log = fresh;
+    log_configure(new_log, options);
+    register_log(new_log);
+    log_wake_maintenance(new_log);
+    *log = new_log;
     return 0;
 }
 
 /* Takes the log off the list once no pass uses it. */
 static void
-list_remove(struct log *log)
+unregister_log(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->mutex);
-    while (log->users > 0)
-        pthread_cond_wait(&store->unused, &store->mutex);
-    DL_DELETE(store->logs, log);
-    pthread_mutex_unlock(&store->mutex);
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->mutex);
+    while (log->pin_count > 0)
+        pthread_cond_wait(&manager->log_unpinned, &manager->mutex);
+    DL_DELETE(manager->logs, log);
+    pthread_mutex_unlock(&manager->mutex);
 }
 
 void
@@ -162,9 +162,9 @@ log_close(struct log **log)
     *log = NULL;
     if (!old)
         return;
-    list_remove(old);
-    clean_forget(old);
-    surplus_of_closed(old);
+    unregister_log(old);
+    compaction_detach(old);
+    prealloc_trim_on_close(old);
     log_free(old);
 }
 
@@ -178,9 +178,9 @@ log_configure(struct log *log, const struct log_options *options)
     log->options.flags = (options->flags & ~(uint32_t)SHM_FLAG_MEMORY) | memory;
     log->options.leader_epoch = leader_epoch;
     log_publish_settings(log);
-    bool compact = log->options.rules.compact;
+    bool compact = log->options.cleanup.compact;
     pthread_mutex_unlock(&log->mutex);
     if (!compact)
-        clean_cancel(log);
+        compaction_cancel(log);
     log_set_leader_epoch(log, options->leader_epoch);
 }

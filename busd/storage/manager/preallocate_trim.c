@@ -11,86 +11,87 @@
 
 #include <inttypes.h>
 
-struct surplus {
+struct excess_range {
     const struct segment *segment;
     int64_t from, to; /* to 0: none */
 };
 
 /* Under log->mutex and the append lock, so that nobody is writing there. */
-static struct surplus
-take_back(struct log *log, struct segment *segment, int64_t keep)
+static struct excess_range
+lower_limit(struct log *log, struct segment *segment, int64_t keep)
 {
-    struct surplus surplus = {.segment = segment, .from = (keep + 4095) & ~INT64_C(4095)};
-    if (!segment || segment->reserved <= surplus.from)
-        return surplus;
-    surplus.to = segment->reserved;
-    room_limit(log, segment, surplus.from);
-    return surplus;
+    struct excess_range excess = {.segment = segment, .from = (keep + 4095) & ~INT64_C(4095)};
+    if (!segment || segment->allocated <= excess.from)
+        return excess;
+    excess.to = segment->allocated;
+    prealloc_set_limit(log, segment, excess.from);
+    return excess;
 }
 
 /* Leaves a step ahead of the tail, and one in the spare. Under log->mutex. */
 static void
-lower_limits(struct log *log, struct surplus surplus[2])
+lower_limits(struct log *log, struct excess_range excess[2])
 {
     struct shm_tail tail;
     if (log_tail(log, &tail) < 0)
         return;
     _Atomic uint32_t *lock = &log->generation->view.control->append_lock;
-    enum shm_lock_outcome taken = shm_lock_try(lock);
+    enum shm_lock_status taken = shm_lock_try(lock);
     /* Somebody appends: the log is not idle. */
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return;
     if (log_tail(log, &tail) == 0 && tail.state == SHM_STATE_OPEN && !tail.sealed) {
         struct segment *active = segments_active(log);
-        surplus[0] = take_back(log, active, log->end_position + log->step);
-        surplus[1] = take_back(log, log->spare, log->step);
-        if (log->fill.until > active->reserved)
-            log->fill.until = active->reserved;
+        excess[0] = lower_limit(log, active, log->end_position + log->prealloc_step);
+        excess[1] = lower_limit(log, log->spare, log->prealloc_step);
+        if (log->zero_fill.until > active->allocated)
+            log->zero_fill.until = active->allocated;
     }
     shm_unlock(lock);
 }
 
 /* Under log->service. */
 static int
-give_back(struct log *log)
+release_excess(struct log *log)
 {
-    struct surplus surplus[2] = {{0}};
+    struct excess_range excess[2] = {{0}};
     pthread_mutex_lock(&log->mutex);
-    lower_limits(log, surplus);
+    lower_limits(log, excess);
     pthread_mutex_unlock(&log->mutex);
     int rc = 0;
     for (int i = 0; rc == 0 && i < 2; i++)
-        if (surplus[i].to > 0)
-            rc = segment_punch(log, surplus[i].segment, surplus[i].from, surplus[i].to);
+        if (excess[i].to > 0)
+            rc = segment_punch_hole(log, excess[i].segment, excess[i].from, excess[i].to);
     return rc;
 }
 
 int
-surplus_of_idle(struct log *log)
+prealloc_trim_idle(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    bool late = (clock_mono_ns() - log->step_ns) / 1000000 > ROOM_LATE_MS;
-    if (late)
-        room_adapt(log);
+    bool idle = (clock_mono_ns() - log->prealloc_step_ns) / 1000000 > PREALLOC_IDLE_MS;
+    if (idle)
+        prealloc_adjust_step(log);
     pthread_mutex_unlock(&log->mutex);
-    return late ? give_back(log) : 0;
+    return idle ? release_excess(log) : 0;
 }
 
 void
-surplus_of_closed(struct log *log)
+prealloc_trim_on_close(struct log *log)
 {
     const struct segment *active = segments_active(log);
     bool alive;
-    log->step = room_first(&log->options);
+    log->prealloc_step = prealloc_min_step(&log->options);
     if (log->deleted || !active)
         return;
-    int64_t ahead = active->reserved - log->end_position + (log->spare ? log->spare->reserved : 0);
+    int64_t ahead =
+        active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
     /* A step ahead, and one in the spare, stay anyway. */
-    if (ahead < 3 * log->step)
+    if (ahead < 3 * log->prealloc_step)
         return;
     int rc = log_writers_alive(log, &alive);
     if (rc == 0 && !alive)
-        rc = give_back(log);
+        rc = release_excess(log);
     if (rc < 0)
         trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
 }

@@ -40,23 +40,24 @@ static int64_t
 first_timestamp(struct log *log, struct segment *segment)
 {
     struct log_file *file;
-    struct walk walk = {0};
+    struct batch_reader reader = {0};
     int64_t end;
-    if (segment->first_known)
+    if (segment->first_timestamp_known)
         return segment->first_timestamp;
     segment->first_timestamp = -1;
-    segment->first_known = true;
+    segment->first_timestamp_known = true;
     if (segment_end(log, segment, &end) == 0 && segment_file(log, segment, &file) == 0 &&
-        walk_init(&walk, file->fd, 0, end) == 0 && walk_next(&walk) == WALK_BATCH)
-        segment->first_timestamp = walk.batch.max_timestamp;
-    walk_fini(&walk);
+        batch_reader_init(&reader, file->fd, 0, end) == 0 &&
+        batch_reader_next(&reader) == READER_BATCH)
+        segment->first_timestamp = reader.batch.max_timestamp;
+    batch_reader_fini(&reader);
     return segment->first_timestamp;
 }
 
 /* Whether as much is known of a closed segment as ever will be: the keeper has followed it to its
  * end, or cannot read it. */
 static bool
-is_known(const struct segment *segment)
+stats_are_final(const struct segment *segment)
 {
     return (segment->index.loaded && segment->index.complete) || segment->retry_ns > 0;
 }
@@ -64,66 +65,66 @@ is_known(const struct segment *segment)
 /* What is not known yet is not read for this, under the lock that requests wait for: it counts as
  * nothing, and nothing more is removed for it. */
 static int64_t
-bytes_of(const struct segment *segment)
+known_bytes(const struct segment *segment)
 {
     return segment->end > 0 ? segment->end : 0;
 }
 
 static void
-collect_one(struct log *log, struct segment *segment, struct store_facts *facts)
+collect_segment_stats(struct log *log, struct segment *segment, struct segment_stats *stats)
 {
-    *facts = (struct store_facts){.base_offset = segment->base_offset,
+    *stats = (struct segment_stats){.base_offset = segment->base_offset,
         .next_offset = segment->next_offset,
-        .bytes = bytes_of(segment),
+        .bytes = known_bytes(segment),
         .max_timestamp = segment->index.complete ? segment->index.max_timestamp : -1,
         .first_timestamp = -1,
         .closed_ms = closed_ms(log, segment)};
-    bool dirty = segment->next_offset > log->cleaning.clean_offset;
-    if (dirty && log->options.rules.compact)
-        facts->first_timestamp = first_timestamp(log, segment);
+    bool dirty = segment->next_offset > log->cleaner.clean_offset;
+    if (dirty && log->options.cleanup.compact)
+        stats->first_timestamp = first_timestamp(log, segment);
 }
 
 static int
-collect(struct log *log, struct log_facts *facts)
+collect_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 {
     size_t closed = log->count - 1;
-    facts->segments = calloc(closed > 0 ? closed : 1, sizeof *facts->segments);
-    if (!facts->segments)
+    snapshot->segments = calloc(closed > 0 ? closed : 1, sizeof *snapshot->segments);
+    if (!snapshot->segments)
         return err_no_memory();
-    facts->rules = log->options.rules;
-    facts->asked = log->cleaning.asked;
-    facts->asked_offset = log->cleaning.asked_offset;
-    facts->left_offset = log->cleaning.left_offset;
+    snapshot->cleanup = log->options.cleanup;
+    snapshot->requested = log->cleaner.requested;
+    snapshot->requested_offset = log->cleaner.requested_offset;
+    snapshot->left_offset = log->cleaner.skipped_offset;
     size_t known = 0;
     int64_t total = log->end_position;
-    for (; known < closed && is_known(log->segments[known]); known++)
-        collect_one(log, log->segments[known], &facts->segments[known]);
+    for (; known < closed && stats_are_final(log->segments[known]); known++)
+        collect_segment_stats(log, log->segments[known], &snapshot->segments[known]);
     for (size_t i = 0; i < closed; i++)
-        total += bytes_of(log->segments[i]);
-    facts->partial = known < closed || !segments_active(log)->index.loaded;
-    facts->log = (struct store_facts_log){.segments = facts->segments,
+        total += known_bytes(log->segments[i]);
+    snapshot->partial = known < closed || !segments_active(log)->index.loaded;
+    snapshot->log = (struct log_stats){.segments = snapshot->segments,
         .count = known,
         .total_bytes = total,
         .log_start_offset = log->start_offset,
         .limit_offset = INT64_MAX,
-        .clean_offset = log->cleaning.clean_offset,
-        .asked = log->cleaning.asked || log->cleaning.again};
+        .clean_offset = log->cleaner.clean_offset,
+        .requested = log->cleaner.requested || log->cleaner.needs_another_pass};
     return 0;
 }
 
 int
-log_collect_facts(struct log *log, struct log_facts *facts)
+log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
 {
     struct shm_tail tail;
-    *facts = (struct log_facts){0};
+    *snapshot = (struct cleanup_snapshot){0};
     pthread_mutex_lock(&log->mutex);
     int rc = log_tail(log, &tail);
     if (rc == 0)
-        rc = collect(log, facts);
+        rc = collect_snapshot(log, snapshot);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0) {
-        free(facts->segments);
-        facts->segments = NULL;
+        free(snapshot->segments);
+        snapshot->segments = NULL;
     }
     return rc;
 }
@@ -133,39 +134,41 @@ log_collect_facts(struct log *log, struct log_facts *facts)
 /* On disk before anything is removed: a crash leaves segments too many, never an offset below which
  * nobody knows that the records are gone. */
 static int
-save_start(struct log *log, int64_t offset)
+save_start_offset(struct log *log, int64_t offset)
 {
     MUST(offset > log->start_offset);
-    struct store *store = log->store;
-    const struct store_checkpoints *checkpoints = &store->options.checkpoints;
-    pthread_mutex_lock(&store->saving);
-    struct store_checkpoint checkpoint = log->saved;
-    checkpoint.generation = log->number;
+    struct log_manager *manager = log->manager;
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    pthread_mutex_lock(&manager->checkpoint_lock);
+    struct log_checkpoint checkpoint = log->checkpoint;
+    checkpoint.generation = log->generation_number;
     checkpoint.log_start_offset = offset;
     int rc = checkpoints->save(checkpoints->context, &checkpoint, 1);
     if (rc == 0)
-        log->saved = checkpoint;
-    pthread_mutex_unlock(&store->saving);
+        log->checkpoint = checkpoint;
+    pthread_mutex_unlock(&manager->checkpoint_lock);
     return err_prefix(rc, "checkpoint of %s-%" PRId32, log->topic, log->options.partition);
 }
 
-enum { REMOVED_AT_ONCE = 8 }; /* segments: writers of all logs wait for the keeper's next one */
+enum {
+    DELETE_BATCH_SEGMENTS = 8
+}; /* segments: writers of all logs wait for the keeper's next one */
 
 static bool
-has_old(const struct log *log)
+has_segments_below_start(const struct log *log)
 {
     return log->count > 1 && log->segments[1]->base_offset <= log->start_offset;
 }
 
 /* Takes segments below the start off the table. Under log->mutex. */
 static size_t
-take_old(struct log *log, struct segment *gone[REMOVED_AT_ONCE])
+detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGMENTS])
 {
     size_t old = 0;
-    while (old < REMOVED_AT_ONCE && old + 1 < log->count &&
+    while (old < DELETE_BATCH_SEGMENTS && old + 1 < log->count &&
            log->segments[old + 1]->base_offset <= log->start_offset)
         old++;
-    memcpy(gone, log->segments, old * sizeof gone[0]);
+    memcpy(detached, log->segments, old * sizeof detached[0]);
     log->count -= old;
     memmove(log->segments, log->segments + old, log->count * sizeof log->segments[0]);
     if (old > 0)
@@ -175,24 +178,24 @@ take_old(struct log *log, struct segment *gone[REMOVED_AT_ONCE])
 
 /* Readers keep the files that they have mapped or opened. */
 static int
-remove_segments(struct log *log, struct segment **gone, size_t count)
+remove_segments(struct log *log, struct segment **detached, size_t count)
 {
-    MUST(count <= REMOVED_AT_ONCE);
+    MUST(count <= DELETE_BATCH_SEGMENTS);
     int rc = 0;
     for (size_t i = 0; i < count; i++) {
-        trash_add(log, gone[i]->base_offset);
-        int removed = files_remove_segment(log->folder, gone[i]->base_offset);
+        trash_add(log, detached[i]->base_offset);
+        int removed = files_remove_segment(log->dir, detached[i]->base_offset);
         rc = rc < 0 ? rc : removed;
-        segment_free(&gone[i]);
-        trash_tell(log);
+        segment_free(&detached[i]);
+        trash_wake_deleter(log);
     }
     return rc;
 }
 
 int
-log_move_start(struct log *log, int64_t offset)
+log_advance_start(struct log *log, int64_t offset)
 {
-    int rc = offset > log->start_offset ? save_start(log, offset) : 0;
+    int rc = offset > log->start_offset ? save_start_offset(log, offset) : 0;
     if (rc < 0)
         return rc;
     pthread_mutex_lock(&log->mutex);
@@ -205,125 +208,128 @@ log_move_start(struct log *log, int64_t offset)
 
 /* Removes some of what lies below the start; *more: not all. */
 static int
-remove_old(struct log *log, bool *more)
+delete_old_segments(struct log *log, bool *more)
 {
-    struct segment *gone[REMOVED_AT_ONCE];
+    struct segment *detached[DELETE_BATCH_SEGMENTS];
     pthread_mutex_lock(&log->mutex);
-    size_t count = take_old(log, gone);
-    *more = has_old(log);
+    size_t count = detach_old_segments(log, detached);
+    *more = has_segments_below_start(log);
     pthread_mutex_unlock(&log->mutex);
-    return remove_segments(log, gone, count);
+    return remove_segments(log, detached, count);
 }
 
 /* ---- retention ------------------------------------------------------------------------------ */
 
 static bool
-is_time(struct log *log)
+retention_check_is_due(struct log *log)
 {
-    struct store *store = log->store;
+    struct log_manager *manager = log->manager;
     int64_t now_ms = clock_mono_ms();
-    pthread_mutex_lock(&store->mutex);
-    int64_t every_ms = store->upkeep.retention_check_ms;
-    int64_t delay_ms = store->upkeep.retention_delay_ms;
-    pthread_mutex_unlock(&store->mutex);
-    bool early = now_ms - store->opened_ms < (delay_ms < every_ms ? delay_ms : every_ms);
-    if (every_ms <= 0 || early || (log->retained_ms >= 0 && now_ms - log->retained_ms < every_ms))
+    pthread_mutex_lock(&manager->mutex);
+    int64_t interval_ms = manager->config.retention_check_ms;
+    int64_t delay_ms = manager->config.retention_delay_ms;
+    pthread_mutex_unlock(&manager->mutex);
+    bool early = now_ms - manager->opened_ms < (delay_ms < interval_ms ? delay_ms : interval_ms);
+    if (interval_ms <= 0 || early ||
+        (log->retention_checked_ms >= 0 && now_ms - log->retention_checked_ms < interval_ms))
         return false;
-    log->retained_ms = now_ms;
+    log->retention_checked_ms = now_ms;
     return true;
 }
 
 /* Whether all records of the segment that is written are too old, as far as it was followed. Those
  * without a time, or from the future, are as old as their file. */
 static bool
-is_expired(struct log *log, const struct log_rules *rules)
+active_segment_is_expired(struct log *log, const struct cleanup_config *rules)
 {
-    if (!rules->remove || rules->retention_ms < 0)
+    if (!rules->delete_enabled || rules->retention_ms < 0)
         return false;
-    int64_t before_ms = age_cutoff(&log->store->options.clock, rules->retention_ms);
+    int64_t cutoff_ms = age_cutoff(&log->manager->options.clock, rules->retention_ms);
     int64_t now_ms = clock_wall_ms();
     pthread_mutex_lock(&log->mutex);
     const struct segment *active = segments_active(log);
     const struct index *index = &active->index;
-    bool followed = log->end_position > 0 && index->loaded && index->position == log->end_position;
+    bool indexed = log->end_position > 0 && index->loaded && index->position == log->end_position;
     int64_t newest_ms = index->max_timestamp;
-    bool dated = newest_ms >= 0 && newest_ms <= now_ms;
-    char *path = followed && !dated ? segment_path(log, active) : NULL;
+    bool has_timestamp = newest_ms >= 0 && newest_ms <= now_ms;
+    char *path = indexed && !has_timestamp ? segment_path(log, active) : NULL;
     pthread_mutex_unlock(&log->mutex);
-    if (!dated)
-        newest_ms = path ? files_changed_ms(path) : INT64_MAX;
+    if (!has_timestamp)
+        newest_ms = path ? files_mtime_ms(path) : INT64_MAX;
     free(path);
-    return followed && newest_ms < before_ms;
+    return indexed && newest_ms < cutoff_ms;
 }
 
 static int
-apply_rules(struct log *log)
+enforce_retention(struct log *log)
 {
-    struct log_facts facts;
+    struct cleanup_snapshot snapshot;
     generation_trim(log);
-    int rc = log_collect_facts(log, &facts);
+    int rc = log_cleanup_snapshot(log, &snapshot);
     if (rc < 0)
         return rc;
     if (log->options.flags & SHM_FLAG_REPLICATED)
-        facts.log.limit_offset = log->high_watermark;
-    struct retain_rules limits = {.remove = facts.rules.remove,
-        .before_ms = age_cutoff(&log->store->options.clock, facts.rules.retention_ms),
-        .retention_bytes = facts.rules.retention_bytes,
-        .log_start_offset = facts.log.log_start_offset,
-        .limit_offset = facts.log.limit_offset};
-    size_t count = retain_count(&limits, facts.segments, facts.log.count, facts.log.total_bytes);
-    if (facts.partial && count == facts.log.count)
-        log->retained_ms = -1; /* the next pass knows more */
+        snapshot.log.limit_offset = log->high_watermark;
+    struct retention_policy limits = {.delete_enabled = snapshot.cleanup.delete_enabled,
+        .cutoff_ms = age_cutoff(&log->manager->options.clock, snapshot.cleanup.retention_ms),
+        .retention_bytes = snapshot.cleanup.retention_bytes,
+        .log_start_offset = snapshot.log.log_start_offset,
+        .limit_offset = snapshot.log.limit_offset};
+    size_t count = retention_count_deletable(
+        &limits, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
+    if (snapshot.partial && count == snapshot.log.count)
+        log->retention_checked_ms = -1; /* the next pass knows more */
     if (count > 0) {
-        int64_t offset = facts.segments[count - 1].next_offset;
-        bool told = telling_last(log, offset);
-        if (!told)
-            log->retained_ms = -1; /* the next pass goes on */
-        rc = told ? log_move_start(log, offset) : 0;
-        if (told && rc == 0)
+        int64_t offset = snapshot.segments[count - 1].next_offset;
+        bool scanned = producer_scan_before_delete(log, offset);
+        if (!scanned)
+            log->retention_checked_ms = -1; /* the next pass goes on */
+        rc = scanned ? log_advance_start(log, offset) : 0;
+        if (scanned && rc == 0)
             trace(TRACE_INFO,
                 "%s-%" PRId32
                 ": retention removed %zu segment%s: the log starts at offset %" PRId64,
                 log->topic, log->options.partition, count, count == 1 ? "" : "s",
                 log->start_offset);
     }
-    log->expired = rc == 0 && is_expired(log, &facts.rules);
-    free(facts.segments);
+    log->active_expired = rc == 0 && active_segment_is_expired(log, &snapshot.cleanup);
+    free(snapshot.segments);
     return rc;
 }
 
 int
-log_retain(struct log *log, bool *more)
+log_apply_retention(struct log *log, bool *more)
 {
-    int rc = is_time(log) ? apply_rules(log) : 0;
-    int removed = remove_old(log, more);
+    int rc = retention_check_is_due(log) ? enforce_retention(log) : 0;
+    int removed = delete_old_segments(log, more);
     return rc < 0 ? rc : removed;
 }
 
 /* Whether a segment is old enough to be closed, or nothing that retention keeps was written to it.
  */
 static bool
-is_old(const struct store *store, const struct log_options *options, int64_t base_offset,
-    const char *path)
+file_is_due(const struct log_manager *manager, const struct log_options *options,
+    int64_t base_offset, const char *path)
 {
-    const struct log_rules *rules = &options->rules;
+    const struct cleanup_config *rules = &options->cleanup;
     int64_t segment_ms = log_segment_ms(options, base_offset);
-    if (segment_ms > 0 && files_born_ms(path) < age_cutoff(&store->options.clock, segment_ms))
+    if (segment_ms > 0 &&
+        files_birth_time_ms(path) < age_cutoff(&manager->options.clock, segment_ms))
         return true;
-    return rules->remove && rules->retention_ms >= 0 &&
-           files_changed_ms(path) < age_cutoff(&store->options.clock, rules->retention_ms);
+    return rules->delete_enabled && rules->retention_ms >= 0 &&
+           files_mtime_ms(path) < age_cutoff(&manager->options.clock, rules->retention_ms);
 }
 
 /* Whether an only segment is old, and has records. */
 static bool
-is_overdue(const struct store *store, const struct log_options *options, const char *folder,
-    int64_t base_offset)
+only_segment_is_due(const struct log_manager *manager, const struct log_options *options,
+    const char *dir, int64_t base_offset)
 {
     char name[FILES_NAME_BYTES_MAX];
     uint8_t head[BATCH_OVERHEAD_BYTES];
     files_name(name, base_offset, ".log");
-    char *path = files_path(folder, name);
-    if (!path || !is_old(store, options, base_offset, path)) {
+    char *path = files_path(dir, name);
+    if (!path || !file_is_due(manager, options, base_offset, path)) {
         free(path);
         return false;
     }
@@ -337,19 +343,19 @@ is_overdue(const struct store *store, const struct log_options *options, const c
 }
 
 bool
-log_is_due(struct store *store, const struct log_options *options)
+log_cleanup_is_due(struct log_manager *manager, const struct log_options *options)
 {
     struct files_list list;
     size_t segments = 0;
     bool due = false;
-    char *folder = log_folder(store, options);
-    if (folder && files_list_read(folder, &list) == 0) {
+    char *dir = log_dir(manager, options);
+    if (dir && files_list_read(dir, &list) == 0) {
         for (size_t i = 0; i < list.count; i++)
             segments += !list.entries[i].spare;
         due = segments > 1 ||
-              (segments == 1 && is_overdue(store, options, folder, list.entries[0].number));
+              (segments == 1 && only_segment_is_due(manager, options, dir, list.entries[0].number));
         files_list_fini(&list);
     }
-    free(folder);
+    free(dir);
     return due;
 }

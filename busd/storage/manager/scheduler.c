@@ -11,120 +11,122 @@
 /* The log behind `previous` in the list (NULL: the first), held so that it stays. Lets go of
  * `previous`. */
 static struct log *
-next_log(struct store *store, struct log *previous)
+next_log(struct log_manager *manager, struct log *previous)
 {
-    pthread_mutex_lock(&store->mutex);
-    MUST(!previous || previous->users > 0);
-    struct log *next = previous ? previous->next : store->logs;
+    pthread_mutex_lock(&manager->mutex);
+    MUST(!previous || previous->pin_count > 0);
+    struct log *next = previous ? previous->next : manager->logs;
     if (next)
-        next->users++;
-    if (previous && --previous->users == 0)
-        pthread_cond_broadcast(&store->unused);
-    pthread_mutex_unlock(&store->mutex);
+        next->pin_count++;
+    if (previous && --previous->pin_count == 0)
+        pthread_cond_broadcast(&manager->log_unpinned);
+    pthread_mutex_unlock(&manager->mutex);
     return next;
 }
 
 void
-store_each(struct store *store, void (*visit)(void *context, struct log *log), void *context)
+log_manager_for_each(
+    struct log_manager *manager, void (*visit)(void *context, struct log *log), void *context)
 {
-    for (struct log *log = next_log(store, NULL); log; log = next_log(store, log))
+    for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log))
         visit(context, log);
 }
 
-enum { ROOM_MS = 10 }; /* between two looks at who is short of room */
+enum { PREALLOC_INTERVAL_MS = 10 }; /* between two looks at who is short of room */
 
 void
-store_hurry(struct store *store)
+log_manager_request_prealloc(struct log_manager *manager)
 {
     /* Relaxed: a hint; what is asked for is in the control pages. */
-    atomic_store_explicit(&store->hurries, true, memory_order_relaxed);
+    atomic_store_explicit(&manager->prealloc_urgent, true, memory_order_relaxed);
 }
 
 static void
-give_room(void *context, struct log *log)
+preallocate_if_needed(void *context, struct log *log)
 {
     (void)context;
-    if (log_wants_service(log))
-        (void)log_make_room(log);
+    if (log_needs_maintenance(log))
+        (void)log_preallocate(log);
 }
 
 /* Room for those who asked for it, before anything that takes long: the writers of one log do not
  * wait for the indexes of another. Relaxed: hints, also at the end, when two threads may be here.
  */
 static void
-make_room(struct store *store)
+handle_urgent_prealloc(struct log_manager *manager)
 {
-    int64_t last_ms = atomic_load_explicit(&store->room_ms, memory_order_relaxed);
-    if (clock_mono_ms() - last_ms < ROOM_MS ||
-        !atomic_exchange_explicit(&store->hurries, false, memory_order_relaxed))
+    int64_t last_ms = atomic_load_explicit(&manager->last_prealloc_ms, memory_order_relaxed);
+    if (clock_mono_ms() - last_ms < PREALLOC_INTERVAL_MS ||
+        !atomic_exchange_explicit(&manager->prealloc_urgent, false, memory_order_relaxed))
         return;
-    store_each(store, give_room, NULL);
-    atomic_store_explicit(&store->room_ms, clock_mono_ms(), memory_order_relaxed);
+    log_manager_for_each(manager, preallocate_if_needed, NULL);
+    atomic_store_explicit(&manager->last_prealloc_ms, clock_mono_ms(), memory_order_relaxed);
 }
 
 size_t
-store_service(struct store *store, bool all)
+log_manager_maintain(struct log_manager *manager, bool all)
 {
     size_t waiting = 0;
-    make_room(store);
-    for (struct log *log = next_log(store, NULL); log; log = next_log(store, log)) {
+    handle_urgent_prealloc(manager);
+    for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
         bool more = false;
-        bool unfinished = atomic_load_explicit(&log->unfinished, memory_order_relaxed);
-        if (all || unfinished || log_wants_service(log))
-            (void)log_service(log, &more);
+        bool pending = atomic_load_explicit(&log->maintenance_pending, memory_order_relaxed);
+        if (all || pending || log_needs_maintenance(log))
+            (void)log_maintain(log, &more);
         waiting += more;
-        make_room(store);
+        handle_urgent_prealloc(manager);
     }
-    clean_choose(store);
+    compaction_schedule(manager);
     return waiting;
 }
 
 /* Checkpoints of one flush pass, and the logs they belong to, which are held meanwhile. */
-struct collected {
-    struct store_checkpoint *checkpoints;
+struct checkpoint_batch {
+    struct log_checkpoint *checkpoints;
     struct log **logs;
     size_t count, checkpoint_capacity, log_capacity;
 };
 
 static void
-hold(struct log *log)
+pin_log(struct log *log)
 {
-    pthread_mutex_lock(&log->store->mutex);
-    MUST(log->users > 0);
-    log->users++;
-    pthread_mutex_unlock(&log->store->mutex);
+    pthread_mutex_lock(&log->manager->mutex);
+    MUST(log->pin_count > 0);
+    log->pin_count++;
+    pthread_mutex_unlock(&log->manager->mutex);
 }
 
 static void
-let_go(struct log *log)
+unpin_log(struct log *log)
 {
-    struct store *store = log->store;
-    pthread_mutex_lock(&store->mutex);
-    MUST(log->users > 0);
-    if (--log->users == 0)
-        pthread_cond_broadcast(&store->unused);
-    pthread_mutex_unlock(&store->mutex);
+    struct log_manager *manager = log->manager;
+    pthread_mutex_lock(&manager->mutex);
+    MUST(log->pin_count > 0);
+    if (--log->pin_count == 0)
+        pthread_cond_broadcast(&manager->log_unpinned);
+    pthread_mutex_unlock(&manager->mutex);
 }
 
 static void
-collect(struct store *store, struct collected *all)
+flush_all(struct log_manager *manager, struct checkpoint_batch *batch)
 {
-    for (struct log *log = next_log(store, NULL); log; log = next_log(store, log)) {
-        bool moved;
-        struct store_checkpoint checkpoint;
-        if (log_failed(log_flush_pass(log, &checkpoint, &moved)))
+    for (struct log *log = next_log(manager, NULL); log; log = next_log(manager, log)) {
+        bool advanced;
+        struct log_checkpoint checkpoint;
+        if (log_is_maintenance_error(log_background_flush(log, &checkpoint, &advanced)))
             trace(TRACE_ERROR, "flush: %s", err_text());
-        if (!moved || !ARRAY_RESERVE(all->checkpoints, all->checkpoint_capacity, all->count + 1) ||
-            !ARRAY_RESERVE(all->logs, all->log_capacity, all->count + 1))
+        if (!advanced ||
+            !ARRAY_RESERVE(batch->checkpoints, batch->checkpoint_capacity, batch->count + 1) ||
+            !ARRAY_RESERVE(batch->logs, batch->log_capacity, batch->count + 1))
             continue;
-        all->checkpoints[all->count] = checkpoint;
-        all->logs[all->count++] = log;
-        hold(log);
+        batch->checkpoints[batch->count] = checkpoint;
+        batch->logs[batch->count++] = log;
+        pin_log(log);
     }
 }
 
 static bool
-is_stale(const struct store_checkpoint *checkpoint, const struct store_checkpoint *saved)
+is_stale(const struct log_checkpoint *checkpoint, const struct log_checkpoint *saved)
 {
     return saved->generation > checkpoint->generation ||
            saved->log_start_offset > checkpoint->log_start_offset ||
@@ -135,59 +137,60 @@ is_stale(const struct store_checkpoint *checkpoint, const struct store_checkpoin
 /* Leaves out what was saved in a newer form meanwhile: by an eviction, a deletion of records, or
  * the last flush, which may run beside one of the flusher. */
 static void
-drop_stale(struct collected *all)
+drop_stale(struct checkpoint_batch *batch)
 {
     size_t kept = 0;
-    for (size_t i = 0; i < all->count; i++) {
-        if (is_stale(&all->checkpoints[i], &all->logs[i]->saved)) {
-            let_go(all->logs[i]);
+    for (size_t i = 0; i < batch->count; i++) {
+        if (is_stale(&batch->checkpoints[i], &batch->logs[i]->checkpoint)) {
+            unpin_log(batch->logs[i]);
             continue;
         }
-        all->checkpoints[kept] = all->checkpoints[i];
-        all->logs[kept++] = all->logs[i];
+        batch->checkpoints[kept] = batch->checkpoints[i];
+        batch->logs[kept++] = batch->logs[i];
     }
-    all->count = kept;
+    batch->count = kept;
 }
 
 static int
-save(struct store *store, struct collected *all)
+save_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
 {
-    const struct store_checkpoints *checkpoints = &store->options.checkpoints;
-    pthread_mutex_lock(&store->saving);
-    drop_stale(all);
+    const struct checkpoint_ops *checkpoints = &manager->options.checkpoints;
+    pthread_mutex_lock(&manager->checkpoint_lock);
+    drop_stale(batch);
     int rc = 0;
-    if (all->count > 0)
-        rc = checkpoints->save(checkpoints->context, all->checkpoints, all->count);
-    for (size_t i = 0; rc == 0 && i < all->count; i++)
-        all->logs[i]->saved = all->checkpoints[i];
-    if (rc < 0 && !store->save_failed)
+    if (batch->count > 0)
+        rc = checkpoints->save(checkpoints->context, batch->checkpoints, batch->count);
+    for (size_t i = 0; rc == 0 && i < batch->count; i++)
+        batch->logs[i]->checkpoint = batch->checkpoints[i];
+    if (rc < 0 && !manager->logged_save_error)
         trace(TRACE_ERROR, "the checkpoints cannot be saved: %s", err_text());
-    store->save_failed = rc < 0;
-    pthread_mutex_unlock(&store->saving);
+    manager->logged_save_error = rc < 0;
+    pthread_mutex_unlock(&manager->checkpoint_lock);
     return rc;
 }
 
 int
-store_flush(struct store *store)
+log_manager_flush(struct log_manager *manager)
 {
-    struct collected all = {0};
-    collect(store, &all);
-    int rc = save(store, &all);
-    for (size_t i = 0; i < all.count; i++)
-        let_go(all.logs[i]);
-    free(all.checkpoints);
-    free(all.logs);
+    struct checkpoint_batch batch = {0};
+    flush_all(manager, &batch);
+    int rc = save_checkpoints(manager, &batch);
+    for (size_t i = 0; i < batch.count; i++)
+        unpin_log(batch.logs[i]);
+    free(batch.checkpoints);
+    free(batch.logs);
     /* A compaction may have waited for it. Relaxed: the keeper looks for itself. */
-    if (atomic_load_explicit(&store->asked, memory_order_relaxed) && store->options.kick)
-        store->options.kick(store->options.context);
+    if (atomic_load_explicit(&manager->compaction_requested, memory_order_relaxed) &&
+        manager->options.wake_maintenance)
+        manager->options.wake_maintenance(manager->options.context);
     return rc;
 }
 
 int
-store_settle(struct store *store, int64_t patience_ms)
+log_manager_final_flush(struct log_manager *manager, int64_t timeout_ms)
 {
-    int64_t until_ms = clock_mono_ms() + patience_ms;
-    while (store_service(store, true) > 0 && clock_mono_ms() < until_ms)
+    int64_t until_ms = clock_mono_ms() + timeout_ms;
+    while (log_manager_maintain(manager, true) > 0 && clock_mono_ms() < until_ms)
         continue;
-    return store_flush(store);
+    return log_manager_flush(manager);
 }

@@ -18,51 +18,51 @@
 
 enum {
     ID_TEXT_BYTES = 22, /* base64url of an id, without padding */
-    NOTE_BYTES = 64,
+    FILE_BYTES_MAX = 64,
 };
 
-static const char note_name[] = "partition.metadata";
+static const char file_name[] = "partition.metadata";
 static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
 static void
-encode_id(const uint8_t id[STORE_ID_BYTES], char text[ID_TEXT_BYTES + 1])
+encode_id(const uint8_t id[STORAGE_ID_BYTES], char text[ID_TEXT_BYTES + 1])
 {
     uint32_t bits = 0;
-    int have = 0, at = 0;
-    for (int i = 0; i < STORE_ID_BYTES; i++) {
+    int bit_count = 0, at = 0;
+    for (int i = 0; i < STORAGE_ID_BYTES; i++) {
         bits = (bits << 8 | id[i]) & 0xffff;
-        for (have += 8; have >= 6; have -= 6)
-            text[at++] = digits[bits >> (have - 6) & 63];
+        for (bit_count += 8; bit_count >= 6; bit_count -= 6)
+            text[at++] = digits[bits >> (bit_count - 6) & 63];
     }
-    text[at++] = digits[bits << (6 - have) & 63];
+    text[at++] = digits[bits << (6 - bit_count) & 63];
     text[at] = '\0';
 }
 
 static bool
-decode_id(const char *text, uint8_t id[STORE_ID_BYTES])
+decode_id(const char *text, uint8_t id[STORAGE_ID_BYTES])
 {
     uint32_t bits = 0;
-    int have = 0, at = 0;
+    int bit_count = 0, at = 0;
     for (int i = 0; i < ID_TEXT_BYTES; i++) {
         const char *digit = text[i] ? strchr(digits, text[i]) : NULL;
         if (!digit)
             return false;
         bits = (bits << 6 | (uint32_t)(digit - digits)) & 0xffff;
-        have += 6;
-        if (have >= 8 && at < STORE_ID_BYTES)
-            id[at++] = (uint8_t)(bits >> (have -= 8));
+        bit_count += 6;
+        if (bit_count >= 8 && at < STORAGE_ID_BYTES)
+            id[at++] = (uint8_t)(bits >> (bit_count -= 8));
     }
-    return at == STORE_ID_BYTES;
+    return at == STORAGE_ID_BYTES;
 }
 
 /* 1: the owner is known; 0: there is no note, or it says nothing. */
 static int
-read_note(const struct log *log, uint8_t owner[STORE_ID_BYTES])
+read_topic_id(const struct log *log, uint8_t topic_id[STORAGE_ID_BYTES])
 {
-    char text[NOTE_BYTES] = {0};
+    char text[FILE_BYTES_MAX] = {0};
     char id[ID_TEXT_BYTES + 1];
     int version;
-    char *path = files_path(log->folder, note_name);
+    char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
     int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -70,7 +70,7 @@ read_note(const struct log *log, uint8_t owner[STORE_ID_BYTES])
     if (fd >= 0 && read(fd, text, sizeof text - 1) > 0 &&
         sscanf(text, "version: %d topic_id: %22s", &version, id) == 2 &&
         strlen(id) == ID_TEXT_BYTES)
-        rc = decode_id(id, owner);
+        rc = decode_id(id, topic_id);
     if (fd >= 0)
         close(fd);
     free(path);
@@ -79,12 +79,12 @@ read_note(const struct log *log, uint8_t owner[STORE_ID_BYTES])
 
 /* Not flushed by itself: a note that a power loss takes is written again. */
 static int
-write_note(const struct log *log)
+write_topic_id(const struct log *log)
 {
-    char text[NOTE_BYTES], id[ID_TEXT_BYTES + 1];
+    char text[FILE_BYTES_MAX], id[ID_TEXT_BYTES + 1];
     encode_id(log->options.topic_id, id);
     int n = snprintf(text, sizeof text, "version: 0\ntopic_id: %s", id);
-    char *path = files_path(log->folder, note_name);
+    char *path = files_path(log->dir, file_name);
     if (!path)
         return err_no_memory();
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
@@ -98,48 +98,48 @@ write_note(const struct log *log)
 }
 
 int
-log_is_foreign(const struct log *log, bool *foreign, uint8_t owner[STORE_ID_BYTES])
+partition_metadata_check(const struct log *log, bool *mismatch, uint8_t topic_id[STORAGE_ID_BYTES])
 {
-    int rc = read_note(log, owner);
-    *foreign = rc == 1 && memcmp(owner, log->options.topic_id, STORE_ID_BYTES) != 0;
+    int rc = read_topic_id(log, topic_id);
+    *mismatch = rc == 1 && memcmp(topic_id, log->options.topic_id, STORAGE_ID_BYTES) != 0;
     return rc < 0 ? rc : 0;
 }
 
 /* Of a memory topic nothing is kept that long. */
 static int
-set_aside(const struct log *log, const uint8_t owner[STORE_ID_BYTES])
+move_to_stray(const struct log *log, const uint8_t topic_id[STORAGE_ID_BYTES])
 {
-    const struct store *store = log->store;
-    char hex[HEX_BYTES(STORE_ID_BYTES)];
+    const struct log_manager *manager = log->manager;
+    char hex[HEX_BYTES(STORAGE_ID_BYTES)];
     char *to;
-    if (log->memory)
-        return files_remove_folder(log->folder);
-    hex_format(hex, owner, STORE_ID_BYTES);
-    if (asprintf(&to, "%s/%s-%" PRId32, store->stray, hex, log->options.partition) < 0)
+    if (log->in_memory)
+        return files_remove_dir(log->dir);
+    hex_format(hex, topic_id, STORAGE_ID_BYTES);
+    if (asprintf(&to, "%s/%s-%" PRId32, manager->stray_dir, hex, log->options.partition) < 0)
         return err_no_memory();
-    int rc = files_make_folder(store->stray);
-    if (rc == 0 && rename(log->folder, to) < 0)
-        rc = err_sys(errno, "rename %s to %s", log->folder, to);
+    int rc = files_make_dir(manager->stray_dir);
+    if (rc == 0 && rename(log->dir, to) < 0)
+        rc = err_sys(errno, "rename %s to %s", log->dir, to);
     if (rc == 0)
         trace(TRACE_WARNING,
             "%s holds a partition of another topic, deleted or lost, that had the same name: it "
             "was moved to %s; remove that when nobody misses it",
-            log->folder, to);
+            log->dir, to);
     free(to);
-    return rc < 0 ? rc : file_sync_dir(store->topics);
+    return rc < 0 ? rc : file_sync_dir(manager->topics_dir);
 }
 
 int
-log_claim(struct log *log)
+partition_metadata_ensure(struct log *log)
 {
-    uint8_t owner[STORE_ID_BYTES];
-    int rc = read_note(log, owner);
-    if (rc == 1 && memcmp(owner, log->options.topic_id, STORE_ID_BYTES) != 0) {
-        rc = set_aside(log, owner);
+    uint8_t topic_id[STORAGE_ID_BYTES];
+    int rc = read_topic_id(log, topic_id);
+    if (rc == 1 && memcmp(topic_id, log->options.topic_id, STORAGE_ID_BYTES) != 0) {
+        rc = move_to_stray(log, topic_id);
     } else if (rc == 1) {
         return 0;
     }
     if (rc == 0)
-        rc = files_make_folder(log->folder);
-    return rc < 0 ? rc : write_note(log);
+        rc = files_make_dir(log->dir);
+    return rc < 0 ? rc : write_topic_id(log);
 }

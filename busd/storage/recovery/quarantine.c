@@ -31,7 +31,7 @@ static const char suffix[] = ".cut";
 
 /* "<base>.log.cut", "<base>.log.2.cut" … */
 static void
-cut_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, int n)
+quarantine_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, int n)
 {
     char end[FILES_NAME_BYTES_MAX / 2];
     if (n == 1)
@@ -42,13 +42,13 @@ cut_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, int n)
 }
 
 int
-cut_path(const char *folder, int64_t base_offset, char **path)
+quarantine_path(const char *dir, int64_t base_offset, char **path)
 {
     *path = NULL;
     for (int n = 1; n <= NAMES_MAX; n++) {
         char name[FILES_NAME_BYTES_MAX];
-        cut_name(name, base_offset, n);
-        *path = files_path(folder, name);
+        quarantine_name(name, base_offset, n);
+        *path = files_path(dir, name);
         if (!*path)
             return err_no_memory();
         if (access(*path, F_OK) < 0 && errno == ENOENT)
@@ -57,7 +57,7 @@ cut_path(const char *folder, int64_t base_offset, char **path)
         *path = NULL;
     }
     return err_set(BUS_ERR_LIMIT_REACHED,
-        "%s holds too many files that were set aside: remove those that end in %s", folder, suffix);
+        "%s holds too many files that were set aside: remove those that end in %s", dir, suffix);
 }
 
 /* A file that was prepared and never used: there are no data, only reserved space. */
@@ -72,14 +72,14 @@ is_empty(const char *path)
 }
 
 int
-cut_segment(const char *folder, int64_t base_offset)
+quarantine_segment(const char *dir, int64_t base_offset)
 {
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, base_offset, ".log");
-    char *to = NULL, *from = files_path(folder, name);
+    char *to = NULL, *from = files_path(dir, name);
     int rc = from ? 0 : err_no_memory();
     if (rc == 0 && !is_empty(from)) {
-        rc = cut_path(folder, base_offset, &to);
+        rc = quarantine_path(dir, base_offset, &to);
         if (rc == 0 && rename(from, to) < 0)
             rc = err_sys(errno, "set %s aside", from);
         /* From now on its time tells when it was set aside. */
@@ -88,38 +88,38 @@ cut_segment(const char *folder, int64_t base_offset)
     }
     free(from);
     free(to);
-    return rc < 0 ? rc : files_remove_segment(folder, base_offset);
+    return rc < 0 ? rc : files_remove_segment(dir, base_offset);
 }
 
 /* ---- the bounds ----------------------------------------------------------------------------- */
 
-struct piece {
+struct quarantined_file {
     char name[FILES_NAME_BYTES_MAX];
     int64_t bytes; /* on disk */
     int64_t time_ms;
 };
 
-struct pieces {
-    struct piece *all; /* owned */
+struct quarantined_files {
+    struct quarantined_file *items; /* owned */
     size_t count, capacity;
 };
 
 static int
-collect(void *context, int folder_fd, const char *name)
+collect_file(void *context, int dir_fd, const char *name)
 {
-    struct pieces *pieces = context;
+    struct quarantined_files *files = context;
     size_t length = strlen(name), end = strlen(suffix);
     struct stat status;
     if (length <= end || length >= FILES_NAME_BYTES_MAX ||
         strcmp(name + length - end, suffix) != 0 ||
-        fstatat(folder_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0 || !S_ISREG(status.st_mode))
+        fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0 || !S_ISREG(status.st_mode))
         return 0;
-    if (!ARRAY_RESERVE(pieces->all, pieces->capacity, pieces->count + 1))
+    if (!ARRAY_RESERVE(files->items, files->capacity, files->count + 1))
         return err_no_memory();
-    struct piece *piece = &pieces->all[pieces->count++];
-    memcpy(piece->name, name, length + 1);
-    piece->bytes = (int64_t)status.st_blocks * 512;
-    piece->time_ms =
+    struct quarantined_file *file = &files->items[files->count++];
+    memcpy(file->name, name, length + 1);
+    file->bytes = (int64_t)status.st_blocks * 512;
+    file->time_ms =
         (int64_t)status.st_mtim.tv_sec * 1000 + (int64_t)status.st_mtim.tv_nsec / 1000000;
     return 0;
 }
@@ -127,42 +127,43 @@ collect(void *context, int folder_fd, const char *name)
 static int
 newest_first(const void *a, const void *b)
 {
-    const struct piece *left = a, *right = b;
+    const struct quarantined_file *left = a, *right = b;
     return (left->time_ms < right->time_ms) - (left->time_ms > right->time_ms);
 }
 
-struct borders {
+struct age_cutoffs {
     int64_t max_ms, min_ms; /* of DAYS_MAX and DAYS_MIN */
 };
 
 static bool
-must_go(const struct piece *piece, size_t newer, int64_t newer_bytes, const struct borders *borders)
+should_delete(const struct quarantined_file *file, size_t newer, int64_t newer_bytes,
+    const struct age_cutoffs *cutoffs)
 {
-    bool many = newer >= FILES_MAX || newer_bytes + piece->bytes > BYTES_MAX;
-    return piece->time_ms < borders->max_ms || newer >= FILES_LIMIT ||
-           (many && piece->time_ms < borders->min_ms);
+    bool over_limit = newer >= FILES_MAX || newer_bytes + file->bytes > BYTES_MAX;
+    return file->time_ms < cutoffs->max_ms || newer >= FILES_LIMIT ||
+           (over_limit && file->time_ms < cutoffs->min_ms);
 }
 
 int
-cut_prune(const char *folder, const struct age_clock *clock)
+quarantine_prune(const char *dir, const struct age_clock *clock)
 {
-    struct pieces pieces = {0};
-    const struct borders borders = {
+    struct quarantined_files files = {0};
+    const struct age_cutoffs cutoffs = {
         age_cutoff(clock, DAYS_MAX * DAY_MS), age_cutoff(clock, DAYS_MIN * DAY_MS)};
-    int rc = files_each_name(folder, collect, &pieces);
-    if (pieces.count > 1)
-        qsort(pieces.all, pieces.count, sizeof *pieces.all, newest_first);
+    int rc = files_for_each(dir, collect_file, &files);
+    if (files.count > 1)
+        qsort(files.items, files.count, sizeof *files.items, newest_first);
     int64_t bytes = 0;
-    for (size_t i = 0; rc == 0 && i < pieces.count; i++) {
-        const struct piece *piece = &pieces.all[i];
-        if (must_go(piece, i, bytes, &borders)) {
-            rc = files_remove(folder, piece->name);
+    for (size_t i = 0; rc == 0 && i < files.count; i++) {
+        const struct quarantined_file *file = &files.items[i];
+        if (should_delete(file, i, bytes, &cutoffs)) {
+            rc = files_remove(dir, file->name);
             if (rc == 0)
-                trace(TRACE_NOTICE, "%s/%s, which recovery had set aside, was removed", folder,
-                    piece->name);
+                trace(TRACE_NOTICE, "%s/%s, which recovery had set aside, was removed", dir,
+                    file->name);
         }
-        bytes += piece->bytes;
+        bytes += file->bytes;
     }
-    free(pieces.all);
+    free(files.items);
     return rc;
 }

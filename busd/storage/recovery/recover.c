@@ -17,7 +17,7 @@
 /* ---- taking over a living generation -------------------------------------------------------- */
 
 static int
-misfit(const char *what)
+inconsistent_error(const char *what)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page does not fit the files: %s", what);
 }
@@ -33,11 +33,11 @@ find_file(const struct files_list *list, bool spare, int64_t number)
 
 /* Files beyond the active segment are of a generation that never began. */
 static int
-drop_beyond(struct log *log, int64_t base_offset)
+quarantine_segments_after(struct log *log, int64_t base_offset)
 {
     while (log->count > 0 && segments_active(log)->base_offset > base_offset) {
         struct segment *last = log->segments[--log->count];
-        int rc = cut_segment(log->folder, last->base_offset);
+        int rc = quarantine_segment(log->dir, last->base_offset);
         segment_free(&last);
         if (rc < 0)
             return rc;
@@ -55,7 +55,7 @@ check_roll(const struct shm_control *control, const struct shm_tail *tail)
         return 0;
     if (!shm_slot_read(control, tail->seq - 1, &closed) || !closed.sealed ||
         closed.end_offset != tail->base_offset)
-        return misfit("the active segment does not continue the one before");
+        return inconsistent_error("the active segment does not continue the one before");
     return 0;
 }
 
@@ -65,11 +65,11 @@ add_activated_spare(struct log *log, const struct files_list *list, const struct
 {
     const struct files_entry *entry = find_file(list, true, tail->seq);
     if (!entry)
-        return misfit("the active segment is missing");
+        return inconsistent_error("the active segment is missing");
     struct segment *segment = segment_new(tail->base_offset, entry->number);
     if (!segment)
         return err_no_memory();
-    segment->reserved = segment_bytes_of(entry);
+    segment->allocated = segment_usable_bytes(entry);
     int rc = segment_rename(log, segment);
     if (rc < 0) {
         segment_free(&segment);
@@ -85,17 +85,17 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
 {
     struct segment *active = segments_active(log);
     MUST(active && active->base_offset == tail->base_offset);
-    if (tail->limit > active->reserved)
-        return misfit("the active segment is shorter than its reservation");
-    if (tail->end_offset < log->saved.durable_offset)
-        return misfit("it ends before the checkpoint");
+    if (tail->limit > active->allocated)
+        return inconsistent_error("the active segment is shorter than its reservation");
+    if (tail->end_offset < log->checkpoint.durable_offset)
+        return inconsistent_error("it ends before the checkpoint");
     /* Relaxed: a hint, checked here. Clients mapped at least so much of the active segment. */
     uint32_t bytes = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
     if (bytes == 0 || bytes > SHM_SEGMENT_BYTES_MAX)
-        return misfit("its segment.bytes is out of range");
+        return inconsistent_error("its segment.bytes is out of range");
     active->seq = tail->seq;
     active->next_offset = active->end = -1;
-    active->reserved = tail->limit;
+    active->allocated = tail->limit;
     active->capacity = bytes > tail->limit ? bytes : tail->limit;
     log->end_offset = tail->end_offset;
     log->end_position = tail->position;
@@ -113,8 +113,8 @@ adopt_closed(struct log *log, const struct shm_control *control, const struct sh
         struct shm_tail closed;
         if (!shm_slot_read(control, --seq, &closed) || !closed.sealed ||
             closed.base_offset != segment->base_offset ||
-            closed.end_offset != segment->next_offset || closed.position > segment->reserved ||
-            segment->next_offset <= log->cleaning.rewritten_offset)
+            closed.end_offset != segment->next_offset || closed.position > segment->allocated ||
+            segment->next_offset <= log->cleaner.rewritten_offset)
             return;
         segment->seq = seq;
         segment->end = closed.position;
@@ -130,12 +130,12 @@ adopt_spare(struct log *log, const struct files_list *list, const struct shm_con
         return 0;
     const struct files_entry *entry = find_file(list, true, tail->seq + 1);
     if (!entry || entry->bytes < slot.limit)
-        return misfit("the spare segment is missing");
+        return inconsistent_error("the spare segment is missing");
     struct segment *spare = segment_new(-1, entry->number);
     if (!spare)
         return err_no_memory();
     spare->seq = tail->seq + 1;
-    spare->reserved = slot.limit;
+    spare->allocated = slot.limit;
     spare->capacity = segments_active(log)->capacity;
     if (spare->capacity < slot.limit)
         spare->capacity = slot.limit;
@@ -152,13 +152,13 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
     int64_t durable = shm_durable_offset(&generation->view);
     int rc = shm_partition_tail(&generation->view, &tail);
     if (rc == 0 && (durable < 0 || durable > tail.end_offset))
-        rc = misfit("more is durable than there is");
+        rc = inconsistent_error("more is durable than there is");
     if (rc == 0)
         rc = check_roll(control, &tail);
     if (rc == 0)
-        rc = log_list(log, list);
+        rc = log_load_segments(log, list);
     if (rc == 0)
-        rc = drop_beyond(log, tail.base_offset);
+        rc = quarantine_segments_after(log, tail.base_offset);
     if (rc < 0)
         return rc;
     if (log->count == 0 || segments_active(log)->base_offset != tail.base_offset)
@@ -176,9 +176,9 @@ log_adopt(struct log *log, struct generation *generation)
 {
     MUST(!log->generation);
     struct files_list list;
-    int rc = clean_settle(log);
+    int rc = segment_swap_recover(log);
     if (rc == 0)
-        rc = files_list_read(log->folder, &list);
+        rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
     rc = adopt_files(log, generation, &list);
@@ -188,8 +188,8 @@ log_adopt(struct log *log, struct generation *generation)
         return rc;
     }
     log->generation = generation;
-    log->number = generation->number;
-    room_found(log);
+    log->generation_number = generation->number;
+    prealloc_resume(log);
     return 0;
 }
 
@@ -198,15 +198,15 @@ log_adopt(struct log *log, struct generation *generation)
 int
 log_writers_alive(struct log *log, bool *alive)
 {
-    int fd = open(log->writers, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
+    int fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
-        return err_sys(errno, "open %s", log->writers);
+        return err_sys(errno, "open %s", log->writers_lock_path);
     int rc = 0;
     *alive = false;
     if (flock(fd, LOCK_EX | LOCK_NB) < 0) {
         *alive = errno == EWOULDBLOCK;
         if (!*alive)
-            rc = err_sys(errno, "lock %s", log->writers);
+            rc = err_sys(errno, "lock %s", log->writers_lock_path);
     }
     close(fd);
     return rc;
@@ -214,21 +214,22 @@ log_writers_alive(struct log *log, bool *alive)
 
 /* Scans and starts a new generation. */
 static int
-start_over(struct log *log, bool alive, bool rewrite)
+verify_and_roll(struct log *log, bool alive, bool rewrite)
 {
-    struct scan_options options = {.alive = alive, .rewrite = rewrite};
-    struct scan_end end;
-    int rc = log_scan(log, &options, &end);
+    struct recovery_options options = {.writers_alive = alive, .rewrite = rewrite};
+    struct recovery_result end;
+    int rc = log_verify_tail(log, &options, &end);
     if (rc < 0)
         return rc;
     /* The scan has flushed all, which after a failure proves nothing. */
-    int64_t durable_offset = log->flush_failed ? log_saved(log).durable_offset : end.offset;
-    return log_renew(log, end.reusable, durable_offset);
+    int64_t durable_offset =
+        log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
+    return generation_roll(log, end.reusable, durable_offset);
 }
 
 /* A page that is in our hands, in whatever state. */
 static int
-recover_from(struct log *log, struct generation *found)
+recover_with_control_page(struct log *log, struct generation *found)
 {
     /* Acquire: pairs with shm_fence(). */
     uint32_t state = atomic_load_explicit(&found->view.control->state, memory_order_acquire);
@@ -242,7 +243,7 @@ recover_from(struct log *log, struct generation *found)
         return 0;
     if (rc == 0)
         /* busd died while it was replacing this one. */
-        return log_renew(log, false, log->saved.durable_offset);
+        return generation_roll(log, false, log->checkpoint.durable_offset);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE) {
         generation_unref(&found);
         return rc;
@@ -256,7 +257,7 @@ recover_from(struct log *log, struct generation *found)
     shm_fence(&found->view, failed ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
     rc = log_writers_alive(log, &alive);
     if (rc == 0)
-        rc = start_over(log, alive, failed);
+        rc = verify_and_roll(log, alive, failed);
     if (rc == 0)
         shm_fence(&found->view, SHM_STATE_FENCED);
     generation_unref(&found);
@@ -264,18 +265,18 @@ recover_from(struct log *log, struct generation *found)
 }
 
 static int
-recover_alone(struct log *log, bool damaged)
+recover_without_control_page(struct log *log, bool corrupt)
 {
     bool alive;
     int rc = log_writers_alive(log, &alive);
     if (rc < 0)
         return rc;
-    if (alive && !damaged)
+    if (alive && !corrupt)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
             "%s-%" PRId32 ": its shared memory is gone while processes that write to it are still "
             "running: it comes back when they end (see: fuser %s)",
-            log->topic, log->options.partition, log->writers);
-    return start_over(log, alive, false);
+            log->topic, log->options.partition, log->writers_lock_path);
+    return verify_and_roll(log, alive, false);
 }
 
 /* Looks for the pages of the generation that the checkpoint names, then of the one before: the
@@ -285,38 +286,38 @@ log_recover(struct log *log)
 {
     int rc = log_load_checkpoint(log);
     if (rc == 0)
-        rc = clean_load(log);
+        rc = cleaner_state_load(log);
     if (rc < 0)
         return rc;
-    uint32_t newest = log->number > 0 ? log->number : 1;
-    bool damaged = false;
+    uint32_t newest = log->generation_number > 0 ? log->generation_number : 1;
+    bool corrupt = false;
     for (uint32_t number = newest; number + 1 >= newest && number > 0; number--) {
         struct generation *found;
         rc = generation_open(log, number, &found);
         if (rc == GENERATION_NONE)
             continue;
-        log->number = newest;
+        log->generation_number = newest;
         if (rc == 0)
-            return recover_from(log, found);
+            return recover_with_control_page(log, found);
         if (rc != -BUS_ERR_CORRUPT_MESSAGE)
             return rc;
         trace(TRACE_WARNING, "%s-%" PRId32 ": generation %" PRIu32 " is not continued: %s",
             log->topic, log->options.partition, number, err_text());
         generation_fence(log, number, SHM_STATE_FENCED);
-        damaged = true;
+        corrupt = true;
     }
     /* A new partition begins with number 1; where something was before, that one was given. */
-    log->number = newest;
-    if (log->saved.generation == 0 && !damaged) {
+    log->generation_number = newest;
+    if (log->checkpoint.generation == 0 && !corrupt) {
         struct files_list list;
-        rc = files_list_read(log->folder, &list);
+        rc = files_list_read(log->dir, &list);
         if (rc < 0)
             return rc;
         if (list.count == 0)
-            log->number = 0;
+            log->generation_number = 0;
         files_list_fini(&list);
     }
-    return recover_alone(log, damaged);
+    return recover_without_control_page(log, corrupt);
 }
 
 int
@@ -324,13 +325,13 @@ log_rebuild(struct log *log)
 {
     bool alive;
     if (log->generation)
-        generation_end(log);
+        generation_fence_current(log);
     else
-        generation_fence(log, log->number, SHM_STATE_FENCED);
-    generation_void(log, log->number);
+        generation_fence(log, log->generation_number, SHM_STATE_FENCED);
+    generation_invalidate(log, log->generation_number);
     int rc = log_writers_alive(log, &alive);
     if (rc < 0)
         return rc;
     log->rebuilds++;
-    return start_over(log, alive, false);
+    return verify_and_roll(log, alive, false);
 }

@@ -17,34 +17,34 @@
 /* A scan on its way through the segments. */
 struct scan {
     struct log *log;
-    const struct scan_options *options;
+    const struct recovery_options *options;
     const struct files_list *list;
     size_t at;        /* index of the segment in the table */
     int64_t position; /* verified up to here in it */
     int64_t offset;   /* next offset there */
     int64_t verified; /* bytes in all */
     size_t first;     /* where it began */
-    struct store_checkpoint saved;
+    struct log_checkpoint checkpoint;
 };
 
 int64_t
-segment_bytes_of(const struct files_entry *entry)
+segment_usable_bytes(const struct files_entry *entry)
 {
     return entry->bytes < SHM_SEGMENT_BYTES_MAX ? entry->bytes : SHM_SEGMENT_BYTES_MAX;
 }
 
 int
-log_list(struct log *log, const struct files_list *list)
+log_load_segments(struct log *log, const struct files_list *list)
 {
     segments_clear(log);
     for (size_t i = 0; i < list->count && !list->entries[i].spare; i++) {
         struct segment *segment = segment_new(list->entries[i].number, -1);
         if (!segment)
             return err_no_memory();
-        segment->reserved = segment->capacity = segment_bytes_of(&list->entries[i]);
+        segment->allocated = segment->capacity = segment_usable_bytes(&list->entries[i]);
         if (log->count > 0) {
             segments_active(log)->next_offset = segment->base_offset;
-            segments_active(log)->old = true;
+            segments_active(log)->preexisting = true;
         }
         int rc = segments_push(log, segment);
         if (rc < 0)
@@ -60,32 +60,33 @@ find_checkpoint(struct scan *scan)
 {
     MUST(scan->log->count > 0);
     struct log *log = scan->log;
-    const struct store_checkpoint *saved = &scan->saved;
+    const struct log_checkpoint *checkpoint = &scan->checkpoint;
     scan->at = log->count - 1;
-    if (saved->generation > 0) {
+    if (checkpoint->generation > 0) {
         size_t at = 0;
-        while (at + 1 < log->count && log->segments[at]->base_offset < saved->segment_base)
+        while (at + 1 < log->count && log->segments[at]->base_offset < checkpoint->segment_base)
             at++;
         scan->at = at;
     }
     const struct segment *segment = log->segments[scan->at];
     scan->offset = segment->base_offset;
     scan->position = 0;
-    if (saved->generation > 0 && segment->base_offset == saved->segment_base &&
-        saved->position >= 0 && saved->position <= segment->reserved) {
-        scan->offset = saved->durable_offset;
-        scan->position = saved->position;
+    if (checkpoint->generation > 0 && segment->base_offset == checkpoint->segment_base &&
+        checkpoint->position >= 0 && checkpoint->position <= segment->allocated) {
+        scan->offset = checkpoint->durable_offset;
+        scan->position = checkpoint->position;
     }
     scan->first = scan->at;
 }
 
 static bool
-fits(const struct scan *scan, const struct segment *segment, const struct batch_header *batch)
+batch_continues_log(
+    const struct scan *scan, const struct segment *segment, const struct batch_header *batch)
 {
-    bool holes = log_holes(scan->log) && segment->next_offset >= 0;
+    bool gaps = log_has_gaps(scan->log) && segment->next_offset >= 0;
     if (segment->next_offset >= 0 && batch_next_offset(batch) > segment->next_offset)
         return false;
-    return batch->base_offset == scan->offset || (holes && batch->base_offset > scan->offset);
+    return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
 }
 
 /* Verifies one segment from scan->position on; stops where it ends or where it is not right. */
@@ -93,30 +94,30 @@ static int
 verify_segment(struct scan *scan, struct segment *segment)
 {
     struct log_file *file;
-    struct walk walk;
+    struct batch_reader reader;
     int rc = segment_file(scan->log, segment, &file);
     if (rc < 0)
         return rc;
-    rc = walk_init(&walk, file->fd, scan->position, segment->reserved);
+    rc = batch_reader_init(&reader, file->fd, scan->position, segment->allocated);
     while (rc >= 0 && scan->offset != segment->next_offset) {
-        rc = walk_next(&walk);
-        if (rc != WALK_BATCH || !fits(scan, segment, &walk.batch))
+        rc = batch_reader_next(&reader);
+        if (rc != READER_BATCH || !batch_continues_log(scan, segment, &reader.batch))
             break;
-        rc = walk_crc_ok(&walk);
+        rc = batch_reader_crc_ok(&reader);
         if (rc != 1)
             break;
-        scan->verified += walk.position - scan->position;
-        scan->position = walk.position;
-        scan->offset = batch_next_offset(&walk.batch);
+        scan->verified += reader.position - scan->position;
+        scan->position = reader.position;
+        scan->offset = batch_next_offset(&reader.batch);
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
 }
 
 /* The segments behind the present one do not continue it: they are set aside, not deleted, for
  * they may hold what somebody wants to look at. */
 static int
-cut_later(struct scan *scan)
+quarantine_later_segments(struct scan *scan)
 {
     struct log *log = scan->log;
     while (log->count > scan->at + 1) {
@@ -125,19 +126,19 @@ cut_later(struct scan *scan)
             "%s-%" PRId32 ": segment %020" PRId64
             ".log does not continue the log, which ends at offset %" PRId64 ": set aside as .cut",
             log->topic, log->options.partition, last->base_offset, scan->offset);
-        int rc = cut_segment(log->folder, last->base_offset);
+        int rc = quarantine_segment(log->dir, last->base_offset);
         segment_free(&last);
         if (rc < 0)
             return rc;
     }
     MUST(log->count == scan->at + 1);
     log->segments[scan->at]->next_offset = -1;
-    log->segments[scan->at]->old = false;
+    log->segments[scan->at]->preexisting = false;
     return 0;
 }
 
 static int
-scan_listed(struct scan *scan)
+verify_segments(struct scan *scan)
 {
     struct log *log = scan->log;
     for (;;) {
@@ -149,9 +150,9 @@ scan_listed(struct scan *scan)
         if (segment->next_offset < 0)
             return 0;
         if (scan->offset != segment->next_offset)
-            return cut_later(scan);
+            return quarantine_later_segments(scan);
         segment->end = scan->position;
-        segment_rest(log, segment);
+        segment_close_file(log, segment);
         scan->at++;
         scan->position = 0;
     }
@@ -166,28 +167,28 @@ spare_continues(struct scan *scan, const struct files_entry *entry, bool *contin
     if (!probe)
         return err_no_memory();
     struct log_file *file;
-    struct walk walk = {0};
+    struct batch_reader reader = {0};
     int rc = segment_file(scan->log, probe, &file);
     if (rc == 0)
-        rc = walk_init(&walk, file->fd, 0, entry->bytes);
+        rc = batch_reader_init(&reader, file->fd, 0, entry->bytes);
     if (rc == 0)
-        rc = walk_next(&walk);
-    if (rc == WALK_BATCH && walk.batch.base_offset == scan->offset)
-        *continues = walk_crc_ok(&walk) == 1;
-    walk_fini(&walk);
+        rc = batch_reader_next(&reader);
+    if (rc == READER_BATCH && reader.batch.base_offset == scan->offset)
+        *continues = batch_reader_crc_ok(&reader) == 1;
+    batch_reader_fini(&reader);
     segment_free(&probe);
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
 }
 
 /* Closes the last segment and goes on in the spare, under its final name. */
 static int
-take_spare(struct scan *scan, const struct files_entry *entry)
+activate_spare(struct scan *scan, const struct files_entry *entry)
 {
     struct log *log = scan->log;
     struct segment *spare = segment_new(scan->offset, entry->number);
     if (!spare)
         return err_no_memory();
-    spare->reserved = spare->capacity = segment_bytes_of(entry);
+    spare->allocated = spare->capacity = segment_usable_bytes(entry);
     int rc = segment_rename(log, spare);
     if (rc < 0) {
         segment_free(&spare);
@@ -201,7 +202,7 @@ take_spare(struct scan *scan, const struct files_entry *entry)
         return rc;
     scan->at = log->count - 1;
     scan->position = 0;
-    return scan_listed(scan);
+    return verify_segments(scan);
 }
 
 /* A spare that was activated while busd was away still has its name. */
@@ -215,7 +216,7 @@ scan_spares(struct scan *scan)
             continue;
         int rc = spare_continues(scan, entry, &continues);
         if (rc == 0 && continues)
-            rc = take_spare(scan, entry);
+            rc = activate_spare(scan, entry);
         if (rc < 0)
             return rc;
     }
@@ -225,13 +226,13 @@ scan_spares(struct scan *scan)
 /* Writes the verified bytes over themselves: after a failed flush the kernel may hold pages that it
  * takes for clean although the disk never got them. */
 static int
-rewrite(int fd, int64_t from, int64_t to)
+rewrite_range(int fd, int64_t from, int64_t to)
 {
-    uint8_t *bytes = malloc(WALK_WINDOW_BYTES);
+    uint8_t *bytes = malloc(READER_WINDOW_BYTES);
     int rc = bytes ? 0 : err_no_memory();
     while (rc == 0 && from < to) {
-        size_t n = to - from < WALK_WINDOW_BYTES ? (size_t)(to - from) : WALK_WINDOW_BYTES;
-        rc = walk_read(fd, bytes, n, from);
+        size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
+        rc = pread_exact(fd, bytes, n, from);
         if (rc == 0 && pwrite(fd, bytes, n, from) != (ssize_t)n)
             rc = err_sys(errno, "write at position %" PRId64, from);
         from += (int64_t)n;
@@ -243,20 +244,20 @@ rewrite(int fd, int64_t from, int64_t to)
 /* Zeros everything behind the end, so that it can never be taken for batches, and reserves a little
  * of it again; how long the file is was for its writers to say, so never more than a segment. */
 static int
-zero_rest(struct log *log, struct segment *segment, int fd, int64_t end)
+zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
 {
-    int rc = files_punch(fd, end, segment->reserved);
+    int rc = files_punch_hole(fd, end, segment->allocated);
     if (rc < 0)
         return rc;
     bool full;
-    int64_t first = end + room_first(&log->options);
-    struct files_reservation want = {.have = end, .wanted = log->options.segment_bytes};
-    if (want.wanted > first)
-        want.wanted = (first + 4095) & ~INT64_C(4095);
-    if (want.wanted > segment->reserved)
-        want.wanted = segment->reserved;
-    rc = files_reserve(fd, &want, &segment->reserved, &full);
-    if (rc == 0 && full && segment->reserved == end)
+    int64_t first = end + prealloc_min_step(&log->options);
+    struct prealloc_request request = {.current = end, .target = log->options.segment_bytes};
+    if (request.target > first)
+        request.target = (first + 4095) & ~INT64_C(4095);
+    if (request.target > segment->allocated)
+        request.target = segment->allocated;
+    rc = files_preallocate(fd, &request, &segment->allocated, &full);
+    if (rc == 0 && full && segment->allocated == end)
         trace(TRACE_WARNING, "%s-%" PRId32 ": the disk is full: nothing can be appended",
             log->topic, log->options.partition);
     return rc;
@@ -268,12 +269,12 @@ copy_out(int fd, int64_t from, int64_t to, const char *path)
 {
     int out = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     int rc = out < 0 ? err_sys(errno, "create %s", path) : 0;
-    uint8_t *bytes = malloc(WALK_WINDOW_BYTES);
+    uint8_t *bytes = malloc(READER_WINDOW_BYTES);
     if (rc == 0 && !bytes)
         rc = err_no_memory();
     while (rc == 0 && from < to) {
-        size_t n = to - from < WALK_WINDOW_BYTES ? (size_t)(to - from) : WALK_WINDOW_BYTES;
-        rc = walk_read(fd, bytes, n, from);
+        size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
+        rc = pread_exact(fd, bytes, n, from);
         if (rc == 0 && write(out, bytes, n) != (ssize_t)n)
             rc = err_sys(errno, "write %s", path);
         from += (int64_t)n;
@@ -288,45 +289,45 @@ copy_out(int fd, int64_t from, int64_t to, const char *path)
 
 /* Whether sound batches follow the one at which the log is cut, up to the first hole. */
 static int
-find_rest(struct scan *scan, int fd, int64_t *to)
+find_valid_remainder(struct scan *scan, int fd, int64_t *to)
 {
-    struct walk walk;
+    struct batch_reader reader;
     *to = lseek(fd, scan->position, SEEK_HOLE);
     if (*to <= scan->position)
-        return WALK_END;
-    int rc = walk_init(&walk, fd, scan->position, *to);
+        return READER_END;
+    int rc = batch_reader_init(&reader, fd, scan->position, *to);
     if (rc == 0)
-        rc = walk_next(&walk);
+        rc = batch_reader_next(&reader);
     /* Zeros are the ordinary end. */
-    if (rc == WALK_BATCH || rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        struct walk_range range = {.least = scan->offset, .end_offset = INT64_MAX};
+    if (rc == READER_BATCH || rc == -BUS_ERR_CORRUPT_MESSAGE) {
+        struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
         int64_t from;
-        walk_seek(&walk, scan->position, -1);
-        rc = walk_skip(&walk, &range, &from);
+        batch_reader_seek(&reader, scan->position, -1);
+        rc = batch_reader_resync(&reader, &range, &from);
     }
-    walk_fini(&walk);
+    batch_reader_fini(&reader);
     return rc;
 }
 
 /* What is cut may be more than what a power loss tore: it is kept for whoever wants to look at it.
  */
 static int
-keep_rest(struct scan *scan, const struct segment *segment, int fd)
+quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
 {
     const struct log *log = scan->log;
     int64_t to;
-    int rc = find_rest(scan, fd, &to);
-    if (rc != WALK_BATCH)
+    int rc = find_valid_remainder(scan, fd, &to);
+    if (rc != READER_BATCH)
         return rc;
     char *path;
-    rc = cut_path(log->folder, segment->base_offset, &path);
+    rc = quarantine_path(log->dir, segment->base_offset, &path);
     if (rc == 0)
         rc = copy_out(fd, scan->position, to, path);
     if (rc < 0 && path)
         unlink(path);
     /* Before the original is zeroed. */
-    if (rc == 0 && !log->memory)
-        rc = file_sync_dir(log->folder);
+    if (rc == 0 && !log->in_memory)
+        rc = file_sync_dir(log->dir);
     if (rc == 0)
         trace(TRACE_ERROR,
             "%s-%" PRId32 ": segment %020" PRId64 ".log is damaged at position %" PRId64
@@ -339,18 +340,18 @@ keep_rest(struct scan *scan, const struct segment *segment, int fd)
 
 /* The indexes of what was written last may have lost more in a power cut than can be seen. */
 static int
-drop_indexes(struct log *log, const struct segment *segment)
+remove_indexes(struct log *log, const struct segment *segment)
 {
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, segment->base_offset, ".index");
-    int rc = files_remove(log->folder, name);
+    int rc = files_remove(log->dir, name);
     files_name(name, segment->base_offset, ".timeindex");
-    return rc < 0 ? rc : files_remove(log->folder, name);
+    return rc < 0 ? rc : files_remove(log->dir, name);
 }
 
 /* Brings one scanned segment to stable storage. */
 static int
-settle_segment(struct scan *scan, size_t at)
+sync_segment(struct scan *scan, size_t at)
 {
     struct log *log = scan->log;
     struct segment *segment = log->segments[at];
@@ -359,16 +360,16 @@ settle_segment(struct scan *scan, size_t at)
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
     int rc = fd < 0 ? path ? err_sys(errno, "open %s", path) : err_no_memory() : 0;
     free(path);
-    int64_t from = at == scan->first && scan->saved.segment_base == segment->base_offset
-                       ? scan->saved.position
+    int64_t from = at == scan->first && scan->checkpoint.segment_base == segment->base_offset
+                       ? scan->checkpoint.position
                        : 0;
     if (rc == 0 && scan->options->rewrite)
-        rc = rewrite(fd, from, last ? scan->position : segment->end);
-    if (rc == 0 && last && !scan->options->alive)
-        rc = keep_rest(scan, segment, fd);
-    if (rc == 0 && last && !scan->options->alive)
-        rc = zero_rest(log, segment, fd, scan->position);
-    if (rc == 0 && !log->memory && fdatasync(fd) < 0) {
+        rc = rewrite_range(fd, from, last ? scan->position : segment->end);
+    if (rc == 0 && last && !scan->options->writers_alive)
+        rc = quarantine_remainder(scan, segment, fd);
+    if (rc == 0 && last && !scan->options->writers_alive)
+        rc = zero_after_end(log, segment, fd, scan->position);
+    if (rc == 0 && !log->in_memory && fdatasync(fd) < 0) {
         rc = err_sys(errno, "flush segment %020" PRId64 ".log", segment->base_offset);
         log->flush_failed = true;
     }
@@ -378,42 +379,42 @@ settle_segment(struct scan *scan, size_t at)
 }
 
 static int
-settle(struct scan *scan)
+sync_segments(struct scan *scan)
 {
     struct log *log = scan->log;
     int rc = 0;
     for (size_t at = scan->first; rc == 0 && at < log->count; at++) {
-        rc = drop_indexes(log, log->segments[at]);
+        rc = remove_indexes(log, log->segments[at]);
         if (rc == 0)
-            rc = settle_segment(scan, at);
+            rc = sync_segment(scan, at);
     }
     if (rc < 0 && log->flush_failed) {
         trace(TRACE_ERROR, "%s-%" PRId32 ": %s: the partition is offline", log->topic,
             log->options.partition, err_text());
         rc = 0;
     }
-    if (rc == 0 && !log->memory)
-        rc = file_sync_dir(log->folder);
+    if (rc == 0 && !log->in_memory)
+        rc = file_sync_dir(log->dir);
     return rc;
 }
 
 /* Offsets are never given twice, so the log goes on behind what is known to have existed. */
 static void
-finish(struct scan *scan, struct scan_end *end)
+set_log_end(struct scan *scan, struct recovery_result *end)
 {
     struct log *log = scan->log;
-    int64_t least = scan->saved.durable_offset;
-    if (least < log->start_offset)
-        least = log->start_offset;
-    end->reusable = log->count > 0 && !scan->options->alive;
+    int64_t min_end_offset = scan->checkpoint.durable_offset;
+    if (min_end_offset < log->start_offset)
+        min_end_offset = log->start_offset;
+    end->reusable = log->count > 0 && !scan->options->writers_alive;
     end->offset = scan->offset;
-    if (least > scan->offset) {
-        end->offset = least;
+    if (min_end_offset > scan->offset) {
+        end->offset = min_end_offset;
         end->reusable = false;
-        if (log->count > 0 || !log->memory)
+        if (log->count > 0 || !log->in_memory)
             trace(TRACE_ERROR,
                 "%s-%" PRId32 ": the data of offsets %" PRId64 " to %" PRId64 " is missing",
-                log->topic, log->options.partition, scan->offset, least - 1);
+                log->topic, log->options.partition, scan->offset, min_end_offset - 1);
     }
     if (log->count == 0)
         log->start_offset = end->offset; /* so that readers do not look for what is gone */
@@ -422,37 +423,39 @@ finish(struct scan *scan, struct scan_end *end)
 }
 
 static int
-scan_all(struct scan *scan, struct scan_end *end)
+scan_all(struct scan *scan, struct recovery_result *end)
 {
     struct log *log = scan->log;
-    int rc = log_list(log, scan->list);
+    int rc = log_load_segments(log, scan->list);
     if (rc < 0)
         return rc;
     if (log->count > 0) {
         find_checkpoint(scan);
-        rc = scan_listed(scan);
+        rc = verify_segments(scan);
         if (rc == 0)
             rc = scan_spares(scan);
         if (rc == 0)
-            rc = settle(scan);
+            rc = sync_segments(scan);
         if (rc < 0)
             return rc;
     }
-    finish(scan, end);
+    set_log_end(scan, end);
     return 0;
 }
 
 int
-log_scan(struct log *log, const struct scan_options *options, struct scan_end *end)
+log_verify_tail(
+    struct log *log, const struct recovery_options *options, struct recovery_result *end)
 {
     struct files_list list;
-    int64_t began_ns = clock_mono_ns();
-    int rc = clean_settle(log);
+    int64_t start_ns = clock_mono_ns();
+    int rc = segment_swap_recover(log);
     if (rc == 0)
-        rc = files_list_read(log->folder, &list);
+        rc = files_list_read(log->dir, &list);
     if (rc < 0)
         return rc;
-    struct scan scan = {.log = log, .options = options, .list = &list, .saved = log_saved(log)};
+    struct scan scan = {
+        .log = log, .options = options, .list = &list, .checkpoint = log_get_checkpoint(log)};
     rc = scan_all(&scan, end);
     files_list_fini(&list);
     if (rc == 0 && log->count > 0)
@@ -460,6 +463,6 @@ log_scan(struct log *log, const struct scan_options *options, struct scan_end *e
             "%s-%" PRId32 ": recovered to offset %" PRId64 ", %" PRId64
             " bytes verified in %" PRId64 " ms",
             log->topic, log->options.partition, end->offset, scan.verified,
-            (clock_mono_ns() - began_ns) / 1000000);
+            (clock_mono_ns() - start_ns) / 1000000);
     return rc;
 }

@@ -15,35 +15,38 @@
 enum {
     SMALL_WINDOW_BYTES = 512,
     WINDOW_GROWTH = 8, /* so that the second one holds what lies between two index entries */
-    TRIED_BYTES_MAX = 256 * 1024 * 1024, /* in vain, until walk_resync() gives up */
+    RESYNC_BYTES_MAX = 256 * 1024 * 1024, /* in vain, until walk_resync() gives up */
 };
 
 int
-walk_init(struct walk *walk, int fd, int64_t position, int64_t end)
+batch_reader_init(struct batch_reader *reader, int fd, int64_t position, int64_t end)
 {
-    *walk = (struct walk){
-        .fd = fd, .position = position, .batch_position = position, .end = end, .expected = -1};
-    walk->window = malloc(WALK_WINDOW_BYTES);
-    return walk->window ? 0 : err_no_memory();
+    *reader = (struct batch_reader){.fd = fd,
+        .position = position,
+        .batch_position = position,
+        .end = end,
+        .expected_offset = -1};
+    reader->window = malloc(READER_WINDOW_BYTES);
+    return reader->window ? 0 : err_no_memory();
 }
 
 void
-walk_fini(struct walk *walk)
+batch_reader_fini(struct batch_reader *reader)
 {
-    free(walk->window);
-    walk->window = NULL;
+    free(reader->window);
+    reader->window = NULL;
 }
 
 void
-walk_seek(struct walk *walk, int64_t position, int64_t expected)
+batch_reader_seek(struct batch_reader *reader, int64_t position, int64_t expected_offset)
 {
-    walk->position = walk->batch_position = position;
-    walk->expected = expected;
-    walk->batch.length = 0;
+    reader->position = reader->batch_position = position;
+    reader->expected_offset = expected_offset;
+    reader->batch.length = 0;
 }
 
 int
-walk_read(int fd, void *to, size_t bytes, int64_t position)
+pread_exact(int fd, void *to, size_t bytes, int64_t position)
 {
     uint8_t *at = to;
     while (bytes > 0) {
@@ -63,182 +66,186 @@ walk_read(int fd, void *to, size_t bytes, int64_t position)
 
 /* Bytes of the window from `position` on. */
 static size_t
-window_have(const struct walk *walk, int64_t position)
+window_available(const struct batch_reader *reader, int64_t position)
 {
-    int64_t end = walk->window_position + (int64_t)walk->window_bytes;
-    return position >= walk->window_position && position < end ? (size_t)(end - position) : 0;
+    int64_t end = reader->window_position + (int64_t)reader->window_bytes;
+    return position >= reader->window_position && position < end ? (size_t)(end - position) : 0;
 }
 
 static const uint8_t *
-window_at(const struct walk *walk, int64_t position)
+window_at(const struct batch_reader *reader, int64_t position)
 {
-    return walk->window + (position - walk->window_position);
+    return reader->window + (position - reader->window_position);
 }
 
 /* Fills the window from `position` with at most `bytes`. */
 static int
-window_fill(struct walk *walk, int64_t position, size_t bytes)
+window_fill(struct batch_reader *reader, int64_t position, size_t bytes)
 {
-    MUST(position < walk->end);
-    walk->window_bytes = 0;
-    if (bytes > WALK_WINDOW_BYTES)
-        bytes = WALK_WINDOW_BYTES;
-    if ((int64_t)bytes > walk->end - position)
-        bytes = (size_t)(walk->end - position);
-    int rc = walk_read(walk->fd, walk->window, bytes, position);
+    MUST(position < reader->end);
+    reader->window_bytes = 0;
+    if (bytes > READER_WINDOW_BYTES)
+        bytes = READER_WINDOW_BYTES;
+    if ((int64_t)bytes > reader->end - position)
+        bytes = (size_t)(reader->end - position);
+    int rc = pread_exact(reader->fd, reader->window, bytes, position);
     if (rc < 0)
         return rc;
-    walk->window_position = position;
-    walk->window_bytes = bytes;
+    reader->window_position = position;
+    reader->window_bytes = bytes;
     return 0;
 }
 
 /* The header of the next batch into the window; a run of large batches reads little else. */
 static int
-need_header(struct walk *walk)
+load_header(struct batch_reader *reader)
 {
     size_t want = BATCH_HEADER_BYTES;
-    if ((int64_t)want > walk->end - walk->position)
-        want = (size_t)(walk->end - walk->position);
-    if (window_have(walk, walk->position) >= want)
+    if ((int64_t)want > reader->end - reader->position)
+        want = (size_t)(reader->end - reader->position);
+    if (window_available(reader, reader->position) >= want)
         return 0;
     /* Of the first batch nothing is known, and most walks are short: a window too many costs more
      * than a call too many, so it grows step by step. */
-    bool large = walk->batch.length == 0 || walk->batch.length >= WALK_LARGE_BATCH_BYTES;
-    size_t ahead = large ? 0 : WINDOW_GROWTH * walk->window_bytes;
-    return window_fill(walk, walk->position, SMALL_WINDOW_BYTES + ahead);
+    bool large = reader->batch.length == 0 || reader->batch.length >= READER_LARGE_BATCH_BYTES;
+    size_t ahead = large ? 0 : WINDOW_GROWTH * reader->window_bytes;
+    return window_fill(reader, reader->position, SMALL_WINDOW_BYTES + ahead);
 }
 
 /* The offsets are not covered by the CRC, so they must fit each other. */
 static bool
-follows(const struct walk *walk, int64_t base_offset)
+offset_is_valid(const struct batch_reader *reader, int64_t base_offset)
 {
-    return walk->expected < 0 || base_offset == walk->expected ||
-           (walk->holes && base_offset > walk->expected);
+    return reader->expected_offset < 0 || base_offset == reader->expected_offset ||
+           (reader->allow_gaps && base_offset > reader->expected_offset);
 }
 
 int
-walk_next(struct walk *walk)
+batch_reader_next(struct batch_reader *reader)
 {
-    if (walk->position >= walk->end)
-        return WALK_END;
-    int rc = need_header(walk);
+    if (reader->position >= reader->end)
+        return READER_END;
+    int rc = load_header(reader);
     if (rc < 0)
         return rc;
     struct batch_header header;
-    size_t left = (size_t)(walk->end - walk->position);
-    rc = batch_header_read(window_at(walk, walk->position), left, &header);
+    size_t left = (size_t)(reader->end - reader->position);
+    rc = batch_header_read(window_at(reader, reader->position), left, &header);
     if (rc < 0)
-        return err_prefix(rc, "position %" PRId64, walk->position);
+        return err_prefix(rc, "position %" PRId64, reader->position);
     if (rc == BATCH_END)
-        return WALK_END;
+        return READER_END;
     if (rc == BATCH_SHORT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "position %" PRId64 ": the batch is cut off at %" PRId64, walk->position, walk->end);
-    if (!follows(walk, header.base_offset))
+            "position %" PRId64 ": the batch is cut off at %" PRId64, reader->position,
+            reader->end);
+    if (!offset_is_valid(reader, header.base_offset))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
             "position %" PRId64 ": base offset %" PRId64 " where %" PRId64 " belongs",
-            walk->position, header.base_offset, walk->expected);
-    walk->batch = header;
-    walk->expected = batch_next_offset(&header);
-    walk->batch_position = walk->position;
-    walk->position += (int64_t)batch_bytes(&header);
-    return WALK_BATCH;
+            reader->position, header.base_offset, reader->expected_offset);
+    reader->batch = header;
+    reader->expected_offset = batch_next_offset(&header);
+    reader->batch_position = reader->position;
+    reader->position += (int64_t)batch_bytes(&header);
+    return READER_BATCH;
 }
 
 int
-walk_crc_ok(struct walk *walk)
+batch_reader_crc_ok(struct batch_reader *reader)
 {
-    int64_t position = walk->batch_position + BATCH_AT_ATTRIBUTES;
+    int64_t position = reader->batch_position + BATCH_AT_ATTRIBUTES;
     uint32_t crc = 0;
-    while (position < walk->position) {
-        if (window_have(walk, position) == 0) {
-            int rc = window_fill(walk, position, WALK_WINDOW_BYTES);
+    while (position < reader->position) {
+        if (window_available(reader, position) == 0) {
+            int rc = window_fill(reader, position, READER_WINDOW_BYTES);
             if (rc < 0)
                 return rc;
         }
-        size_t bytes = window_have(walk, position);
-        if ((int64_t)bytes > walk->position - position)
-            bytes = (size_t)(walk->position - position);
-        crc = crc32c_extend(crc, window_at(walk, position), bytes);
+        size_t bytes = window_available(reader, position);
+        if ((int64_t)bytes > reader->position - position)
+            bytes = (size_t)(reader->position - position);
+        crc = crc32c_extend(crc, window_at(reader, position), bytes);
         position += (int64_t)bytes;
     }
-    return crc == walk->batch.crc;
+    return crc == reader->batch.crc;
 }
 
 /* Whether a batch with these offsets could begin at `position`, where the magic fits. */
 static bool
-could_begin(const struct walk *walk, int64_t position, int64_t least, int64_t end_offset)
+header_is_plausible(
+    const struct batch_reader *reader, int64_t position, int64_t min_offset, int64_t end_offset)
 {
-    const uint8_t *p = window_at(walk, position);
+    const uint8_t *p = window_at(reader, position);
     int64_t base_offset = bytes_get_i64(p + BATCH_AT_BASE_OFFSET);
     int32_t length = bytes_get_i32(p + BATCH_AT_LENGTH);
-    return base_offset >= least && base_offset < end_offset &&
+    return base_offset >= min_offset && base_offset < end_offset &&
            length >= BATCH_HEADER_BYTES - BATCH_OVERHEAD_BYTES &&
-           length <= walk->end - position - BATCH_OVERHEAD_BYTES;
+           length <= reader->end - position - BATCH_OVERHEAD_BYTES;
 }
 
 /* Tries the batch at `position` completely. */
 static int
-try_batch(struct walk *walk, int64_t position, int64_t end_offset)
+try_batch(struct batch_reader *reader, int64_t position, int64_t end_offset)
 {
-    walk_seek(walk, position, -1);
-    int rc = walk_next(walk);
-    if (rc != WALK_BATCH || batch_next_offset(&walk->batch) > end_offset)
+    batch_reader_seek(reader, position, -1);
+    int rc = batch_reader_next(reader);
+    if (rc != READER_BATCH || batch_next_offset(&reader->batch) > end_offset)
         return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : 0;
-    return walk_crc_ok(walk);
+    return batch_reader_crc_ok(reader);
 }
 
 /* From `position` on, the first place in the window where a batch could have its magic; behind the
  * last whole header in it when there is none. */
 static int64_t
-next_magic(const struct walk *walk, int64_t position)
+next_magic(const struct batch_reader *reader, int64_t position)
 {
-    MUST(window_have(walk, position) >= BATCH_HEADER_BYTES);
-    size_t places = window_have(walk, position) - BATCH_HEADER_BYTES + 1;
-    const uint8_t *from = window_at(walk, position) + BATCH_AT_MAGIC;
-    const uint8_t *at = memchr(from, BATCH_MAGIC, places);
-    return position + (at ? at - from : (int64_t)places);
+    MUST(window_available(reader, position) >= BATCH_HEADER_BYTES);
+    size_t candidates = window_available(reader, position) - BATCH_HEADER_BYTES + 1;
+    const uint8_t *from = window_at(reader, position) + BATCH_AT_MAGIC;
+    const uint8_t *at = memchr(from, BATCH_MAGIC, candidates);
+    return position + (at ? at - from : (int64_t)candidates);
 }
 
 static int
-search(struct walk *walk, int64_t position, int64_t least, int64_t end_offset)
+find_valid_batch(
+    struct batch_reader *reader, int64_t position, int64_t min_offset, int64_t end_offset)
 {
     int64_t tried = 0;
     int rc = 0;
-    while (rc == 0 && tried < TRIED_BYTES_MAX && walk->end - position >= BATCH_HEADER_BYTES) {
-        if (window_have(walk, position) < BATCH_HEADER_BYTES)
-            rc = window_fill(walk, position, WALK_WINDOW_BYTES);
+    while (rc == 0 && tried < RESYNC_BYTES_MAX && reader->end - position >= BATCH_HEADER_BYTES) {
+        if (window_available(reader, position) < BATCH_HEADER_BYTES)
+            rc = window_fill(reader, position, READER_WINDOW_BYTES);
         if (rc < 0)
             break;
-        position = next_magic(walk, position);
-        if (window_have(walk, position) < BATCH_HEADER_BYTES)
+        position = next_magic(reader, position);
+        if (window_available(reader, position) < BATCH_HEADER_BYTES)
             continue;
-        if (could_begin(walk, position, least, end_offset)) {
-            rc = try_batch(walk, position, end_offset);
-            tried += walk->position - position;
+        if (header_is_plausible(reader, position, min_offset, end_offset)) {
+            rc = try_batch(reader, position, end_offset);
+            tried += reader->position - position;
         }
         position++;
     }
     if (rc == 1)
-        return WALK_BATCH;
-    walk_seek(walk, walk->end, -1);
-    return rc == -BUS_ERR_CORRUPT_MESSAGE ? WALK_END : rc;
+        return READER_BATCH;
+    batch_reader_seek(reader, reader->end, -1);
+    return rc == -BUS_ERR_CORRUPT_MESSAGE ? READER_END : rc;
 }
 
 int
-walk_skip(struct walk *walk, const struct walk_range *range, int64_t *from)
+batch_reader_resync(
+    struct batch_reader *reader, const struct offset_bounds *range, int64_t *first_lost)
 {
-    int64_t position = walk->position;
-    *from = walk->expected >= 0 ? walk->expected : range->least;
-    if (walk->batch.length > 0) {
-        int rc = walk_crc_ok(walk);
+    int64_t position = reader->position;
+    *first_lost = reader->expected_offset >= 0 ? reader->expected_offset : range->min_offset;
+    if (reader->batch.length > 0) {
+        int rc = batch_reader_crc_ok(reader);
         if (rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE)
             return rc;
         if (rc != 1) {
-            position = walk->batch_position;
-            *from = walk->batch.base_offset;
+            position = reader->batch_position;
+            *first_lost = reader->batch.base_offset;
         }
     }
-    return search(walk, position + 1, *from, range->end_offset);
+    return find_valid_batch(reader, position + 1, *first_lost, range->end_offset);
 }

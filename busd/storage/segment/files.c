@@ -20,23 +20,23 @@
 
 enum {
     BASE_DIGITS = 20,
-    EVICTION_BYTES = 128 << 10, /* some 25 us */
+    DROP_CACHE_STEP_BYTES = 128 << 10, /* some 25 us */
 };
 
 int
 log_file_open(const char *path, struct log_file **file)
 {
-    struct log_file *fresh = malloc(sizeof *fresh);
-    if (!fresh)
+    struct log_file *new_file = malloc(sizeof *new_file);
+    if (!new_file)
         return err_no_memory();
-    atomic_init(&fresh->references, 1);
-    fresh->fd = open(path, O_RDONLY | O_CLOEXEC);
-    if (fresh->fd < 0) {
+    atomic_init(&new_file->references, 1);
+    new_file->fd = open(path, O_RDONLY | O_CLOEXEC);
+    if (new_file->fd < 0) {
         int rc = err_sys(errno, "open %s", path);
-        free(fresh);
+        free(new_file);
         return rc;
     }
-    *file = fresh;
+    *file = new_file;
     return 0;
 }
 
@@ -78,14 +78,14 @@ files_spare_name(char name[FILES_NAME_BYTES_MAX], int64_t n)
 }
 
 char *
-files_path(const char *folder, const char *name)
+files_path(const char *dir, const char *name)
 {
     char *path;
-    return asprintf(&path, "%s/%s", folder, name) < 0 ? NULL : path;
+    return asprintf(&path, "%s/%s", dir, name) < 0 ? NULL : path;
 }
 
 int
-files_make_folder(const char *path)
+files_make_dir(const char *path)
 {
     if (mkdir(path, 0700) == 0)
         return file_sync_parent(path);
@@ -118,7 +118,7 @@ parse_number(const char *text, int digits, const char *suffix, int64_t *number)
 }
 
 static int64_t
-time_of(const char *path, unsigned which)
+file_time_ms(const char *path, unsigned which)
 {
     struct statx status;
     if (statx(AT_FDCWD, path, 0, which, &status) < 0 || !(status.stx_mask & which))
@@ -128,19 +128,19 @@ time_of(const char *path, unsigned which)
 }
 
 int64_t
-files_born_ms(const char *path)
+files_birth_time_ms(const char *path)
 {
-    return time_of(path, STATX_BTIME);
+    return file_time_ms(path, STATX_BTIME);
 }
 
 int64_t
-files_changed_ms(const char *path)
+files_mtime_ms(const char *path)
 {
-    return time_of(path, STATX_MTIME);
+    return file_time_ms(path, STATX_MTIME);
 }
 
 enum files_kind
-files_parse(const char *name, int64_t *number)
+files_parse_name(const char *name, int64_t *number)
 {
     if (parse_number(name, BASE_DIGITS, ".log", number))
         return FILES_LOG;
@@ -153,7 +153,7 @@ files_parse(const char *name, int64_t *number)
 }
 
 static int
-by_kind_and_number(const void *a, const void *b)
+compare_entries(const void *a, const void *b)
 {
     const struct files_entry *left = a, *right = b;
     if (left->spare != right->spare)
@@ -162,14 +162,14 @@ by_kind_and_number(const void *a, const void *b)
 }
 
 static int
-list_add(struct files_list *list, int folder_fd, const char *name)
+list_add(struct files_list *list, int dir_fd, const char *name)
 {
     int64_t number;
-    enum files_kind kind = files_parse(name, &number);
+    enum files_kind kind = files_parse_name(name, &number);
     struct stat status;
     if (kind != FILES_LOG && kind != FILES_SPARE)
         return 0;
-    if (fstatat(folder_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0)
+    if (fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0)
         return err_sys(errno, "look at %s", name);
     if (!S_ISREG(status.st_mode))
         return err_set(BUS_ERR_SYSTEM, "%s is not a regular file", name);
@@ -181,32 +181,32 @@ list_add(struct files_list *list, int folder_fd, const char *name)
 }
 
 int
-files_each_name(
-    const char *folder, int (*visit)(void *context, int folder_fd, const char *name), void *context)
+files_for_each(
+    const char *dir, int (*visit)(void *context, int dir_fd, const char *name), void *context)
 {
-    DIR *dir = opendir(folder);
-    if (!dir)
-        return err_sys(errno, "open the folder %s", folder);
+    DIR *stream = opendir(dir);
+    if (!stream)
+        return err_sys(errno, "open the folder %s", dir);
     int rc = 0;
     while (rc == 0) {
         errno = 0;
-        struct dirent *entry = readdir(dir);
+        struct dirent *entry = readdir(stream);
         if (!entry) {
             if (errno != 0)
-                rc = err_sys(errno, "read the folder %s", folder);
+                rc = err_sys(errno, "read the folder %s", dir);
             break;
         }
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
-            rc = visit(context, dirfd(dir), entry->d_name);
+            rc = visit(context, dirfd(stream), entry->d_name);
     }
-    closedir(dir);
+    closedir(stream);
     return rc;
 }
 
 static int
-visit_segment(void *context, int folder_fd, const char *name)
+visit_segment(void *context, int dir_fd, const char *name)
 {
-    return list_add(context, folder_fd, name);
+    return list_add(context, dir_fd, name);
 }
 
 static bool
@@ -219,29 +219,29 @@ has_segment(const struct files_list *list, int64_t base_offset)
 }
 
 static int
-visit_orphan(void *context, int folder_fd, const char *name)
+visit_orphan(void *context, int dir_fd, const char *name)
 {
     int64_t number;
-    if (files_parse(name, &number) != FILES_INDEX || has_segment(context, number))
+    if (files_parse_name(name, &number) != FILES_INDEX || has_segment(context, number))
         return 0;
-    if (unlinkat(folder_fd, name, 0) < 0 && errno != ENOENT)
+    if (unlinkat(dir_fd, name, 0) < 0 && errno != ENOENT)
         return err_sys(errno, "remove %s", name);
     return 0;
 }
 
 int
-files_list_read(const char *folder, struct files_list *list)
+files_list_read(const char *dir, struct files_list *list)
 {
     *list = (struct files_list){0};
-    int rc = files_each_name(folder, visit_segment, list);
+    int rc = files_for_each(dir, visit_segment, list);
     if (rc == 0)
-        rc = files_each_name(folder, visit_orphan, list);
+        rc = files_for_each(dir, visit_orphan, list);
     if (rc < 0) {
         files_list_fini(list);
-        return err_prefix(rc, "%s", folder);
+        return err_prefix(rc, "%s", dir);
     }
     if (list->count > 1)
-        qsort(list->entries, list->count, sizeof *list->entries, by_kind_and_number);
+        qsort(list->entries, list->count, sizeof *list->entries, compare_entries);
     return 0;
 }
 
@@ -254,27 +254,27 @@ files_list_fini(struct files_list *list)
 
 /* What to try after the disk had no `bytes` to add: half of it, at last the least; 0: nothing. */
 static int64_t
-smaller(const struct files_reservation *want, int64_t bytes)
+next_smaller_size(const struct prealloc_request *request, int64_t bytes)
 {
     MUST(bytes > 0);
     int64_t half = bytes / 2 & ~INT64_C(4095);
-    int64_t least = (want->least - want->have + 4095) & ~INT64_C(4095);
-    if (least < FILES_RESERVE_MIN)
-        least = FILES_RESERVE_MIN;
-    if (bytes <= least)
+    int64_t min = (request->min - request->current + 4095) & ~INT64_C(4095);
+    if (min < FILES_PREALLOC_MIN)
+        min = FILES_PREALLOC_MIN;
+    if (bytes <= min)
         return 0;
-    return half > least ? half : least;
+    return half > min ? half : min;
 }
 
 static int
-reserve(int fd, const struct files_reservation *want, int64_t *reserved, bool *full)
+preallocate(int fd, const struct prealloc_request *request, int64_t *allocated, bool *full)
 {
-    int64_t bytes = want->wanted - want->have;
-    *reserved = want->have;
+    int64_t bytes = request->target - request->current;
+    *allocated = request->current;
     *full = false;
     while (bytes > 0) {
-        if (fallocate(fd, 0, want->have, bytes) == 0) {
-            *reserved = want->have + bytes;
+        if (fallocate(fd, 0, request->current, bytes) == 0) {
+            *allocated = request->current + bytes;
             return 0;
         }
         if (errno == EINTR)
@@ -282,24 +282,24 @@ reserve(int fd, const struct files_reservation *want, int64_t *reserved, bool *f
         if (errno != ENOSPC && errno != EDQUOT)
             return err_sys(errno, "reserve %" PRId64 " bytes of disk space", bytes);
         *full = true;
-        bytes = smaller(want, bytes);
+        bytes = next_smaller_size(request, bytes);
     }
     return 0;
 }
 
 int
-files_reserve(int fd, const struct files_reservation *want, int64_t *reserved, bool *full)
+files_preallocate(int fd, const struct prealloc_request *request, int64_t *allocated, bool *full)
 {
-    int rc = reserve(fd, want, reserved, full);
+    int rc = preallocate(fd, request, allocated, full);
     if (rc == 0 && *full)
         /* ext4 leaves the file what there was, and the disk nothing. Who cannot give it back has it
          * for the next time. */
-        (void)files_punch(fd, *reserved, want->wanted);
+        (void)files_punch_hole(fd, *allocated, request->target);
     return rc;
 }
 
 int
-files_punch(int fd, int64_t from, int64_t to)
+files_punch_hole(int fd, int64_t from, int64_t to)
 {
     MUST(from >= 0);
     if (to > from && fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) < 0)
@@ -308,9 +308,9 @@ files_punch(int fd, int64_t from, int64_t to)
 }
 
 int
-files_remove(const char *folder, const char *name)
+files_remove(const char *dir, const char *name)
 {
-    char *path = files_path(folder, name);
+    char *path = files_path(dir, name);
     if (!path)
         return err_no_memory();
     int rc = 0;
@@ -321,18 +321,19 @@ files_remove(const char *folder, const char *name)
 }
 
 void
-files_evict(const char *path)
+files_drop_cache(const char *path)
 {
     struct stat status;
-    int kept_steps = 0;
+    int yield_state = 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
         return;
     off_t end = fstat(fd, &status) == 0 && S_ISREG(status.st_mode) ? status.st_size : 0;
     /* Over holes at once: whoever may write to a segment can make it a terabyte long. */
-    for (off_t at = 0; at < end && (at = lseek(fd, at, SEEK_DATA)) >= 0; at += EVICTION_BYTES) {
-        (void)posix_fadvise(fd, at, EVICTION_BYTES, POSIX_FADV_DONTNEED);
-        cpu_step_aside(&kept_steps);
+    for (off_t at = 0; at < end && (at = lseek(fd, at, SEEK_DATA)) >= 0;
+         at += DROP_CACHE_STEP_BYTES) {
+        (void)posix_fadvise(fd, at, DROP_CACHE_STEP_BYTES, POSIX_FADV_DONTNEED);
+        cpu_yield_adaptive(&yield_state);
     }
     /* The steps pass over large pages that reach beyond them. Those are few, and go quickly. */
     (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
@@ -340,13 +341,13 @@ files_evict(const char *path)
 }
 
 int
-files_remove_segment(const char *folder, int64_t base_offset)
+files_remove_segment(const char *dir, int64_t base_offset)
 {
     static const char *const suffixes[] = {".log", ".index", ".timeindex"};
     for (size_t i = 0; i < sizeof suffixes / sizeof suffixes[0]; i++) {
         char name[FILES_NAME_BYTES_MAX];
         files_name(name, base_offset, suffixes[i]);
-        int rc = files_remove(folder, name);
+        int rc = files_remove(dir, name);
         if (rc < 0)
             return rc;
     }
@@ -354,23 +355,23 @@ files_remove_segment(const char *folder, int64_t base_offset)
 }
 
 static int
-visit_unlink(void *context, int folder_fd, const char *name)
+visit_unlink(void *context, int dir_fd, const char *name)
 {
     (void)context;
-    if (unlinkat(folder_fd, name, 0) < 0 && errno != ENOENT)
+    if (unlinkat(dir_fd, name, 0) < 0 && errno != ENOENT)
         return err_sys(errno, "remove %s", name);
     return 0;
 }
 
 int
-files_remove_folder(const char *path)
+files_remove_dir(const char *path)
 {
     struct stat status;
     if (lstat(path, &status) < 0)
         return errno == ENOENT ? 0 : err_sys(errno, "look at %s", path);
     if (!S_ISDIR(status.st_mode))
         return unlink(path) < 0 ? err_sys(errno, "remove %s", path) : 0;
-    int rc = files_each_name(path, visit_unlink, NULL);
+    int rc = files_for_each(path, visit_unlink, NULL);
     if (rc == 0 && rmdir(path) < 0 && errno != ENOENT)
         rc = err_sys(errno, "remove the folder");
     return err_prefix(rc, "%s", path);

@@ -9,8 +9,8 @@
 #include <stdint.h>
 
 enum {
-    FILES_NAME_BYTES_MAX = 48,      /* of a file in a partition's folder, with its NUL */
-    FILES_RESERVE_MIN = 256 * 1024, /* on a full disk no smaller step is tried */
+    FILES_NAME_BYTES_MAX = 48,       /* of a file in a partition's folder, with its NUL */
+    FILES_PREALLOC_MIN = 256 * 1024, /* on a full disk no smaller step is tried */
 };
 
 /** An open file that slices share. */
@@ -35,16 +35,16 @@ void files_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, const char
 void files_spare_name(char name[FILES_NAME_BYTES_MAX], int64_t n);
 
 /** "<folder>/<name>"; owned by the caller, NULL without memory. */
-char *files_path(const char *folder, const char *name);
+char *files_path(const char *dir, const char *name);
 
 /** Creates a folder, mode 0700, if it is missing, and makes its name durable. 0 or a failure. */
-int files_make_folder(const char *path);
+int files_make_dir(const char *path);
 
 /** When a file was made, ms of the wall clock; INT64_MAX when the file system does not tell. */
-int64_t files_born_ms(const char *path);
+int64_t files_birth_time_ms(const char *path);
 
 /** When a file was last written to; as files_born_ms(). */
-int64_t files_changed_ms(const char *path);
+int64_t files_mtime_ms(const char *path);
 
 /** What kind of file a name is. */
 enum files_kind {
@@ -55,7 +55,7 @@ enum files_kind {
 };
 
 /** Reads a name back. */
-enum files_kind files_parse(const char *name, int64_t *number);
+enum files_kind files_parse_name(const char *name, int64_t *number);
 
 /** One segment file that was found. */
 struct files_entry {
@@ -71,16 +71,16 @@ struct files_list {
 };
 
 /** Lists a folder; index files without a segment are removed. 0 or a failure. */
-int files_list_read(const char *folder, struct files_list *list);
+int files_list_read(const char *dir, struct files_list *list);
 
 /** Releases the list. */
 void files_list_fini(struct files_list *list);
 
 /** What a file has, should have, and needs. */
-struct files_reservation {
-    int64_t have;
-    int64_t wanted;
-    int64_t least;
+struct prealloc_request {
+    int64_t current;
+    int64_t target;
+    int64_t min;
 };
 
 /**
@@ -89,10 +89,11 @@ struct files_reservation {
  * also when nothing could be added (*reserved is `have`); *full tells whether the disk was too
  * full for `wanted`. A failure is any other error. Blocks: for the disk.
  */
-int files_reserve(int fd, const struct files_reservation *want, int64_t *reserved, bool *full);
+int files_preallocate(
+    int fd, const struct prealloc_request *request, int64_t *allocated, bool *full);
 
 /** Gives the blocks of [from, to) back; the bytes read as zeros, the size stays. */
-int files_punch(int fd, int64_t from, int64_t to);
+int files_punch_hole(int fd, int64_t from, int64_t to);
 
 /**
  * Takes what is on disk of a file out of memory, for a file that is about to go. Removing a file
@@ -100,20 +101,20 @@ int files_punch(int fd, int64_t from, int64_t to);
  * onto that CPU meanwhile; this frees them in small steps. Pages that are mapped somewhere stay.
  * Nothing fails.
  */
-void files_evict(const char *path);
+void files_drop_cache(const char *path);
 
 /** Removes a file; an absent one is no failure. */
-int files_remove(const char *folder, const char *name);
+int files_remove(const char *dir, const char *name);
 
 /** Removes a segment file and its indexes. */
-int files_remove_segment(const char *folder, int64_t base_offset);
+int files_remove_segment(const char *dir, int64_t base_offset);
 
 /** Removes a folder and the files in it (no subfolders), or a file or link of that name. An absent
  * one is no failure. */
-int files_remove_folder(const char *path);
+int files_remove_dir(const char *path);
 
 /** Calls `visit` for each name in a folder until one call does not return 0, and returns that. */
-int files_each_name(const char *folder,
-    int (*visit)(void *context, int folder_fd, const char *name), void *context);
+int files_for_each(
+    const char *dir, int (*visit)(void *context, int dir_fd, const char *name), void *context);
 
 #endif

@@ -34,10 +34,10 @@ index_reset(struct index *index)
 static int
 open_file(const struct index_files *files, const char *suffix, int flags, int *rc)
 {
-    char name[FILES_NAME_BYTES_MAX], whole[FILES_NAME_BYTES_MAX];
-    snprintf(whole, sizeof whole, "%s%s", suffix, files->fresh ? ".clean" : "");
-    files_name(name, files->base_offset, whole);
-    char *path = files_path(files->folder, name);
+    char name[FILES_NAME_BYTES_MAX], full_suffix[FILES_NAME_BYTES_MAX];
+    snprintf(full_suffix, sizeof full_suffix, "%s%s", suffix, files->temporary ? ".clean" : "");
+    files_name(name, files->base_offset, full_suffix);
+    char *path = files_path(files->dir, name);
     *rc = 0;
     if (!path) {
         *rc = err_no_memory();
@@ -51,39 +51,39 @@ open_file(const struct index_files *files, const char *suffix, int flags, int *r
 }
 
 static struct index_entry
-decode(const uint8_t *p, int64_t base_offset)
+decode_entry(const uint8_t *p, int64_t base_offset)
 {
     return (struct index_entry){
         .offset = base_offset + bytes_get_i32(p), .position = bytes_get_i32(p + 4)};
 }
 
 static struct index_time_entry
-decode_time(const uint8_t *p, int64_t base_offset)
+decode_time_entry(const uint8_t *p, int64_t base_offset)
 {
     return (struct index_time_entry){
         .timestamp = bytes_get_i64(p), .offset = base_offset + bytes_get_i32(p + 8)};
 }
 
 /* What index_load() knows while it reads. */
-struct load {
+struct index_loader {
     struct index *index;
     int64_t base_offset;
     int64_t end_offset;
     int64_t end_position;
     int64_t time_offset; /* of the last time entry */
-    bool cut;            /* the file did not end with its last good entry, or was missing */
-    bool wrong;          /* entries of either file were cut off */
+    bool incomplete;     /* the file did not end with its last good entry, or was missing */
+    bool truncated;      /* entries of either file were cut off */
 };
 
 /* Takes an entry when it is good; false ends the good part of the file. */
 static bool
-take_entry(struct load *load, const uint8_t *p)
+accept_entry(struct index_loader *loader, const uint8_t *p)
 {
-    struct index *index = load->index;
-    struct index_entry entry = decode(p, load->base_offset);
-    if (entry.offset <= index->last.offset || entry.offset < load->base_offset ||
-        entry.offset >= load->end_offset || entry.position <= index->last.position ||
-        entry.position >= load->end_position)
+    struct index *index = loader->index;
+    struct index_entry entry = decode_entry(p, loader->base_offset);
+    if (entry.offset <= index->last.offset || entry.offset < loader->base_offset ||
+        entry.offset >= loader->end_offset || entry.position <= index->last.position ||
+        entry.position >= loader->end_position)
         return false;
     index->last = entry;
     index->entries++;
@@ -91,23 +91,23 @@ take_entry(struct load *load, const uint8_t *p)
 }
 
 static bool
-take_time_entry(struct load *load, const uint8_t *p)
+accept_time_entry(struct index_loader *loader, const uint8_t *p)
 {
-    struct index *index = load->index;
-    struct index_time_entry entry = decode_time(p, load->base_offset);
-    if (entry.timestamp <= index->indexed_timestamp || entry.offset < load->base_offset ||
-        entry.offset <= load->time_offset || entry.offset >= load->end_offset)
+    struct index *index = loader->index;
+    struct index_time_entry entry = decode_time_entry(p, loader->base_offset);
+    if (entry.timestamp <= index->indexed_timestamp || entry.offset < loader->base_offset ||
+        entry.offset <= loader->time_offset || entry.offset >= loader->end_offset)
         return false;
     index->indexed_timestamp = entry.timestamp;
     index->time_entries++;
-    load->time_offset = entry.offset;
+    loader->time_offset = entry.offset;
     return true;
 }
 
 /* Offers the entries of a file one by one and cuts the file behind the last one taken. */
 static int
-load_entries(struct load *load, int fd, size_t entry_bytes,
-    bool (*take)(struct load *load, const uint8_t *p))
+load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
+    bool (*accept_fn)(struct index_loader *loader, const uint8_t *p))
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
@@ -116,35 +116,35 @@ load_entries(struct load *load, int fd, size_t entry_bytes,
     uint8_t *chunk = malloc(CHUNK_ENTRIES * entry_bytes);
     if (!chunk)
         return err_no_memory();
-    int64_t taken = 0;
+    int64_t accepted = 0;
     int rc = 0;
     bool good = true;
-    while (good && rc == 0 && taken < count) {
-        int64_t n = count - taken < CHUNK_ENTRIES ? count - taken : CHUNK_ENTRIES;
-        rc = walk_read(fd, chunk, (size_t)n * entry_bytes, taken * (int64_t)entry_bytes);
+    while (good && rc == 0 && accepted < count) {
+        int64_t n = count - accepted < CHUNK_ENTRIES ? count - accepted : CHUNK_ENTRIES;
+        rc = pread_exact(fd, chunk, (size_t)n * entry_bytes, accepted * (int64_t)entry_bytes);
         for (int64_t i = 0; good && rc == 0 && i < n; i++) {
-            good = take(load, chunk + (size_t)i * entry_bytes);
-            taken += good;
+            good = accept_fn(loader, chunk + (size_t)i * entry_bytes);
+            accepted += good;
         }
     }
     free(chunk);
-    load->cut = rc == 0 && taken * (int64_t)entry_bytes < status.st_size;
-    load->wrong |= load->cut;
-    if (load->cut && ftruncate(fd, taken * (int64_t)entry_bytes) < 0)
+    loader->incomplete = rc == 0 && accepted * (int64_t)entry_bytes < status.st_size;
+    loader->truncated |= loader->incomplete;
+    if (loader->incomplete && ftruncate(fd, accepted * (int64_t)entry_bytes) < 0)
         rc = err_sys(errno, "cut an index");
     return rc;
 }
 
 static int
-load_file(struct load *load, const struct index_files *files, const char *suffix,
-    size_t entry_bytes, bool (*take)(struct load *load, const uint8_t *p))
+load_file(struct index_loader *loader, const struct index_files *files, const char *suffix,
+    size_t entry_bytes, bool (*accept_fn)(struct index_loader *loader, const uint8_t *p))
 {
     int rc;
     int fd = open_file(files, suffix, O_RDWR, &rc);
-    load->cut = fd < 0;
+    loader->incomplete = fd < 0;
     if (fd < 0)
         return rc;
-    rc = load_entries(load, fd, entry_bytes, take);
+    rc = load_entries(loader, fd, entry_bytes, accept_fn);
     close(fd);
     return err_prefix(rc, "index of segment %lld", (long long)files->base_offset);
 }
@@ -153,31 +153,32 @@ int
 index_load(
     struct index *index, const struct index_files *files, int64_t end_offset, int64_t end_position)
 {
-    struct index fresh;
-    index_reset(&fresh);
-    struct load load = {.index = &fresh,
+    struct index loaded;
+    index_reset(&loaded);
+    struct index_loader loader = {.index = &loaded,
         .base_offset = files->base_offset,
         .end_offset = end_offset,
         .end_position = end_position,
         .time_offset = -1};
-    int rc = load_file(&load, files, ".timeindex", INDEX_TIME_ENTRY_BYTES, take_time_entry);
+    int rc = load_file(&loader, files, ".timeindex", INDEX_TIME_ENTRY_BYTES, accept_time_entry);
     /* Entries behind what is left of the time index would promise more than it holds. An empty one
      * belongs to records without time, or was emptied: it costs little to write both again. */
-    if ((load.cut || fresh.time_entries == 0) && load.time_offset + 1 < load.end_offset)
-        load.end_offset = load.time_offset + 1;
+    if ((loader.incomplete || loaded.time_entries == 0) &&
+        loader.time_offset + 1 < loader.end_offset)
+        loader.end_offset = loader.time_offset + 1;
     if (rc == 0)
-        rc = load_file(&load, files, ".index", INDEX_ENTRY_BYTES, take_entry);
+        rc = load_file(&loader, files, ".index", INDEX_ENTRY_BYTES, accept_entry);
     if (rc < 0)
         return rc;
-    if (load.wrong)
+    if (loader.truncated)
         trace(TRACE_NOTICE,
             "%s/%020lld.index or .timeindex does not fit its segment: it "
             "is written again",
-            files->folder, (long long)files->base_offset);
-    fresh.position = fresh.last.position;
-    fresh.max_timestamp = fresh.indexed_timestamp;
-    fresh.max_offset = load.time_offset;
-    *index = fresh;
+            files->dir, (long long)files->base_offset);
+    loaded.position = loaded.last.position;
+    loaded.max_timestamp = loaded.indexed_timestamp;
+    loaded.max_offset = loader.time_offset;
+    *index = loaded;
     return 0;
 }
 
@@ -261,7 +262,7 @@ index_append(
 }
 
 void
-index_close(struct index *index, struct index_batch *batch)
+index_add_time_entry(struct index *index, struct index_batch *batch)
 {
     if (index->max_timestamp <= index->indexed_timestamp)
         return;
@@ -272,7 +273,7 @@ index_close(struct index *index, struct index_batch *batch)
 }
 
 void
-index_take(struct index *index, struct index_batch *batch, const struct batch_header *header,
+index_add_batch(struct index *index, struct index_batch *batch, const struct batch_header *header,
     int64_t position, int64_t interval)
 {
     int64_t last_offset = batch_next_offset(header) - 1;
@@ -282,7 +283,7 @@ index_take(struct index *index, struct index_batch *batch, const struct batch_he
         index->max_offset = last_offset;
     }
     if (position - index->last.position > interval) {
-        index_close(index, batch);
+        index_add_time_entry(index, batch);
         index->last = (struct index_entry){.offset = last_offset, .position = position};
         MUST(batch->count < INDEX_BATCH_MAX);
         batch->entries[batch->count++] = index->last;
@@ -300,45 +301,45 @@ struct search {
     int64_t base_offset;
     int64_t key;
     int64_t position; /* of the offset index, a second key */
-    bool (*below)(const struct search *search, const uint8_t *p);
+    bool (*precedes)(const struct search *search, const uint8_t *p);
 };
 
 static int
-search_run(const struct search *search, uint32_t *border)
+binary_search(const struct search *search, uint32_t *boundary)
 {
     uint32_t low = 0, high = search->count;
     while (low < high) {
         uint8_t p[INDEX_TIME_ENTRY_BYTES];
         uint32_t middle = low + (high - low) / 2;
-        int rc = walk_read(
+        int rc = pread_exact(
             search->fd, p, search->entry_bytes, (int64_t)middle * (int64_t)search->entry_bytes);
         if (rc < 0)
             return rc;
-        if (search->below(search, p))
+        if (search->precedes(search, p))
             low = middle + 1;
         else
             high = middle;
     }
-    *border = low;
+    *boundary = low;
     return 0;
 }
 
 static bool
 entry_not_above(const struct search *search, const uint8_t *p)
 {
-    struct index_entry entry = decode(p, search->base_offset);
+    struct index_entry entry = decode_entry(p, search->base_offset);
     return entry.offset <= search->key && entry.position <= search->position;
 }
 
 static bool
 time_below(const struct search *search, const uint8_t *p)
 {
-    return decode_time(p, search->base_offset).timestamp < search->key;
+    return decode_time_entry(p, search->base_offset).timestamp < search->key;
 }
 
 /* Runs a search and reads the entry before the border; *p is valid when *found. */
 static int
-find(const struct index_files *files, const char *suffix, struct search *search,
+find_last_match(const struct index_files *files, const char *suffix, struct search *search,
     uint8_t p[INDEX_TIME_ENTRY_BYTES], bool *found)
 {
     MUST(search->entry_bytes <= INDEX_TIME_ENTRY_BYTES);
@@ -349,12 +350,12 @@ find(const struct index_files *files, const char *suffix, struct search *search,
     search->fd = open_file(files, suffix, O_RDONLY, &rc);
     if (search->fd < 0)
         return rc;
-    uint32_t border = 0;
-    rc = search_run(search, &border);
-    if (rc == 0 && border > 0) {
+    uint32_t boundary = 0;
+    rc = binary_search(search, &boundary);
+    if (rc == 0 && boundary > 0) {
         *found = true;
-        rc = walk_read(search->fd, p, search->entry_bytes,
-            (int64_t)(border - 1) * (int64_t)search->entry_bytes);
+        rc = pread_exact(search->fd, p, search->entry_bytes,
+            (int64_t)(boundary - 1) * (int64_t)search->entry_bytes);
     }
     close(search->fd);
     return err_prefix(rc, "index of segment %lld", (long long)files->base_offset);
@@ -362,7 +363,7 @@ find(const struct index_files *files, const char *suffix, struct search *search,
 
 int
 index_find_within(const struct index *index, const struct index_files *files,
-    struct index_entry most, struct index_entry *entry)
+    struct index_entry max, struct index_entry *entry)
 {
     MUST(index->loaded);
     uint8_t p[INDEX_TIME_ENTRY_BYTES];
@@ -370,11 +371,12 @@ index_find_within(const struct index *index, const struct index_files *files,
     struct search search = {.entry_bytes = INDEX_ENTRY_BYTES,
         .count = index->entries,
         .base_offset = files->base_offset,
-        .key = most.offset,
-        .position = most.position,
-        .below = entry_not_above};
-    int rc = find(files, ".index", &search, p, &found);
-    *entry = rc == 0 && found ? decode(p, files->base_offset) : (struct index_entry){.offset = -1};
+        .key = max.offset,
+        .position = max.position,
+        .precedes = entry_not_above};
+    int rc = find_last_match(files, ".index", &search, p, &found);
+    *entry =
+        rc == 0 && found ? decode_entry(p, files->base_offset) : (struct index_entry){.offset = -1};
     return rc;
 }
 
@@ -396,9 +398,9 @@ index_find_time(const struct index *index, const struct index_files *files, int6
         .count = index->time_entries,
         .base_offset = files->base_offset,
         .key = timestamp,
-        .below = time_below};
-    int rc = find(files, ".timeindex", &search, p, &found);
-    *entry = rc == 0 && found ? decode_time(p, files->base_offset)
+        .precedes = time_below};
+    int rc = find_last_match(files, ".timeindex", &search, p, &found);
+    *entry = rc == 0 && found ? decode_time_entry(p, files->base_offset)
                               : (struct index_time_entry){.timestamp = -1, .offset = -1};
     return rc;
 }

@@ -48,9 +48,9 @@ struct index {
 
 /** Which files, and what the segment holds at most. */
 struct index_files {
-    const char *folder; /* borrowed */
+    const char *dir; /* borrowed */
     int64_t base_offset;
-    bool fresh; /* the files beside a segment that compaction writes, "….clean" */
+    bool temporary; /* the files beside a segment that compaction writes, "….clean" */
 };
 
 /** Nothing indexed yet; the files are made empty when something is appended. */
@@ -84,11 +84,11 @@ int index_append(
  * bytes were appended since the last one, this batch not counted. `batch` has room for one more
  * entry of each kind.
  */
-void index_take(struct index *index, struct index_batch *batch, const struct batch_header *header,
-    int64_t position, int64_t interval);
+void index_add_batch(struct index *index, struct index_batch *batch,
+    const struct batch_header *header, int64_t position, int64_t interval);
 
 /** Adds the entry for the largest time so far, if there is none yet: the last one of a segment. */
-void index_close(struct index *index, struct index_batch *batch);
+void index_add_time_entry(struct index *index, struct index_batch *batch);
 
 /** Flushes both files, once a segment is complete. 0 or a failure. Blocks: for the disk. */
 int index_sync(const struct index_files *files);
@@ -99,7 +99,7 @@ int index_find_offset(const struct index *index, const struct index_files *files
 
 /** The same for the last entry whose offset and position are both ≤ those of `most`. */
 int index_find_within(const struct index *index, const struct index_files *files,
-    struct index_entry most, struct index_entry *entry);
+    struct index_entry max, struct index_entry *entry);
 
 /** The last time entry with a timestamp < `timestamp`, or {-1, -1}. 0 or a failure. */
 int index_find_time(const struct index *index, const struct index_files *files, int64_t timestamp,

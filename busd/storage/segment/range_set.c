@@ -4,33 +4,35 @@
 #include "base/check.h"
 
 int64_t
-spans_reach(const struct spans *spans, int64_t from)
+range_set_covered_end(const struct range_set *set, int64_t from)
 {
-    for (const struct span *span = spans->list; span < spans->list + SPANS; span++)
-        if (from >= span->from && from < span->to)
-            return span->to;
+    for (const struct byte_range *range = set->ranges; range < set->ranges + RANGE_SET_CAPACITY;
+         range++)
+        if (from >= range->from && from < range->to)
+            return range->to;
     return from;
 }
 
 bool
-spans_have(const struct spans *spans, int64_t from, int64_t to)
+range_set_contains(const struct range_set *set, int64_t from, int64_t to)
 {
-    return spans_reach(spans, from) >= to;
+    return range_set_covered_end(set, from) >= to;
 }
 
 void
-spans_add(struct spans *spans, int64_t from, int64_t to)
+range_set_add(struct range_set *set, int64_t from, int64_t to)
 {
     MUST(from <= to);
-    struct span *place = spans->list;
-    for (struct span *span = spans->list; span < spans->list + SPANS; span++) {
-        if (span->to > span->from && span->from <= to && span->to >= from) {
-            from = span->from < from ? span->from : from;
-            to = span->to > to ? span->to : to;
-            *span = (struct span){0};
+    struct byte_range *shortest = set->ranges;
+    for (struct byte_range *range = set->ranges; range < set->ranges + RANGE_SET_CAPACITY;
+         range++) {
+        if (range->to > range->from && range->from <= to && range->to >= from) {
+            from = range->from < from ? range->from : from;
+            to = range->to > to ? range->to : to;
+            *range = (struct byte_range){0};
         }
-        if (span->to - span->from < place->to - place->from)
-            place = span;
+        if (range->to - range->from < shortest->to - shortest->from)
+            shortest = range;
     }
-    *place = (struct span){from, to};
+    *shortest = (struct byte_range){from, to};
 }

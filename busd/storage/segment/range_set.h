@@ -8,23 +8,23 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-enum { SPANS = 8 };
+enum { RANGE_SET_CAPACITY = 8 };
 
 /** All zero: none. */
-struct spans {
-    struct span {
+struct range_set {
+    struct byte_range {
         int64_t from, to; /* without `to` */
-    } list[SPANS];
+    } ranges[RANGE_SET_CAPACITY];
 };
 
 /** Whether all from `from` up to `to` is there. */
-bool spans_have(const struct spans *spans, int64_t from, int64_t to);
+bool range_set_contains(const struct range_set *set, int64_t from, int64_t to);
 
 /** Up to where all is there from `from` on; `from` itself when nothing is. */
-int64_t spans_reach(const struct spans *spans, int64_t from);
+int64_t range_set_covered_end(const struct range_set *set, int64_t from);
 
 /** Adds a stretch, and joins what it touches. Without a place for it the shortest one is forgotten.
  */
-void spans_add(struct spans *spans, int64_t from, int64_t to);
+void range_set_add(struct range_set *set, int64_t from, int64_t to);
 
 #endif

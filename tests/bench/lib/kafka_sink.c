@@ -29,14 +29,14 @@ static int
 encode_versions(int16_t version, struct buf *out)
 {
     static const int16_t keys[] = {API_PRODUCE, API_FETCH, API_METADATA, API_API_VERSIONS};
-    struct api_versions_response_api_key rows[4];
+    struct api_versions_response_api_key api_keys[4];
     for (int i = 0; i < 4; i++) {
         const struct api_info *api = api_find(keys[i]);
-        rows[i] = (struct api_versions_response_api_key){keys[i], api->min_announced, api->max};
+        api_keys[i] = (struct api_versions_response_api_key){keys[i], api->min_announced, api->max};
     }
     struct api_versions_response response;
     wire_init(&api_versions_response_schema, &response);
-    response.api_keys = rows;
+    response.api_keys = api_keys;
     response.api_keys_count = 4;
     return wire_encode(&api_versions_response_schema, version, &response, out);
 }
@@ -97,7 +97,7 @@ skip(int fd, size_t bytes)
 }
 
 static bool
-answer(int fd, const uint8_t head[HEAD_BYTES], struct buf *out)
+respond(int fd, const uint8_t head[HEAD_BYTES], struct buf *out)
 {
     int16_t version = bytes_get_i16(head + 6);
     const struct api_info *api = api_find(bytes_get_i16(head + 4));
@@ -119,7 +119,7 @@ serve(void *context)
     buf_init(&out);
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     while (recv(fd, head, sizeof head, MSG_WAITALL) == (ssize_t)sizeof head &&
-           skip(fd, bytes_get_u32(head) + 4 - sizeof head) && answer(fd, head, &out))
+           skip(fd, bytes_get_u32(head) + 4 - sizeof head) && respond(fd, head, &out))
         continue;
     buf_fini(&out);
     close(fd);

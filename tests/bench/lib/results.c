@@ -7,7 +7,7 @@
 #include <string.h>
 
 void
-figures_pin(int cpu)
+pin_to_cpu(int cpu)
 {
     cpu_set_t set;
     CPU_ZERO(&set);
@@ -16,7 +16,7 @@ figures_pin(int cpu)
 }
 
 void
-figures_await_sleep(pid_t pid)
+wait_until_asleep(pid_t pid)
 {
     char path[64], line[256], state = 0;
     snprintf(path, sizeof path, "/proc/%d/stat", (int)pid);
@@ -37,7 +37,7 @@ compare_times(const void *a, const void *b)
 }
 
 void
-figures_report(const char *name, int64_t *ns, int count)
+results_report(const char *name, int64_t *ns, int count)
 {
     qsort(ns, (size_t)count, sizeof *ns, compare_times);
     printf("%-28s p50 %6lld ns  p99 %6lld ns  p99.9 %6lld ns\n", name, (long long)ns[count / 2],
@@ -45,15 +45,15 @@ figures_report(const char *name, int64_t *ns, int count)
 }
 
 static int
-compare_figures(const void *a, const void *b)
+compare_values(const void *a, const void *b)
 {
     double x = *(const double *)a, y = *(const double *)b;
     return (x > y) - (x < y);
 }
 
 double
-figures_median(double *figures, int count)
+results_median(double *values, int count)
 {
-    qsort(figures, (size_t)count, sizeof *figures, compare_figures);
-    return figures[count / 2];
+    qsort(values, (size_t)count, sizeof *values, compare_values);
+    return values[count / 2];
 }

@@ -8,15 +8,15 @@
 #include <sys/types.h>
 
 /** Keeps this process on one CPU. Where there is no such CPU it stays where it is. */
-void figures_pin(int cpu);
+void pin_to_cpu(int cpu);
 
 /** Returns when a process sleeps; ends the program when there is none. */
-void figures_await_sleep(pid_t pid);
+void wait_until_asleep(pid_t pid);
 
 /** Prints median, 99th and 99.9th percentile of `count` > 0 times in ns; sorts them. */
-void figures_report(const char *name, int64_t *ns, int count);
+void results_report(const char *name, int64_t *ns, int count);
 
 /** The median of `count` > 0 figures; sorts them. */
-double figures_median(double *figures, int count);
+double results_median(double *values, int count);
 
 #endif

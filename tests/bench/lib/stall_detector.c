@@ -18,21 +18,21 @@
 
 enum {
     CPUS_MAX = 8,
-    STOPS_MAX = 1 << 16,
+    STALLS_MAX = 1 << 16,
     SLEEP_MS = 1,
-    STOP_NS_MIN = 2000000, /* with the sleep */
-    QUOTA_PERIOD_MS = 100, /* the default of cgroups */
-    CATCH_UP_NS = 5000000, /* what came in the meantime is worked off */
+    STALL_NS_MIN = 2000000, /* with the sleep */
+    QUOTA_PERIOD_MS = 100,  /* the default of cgroups */
+    CATCH_UP_NS = 5000000,  /* what came in the meantime is worked off */
 };
 
-struct witness {
+struct stall_detector {
     int cpus;
     pid_t pids[CPUS_MAX];
     _Atomic int ready; /* processes that watch */
     _Atomic int count;
-    struct stop {
+    struct stall {
         int64_t from_ns, until_ns;
-    } stops[STOPS_MAX];
+    } stalls[STALLS_MAX];
 };
 
 /* How long this process has been ready without a CPU, from its file "schedstat". */
@@ -49,7 +49,7 @@ queued_ns(int schedstat)
 }
 
 static void
-watch(struct witness *witness, int cpu)
+monitor_cpu(struct stall_detector *detector, int cpu)
 {
     const struct sched_param priority = {.sched_priority = 1};
     cpu_set_t set;
@@ -62,72 +62,72 @@ watch(struct witness *witness, int cpu)
     }
     int schedstat = open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC);
     int64_t queued_before_ns = queued_ns(schedstat);
-    atomic_fetch_add(&witness->ready, 1);
+    atomic_fetch_add(&detector->ready, 1);
     for (int64_t before_ns = clock_mono_ns();;) {
         poll(NULL, 0, SLEEP_MS);
         int64_t now_ns = clock_mono_ns(), queued_now_ns = queued_ns(schedstat);
-        if (now_ns - before_ns - (queued_now_ns - queued_before_ns) > STOP_NS_MIN) {
+        if (now_ns - before_ns - (queued_now_ns - queued_before_ns) > STALL_NS_MIN) {
             /* Two may write at once: each has a place of its own. */
-            int at = atomic_fetch_add(&witness->count, 1);
-            if (at < STOPS_MAX)
-                witness->stops[at] = (struct stop){before_ns, now_ns};
+            int at = atomic_fetch_add(&detector->count, 1);
+            if (at < STALLS_MAX)
+                detector->stalls[at] = (struct stall){before_ns, now_ns};
         }
         before_ns = now_ns;
         queued_before_ns = queued_now_ns;
     }
 }
 
-struct witness *
-witness_start(int cpus)
+struct stall_detector *
+stall_detector_start(int cpus)
 {
-    struct witness *witness =
-        mmap(NULL, sizeof *witness, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (witness == MAP_FAILED || cpus > CPUS_MAX) {
+    struct stall_detector *detector =
+        mmap(NULL, sizeof *detector, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (detector == MAP_FAILED || cpus > CPUS_MAX) {
         perror("witness");
         exit(1);
     }
-    witness->cpus = cpus;
+    detector->cpus = cpus;
     for (int cpu = 0; cpu < cpus; cpu++) {
         pid_t pid = fork();
         if (pid == 0) {
             prctl(PR_SET_PDEATHSIG, SIGKILL);
-            watch(witness, cpu);
+            monitor_cpu(detector, cpu);
         }
-        witness->pids[cpu] = pid; /* the child shares this memory */
-        while (pid > 0 && atomic_load(&witness->ready) == cpu && waitpid(pid, NULL, WNOHANG) == 0)
+        detector->pids[cpu] = pid; /* the child shares this memory */
+        while (pid > 0 && atomic_load(&detector->ready) == cpu && waitpid(pid, NULL, WNOHANG) == 0)
             sched_yield();
-        if (atomic_load(&witness->ready) == cpu)
+        if (atomic_load(&detector->ready) == cpu)
             exit(1);
     }
-    return witness;
+    return detector;
 }
 
 static int
-count_of(const struct witness *witness)
+count_of(const struct stall_detector *detector)
 {
-    int count = atomic_load(&witness->count);
-    return count < STOPS_MAX ? count : STOPS_MAX;
+    int count = atomic_load(&detector->count);
+    return count < STALLS_MAX ? count : STALLS_MAX;
 }
 
 int64_t
-witness_stop_ns(const struct witness *witness, int64_t from_ns, int64_t until_ns)
+stall_detector_longest_ns(const struct stall_detector *detector, int64_t from_ns, int64_t until_ns)
 {
     int64_t longest_ns = 0;
-    for (int i = count_of(witness); i > 0; i--) {
-        const struct stop *stop = &witness->stops[i - 1];
-        bool within = stop->from_ns < until_ns && stop->until_ns + CATCH_UP_NS > from_ns;
-        if (within && stop->until_ns - stop->from_ns > longest_ns)
-            longest_ns = stop->until_ns - stop->from_ns;
+    for (int i = count_of(detector); i > 0; i--) {
+        const struct stall *stall = &detector->stalls[i - 1];
+        bool within = stall->from_ns < until_ns && stall->until_ns + CATCH_UP_NS > from_ns;
+        if (within && stall->until_ns - stall->from_ns > longest_ns)
+            longest_ns = stall->until_ns - stall->from_ns;
     }
     return longest_ns;
 }
 
 int
-witness_stops(const struct witness *witness, int *aligned)
+stall_detector_count(const struct stall_detector *detector, int *aligned)
 {
-    int count = count_of(witness), ends[QUOTA_PERIOD_MS] = {0};
+    int count = count_of(detector), ends[QUOTA_PERIOD_MS] = {0};
     for (int i = 0; i < count; i++)
-        ends[witness->stops[i].until_ns / 1000000 % QUOTA_PERIOD_MS]++;
+        ends[detector->stalls[i].until_ns / 1000000 % QUOTA_PERIOD_MS]++;
     *aligned = 0;
     for (int ms = 0; ms < QUOTA_PERIOD_MS; ms++) {
         int two = ends[ms] + ends[(ms + 1) % QUOTA_PERIOD_MS];
@@ -137,7 +137,7 @@ witness_stops(const struct witness *witness, int *aligned)
 }
 
 int64_t
-witness_stolen_ms(void)
+stall_detector_stolen_ms(void)
 {
     long long ticks = 0;
     FILE *stat = fopen("/proc/stat", "r");
@@ -149,10 +149,10 @@ witness_stolen_ms(void)
 }
 
 void
-witness_end(struct witness **witness)
+stall_detector_stop(struct stall_detector **detector)
 {
-    struct witness *old = *witness;
-    *witness = NULL;
+    struct stall_detector *old = *detector;
+    *detector = NULL;
     for (int cpu = 0; cpu < old->cpus; cpu++) {
         kill(old->pids[cpu], SIGKILL);
         waitpid(old->pids[cpu], NULL, 0);

@@ -9,24 +9,25 @@
 
 #include <stdint.h>
 
-struct witness;
+struct stall_detector;
 
 /** Starts to watch CPUs 0 … `cpus` - 1; ends the program when that cannot be. Needs root. */
-struct witness *witness_start(int cpus);
+struct stall_detector *stall_detector_start(int cpus);
 
 /** The longest stop of a CPU within these times of CLOCK_MONOTONIC, in ns; 0: there was none. */
-int64_t witness_stop_ns(const struct witness *witness, int64_t from_ns, int64_t until_ns);
+int64_t stall_detector_longest_ns(
+    const struct stall_detector *detector, int64_t from_ns, int64_t until_ns);
 
 /**
  * How many stops there were. *aligned: how many of them ended within the same 2 ms of every 100, as
  * they do when the host holds this machine to a quota of CPU time; by chance one in 50 does.
  */
-int witness_stops(const struct witness *witness, int *aligned);
+int stall_detector_count(const struct stall_detector *detector, int *aligned);
 
 /** The time that the host has kept CPUs of this machine waiting since it started, in ms. */
-int64_t witness_stolen_ms(void);
+int64_t stall_detector_stolen_ms(void);
 
 /** Ends the processes. */
-void witness_end(struct witness **witness);
+void stall_detector_stop(struct stall_detector **detector);
 
 #endif

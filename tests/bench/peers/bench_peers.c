@@ -39,7 +39,7 @@ now_ns(void)
 }
 
 static double
-thousands_a_second(int count, int64_t since_ns)
+thousands_per_second(int count, int64_t since_ns)
 {
     return (double)count / ((double)(now_ns() - since_ns) / 1e6);
 }
@@ -53,7 +53,7 @@ publish_single(const struct peer *peer, void *link, size_t size)
         peer->publish(link, value, size, 1);
         took_us[i] = (double)(now_ns() - since_ns) / 1e3;
     }
-    return figures_median(took_us, SINGLES);
+    return results_median(took_us, SINGLES);
 }
 
 static void
@@ -88,11 +88,11 @@ wake(const struct peer *peer, const char *address, size_t size)
             if (waitpid(child, NULL, WNOHANG) == child)
                 exit(1);
         if (i < WAKES)
-            figures_await_sleep(child);
+            wait_until_asleep(child);
     }
     waitpid(child, NULL, 0);
     peer->close(link);
-    double median = figures_median(shared->took_us, WAKES);
+    double median = results_median(shared->took_us, WAKES);
     munmap(shared, sizeof *shared);
     return median;
 }
@@ -105,18 +105,18 @@ measure(const struct peer *peer, const char *address, size_t size, int count)
         void *link = peer->open(address, true);
         int64_t since_ns = now_ns();
         peer->publish(link, value, size, count);
-        published[i] = thousands_a_second(count, since_ns);
+        published[i] = thousands_per_second(count, since_ns);
         single[i] = publish_single(peer, link, size);
         since_ns = now_ns();
         peer->read(link, count);
-        read[i] = thousands_a_second(count, since_ns);
+        read[i] = thousands_per_second(count, since_ns);
         peer->close(link);
         woken[i] = wake(peer, address, size);
     }
     printf("%-16s %4zu B  %8.0f k/s published  %8.0f k/s read  %7.1f us an acknowledged record  "
            "%7.1f us to a sleeping reader\n",
-        peer->name, size, figures_median(published, RUNS), figures_median(read, RUNS),
-        figures_median(single, RUNS), figures_median(woken, RUNS));
+        peer->name, size, results_median(published, RUNS), results_median(read, RUNS),
+        results_median(single, RUNS), results_median(woken, RUNS));
 }
 
 int

@@ -24,11 +24,11 @@ enum {
     BUFFER_BYTES = TERM_BYTES * TERMS,
     WINDOW_BYTES = TERM_BYTES / 2, /* how far a writer may be ahead of the reader */
     HEADER_BYTES = 32,
-    FRAMES_AT_ONCE = 64, /* between two reports of the reader's position */
+    FRAMES_PER_READ = 64, /* between two reports of the reader's position */
     ROUNDS = 300000,
     WARM_UP = 50000,
     RUNS = 5,
-    ABSENCE_NS_MIN = 3000, /* far above two readings of the clock */
+    STALL_NS_MIN = 3000, /* far above two readings of the clock */
 };
 
 struct frame {
@@ -71,13 +71,13 @@ frame_bytes(int size)
 static void
 pad(struct terms *terms, int64_t start, int64_t end)
 {
-    int64_t border = end - end % TERM_BYTES;
+    int64_t boundary = end - end % TERM_BYTES;
     /* Release: pairs with the acquire in terms_read(), as for any frame. */
     atomic_store_explicit(
-        &frame_at(terms, start)->length, (int32_t)(start - border), memory_order_release);
-    if (border < end)
+        &frame_at(terms, start)->length, (int32_t)(start - boundary), memory_order_release);
+    if (boundary < end)
         atomic_store_explicit(
-            &frame_at(terms, border)->length, (int32_t)(border - end), memory_order_release);
+            &frame_at(terms, boundary)->length, (int32_t)(boundary - end), memory_order_release);
 }
 
 static void
@@ -105,11 +105,11 @@ terms_write(struct terms *terms, const void *value, int size)
 
 /* Reads what is there, `most` frames at the most. Returns how many, padding not counted. */
 static int
-terms_read(struct terms *terms, int most, uint64_t *sum)
+terms_read(struct terms *terms, int max, uint64_t *sum)
 {
     int64_t start = atomic_load_explicit(&terms->read, memory_order_relaxed), position = start;
     int count = 0;
-    while (count < most) {
+    while (count < max) {
         struct frame *frame = frame_at(terms, position);
         /* Acquire: pairs with the releases of the writer. */
         int32_t length = atomic_load_explicit(&frame->length, memory_order_acquire);
@@ -145,7 +145,7 @@ round_trip(void)
     char value[32] = "round trip";
     struct terms *ping = terms_new(), *pong = terms_new();
     pid_t child = fork();
-    figures_pin(child == 0 ? 1 : 0);
+    pin_to_cpu(child == 0 ? 1 : 0);
     for (int i = -WARM_UP; i < ROUNDS; i++) {
         int64_t start = clock_mono_ns();
         if (child == 0)
@@ -160,7 +160,7 @@ round_trip(void)
     if (child == 0)
         _exit(0);
     waitpid(child, NULL, 0);
-    figures_report("round trip, 32 B", ns, ROUNDS);
+    results_report("round trip, 32 B", ns, ROUNDS);
     munmap(ping, sizeof *ping);
     munmap(pong, sizeof *pong);
 }
@@ -172,7 +172,7 @@ stream(int size, int count)
     static const char value[1024];
     struct terms *terms = terms_new();
     pid_t child = fork();
-    figures_pin(child == 0 ? 1 : 0);
+    pin_to_cpu(child == 0 ? 1 : 0);
     if (child == 0) {
         for (int i = 0; i < count; i++)
             terms_write(terms, value, size);
@@ -181,7 +181,7 @@ stream(int size, int count)
     uint64_t sum = 0;
     int64_t start = clock_mono_ns();
     for (int left = count; left > 0;)
-        left -= terms_read(terms, left < FRAMES_AT_ONCE ? left : FRAMES_AT_ONCE, &sum);
+        left -= terms_read(terms, left < FRAMES_PER_READ ? left : FRAMES_PER_READ, &sum);
     double seconds = (double)(clock_mono_ns() - start) / 1e9;
     __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
     waitpid(child, NULL, 0);
@@ -192,20 +192,20 @@ stream(int size, int count)
 /* How often the machine takes the CPU from a program that only looks at the clock, and for how
  * long. A round trip on two CPUs meets twice as many. */
 static void
-absences(void)
+measure_stalls(void)
 {
     static int64_t ns[ROUNDS];
     int count = 0;
-    figures_pin(0);
+    pin_to_cpu(0);
     int64_t start = clock_mono_ns(), before = start, now = start;
     for (; now < start + 1000000000 && count < ROUNDS; before = now) {
         now = clock_mono_ns();
-        if (now - before > ABSENCE_NS_MIN)
+        if (now - before > STALL_NS_MIN)
             ns[count++] = now - before;
     }
     printf("a CPU is away %14d times a second\n", count);
     if (count > 0)
-        figures_report("each time", ns, count);
+        results_report("each time", ns, count);
 }
 
 int
@@ -213,14 +213,14 @@ main(void)
 {
     static const int sizes[] = {32, 100, 1024};
     setvbuf(stdout, NULL, _IOLBF, 0);
-    absences();
+    measure_stalls();
     round_trip();
     for (size_t i = 0; i < sizeof sizes / sizeof *sizes; i++) {
         double rate[RUNS];
         for (int run = 0; run < RUNS; run++)
             rate[run] = stream(sizes[i], (1 << 30) / (sizes[i] + HEADER_BYTES));
         printf(
-            "one by one, %4d B            %6.2f M/s\n", sizes[i], figures_median(rate, RUNS) / 1e6);
+            "one by one, %4d B            %6.2f M/s\n", sizes[i], results_median(rate, RUNS) / 1e6);
     }
     return 0;
 }

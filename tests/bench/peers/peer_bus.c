@@ -7,7 +7,7 @@
 #include <bus/bus.h>
 #include <stdlib.h>
 
-enum { AT_ONCE = 1000, PATIENCE_MS = 60000 };
+enum { BATCH_RECORDS = 1000, TIMEOUT_MS = 60000 };
 
 struct link {
     struct bus *bus;
@@ -26,7 +26,7 @@ need(int rc, const char *what)
 }
 
 static void *
-link_open(const char *address, bool fresh)
+link_open(const char *address, bool recreate)
 {
     struct link *link = calloc(1, sizeof *link);
     struct bus_config *config = bus_config_new();
@@ -35,7 +35,7 @@ link_open(const char *address, bool fresh)
     need(bus_config_set(config, "socket.path", address), address);
     need(bus_config_set(config, "acks", "1"), "acks");
     need(bus_open(config, &link->bus), address);
-    if (fresh) {
+    if (recreate) {
         (void)bus_topic_delete(link->bus, name);
         need(bus_topic_create(link->bus, name, 1, NULL, 0), name);
     }
@@ -52,24 +52,24 @@ static void
 link_publish(void *context, const char *value, size_t size, int count)
 {
     struct link *link = context;
-    struct bus_message messages[AT_ONCE];
-    int at_once = count < AT_ONCE ? count : AT_ONCE;
-    for (int i = 0; i < at_once; i++)
+    struct bus_message messages[BATCH_RECORDS];
+    int per_batch = count < BATCH_RECORDS ? count : BATCH_RECORDS;
+    for (int i = 0; i < per_batch; i++)
         messages[i] =
             (struct bus_message){.timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = size};
-    for (int sent = 0; sent < count; sent += at_once)
-        need(bus_send_many(link->topic, messages, at_once), "send");
-    need(bus_flush(link->producer, PATIENCE_MS), "flush");
+    for (int sent = 0; sent < count; sent += per_batch)
+        need(bus_send_many(link->topic, messages, per_batch), "send");
+    need(bus_flush(link->producer, TIMEOUT_MS), "flush");
 }
 
 static void
 link_read(void *context, int count)
 {
     struct link *link = context;
-    struct bus_record records[AT_ONCE];
+    struct bus_record records[BATCH_RECORDS];
     while (count > 0) {
-        int got = bus_poll(
-            link->consumer, records, count < AT_ONCE ? (size_t)count : AT_ONCE, PATIENCE_MS);
+        int got = bus_poll(link->consumer, records,
+            count < BATCH_RECORDS ? (size_t)count : BATCH_RECORDS, TIMEOUT_MS);
         need(got, "poll");
         count -= got;
     }
@@ -80,7 +80,7 @@ link_close(void *context)
 {
     struct link *link = context;
     bus_consumer_close(&link->consumer);
-    bus_producer_close(&link->producer, PATIENCE_MS);
+    bus_producer_close(&link->producer, TIMEOUT_MS);
     bus_close(&link->bus);
     free(link);
 }

@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { AT_ONCE = 1000, HEAD_BYTES = 512, LINKS_MAX = 100 };
+enum { BATCH_RECORDS = 1000, HEAD_BYTES = 512, LINKS_MAX = 100 };
 
 struct nats {
     struct text_link *text;
@@ -34,20 +34,20 @@ next_message(struct nats *nats)
 
 /* A request to JetStream; `may_fail`: a stream that is not there cannot be deleted. */
 static void
-ask(struct nats *nats, const char *subject, const char *json, bool may_fail)
+call_api(struct nats *nats, const char *subject, const char *json, bool may_fail)
 {
     char request[HEAD_BYTES];
     int n = snprintf(request, sizeof request, "PUB $JS.API.%s told.%d %zu\r\n%s\r\n", subject,
         nats->id, strlen(json), json);
     text_send(nats->text, request, (size_t)n);
     next_message(nats);
-    const char *answer = text_line(nats->text);
-    if (!may_fail && strstr(answer, "\"error\""))
-        peer_fail(subject, answer);
+    const char *response = text_line(nats->text);
+    if (!may_fail && strstr(response, "\"error\""))
+        peer_fail(subject, response);
 }
 
 static void *
-nats_open(const char *address, bool fresh)
+nats_open(const char *address, bool recreate)
 {
     static int links;
     char hello[HEAD_BYTES];
@@ -66,9 +66,9 @@ nats_open(const char *address, bool fresh)
     const char *line = text_line(nats->text);
     if (strcmp(line, "PONG") != 0)
         peer_fail(address, line);
-    if (fresh) {
-        ask(nats, "STREAM.DELETE.BENCH", "", true);
-        ask(nats, "STREAM.CREATE.BENCH",
+    if (recreate) {
+        call_api(nats, "STREAM.DELETE.BENCH", "", true);
+        call_api(nats, "STREAM.CREATE.BENCH",
             "{\"name\":\"BENCH\",\"subjects\":[\"bench\"],\"storage\":\"file\",\"retention\":"
             "\"limits\","
             "\"max_consumers\":-1,\"max_msgs\":-1,\"max_bytes\":-1,\"num_replicas\":1}",
@@ -83,13 +83,13 @@ nats_publish(void *link, const char *value, size_t size, int count)
     struct nats *nats = link;
     char head[HEAD_BYTES];
     snprintf(head, sizeof head, "PUB bench told.%d %zu\r\n", nats->id, size);
-    int at_once = count < AT_ONCE ? count : AT_ONCE;
+    int per_batch = count < BATCH_RECORDS ? count : BATCH_RECORDS;
     size_t bytes;
-    char *commands = text_repeat(head, value, size, at_once, &bytes);
-    for (int sent = 0, told = 0; told < count; told += at_once) {
-        for (; sent < count && sent <= told + at_once; sent += at_once)
+    char *commands = text_repeat(head, value, size, per_batch, &bytes);
+    for (int sent = 0, acked = 0; acked < count; acked += per_batch) {
+        for (; sent < count && sent <= acked + per_batch; sent += per_batch)
             text_send(nats->text, commands, bytes);
-        for (int i = 0; i < at_once; i++)
+        for (int i = 0; i < per_batch; i++)
             text_skip(nats->text, next_message(nats) + 2);
     }
     free(commands);
@@ -99,13 +99,13 @@ static void
 nats_read(void *link, int count)
 {
     struct nats *nats = link;
-    char wish[HEAD_BYTES];
-    snprintf(wish, sizeof wish,
+    char consumer_config[HEAD_BYTES];
+    snprintf(consumer_config, sizeof consumer_config,
         "{\"stream_name\":\"BENCH\",\"config\":{\"deliver_subject\":\"records.%d\","
         "\"deliver_policy\":\"all\",\"ack_policy\":\"none\",\"replay_policy\":\"instant\"}}",
         nats->id);
     if (!nats->consumes)
-        ask(nats, "CONSUMER.CREATE.BENCH", wish, false);
+        call_api(nats, "CONSUMER.CREATE.BENCH", consumer_config, false);
     nats->consumes = true;
     for (int i = 0; i < count; i++)
         text_skip(nats->text, next_message(nats) + 2);

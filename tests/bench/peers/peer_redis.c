@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { AT_ONCE = 1000, ID_BYTES = 48, HEAD_BYTES = 128 };
+enum { BATCH_RECORDS = 1000, ID_BYTES = 48, HEAD_BYTES = 128 };
 
 struct redis {
     struct text_link *text;
@@ -15,14 +15,14 @@ struct redis {
 };
 
 static void *
-redis_open(const char *address, bool fresh)
+redis_open(const char *address, bool recreate)
 {
     struct redis *redis = calloc(1, sizeof *redis);
     if (!redis)
         peer_fail(address, "no memory");
     redis->text = text_open(address);
     memcpy(redis->seen, "0", 2);
-    if (fresh) {
+    if (recreate) {
         text_send(redis->text, "DEL bench\r\n", 11);
         text_line(redis->text);
     }
@@ -36,14 +36,14 @@ redis_publish(void *link, const char *value, size_t size, int count)
     char head[HEAD_BYTES];
     snprintf(head, sizeof head, "*5\r\n$4\r\nXADD\r\n$5\r\nbench\r\n$1\r\n*\r\n$1\r\nv\r\n$%zu\r\n",
         size);
-    int at_once = count < AT_ONCE ? count : AT_ONCE;
+    int per_batch = count < BATCH_RECORDS ? count : BATCH_RECORDS;
     size_t bytes;
-    char *commands = text_repeat(head, value, size, at_once, &bytes);
-    for (int sent = 0, told = 0; told < count; told += at_once) {
+    char *commands = text_repeat(head, value, size, per_batch, &bytes);
+    for (int sent = 0, acked = 0; acked < count; acked += per_batch) {
         /* One lot is on its way while the answers to the one before come. */
-        for (; sent < count && sent <= told + at_once; sent += at_once)
+        for (; sent < count && sent <= acked + per_batch; sent += per_batch)
             text_send(redis->text, commands, bytes);
-        for (int i = 0; i < at_once; i++) {
+        for (int i = 0; i < per_batch; i++) {
             const char *line = text_line(redis->text);
             if (line[0] != '$')
                 peer_fail("XADD", line);
@@ -68,7 +68,7 @@ redis_read(void *link, int count)
     char command[HEAD_BYTES];
     while (count > 0) {
         int n = snprintf(command, sizeof command, "XREAD COUNT %d BLOCK 0 STREAMS bench %s\r\n",
-            count < AT_ONCE ? count : AT_ONCE, redis->seen);
+            count < BATCH_RECORDS ? count : BATCH_RECORDS, redis->seen);
         text_send(redis->text, command, (size_t)n);
         const char *line = text_line(redis->text);
         if (strcmp(line, "*1") != 0)

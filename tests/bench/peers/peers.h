@@ -12,7 +12,7 @@ struct peer {
     const char *name;
 
     /** Connects to a server. `fresh`: makes the stream of the bench anew. */
-    void *(*open)(const char *address, bool fresh);
+    void *(*open)(const char *address, bool recreate);
 
     /** Sends records with this value, many at once; returns when the server has all of them. */
     void (*publish)(void *link, const char *value, size_t size, int count);
@@ -52,6 +52,6 @@ void text_skip(struct text_link *link, size_t size);
 void text_close(struct text_link *link);
 
 /** Ends the program, with what a server said. */
-_Noreturn void peer_fail(const char *what, const char *said);
+_Noreturn void peer_fail(const char *what, const char *reason);
 
 #endif

@@ -20,14 +20,14 @@ struct text_link {
 };
 
 void
-peer_fail(const char *what, const char *said)
+peer_fail(const char *what, const char *reason)
 {
-    fprintf(stderr, "bench_peers: %s: %s\n", what, said);
+    fprintf(stderr, "bench_peers: %s: %s\n", what, reason);
     exit(1);
 }
 
 static int
-dial_path(const char *path)
+connect_unix(const char *path)
 {
     struct sockaddr_un to = {.sun_family = AF_UNIX};
     snprintf(to.sun_path, sizeof to.sun_path, "%s", path);
@@ -36,7 +36,7 @@ dial_path(const char *path)
 }
 
 static int
-dial_port(const char *port)
+connect_tcp(const char *port)
 {
     struct sockaddr_in to = {.sin_family = AF_INET,
         .sin_port = htons((uint16_t)strtoul(port, NULL, 10)),
@@ -52,7 +52,7 @@ text_open(const char *address)
     struct text_link *link = calloc(1, sizeof *link);
     if (!link)
         peer_fail(address, "no memory");
-    link->fd = address[0] == '/' ? dial_path(address) : dial_port(address);
+    link->fd = address[0] == '/' ? connect_unix(address) : connect_tcp(address);
     if (link->fd < 0)
         peer_fail(address, strerror(errno));
     return link;

@@ -19,7 +19,7 @@ must(int rc, const char *what)
 }
 
 static void
-refused(int rc, const char *what)
+print_error(int rc, const char *what)
 {
     printf("%s %s: %s\n", what, rc < 0 ? bus_err_name(rc) : "passed", bus_error());
 }
@@ -27,12 +27,12 @@ refused(int rc, const char *what)
 static struct bus_message
 message(const void *value, size_t value_size)
 {
-    struct bus_message made;
-    memset(&made, 0, sizeof made);
-    made.timestamp_ms = BUS_TIME_NOW;
-    made.value = value;
-    made.value_size = value_size;
-    return made;
+    struct bus_message result;
+    memset(&result, 0, sizeof result);
+    result.timestamp_ms = BUS_TIME_NOW;
+    result.value = value;
+    result.value_size = value_size;
+    return result;
 }
 
 static void
@@ -45,10 +45,10 @@ produce(struct bus *bus, struct bus_config *config, const char *name)
     must(bus_producer_topic(producer, name, &topic), "topic");
     struct bus_message hello = message("hello", 5);
     must(bus_send(topic, &hello, &delivery), "send");
-    void *much = calloc(1, TOO_LARGE_BYTES);
-    struct bus_message large = message(much, TOO_LARGE_BYTES);
-    refused(bus_send_async(topic, &large), "large");
-    free(much);
+    void *large_value = calloc(1, TOO_LARGE_BYTES);
+    struct bus_message large = message(large_value, TOO_LARGE_BYTES);
+    print_error(bus_send_async(topic, &large), "large");
+    free(large_value);
     bus_producer_close(&producer, WAIT_MS);
 }
 
@@ -80,8 +80,8 @@ main(int argc, char **argv)
     must(bus_topic_create(bus, argv[2], 1, NULL, 0), "create");
     produce(bus, config, argv[2]);
     consume(bus, config, argv[2]);
-    refused(bus_topic_grow(bus, argv[2], 1), "grow");
-    refused(bus_records_delete(bus, argv[2], 0, 9, NULL), "delete");
+    print_error(bus_topic_add_partitions(bus, argv[2], 1), "grow");
+    print_error(bus_records_delete(bus, argv[2], 0, 9, NULL), "delete");
     bus_close(&bus);
     bus_config_free(&config);
     return 0;

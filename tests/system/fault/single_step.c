@@ -46,14 +46,15 @@ static struct shm_fixture fixture;
 static struct shm_partition view;
 static struct cursor cursor;
 static struct batch_builder builder;
-static int64_t ours, theirs; /* batches that the log must hold; that the victims got into it */
-static int64_t survived;     /* victims' batches in all set-ups */
+static int64_t own_batches,
+    victim_batches;      /* batches that the log must hold; that the victims got into it */
+static int64_t survived; /* victims' batches in all set-ups */
 
 /* Shared with the victim. */
 static struct {
-    int told;      /* what the operation returned to it */
+    int result;    /* what the operation returned to it */
     bool finished; /* it came to the end of the operation */
-} * victims;
+} * victim_state;
 
 _Noreturn static void
 fail(const char *what, int64_t step)
@@ -64,14 +65,14 @@ fail(const char *what, int64_t step)
 
 /* A batch whose value names who wrote it, so that a torn one cannot look whole: the CRC tells. */
 static struct append_batch
-batch_of(char who)
+build_batch(char writer_tag)
 {
     char value[90];
-    memset(value, who, sizeof value);
+    memset(value, writer_tag, sizeof value);
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
     struct builder_record record = {
         .ts = 1, .key_bytes = -1, .value = value, .value_bytes = sizeof value};
-    struct append_batch batch = {.offsets = 1};
+    struct append_batch batch = {.offset_count = 1};
     builder_reset(&builder, &options);
     if (builder_append(&builder, &record) < 0 ||
         builder_finish(&builder, &batch.bytes, &batch.size_bytes) < 0)
@@ -83,7 +84,7 @@ static void
 victim_append(const struct append_batch *batch)
 {
     struct append_result result;
-    victims->told = shm_append(&view, batch, INT64_MAX, &result);
+    victim_state->result = shm_append(&view, batch, INT64_MAX, &result);
 }
 
 /* The way that goes through pwrite(). */
@@ -99,7 +100,7 @@ static void
 victim_roll(const struct append_batch *batch)
 {
     (void)batch;
-    victims->told = shm_roll(&view, INT64_MAX);
+    victim_state->result = shm_roll(&view, INT64_MAX);
 }
 
 static void
@@ -113,39 +114,39 @@ static void
 victim_loan(const struct append_batch *batch)
 {
     struct append_loan loan;
-    victims->told = shm_loan_begin(&view, batch->size_bytes, INT64_MAX, &loan);
-    if (victims->told != APPEND_DONE)
+    victim_state->result = shm_loan_begin(&view, batch->size_bytes, INT64_MAX, &loan);
+    if (victim_state->result != APPEND_DONE)
         return;
     memcpy(loan.bytes, batch->bytes, batch->size_bytes);
     batch_patch(loan.bytes, loan.base_offset, loan.leader_epoch);
-    victims->told = shm_loan_commit(&view, &loan, 1);
+    victim_state->result = shm_loan_commit(&view, &loan, 1);
 }
 
 static void
 victim_flush(const struct append_batch *batch)
 {
     (void)batch;
-    victims->told = shm_flush(&view, cursor.offset, INT64_MAX);
+    victim_state->result = shm_flush(&view, cursor.offset, INT64_MAX);
 }
 
 static void
-victim_look(const struct append_batch *batch)
+victim_read_tail(const struct append_batch *batch)
 {
     struct shm_tail tail;
     (void)batch;
-    victims->told = shm_partition_tail(&view, &tail);
+    victim_state->result = shm_partition_tail(&view, &tail);
 }
 
 /* ---- steps ---------------------------------------------------------------------------------- */
 
-static volatile int64_t left; /* instructions until the victim stops */
+static volatile int64_t steps_left; /* instructions until the victim stops */
 
 static void
 on_step(int signal, siginfo_t *info, void *context)
 {
     (void)signal;
     (void)info;
-    if (left-- > 0)
+    if (steps_left-- > 0)
         return;
     ((ucontext_t *)context)->uc_mcontext.gregs[REG_EFL] &= ~TRAP_FLAG;
     raise(SIGSTOP);
@@ -178,15 +179,15 @@ await_stop(pid_t victim, int64_t at)
 static pid_t
 start_victim(void (*operation)(const struct append_batch *), int64_t steps)
 {
-    struct append_batch batch = batch_of('v');
-    victims->finished = false;
+    struct append_batch batch = build_batch('v');
+    victim_state->finished = false;
     pid_t victim = fork();
     if (victim == 0) {
-        left = steps;
+        steps_left = steps;
         begin_steps();
         operation(&batch);
         end_steps();
-        victims->finished = true;
+        victim_state->finished = true;
         raise(SIGSTOP);
         _exit(0);
     }
@@ -197,7 +198,7 @@ start_victim(void (*operation)(const struct append_batch *), int64_t steps)
 /* ---- killed --------------------------------------------------------------------------------- */
 
 static void
-keep_a_spare(int64_t at)
+ensure_spare(int64_t at)
 {
     struct shm_tail tail;
     if (shm_partition_tail(&view, &tail) < 0)
@@ -211,13 +212,13 @@ keep_a_spare(int64_t at)
 
 /* Another producer goes on at once, and every batch is whole. */
 static void
-go_on_and_check(int64_t at)
+append_and_check(int64_t at)
 {
-    struct append_batch batch = batch_of('o');
+    struct append_batch batch = build_batch('o');
     struct append_result result;
     int rc = shm_append(&view, &batch, clock_mono_ns() + MARGIN_NS, &result);
-    if (rc == APPEND_NO_ROOM) {
-        keep_a_spare(at);
+    if (rc == APPEND_NO_SPACE) {
+        ensure_spare(at);
         rc = shm_append(&view, &batch, clock_mono_ns() + MARGIN_NS, &result);
     }
     if (rc != APPEND_DONE)
@@ -230,15 +231,15 @@ go_on_and_check(int64_t at)
             fail("a torn batch was read", at);
         bool is_ours = bytes[BATCH_HEADER_BYTES + 20] == 'o';
         seen_ours += is_ours;
-        theirs += !is_ours;
+        victim_batches += !is_ours;
         survived += !is_ours;
-        ours += is_ours;
+        own_batches += is_ours;
     }
-    if (rc != CURSOR_EMPTY || seen_ours != 1 || cursor.offset != ours + theirs)
+    if (rc != CURSOR_EMPTY || seen_ours != 1 || cursor.offset != own_batches + victim_batches)
         fail("a batch is missing or double", at);
     if (shm_flush(&view, cursor.offset, clock_mono_ns() + MARGIN_NS) != FLUSH_DONE)
         fail("the flush was not handed over", at);
-    keep_a_spare(at);
+    ensure_spare(at);
 }
 
 static void
@@ -246,12 +247,12 @@ set_up(void)
 {
     struct shm_fixture_options options = {
         .flags = SHM_FLAG_FLUSH_ON_ACK, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 4096};
-    ours = theirs = 0;
+    own_batches = victim_batches = 0;
     if (shm_fixture_init(&fixture, &options) < 0 || shm_fixture_view(&fixture, true, &view) < 0 ||
         builder_init(&builder, 4096, 4096) < 0)
         fail("set-up", 0);
     cursor_init(&cursor, &view, 0, CURSOR_UNCOMMITTED);
-    keep_a_spare(0);
+    ensure_spare(0);
 }
 
 static void
@@ -270,20 +271,20 @@ kill_at_every_instruction(const char *name, void (*operation)(const struct appen
     int64_t steps = 0;
     survived = 0;
     set_up();
-    go_on_and_check(0); /* the pages are in, so that stepping is not spent on page faults */
+    append_and_check(0); /* the pages are in, so that stepping is not spent on page faults */
     while (!finished && steps < STEPS_MAX) {
         if (fixture.segment_count >= FIXTURE_SEGMENTS_MAX - 1) {
             tear_down();
             set_up();
-            go_on_and_check(steps);
+            append_and_check(steps);
         }
         /* There is something to flush. */
         atomic_store(&view.control->durable_offset, cursor.offset - 1);
         pid_t victim = start_victim(operation, steps);
-        finished = victims->finished;
+        finished = victim_state->finished;
         kill(victim, SIGKILL);
         waitpid(victim, NULL, 0);
-        go_on_and_check(steps);
+        append_and_check(steps);
         steps++;
     }
     printf("%s - %s: killed at each of %lld instructions, the others went on\n",
@@ -293,9 +294,9 @@ kill_at_every_instruction(const char *name, void (*operation)(const struct appen
 
 /* Lets the victim go on to the end of its operation, and ends it there. */
 static void
-let_finish(pid_t victim, int64_t at)
+finish_victim(pid_t victim, int64_t at)
 {
-    if (!victims->finished) {
+    if (!victim_state->finished) {
         kill(victim, SIGCONT);
         await_stop(victim, at);
     }
@@ -305,7 +306,7 @@ let_finish(pid_t victim, int64_t at)
 
 /* Reads the whole generation; true when the victim's batch is in it. */
 static bool
-read_to_the_fence(int64_t at)
+read_until_fenced(int64_t at)
 {
     const uint8_t *bytes;
     struct batch_header header;
@@ -327,19 +328,19 @@ evict_at(void (*operation)(const struct append_batch *), int64_t at)
 {
     uint64_t published[SHM_SLOTS];
     set_up();
-    go_on_and_check(at);
-    victims->told = 1;
+    append_and_check(at);
+    victim_state->result = 1;
     pid_t victim = start_victim(operation, at);
-    bool finished = victims->finished;
+    bool finished = victim_state->finished;
     shm_fence(&view, SHM_STATE_FENCED);
     for (int i = 0; i < SHM_SLOTS; i++)
         published[i] = atomic_load(&view.control->slots[i].published);
-    let_finish(victim, at);
+    finish_victim(victim, at);
     for (int i = 0; i < SHM_SLOTS; i++)
         if (atomic_load(&view.control->slots[i].published) != published[i])
             fail("the published end moved behind the fence", at);
-    bool found = read_to_the_fence(at);
-    if (operation != victim_roll && found != (victims->told == APPEND_DONE))
+    bool found = read_until_fenced(at);
+    if (operation != victim_roll && found != (victim_state->result == APPEND_DONE))
         fail("the victim was told something else than what happened", at);
     survived += found;
     tear_down();
@@ -359,7 +360,7 @@ evict_at_every_instruction(const char *name, void (*operation)(const struct appe
 }
 
 static void
-overtake_at_every_instruction(void)
+append_at_every_instruction(void)
 {
     bool finished = false;
     int64_t steps = 0;
@@ -368,12 +369,12 @@ overtake_at_every_instruction(void)
     while (!finished && steps < STEPS_MAX) {
         atomic_store(&slot->published, SHM_PUBLISHED(1000, 10));
         atomic_store(&slot->limit, 1000);
-        pid_t victim = start_victim(victim_look, steps);
-        finished = victims->finished;
+        pid_t victim = start_victim(victim_read_tail, steps);
+        finished = victim_state->finished;
         atomic_store(&slot->limit, 2000);
         atomic_store(&slot->published, SHM_PUBLISHED(2000, 20));
-        let_finish(victim, steps);
-        if (victims->told != 0)
+        finish_victim(victim, steps);
+        if (victim_state->result != 0)
             fail("a tail that moved on was taken for damage", steps);
         steps++;
     }
@@ -391,11 +392,11 @@ main(void)
         puts("the steps of a sanitizer between our own are too many");
         return 77;
     }
-    victims =
-        mmap(NULL, sizeof *victims, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (victims == MAP_FAILED)
+    victim_state =
+        mmap(NULL, sizeof *victim_state, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (victim_state == MAP_FAILED)
         fail("set-up", 0);
-    overtake_at_every_instruction();
+    append_at_every_instruction();
     kill_at_every_instruction("append", victim_append);
     kill_at_every_instruction("append by pwrite", victim_write);
     kill_at_every_instruction("roll and append", victim_roll_and_append);

@@ -36,15 +36,15 @@ enum { RECORDS_MAX = 100, WORDS_MAX = 20 };
 
 static struct bus *bus;
 static struct bus_consumer *consumer;
-static bool faithful, hangs;
+static bool commit_on_revoke, hang_next_callback;
 
 static void
 maybe_hang(void)
 {
     char line[8];
-    if (!hangs)
+    if (!hang_next_callback)
         return;
-    hangs = false;
+    hang_next_callback = false;
     puts("hangs");
     if (!fgets(line, sizeof line, stdin))
         exit(1);
@@ -61,14 +61,14 @@ on_rebalance(void *context, struct bus_consumer *from, enum bus_rebalance what,
         printf("%s %s %d %" PRId64 "\n", words[what], assignments[i].topic,
             (int)assignments[i].partition, assignments[i].offset);
     maybe_hang();
-    if (faithful && what == BUS_REVOKED) {
+    if (commit_on_revoke && what == BUS_REVOKED) {
         int rc = bus_commit_offsets(from, assignments, count);
         printf("committed %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
     }
 }
 
 static void
-on_stored(void *context, struct bus_consumer *from, int rc, const struct bus_assignment *offsets,
+on_commit(void *context, struct bus_consumer *from, int rc, const struct bus_assignment *offsets,
     size_t count)
 {
     (void)context;
@@ -83,31 +83,31 @@ static int
 do_poll(int timeout_ms)
 {
     struct bus_record records[RECORDS_MAX];
-    int got = bus_poll(consumer, records, RECORDS_MAX, timeout_ms);
-    for (int i = 0; i < got; i++)
+    int count = bus_poll(consumer, records, RECORDS_MAX, timeout_ms);
+    for (int i = 0; i < count; i++)
         printf("read %s %d %" PRId64 "\n", records[i].topic, (int)records[i].partition,
             records[i].offset);
-    return got < 0 ? got : 0;
+    return count < 0 ? count : 0;
 }
 
 static int
 do_wait(int timeout_ms)
 {
-    struct pollfd one = {.fd = bus_consumer_fd(consumer), .events = POLLIN};
-    if (one.fd < 0)
-        return one.fd;
-    puts(poll(&one, 1, timeout_ms) > 0 ? "readable" : "silent");
+    struct pollfd pfd = {.fd = bus_consumer_fd(consumer), .events = POLLIN};
+    if (pfd.fd < 0)
+        return pfd.fd;
+    puts(poll(&pfd, 1, timeout_ms) > 0 ? "readable" : "silent");
     return 0;
 }
 
-static _Atomic int woken; /* polls that have returned */
+static _Atomic int polls_returned; /* polls that have returned */
 
 static void *
-wake(void *arg)
+wakeup_thread(void *arg)
 {
     const int *count = arg;
     for (int i = 0; i < *count; i++) {
-        while (atomic_load_explicit(&woken, memory_order_relaxed) < i)
+        while (atomic_load_explicit(&polls_returned, memory_order_relaxed) < i)
             ;
         bus_wakeup(consumer);
     }
@@ -119,12 +119,12 @@ do_wake(int count)
 {
     pthread_t thread;
     int rc = 0;
-    atomic_store_explicit(&woken, 0, memory_order_relaxed);
-    if (pthread_create(&thread, NULL, wake, &count) != 0)
+    atomic_store_explicit(&polls_returned, 0, memory_order_relaxed);
+    if (pthread_create(&thread, NULL, wakeup_thread, &count) != 0)
         exit(1);
     for (int i = 1; i <= count; i++) {
         rc = rc < 0 ? rc : do_poll(-1);
-        atomic_store_explicit(&woken, i, memory_order_relaxed);
+        atomic_store_explicit(&polls_returned, i, memory_order_relaxed);
     }
     pthread_join(thread, NULL);
     return rc;
@@ -140,25 +140,26 @@ do_member(void)
 }
 
 static int
-do_ask(const char *verb, const char *topic, int32_t partition)
+do_offset_query(const char *verb, const char *topic, int32_t partition)
 {
     int64_t offset;
-    int (*ask)(struct bus_consumer *, const char *, int32_t, int64_t *) =
+    int (*query)(struct bus_consumer *, const char *, int32_t, int64_t *) =
         strcmp(verb, "position") == 0 ? bus_position
         : strcmp(verb, "end") == 0    ? bus_end_offset
                                       : bus_committed;
-    int rc = ask(consumer, topic, partition, &offset);
+    int rc = query(consumer, topic, partition, &offset);
     if (rc == 0)
         printf("offset %" PRId64 "\n", offset);
     return rc;
 }
 
 static int
-do_place(const char *verb, const char *topic, int32_t partition, int64_t offset, bool given)
+do_partition_command(
+    const char *verb, const char *topic, int32_t partition, int64_t offset, bool has_partition)
 {
-    struct bus_assignment one = {topic, partition, offset};
+    struct bus_assignment assignment = {topic, partition, offset};
     if (strcmp(verb, "assign") == 0)
-        return bus_assign(consumer, &one, 1);
+        return bus_assign(consumer, &assignment, 1);
     if (strcmp(verb, "seek") == 0)
         return bus_seek(consumer, topic, partition, offset);
     if (strcmp(verb, "pause") == 0)
@@ -166,17 +167,18 @@ do_place(const char *verb, const char *topic, int32_t partition, int64_t offset,
     if (strcmp(verb, "resume") == 0)
         return bus_resume(consumer, topic, partition);
     if (strcmp(verb, "commit") == 0)
-        return given ? bus_commit_offsets(consumer, &one, 1) : bus_commit_sync(consumer);
+        return has_partition ? bus_commit_offsets(consumer, &assignment, 1)
+                             : bus_commit_sync(consumer);
     if (strcmp(verb, "async") == 0)
-        return bus_commit_async(consumer, given ? &one : NULL, 1, on_stored, NULL);
+        return bus_commit_async(consumer, has_partition ? &assignment : NULL, 1, on_commit, NULL);
     if (strcmp(verb, "committed") == 0 || strcmp(verb, "position") == 0 || strcmp(verb, "end") == 0)
-        return do_ask(verb, topic, partition);
+        return do_offset_query(verb, topic, partition);
     fprintf(stderr, "member: no such command: %s\n", verb);
     exit(2);
 }
 
 static int
-perform(const char *const *words, int count)
+dispatch_command(const char *const *words, int count)
 {
     const char *verb = words[0];
     if (strcmp(verb, "subscribe") == 0)
@@ -190,11 +192,11 @@ perform(const char *const *words, int count)
         return 0;
     }
     if (strcmp(verb, "faithful") == 0) {
-        faithful = true;
+        commit_on_revoke = true;
         return 0;
     }
     if (strcmp(verb, "hang") == 0) {
-        hangs = true;
+        hang_next_callback = true;
         return 0;
     }
     if (strcmp(verb, "close") == 0) {
@@ -208,7 +210,7 @@ perform(const char *const *words, int count)
         return do_wait((int)number);
     if (strcmp(verb, "wake") == 0)
         return do_wake((int)number);
-    return do_place(verb, count > 1 ? words[1] : "",
+    return do_partition_command(verb, count > 1 ? words[1] : "",
         count > 2 ? (int32_t)strtol(words[2], NULL, 10) : 0,
         count > 3 ? strtoll(words[3], NULL, 10) : 0, count > 1);
 }
@@ -221,14 +223,14 @@ fail(const char *what)
 }
 
 static void
-obey(char *line)
+run_command(char *line)
 {
     const char *words[WORDS_MAX];
     int count = 0;
     line[strcspn(line, "\n")] = '\0';
     for (char *word; count < WORDS_MAX && (word = strsep(&line, " "));)
         words[count++] = word;
-    int rc = perform(words, count);
+    int rc = dispatch_command(words, count);
     printf("= %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
 }
 
@@ -255,7 +257,7 @@ main(int argc, char **argv)
         fail("open");
     bus_on_rebalance(consumer, on_rebalance, NULL);
     while (getline(&line, &capacity, stdin) > 0)
-        obey(line);
+        run_command(line);
     free(line);
     bus_consumer_close(&consumer);
     bus_close(&bus);

@@ -62,11 +62,11 @@ static struct {
     long partition;
     long size;
     long from;
-    long give_up_ms;
+    long idle_timeout_ms;
     long pause_us;
-    long on_damage;
+    long on_corruption;
     struct bus_config *config;
-} options = {.partition = -1, .size = 200, .from = BUS_OFFSET_BEGINNING, .give_up_ms = -1};
+} options = {.partition = -1, .size = 200, .from = BUS_OFFSET_BEGINNING, .idle_timeout_ms = -1};
 
 static void
 on_term(int number)
@@ -83,14 +83,14 @@ die(const char *what)
 }
 
 static bool
-own_option(const char *text)
+set_worker_option(const char *text)
 {
     static const struct {
         const char *name;
         long *value;
     } own[] = {{"worker.partition=", &options.partition}, {"worker.size=", &options.size},
-        {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.give_up_ms},
-        {"worker.pause_us=", &options.pause_us}, {"worker.on_damage=", &options.on_damage}};
+        {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
+        {"worker.pause_us=", &options.pause_us}, {"worker.on_damage=", &options.on_corruption}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
@@ -106,7 +106,7 @@ set_option(const char *text)
 {
     char name[128];
     const char *equals = strchr(text, '=');
-    if (own_option(text))
+    if (set_worker_option(text))
         return;
     if (!equals || (size_t)(equals - text) >= sizeof name)
         die("an argument is not name=value");
@@ -135,14 +135,15 @@ static bool
 value_check(const void *bytes, size_t size, int *id, long *seq)
 {
     static char copy[VALUE_BYTES_MAX + 1];
-    size_t told;
+    size_t declared_size;
     uint32_t crc;
     int at = 0;
     if (size > VALUE_BYTES_MAX)
         return false;
     memcpy(copy, bytes, size);
     copy[size] = '\0';
-    if (sscanf(copy, "%d %ld %zu %n%" SCNx32, id, seq, &told, &at, &crc) != 4 || told != size)
+    if (sscanf(copy, "%d %ld %zu %n%" SCNx32, id, seq, &declared_size, &at, &crc) != 4 ||
+        declared_size != size)
         return false;
     memset(copy + at, '0', 8);
     return crc32c(copy, size) == crc;
@@ -150,7 +151,7 @@ value_check(const void *bytes, size_t size, int *id, long *seq)
 
 /* A poll of nothing: it ends early when a signal comes. */
 static void
-pause_between(void)
+pause_between_records(void)
 {
     struct timespec pause = {
         .tv_sec = options.pause_us / 1000000, .tv_nsec = options.pause_us % 1000000 * 1000};
@@ -184,7 +185,7 @@ next_message(long seq)
 }
 
 static bool
-goes_on(long seq)
+should_send(long seq)
 {
     return !stopping && (options.count == 0 || seq < options.count);
 }
@@ -195,7 +196,7 @@ produce(struct bus *bus)
     struct bus_producer *producer;
     struct bus_topic *topic;
     open_topic(bus, &producer, &topic);
-    for (long seq = 0; goes_on(seq); seq++) {
+    for (long seq = 0; should_send(seq); seq++) {
         struct bus_delivery delivery;
         struct bus_message message = next_message(seq);
         int rc = bus_send(topic, &message, &delivery);
@@ -204,7 +205,7 @@ produce(struct bus *bus)
         else
             printf("ack %d %ld %d %" PRId64 "\n", options.id, seq, (int)delivery.partition,
                 delivery.offset);
-        pause_between();
+        pause_between_records();
     }
     bus_producer_close(&producer, 10000);
 }
@@ -230,11 +231,11 @@ stream(struct bus *bus)
     struct bus_topic *topic;
     open_topic(bus, &producer, &topic);
     bus_producer_on_delivery(producer, on_delivered, NULL);
-    for (long seq = 0; goes_on(seq); seq++) {
+    for (long seq = 0; should_send(seq); seq++) {
         struct bus_message message = next_message(seq);
         if (bus_send_async(topic, &message) < 0)
             printf("fail %d %ld %s\n", options.id, seq, bus_error());
-        pause_between();
+        pause_between_records();
     }
     bus_producer_close(&producer, FLUSH_MS);
 }
@@ -304,30 +305,30 @@ script(struct bus *bus)
 /* ---- loan ------------------------------------------------------------------------------------ */
 
 static void
-loan(struct bus *bus)
+run_loan(struct bus *bus)
 {
     struct bus_producer *producer;
     struct bus_topic *topic;
-    struct bus_loan lent;
+    struct bus_loan loan;
     struct bus_delivery delivery;
     char line[16];
     if (bus_producer_open(bus, options.config, &producer) < 0 ||
         bus_producer_topic(producer, options.topic, &topic) < 0 ||
-        bus_loan(topic, 0, NULL, 0, (size_t)options.size, &lent) < 0)
+        bus_loan(topic, 0, NULL, 0, (size_t)options.size, &loan) < 0)
         die("take a loan");
-    value_fill(lent.value, 0);
-    memset(lent.value, 'L', lent.value_size); /* never valid: a reader that sees it reports it */
+    value_fill(loan.value, 0);
+    memset(loan.value, 'L', loan.value_size); /* never valid: a reader that sees it reports it */
     printf("lent\n");
     ssize_t got = read(STDIN_FILENO, line, sizeof line);
     (void)got;
-    memset(lent.value, 'M', lent.value_size); /* when the loan was taken away: a late write */
-    int rc = bus_commit(&lent, &delivery);
+    memset(loan.value, 'M', loan.value_size); /* when the loan was taken away: a late write */
+    int rc = bus_loan_commit(&loan, &delivery);
     printf("commit %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
     bus_producer_close(&producer, 10000);
 }
 
 static void
-tell_record(const struct bus_record *record)
+print_record(const struct bus_record *record)
 {
     int id;
     long seq;
@@ -365,15 +366,15 @@ now_ms(void)
 
 /* Whether to go on after a poll that failed. */
 static bool
-go_on(struct bus_consumer *consumer, int rc)
+handle_poll_error(struct bus_consumer *consumer, int rc)
 {
     int32_t partition = (int32_t)options.partition;
     int64_t at;
     printf("error %s %s\n", bus_err_name(rc), bus_error());
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return bus_err_retriable(rc);
-    if (options.on_damage != 2)
-        return options.on_damage == 1;
+    if (options.on_corruption != 2)
+        return options.on_corruption == 1;
     if (bus_position(consumer, options.topic, partition, &at) < 0)
         return false;
     printf("skip %d %" PRId64 "\n", (int)partition, at);
@@ -381,7 +382,7 @@ go_on(struct bus_consumer *consumer, int rc)
 }
 
 static void
-tell_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance what,
+print_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance what,
     const struct bus_assignment *assignments, size_t count)
 {
     static const char *const words[] = {
@@ -394,19 +395,19 @@ tell_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance 
 }
 
 static void
-tell_generation(struct bus_consumer *consumer)
+print_generation(struct bus_consumer *consumer)
 {
-    static int32_t told = -1;
+    static int32_t last_generation = -1;
     int32_t generation = bus_group_member(consumer, NULL, 0);
-    if (generation != told)
+    if (generation != last_generation)
         printf("generation %d\n", (int)generation);
-    told = generation;
+    last_generation = generation;
 }
 
 static int32_t
 subscribe(struct bus_consumer *consumer)
 {
-    bus_on_rebalance(consumer, tell_rebalance, NULL);
+    bus_on_rebalance(consumer, print_rebalance, NULL);
     if (bus_subscribe(consumer, &options.topic, 1) < 0)
         die("subscribe");
     return 0;
@@ -423,16 +424,16 @@ consume(struct bus *bus, bool in_group)
     int64_t last_ms = now_ms();
     for (long seen = 0; !stopping && (options.count == 0 || seen < options.count);) {
         int got = bus_poll(consumer, records, RECORDS_MAX, POLL_MS);
-        if (got < 0 && !go_on(consumer, got))
+        if (got < 0 && !handle_poll_error(consumer, got))
             break;
         if (got > 0 && in_group)
-            tell_generation(consumer);
+            print_generation(consumer);
         for (int i = 0; i < got; i++)
-            tell_record(&records[i]);
+            print_record(&records[i]);
         seen += got > 0 ? got : 0;
         if (got != 0) { /* over damage it steps offset by offset, which may take long */
             last_ms = now_ms();
-        } else if (options.give_up_ms >= 0 && now_ms() - last_ms > options.give_up_ms) {
+        } else if (options.idle_timeout_ms >= 0 && now_ms() - last_ms > options.idle_timeout_ms) {
             break;
         }
     }
@@ -445,7 +446,7 @@ consume(struct bus *bus, bool in_group)
 }
 
 static void
-cut(struct bus *bus)
+delete_records(struct bus *bus)
 {
     int64_t start;
     if (bus_records_delete(bus, options.topic, (int32_t)options.id, options.count, &start) < 0)
@@ -455,14 +456,14 @@ cut(struct bus *bus)
 
 /** Tells each change; it looks every millisecond, to leave the CPU to others. */
 static void
-link_state(struct bus *bus)
+watch_connection(struct bus *bus)
 {
-    bool was = false;
+    bool connected = false;
     for (; !stopping; poll(NULL, 0, 1)) {
-        if (bus_connected(bus) == was)
+        if (bus_connected(bus) == connected)
             continue;
-        was = !was;
-        puts(was ? "connected" : "disconnected");
+        connected = !connected;
+        puts(connected ? "connected" : "disconnected");
     }
 }
 
@@ -491,13 +492,13 @@ main(int argc, char **argv)
     else if (strcmp(argv[1], "stream") == 0)
         stream(bus);
     else if (strcmp(argv[1], "loan") == 0)
-        loan(bus);
+        run_loan(bus);
     else if (strcmp(argv[1], "script") == 0)
         script(bus);
     else if (strcmp(argv[1], "cut") == 0)
-        cut(bus);
+        delete_records(bus);
     else if (strcmp(argv[1], "link") == 0)
-        link_state(bus);
+        watch_connection(bus);
     else
         consume(bus, strcmp(argv[1], "group") == 0);
     bus_close(&bus);

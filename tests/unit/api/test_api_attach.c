@@ -12,14 +12,14 @@
 
 enum { NONE = 0, READ = 1, WRITE = 2 };
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(const char *const *settings)
 {
-    world_init(&w);
-    world_topic(&w, "t", 2, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 2, settings);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
 }
 
@@ -27,20 +27,20 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static const struct attach_partition_response *
-attach_to(int who, const char *topic, int32_t partition, int8_t access)
+attach_to(int client, const char *topic, int32_t partition, int8_t access)
 {
     struct attach_partition_request request = {.topic_name = topic,
         .partition = partition,
         .access = access,
         .layout_version = SHM_LAYOUT_VERSION};
-    const struct attach_partition_response *answer =
-        world_call(&w, who, API_ATTACH_PARTITION, 0, &request);
-    CU_ASSERT_EQUAL(answer->error_code != 0, answer->error_message != NULL);
-    return answer;
+    const struct attach_partition_response *response =
+        api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
+    CU_ASSERT_EQUAL(response->error_code != 0, response->error_message != NULL);
+    return response;
 }
 
 static bool
@@ -50,31 +50,31 @@ is_writable(int fd)
 }
 
 static int
-fd_of(int who, int index)
+fd_of(int client, int index)
 {
-    CU_ASSERT_FATAL(index < w.peers[who].answer.fd_count);
-    return w.peers[who].answer.fds[index];
+    CU_ASSERT_FATAL(index < f.clients[client].response.fd_count);
+    return f.clients[client].response.fds[index];
 }
 
 static void
 test_writes(void)
 {
     set_up(NULL);
-    const struct attach_partition_response *answer = attach_to(0, "t", 1, WRITE);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->access, WRITE);
-    CU_ASSERT_FALSE(answer->mediated);
-    struct uuid id = world_id(&w, "t");
-    CU_ASSERT_EQUAL(memcmp(&answer->topic_id, &id, sizeof id), 0);
-    CU_ASSERT_FATAL(answer->segments_count >= 1);
-    CU_ASSERT_EQUAL(w.peers[0].answer.fd_count, 4 + answer->segments_count);
+    const struct attach_partition_response *response = attach_to(0, "t", 1, WRITE);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->access, WRITE);
+    CU_ASSERT_FALSE(response->mediated);
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    CU_ASSERT_EQUAL(memcmp(&response->topic_id, &id, sizeof id), 0);
+    CU_ASSERT_FATAL(response->segments_count >= 1);
+    CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 4 + response->segments_count);
     CU_ASSERT(is_writable(fd_of(0, 0)));
     CU_ASSERT(is_writable(fd_of(0, 1)));
     CU_ASSERT(is_writable(fd_of(0, 4)));
-    CU_ASSERT_EQUAL(answer->segments[0].base_offset, 0);
-    CU_ASSERT(answer->segments[0].reserved_bytes > 0);
-    CU_ASSERT_EQUAL(w.peers[0].peer.attachment_count, 1);
-    CU_ASSERT_EQUAL(w.peers[0].quota.used[QUOTA_ATTACHED], 1);
+    CU_ASSERT_EQUAL(response->segments[0].base_offset, 0);
+    CU_ASSERT(response->segments[0].reserved_bytes > 0);
+    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 1);
+    CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 1);
     tear_down();
 }
 
@@ -82,11 +82,11 @@ static void
 test_reads(void)
 {
     set_up(NULL);
-    const struct attach_partition_response *answer = attach_to(1, "t", 0, READ);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->access, READ);
-    CU_ASSERT_TRUE(answer->mediated);
-    CU_ASSERT_EQUAL(w.peers[1].answer.fd_count, 2 + answer->segments_count);
+    const struct attach_partition_response *response = attach_to(1, "t", 0, READ);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->access, READ);
+    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 2 + response->segments_count);
     CU_ASSERT_FALSE(is_writable(fd_of(1, 0)));
     CU_ASSERT(is_writable(fd_of(1, 1)));
     CU_ASSERT_FALSE(is_writable(fd_of(1, 2)));
@@ -99,53 +99,53 @@ static void
 test_other_pids(void)
 {
     set_up(NULL);
-    w.peers[0].peer.same_pids = false;
-    const struct attach_partition_response *answer = attach_to(0, "t", 0, WRITE);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->access, NONE);
-    CU_ASSERT_TRUE(answer->mediated);
-    CU_ASSERT_EQUAL(w.peers[0].answer.fd_count, 0);
-    answer = attach_to(0, "t", 0, READ);
-    CU_ASSERT_EQUAL(answer->access, READ);
-    CU_ASSERT_TRUE(answer->mediated);
+    f.clients[0].session.same_pid_namespace = false;
+    const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->access, NONE);
+    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
+    response = attach_to(0, "t", 0, READ);
+    CU_ASSERT_EQUAL(response->access, READ);
+    CU_ASSERT_TRUE(response->mediated);
     tear_down();
 }
 
 static void
-test_mediated(void)
+test_via_broker(void)
 {
     set_up(NULL);
-    const struct attach_partition_response *answer = attach_to(1, "t", 0, WRITE);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->access, NONE);
-    CU_ASSERT_TRUE(answer->mediated);
-    CU_ASSERT_EQUAL(w.peers[1].answer.fd_count, 0);
-    CU_ASSERT_EQUAL(w.peers[1].peer.attachment_count, 0);
-    w.peers[1].peer.groups[1] = WORLD_GID_DIRECT;
-    w.peers[1].peer.group_count = 2;
+    const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->access, NONE);
+    CU_ASSERT_TRUE(response->mediated);
+    CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
+    CU_ASSERT_EQUAL(f.clients[1].session.attachment_count, 0);
+    f.clients[1].session.groups[1] = API_FIXTURE_GID_DIRECT;
+    f.clients[1].session.group_count = 2;
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, WRITE)->access, WRITE);
     tear_down();
 }
 
 static void
-test_refuses(void)
+test_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
     set_up(closed);
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, READ)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    const struct attach_partition_response *answer = attach_to(1, "t", 0, WRITE);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "User:stranger"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "topic t"));
+    const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "User:stranger"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "topic t"));
     CU_ASSERT_EQUAL(attach_to(0, "nope", 0, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", -1, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, 3)->error_code, BUS_ERR_INVALID_REQUEST);
     struct attach_partition_request old = {
         .topic_name = "t", .access = READ, .layout_version = SHM_LAYOUT_VERSION + 1};
-    answer = world_call(&w, 0, API_ATTACH_PARTITION, 0, &old);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_LAYOUT_VERSION);
-    CU_ASSERT_EQUAL(w.peers[0].answer.fd_count, 0);
+    response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
+    CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
     tear_down();
 }
 
@@ -153,25 +153,25 @@ static void
 test_quota(void)
 {
     set_up(NULL);
-    quota_limit(&w.peers[0].quota, QUOTA_ATTACHED, 1, BROKER_CLIENT_MAX_ATTACHED);
+    resource_limit_set(&f.clients[0].limits, RESOURCE_ATTACHMENTS, 1, BROKER_CLIENT_MAX_ATTACHED);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, WRITE)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(w.peers[0].answer.fd_count, 0);
-    api_peer_gone(w.api, &w.peers[0].peer);
-    CU_ASSERT_EQUAL(w.peers[0].quota.used[QUOTA_ATTACHED], 0);
+    CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
+    api_session_closed(f.api, &f.clients[0].session);
+    CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
     tear_down();
 }
 
 static int16_t
-detach(int who, int32_t partition)
+detach(int client, int32_t partition)
 {
     struct detach_partition_request request = {
-        .topic_id = world_id(&w, "t"), .partition = partition};
-    const struct detach_partition_response *answer =
-        world_call(&w, who, API_DETACH_PARTITION, 0, &request);
-    return answer->error_code;
+        .topic_id = api_fixture_topic_id(&f, "t"), .partition = partition};
+    const struct detach_partition_response *response =
+        api_fixture_call(&f, client, API_DETACH_PARTITION, 0, &request);
+    return response->error_code;
 }
 
 static void
@@ -181,11 +181,11 @@ test_detaches(void)
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
     attach_to(0, "t", 0, WRITE);
     attach_to(0, "t", 0, READ);
-    CU_ASSERT_EQUAL(w.peers[0].peer.attachment_count, 1);
+    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 1);
     CU_ASSERT_EQUAL(detach(0, 1), BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(detach(0, 0), 0);
     CU_ASSERT_EQUAL(detach(0, 0), BUS_ERR_RESOURCE_NOT_FOUND);
-    CU_ASSERT_EQUAL(w.peers[0].quota.used[QUOTA_ATTACHED], 0);
+    CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_ATTACHMENTS], 0);
     tear_down();
 }
 
@@ -206,24 +206,25 @@ no_source(
 
 /* Takes the fds of the answer that peer `who` got for an attachment. */
 static void
-map_answer(int who, const struct attach_partition_response *answer, struct shm_partition *view)
+map_response(
+    int client, const struct attach_partition_response *response, struct shm_partition *view)
 {
-    struct world_peer *p = &w.peers[who];
-    bool writable = answer->access == WRITE;
-    struct shm_partition_fds fds = {.control = p->answer.fds[0], .bell = p->answer.fds[1]};
+    struct api_fixture_client *p = &f.clients[client];
+    bool writable = response->access == WRITE;
+    struct shm_partition_fds fds = {.control = p->response.fds[0], .doorbell = p->response.fds[1]};
     struct shm_source source = {.open = no_source};
-    p->answer.fds[0] = p->answer.fds[1] = -1;
+    p->response.fds[0] = p->response.fds[1] = -1;
     CU_ASSERT_EQUAL_FATAL(
-        shm_partition_init(view, fds, writable, answer->topic_id.b, 0, source), 0);
-    for (int i = 0; i < answer->segments_count; i++) {
+        shm_partition_init(view, fds, writable, response->topic_id.b, 0, source), 0);
+    for (int i = 0; i < response->segments_count; i++) {
         struct shm_segment *segment;
         int index = (writable ? 4 : 2) + i;
-        CU_ASSERT_EQUAL_FATAL(shm_segment_open(p->answer.fds[index],
-                                  (size_t)answer->segments[i].reserved_bytes, writable, &segment),
+        CU_ASSERT_EQUAL_FATAL(shm_segment_open(p->response.fds[index],
+                                  (size_t)response->segments[i].reserved_bytes, writable, &segment),
             0);
-        p->answer.fds[index] = -1;
-        segment->seq = answer->segments[i].seq;
-        segment->base_offset = answer->segments[i].base_offset;
+        p->response.fds[index] = -1;
+        segment->seq = response->segments[i].seq;
+        segment->base_offset = response->segments[i].base_offset;
         segment->next_offset = -1;
         shm_partition_add(view, segment);
     }
@@ -232,23 +233,24 @@ map_answer(int who, const struct attach_partition_response *answer, struct shm_p
 static int
 append_direct(struct shm_partition *view, struct append_result *result)
 {
-    struct bytes batch = world_batch(&builder, 3, w.wall_ms, 0);
+    struct bytes batch = api_fixture_batch(&builder, 3, f.wall_ms, 0);
     struct append_batch append = {
-        .bytes = batch.data, .size_bytes = (size_t)batch.len, .offsets = 3};
+        .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = 3};
     return shm_append(view, &append, clock_mono_ns() + INT64_C(10000000000), result);
 }
 
 static void
-test_appends_in_place(void)
+test_appends_directly(void)
 {
     set_up(NULL);
     struct shm_partition view;
     struct append_result result;
     int64_t base;
-    map_answer(0, attach_to(0, "t", 0, WRITE), &view);
+    map_response(0, attach_to(0, "t", 0, WRITE), &view);
     CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 1, "t", world_batch(&builder, 2, 1, 0), &base), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 1, "t", api_fixture_batch(&builder, 2, 1, 0), &base), 0);
     CU_ASSERT_EQUAL(base, 3);
     CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 5);
@@ -262,58 +264,59 @@ test_deletion_ends_writers(void)
     set_up(NULL);
     struct shm_partition view;
     struct append_result result;
-    map_answer(0, attach_to(0, "t", 0, WRITE), &view);
+    map_response(0, attach_to(0, "t", 0, WRITE), &view);
     CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
-    const struct delete_topics_response *answer = world_call(&w, 0, API_DELETE_TOPICS, 5, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, 0);
+    const struct delete_topics_response *response =
+        api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
     CU_ASSERT_EQUAL(append_direct(&view, &result), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    api_kicked(w.api, &w.peers[0].peer);
-    api_peer_gone(w.api, &w.peers[0].peer);
-    CU_ASSERT_EQUAL(w.peers[0].peer.attachment_count, 0);
+    api_kicked(f.api, &f.clients[0].session);
+    api_session_closed(f.api, &f.clients[0].session);
+    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 0);
     shm_partition_fini(&view);
     tear_down();
 }
 
 /* Clients need not let go of what was deleted. */
 static void
-test_deleted_count_no_more(void)
+test_deleted_do_not_count(void)
 {
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
     set_up(NULL);
-    quota_limit(&w.peers[0].quota, QUOTA_ATTACHED, 2, BROKER_CLIENT_MAX_ATTACHED);
+    resource_limit_set(&f.clients[0].limits, RESOURCE_ATTACHMENTS, 2, BROKER_CLIENT_MAX_ATTACHED);
     for (int round = 0; round < 5; round++) {
         CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
         CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
-        world_call(&w, 0, API_DELETE_TOPICS, 5, &request);
-        world_topic(&w, "t", 3, NULL);
+        api_fixture_call(&f, 0, API_DELETE_TOPICS, 5, &request);
+        api_fixture_create_topic(&f, "t", 3, NULL);
     }
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 1, READ)->error_code, 0);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(w.peers[0].peer.attachment_count, 2);
+    CU_ASSERT_EQUAL(f.clients[0].session.attachment_count, 2);
     tear_down();
 }
 
 static void
-test_kick_gives_room(void)
+test_kick_preallocates(void)
 {
     static const char *const small[] = {
         "segment.bytes=16777216", "segment.preallocate.bytes=65536", NULL};
     set_up(small);
     struct shm_partition view;
     struct append_result result;
-    map_answer(0, attach_to(0, "t", 0, WRITE), &view);
+    map_response(0, attach_to(0, "t", 0, WRITE), &view);
     int appended = 0;
     int rc = APPEND_DONE;
     while (rc == APPEND_DONE && appended < 100000) {
         rc = append_direct(&view, &result);
         appended += rc == APPEND_DONE;
     }
-    CU_ASSERT_EQUAL(rc, APPEND_NO_ROOM);
-    api_kicked(w.api, &w.peers[0].peer);
+    CU_ASSERT_EQUAL(rc, APPEND_NO_SPACE);
+    api_kicked(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(append_direct(&view, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 3 * appended);
     shm_partition_fini(&view);
@@ -323,14 +326,14 @@ test_kick_gives_room(void)
 /* ---- OpenSegment ---------------------------------------------------------------------------- */
 
 static const struct open_segment_response *
-open_segment(int who, int64_t seq, int64_t offset, int32_t generation)
+open_segment(int client, int64_t seq, int64_t offset, int32_t generation)
 {
-    struct open_segment_request request = {.topic_id = world_id(&w, "t"),
+    struct open_segment_request request = {.topic_id = api_fixture_topic_id(&f, "t"),
         .generation = generation,
         .seq = seq,
         .offset = offset,
         .layout_version = SHM_LAYOUT_VERSION};
-    return world_call(&w, who, API_OPEN_SEGMENT, 0, &request);
+    return api_fixture_call(&f, client, API_OPEN_SEGMENT, 0, &request);
 }
 
 static void
@@ -338,23 +341,23 @@ test_opens_segments(void)
 {
     set_up(NULL);
     int32_t generation = attach_to(1, "t", 0, READ)->generation;
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 5, 1, 0), NULL), 0);
-    const struct open_segment_response *answer = open_segment(1, -1, 3, generation);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->base_offset, 0);
-    CU_ASSERT_EQUAL(answer->next_base_offset, -1);
-    CU_ASSERT_EQUAL(answer->bytes, -1);
-    CU_ASSERT(answer->capacity > 0);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 5, 1, 0), NULL), 0);
+    const struct open_segment_response *response = open_segment(1, -1, 3, generation);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->base_offset, 0);
+    CU_ASSERT_EQUAL(response->next_base_offset, -1);
+    CU_ASSERT_EQUAL(response->bytes, -1);
+    CU_ASSERT(response->capacity > 0);
     CU_ASSERT_FALSE(is_writable(fd_of(1, 0)));
     attach_to(0, "t", 0, WRITE);
-    answer = open_segment(0, answer->seq, -1, generation);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
+    response = open_segment(0, response->seq, -1, generation);
+    CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT(is_writable(fd_of(0, 0)));
     tear_down();
 }
 
 static void
-test_refuses_segments(void)
+test_rejects_segments(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
     set_up(closed);
@@ -365,37 +368,39 @@ test_refuses_segments(void)
     CU_ASSERT_EQUAL(open_segment(0, 99, -1, generation)->error_code, BUS_ERR_RESOURCE_NOT_FOUND);
     CU_ASSERT_EQUAL(
         open_segment(1, -1, 0, generation)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(w.peers[1].answer.fd_count, 0);
+    CU_ASSERT_EQUAL(f.clients[1].response.fd_count, 0);
     struct open_segment_request request = {.seq = -1, .layout_version = SHM_LAYOUT_VERSION};
-    const struct open_segment_response *answer = world_call(&w, 0, API_OPEN_SEGMENT, 0, &request);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_UNKNOWN_TOPIC_ID);
+    const struct open_segment_response *response =
+        api_fixture_call(&f, 0, API_OPEN_SEGMENT, 0, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_UNKNOWN_TOPIC_ID);
     request.layout_version = 0;
-    answer = world_call(&w, 0, API_OPEN_SEGMENT, 0, &request);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_LAYOUT_VERSION);
+    response = api_fixture_call(&f, 0, API_OPEN_SEGMENT, 0, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
     tear_down();
 }
 
 /* ---- ReportStall ---------------------------------------------------------------------------- */
 
 static int
-report(int who, int32_t generation)
+report(int client, int32_t generation)
 {
-    struct report_stall_request request = {.topic_id = world_id(&w, "t"), .generation = generation};
-    return world_send(&w, who, API_REPORT_STALL, 0, &request);
+    struct report_stall_request request = {
+        .topic_id = api_fixture_topic_id(&f, "t"), .generation = generation};
+    return api_fixture_send(&f, client, API_REPORT_STALL, 0, &request);
 }
 
 /* Looks until the report is answered; the store's own clock says when a lock was held too long. */
 static const struct report_stall_response *
-await_report(int who)
+await_report(int client)
 {
-    int64_t give_up = clock_mono_ms() + 30000;
-    while (w.peers[who].peer.request && clock_mono_ms() < give_up) {
-        CU_ASSERT(w.armed_ms > w.mono_ms);
-        world_pass(&w, LOG_RETRY_MS);
+    int64_t deadline_ms = clock_mono_ms() + 30000;
+    while (f.clients[client].session.requests && clock_mono_ms() < deadline_ms) {
+        CU_ASSERT(f.armed_ms > f.mono_ms);
+        api_fixture_advance(&f, LOG_RETRY_MS);
     }
-    const struct report_stall_response *answer = world_answer(&w, who);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    return answer;
+    const struct report_stall_response *response = api_fixture_response(&f, client);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    return response;
 }
 
 static void
@@ -403,55 +408,55 @@ test_evicts(void)
 {
     set_up(NULL);
     struct shm_partition view;
-    const struct attach_partition_response *answer = attach_to(0, "t", 0, WRITE);
-    int32_t generation = answer->generation;
-    map_answer(0, answer, &view);
-    struct world_holder holder;
-    world_hold(&holder, view.control);
+    const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
+    int32_t generation = response->generation;
+    map_response(0, response, &view);
+    struct lock_holder holder;
+    lock_holder_start(&holder, view.control);
     CU_ASSERT_EQUAL(report(0, generation), API_PARKED);
     CU_ASSERT_TRUE(await_report(0)->evicted);
-    CU_ASSERT_EQUAL(report(0, generation), API_ANSWERED);
-    CU_ASSERT_FALSE(((const struct report_stall_response *)world_answer(&w, 0))->evicted);
+    CU_ASSERT_EQUAL(report(0, generation), API_RESPONDED);
+    CU_ASSERT_FALSE(((const struct report_stall_response *)api_fixture_response(&f, 0))->evicted);
     CU_ASSERT(attach_to(0, "t", 0, WRITE)->generation != generation);
-    CU_ASSERT_EQUAL(world_produce(&w, 1, "t", world_batch(&builder, 1, 1, 0), NULL), 0);
-    world_release(&holder);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 1, "t", api_fixture_batch(&builder, 1, 1, 0), NULL), 0);
+    lock_holder_release(&holder);
     shm_partition_fini(&view);
     tear_down();
 }
 
 static void
-test_stall_refuses(void)
+test_stall_rejects(void)
 {
     set_up(NULL);
     int32_t generation = attach_to(1, "t", 0, READ)->generation;
-    CU_ASSERT_EQUAL(report(1, generation), API_ANSWERED);
-    const struct report_stall_response *answer = world_answer(&w, 1);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(answer->error_message);
+    CU_ASSERT_EQUAL(report(1, generation), API_RESPONDED);
+    const struct report_stall_response *response = api_fixture_response(&f, 1);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_PTR_NOT_NULL(response->error_message);
     attach_to(0, "t", 0, WRITE);
-    CU_ASSERT_EQUAL(report(0, generation), API_ANSWERED);
-    answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_FALSE(answer->evicted);
+    CU_ASSERT_EQUAL(report(0, generation), API_RESPONDED);
+    response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_FALSE(response->evicted);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"gives a direct writer everything for writing", test_writes},
     {"gives a reader nothing that can be written", test_reads},
-    {"tells a mediated writer to go through busd", test_mediated},
+    {"tells a mediated writer to go through busd", test_via_broker},
     {"tells a writer with other thread ids to go through busd", test_other_pids},
-    {"refuses with a text that names topic and user", test_refuses},
+    {"refuses with a text that names topic and user", test_rejects},
     {"charges attachments to the peer", test_quota},
     {"detaches once for all", test_detaches},
-    {"shares one log between writers in place and through busd", test_appends_in_place},
+    {"shares one log between writers in place and through busd", test_appends_directly},
     {"ends the writers of a deleted topic", test_deletion_ends_writers},
-    {"deleted topics count no more", test_deleted_count_no_more},
-    {"gives room after a kick", test_kick_gives_room},
+    {"deleted topics count no more", test_deleted_do_not_count},
+    {"gives room after a kick", test_kick_preallocates},
     {"opens segments by offset and by number", test_opens_segments},
-    {"refuses segments that are not there or not for the peer", test_refuses_segments},
+    {"refuses segments that are not there or not for the peer", test_rejects_segments},
     {"evicts a writer that stopped with the lock", test_evicts},
-    {"evicts nobody without a reason", test_stall_refuses},
+    {"evicts nobody without a reason", test_stall_rejects},
     {NULL, NULL},
 };
 

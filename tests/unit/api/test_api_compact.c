@@ -7,57 +7,56 @@
 
 #include <string.h>
 
-static struct world w;
+static struct api_fixture f;
 
 static const struct compact_topic_response *
-compact(int who, const char *topic, bool start)
+compact(int client, const char *topic, bool start)
 {
     struct compact_topic_request request = {.topic = topic, .start = start};
-    return world_call(&w, who, API_COMPACT_TOPIC, 0, &request);
+    return api_fixture_call(&f, client, API_COMPACT_TOPIC, 0, &request);
 }
 
 static void
 test_start_and_status(void)
 {
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
-    world_init(&w);
-    world_topic(&w, "t", 3, settings);
-    const struct compact_topic_response *answer = compact(0, "t", false);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->partitions_count, 3);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 3, settings);
+    const struct compact_topic_response *response = compact(0, "t", false);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL_FATAL(response->partitions_count, 3);
     for (int32_t i = 0; i < 3; i++) {
-        CU_ASSERT_EQUAL(answer->partitions[i].partition, i);
-        CU_ASSERT_EQUAL(answer->partitions[i].error_code, 0);
-        CU_ASSERT_EQUAL(answer->partitions[i].state, 0);
-        CU_ASSERT_EQUAL(answer->partitions[i].runs, 0);
-        CU_ASSERT_PTR_NULL(answer->partitions[i].failure);
+        CU_ASSERT_EQUAL(response->partitions[i].partition, i);
+        CU_ASSERT_EQUAL(response->partitions[i].error_code, 0);
+        CU_ASSERT_EQUAL(response->partitions[i].state, 0);
+        CU_ASSERT_EQUAL(response->partitions[i].runs, 0);
+        CU_ASSERT_PTR_NULL(response->partitions[i].failure);
     }
-    answer = compact(0, "t", true);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->partitions[2].state, 1);
-    world_fini(&w);
+    response = compact(0, "t", true);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->partitions[2].state, 1);
+    api_fixture_fini(&f);
 }
 
 static void
-test_refused(void)
+test_rejected(void)
 {
-    world_init(&w);
-    world_topic(&w, "plain", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "plain", 1, NULL);
     CU_ASSERT_EQUAL(compact(0, "none", true)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    const struct compact_topic_response *answer = compact(0, "plain", true);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_POLICY_VIOLATION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "cleanup.policy"));
+    const struct compact_topic_response *response = compact(0, "plain", true);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_POLICY_VIOLATION);
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "cleanup.policy"));
     CU_ASSERT_EQUAL(compact(0, "plain", false)->error_code, 0);
     /* Nobody waits for a cleaner that is switched off. */
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
-    world_topic(&w, "t", 1, settings);
-    CU_ASSERT_EQUAL(
-        settings_set(&w.controller.cluster.settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
-    answer = compact(0, "t", true);
-    CU_ASSERT_EQUAL_FATAL(answer->error_code, BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(answer->error_message, "log.cleaner.threads"));
+    api_fixture_create_topic(&f, "t", 1, settings);
+    CU_ASSERT_EQUAL(settings_set(&f.controller.image.settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
+    response = compact(0, "t", true);
+    CU_ASSERT_EQUAL_FATAL(response->error_code, BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "log.cleaner.threads"));
     CU_ASSERT_EQUAL(compact(0, "t", false)->error_code, 0);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* The segment that is written would never be compacted: it is closed when its records wait for long
@@ -71,16 +70,16 @@ test_closed_in_time(void)
         "cleanup.policy=compact", "max.compaction.lag.ms=5000", "segment.ms=9000", NULL};
     static const char *const *const settings[] = {lazy, due};
     static const char *const names[] = {"lazy", "due"};
-    world_init(&w);
+    api_fixture_init(&f);
     for (int i = 0; i < 2; i++) {
-        struct open_log *log;
-        world_topic(&w, names[i], 1, settings[i]);
-        const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, names[i]);
-        CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
+        struct cached_log *log;
+        api_fixture_create_topic(&f, names[i], 1, settings[i]);
+        const struct topic_image *topic = image_find_topic(&f.controller.image, names[i]);
+        CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
         CU_ASSERT_EQUAL(log->log->options.segment_ms, i == 0 ? 9000 : 5000);
         CU_ASSERT_EQUAL(log->log->options.segment_jitter_ms, i == 0 ? 70 : 0);
     }
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 void
@@ -88,7 +87,7 @@ register_api_compact(void)
 {
     static const struct unit_case cases[] = {
         {"started, and its status", test_start_and_status},
-        {"refused", test_refused},
+        {"refused", test_rejected},
         {"the segment that is written is closed in time", test_closed_in_time},
         {NULL, NULL},
     };

@@ -8,10 +8,10 @@
 
 enum { TOPIC = 2, BROKER = 4 };
 
-static struct world w;
+static struct api_fixture f;
 
 static const struct describe_configs_response_result *
-describe(int who, int16_t version, int8_t type, const char *name, const char *key)
+describe(int client, int16_t version, int8_t type, const char *name, const char *key)
 {
     struct describe_configs_request_resource resource = {.resource_type = type,
         .resource_name = name,
@@ -21,11 +21,12 @@ describe(int who, int16_t version, int8_t type, const char *name, const char *ke
         .resources_count = 1,
         .include_synonyms = true,
         .include_documentation = true};
-    const struct describe_configs_response *answer =
-        world_call(&w, who, API_DESCRIBE_CONFIGS, version, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->results_count, 1);
-    CU_ASSERT_EQUAL(answer->results[0].error_code != 0, answer->results[0].error_message != NULL);
-    return &answer->results[0];
+    const struct describe_configs_response *response =
+        api_fixture_call(&f, client, API_DESCRIBE_CONFIGS, version, &request);
+    CU_ASSERT_EQUAL_FATAL(response->results_count, 1);
+    CU_ASSERT_EQUAL(
+        response->results[0].error_code != 0, response->results[0].error_message != NULL);
+    return &response->results[0];
 }
 
 static const struct describe_configs_response_result_config *
@@ -42,72 +43,72 @@ static void
 test_describes_topic(void)
 {
     static const char *const settings[] = {"retention.ms=5000", NULL};
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     for (int16_t version = 1; version <= 4; version++) {
         const struct describe_configs_response_result *all = describe(0, version, TOPIC, "t", NULL);
         CU_ASSERT_EQUAL(all->configs_count, (int32_t)setting_table_topic.count);
         struct describe_configs_request_resource resource = {
             .resource_type = TOPIC, .resource_name = "t"};
         struct describe_configs_request none = {.resources = &resource, .resources_count = 1};
-        const struct describe_configs_response *answer =
-            world_call(&w, 0, API_DESCRIBE_CONFIGS, version, &none);
-        CU_ASSERT_EQUAL(answer->results[0].configs_count, (int32_t)setting_table_topic.count);
-        const struct describe_configs_response_result_config *row =
+        const struct describe_configs_response *response =
+            api_fixture_call(&f, 0, API_DESCRIBE_CONFIGS, version, &none);
+        CU_ASSERT_EQUAL(response->results[0].configs_count, (int32_t)setting_table_topic.count);
+        const struct describe_configs_response_result_config *entry =
             describe_one(version, TOPIC, "t", "retention.ms");
-        CU_ASSERT_STRING_EQUAL(row->value, "5000");
-        CU_ASSERT_EQUAL(row->config_source, SETTING_FROM_TOPIC);
-        CU_ASSERT_EQUAL(row->config_type, version >= 3 ? SETTING_LONG : 0);
-        CU_ASSERT_EQUAL(row->documentation != NULL, version >= 3);
-        CU_ASSERT_FALSE(row->read_only);
-        CU_ASSERT_EQUAL_FATAL(row->synonyms_count, 2);
-        CU_ASSERT_STRING_EQUAL(row->synonyms[0].name, "retention.ms");
-        CU_ASSERT_STRING_EQUAL(row->synonyms[1].name, "log.retention.ms");
-        CU_ASSERT_STRING_EQUAL(row->synonyms[1].value, "604800000");
-        CU_ASSERT_EQUAL(row->synonyms[1].source, SETTING_FROM_DEFAULT);
+        CU_ASSERT_STRING_EQUAL(entry->value, "5000");
+        CU_ASSERT_EQUAL(entry->config_source, SETTING_FROM_TOPIC);
+        CU_ASSERT_EQUAL(entry->config_type, version >= 3 ? SETTING_LONG : 0);
+        CU_ASSERT_EQUAL(entry->documentation != NULL, version >= 3);
+        CU_ASSERT_FALSE(entry->read_only);
+        CU_ASSERT_EQUAL_FATAL(entry->synonyms_count, 2);
+        CU_ASSERT_STRING_EQUAL(entry->synonyms[0].name, "retention.ms");
+        CU_ASSERT_STRING_EQUAL(entry->synonyms[1].name, "log.retention.ms");
+        CU_ASSERT_STRING_EQUAL(entry->synonyms[1].value, "604800000");
+        CU_ASSERT_EQUAL(entry->synonyms[1].source, SETTING_FROM_DEFAULT);
     }
     CU_ASSERT_TRUE(describe_one(4, TOPIC, "t", "storage.type")->read_only);
     CU_ASSERT_EQUAL(
         describe_one(4, TOPIC, "t", "message.timestamp.type")->config_type, SETTING_STRING);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_layers(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
-    CU_ASSERT_EQUAL(settings_set_named(&w.fixed, "log.retention.ms", "111"), 0);
-    const struct describe_configs_response_result_config *row =
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "log.retention.ms", "111"), 0);
+    const struct describe_configs_response_result_config *entry =
         describe_one(4, TOPIC, "t", "retention.ms");
-    CU_ASSERT_STRING_EQUAL(row->value, "111");
-    CU_ASSERT_EQUAL(row->config_source, SETTING_FROM_STATIC);
-    CU_ASSERT_EQUAL_FATAL(row->synonyms_count, 2);
-    CU_ASSERT_STRING_EQUAL(row->synonyms[0].name, "log.retention.ms");
-    CU_ASSERT_EQUAL(row->synonyms[0].source, SETTING_FROM_STATIC);
-    world_fini(&w);
+    CU_ASSERT_STRING_EQUAL(entry->value, "111");
+    CU_ASSERT_EQUAL(entry->config_source, SETTING_FROM_STATIC);
+    CU_ASSERT_EQUAL_FATAL(entry->synonyms_count, 2);
+    CU_ASSERT_STRING_EQUAL(entry->synonyms[0].name, "log.retention.ms");
+    CU_ASSERT_EQUAL(entry->synonyms[0].source, SETTING_FROM_STATIC);
+    api_fixture_fini(&f);
 }
 
 static void
 test_describes_busd(void)
 {
-    world_init(&w);
+    api_fixture_init(&f);
     CU_ASSERT_EQUAL(
         describe(1, 4, BROKER, "", NULL)->configs_count, (int32_t)setting_table_broker.count);
-    const struct describe_configs_response_result_config *row =
+    const struct describe_configs_response_result_config *entry =
         describe_one(4, BROKER, "7", "num.partitions");
-    CU_ASSERT_STRING_EQUAL(row->value, "1");
-    CU_ASSERT_FALSE(row->read_only);
+    CU_ASSERT_STRING_EQUAL(entry->value, "1");
+    CU_ASSERT_FALSE(entry->read_only);
     CU_ASSERT_TRUE(describe_one(4, BROKER, "7", "socket.path")->read_only);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_describe_refuses(void)
+test_describe_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", "access.write=self", NULL};
-    world_init(&w);
-    world_topic(&w, "t", 1, closed);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, closed);
     CU_ASSERT_EQUAL(
         describe(0, 4, TOPIC, "nope", NULL)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(
@@ -115,17 +116,17 @@ test_describe_refuses(void)
     CU_ASSERT_EQUAL(describe(0, 4, BROKER, "8", NULL)->error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(describe(0, 4, 8, "7", NULL)->error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(describe(0, 4, TOPIC, "t", "no.such.key")->configs_count, 0);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* ---- changes -------------------------------------------------------------------------------- */
 
 struct change {
-    int who;
+    int client;
     int8_t type;
     const char *resource, *name, *value;
     int8_t op;
-    bool only_check;
+    bool validate_only;
 };
 
 static int16_t
@@ -133,25 +134,25 @@ alter(int16_t version, const struct change *c)
 {
     struct incremental_alter_configs_request_resource_config config = {c->name, c->op, c->value};
     struct incremental_alter_configs_request_resource resource = {c->type, c->resource, &config, 1};
-    struct incremental_alter_configs_request request = {&resource, 1, c->only_check};
-    const struct incremental_alter_configs_response *answer =
-        world_call(&w, c->who, API_INCREMENTAL_ALTER_CONFIGS, version, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->responses_count, 1);
+    struct incremental_alter_configs_request request = {&resource, 1, c->validate_only};
+    const struct incremental_alter_configs_response *response =
+        api_fixture_call(&f, c->client, API_INCREMENTAL_ALTER_CONFIGS, version, &request);
+    CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
     CU_ASSERT_EQUAL(
-        answer->responses[0].error_code != 0, answer->responses[0].error_message != NULL);
-    CU_ASSERT_STRING_EQUAL(answer->responses[0].resource_name, c->resource);
-    return answer->responses[0].error_code;
+        response->responses[0].error_code != 0, response->responses[0].error_message != NULL);
+    CU_ASSERT_STRING_EQUAL(response->responses[0].resource_name, c->resource);
+    return response->responses[0].error_code;
 }
 
 /* kafka-configs sets again all that it reads there, beside what it is told to set. */
 static void
-test_given_to_all(void)
+test_cluster_default(void)
 {
-    world_init(&w);
+    api_fixture_init(&f);
     struct change c = {0, BROKER, "", "num.partitions", "4", SETTING_OP_SET, false};
     CU_ASSERT_EQUAL(alter(1, &c), 0);
-    CU_ASSERT_EQUAL(settings_set_named(&w.fixed, "log.retention.ms", "111"), 0);
-    w.peers[0].peer.door = API_DOOR_KAFKA;
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "log.retention.ms", "111"), 0);
+    f.clients[0].session.listener_kind = API_LISTENER_TCP;
     const struct describe_configs_response_result *all = describe(0, 4, BROKER, "", NULL);
     CU_ASSERT_EQUAL_FATAL(all->configs_count, 1);
     CU_ASSERT_STRING_EQUAL(all->configs[0].name, "num.partitions");
@@ -159,37 +160,37 @@ test_given_to_all(void)
     CU_ASSERT_EQUAL(all->configs[0].synonyms[0].source, 3);
     CU_ASSERT_EQUAL(describe(0, 4, BROKER, "", "log.retention.ms")->configs_count, 0);
     CU_ASSERT_EQUAL(describe_one(4, BROKER, "7", "num.partitions")->config_source, 2);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* As Kafka has it, but for busctl, whose user should hear of a wrong name. */
 static void
-test_ends_unknown(void)
+test_delete_unknown_setting(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     struct change c = {0, TOPIC, "t", "retention.m", NULL, SETTING_OP_DELETE, false};
     CU_ASSERT_EQUAL(alter(1, &c), BUS_ERR_INVALID_CONFIG);
-    w.peers[0].peer.door = API_DOOR_KAFKA;
+    f.clients[0].session.listener_kind = API_LISTENER_TCP;
     CU_ASSERT_EQUAL(alter(1, &c), 0);
     c.op = SETTING_OP_SUBTRACT;
     c.value = "x";
     CU_ASSERT_EQUAL(alter(1, &c), BUS_ERR_INVALID_CONFIG);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_alters_topic(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     struct change c = {0, TOPIC, "t", "retention.ms", "1000", SETTING_OP_SET, true};
     CU_ASSERT_EQUAL(alter(0, &c), 0);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", c.name)->value, "604800000");
-    c.only_check = false;
+    c.validate_only = false;
     CU_ASSERT_EQUAL(alter(1, &c), 0);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", c.name)->value, "1000");
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", c.name)->value, "1000");
     c.op = SETTING_OP_DELETE;
     c.value = NULL;
@@ -201,11 +202,11 @@ test_alters_topic(void)
     c.op = SETTING_OP_SUBTRACT;
     CU_ASSERT_EQUAL(alter(1, &c), 0);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", c.name)->value, "delete");
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_resources_twice(void)
+test_duplicate_resources(void)
 {
     struct incremental_alter_configs_request_resource_config set = {
         "retention.ms", SETTING_OP_SET, "1000"};
@@ -216,55 +217,55 @@ test_resources_twice(void)
     struct alter_configs_request_resource whole[] = {
         {TOPIC, "t", &plain, 1}, {TOPIC, "u", &plain, 1}, {TOPIC, "t", &plain, 1}};
     struct alter_configs_request replace = {whole, 3, false};
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
-    world_topic(&w, "u", 1, NULL);
-    const struct incremental_alter_configs_response *answer =
-        world_call(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_EQUAL(answer->responses[1].error_code, 0);
-    CU_ASSERT_EQUAL(answer->responses[2].error_code, BUS_ERR_INVALID_REQUEST);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    api_fixture_create_topic(&f, "u", 1, NULL);
+    const struct incremental_alter_configs_response *response =
+        api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(response->responses[1].error_code, 0);
+    CU_ASSERT_EQUAL(response->responses[2].error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "retention.ms")->value, "604800000");
     const struct alter_configs_response *replaced =
-        world_call(&w, 0, API_ALTER_CONFIGS, 2, &replace);
+        api_fixture_call(&f, 0, API_ALTER_CONFIGS, 2, &replace);
     CU_ASSERT_EQUAL(replaced->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(replaced->responses[1].error_code, 0);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "u", "retention.ms")->value, "2000");
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_reaches_open_logs(void)
 {
     struct batch_builder builder;
-    world_init(&w);
+    api_fixture_init(&f);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    world_topic(&w, "t", 1, NULL);
-    struct bytes batch = world_batch(&builder, 20, 1, 0);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    struct bytes batch = api_fixture_batch(&builder, 20, 1, 0);
     CU_ASSERT(batch.len > 200);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, NULL), 0);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), 0);
     struct change c = {0, TOPIC, "t", "max.message.bytes", "200", SETTING_OP_SET, false};
     CU_ASSERT_EQUAL(alter(1, &c), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
     c = (struct change){0, TOPIC, "t", "max.message.bytes", NULL, SETTING_OP_DELETE, false};
     CU_ASSERT_EQUAL(alter(1, &c), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, NULL), 0);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), 0);
     c = (struct change){0, BROKER, "", "message.max.bytes", "200", SETTING_OP_SET, false};
     CU_ASSERT_EQUAL(alter(1, &c), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_alter_refuses(void)
+test_alter_rejects(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     static const struct {
         struct change change;
         int16_t code;
-    } rows[] = {
+    } entries[] = {
         {{1, TOPIC, "t", "retention.ms", "1", 0, false}, BUS_ERR_TOPIC_AUTHORIZATION_FAILED},
         {{0, TOPIC, "nope", "retention.ms", "1", 0, false}, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION},
         {{0, TOPIC, "t", "retention.ms", "x", 0, false}, BUS_ERR_INVALID_CONFIG},
@@ -280,28 +281,28 @@ test_alter_refuses(void)
         {{0, BROKER, "7", "num.partitions", "0", 0, false}, BUS_ERR_INVALID_CONFIG},
         {{0, 32, "g", "a", "b", 0, false}, BUS_ERR_INVALID_REQUEST},
     };
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        CU_ASSERT_EQUAL(alter(1, &rows[i].change), rows[i].code);
-    world_fini(&w);
+    for (size_t i = 0; i < sizeof entries / sizeof entries[0]; i++)
+        CU_ASSERT_EQUAL(alter(1, &entries[i].change), entries[i].code);
+    api_fixture_fini(&f);
 }
 
 static void
 test_all_or_none(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     struct incremental_alter_configs_request_resource_config configs[] = {
         {"retention.ms", SETTING_OP_SET, "1"}, {"segment.ms", SETTING_OP_SET, "never"}};
     struct incremental_alter_configs_request_resource resource = {TOPIC, "t", configs, 2};
     struct incremental_alter_configs_request request = {&resource, 1, false};
-    const struct incremental_alter_configs_response *answer =
-        world_call(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
+    const struct incremental_alter_configs_response *response =
+        api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "retention.ms")->value, "604800000");
     configs[1] = configs[0];
-    answer = world_call(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
-    world_fini(&w);
+    response = api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_REQUEST);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -309,15 +310,15 @@ test_replaces(void)
 {
     static const char *const settings[] = {
         "retention.ms=5000", "segment.ms=6000", "storage.type=memory", NULL};
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     for (int16_t version = 0; version <= 2; version++) {
         struct alter_configs_request_resource_config config = {"segment.ms", "7000"};
         struct alter_configs_request_resource resource = {TOPIC, "t", &config, 1};
         struct alter_configs_request request = {&resource, 1, version == 0};
-        const struct alter_configs_response *answer =
-            world_call(&w, 0, API_ALTER_CONFIGS, version, &request);
-        CU_ASSERT_EQUAL(answer->responses[0].error_code, 0);
+        const struct alter_configs_response *response =
+            api_fixture_call(&f, 0, API_ALTER_CONFIGS, version, &request);
+        CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
         CU_ASSERT_STRING_EQUAL(
             describe_one(4, TOPIC, "t", "segment.ms")->value, version == 0 ? "6000" : "7000");
         CU_ASSERT_STRING_EQUAL(describe_one(4, TOPIC, "t", "retention.ms")->value,
@@ -327,36 +328,37 @@ test_replaces(void)
     struct alter_configs_request_resource_config config = {"segment.ms", "soon"};
     struct alter_configs_request_resource resource = {TOPIC, "t", &config, 1};
     struct alter_configs_request request = {&resource, 1, false};
-    const struct alter_configs_response *answer = world_call(&w, 0, API_ALTER_CONFIGS, 2, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
-    answer = world_call(&w, 1, API_ALTER_CONFIGS, 2, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    world_fini(&w);
+    const struct alter_configs_response *response =
+        api_fixture_call(&f, 0, API_ALTER_CONFIGS, 2, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_INVALID_CONFIG);
+    response = api_fixture_call(&f, 1, API_ALTER_CONFIGS, 2, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    api_fixture_fini(&f);
 }
 
 /** Has the api look again until the request is answered; gives how often that was. */
 static int
-turns(int outcome)
+count_time_slices(int rc)
 {
     int count = 0;
-    for (; outcome == API_PARKED && w.peers[0].answers == 0 && count < 100; count++)
-        world_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 1);
+    for (; rc == API_PARKED && f.clients[0].response_count == 0 && count < 100; count++)
+        api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
     return count;
 }
 
 /* Each change waits for the disk: others have their turn between two of them. */
 static void
-test_turns(void)
+test_time_slices(void)
 {
     enum { MANY = 3 };
     static const char *const names[MANY] = {"a", "b", "c"};
     struct incremental_alter_configs_request_resource_config config = {"retention.ms", 0, "5000"};
     struct incremental_alter_configs_request_resource changed[MANY];
     struct alter_configs_request_resource replaced[MANY];
-    world_init(&w);
+    api_fixture_init(&f);
     for (int i = 0; i < MANY; i++) {
-        world_topic(&w, names[i], 1, NULL);
+        api_fixture_create_topic(&f, names[i], 1, NULL);
         changed[i] =
             (struct incremental_alter_configs_request_resource){TOPIC, names[i], &config, 1};
         replaced[i] = (struct alter_configs_request_resource){
@@ -364,12 +366,15 @@ test_turns(void)
     }
     struct incremental_alter_configs_request change = {changed, MANY, false};
     struct alter_configs_request replace = {replaced, MANY, false};
-    w.mono_step_ms = 20;
-    CU_ASSERT_EQUAL(turns(world_send(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &change)), MANY);
-    const struct incremental_alter_configs_response *a = world_answer(&w, 0);
-    CU_ASSERT_EQUAL(turns(world_send(&w, 0, API_ALTER_CONFIGS, 2, &replace)), MANY);
-    const struct alter_configs_response *b = world_answer(&w, 0);
-    w.mono_step_ms = 0;
+    f.mono_step_ms = 20;
+    CU_ASSERT_EQUAL(
+        count_time_slices(api_fixture_send(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &change)),
+        MANY);
+    const struct incremental_alter_configs_response *a = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL(
+        count_time_slices(api_fixture_send(&f, 0, API_ALTER_CONFIGS, 2, &replace)), MANY);
+    const struct alter_configs_response *b = api_fixture_response(&f, 0);
+    f.mono_step_ms = 0;
     CU_ASSERT_EQUAL_FATAL(a->responses_count, MANY);
     CU_ASSERT_EQUAL_FATAL(b->responses_count, MANY);
     for (int i = 0; i < MANY; i++) {
@@ -378,7 +383,7 @@ test_turns(void)
         CU_ASSERT_STRING_EQUAL(b->responses[i].resource_name, names[i]);
         CU_ASSERT_STRING_NOT_EQUAL(describe_one(4, TOPIC, names[i], "retention.ms")->value, "5000");
     }
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** A look-up of many names takes long: there is an end to it, and others have their turn. */
@@ -387,24 +392,25 @@ test_many_names(void)
 {
     enum { MANY = 3, NAMES = 1001 };
     static const char *names[NAMES];
-    struct describe_configs_request_resource wanted[MANY];
-    struct describe_configs_request request = {.resources = wanted, .resources_count = MANY};
-    world_init(&w);
-    world_topic(&w, "a", 1, NULL);
+    struct describe_configs_request_resource requested[MANY];
+    struct describe_configs_request request = {.resources = requested, .resources_count = MANY};
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "a", 1, NULL);
     for (int i = 0; i < NAMES; i++)
         names[i] = "retention.ms";
     for (int i = 0; i < MANY; i++)
-        wanted[i] = (struct describe_configs_request_resource){TOPIC, "a", names, NAMES - i};
-    w.mono_step_ms = 20;
-    CU_ASSERT_EQUAL(turns(world_send(&w, 0, API_DESCRIBE_CONFIGS, 4, &request)), MANY - 1);
-    w.mono_step_ms = 0;
-    const struct describe_configs_response *a = world_answer(&w, 0);
+        requested[i] = (struct describe_configs_request_resource){TOPIC, "a", names, NAMES - i};
+    f.mono_step_ms = 20;
+    CU_ASSERT_EQUAL(
+        count_time_slices(api_fixture_send(&f, 0, API_DESCRIBE_CONFIGS, 4, &request)), MANY - 1);
+    f.mono_step_ms = 0;
+    const struct describe_configs_response *a = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(a);
     CU_ASSERT_EQUAL_FATAL(a->results_count, MANY);
     CU_ASSERT_EQUAL(a->results[0].error_code, BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(a->results[1].error_code, 0);
     CU_ASSERT_EQUAL(a->results[2].configs_count, 1);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* ---- quotas --------------------------------------------------------------------------------- */
@@ -416,14 +422,14 @@ struct quota_change {
 };
 
 static int16_t
-alter_quota(int who, const struct quota_change *c, bool only_check)
+alter_quota(int client, const struct quota_change *c, bool validate_only)
 {
     struct alter_client_quotas_request_entry_entity entity = {c->type, c->name};
     struct alter_client_quotas_request_entry_op op = {c->key, c->value, c->remove};
     struct alter_client_quotas_request_entry entry = {&entity, 1, &op, 1};
-    struct alter_client_quotas_request request = {&entry, 1, only_check};
+    struct alter_client_quotas_request request = {&entry, 1, validate_only};
     const struct alter_client_quotas_response *a =
-        world_call(&w, who, API_ALTER_CLIENT_QUOTAS, 1, &request);
+        api_fixture_call(&f, client, API_ALTER_CLIENT_QUOTAS, 1, &request);
     CU_ASSERT_EQUAL_FATAL(a->entries_count, 1);
     CU_ASSERT_EQUAL(a->entries[0].error_code != 0, a->entries[0].error_message != NULL);
     CU_ASSERT_STRING_EQUAL(a->entries[0].entity[0].entity_type, c->type);
@@ -436,21 +442,21 @@ find_quotas(const char *type, int8_t match, bool strict)
 {
     struct describe_client_quotas_request_component component = {type, match, match ? NULL : "x"};
     struct describe_client_quotas_request request = {&component, type ? 1 : 0, strict};
-    return world_call(&w, 0, API_DESCRIBE_CLIENT_QUOTAS, 1, &request);
+    return api_fixture_call(&f, 0, API_DESCRIBE_CLIENT_QUOTAS, 1, &request);
 }
 
 static void
 test_quotas(void)
 {
     struct quota_change rate = {"user", NULL, "producer_byte_rate", 1000, false};
-    const struct quota_change share = {"user", NULL, "request_percentage", 50, false};
-    world_init(&w);
+    const struct quota_change percentage = {"user", NULL, "request_percentage", 50, false};
+    api_fixture_init(&f);
     CU_ASSERT_EQUAL(find_quotas("user", 2, true)->entries_count, 0);
     CU_ASSERT_EQUAL(alter_quota(0, &rate, true), 0);
     CU_ASSERT_EQUAL(find_quotas("user", 2, true)->entries_count, 0);
     CU_ASSERT_EQUAL(alter_quota(1, &rate, false), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(alter_quota(0, &rate, false), 0);
-    CU_ASSERT_EQUAL(alter_quota(0, &share, false), 0);
+    CU_ASSERT_EQUAL(alter_quota(0, &percentage, false), 0);
     CU_ASSERT_STRING_EQUAL(describe_one(4, BROKER, "7", "quota.producer.default")->value, "1000");
     const struct describe_client_quotas_response *found = find_quotas("user", 2, true);
     CU_ASSERT_EQUAL_FATAL(found->entries_count, 1);
@@ -473,16 +479,16 @@ test_quotas(void)
     rate.remove = true;
     CU_ASSERT_EQUAL(alter_quota(0, &rate, false), 0);
     CU_ASSERT_EQUAL(find_quotas("user", 2, true)->entries[0].values_count, 1);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_quotas_refused(void)
+test_quotas_rejected(void)
 {
     static const struct {
         struct quota_change change;
         int16_t code;
-    } rows[] = {
+    } entries[] = {
         {{"user", "anna", "producer_byte_rate", 1, false}, BUS_ERR_INVALID_REQUEST},
         {{"client-id", NULL, "producer_byte_rate", 1, false}, BUS_ERR_INVALID_REQUEST},
         {{"user", NULL, "controller_mutation_rate", 1, false}, BUS_ERR_INVALID_REQUEST},
@@ -491,9 +497,9 @@ test_quotas_refused(void)
         {{"user", NULL, "producer_byte_rate", 1.5, false}, BUS_ERR_INVALID_REQUEST},
         {{"user", NULL, "request_percentage", 101, false}, BUS_ERR_INVALID_CONFIG},
     };
-    world_init(&w);
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        CU_ASSERT_EQUAL(alter_quota(0, &rows[i].change, false), rows[i].code);
+    api_fixture_init(&f);
+    for (size_t i = 0; i < sizeof entries / sizeof entries[0]; i++)
+        CU_ASSERT_EQUAL(alter_quota(0, &entries[i].change, false), entries[i].code);
     struct alter_client_quotas_request_entry_entity entity = {"user", NULL};
     struct alter_client_quotas_request_entry_op ops[4] = {{"request_percentage", 5, false},
         {"request_percentage", 5, false}, {"request_percentage", 5, false},
@@ -501,47 +507,48 @@ test_quotas_refused(void)
     struct alter_client_quotas_request_entry entry = {&entity, 1, ops, 4};
     struct alter_client_quotas_request request = {&entry, 1, false};
     const struct alter_client_quotas_response *a =
-        world_call(&w, 0, API_ALTER_CLIENT_QUOTAS, 0, &request);
+        api_fixture_call(&f, 0, API_ALTER_CLIENT_QUOTAS, 0, &request);
     CU_ASSERT_EQUAL(a->entries[0].error_code, BUS_ERR_INVALID_REQUEST);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** Each has an answer of some kilobytes. */
 static void
-test_more_than_make_sense(void)
+test_too_many_resources(void)
 {
-    enum { MOST = 102 }; /* 100, and one topic twice */
-    struct describe_configs_request_resource resources[MOST + 1];
-    struct describe_configs_request request = {.resources = resources, .resources_count = MOST};
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
-    for (int i = 0; i <= MOST; i++)
+    enum { LIMIT = 102 }; /* 100, and one topic twice */
+    struct describe_configs_request_resource resources[LIMIT + 1];
+    struct describe_configs_request request = {.resources = resources, .resources_count = LIMIT};
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    for (int i = 0; i <= LIMIT; i++)
         resources[i] = (struct describe_configs_request_resource){
             .resource_type = BROKER, .resource_name = "1", .configuration_keys_count = -1};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_DESCRIBE_CONFIGS, 4, &request), API_ANSWERED);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_DESCRIBE_CONFIGS, 4, &request), API_RESPONDED);
     request.resources_count++;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_DESCRIBE_CONFIGS, 4, &request), -BUS_ERR_INVALID_REQUEST);
-    world_fini(&w);
+    CU_ASSERT_EQUAL(
+        api_fixture_send(&f, 0, API_DESCRIBE_CONFIGS, 4, &request), -BUS_ERR_INVALID_REQUEST);
+    api_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
-    {"more resources than make sense are refused", test_more_than_make_sense},
+    {"more resources than make sense are refused", test_too_many_resources},
     {"describes a topic with synonyms and documentation", test_describes_topic},
     {"tells which layer a value comes from", test_layers},
     {"describes busd by its id and by no name", test_describes_busd},
-    {"tells Kafka's clients what all nodes were given", test_given_to_all},
-    {"has nothing against the end of a setting that nobody knows", test_ends_unknown},
-    {"refuses to describe what is not there", test_describe_refuses},
+    {"tells Kafka's clients what all nodes were given", test_cluster_default},
+    {"has nothing against the end of a setting that nobody knows", test_delete_unknown_setting},
+    {"refuses to describe what is not there", test_describe_rejects},
     {"changes a topic by each operation", test_alters_topic},
-    {"changes no resource that is named twice", test_resources_twice},
+    {"changes no resource that is named twice", test_duplicate_resources},
     {"brings changes to open logs at once", test_reaches_open_logs},
-    {"refuses changes that make no sense", test_alter_refuses},
+    {"refuses changes that make no sense", test_alter_rejects},
     {"makes all changes of a resource or none", test_all_or_none},
     {"replaces what was set", test_replaces},
-    {"changes many resources in turns", test_turns},
+    {"changes many resources in turns", test_time_slices},
     {"looks up many names in turns", test_many_names},
     {"quotas as Kafka's tools know them", test_quotas},
-    {"quotas that there are not", test_quotas_refused},
+    {"quotas that there are not", test_quotas_rejected},
     {NULL, NULL},
 };
 

@@ -14,14 +14,14 @@
 #include <stdlib.h>
 #include <string.h>
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 2, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
 }
 
@@ -29,17 +29,18 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 produce(int count)
 {
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, count, 1, 0), NULL), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, count, 1, 0), NULL), 0);
 }
 
-struct asking {
-    int who;
+struct fetch_args {
+    int client;
     int16_t version;
     const char *topic;
     int32_t partition;
@@ -53,10 +54,10 @@ struct asking {
     int8_t isolation;
 };
 
-static struct asking
+static struct fetch_args
 from(int64_t offset)
 {
-    return (struct asking){.version = 12,
+    return (struct fetch_args){.version = 12,
         .topic = "t",
         .offset = offset,
         .epoch = -1,
@@ -67,7 +68,7 @@ from(int64_t offset)
 }
 
 static int
-ask(const struct asking *a)
+send_fetch(const struct fetch_args *a)
 {
     struct fetch_request_topic_partition partition = {.partition = a->partition,
         .current_leader_epoch = a->epoch,
@@ -86,33 +87,33 @@ ask(const struct asking *a)
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
-    if (a->version >= 13 && cluster_topic(&w.controller.cluster, a->topic))
-        topic.topic_id = world_id(&w, a->topic);
-    return world_send(&w, a->who, API_FETCH, a->version, &request);
+    if (a->version >= 13 && image_find_topic(&f.controller.image, a->topic))
+        topic.topic_id = api_fixture_topic_id(&f, a->topic);
+    return api_fixture_send(&f, a->client, API_FETCH, a->version, &request);
 }
 
 static const struct fetch_response_topic_partition *
-part(int who)
+partition_result(int client)
 {
-    const struct fetch_response *answer = world_answer(&w, who);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->session_id, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->responses_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->responses[0].partitions_count, 1);
-    return &answer->responses[0].partitions[0];
+    const struct fetch_response *response = api_fixture_response(&f, client);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->session_id, 0);
+    CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, 1);
+    return &response->responses[0].partitions[0];
 }
 
 static const struct fetch_response_topic_partition *
-fetch(const struct asking *a)
+fetch(const struct fetch_args *a)
 {
-    CU_ASSERT_EQUAL_FATAL(ask(a), API_ANSWERED);
-    return part(a->who);
+    CU_ASSERT_EQUAL_FATAL(send_fetch(a), API_RESPONDED);
+    return partition_result(a->client);
 }
 
 /* From the socket into the log, past the keeper and out again. */
 static void
-test_summed_once(void)
+test_crc_computed_once(void)
 {
     enum { RECORDS = 300 };
     set_up();
@@ -120,29 +121,29 @@ test_summed_once(void)
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
-        struct asking a = from(0);
-        struct bytes batch = world_batch(&builder, RECORDS, 1, codec);
-        (void)summed_bytes();
-        CU_ASSERT_EQUAL(world_produce(&w, 0, "t", batch, &a.offset), 0);
-        (void)store_service(w.store, true);
+        struct fetch_args a = from(0);
+        struct bytes batch = api_fixture_batch(&builder, RECORDS, 1, codec);
+        (void)crc_spy_take_bytes();
+        CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", batch, &a.offset), 0);
+        (void)log_manager_maintain(f.manager, true);
         CU_ASSERT_EQUAL(fetch(&a)->records.len, batch.len);
-        CU_ASSERT_EQUAL(summed_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
+        CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)batch.len - BATCH_AT_ATTRIBUTES);
     }
     tear_down();
 }
 
 /* Who waits for more than he takes would have the log read again and again. */
 static void
-test_wants_more_than_it_takes(void)
+test_min_bytes_above_max_bytes(void)
 {
     set_up();
     produce(3);
-    struct asking a = from(0);
+    struct fetch_args a = from(0);
     a.max_bytes = 1;
     a.min_bytes = INT32_MAX;
     a.wait_ms = 1000;
-    CU_ASSERT_EQUAL_FATAL(ask(&a), API_ANSWERED);
-    CU_ASSERT(part(0)->records.len > 0);
+    CU_ASSERT_EQUAL_FATAL(send_fetch(&a), API_RESPONDED);
+    CU_ASSERT(partition_result(0)->records.len > 0);
     tear_down();
 }
 
@@ -153,20 +154,21 @@ test_end_of_a_segment(void)
     enum { RECORDS = 30000, BATCHES = 8 };
     static const char *const settings[] = {"segment.bytes=1048576", NULL};
     set_up();
-    world_topic(&w, "rolled", 1, settings);
+    api_fixture_create_topic(&f, "rolled", 1, settings);
     for (int i = 0; i < BATCHES; i++)
         CU_ASSERT_EQUAL(
-            world_produce(&w, 0, "rolled", world_batch(&builder, RECORDS, 1, 0), NULL), 0);
-    struct asking a = from(0);
+            api_fixture_produce(&f, 0, "rolled", api_fixture_batch(&builder, RECORDS, 1, 0), NULL),
+            0);
+    struct fetch_args a = from(0);
     a.topic = "rolled";
     a.min_bytes = 1 << 20;
     a.partition_bytes = a.max_bytes;
     a.wait_ms = 1000;
-    CU_ASSERT_EQUAL_FATAL(ask(&a), API_ANSWERED);
-    int32_t length = part(0)->records.len;
+    CU_ASSERT_EQUAL_FATAL(send_fetch(&a), API_RESPONDED);
+    int32_t length = partition_result(0)->records.len;
     CU_ASSERT(length > 0 && length < a.min_bytes);
     a.offset = (BATCHES - 1) * RECORDS;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     tear_down();
 }
 
@@ -194,7 +196,7 @@ test_versions(void)
     produce(3);
     produce(4);
     for (int16_t version = 4; version <= 16; version++) {
-        struct asking a = from(0);
+        struct fetch_args a = from(0);
         a.version = version;
         const struct fetch_response_topic_partition *p = fetch(&a);
         CU_ASSERT_EQUAL(p->error_code, 0);
@@ -205,7 +207,7 @@ test_versions(void)
         CU_ASSERT_EQUAL(first, 0);
         CU_ASSERT_EQUAL(next, 7);
     }
-    struct asking a = from(5); /* inside the second batch */
+    struct fetch_args a = from(5); /* inside the second batch */
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(first, 3);
     CU_ASSERT_EQUAL(next, 7);
@@ -219,7 +221,7 @@ test_limits(void)
     set_up();
     for (int i = 0; i < 10; i++)
         produce(20);
-    struct asking a = from(0);
+    struct fetch_args a = from(0);
     a.partition_bytes = 1;
     range_of(&fetch(&a)->records, &first, &next);
     CU_ASSERT_EQUAL(next, 20);
@@ -245,38 +247,38 @@ test_later_partitions_stay_empty(void)
 {
     set_up();
     produce(20);
-    struct produce_request_topic_partition row = {1, world_batch(&builder, 20, 1, 0)};
-    struct produce_request_topic to = {"t", &row, 1};
+    struct produce_request_topic_partition entry = {1, api_fixture_batch(&builder, 20, 1, 0)};
+    struct produce_request_topic to = {"t", &entry, 1};
     struct produce_request put = {NULL, 1, 1000, &to, 1};
-    world_call(&w, 0, API_PRODUCE, 9, &put);
-    struct fetch_request_topic_partition rows[] = {{.partition = 0,
-                                                       .current_leader_epoch = -1,
-                                                       .last_fetched_epoch = -1,
-                                                       .partition_max_bytes = 1 << 20},
+    api_fixture_call(&f, 0, API_PRODUCE, 9, &put);
+    struct fetch_request_topic_partition entries[] = {{.partition = 0,
+                                                          .current_leader_epoch = -1,
+                                                          .last_fetched_epoch = -1,
+                                                          .partition_max_bytes = 1 << 20},
         {.partition = 1,
             .current_leader_epoch = -1,
             .last_fetched_epoch = -1,
             .partition_max_bytes = 1 << 20}};
-    struct fetch_request_topic topic = {.topic = "t", .partitions = rows, .partitions_count = 2};
+    struct fetch_request_topic topic = {.topic = "t", .partitions = entries, .partitions_count = 2};
     struct fetch_request request = {.replica_id = -1,
         .max_bytes = 1,
         .session_epoch = -1,
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
-    const struct fetch_response *answer = world_call(&w, 0, API_FETCH, 11, &request);
-    const struct fetch_response_topic_partition *p = answer->responses[0].partitions;
+    const struct fetch_response *response = api_fixture_call(&f, 0, API_FETCH, 11, &request);
+    const struct fetch_response_topic_partition *p = response->responses[0].partitions;
     CU_ASSERT(p[0].records.len > 0);
     CU_ASSERT_EQUAL(p[1].records.len, 0);
     CU_ASSERT_EQUAL(p[1].high_watermark, 20);
     request.max_bytes = 1 << 20;
-    answer = world_call(&w, 0, API_FETCH, 11, &request);
-    CU_ASSERT(answer->responses[0].partitions[1].records.len > 0);
+    response = api_fixture_call(&f, 0, API_FETCH, 11, &request);
+    CU_ASSERT(response->responses[0].partitions[1].records.len > 0);
     tear_down();
 }
 
 static int16_t
-code_of(const struct asking *a)
+code_of(const struct fetch_args *a)
 {
     const struct fetch_response_topic_partition *p = fetch(a);
     CU_ASSERT_EQUAL(p->error_code != 0, p->high_watermark == -1);
@@ -284,13 +286,13 @@ code_of(const struct asking *a)
 }
 
 static void
-test_refuses(void)
+test_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
     set_up();
-    world_topic(&w, "closed", 1, closed);
+    api_fixture_create_topic(&f, "closed", 1, closed);
     produce(3);
-    struct asking a = from(4);
+    struct fetch_args a = from(4);
     a.wait_ms = 1000;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_OFFSET_OUT_OF_RANGE);
     a.offset = -1;
@@ -308,7 +310,7 @@ test_refuses(void)
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_UNKNOWN_LEADER_EPOCH);
     a = from(0);
     a.topic = "closed";
-    a.who = 1;
+    a.client = 1;
     CU_ASSERT_EQUAL(code_of(&a), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     tear_down();
 }
@@ -320,51 +322,53 @@ test_too_many(void)
     enum { MANY = 100000 };
     set_up();
     struct fetch_request_topic_partition *parts = calloc(MANY, sizeof *parts);
-    struct list_offsets_request_topic_partition *places = calloc(MANY, sizeof *places);
-    CU_ASSERT_FATAL(parts && places);
+    struct list_offsets_request_topic_partition *offsets = calloc(MANY, sizeof *offsets);
+    CU_ASSERT_FATAL(parts && offsets);
     for (int i = 0; i < MANY; i++)
-        parts[i].current_leader_epoch = places[i].current_leader_epoch = -1;
+        parts[i].current_leader_epoch = offsets[i].current_leader_epoch = -1;
     struct fetch_request_topic topic = {.topic = "t", .partitions = parts};
     struct fetch_request request = {
         .replica_id = -1, .session_epoch = -1, .topics = &topic, .topics_count = 1, .rack_id = ""};
     topic.partitions_count = MANY;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_FETCH, 12, &request), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "100000 partitions"));
     topic.partitions_count = 900;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_FETCH, 12, &request), API_ANSWERED);
-    struct list_offsets_request_topic wanted = {
-        .name = "t", .partitions = places, .partitions_count = MANY};
-    struct list_offsets_request ask = {.replica_id = -1, .topics = &wanted, .topics_count = 1};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_LIST_OFFSETS, 7, &ask), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 12, &request), API_RESPONDED);
+    struct list_offsets_request_topic requested = {
+        .name = "t", .partitions = offsets, .partitions_count = MANY};
+    struct list_offsets_request list_request = {
+        .replica_id = -1, .topics = &requested, .topics_count = 1};
+    CU_ASSERT_EQUAL(
+        api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &list_request), -BUS_ERR_INVALID_REQUEST);
     free(parts);
-    free(places);
+    free(offsets);
     tear_down();
 }
 
 static void
-test_whole_request_refused(void)
+test_whole_request_rejected(void)
 {
     set_up();
     struct fetch_request request = {.replica_id = 3, .session_epoch = -1, .rack_id = ""};
-    const struct fetch_response *answer = world_call(&w, 0, API_FETCH, 12, &request);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_REPLICA_NOT_AVAILABLE);
+    const struct fetch_response *response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_REPLICA_NOT_AVAILABLE);
     request = (struct fetch_request){
         .replica_id = -1, .session_id = 5, .session_epoch = 2, .rack_id = ""};
-    answer = world_call(&w, 0, API_FETCH, 12, &request);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_FETCH_SESSION_ID_NOT_FOUND);
+    response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_FETCH_SESSION_ID_NOT_FOUND);
     request = (struct fetch_request){
         .replica_id = -1, .isolation_level = 3, .session_epoch = -1, .rack_id = ""};
-    answer = world_call(&w, 0, API_FETCH, 12, &request);
-    CU_ASSERT_EQUAL(answer->error_code, BUS_ERR_INVALID_REQUEST);
+    response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
     /* Old versions have no room for such an error; "nothing there" would be a lie. */
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_FETCH, 6, &request), -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 6, &request), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     request.isolation_level = 0;
     request.max_wait_ms = 1000;
     request.min_bytes = 1;
-    answer = world_call(&w, 0, API_FETCH, 12, &request);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->responses_count, 0);
+    response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->responses_count, 0);
     tear_down();
 }
 
@@ -373,7 +377,7 @@ test_divergence(void)
 {
     set_up();
     produce(3);
-    struct asking a = from(5);
+    struct fetch_args a = from(5);
     a.wait_ms = 1000;
     a.last_epoch = 0;
     const struct fetch_response_topic_partition *p = fetch(&a);
@@ -399,9 +403,10 @@ test_zstd_for_old_clients(void)
 {
     set_up();
     produce(1);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 300, 1, CODEC_ZSTD), NULL), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 300, 1, CODEC_ZSTD), NULL), 0);
     produce(1);
-    struct asking a = from(301);
+    struct fetch_args a = from(301);
     a.version = 9;
     CU_ASSERT_EQUAL(fetch(&a)->error_code, 0);
     a.offset = 1;
@@ -422,18 +427,18 @@ test_times_out(void)
 {
     set_up();
     produce(3);
-    struct asking a = from(3);
+    struct fetch_args a = from(3);
     CU_ASSERT_EQUAL(fetch(&a)->records.len, 0);
     a.wait_ms = 500;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    CU_ASSERT(w.armed_ms > w.mono_ms && w.armed_ms <= w.mono_ms + 500);
-    world_pass(&w, 499);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    world_pass(&w, 1);
-    CU_ASSERT_EQUAL(part(0)->error_code, 0);
-    CU_ASSERT_EQUAL(part(0)->records.len, 0);
-    CU_ASSERT_EQUAL(part(0)->high_watermark, 3);
-    CU_ASSERT_EQUAL(w.armed_ms, -1);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    CU_ASSERT(f.armed_ms > f.mono_ms && f.armed_ms <= f.mono_ms + 500);
+    api_fixture_advance(&f, 499);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL(partition_result(0)->error_code, 0);
+    CU_ASSERT_EQUAL(partition_result(0)->records.len, 0);
+    CU_ASSERT_EQUAL(partition_result(0)->high_watermark, 3);
+    CU_ASSERT_EQUAL(f.armed_ms, -1);
     tear_down();
 }
 
@@ -441,14 +446,14 @@ static void
 test_longest_wait(void)
 {
     set_up();
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "fetch.max.wait.ms", "300"), 0);
-    struct asking a = from(0);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&f.static_settings, "fetch.max.wait.ms", "300"), 0);
+    struct fetch_args a = from(0);
     a.wait_ms = 5000;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    world_pass(&w, 299);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    world_pass(&w, 1);
-    CU_ASSERT_EQUAL(part(0)->records.len, 0);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    api_fixture_advance(&f, 299);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL(partition_result(0)->records.len, 0);
     tear_down();
 }
 
@@ -457,13 +462,13 @@ test_wakes(void)
 {
     int64_t first, next;
     set_up();
-    struct asking a = from(0);
-    a.who = 1;
+    struct fetch_args a = from(0);
+    a.client = 1;
     a.wait_ms = 5000;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     produce(2);
-    world_pass(&w, 10);
-    range_of(&part(1)->records, &first, &next);
+    api_fixture_advance(&f, 10);
+    range_of(&partition_result(1)->records, &first, &next);
     CU_ASSERT_EQUAL(first, 0);
     CU_ASSERT_EQUAL(next, 2);
     tear_down();
@@ -471,31 +476,31 @@ test_wakes(void)
 
 /** Who has looked for long rests for longer, whatever he is told meanwhile. */
 static void
-test_rests(void)
+test_backs_off(void)
 {
     set_up();
-    struct asking a = from(0);
-    a.who = 1;
+    struct fetch_args a = from(0);
+    a.client = 1;
     a.wait_ms = 100000;
-    w.mono_step_ms = 20;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    world_pass(&w, 0);
-    w.mono_step_ms = 0;
+    f.mono_step_ms = 20;
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    api_fixture_advance(&f, 0);
+    f.mono_step_ms = 0;
     produce(2);
-    world_pass(&w, 10);
-    CU_ASSERT_EQUAL(w.peers[1].answers, 0);
-    world_pass(&w, 100 * 50);
-    CU_ASSERT_EQUAL(w.peers[1].answers, 1);
+    api_fixture_advance(&f, 10);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, 0);
+    api_fixture_advance(&f, 100 * 50);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, 1);
 
     /* A look that took nothing, just when a ms ended. */
     a.offset = 2;
-    w.mono_step_ms = 1;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    world_pass(&w, 0);
-    w.mono_step_ms = 0;
+    f.mono_step_ms = 1;
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    api_fixture_advance(&f, 0);
+    f.mono_step_ms = 0;
     produce(1);
-    world_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.peers[1].answers, 1);
+    api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, 1);
     tear_down();
 }
 
@@ -504,22 +509,22 @@ test_min_bytes(void)
 {
     set_up();
     produce(1);
-    struct asking a = from(0);
-    a.who = 1;
+    struct fetch_args a = from(0);
+    a.client = 1;
     a.wait_ms = 5000;
     int32_t one = (fetch(&a)->records).len;
     a.min_bytes = 3 * one;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
     produce(1);
-    world_pass(&w, 10);
-    CU_ASSERT_EQUAL(w.peers[1].answers, 0);
+    api_fixture_advance(&f, 10);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, 0);
     produce(1);
-    world_pass(&w, 10);
-    CU_ASSERT_EQUAL(part(1)->records.len, 3 * one);
+    api_fixture_advance(&f, 10);
+    CU_ASSERT_EQUAL(partition_result(1)->records.len, 3 * one);
     a.min_bytes = 4 * one;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    world_pass(&w, 5000);
-    CU_ASSERT_EQUAL(part(1)->records.len, 3 * one);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    api_fixture_advance(&f, 5000);
+    CU_ASSERT_EQUAL(partition_result(1)->records.len, 3 * one);
     a.min_bytes = 0;
     a.offset = 3;
     CU_ASSERT_EQUAL(fetch(&a)->records.len, 0);
@@ -531,14 +536,14 @@ test_durable(void)
 {
     set_up();
     produce(2);
-    struct asking a = from(0);
+    struct fetch_args a = from(0);
     a.isolation = 2;
     a.wait_ms = 5000;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    CU_ASSERT_EQUAL(store_flush(w.store), 0);
-    world_pass(&w, 10);
-    CU_ASSERT(part(0)->records.len > 0);
-    CU_ASSERT_EQUAL(part(0)->last_stable_offset, 2);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    api_fixture_advance(&f, 10);
+    CU_ASSERT(partition_result(0)->records.len > 0);
+    CU_ASSERT_EQUAL(partition_result(0)->last_stable_offset, 2);
     a.isolation = 1;
     CU_ASSERT_EQUAL(fetch(&a)->aborted_transactions_count, 0);
     a.isolation = 0;
@@ -550,18 +555,19 @@ static void
 test_ends_early(void)
 {
     set_up();
-    struct asking a = from(0);
+    struct fetch_args a = from(0);
     a.wait_ms = 5000;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    api_peer_gone(w.api, &w.peers[0].peer);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    CU_ASSERT_EQUAL(w.armed_ms, -1);
-    a.who = 1;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&w.controller, &command), 0);
-    world_pass(&w, 10);
-    CU_ASSERT_EQUAL(part(1)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    api_session_closed(f.api, &f.clients[0].session);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    CU_ASSERT_EQUAL(f.armed_ms, -1);
+    a.client = 1;
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    api_fixture_advance(&f, 10);
+    CU_ASSERT_EQUAL(partition_result(1)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();
 }
 
@@ -584,18 +590,19 @@ map_writer(struct shm_partition *view)
 {
     struct attach_partition_request request = {
         .topic_name = "t", .access = 2, .layout_version = SHM_LAYOUT_VERSION};
-    const struct attach_partition_response *answer =
-        world_call(&w, 2, API_ATTACH_PARTITION, 0, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->error_code, 0);
-    int *fds = w.peers[2].answer.fds;
+    const struct attach_partition_response *response =
+        api_fixture_call(&f, 2, API_ATTACH_PARTITION, 0, &request);
+    CU_ASSERT_EQUAL_FATAL(response->error_code, 0);
+    int *fds = f.clients[2].response.fds;
     struct shm_partition_fds pages = {fds[0], fds[1]};
     struct shm_source source = {.open = no_source};
     struct shm_segment *segment;
-    CU_ASSERT_EQUAL_FATAL(shm_partition_init(view, pages, true, answer->topic_id.b, 0, source), 0);
     CU_ASSERT_EQUAL_FATAL(
-        shm_segment_open(fds[4], (size_t)answer->segments[0].reserved_bytes, true, &segment), 0);
-    segment->seq = answer->segments[0].seq;
-    segment->base_offset = answer->segments[0].base_offset;
+        shm_partition_init(view, pages, true, response->topic_id.b, 0, source), 0);
+    CU_ASSERT_EQUAL_FATAL(
+        shm_segment_open(fds[4], (size_t)response->segments[0].reserved_bytes, true, &segment), 0);
+    segment->seq = response->segments[0].seq;
+    segment->base_offset = response->segments[0].base_offset;
     segment->next_offset = -1;
     shm_partition_add(view, segment);
     fds[0] = fds[1] = fds[4] = -1;
@@ -609,16 +616,16 @@ append_directly_to_parked_fetches(void)
     map_writer(&view);
     for (int i = 0; i < 50; i++) {
         struct append_result result;
-        struct asking a = from(i);
+        struct fetch_args a = from(i);
         a.wait_ms = 5000; /* of a clock that stands still */
-        CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-        struct bytes batch = world_batch(&builder, 1, 1, 0);
+        CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+        struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
         struct append_batch append = {
-            .bytes = batch.data, .size_bytes = (size_t)batch.len, .offsets = 1};
+            .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = 1};
         CU_ASSERT_EQUAL(
             shm_append(&view, &append, clock_mono_ns() + INT64_C(10000000000), &result), 0);
-        world_await(&w, 0);
-        CU_ASSERT_EQUAL(part(0)->high_watermark, i + 1);
+        api_fixture_await(&f, 0);
+        CU_ASSERT_EQUAL(partition_result(0)->high_watermark, i + 1);
     }
     shm_partition_fini(&view);
 }
@@ -626,56 +633,57 @@ append_directly_to_parked_fetches(void)
 static void
 test_direct_producer_wakes(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 2, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     append_directly_to_parked_fetches();
     tear_down();
 }
 
 static void
-test_flusher_answers(void)
+test_flusher_responses(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 2, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     for (int i = 0; i < 20; i++) {
-        struct produce_request_topic_partition row = {0, world_batch(&builder, 1, 1, 0)};
-        struct produce_request_topic to = {"t", &row, 1};
+        struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
+        struct produce_request_topic to = {"t", &entry, 1};
         struct produce_request put = {NULL, -1, 30000, &to, 1};
         int parked = 0;
-        for (int who = 0; who < WORLD_PEERS; who++)
-            parked += world_send(&w, who, API_PRODUCE, 9, &put) == API_PARKED;
+        for (int client = 0; client < API_FIXTURE_CLIENTS; client++)
+            parked += api_fixture_send(&f, client, API_PRODUCE, 9, &put) == API_PARKED;
         CU_ASSERT(parked > 0);
-        for (int who = 0; who < WORLD_PEERS; who++) {
-            world_await(&w, who);
-            const struct produce_response *answer = world_answer(&w, who);
-            CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-            CU_ASSERT_EQUAL(answer->responses[0].partition_responses[0].error_code, 0);
-            CU_ASSERT_EQUAL(
-                answer->responses[0].partition_responses[0].base_offset, WORLD_PEERS * i + who);
+        for (int client = 0; client < API_FIXTURE_CLIENTS; client++) {
+            api_fixture_await(&f, client);
+            const struct produce_response *response = api_fixture_response(&f, client);
+            CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+            CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code, 0);
+            CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].base_offset,
+                API_FIXTURE_CLIENTS * i + client);
         }
     }
     tear_down();
 }
 
 static void
-test_deletion_tells_waiters(void)
+test_deletion_wakes_waiters(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 2, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 2, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
-    struct asking a = from(0);
+    struct fetch_args a = from(0);
     a.wait_ms = 5000;
-    CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-    struct produce_request_topic_partition row = {0, world_batch(&builder, 1, 1, 0)};
-    struct produce_request_topic to = {"t", &row, 1};
+    CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+    struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
+    struct produce_request_topic to = {"t", &entry, 1};
     struct produce_request put = {NULL, -1, 30000, &to, 1};
-    world_send(&w, 1, API_PRODUCE, 9, &put); /* its flush may be out when the topic goes */
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&w.controller, &command), 0);
-    world_await(&w, 0);
-    world_await(&w, 1);
+    api_fixture_send(&f, 1, API_PRODUCE, 9, &put); /* its flush may be out when the topic goes */
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    api_fixture_await(&f, 0);
+    api_fixture_await(&f, 1);
     tear_down();
 }
 
@@ -683,15 +691,15 @@ test_deletion_tells_waiters(void)
 
 enum { IDLE_FETCHES = 400 };
 
-static struct api_peer idle_sessions[IDLE_FETCHES];
+static struct session idle_sessions[IDLE_FETCHES];
 static request_handler *fetch_wake;
 static int idle_runs, idle_responses;
 
 static void
-count_response(struct api_peer *session, struct api_answer *response)
+count_response(struct session *session, struct encoded_response *response)
 {
     (void)session;
-    api_answer_fini(response);
+    encoded_response_fini(response);
     idle_responses++;
 }
 
@@ -710,7 +718,7 @@ run_loop_until(const int *counter, int target)
 {
     int64_t deadline_ms = clock_mono_ms() + 60000;
     while (*counter < target && clock_mono_ms() < deadline_ms)
-        loop_turn(w.loop);
+        loop_run_once(f.loop);
     CU_ASSERT_FATAL(*counter >= target);
 }
 
@@ -718,7 +726,7 @@ run_loop_until(const int *counter, int target)
 static void
 set_up_idle_fetches(void)
 {
-    static const struct api_peer_ops ops = {.answer = count_response};
+    static const struct session_ops ops = {.respond = count_response};
     struct fetch_request_topic_partition partition = {
         .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 1 << 20};
     struct fetch_request_topic topic = {
@@ -733,21 +741,21 @@ set_up_idle_fetches(void)
         .rack_id = ""};
     struct request_header header = {.api_key = API_FETCH, .api_version = 12, .client_id = "idle"};
     struct buf frame;
-    world_init_threads(&w);
-    const struct api_peer new_session = w.peers[0].peer;
-    world_topic(&w, "t", 2, NULL);
-    world_topic(&w, "idle", 1, NULL);
+    api_fixture_init_threads(&f);
+    const struct session new_session = f.clients[0].session;
+    api_fixture_create_topic(&f, "t", 2, NULL);
+    api_fixture_create_topic(&f, "idle", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
     buf_init(&frame);
     request_header_encode(&frame, api_find(API_FETCH), &header);
     CU_ASSERT_EQUAL_FATAL(wire_encode(api_find(API_FETCH)->request, 12, &request, &frame), 0);
     for (int i = 0; i < IDLE_FETCHES; i++) {
-        struct api_peer *session = &idle_sessions[i];
+        struct session *session = &idle_sessions[i];
         *session = new_session;
         session->ops = &ops;
-        CU_ASSERT_EQUAL_FATAL(api_dispatch(w.api, session, frame.data, frame.length), API_PARKED);
-        fetch_wake = session->request->wake;
-        session->request->wake = count_run;
+        CU_ASSERT_EQUAL_FATAL(api_dispatch(f.api, session, frame.data, frame.length), API_PARKED);
+        fetch_wake = session->requests->wake;
+        session->requests->wake = count_run;
     }
     buf_fini(&frame);
     /* Each fetch runs once more when the append watcher has started to watch the partition. */
@@ -761,10 +769,11 @@ static void
 tear_down_idle_fetches(void)
 {
     CU_ASSERT_EQUAL(idle_runs, 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "idle", world_batch(&builder, 1, 1, 0), NULL), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "idle", api_fixture_batch(&builder, 1, 1, 0), NULL), 0);
     run_loop_until(&idle_responses, IDLE_FETCHES);
     for (int i = 0; i < IDLE_FETCHES; i++)
-        api_peer_gone(w.api, &idle_sessions[i]);
+        api_session_closed(f.api, &idle_sessions[i]);
     tear_down();
 }
 
@@ -773,16 +782,17 @@ test_produce_wakes_only_its_partition(void)
 {
     set_up_idle_fetches();
     for (int i = 0; i < 20; i++) {
-        struct produce_request_topic_partition partition = {0, world_batch(&builder, 1, 1, 0)};
+        struct produce_request_topic_partition partition = {
+            0, api_fixture_batch(&builder, 1, 1, 0)};
         struct produce_request_topic topic = {"t", &partition, 1};
         struct produce_request request = {NULL, -1, 30000, &topic, 1};
-        struct asking a = from(i);
+        struct fetch_args a = from(i);
         a.wait_ms = 5000;
-        CU_ASSERT_EQUAL(ask(&a), API_PARKED);
-        world_send(&w, 1, API_PRODUCE, 9, &request);
-        world_await(&w, 0);
-        world_await(&w, 1); /* after the flush */
-        CU_ASSERT_EQUAL(part(0)->high_watermark, i + 1);
+        CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
+        api_fixture_send(&f, 1, API_PRODUCE, 9, &request);
+        api_fixture_await(&f, 0);
+        api_fixture_await(&f, 1); /* after the flush */
+        CU_ASSERT_EQUAL(partition_result(0)->high_watermark, i + 1);
     }
     tear_down_idle_fetches();
 }
@@ -797,26 +807,26 @@ test_direct_append_wakes_only_its_partition(void)
 
 static const struct unit_case cases[] = {
     {"gives records in every version", test_versions},
-    {"gives what was produced without a second look at its CRC", test_summed_once},
+    {"gives what was produced without a second look at its CRC", test_crc_computed_once},
     {"keeps to limits, but gives one batch in any case", test_limits},
-    {"waits for no more than would be taken", test_wants_more_than_it_takes},
+    {"waits for no more than would be taken", test_min_bytes_above_max_bytes},
     {"nor at the end of a segment", test_end_of_a_segment},
     {"leaves later partitions empty when nothing fits", test_later_partitions_stay_empty},
-    {"refuses what is not there or not allowed, at once", test_refuses},
-    {"refuses sessions, followers and unknown isolation", test_whole_request_refused},
+    {"refuses what is not there or not allowed, at once", test_rejects},
+    {"refuses sessions, followers and unknown isolation", test_whole_request_rejected},
     {"refuses to look for more partitions than there are", test_too_many},
     {"tells a reader that its log was cut off", test_divergence},
     {"gives no zstd to clients that do not know it", test_zstd_for_old_clients},
     {"waits as long as it is told", test_times_out},
     {"but no longer than fetch.max.wait.ms", test_longest_wait},
     {"answers when records come", test_wakes},
-    {"but rests when looking takes long", test_rests},
+    {"but rests when looking takes long", test_backs_off},
     {"waits for min.bytes", test_min_bytes},
     {"waits for stable storage with read_durable", test_durable},
     {"ends with the peer or the topic", test_ends_early},
     {"is told of records that were appended in place", test_direct_producer_wakes},
-    {"acks=all is answered after the flusher", test_flusher_answers},
-    {"deletion reaches those who wait", test_deletion_tells_waiters},
+    {"acks=all is answered after the flusher", test_flusher_responses},
+    {"deletion reaches those who wait", test_deletion_wakes_waiters},
     {"a produced append and its flush run no request parked on another partition",
         test_produce_wakes_only_its_partition},
     {"a direct append runs no request parked on another partition",

@@ -9,9 +9,9 @@
 
 #include <string.h>
 
-enum { DAMAGES = 60 }; /* of each frame */
+enum { MUTATIONS = 60 }; /* of each frame */
 
-static struct world w;
+static struct api_fixture f;
 
 static uint32_t
 next_random(uint32_t *state)
@@ -36,21 +36,21 @@ encode(struct buf *frame, const struct api_info *api, int16_t version, const voi
 static void
 offer(const uint8_t *bytes, size_t n)
 {
-    struct world_peer *p = &w.peers[0];
-    api_answer_fini(&p->answer);
-    p->answers = 0;
-    int outcome = api_dispatch(w.api, &p->peer, bytes, n);
-    CU_ASSERT_EQUAL(p->answers, outcome == API_ANSWERED ? 1 : 0);
-    CU_ASSERT(outcome < 0 || outcome == API_ANSWERED || outcome == API_PARKED);
-    CU_ASSERT_EQUAL(p->peer.request != NULL, outcome == API_PARKED);
-    api_peer_gone(w.api, &p->peer);
-    CU_ASSERT_PTR_NULL(p->peer.request);
+    struct api_fixture_client *p = &f.clients[0];
+    encoded_response_fini(&p->response);
+    p->response_count = 0;
+    int rc = api_dispatch(f.api, &p->session, bytes, n);
+    CU_ASSERT_EQUAL(p->response_count, rc == API_RESPONDED ? 1 : 0);
+    CU_ASSERT(rc < 0 || rc == API_RESPONDED || rc == API_PARKED);
+    CU_ASSERT_EQUAL(p->session.requests != NULL, rc == API_PARKED);
+    api_session_closed(f.api, &p->session);
+    CU_ASSERT_PTR_NULL(p->session.requests);
 }
 
 static void
-offer_damaged(struct buf *frame, uint32_t *random)
+offer_corrupt(struct buf *frame, uint32_t *random)
 {
-    for (int i = 0; i < DAMAGES; i++) {
+    for (int i = 0; i < MUTATIONS; i++) {
         uint32_t at = next_random(random) % (uint32_t)frame->length;
         uint8_t before = frame->data[at];
         frame->data[at] = (uint8_t)next_random(random);
@@ -60,7 +60,7 @@ offer_damaged(struct buf *frame, uint32_t *random)
 }
 
 static void
-offer_all(enum filled how, bool damaged)
+offer_all(enum fill_mode how, bool corrupt)
 {
     struct buf frame;
     struct arena arena;
@@ -69,12 +69,12 @@ offer_all(enum filled how, bool damaged)
     arena_init(&arena, 16 << 20);
     for (size_t i = 0; i < api_table_count; i++) {
         const struct api_info *api = &api_table[i];
-        void *message = filled_new(api->request, how, &arena);
+        void *message = message_fill(api->request, how, &arena);
         CU_ASSERT_PTR_NOT_NULL_FATAL(message);
         for (int16_t version = api->min; version <= api->max; version++) {
             encode(&frame, api, version, message);
-            if (damaged)
-                offer_damaged(&frame, &random);
+            if (corrupt)
+                offer_corrupt(&frame, &random);
             else
                 offer(frame.data, frame.length);
         }
@@ -88,39 +88,39 @@ static void
 check_alive(void)
 {
     struct metadata_request request = {.topics_count = -1};
-    const struct metadata_response *answer = world_call(&w, 0, API_METADATA, 9, &request);
-    CU_ASSERT_EQUAL(answer->brokers_count, 1);
+    const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 9, &request);
+    CU_ASSERT_EQUAL(response->brokers_count, 1);
 }
 
 static void
 test_strange_values(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
-    offer_all(FILLED_FULL, false);
-    offer_all(FILLED_EMPTY, false);
-    offer_all(FILLED_NULL, false);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    offer_all(FILL_FULL, false);
+    offer_all(FILL_EMPTY, false);
+    offer_all(FILL_NULL, false);
     check_alive();
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_damaged_frames(void)
+test_corrupt_frames(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
-    offer_all(FILLED_FULL, true);
-    offer_all(FILLED_EMPTY, true);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
+    offer_all(FILL_FULL, true);
+    offer_all(FILL_EMPTY, true);
     check_alive();
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* A parked request is paid for by its peer, and one too many ends the connection. */
 static void
 test_parking_is_charged(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     struct fetch_request_topic_partition partition = {
         .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 100};
     struct fetch_request_topic topic = {.topic = "t", .partitions = &partition};
@@ -133,20 +133,20 @@ test_parking_is_charged(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = 1;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_FETCH, 11, &request), API_PARKED);
-    CU_ASSERT(w.peers[0].quota.used[QUOTA_BYTES] > 0);
-    world_pass(&w, 100);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 1);
-    CU_ASSERT_EQUAL(w.peers[0].quota.used[QUOTA_BYTES], 0);
-    quota_limit(&w.peers[0].quota, QUOTA_BYTES, 10, BROKER_CLIENT_MAX_BYTES);
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_FETCH, 11, &request), -BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(w.peers[0].quota.used[QUOTA_BYTES], 0);
-    world_fini(&w);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 11, &request), API_PARKED);
+    CU_ASSERT(f.clients[0].limits.used[RESOURCE_BYTES] > 0);
+    api_fixture_advance(&f, 100);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
+    CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_BYTES], 0);
+    resource_limit_set(&f.clients[0].limits, RESOURCE_BYTES, 10, BROKER_CLIENT_MAX_BYTES);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 11, &request), -BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_EQUAL(f.clients[0].limits.used[RESOURCE_BYTES], 0);
+    api_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
     {"survives strange values in every API", test_strange_values},
-    {"survives damaged frames of every API", test_damaged_frames},
+    {"survives damaged frames of every API", test_corrupt_frames},
     {"charges what waits to its peer", test_parking_is_charged},
     {NULL, NULL},
 };

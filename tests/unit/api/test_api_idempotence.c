@@ -9,28 +9,28 @@
 
 #include <string.h>
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 /** Creates the producer trackers again after producings_free(), and hands them to the api. */
 static int
 recreate_trackers(void)
 {
-    const struct producer_tracker_options options = {.clock = &w.clock,
-        .tasks = w.broker.tasks,
-        .controller = &w.controller,
-        .store = w.store,
-        .flusher = w.flusher};
-    int rc = producings_new(&options, &w.broker.producings);
-    w.api->wiring.producings = w.broker.producings;
+    const struct producer_tracker_options options = {.clock = &f.clock,
+        .tasks = f.broker.tasks,
+        .controller = &f.controller,
+        .manager = f.manager,
+        .flusher = f.flusher};
+    int rc = trackers_new(&options, &f.broker.trackers);
+    f.api->deps.trackers = f.broker.trackers;
     return rc;
 }
 
 static void
 set_up(const char *const *settings)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
 }
 
@@ -38,7 +38,7 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static struct init_producer_id_response
@@ -46,14 +46,14 @@ init_id(const char *transactional_id)
 {
     struct init_producer_id_request request = {
         .transactional_id = transactional_id, .producer_id = -1, .producer_epoch = -1};
-    return *(struct init_producer_id_response *)world_call(
-        &w, 0, API_INIT_PRODUCER_ID, 4, &request);
+    return *(struct init_producer_id_response *)api_fixture_call(
+        &f, 0, API_INIT_PRODUCER_ID, 4, &request);
 }
 
 static struct bytes
-make(int64_t id, int16_t epoch, int32_t sequence, int count)
+make_batch(int64_t id, int16_t epoch, int32_t sequence, int count)
 {
-    struct bytes batch = world_batch(&builder, count, 1, 0);
+    struct bytes batch = api_fixture_batch(&builder, count, 1, 0);
     const void *bytes;
     size_t size;
     builder_set_producer(&builder, id, epoch, sequence);
@@ -66,20 +66,20 @@ make(int64_t id, int16_t epoch, int32_t sequence, int count)
 static int16_t
 produce(int64_t id, int16_t epoch, int32_t sequence, int count, int64_t *offset)
 {
-    return world_produce(&w, 0, "t", make(id, epoch, sequence, count), offset);
+    return api_fixture_produce(&f, 0, "t", make_batch(id, epoch, sequence, count), offset);
 }
 
 /** As a direct producer does it: busd is not asked. */
 static void
 append(int64_t id, int32_t sequence, int count)
 {
-    struct open_log *log;
+    struct cached_log *log;
     struct append_result result;
-    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    struct bytes batch = make(id, 0, sequence, count);
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    struct bytes batch = make_batch(id, 0, sequence, count);
     struct append_batch one = {
-        .bytes = batch.data, .size_bytes = (size_t)batch.len, .offsets = (uint32_t)count};
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
+        .bytes = batch.data, .size_bytes = (size_t)batch.len, .offset_count = (uint32_t)count};
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
     CU_ASSERT_EQUAL_FATAL(log_append(log->log, &one, 1000, &result), LOG_APPENDED);
 }
 
@@ -89,17 +89,17 @@ test_ids(void)
     set_up(NULL);
     int64_t last = -1;
     for (int i = 0; i < 1003; i++) {
-        struct init_producer_id_response answer = init_id(NULL);
-        CU_ASSERT_EQUAL_FATAL(answer.error_code, 0);
-        CU_ASSERT_EQUAL(answer.producer_epoch, 0);
-        CU_ASSERT_TRUE_FATAL(answer.producer_id > last);
-        last = answer.producer_id;
+        struct init_producer_id_response response = init_id(NULL);
+        CU_ASSERT_EQUAL_FATAL(response.error_code, 0);
+        CU_ASSERT_EQUAL(response.producer_epoch, 0);
+        CU_ASSERT_TRUE_FATAL(response.producer_id > last);
+        last = response.producer_id;
     }
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_TRUE(init_id(NULL).producer_id > last);
-    struct init_producer_id_response refused = init_id("mine");
-    CU_ASSERT_EQUAL(refused.error_code, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(refused.producer_id, -1);
+    struct init_producer_id_response rejected = init_id("mine");
+    CU_ASSERT_EQUAL(rejected.error_code, BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(rejected.producer_id, -1);
     tear_down();
 }
 
@@ -149,16 +149,16 @@ test_restart(void)
     set_up(NULL);
     for (int i = 0; i < 7; i++)
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
-    world_restart(&w);
+    api_fixture_restart(&f);
     append(6, 0, 1);
     for (int i = 2; i < 7; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, &offset), 0);
         CU_ASSERT_EQUAL(offset, i);
     }
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
-    producings_free(&w.broker.producings);
-    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
+    CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
+    trackers_free(&f.broker.trackers);
+    CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* from the log alone */
     CU_ASSERT_EQUAL(offset, 6);
@@ -172,16 +172,16 @@ static void
 test_records_deleted(void)
 {
     int64_t start, offset;
-    struct open_log *log;
+    struct cached_log *log;
     set_up(NULL);
     for (int i = 0; i < 3; i++)
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
-    world_pass(&w, 6000);
-    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
-    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    api_fixture_advance(&f, 6000);
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_delete_records(log->log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, 3);
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce(5, 0, 2, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 2);
     CU_ASSERT_EQUAL(produce(5, 0, 4, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
@@ -191,39 +191,39 @@ test_records_deleted(void)
 
 /** What LMDB has of the partition, while busd is away. */
 static void
-save_by_hand(const struct producers *state, int64_t end_offset, int64_t durable_offset)
+save_by_hand(const struct producer_state *state, int64_t end_offset, int64_t durable_offset)
 {
-    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    uint8_t key[STORE_ID_BYTES + 4] = {0};
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    uint8_t key[STORAGE_ID_BYTES + 4] = {0};
     struct buf value;
-    memcpy(key, topic->id.b, STORE_ID_BYTES);
+    memcpy(key, topic->id.b, STORAGE_ID_BYTES);
     buf_init(&value);
     bytes_put_i64(buf_extend(&value, 8), end_offset);
     bytes_put_i64(buf_extend(&value, 8), durable_offset);
     bytes_put_i64(buf_extend(&value, 8), 0);
-    CU_ASSERT_EQUAL_FATAL(producers_pack(state, 0, &value), 0);
-    struct meta_row row = {
+    CU_ASSERT_EQUAL_FATAL(producer_state_pack(state, 0, &value), 0);
+    struct metastore_entry entry = {
         .key = key, .key_bytes = sizeof key, .value = value.data, .value_bytes = value.length};
-    CU_ASSERT_EQUAL_FATAL(meta_table_save(w.meta, META_PRODUCERS, &row, 1), 0);
+    CU_ASSERT_EQUAL_FATAL(metastore_table_save(f.metastore, METASTORE_PRODUCERS, &entry, 1), 0);
     buf_fini(&value);
 }
 
 /** What was saved knows a batch that a power loss took, and another one lies in its place. */
 static void
-test_other_history(void)
+test_diverged_snapshot(void)
 {
-    static const struct producer_batch lost[] = {{5, 0, 0, 0, 0, -1}, {5, 0, 1, 0, 1, -1}};
-    struct producers state;
+    static const struct batch_metadata lost[] = {{5, 0, 0, 0, 0, -1}, {5, 0, 1, 0, 1, -1}};
+    struct producer_state state;
     int64_t offset;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(6, 0, 1);
-    producings_free(&w.broker.producings);
-    producers_init(&state);
-    CU_ASSERT_EQUAL(producers_note(&state, &lost[0], 0), 0);
-    CU_ASSERT_EQUAL(producers_note(&state, &lost[1], 0), 0);
+    trackers_free(&f.broker.trackers);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &lost[0], 0), 0);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &lost[1], 0), 0);
     save_by_hand(&state, 2, 1);
-    producers_fini(&state);
+    producer_state_fini(&state);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 2);
@@ -236,18 +236,18 @@ test_other_history(void)
 static void
 test_read_again(void)
 {
-    static const struct producer_batch first = {5, 0, 0, 0, 0, -1};
-    struct producers state;
+    static const struct batch_metadata first = {5, 0, 0, 0, 0, -1};
+    struct producer_state state;
     int64_t offset;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
     append(5, 1, 1);
     append(6, 0, 1);
-    producings_free(&w.broker.producings);
-    producers_init(&state);
-    CU_ASSERT_EQUAL(producers_note(&state, &first, 0), 0);
+    trackers_free(&f.broker.trackers);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &first, 0), 0);
     save_by_hand(&state, 3, 1);
-    producers_fini(&state);
+    producer_state_fini(&state);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 1, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 1);
@@ -259,15 +259,15 @@ static void
 test_gap(void)
 {
     int64_t start;
-    struct open_log *log;
+    struct cached_log *log;
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    producings_free(&w.broker.producings);
+    trackers_free(&f.broker.trackers);
     append(5, 1, 1);
     append(5, 2, 1);
-    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
-    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_delete_records(log->log, -1, &start), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, NULL), 0);
     tear_down();
@@ -277,10 +277,10 @@ static int64_t
 delete_records(void)
 {
     int64_t start;
-    struct open_log *log;
-    const struct cluster_topic *topic = cluster_topic(&w.controller.cluster, "t");
-    CU_ASSERT_EQUAL_FATAL(logs_get(&w.broker.logs, topic, 0, &log), 0);
-    CU_ASSERT_EQUAL(log_set_start(log->log, -1, &start), 0);
+    struct cached_log *log;
+    const struct topic_image *topic = image_find_topic(&f.controller.image, "t");
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 0, &log), 0);
+    CU_ASSERT_EQUAL(log_delete_records(log->log, -1, &start), 0);
     return start;
 }
 
@@ -300,7 +300,7 @@ test_direct_deleted(void)
         CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
         CU_ASSERT_EQUAL(offset, 4);
         CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-        world_restart(&w);
+        api_fixture_restart(&f);
     }
     tear_down();
 }
@@ -313,9 +313,9 @@ test_direct_deleted_later(void)
     set_up(NULL);
     append(5, 0, 3);
     append(5, 3, 1);
-    CU_ASSERT_EQUAL(store_service(w.store, true), 0);
-    producings_free(&w.broker.producings);
-    CU_ASSERT_EQUAL(meta_table_clear(w.meta, META_PRODUCERS), 0);
+    CU_ASSERT_EQUAL(log_manager_maintain(f.manager, true), 0);
+    trackers_free(&f.broker.trackers);
+    CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(delete_records(), 4);
     CU_ASSERT_EQUAL(produce(5, 0, 3, 1, &offset), 0);
@@ -324,51 +324,54 @@ test_direct_deleted_later(void)
 }
 
 static int
-count_row(void *context, const struct meta_row *row)
+count_snapshot(void *context, const struct metastore_entry *entry)
 {
-    (void)row;
+    (void)entry;
     ++*(int *)context;
     return 0;
 }
 
 static int
-saved_rows(void)
+saved_snapshots(void)
 {
-    int rows = 0;
-    CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, count_row, &rows), 0);
-    return rows;
+    int entries = 0;
+    CU_ASSERT_EQUAL(
+        metastore_table_each(f.metastore, METASTORE_PRODUCERS, count_snapshot, &entries), 0);
+    return entries;
 }
 
 /** Up to which offset the row in LMDB is, and how much of that was flushed then; -1 none. */
 static int
-read_row(void *context, const struct meta_row *row)
+read_snapshot(void *context, const struct metastore_entry *entry)
 {
     int64_t *of = context;
-    of[0] = bytes_get_i64(row->value);
-    of[1] = bytes_get_i64((const uint8_t *)row->value + 8);
+    of[0] = bytes_get_i64(entry->value);
+    of[1] = bytes_get_i64((const uint8_t *)entry->value + 8);
     return 0;
 }
 
 /** After a power loss a row that is ahead of its log would have all of the log read again. */
 static void
-test_saved_behind_the_flush(void)
+test_saved_after_flush(void)
 {
-    int64_t row[2] = {-1, -1};
+    int64_t entry[2] = {-1, -1};
     set_up(NULL);
     for (int i = 0; i < 6; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
         /* Somebody always writes between the flush and the save. */
-        CU_ASSERT_EQUAL(store_flush(w.store), 0);
+        CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
         CU_ASSERT_EQUAL(produce(6, 0, i, 1, NULL), 0);
-        world_pass(&w, 5000);
-        CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
-        CU_ASSERT_EQUAL(row[0], row[1]);
-        CU_ASSERT_EQUAL(row[0], i == 0 ? -1 : 2 * i);
+        api_fixture_advance(&f, 5000);
+        CU_ASSERT_EQUAL(
+            metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
+        CU_ASSERT_EQUAL(entry[0], entry[1]);
+        CU_ASSERT_EQUAL(entry[0], i == 0 ? -1 : 2 * i);
     }
-    CU_ASSERT_EQUAL(store_flush(w.store), 0);
-    world_pass(&w, 5000);
-    CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
-    CU_ASSERT_EQUAL(row[0], 12);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    api_fixture_advance(&f, 5000);
+    CU_ASSERT_EQUAL(
+        metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
+    CU_ASSERT_EQUAL(entry[0], 12);
     tear_down();
 }
 
@@ -377,21 +380,23 @@ static void
 test_too_many_to_save(void)
 {
     set_up(NULL);
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "metadata.map.bytes", "1048576"), 0);
-    producings_configure(w.broker.producings);
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&f.static_settings, "metadata.map.bytes", "1048576"), 0);
+    trackers_configure(f.broker.trackers);
     for (int64_t id = 1; id <= 12000; id++) {
         append(id, 0, 1);
         if (id % 11900 != 100)
             continue;
         CU_ASSERT_EQUAL(produce(10000 + id, 0, 0, 1, NULL), 0);
-        CU_ASSERT_EQUAL(store_flush(w.store), 0);
-        world_pass(&w, 5000);
-        int64_t row[2] = {-1, -1};
-        CU_ASSERT_EQUAL(meta_table_each(w.meta, META_PRODUCERS, read_row, row), 0);
-        CU_ASSERT_EQUAL(row[0], 101); /* of the first hundred, also at the end */
+        CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+        api_fixture_advance(&f, 5000);
+        int64_t entry[2] = {-1, -1};
+        CU_ASSERT_EQUAL(
+            metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
+        CU_ASSERT_EQUAL(entry[0], 101); /* of the first hundred, also at the end */
     }
     /* What is not saved is read from the log. */
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce(12000, 0, 5, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     tear_down();
 }
@@ -402,54 +407,55 @@ test_saved_later(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    CU_ASSERT_EQUAL(store_flush(w.store), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     fixture_disk.flush_fails = true;
-    world_pass(&w, 5000);
+    api_fixture_advance(&f, 5000);
     fixture_disk.flush_fails = false;
-    CU_ASSERT_EQUAL(saved_rows(), 0);
-    world_pass(&w, 5000);
-    CU_ASSERT_EQUAL(saved_rows(), 1);
+    CU_ASSERT_EQUAL(saved_snapshots(), 0);
+    api_fixture_advance(&f, 5000);
+    CU_ASSERT_EQUAL(saved_snapshots(), 1);
     tear_down();
 }
 
 /** A producer is known for so long, and until the next look for silent ones. */
 static void
-be_silent(int64_t expiration_ms)
+check_expiry(int64_t expiration_ms)
 {
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    w.wall_ms += INT64_C(30) * 86400000; /* somebody sets the clock */
-    world_pass(&w, expiration_ms - 1);
+    f.wall_ms += INT64_C(30) * 86400000; /* somebody sets the clock */
+    api_fixture_advance(&f, expiration_ms - 1);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    world_pass(&w, 600000);
+    api_fixture_advance(&f, 600000);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
 }
 
 static void
-test_silence(void)
+test_expiry(void)
 {
     set_up(NULL);
-    be_silent(86400000);
+    check_expiry(86400000);
     tear_down();
     set_up(NULL);
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "producer.id.expiration.ms", "3600000"), 0);
-    producings_configure(w.broker.producings);
-    be_silent(3600000);
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&f.static_settings, "producer.id.expiration.ms", "3600000"), 0);
+    trackers_configure(f.broker.trackers);
+    check_expiry(3600000);
     tear_down();
 }
 
 /** Also of a partition that busd has long left to LMDB. */
 static void
-test_silence_of_all(void)
+test_expiry_of_all(void)
 {
     enum { HOUR = 3600000 };
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    CU_ASSERT_EQUAL(store_flush(w.store), 0);
-    world_pass(&w, 5000);
-    world_pass(&w, HOUR);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
+    api_fixture_advance(&f, 5000);
+    api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     for (int i = 0; i < 23; i++)
-        world_pass(&w, HOUR);
+        api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
     tear_down();
 }
@@ -457,12 +463,12 @@ test_silence_of_all(void)
 /** What was not flushed when its producer was saved is read again by the next busd, and makes
  * nobody younger. */
 static void
-test_silence_over_restart(void)
+test_expiry_over_restart(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    producings_free(&w.broker.producings);
-    w.mono_ms += 86400000;
+    trackers_free(&f.broker.trackers);
+    f.mono_ms += 86400000;
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
     tear_down();
@@ -470,28 +476,29 @@ test_silence_over_restart(void)
 
 /** Nor does it in this one. */
 static void
-test_silence_unflushed(void)
+test_expiry_unflushed(void)
 {
     enum { HOUR = 3600000 };
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    world_pass(&w, 5000);
-    world_pass(&w, HOUR);
+    api_fixture_advance(&f, 5000);
+    api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     for (int i = 0; i < 23; i++)
-        world_pass(&w, HOUR);
+        api_fixture_advance(&f, HOUR);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), 0);
     tear_down();
 }
 
 static void
-test_topic_made_anew(void)
+test_topic_recreated(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&w.controller, &command), 0);
-    world_topic(&w, "t", 1, NULL);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL(produce(5, 0, 7, 1, NULL), 0);
     tear_down();
 }
@@ -503,7 +510,7 @@ test_log_append_time(void)
     int64_t first, again;
     set_up(settings);
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &first), 0);
-    w.wall_ms += 1000;
+    f.wall_ms += 1000;
     CU_ASSERT_EQUAL(produce(5, 0, 0, 3, &again), 0);
     CU_ASSERT_EQUAL(first, again);
     tear_down();
@@ -515,19 +522,19 @@ static const struct unit_case cases[] = {
     {"what direct producers append counts", test_direct},
     {"a restart forgets nothing", test_restart},
     {"nor does the end of old records", test_records_deleted},
-    {"what was saved of another history does not count", test_other_history},
+    {"what was saved of another history does not count", test_diverged_snapshot},
     {"what may have been written anew is read again", test_read_again},
     {"who wrote what was never seen is not known", test_gap},
     {"what direct producers wrote outlives its records", test_direct_deleted},
     {"also when busd had died meanwhile", test_direct_deleted_later},
     {"what could not be saved is saved later", test_saved_later},
-    {"and nothing before it is flushed", test_saved_behind_the_flush},
+    {"and nothing before it is flushed", test_saved_after_flush},
     {"nor more than there is room for", test_too_many_to_save},
-    {"silence ends the memory, no wall clock does", test_silence},
-    {"also where nobody writes any more", test_silence_of_all},
-    {"over a restart", test_silence_over_restart},
-    {"or nothing was flushed", test_silence_unflushed},
-    {"a topic made anew knows nobody", test_topic_made_anew},
+    {"silence ends the memory, no wall clock does", test_expiry},
+    {"also where nobody writes any more", test_expiry_of_all},
+    {"over a restart", test_expiry_over_restart},
+    {"or nothing was flushed", test_expiry_unflushed},
+    {"a topic made anew knows nobody", test_topic_recreated},
     {"with the time of the log", test_log_append_time},
     {NULL, NULL},
 };

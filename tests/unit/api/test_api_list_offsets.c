@@ -5,25 +5,27 @@
 #include "storage/manager/manager.h"
 #include "unit/fixture/api.h"
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 /* Ten records with timestamps 1000 … 1009, then five with 500 … 504. */
 static void
 set_up(const char *const *settings)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 10, 1000, 0), NULL), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 5, 500, 0), NULL), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 10, 1000, 0), NULL), 0);
+    CU_ASSERT_EQUAL(
+        api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 5, 500, 0), NULL), 0);
 }
 
 static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* ---- ListOffsets ---------------------------------------------------------------------------- */
@@ -37,7 +39,7 @@ struct query {
 };
 
 static const struct list_offsets_response_topic_partition *
-list(int who, int16_t version, const struct query *q)
+list(int client, int16_t version, const struct query *q)
 {
     struct list_offsets_request_topic_partition partition = {.partition_index = q->partition,
         .current_leader_epoch = q->epoch,
@@ -45,13 +47,13 @@ list(int who, int16_t version, const struct query *q)
     struct list_offsets_request_topic topic = {q->topic, &partition, 1};
     struct list_offsets_request request = {
         .replica_id = -1, .isolation_level = q->isolation, .topics = &topic, .topics_count = 1};
-    const struct list_offsets_response *answer =
-        world_call(&w, who, API_LIST_OFFSETS, version, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-    CU_ASSERT_STRING_EQUAL(answer->topics[0].name, q->topic);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, 1);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].partition_index, q->partition);
-    return &answer->topics[0].partitions[0];
+    const struct list_offsets_response *response =
+        api_fixture_call(&f, client, API_LIST_OFFSETS, version, &request);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+    CU_ASSERT_STRING_EQUAL(response->topics[0].name, q->topic);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 1);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[0].partition_index, q->partition);
+    return &response->topics[0].partitions[0];
 }
 
 static const struct list_offsets_response_topic_partition *
@@ -87,15 +89,15 @@ test_times(void)
 {
     static const struct {
         int64_t timestamp, offset, found;
-    } rows[] = {{0, 0, 1000}, {1000, 0, 1000}, {1001, 1, 1001}, {1009, 9, 1009}, {1010, -1, -1},
+    } entries[] = {{0, 0, 1000}, {1000, 0, 1000}, {1001, 1, 1001}, {1009, 9, 1009}, {1010, -1, -1},
         {INT64_MAX, -1, -1}};
     set_up(NULL);
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
-        const struct list_offsets_response_topic_partition *p = at(5, rows[i].timestamp);
+    for (size_t i = 0; i < sizeof entries / sizeof entries[0]; i++) {
+        const struct list_offsets_response_topic_partition *p = at(5, entries[i].timestamp);
         CU_ASSERT_EQUAL(p->error_code, 0);
-        CU_ASSERT_EQUAL(p->offset, rows[i].offset);
-        CU_ASSERT_EQUAL(p->timestamp, rows[i].found);
-        CU_ASSERT_EQUAL(p->leader_epoch, rows[i].offset < 0 ? -1 : 0);
+        CU_ASSERT_EQUAL(p->offset, entries[i].offset);
+        CU_ASSERT_EQUAL(p->timestamp, entries[i].found);
+        CU_ASSERT_EQUAL(p->leader_epoch, entries[i].offset < 0 ? -1 : 0);
     }
     CU_ASSERT_EQUAL(at(7, -3)->offset, 9);
     CU_ASSERT_EQUAL(at(7, -3)->timestamp, 1009);
@@ -119,7 +121,7 @@ test_durable_end(void)
     set_up(NULL);
     struct query q = {"t", 0, -1, -1, 2};
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 0);
-    CU_ASSERT_EQUAL(store_flush(w.store), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
     q.isolation = 1;
     CU_ASSERT_EQUAL(list(0, 5, &q)->offset, 15);
@@ -129,7 +131,7 @@ test_durable_end(void)
 }
 
 static void
-test_list_refuses(void)
+test_list_rejects(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
     set_up(closed);
@@ -149,16 +151,16 @@ test_list_refuses(void)
 /* ---- OffsetForLeaderEpoch ------------------------------------------------------------------- */
 
 static const struct offset_for_leader_epoch_response_topic_partition *
-epoch_end(int who, int16_t version, int32_t current, int32_t epoch)
+epoch_end(int client, int16_t version, int32_t current, int32_t epoch)
 {
     struct offset_for_leader_epoch_request_topic_partition partition = {0, current, epoch};
     struct offset_for_leader_epoch_request_topic topic = {"t", &partition, 1};
     struct offset_for_leader_epoch_request request = {.topics = &topic, .topics_count = 1};
-    const struct offset_for_leader_epoch_response *answer =
-        world_call(&w, who, API_OFFSET_FOR_LEADER_EPOCH, version, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, 1);
-    return &answer->topics[0].partitions[0];
+    const struct offset_for_leader_epoch_response *response =
+        api_fixture_call(&f, client, API_OFFSET_FOR_LEADER_EPOCH, version, &request);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 1);
+    return &response->topics[0].partitions[0];
 }
 
 static void
@@ -182,16 +184,16 @@ test_epochs(void)
 /* ---- DeleteRecords -------------------------------------------------------------------------- */
 
 static const struct delete_records_response_topic_partition *
-delete_below(int who, int16_t version, int32_t partition, int64_t offset)
+delete_below(int client, int16_t version, int32_t partition, int64_t offset)
 {
-    struct delete_records_request_topic_partition row = {partition, offset};
-    struct delete_records_request_topic topic = {"t", &row, 1};
+    struct delete_records_request_topic_partition entry = {partition, offset};
+    struct delete_records_request_topic topic = {"t", &entry, 1};
     struct delete_records_request request = {&topic, 1, 1000};
-    const struct delete_records_response *answer =
-        world_call(&w, who, API_DELETE_RECORDS, version, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, 1);
-    return &answer->topics[0].partitions[0];
+    const struct delete_records_response *response =
+        api_fixture_call(&f, client, API_DELETE_RECORDS, version, &request);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 1);
+    return &response->topics[0].partitions[0];
 }
 
 static void
@@ -207,14 +209,14 @@ test_deletes(void)
     CU_ASSERT_EQUAL(delete_below(0, 1, 1, 0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(delete_below(0, 2, 0, -1)->low_watermark, 15);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 15);
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_EQUAL(at(5, -2)->offset, 15);
     CU_ASSERT_EQUAL(at(5, -1)->offset, 15);
     tear_down();
 }
 
 static void
-test_delete_refuses(void)
+test_delete_rejects(void)
 {
     static const char *const compacted[] = {"cleanup.policy=compact", NULL};
     set_up(compacted);
@@ -229,10 +231,10 @@ static const struct unit_case cases[] = {
     {"finds offsets by time", test_times},
     {"refuses times that the version does not know", test_old_versions_know_less},
     {"tells the durable end to those who ask for it", test_durable_end},
-    {"refuses to list what is not there", test_list_refuses},
+    {"refuses to list what is not there", test_list_rejects},
     {"tells where epochs end", test_epochs},
     {"deletes records for good", test_deletes},
-    {"refuses to delete what it should not", test_delete_refuses},
+    {"refuses to delete what it should not", test_delete_rejects},
     {NULL, NULL},
 };
 

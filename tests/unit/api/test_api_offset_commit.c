@@ -10,14 +10,14 @@
 #include <stdio.h>
 #include <string.h>
 
-static struct world w;
+static struct api_fixture f;
 
 static void
-begin(void)
+set_up(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", 3, NULL);
-    world_topic(&w, "u", 1, NULL);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 3, NULL);
+    api_fixture_create_topic(&f, "u", 1, NULL);
 }
 
 /* ---- requests ------------------------------------------------------------------------------- */
@@ -31,58 +31,58 @@ struct committer {
 static const struct committer simple = {"g", "", -1};
 
 static int16_t
-commit(int who, int16_t version, const struct committer *as, const char *topic, int32_t partition,
-    int64_t offset, const char *metadata)
+commit(int client, int16_t version, const struct committer *as, const char *topic,
+    int32_t partition, int64_t offset, const char *metadata)
 {
-    struct offset_commit_request_topic_partition row = {
+    struct offset_commit_request_topic_partition entry = {
         .partition_index = partition,
         .committed_offset = offset,
         .committed_leader_epoch = 5,
         .committed_metadata = metadata,
     };
-    struct offset_commit_request_topic wanted = {topic, &row, 1};
+    struct offset_commit_request_topic requested = {topic, &entry, 1};
     struct offset_commit_request request = {
         .group_id = as->group,
         .generation_id_or_member_epoch = as->generation,
         .member_id = as->id,
         .retention_time_ms = -1,
-        .topics = &wanted,
+        .topics = &requested,
         .topics_count = 1,
     };
-    if (world_send(&w, who, API_OFFSET_COMMIT, version, &request) == API_PARKED)
-        world_pass(&w, 0);
-    const struct offset_commit_response *answer = world_answer(&w, who);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, 1);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].partition_index, partition);
-    return answer->topics[0].partitions[0].error_code;
+    if (api_fixture_send(&f, client, API_OFFSET_COMMIT, version, &request) == API_PARKED)
+        api_fixture_advance(&f, 0);
+    const struct offset_commit_response *response = api_fixture_response(&f, client);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 1);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[0].partition_index, partition);
+    return response->topics[0].partitions[0].error_code;
 }
 
 static const struct offset_fetch_response *
-fetch(int who, int16_t version, const char *group, const char *topic, int32_t partition)
+fetch(int client, int16_t version, const char *group, const char *topic, int32_t partition)
 {
-    struct offset_fetch_request_topic wanted = {topic, &partition, 1};
-    struct offset_fetch_request_group_topic wanted_by_group = {topic, &partition, 1};
-    struct offset_fetch_request_group group_row = {
-        .group_id = group, .member_epoch = -1, .topics = &wanted_by_group, .topics_count = 1};
+    struct offset_fetch_request_topic requested = {topic, &partition, 1};
+    struct offset_fetch_request_group_topic group_topic = {topic, &partition, 1};
+    struct offset_fetch_request_group group_entry = {
+        .group_id = group, .member_epoch = -1, .topics = &group_topic, .topics_count = 1};
     struct offset_fetch_request request = {.group_id = group,
-        .topics = &wanted,
+        .topics = &requested,
         .topics_count = 1,
-        .groups = &group_row,
+        .groups = &group_entry,
         .groups_count = 1};
     if (!topic)
-        request.topics_count = group_row.topics_count = -1;
-    return world_call(&w, who, API_OFFSET_FETCH, version, &request);
+        request.topics_count = group_entry.topics_count = -1;
+    return api_fixture_call(&f, client, API_OFFSET_FETCH, version, &request);
 }
 
 static int64_t
 fetched(const char *topic, int32_t partition)
 {
-    const struct offset_fetch_response *answer = fetch(0, 5, "g", topic, partition);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].error_code, 0);
-    return answer->topics[0].partitions[0].committed_offset;
+    const struct offset_fetch_response *response = fetch(0, 5, "g", topic, partition);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code, 0);
+    return response->topics[0].partitions[0].committed_offset;
 }
 
 /** Below what the records of t-0 are on stable storage. */
@@ -90,7 +90,7 @@ static int64_t
 durable(void)
 {
     struct log_bounds bounds;
-    struct open_log *log = logs_find(&w.broker.logs, world_id(&w, "t").b, 0);
+    struct cached_log *log = log_cache_find(&f.broker.cache, api_fixture_topic_id(&f, "t").b, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(log);
     CU_ASSERT_EQUAL(log_bounds(log->log, &bounds), 0);
     return bounds.durable_offset;
@@ -111,16 +111,16 @@ become_member(const void *subscription, size_t n)
         .protocol_type = "consumer",
         .protocols = &range,
         .protocols_count = 1};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_JOIN_GROUP, 3, &join), API_PARKED);
-    world_pass(&w, 3000);
-    const struct join_group_response *joined = world_answer(&w, 0);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_JOIN_GROUP, 3, &join), API_PARKED);
+    api_fixture_advance(&f, 3000);
+    const struct join_group_response *joined = api_fixture_response(&f, 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(joined);
     snprintf(id, sizeof id, "%s", joined->member_id);
     struct sync_group_request sync = {
         .group_id = "g", .generation_id = joined->generation_id, .member_id = id};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_SYNC_GROUP, 3, &sync), API_PARKED);
-    world_pass(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL(world_answer(&w, 0));
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_SYNC_GROUP, 3, &sync), API_PARKED);
+    api_fixture_advance(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 0));
     return (struct committer){"g", id, joined->generation_id};
 }
 
@@ -129,77 +129,78 @@ become_member(const void *subscription, size_t n)
 static void
 test_versions(void)
 {
-    begin();
+    set_up();
     for (int16_t version = 2; version <= 9; version++)
         CU_ASSERT_EQUAL(commit(0, version, &simple, "t", 1, version * 100, "note"), 0);
     for (int16_t version = 1; version <= 9; version++) {
-        const struct offset_fetch_response *answer = fetch(0, version, "g", "t", 1);
+        const struct offset_fetch_response *response = fetch(0, version, "g", "t", 1);
         if (version < 8) {
-            CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-            const struct offset_fetch_response_topic_partition *row =
-                &answer->topics[0].partitions[0];
-            CU_ASSERT_EQUAL(row->committed_offset, 900);
-            CU_ASSERT_EQUAL(row->committed_leader_epoch, version >= 5 ? 5 : -1);
-            CU_ASSERT_STRING_EQUAL(row->metadata, "note");
+            CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+            const struct offset_fetch_response_topic_partition *entry =
+                &response->topics[0].partitions[0];
+            CU_ASSERT_EQUAL(entry->committed_offset, 900);
+            CU_ASSERT_EQUAL(entry->committed_leader_epoch, version >= 5 ? 5 : -1);
+            CU_ASSERT_STRING_EQUAL(entry->metadata, "note");
         } else {
-            CU_ASSERT_EQUAL_FATAL(answer->groups_count, 1);
-            CU_ASSERT_STRING_EQUAL(answer->groups[0].group_id, "g");
-            CU_ASSERT_EQUAL(answer->groups[0].error_code, 0);
-            const struct offset_fetch_response_group_topic_partition *row =
-                &answer->groups[0].topics[0].partitions[0];
-            CU_ASSERT_EQUAL(row->committed_offset, 900);
-            CU_ASSERT_EQUAL(row->committed_leader_epoch, 5);
-            CU_ASSERT_STRING_EQUAL(row->metadata, "note");
+            CU_ASSERT_EQUAL_FATAL(response->groups_count, 1);
+            CU_ASSERT_STRING_EQUAL(response->groups[0].group_id, "g");
+            CU_ASSERT_EQUAL(response->groups[0].error_code, 0);
+            const struct offset_fetch_response_group_topic_partition *entry =
+                &response->groups[0].topics[0].partitions[0];
+            CU_ASSERT_EQUAL(entry->committed_offset, 900);
+            CU_ASSERT_EQUAL(entry->committed_leader_epoch, 5);
+            CU_ASSERT_STRING_EQUAL(entry->metadata, "note");
         }
     }
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_nothing_committed(void)
 {
-    begin();
+    set_up();
     for (int16_t version = 1; version <= 7; version++) {
-        const struct offset_fetch_response *answer = fetch(0, version, "g", "t", 1);
-        const struct offset_fetch_response_topic_partition *row = &answer->topics[0].partitions[0];
-        CU_ASSERT_EQUAL(row->committed_offset, -1);
-        CU_ASSERT_EQUAL(row->committed_leader_epoch, -1);
-        CU_ASSERT_EQUAL(row->error_code, 0);
-        CU_ASSERT_STRING_EQUAL(row->metadata, "");
+        const struct offset_fetch_response *response = fetch(0, version, "g", "t", 1);
+        const struct offset_fetch_response_topic_partition *entry =
+            &response->topics[0].partitions[0];
+        CU_ASSERT_EQUAL(entry->committed_offset, -1);
+        CU_ASSERT_EQUAL(entry->committed_leader_epoch, -1);
+        CU_ASSERT_EQUAL(entry->error_code, 0);
+        CU_ASSERT_STRING_EQUAL(entry->metadata, "");
     }
     CU_ASSERT_EQUAL(fetched("nope", 7), -1);
     CU_ASSERT_EQUAL(fetch(0, 8, "g", NULL, 0)->groups[0].topics_count, 0);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_fetch_all(void)
 {
-    begin();
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 10, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 30, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 2, 12, NULL), 0);
-    const struct offset_fetch_response *answer = fetch(0, 2, "g", NULL, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 2);
-    CU_ASSERT_STRING_EQUAL(answer->topics[0].name, "t");
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, 2);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[1].partition_index, 2);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[1].committed_offset, 12);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[1].partitions_count, 1);
-    CU_ASSERT_EQUAL(answer->topics[1].partitions[0].committed_offset, 30);
-    world_restart(&w);
-    answer = fetch(0, 9, "g", NULL, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->groups[0].topics_count, 2);
-    CU_ASSERT_EQUAL(answer->groups[0].topics[0].partitions[0].committed_offset, 10);
-    world_fini(&w);
+    const struct offset_fetch_response *response = fetch(0, 2, "g", NULL, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 2);
+    CU_ASSERT_STRING_EQUAL(response->topics[0].name, "t");
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, 2);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[1].partition_index, 2);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[1].committed_offset, 12);
+    CU_ASSERT_EQUAL_FATAL(response->topics[1].partitions_count, 1);
+    CU_ASSERT_EQUAL(response->topics[1].partitions[0].committed_offset, 30);
+    api_fixture_restart(&f);
+    response = fetch(0, 9, "g", NULL, 0);
+    CU_ASSERT_EQUAL_FATAL(response->groups[0].topics_count, 2);
+    CU_ASSERT_EQUAL(response->groups[0].topics[0].partitions[0].committed_offset, 10);
+    api_fixture_fini(&f);
 }
 
 static void
-test_commit_refused(void)
+test_commit_rejected(void)
 {
     static char long_note[4098];
     memset(long_note, 'x', 4097);
-    begin();
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "nope", 0, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 3, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", -1, 1, NULL), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -211,28 +212,28 @@ test_commit_refused(void)
     CU_ASSERT_EQUAL(commit(0, 9, &ghost, "t", 0, 1, NULL), BUS_ERR_GROUP_ID_NOT_FOUND);
     ghost.group = "g";
     CU_ASSERT_EQUAL(commit(0, 9, &ghost, "t", 0, 1, NULL), BUS_ERR_UNKNOWN_MEMBER_ID);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* kafkajs does so to begin anew after OFFSET_OUT_OF_RANGE. */
 static void
-test_commit_of_a_place(void)
+test_commit_negative_offset(void)
 {
-    begin();
-    for (int64_t place = -2; place < 0; place++) {
+    set_up();
+    for (int64_t offset = -2; offset < 0; offset++) {
         CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 7, NULL), 0);
-        CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, place, NULL), 0);
-        CU_ASSERT_EQUAL(fetched("t", 0), place);
-        world_restart(&w);
-        CU_ASSERT_EQUAL(fetched("t", 0), place);
+        CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, offset, NULL), 0);
+        CU_ASSERT_EQUAL(fetched("t", 0), offset);
+        api_fixture_restart(&f);
+        CU_ASSERT_EQUAL(fetched("t", 0), offset);
     }
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_commit_of_members(void)
 {
-    begin();
+    set_up();
     struct committer member = become_member(reads_t, sizeof reads_t);
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 42, NULL), 0);
     CU_ASSERT_EQUAL(fetched("t", 0), 42);
@@ -240,26 +241,26 @@ test_commit_of_members(void)
     member.generation++;
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 1, NULL), BUS_ERR_ILLEGAL_GENERATION);
     CU_ASSERT_EQUAL(fetched("t", 0), 42);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_gone_while_committing(void)
+test_disconnect_while_committing(void)
 {
-    begin();
-    struct offset_commit_request_topic_partition row = {.committed_offset = 7};
-    struct offset_commit_request_topic wanted = {"t", &row, 1};
+    set_up();
+    struct offset_commit_request_topic_partition entry = {.committed_offset = 7};
+    struct offset_commit_request_topic requested = {"t", &entry, 1};
     struct offset_commit_request request = {.group_id = "g",
         .generation_id_or_member_epoch = -1,
         .member_id = "",
-        .topics = &wanted,
+        .topics = &requested,
         .topics_count = 1};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
-    api_peer_gone(w.api, &w.peers[0].peer);
-    world_pass(&w, 0);
-    CU_ASSERT_PTR_NULL(world_answer(&w, 0));
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
+    api_session_closed(f.api, &f.clients[0].session);
+    api_fixture_advance(&f, 0);
+    CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
     CU_ASSERT_EQUAL(fetched("t", 0), 7);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** Produces three records to t-0, which are not on stable storage then. */
@@ -268,7 +269,7 @@ produce_three(void)
 {
     struct batch_builder builder;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 12, 1 << 16), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 3, 1, 0), NULL), 0);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 3, 1, 0), NULL), 0);
     builder_fini(&builder);
     CU_ASSERT_EQUAL(durable(), 0);
 }
@@ -277,18 +278,18 @@ produce_three(void)
 static void
 test_records_first(void)
 {
-    begin();
+    set_up();
     produce_three();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 2, NULL), 0);
     CU_ASSERT(durable() >= 2);
     /* What is ahead of the log anyway waits for nothing more. */
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1000, NULL), 0);
     CU_ASSERT_EQUAL(durable(), 3);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
-static struct offset_commit_request_topic_partition row_of_three = {.committed_offset = 3};
-static struct offset_commit_request_topic topic_of_three = {"t", &row_of_three, 1};
+static struct offset_commit_request_topic_partition partition_of_three = {.committed_offset = 3};
+static struct offset_commit_request_topic topic_of_three = {"t", &partition_of_three, 1};
 static const struct offset_commit_request commit_of_three = {.group_id = "g",
     .generation_id_or_member_epoch = -1,
     .member_id = "",
@@ -299,14 +300,14 @@ static const struct offset_commit_request commit_of_three = {.group_id = "g",
 static void
 test_records_flushed_beside(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     produce_three();
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
-    world_await(&w, 0);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
+    api_fixture_await(&f, 0);
     CU_ASSERT_EQUAL(durable(), 3);
     CU_ASSERT_EQUAL(fetched("t", 0), 3);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -321,20 +322,21 @@ test_records_not_flushed(void)
 {
     pthread_barrier_t barrier;
     pthread_barrier_init(&barrier, NULL, 2);
-    world_init_threads(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     produce_three();
-    CU_ASSERT_EQUAL_FATAL(worker_post(w.flusher, wait_at, &barrier), 0);
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
-    world_pass(&w, 4999);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    world_pass(&w, 1);
-    const struct offset_commit_response *answer = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].error_code, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_EQUAL_FATAL(worker_post(f.flusher, wait_at, &barrier), 0);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &commit_of_three), API_PARKED);
+    api_fixture_advance(&f, 4999);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    api_fixture_advance(&f, 1);
+    const struct offset_commit_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL(
+        response->topics[0].partitions[0].error_code, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     pthread_barrier_wait(&barrier);
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
-    world_fini(&w);
+    api_fixture_fini(&f);
     pthread_barrier_destroy(&barrier);
 }
 
@@ -342,118 +344,120 @@ static void
 test_access(void)
 {
     static const char *const closed[] = {"access.read=self", NULL};
-    begin();
-    world_topic(&w, "secret", 1, closed);
+    set_up();
+    api_fixture_create_topic(&f, "secret", 1, closed);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "secret", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(
         commit(1, 8, &simple, "secret", 0, 2, NULL), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(fetch(1, 5, "g", "secret", 0)->topics[0].partitions[0].error_code,
         BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    const struct offset_fetch_response *answer = fetch(1, 5, "g", NULL, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 1);
-    CU_ASSERT_STRING_EQUAL(answer->topics[0].name, "t");
+    const struct offset_fetch_response *response = fetch(1, 5, "g", NULL, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 1);
+    CU_ASSERT_STRING_EQUAL(response->topics[0].name, "t");
     const char *name = "g";
     struct delete_groups_request request = {.groups_names = &name, .groups_names_count = 1};
     const struct delete_groups_response *deleted =
-        world_call(&w, 1, API_DELETE_GROUPS, 1, &request);
+        api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
 test_topic_deleted(void)
 {
-    begin();
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 2, NULL), 0);
     const char *name = "t";
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
-    world_call(&w, 0, API_DELETE_TOPICS, 4, &request);
-    world_pass(&w, 0);
-    world_pass(&w, 0);
+    api_fixture_call(&f, 0, API_DELETE_TOPICS, 4, &request);
+    api_fixture_advance(&f, 0);
+    api_fixture_advance(&f, 0);
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
     CU_ASSERT_EQUAL(fetched("u", 0), 2);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** While a group has members, what they do not read ages from its commit. */
 static void
 test_expiry_beside_members(void)
 {
-    begin();
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "offsets.retention.minutes", "5"), 0);
+    set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&f.static_settings, "offsets.retention.minutes", "5"), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 2, NULL), 0);
     const struct committer member = become_member(reads_t, sizeof reads_t);
-    world_pass(&w, 600000); /* offsets.retention.check.interval.ms */
-    world_pass(&w, 0);
+    api_fixture_advance(&f, 600000); /* offsets.retention.check.interval.ms */
+    api_fixture_advance(&f, 0);
     CU_ASSERT_EQUAL(fetched("t", 0), 1);
     CU_ASSERT_EQUAL(fetched("u", 0), -1);
     CU_ASSERT_EQUAL(commit(0, 7, &member, "t", 0, 3, NULL), 0);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* ---- OffsetDelete --------------------------------------------------------------------------- */
 
 static const struct offset_delete_response *
-drop(const char *group, const char *topic, int32_t partition)
+delete_offset(const char *group, const char *topic, int32_t partition)
 {
-    struct offset_delete_request_topic_partition row = {partition};
-    struct offset_delete_request_topic wanted = {topic, &row, 1};
-    struct offset_delete_request request = {group, &wanted, 1};
-    if (world_send(&w, 0, API_OFFSET_DELETE, 0, &request) == API_PARKED)
-        world_pass(&w, 0);
-    const struct offset_delete_response *answer = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    return answer;
+    struct offset_delete_request_topic_partition entry = {partition};
+    struct offset_delete_request_topic requested = {topic, &entry, 1};
+    struct offset_delete_request request = {group, &requested, 1};
+    if (api_fixture_send(&f, 0, API_OFFSET_DELETE, 0, &request) == API_PARKED)
+        api_fixture_advance(&f, 0);
+    const struct offset_delete_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    return response;
 }
 
 static void
 test_delete(void)
 {
-    begin();
-    CU_ASSERT_EQUAL(drop("g", "t", 0)->error_code, BUS_ERR_GROUP_ID_NOT_FOUND);
+    set_up();
+    CU_ASSERT_EQUAL(delete_offset("g", "t", 0)->error_code, BUS_ERR_GROUP_ID_NOT_FOUND);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 1, 1, NULL), 0);
-    const struct offset_delete_response *answer = drop("g", "t", 0);
-    CU_ASSERT_EQUAL(answer->error_code, 0);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].error_code, 0);
+    const struct offset_delete_response *response = delete_offset("g", "t", 0);
+    CU_ASSERT_EQUAL(response->error_code, 0);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(fetched("t", 0), -1);
     CU_ASSERT_EQUAL(fetched("t", 1), 1);
-    answer = drop("g", "nope", 0);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    world_fini(&w);
+    response = delete_offset("g", "nope", 0);
+    CU_ASSERT_EQUAL(
+        response->topics[0].partitions[0].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    api_fixture_fini(&f);
 }
 
 static void
 test_delete_of_members(void)
 {
-    begin();
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "u", 0, 1, NULL), 0);
     become_member(reads_t, sizeof reads_t);
-    CU_ASSERT_EQUAL(
-        drop("g", "t", 0)->topics[0].partitions[0].error_code, BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
-    CU_ASSERT_EQUAL(drop("g", "u", 0)->topics[0].partitions[0].error_code, 0);
+    CU_ASSERT_EQUAL(delete_offset("g", "t", 0)->topics[0].partitions[0].error_code,
+        BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
+    CU_ASSERT_EQUAL(delete_offset("g", "u", 0)->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(fetched("t", 0), 1);
     CU_ASSERT_EQUAL(fetched("u", 0), -1);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** Of a subscription that cannot be read nobody knows what it does not name. */
 static void
 test_delete_unreadable(void)
 {
-    static const char *const pieces[] = {"", "\0\0\0\0\0", "\0\0\0\0\0\1", "\0\0\0\0\0\1\0",
+    static const char *const prefixes[] = {"", "\0\0\0\0\0", "\0\0\0\0\0\1", "\0\0\0\0\0\1\0",
         "\0\0\0\0\0\1\0\2t", "\0\0\0\0\0\1\377\377", "\0\0\177\377\377\377\0\1t"};
     static const size_t bytes[] = {0, 5, 6, 7, 9, 8, 9};
     for (size_t i = 0; i < sizeof bytes / sizeof bytes[0]; i++) {
-        begin();
-        become_member(pieces[i], bytes[i]);
-        CU_ASSERT_EQUAL(drop("g", "u", 0)->topics[0].partitions[0].error_code,
+        set_up();
+        become_member(prefixes[i], bytes[i]);
+        CU_ASSERT_EQUAL(delete_offset("g", "u", 0)->topics[0].partitions[0].error_code,
             BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
-        world_fini(&w);
+        api_fixture_fini(&f);
     }
 }
 
@@ -461,77 +465,78 @@ test_delete_unreadable(void)
 static void
 test_delete_of_many_names(void)
 {
-    enum { READ = 300000, WANTED = 100000 };
+    enum { READ = 300000, REQUESTED = 100000 };
     static uint8_t subscription[6 + 2 * READ + 1];
-    static struct offset_delete_request_topic wanted[WANTED];
-    struct offset_delete_request_topic_partition row = {0};
-    struct offset_delete_request request = {"g", wanted, WANTED};
+    static struct offset_delete_request_topic requested[REQUESTED];
+    struct offset_delete_request_topic_partition entry = {0};
+    struct offset_delete_request request = {"g", requested, REQUESTED};
     bytes_put_i32(subscription + 2, READ);
     memcpy(subscription + sizeof subscription - 3, "\0\1t", 3); /* the others are "" */
-    for (int i = 0; i < WANTED; i++)
-        wanted[i] = (struct offset_delete_request_topic){i % 2 ? "u" : "t", &row, i < 4};
-    begin();
+    for (int i = 0; i < REQUESTED; i++)
+        requested[i] = (struct offset_delete_request_topic){i % 2 ? "u" : "t", &entry, i < 4};
+    set_up();
     become_member(subscription, sizeof subscription);
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_OFFSET_DELETE, 0, &request), API_PARKED);
-    world_pass(&w, 0);
-    const struct offset_delete_response *answer = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_OFFSET_DELETE, 0, &request), API_PARKED);
+    api_fixture_advance(&f, 0);
+    const struct offset_delete_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     for (int i = 0; i < 4; i++)
-        CU_ASSERT_EQUAL(answer->topics[i].partitions[0].error_code,
+        CU_ASSERT_EQUAL(response->topics[i].partitions[0].error_code,
             i % 2 ? 0 : BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
-test_delete_groups_in_turns(void)
+test_delete_groups_yields(void)
 {
     const char *names[] = {"g", "h", "g"};
     const struct committer other = {"h", "", -1};
     struct delete_groups_request request = {.groups_names = names, .groups_names_count = 3};
-    begin();
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
     CU_ASSERT_EQUAL(commit(0, 8, &other, "t", 0, 1, NULL), 0);
-    w.mono_step_ms = REQUESTS_TURN_MS;
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
-    w.mono_step_ms = 0;
-    offsets_run(w.broker.offsets);
-    CU_ASSERT_TRUE(offsets_known(w.broker.offsets, "h"));
-    world_pass(&w, 0);
-    world_pass(&w, 0);
-    const struct delete_groups_response *answer = world_answer(&w, 1);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL_FATAL(answer->results_count, 3);
+    f.mono_step_ms = REQUEST_TIME_SLICE_MS;
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_DELETE_GROUPS, 2, &request), API_PARKED);
+    f.mono_step_ms = 0;
+    offsets_run(f.broker.offsets);
+    CU_ASSERT_TRUE(offsets_has_group(f.broker.offsets, "h"));
+    api_fixture_advance(&f, 0);
+    api_fixture_advance(&f, 0);
+    const struct delete_groups_response *response = api_fixture_response(&f, 1);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL_FATAL(response->results_count, 3);
     for (int i = 0; i < 3; i++)
-        CU_ASSERT_EQUAL(answer->results[i].error_code, i < 2 ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND);
-    CU_ASSERT_FALSE(offsets_known(w.broker.offsets, "h"));
-    world_fini(&w);
+        CU_ASSERT_EQUAL(response->results[i].error_code, i < 2 ? 0 : BUS_ERR_GROUP_ID_NOT_FOUND);
+    CU_ASSERT_FALSE(offsets_has_group(f.broker.offsets, "h"));
+    api_fixture_fini(&f);
 }
 
 /** A few bytes would ask for all offsets of a large group, again and again. */
 static void
-test_fetch_all_twice(void)
+test_fetch_all_duplicate(void)
 {
     const struct offset_fetch_request_group all = {
         .group_id = "g", .member_epoch = -1, .topics_count = -1};
-    struct offset_fetch_request_group rows[] = {all, all};
-    struct offset_fetch_request request = {.groups = rows, .groups_count = 2};
-    begin();
+    struct offset_fetch_request_group entries[] = {all, all};
+    struct offset_fetch_request request = {.groups = entries, .groups_count = 2};
+    set_up();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1, NULL), 0);
-    const struct offset_fetch_response *answer = world_call(&w, 0, API_OFFSET_FETCH, 8, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->groups_count, 2);
-    CU_ASSERT_EQUAL(answer->groups[1].error_code, BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_EQUAL(answer->groups[1].topics_count, 0);
-    world_fini(&w);
+    const struct offset_fetch_response *response =
+        api_fixture_call(&f, 0, API_OFFSET_FETCH, 8, &request);
+    CU_ASSERT_EQUAL_FATAL(response->groups_count, 2);
+    CU_ASSERT_EQUAL(response->groups[1].error_code, BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(response->groups[1].topics_count, 0);
+    api_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
     {"what one version commits every version fetches", test_versions},
     {"nothing committed is -1, not an error", test_nothing_committed},
     {"all offsets of a group are fetched, also after a restart", test_fetch_all},
-    {"commits that make no sense are refused one by one", test_commit_refused},
-    {"negative offsets are kept for who commits them", test_commit_of_a_place},
+    {"commits that make no sense are refused one by one", test_commit_rejected},
+    {"negative offsets are kept for who commits them", test_commit_negative_offset},
     {"while there are members only they commit", test_commit_of_members},
-    {"a commit counts though its client is gone", test_gone_while_committing},
+    {"a commit counts though its client is gone", test_disconnect_while_committing},
     {"what lies below an offset is on stable storage first", test_records_first},
     {"also when the flush takes its time", test_records_flushed_beside},
     {"but no longer than commits may take", test_records_not_flushed},
@@ -542,8 +547,8 @@ static const struct unit_case cases[] = {
     {"offsets that members use are not deleted", test_delete_of_members},
     {"offsets of members that cannot be understood are not deleted", test_delete_unreadable},
     {"long lists of topics on both sides", test_delete_of_many_names},
-    {"groups are deleted in turns with other requests", test_delete_groups_in_turns},
-    {"all offsets of a group are not told twice", test_fetch_all_twice},
+    {"groups are deleted in turns with other requests", test_delete_groups_yields},
+    {"all offsets of a group are not told twice", test_fetch_all_duplicate},
     {NULL, NULL},
 };
 

@@ -8,35 +8,35 @@
 
 enum { MANY = 6 };
 
-static struct world w;
+static struct api_fixture f;
 
 static void
 set_up(void)
 {
-    world_init(&w);
-    world_topic(&w, "t", MANY, NULL);
-    world_topic(&w, "u", 1, NULL);
-    w.mono_step_ms = 20;
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", MANY, NULL);
+    api_fixture_create_topic(&f, "u", 1, NULL);
+    f.mono_step_ms = 20;
 }
 
 static void
 tear_down(void)
 {
-    w.mono_step_ms = 0;
-    world_fini(&w);
+    f.mono_step_ms = 0;
+    api_fixture_fini(&f);
 }
 
 /* How many turns the request of peer 0 takes; peer 1 is answered after each of them. */
 static int
-turns(int16_t key, int16_t version, const void *request)
+count_time_slices(int16_t key, int16_t version, const void *request)
 {
     static const struct metadata_request other = {.topics_count = -1};
     int count = 0;
-    int rc = world_send(&w, 0, key, version, request);
-    CU_ASSERT(rc == API_PARKED || rc == API_ANSWERED);
-    for (; w.peers[0].answers == 0 && count < 100; count++) {
-        world_call(&w, 1, API_METADATA, 9, &other);
-        world_pass(&w, 0);
+    int rc = api_fixture_send(&f, 0, key, version, request);
+    CU_ASSERT(rc == API_PARKED || rc == API_RESPONDED);
+    for (; f.clients[0].response_count == 0 && count < 100; count++) {
+        api_fixture_call(&f, 1, API_METADATA, 9, &other);
+        api_fixture_advance(&f, 0);
     }
     return count;
 }
@@ -52,17 +52,17 @@ test_list_offsets(void)
     struct list_offsets_request_topic topics[] = {
         {"t", of_t, MANY}, {"none", NULL, 0}, {"u", &of_u, 1}};
     struct list_offsets_request request = {.replica_id = -1, .topics = topics, .topics_count = 3};
-    CU_ASSERT_EQUAL(turns(API_LIST_OFFSETS, 7, &request), MANY + 1);
-    const struct list_offsets_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics_count, 3);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL(count_time_slices(API_LIST_OFFSETS, 7, &request), MANY + 1);
+    const struct list_offsets_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics_count, 3);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     for (int i = 0; i < MANY; i++) {
-        CU_ASSERT_EQUAL(answer->topics[0].partitions[i].partition_index, i);
-        CU_ASSERT_EQUAL(answer->topics[0].partitions[i].error_code, 0);
-        CU_ASSERT_EQUAL(answer->topics[0].partitions[i].offset, 0);
+        CU_ASSERT_EQUAL(response->topics[0].partitions[i].partition_index, i);
+        CU_ASSERT_EQUAL(response->topics[0].partitions[i].error_code, 0);
+        CU_ASSERT_EQUAL(response->topics[0].partitions[i].offset, 0);
     }
-    CU_ASSERT_EQUAL(answer->topics[1].partitions_count, 0);
-    CU_ASSERT_EQUAL(answer->topics[2].partitions[0].error_code, 0);
+    CU_ASSERT_EQUAL(response->topics[1].partitions_count, 0);
+    CU_ASSERT_EQUAL(response->topics[2].partitions[0].error_code, 0);
     tear_down();
 }
 
@@ -77,10 +77,10 @@ test_epochs(void)
     struct offset_for_leader_epoch_request_topic topic = {"t", partitions, MANY};
     struct offset_for_leader_epoch_request request = {
         .replica_id = -1, .topics = &topic, .topics_count = 1};
-    CU_ASSERT_EQUAL(turns(API_OFFSET_FOR_LEADER_EPOCH, 4, &request), MANY);
-    const struct offset_for_leader_epoch_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[MANY - 1].error_code, 0);
+    CU_ASSERT_EQUAL(count_time_slices(API_OFFSET_FOR_LEADER_EPOCH, 4, &request), MANY);
+    const struct offset_for_leader_epoch_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[MANY - 1].error_code, 0);
     tear_down();
 }
 
@@ -94,11 +94,11 @@ test_delete_records(void)
             (struct delete_records_request_topic_partition){.partition_index = i, .offset = -1};
     struct delete_records_request_topic topic = {"t", partitions, MANY};
     struct delete_records_request request = {.topics = &topic, .topics_count = 1};
-    CU_ASSERT_EQUAL(turns(API_DELETE_RECORDS, 2, &request), MANY);
-    const struct delete_records_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[MANY - 1].error_code, 0);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[MANY - 1].low_watermark, 0);
+    CU_ASSERT_EQUAL(count_time_slices(API_DELETE_RECORDS, 2, &request), MANY);
+    const struct delete_records_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[MANY - 1].error_code, 0);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[MANY - 1].low_watermark, 0);
     tear_down();
 }
 
@@ -117,11 +117,11 @@ test_commit(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
-    CU_ASSERT(turns(API_OFFSET_COMMIT, 8, &request) >= MANY);
-    const struct offset_commit_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
+    CU_ASSERT(count_time_slices(API_OFFSET_COMMIT, 8, &request) >= MANY);
+    const struct offset_commit_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     for (int i = 0; i < MANY; i++)
-        CU_ASSERT_EQUAL(answer->topics[0].partitions[i].error_code, 0);
+        CU_ASSERT_EQUAL(response->topics[0].partitions[i].error_code, 0);
     tear_down();
 }
 
@@ -144,18 +144,18 @@ test_fetch(void)
         .topics_count = 1,
         .rack_id = ""};
     topic.partitions_count = MANY;
-    CU_ASSERT_EQUAL(turns(API_FETCH, 11, &request), MANY);
-    const struct fetch_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->responses_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->responses[0].partitions_count, MANY);
-    CU_ASSERT_EQUAL(answer->responses[0].partitions[MANY - 1].error_code, 0);
-    CU_ASSERT_EQUAL(answer->responses[0].partitions[MANY - 1].high_watermark, 0);
+    CU_ASSERT_EQUAL(count_time_slices(API_FETCH, 11, &request), MANY);
+    const struct fetch_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->responses[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL(response->responses[0].partitions[MANY - 1].error_code, 0);
+    CU_ASSERT_EQUAL(response->responses[0].partitions[MANY - 1].high_watermark, 0);
     tear_down();
 }
 
 /* Somebody deletes the topic while its partitions are looked at. */
 static void
-test_topic_goes(void)
+test_topic_deleted(void)
 {
     set_up();
     struct list_offsets_request_topic_partition partitions[MANY];
@@ -164,16 +164,17 @@ test_topic_goes(void)
             .partition_index = i, .current_leader_epoch = -1, .timestamp = -2};
     struct list_offsets_request_topic topic = {"t", partitions, MANY};
     struct list_offsets_request request = {.replica_id = -1, .topics = &topic, .topics_count = 1};
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&w.controller, &command), 0);
-    while (w.peers[0].answers == 0)
-        world_pass(&w, 0);
-    const struct list_offsets_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
-    CU_ASSERT_EQUAL(answer->topics[0].partitions[0].error_code, 0);
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    while (f.clients[0].response_count == 0)
+        api_fixture_advance(&f, 0);
+    const struct list_offsets_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL(response->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(
-        answer->topics[0].partitions[MANY - 1].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+        response->topics[0].partitions[MANY - 1].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();
 }
 
@@ -192,16 +193,17 @@ test_commit_is_late(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&w.controller, &command), 0);
-    while (w.peers[0].answers == 0)
-        world_pass(&w, 0);
-    const struct offset_commit_response *answer = world_answer(&w, 0);
-    CU_ASSERT_EQUAL_FATAL(answer->topics[0].partitions_count, MANY);
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_OFFSET_COMMIT, 8, &request), API_PARKED);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&f.controller, &record), 0);
+    while (f.clients[0].response_count == 0)
+        api_fixture_advance(&f, 0);
+    const struct offset_commit_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_EQUAL_FATAL(response->topics[0].partitions_count, MANY);
     for (int i = 0; i < MANY; i++)
         CU_ASSERT_EQUAL(
-            answer->topics[0].partitions[i].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+            response->topics[0].partitions[i].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();
 }
 
@@ -218,17 +220,18 @@ test_two_at_once(void)
     for (int i = 0; i < MANY; i++)
         each[i] = (struct list_offsets_request_topic_partition){
             .partition_index = i, .current_leader_epoch = -1, .timestamp = -1};
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 0, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 1, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 1, API_LIST_OFFSETS, 7, &long_one), API_PARKED);
     int ticks = 0;
-    for (; (w.peers[0].answers == 0 || w.peers[1].answers == 0) && ticks < 100; ticks++) {
-        world_pass(&w, 0);
-        CU_ASSERT(w.armed_ms == 0 || w.peers[0].answers + w.peers[1].answers > 0);
+    for (; (f.clients[0].response_count == 0 || f.clients[1].response_count == 0) && ticks < 100;
+         ticks++) {
+        api_fixture_advance(&f, 0);
+        CU_ASSERT(f.armed_ms == 0 || f.clients[0].response_count + f.clients[1].response_count > 0);
     }
     /* Each tick had one visit of one of them. */
     CU_ASSERT(ticks >= 2 * (MANY - 1));
-    CU_ASSERT_PTR_NOT_NULL(world_answer(&w, 0));
-    CU_ASSERT_PTR_NOT_NULL(world_answer(&w, 1));
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 0));
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 1));
     tear_down();
 }
 
@@ -240,13 +243,14 @@ test_growth_is_charged(void)
     struct list_offsets_request_topic_partition one = {.timestamp = -1};
     struct list_offsets_request_topic topics[] = {{"u", &one, 1}, {"t", each, MANY}};
     struct list_offsets_request request = {.replica_id = -1, .topics = topics, .topics_count = 2};
-    struct quota *quota = &w.peers[0].quota;
-    CU_ASSERT_EQUAL_FATAL(world_send(&w, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
-    quota_limit(quota, QUOTA_BYTES, quota->used[QUOTA_BYTES], BROKER_CLIENT_MAX_BYTES);
-    world_pass(&w, 0);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 1);
-    CU_ASSERT(w.peers[0].answer.close);
-    CU_ASSERT_EQUAL(quota->used[QUOTA_BYTES], 0);
+    struct resource_limit *limits = &f.clients[0].limits;
+    CU_ASSERT_EQUAL_FATAL(api_fixture_send(&f, 0, API_LIST_OFFSETS, 7, &request), API_PARKED);
+    resource_limit_set(
+        limits, RESOURCE_BYTES, limits->used[RESOURCE_BYTES], BROKER_CLIENT_MAX_BYTES);
+    api_fixture_advance(&f, 0);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
+    CU_ASSERT(f.clients[0].response.close);
+    CU_ASSERT_EQUAL(limits->used[RESOURCE_BYTES], 0);
     tear_down();
 }
 
@@ -258,13 +262,13 @@ test_metadata_over_and_over(void)
     for (int i = 0; i < TIMES; i++)
         topics[i] = (struct metadata_request_topic){.name = "t"};
     struct metadata_request request = {.topics = topics, .topics_count = TIMES / 2};
-    world_init(&w);
-    world_topic(&w, "t", PARTITIONS, NULL);
-    const struct metadata_response *answer = world_call(&w, 0, API_METADATA, 9, &request);
-    CU_ASSERT_EQUAL(answer->topics_count, TIMES / 2);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", PARTITIONS, NULL);
+    const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 9, &request);
+    CU_ASSERT_EQUAL(response->topics_count, TIMES / 2);
     request.topics_count = TIMES;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
-    world_fini(&w);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -273,16 +277,16 @@ test_many_groups(void)
     set_up();
     const char *groups[MANY] = {"a", "b", "c", "d", "e", "f"};
     struct describe_groups_request describe = {.groups = groups, .groups_count = MANY};
-    CU_ASSERT_EQUAL(turns(API_DESCRIBE_GROUPS, 5, &describe), MANY - 1);
-    const struct describe_groups_response *described = world_answer(&w, 0);
+    CU_ASSERT_EQUAL(count_time_slices(API_DESCRIBE_GROUPS, 5, &describe), MANY - 1);
+    const struct describe_groups_response *described = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(described->groups_count, MANY);
     CU_ASSERT_STRING_EQUAL(described->groups[MANY - 1].group_id, "f");
     struct leave_group_request_member members[MANY];
     for (int i = 0; i < MANY; i++)
         members[i] = (struct leave_group_request_member){.member_id = "m"};
     struct leave_group_request leave = {.group_id = "g", .members = members, .members_count = MANY};
-    CU_ASSERT_EQUAL(turns(API_LEAVE_GROUP, 4, &leave), MANY - 1);
-    const struct leave_group_response *left = world_answer(&w, 0);
+    CU_ASSERT_EQUAL(count_time_slices(API_LEAVE_GROUP, 4, &leave), MANY - 1);
+    const struct leave_group_response *left = api_fixture_response(&f, 0);
     CU_ASSERT_EQUAL_FATAL(left->members_count, MANY);
     CU_ASSERT_EQUAL(left->members[MANY - 1].error_code, BUS_ERR_UNKNOWN_MEMBER_ID);
     tear_down();
@@ -290,7 +294,7 @@ test_many_groups(void)
 
 /* The loop looks for all names at once, so there are no more than make sense. */
 static void
-test_more_topics_than_make_sense(void)
+test_too_many_topics(void)
 {
     enum { NAMES = 10005 }; /* 10000, and each of two topics twice */
     struct metadata_request_topic *topics = calloc(NAMES, sizeof *topics);
@@ -299,10 +303,10 @@ test_more_topics_than_make_sense(void)
         topics[i].name = "none";
     struct metadata_request request = {.topics = topics, .topics_count = NAMES - 1};
     set_up();
-    const struct metadata_response *answer = world_call(&w, 0, API_METADATA, 9, &request);
-    CU_ASSERT_EQUAL(answer->topics_count, NAMES - 1);
+    const struct metadata_response *response = api_fixture_call(&f, 0, API_METADATA, 9, &request);
+    CU_ASSERT_EQUAL(response->topics_count, NAMES - 1);
     request.topics_count = NAMES;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_METADATA, 9, &request), -BUS_ERR_INVALID_REQUEST);
     tear_down();
     free(topics);
 }
@@ -316,12 +320,12 @@ test_more_names_than_fit(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(names);
     for (int i = 0; i < NAMES; i++)
         names[i] = "";
-    world_init(&w);
+    api_fixture_init(&f);
     struct list_groups_request request = {.states_filter = names, .states_filter_count = NAMES};
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_LIST_GROUPS, 4, &request), -BUS_ERR_NO_MEMORY);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_LIST_GROUPS, 4, &request), -BUS_ERR_NO_MEMORY);
     request.states_filter_count = NAMES / 2;
-    CU_ASSERT_EQUAL(world_send(&w, 1, API_LIST_GROUPS, 4, &request), API_ANSWERED);
-    world_fini(&w);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_LIST_GROUPS, 4, &request), API_RESPONDED);
+    api_fixture_fini(&f);
     free(names);
 }
 
@@ -331,12 +335,12 @@ static const struct unit_case cases[] = {
     {"DeleteRecords of many partitions lets others in", test_delete_records},
     {"OffsetCommit opens many partitions in turns", test_commit},
     {"Fetch opens many partitions in turns", test_fetch},
-    {"a topic deleted between two turns is missing from there on", test_topic_goes},
+    {"a topic deleted between two turns is missing from there on", test_topic_deleted},
     {"a commit of many partitions is judged when it is stored", test_commit_is_late},
     {"two long requests share the loop's time", test_two_at_once},
     {"what a long request takes on its way is charged", test_growth_is_charged},
     {"many groups and members let others in", test_many_groups},
-    {"Metadata of more topics than make sense is refused", test_more_topics_than_make_sense},
+    {"Metadata of more topics than make sense is refused", test_too_many_topics},
     {"a request that would take too long to read is refused", test_more_names_than_fit},
     {"Metadata of a topic named over and over is refused", test_metadata_over_and_over},
     {NULL, NULL},

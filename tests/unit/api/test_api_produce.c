@@ -12,14 +12,14 @@
 #include <string.h>
 #include <sys/mman.h>
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(const char *const *settings)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
 }
 
@@ -27,11 +27,11 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
-struct sending {
-    int who;
+struct produce_args {
+    int client;
     int16_t version;
     int16_t acks;
     const char *topic;
@@ -42,35 +42,35 @@ struct sending {
 };
 
 static int
-post(const struct sending *s)
+post(const struct produce_args *s)
 {
     struct produce_request_topic_partition partition = {s->partition, s->records};
     struct produce_request_topic topic = {s->topic, &partition, 1};
     struct produce_request request = {s->transactional_id, s->acks, s->timeout_ms, &topic, 1};
-    return world_send(&w, s->who, API_PRODUCE, s->version, &request);
+    return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
 
 static const struct produce_response_topic_partition *
-result(int who)
+result(int client)
 {
-    const struct produce_response *answer = world_answer(&w, who);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL_FATAL(answer->responses_count, 1);
-    CU_ASSERT_EQUAL_FATAL(answer->responses[0].partition_responses_count, 1);
-    return &answer->responses[0].partition_responses[0];
+    const struct produce_response *response = api_fixture_response(&f, client);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL_FATAL(response->responses_count, 1);
+    CU_ASSERT_EQUAL_FATAL(response->responses[0].partition_responses_count, 1);
+    return &response->responses[0].partition_responses[0];
 }
 
 static const struct produce_response_topic_partition *
-produce(const struct sending *s)
+produce(const struct produce_args *s)
 {
-    CU_ASSERT_EQUAL_FATAL(post(s), API_ANSWERED);
-    return result(s->who);
+    CU_ASSERT_EQUAL_FATAL(post(s), API_RESPONDED);
+    return result(s->client);
 }
 
-static struct sending
+static struct produce_args
 plain(struct bytes records)
 {
-    return (struct sending){
+    return (struct produce_args){
         .version = 9, .acks = 1, .topic = "t", .records = records, .timeout_ms = 1000};
 }
 
@@ -79,7 +79,7 @@ test_versions(void)
 {
     set_up(NULL);
     for (int16_t version = 3; version <= 11; version++) {
-        struct sending s = plain(world_batch(&builder, 2, 1000, 0));
+        struct produce_args s = plain(api_fixture_batch(&builder, 2, 1000, 0));
         s.version = version;
         const struct produce_response_topic_partition *p = produce(&s);
         CU_ASSERT_EQUAL(p->error_code, 0);
@@ -97,9 +97,10 @@ test_codecs(void)
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
-        CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 300, 1, codec), NULL), 0);
+        CU_ASSERT_EQUAL(
+            api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 300, 1, codec), NULL), 0);
     }
-    struct sending s = plain(world_batch(&builder, 300, 1, CODEC_ZSTD));
+    struct produce_args s = plain(api_fixture_batch(&builder, 300, 1, CODEC_ZSTD));
     s.version = 6;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE);
     s.version = 7;
@@ -111,18 +112,18 @@ test_codecs(void)
 
 /* A copy of a good batch that a test may spoil. */
 static struct bytes
-spoilable(uint8_t *space, size_t room)
+mutable_batch(uint8_t *buffer, size_t capacity)
 {
-    struct bytes batch = world_batch(&builder, 3, 1000, 0);
-    CU_ASSERT_FATAL((size_t)batch.len <= room);
-    memcpy(space, batch.data, (size_t)batch.len);
-    return (struct bytes){space, batch.len};
+    struct bytes batch = api_fixture_batch(&builder, 3, 1000, 0);
+    CU_ASSERT_FATAL((size_t)batch.len <= capacity);
+    memcpy(buffer, batch.data, (size_t)batch.len);
+    return (struct bytes){buffer, batch.len};
 }
 
 static int16_t
 code_of(struct bytes records)
 {
-    struct sending s = plain(records);
+    struct produce_args s = plain(records);
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code != 0, p->error_message != NULL);
     CU_ASSERT_EQUAL(p->error_code != 0, p->base_offset == -1);
@@ -130,50 +131,50 @@ code_of(struct bytes records)
 }
 
 static void
-test_damaged(void)
+test_corrupt(void)
 {
-    uint8_t space[1024];
+    uint8_t buffer[1024];
     set_up(NULL);
-    struct bytes batch = spoilable(space, sizeof space);
+    struct bytes batch = mutable_batch(buffer, sizeof buffer);
     CU_ASSERT_EQUAL(code_of((struct bytes){NULL, -1}), BUS_ERR_INVALID_RECORD);
-    CU_ASSERT_EQUAL(code_of((struct bytes){space, 0}), BUS_ERR_INVALID_RECORD);
-    CU_ASSERT_EQUAL(code_of((struct bytes){space, 60}), BUS_ERR_INVALID_RECORD);
-    CU_ASSERT_EQUAL(code_of((struct bytes){space, batch.len - 1}), BUS_ERR_INVALID_RECORD);
-    CU_ASSERT_EQUAL(code_of((struct bytes){space, batch.len + 1}), BUS_ERR_INVALID_RECORD);
-    space[batch.len - 1] ^= 1;
+    CU_ASSERT_EQUAL(code_of((struct bytes){buffer, 0}), BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(code_of((struct bytes){buffer, 60}), BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(code_of((struct bytes){buffer, batch.len - 1}), BUS_ERR_INVALID_RECORD);
+    CU_ASSERT_EQUAL(code_of((struct bytes){buffer, batch.len + 1}), BUS_ERR_INVALID_RECORD);
+    buffer[batch.len - 1] ^= 1;
     CU_ASSERT_EQUAL(code_of(batch), BUS_ERR_CORRUPT_MESSAGE);
-    spoilable(space, sizeof space);
-    space[BATCH_AT_MAGIC] = 1;
+    mutable_batch(buffer, sizeof buffer);
+    buffer[BATCH_AT_MAGIC] = 1;
     CU_ASSERT_EQUAL(code_of(batch), BUS_ERR_INVALID_RECORD);
     tear_down();
 }
 
 static struct bytes
-with_attributes(uint8_t *space, size_t room, uint8_t attributes)
+with_attributes(uint8_t *buffer, size_t capacity, uint8_t attributes)
 {
-    struct bytes batch = spoilable(space, room);
-    space[BATCH_AT_ATTRIBUTES + 1] |= attributes;
-    batch_seal(space, (size_t)batch.len);
+    struct bytes batch = mutable_batch(buffer, capacity);
+    buffer[BATCH_AT_ATTRIBUTES + 1] |= attributes;
+    batch_seal(buffer, (size_t)batch.len);
     return batch;
 }
 
 static void
 test_rules(void)
 {
-    uint8_t space[1024];
+    uint8_t buffer[1024];
     set_up(NULL);
-    CU_ASSERT_EQUAL(code_of(with_attributes(space, sizeof space, BATCH_ATTR_LOG_APPEND)),
+    CU_ASSERT_EQUAL(code_of(with_attributes(buffer, sizeof buffer, BATCH_ATTR_LOG_APPEND)),
         BUS_ERR_INVALID_TIMESTAMP);
-    CU_ASSERT_EQUAL(code_of(with_attributes(space, sizeof space, BATCH_ATTR_TRANSACTIONAL)),
+    CU_ASSERT_EQUAL(code_of(with_attributes(buffer, sizeof buffer, BATCH_ATTR_TRANSACTIONAL)),
         BUS_ERR_INVALID_TXN_STATE);
-    CU_ASSERT_EQUAL(
-        code_of(with_attributes(space, sizeof space, BATCH_ATTR_CONTROL)), BUS_ERR_INVALID_RECORD);
-    struct bytes batch = spoilable(space, sizeof space);
-    space[BATCH_AT_BASE_OFFSET + 7] = 1;
+    CU_ASSERT_EQUAL(code_of(with_attributes(buffer, sizeof buffer, BATCH_ATTR_CONTROL)),
+        BUS_ERR_INVALID_RECORD);
+    struct bytes batch = mutable_batch(buffer, sizeof buffer);
+    buffer[BATCH_AT_BASE_OFFSET + 7] = 1;
     CU_ASSERT_NOT_EQUAL(code_of(batch), 0);
-    spoilable(space, sizeof space);
-    memset(space + BATCH_AT_PRODUCER_ID, 0, 8); /* a producer without a sequence */
-    batch_seal(space, (size_t)batch.len);
+    mutable_batch(buffer, sizeof buffer);
+    memset(buffer + BATCH_AT_PRODUCER_ID, 0, 8); /* a producer without a sequence */
+    batch_seal(buffer, (size_t)batch.len);
     CU_ASSERT_EQUAL(code_of(batch), BUS_ERR_INVALID_RECORD);
     tear_down();
 }
@@ -182,15 +183,15 @@ static void
 test_sizes(void)
 {
     set_up(NULL);
-    struct bytes batch = world_batch(&builder, 40, 1, 0);
+    struct bytes batch = api_fixture_batch(&builder, 40, 1, 0);
     char setting[64];
     snprintf(setting, sizeof setting, "max.message.bytes=%d", batch.len);
     const char *const exact[] = {setting, NULL};
-    world_topic(&w, "exact", 1, exact);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "exact", batch, NULL), 0);
+    api_fixture_create_topic(&f, "exact", 1, exact);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "exact", batch, NULL), 0);
     snprintf(setting, sizeof setting, "max.message.bytes=%d", batch.len - 1);
-    world_topic(&w, "less", 1, exact);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "less", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
+    api_fixture_create_topic(&f, "less", 1, exact);
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "less", batch, NULL), BUS_ERR_MESSAGE_TOO_LARGE);
     tear_down();
 }
 
@@ -217,7 +218,7 @@ test_compacted(void)
 {
     static const char *const compacted[] = {"cleanup.policy=compact", NULL};
     set_up(compacted);
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 3, 1, 0)), 0);
+    CU_ASSERT_EQUAL(code_of(api_fixture_batch(&builder, 3, 1, 0)), 0);
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
     builder_reset(&builder, &options);
     for (int i = 0; i < 4; i++) {
@@ -228,7 +229,7 @@ test_compacted(void)
     const void *batch;
     size_t bytes;
     CU_ASSERT_EQUAL(builder_finish(&builder, &batch, &bytes), 0);
-    struct sending s = plain((struct bytes){batch, (int32_t)bytes});
+    struct produce_args s = plain((struct bytes){batch, (int32_t)bytes});
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL_FATAL(p->record_errors_count, 2);
@@ -244,12 +245,14 @@ test_timestamps(void)
     static const char *const bounded[] = {
         "message.timestamp.before.max.ms=1000", "message.timestamp.after.max.ms=2000", NULL};
     set_up(bounded);
-    int64_t now = w.wall_ms;
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 1, now - 1000, 0)), 0);
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 1, now - 1001, 0)), BUS_ERR_INVALID_TIMESTAMP);
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 1, now + 2000, 0)), 0);
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 2, now + 2000, 0)), BUS_ERR_INVALID_TIMESTAMP);
-    CU_ASSERT_EQUAL(code_of(world_batch(&builder, 1, -1, 0)), 0);
+    int64_t now = f.wall_ms;
+    CU_ASSERT_EQUAL(code_of(api_fixture_batch(&builder, 1, now - 1000, 0)), 0);
+    CU_ASSERT_EQUAL(
+        code_of(api_fixture_batch(&builder, 1, now - 1001, 0)), BUS_ERR_INVALID_TIMESTAMP);
+    CU_ASSERT_EQUAL(code_of(api_fixture_batch(&builder, 1, now + 2000, 0)), 0);
+    CU_ASSERT_EQUAL(
+        code_of(api_fixture_batch(&builder, 2, now + 2000, 0)), BUS_ERR_INVALID_TIMESTAMP);
+    CU_ASSERT_EQUAL(code_of(api_fixture_batch(&builder, 1, -1, 0)), 0);
     tear_down();
 }
 
@@ -259,7 +262,7 @@ test_log_append_time(void)
     static const char *const stamped[] = {
         "message.timestamp.type=LogAppendTime", "message.timestamp.before.max.ms=1", NULL};
     set_up(stamped);
-    struct sending s = plain(world_batch(&builder, 2, 1000, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1000, 0));
     int64_t before = clock_wall_coarse_ms();
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, 0);
@@ -274,8 +277,8 @@ test_targets(void)
 {
     static const char *const closed[] = {"access.write=self", NULL};
     set_up(closed);
-    struct sending good = plain(world_batch(&builder, 1, 1, 0));
-    struct sending s = good;
+    struct produce_args good = plain(api_fixture_batch(&builder, 1, 1, 0));
+    struct produce_args s = good;
     s.topic = "nope";
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -284,7 +287,7 @@ test_targets(void)
     s.partition = 1;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     s = good;
-    s.who = 1;
+    s.client = 1;
     p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_PTR_NOT_NULL(strstr(p->error_message, "User:stranger"));
@@ -294,7 +297,7 @@ test_targets(void)
     s = good;
     s.transactional_id = "x";
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_TXN_STATE);
-    world_topic(&w, "__consumer_offsets", 1, NULL);
+    api_fixture_create_topic(&f, "__consumer_offsets", 1, NULL);
     s = good;
     s.topic = "__consumer_offsets";
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
@@ -303,18 +306,18 @@ test_targets(void)
 }
 
 static void
-test_each_its_own_way(void)
+test_independent_partitions(void)
 {
     set_up(NULL);
-    struct bytes batch = world_batch(&builder, 1, 1, 0);
-    struct produce_request_topic_partition rows[] = {{0, batch}, {5, batch}, {0, batch}};
-    struct produce_request_topic topics[] = {{"nope", rows, 1}, {"t", rows, 3}};
+    struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
+    struct produce_request_topic_partition entries[] = {{0, batch}, {5, batch}, {0, batch}};
+    struct produce_request_topic topics[] = {{"nope", entries, 1}, {"t", entries, 3}};
     struct produce_request request = {NULL, 1, 1000, topics, 2};
-    const struct produce_response *answer = world_call(&w, 0, API_PRODUCE, 10, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->responses_count, 2);
-    CU_ASSERT_EQUAL(
-        answer->responses[0].partition_responses[0].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    const struct produce_response_topic_partition *p = answer->responses[1].partition_responses;
+    const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 10, &request);
+    CU_ASSERT_EQUAL_FATAL(response->responses_count, 2);
+    CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code,
+        BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    const struct produce_response_topic_partition *p = response->responses[1].partition_responses;
     CU_ASSERT_EQUAL(p[0].base_offset, 0);
     CU_ASSERT_EQUAL(p[1].error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(p[2].base_offset, 1);
@@ -327,17 +330,17 @@ static void
 test_acks_0(void)
 {
     set_up(NULL);
-    struct sending s = plain(world_batch(&builder, 1, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 1, 1, 0));
     s.acks = 0;
-    CU_ASSERT_EQUAL(post(&s), API_ANSWERED);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 1);
-    CU_ASSERT_EQUAL(w.peers[0].answer.frame.length, 0);
-    CU_ASSERT_FALSE(w.peers[0].answer.close);
+    CU_ASSERT_EQUAL(post(&s), API_RESPONDED);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 1);
+    CU_ASSERT_EQUAL(f.clients[0].response.frame.length, 0);
+    CU_ASSERT_FALSE(f.clients[0].response.close);
     s.partition = 9;
-    CU_ASSERT_EQUAL(post(&s), API_ANSWERED);
-    CU_ASSERT_EQUAL(w.peers[0].answer.frame.length, 0);
-    CU_ASSERT_TRUE(w.peers[0].answer.close);
-    s = plain(world_batch(&builder, 1, 1, 0));
+    CU_ASSERT_EQUAL(post(&s), API_RESPONDED);
+    CU_ASSERT_EQUAL(f.clients[0].response.frame.length, 0);
+    CU_ASSERT_TRUE(f.clients[0].response.close);
+    s = plain(api_fixture_batch(&builder, 1, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 1);
     tear_down();
 }
@@ -350,15 +353,16 @@ durable_end(void)
     struct list_offsets_request_topic topic = {"t", &partition, 1};
     struct list_offsets_request request = {
         .replica_id = -1, .isolation_level = 2, .topics = &topic, .topics_count = 1};
-    const struct list_offsets_response *answer = world_call(&w, 0, API_LIST_OFFSETS, 5, &request);
-    return answer->topics[0].partitions[0].offset;
+    const struct list_offsets_response *response =
+        api_fixture_call(&f, 0, API_LIST_OFFSETS, 5, &request);
+    return response->topics[0].partitions[0].offset;
 }
 
 static void
 test_acks_all(void)
 {
     set_up(NULL);
-    struct sending s = plain(world_batch(&builder, 4, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 4, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
     CU_ASSERT_EQUAL(durable_end(), 0);
     s.acks = -1;
@@ -372,12 +376,12 @@ test_acks_all_relaxed(void)
 {
     static const char *const relaxed[] = {"flush.on.ack=false", NULL};
     set_up(relaxed);
-    struct sending s = plain(world_batch(&builder, 4, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 4, 1, 0));
     s.acks = -1;
     CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
     CU_ASSERT_EQUAL(durable_end(), 0);
     static const char *const memory[] = {"storage.type=memory", NULL};
-    world_topic(&w, "m", 1, memory);
+    api_fixture_create_topic(&f, "m", 1, memory);
     s.topic = "m";
     CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
     tear_down();
@@ -388,7 +392,7 @@ test_flush_messages(void)
 {
     static const char *const few[] = {"flush.messages=5", "flush.on.ack=false", NULL};
     set_up(few);
-    struct sending s = plain(world_batch(&builder, 2, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     for (int i = 1; i <= 6; i++) {
         CU_ASSERT_EQUAL(produce(&s)->error_code, 0);
         CU_ASSERT_EQUAL(durable_end(), i / 3 * 6);
@@ -401,7 +405,7 @@ test_min_insync(void)
 {
     static const char *const two[] = {"min.insync.replicas=2", NULL};
     set_up(two);
-    struct sending s = plain(world_batch(&builder, 1, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 1, 1, 0));
     s.acks = -1;
     const struct produce_response_topic_partition *p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_NOT_ENOUGH_REPLICAS);
@@ -412,15 +416,15 @@ test_min_insync(void)
 
 /* ---- the append lock ------------------------------------------------------------------------ */
 
-static struct world_holder holder;
+static struct lock_holder holder;
 
 static void
 set_up_held(int64_t lock_timeout_ms)
 {
-    world_lock_timeout_ms = lock_timeout_ms;
+    api_fixture_lock_timeout_ms = lock_timeout_ms;
     set_up(NULL);
-    world_lock_timeout_ms = 100;
-    world_hold(&holder, world_control(&w, "t"));
+    api_fixture_lock_timeout_ms = 100;
+    lock_holder_start(&holder, api_fixture_control(&f, "t"));
 }
 
 static void
@@ -434,15 +438,15 @@ static void
 test_waits_for_lock(void)
 {
     set_up_held(60000);
-    struct sending s = plain(world_batch(&builder, 2, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    CU_ASSERT(w.armed_ms > w.mono_ms);
-    world_batch(&builder, 9, 1, 0); /* what was sent has to be kept elsewhere */
-    world_release(&holder);
-    world_pass(&w, LOG_RETRY_MS);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    CU_ASSERT(f.armed_ms > f.mono_ms);
+    api_fixture_batch(&builder, 9, 1, 0); /* what was sent has to be kept elsewhere */
+    lock_holder_release(&holder);
+    api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
-    s = plain(world_batch(&builder, 1, 1, 0));
+    s = plain(api_fixture_batch(&builder, 1, 1, 0));
     CU_ASSERT_EQUAL(produce(&s)->base_offset, 2);
     tear_down_held();
 }
@@ -451,16 +455,16 @@ static void
 test_gives_up(void)
 {
     set_up_held(60000);
-    struct sending s = plain(world_batch(&builder, 2, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     s.timeout_ms = 50;
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
-    world_pass(&w, 50);
+    api_fixture_advance(&f, 50);
     CU_ASSERT_EQUAL(result(0)->error_code, BUS_ERR_REQUEST_TIMED_OUT);
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
-    api_peer_gone(w.api, &w.peers[0].peer);
-    CU_ASSERT_EQUAL(w.peers[0].answers, 0);
-    CU_ASSERT_PTR_NULL(w.peers[0].peer.request);
-    world_release(&holder);
+    api_session_closed(f.api, &f.clients[0].session);
+    CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
+    CU_ASSERT_PTR_NULL(f.clients[0].session.requests);
+    lock_holder_release(&holder);
     tear_down_held();
 }
 
@@ -468,16 +472,16 @@ static void
 test_evicts(void)
 {
     set_up_held(100);
-    struct sending s = plain(world_batch(&builder, 2, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     s.timeout_ms = INT32_MAX;
-    int64_t give_up_ms = clock_mono_ms() + 60000;
-    CU_ASSERT_EQUAL(settings_set_named(&w.fixed, "request.timeout.ms", "3600000"), 0);
+    int64_t deadline_ms = clock_mono_ms() + 60000;
+    CU_ASSERT_EQUAL(settings_set_named(&f.static_settings, "request.timeout.ms", "3600000"), 0);
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
-    while (w.peers[0].answers == 0 && clock_mono_ms() < give_up_ms)
-        world_pass(&w, LOG_RETRY_MS);
+    while (f.clients[0].response_count == 0 && clock_mono_ms() < deadline_ms)
+        api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
     CU_ASSERT_EQUAL(result(0)->base_offset, 0);
-    world_release(&holder);
+    lock_holder_release(&holder);
     tear_down_held();
 }
 
@@ -485,13 +489,14 @@ static void
 test_deleted_meanwhile(void)
 {
     set_up_held(60000);
-    struct sending s = plain(world_batch(&builder, 2, 1, 0));
+    struct produce_args s = plain(api_fixture_batch(&builder, 2, 1, 0));
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = world_id(&w, "t")};
-    CU_ASSERT_EQUAL(controller_propose(&w.controller, &command), 0);
-    world_pass(&w, LOG_RETRY_MS);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
+    CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
+    api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    world_release(&holder);
+    lock_holder_release(&holder);
     tear_down_held();
 }
 
@@ -499,7 +504,7 @@ test_deleted_meanwhile(void)
 
 /** One record of 3 MiB that compresses to nearly nothing. */
 static struct bytes
-large_inside(void)
+highly_compressed_batch(void)
 {
     static char value[3 << 20];
     struct builder_options options = BUILDER_OPTIONS_PLAIN;
@@ -522,11 +527,11 @@ wait_at_barrier(void *barrier)
 
 /** Sends the request while the validator is held up, so that it cannot finish first. */
 static int
-post_with_busy_validator(const struct sending *s)
+post_with_busy_validator(const struct produce_args *s)
 {
     static pthread_barrier_t barrier;
     pthread_barrier_init(&barrier, NULL, 2);
-    CU_ASSERT_EQUAL_FATAL(worker_post(w.validator, wait_at_barrier, &barrier), 0);
+    CU_ASSERT_EQUAL_FATAL(worker_post(f.validator, wait_at_barrier, &barrier), 0);
     int status = post(s);
     pthread_barrier_wait(&barrier);
     pthread_barrier_destroy(&barrier);
@@ -535,21 +540,21 @@ post_with_busy_validator(const struct sending *s)
 
 /** Another thread unpacks it, also when nobody waits for it any more. */
 static void
-test_large_inside(void)
+test_large_compressed(void)
 {
-    world_init_threads(&w);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
-    struct sending s = plain(large_inside());
+    struct produce_args s = plain(highly_compressed_batch());
     for (int64_t i = 0; i < 2; i++) {
-        (void)summed_bytes();
+        (void)crc_spy_take_bytes();
         CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
-        world_await(&w, 0);
+        api_fixture_await(&f, 0);
         CU_ASSERT_EQUAL(result(0)->error_code, 0);
         CU_ASSERT_EQUAL(result(0)->base_offset, i);
     }
     /* The loop had begun with it, and the CRC is not looked at again. */
-    CU_ASSERT_EQUAL(summed_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
+    CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
     CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
     tear_down();
 }
@@ -558,50 +563,50 @@ test_large_inside(void)
 static void
 test_null_records(void)
 {
-    struct produce_request_topic_partition rows[2] = {{.index = 0}, {.index = 0}};
-    struct produce_request_topic topic = {"t", rows, 2};
+    struct produce_request_topic_partition entries[2] = {{.index = 0}, {.index = 0}};
+    struct produce_request_topic topic = {"t", entries, 2};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
     set_up(NULL);
-    rows[0].records = world_batch(&builder, 1, 1, 0);
-    rows[1].records = (struct bytes){NULL, -1};
-    w.mono_step_ms = 20;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_PRODUCE, 10, &request), API_PARKED);
-    world_pass(&w, 1);
-    w.mono_step_ms = 0;
-    const struct produce_response *answer = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL(answer->responses[0].partition_responses[0].error_code, 0);
-    CU_ASSERT_NOT_EQUAL(answer->responses[0].partition_responses[1].error_code, 0);
+    entries[0].records = api_fixture_batch(&builder, 1, 1, 0);
+    entries[1].records = (struct bytes){NULL, -1};
+    f.mono_step_ms = 20;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_PRODUCE, 10, &request), API_PARKED);
+    api_fixture_advance(&f, 1);
+    f.mono_step_ms = 0;
+    const struct produce_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL(response->responses[0].partition_responses[0].error_code, 0);
+    CU_ASSERT_NOT_EQUAL(response->responses[0].partition_responses[1].error_code, 0);
     tear_down();
 }
 
 static void
-test_turns(void)
+test_time_slices(void)
 {
     enum { MANY = 3 };
-    struct produce_request_topic_partition rows[MANY];
-    struct produce_request_topic topic = {"t", rows, MANY};
+    struct produce_request_topic_partition entries[MANY];
+    struct produce_request_topic topic = {"t", entries, MANY};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
     set_up(NULL);
-    struct bytes batch = world_batch(&builder, 1, 1, 0);
+    struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
     for (int i = 0; i < MANY; i++)
-        rows[i] = (struct produce_request_topic_partition){0, batch};
-    w.mono_step_ms = 20;
-    CU_ASSERT_EQUAL(world_send(&w, 0, API_PRODUCE, 10, &request), API_PARKED);
-    for (int i = 0; i < MANY && w.peers[0].answers == 0; i++)
-        world_pass(&w, 1);
-    w.mono_step_ms = 0;
-    const struct produce_response *answer = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
+        entries[i] = (struct produce_request_topic_partition){0, batch};
+    f.mono_step_ms = 20;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_PRODUCE, 10, &request), API_PARKED);
+    for (int i = 0; i < MANY && f.clients[0].response_count == 0; i++)
+        api_fixture_advance(&f, 1);
+    f.mono_step_ms = 0;
+    const struct produce_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
     for (int i = 0; i < MANY; i++)
-        CU_ASSERT_EQUAL(answer->responses[0].partition_responses[i].base_offset, i);
+        CU_ASSERT_EQUAL(response->responses[0].partition_responses[i].base_offset, i);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"appends in every version", test_versions},
     {"takes every codec that the version knows", test_codecs},
-    {"refuses damaged batches", test_damaged},
+    {"refuses damaged batches", test_corrupt},
     {"refuses batches against the rules", test_rules},
     {"takes max.message.bytes and not a byte more", test_sizes},
     {"refuses a batch that no segment holds", test_larger_than_segment},
@@ -609,7 +614,7 @@ static const struct unit_case cases[] = {
     {"keeps timestamps within their bounds", test_timestamps},
     {"tells the time of the append", test_log_append_time},
     {"refuses wrong targets", test_targets},
-    {"treats each partition on its own", test_each_its_own_way},
+    {"treats each partition on its own", test_independent_partitions},
     {"acks=0 has no answer, and a failure ends the connection", test_acks_0},
     {"acks=all is on stable storage", test_acks_all},
     {"acks=all where the topic wants no flush", test_acks_all_relaxed},
@@ -619,8 +624,8 @@ static const struct unit_case cases[] = {
     {"gives up in time, or when the peer goes", test_gives_up},
     {"takes the lock away from one who stopped with it", test_evicts},
     {"tells that the topic was deleted meanwhile", test_deleted_meanwhile},
-    {"has large batches checked by another thread", test_large_inside},
-    {"checks many batches in turns", test_turns},
+    {"has large batches checked by another thread", test_large_compressed},
+    {"checks many batches in turns", test_time_slices},
     {"refuses a partition without records, and no other", test_null_records},
     {NULL, NULL},
 };

@@ -9,39 +9,39 @@
 #include <stdio.h>
 #include <string.h>
 
-static struct world w;
-static struct api_listener listener;
+static struct api_fixture f;
+static struct listener_info listener;
 
 /* A salted password of "pencil", and what proves it. */
 static uint8_t salted[CRYPTO_BYTES_MAX];
 static const uint8_t salt[] = "0123456789abcdef";
 
 static void
-furnish(bool tls)
+configure_sasl(bool tls)
 {
-    listener = (struct api_listener){.name = "test", .host = "h", .sasl = true, .tls = tls};
-    struct api_peer *peer = &w.peers[1].peer;
-    peer->door = API_DOOR_KAFKA;
-    peer->uid = (uid_t)-1;
-    peer->address = "/10.0.0.7";
-    peer->listener = &listener;
-    peer->authenticated = false;
-    peer->principal[0] = '\0';
+    listener = (struct listener_info){.name = "test", .host = "h", .sasl = true, .tls = tls};
+    struct session *session = &f.clients[1].session;
+    session->listener_kind = API_LISTENER_TCP;
+    session->uid = (uid_t)-1;
+    session->address = "/10.0.0.7";
+    session->listener = &listener;
+    session->authenticated = false;
+    session->principal[0] = '\0';
     struct crypto_password password = {"pencil", 6, salt, sizeof salt, 4096};
-    CU_ASSERT_EQUAL_FATAL(crypto_salted(CRYPTO_SHA256, &password, salted), 0);
+    CU_ASSERT_EQUAL_FATAL(crypto_pbkdf2(CRYPTO_SHA256, &password, salted), 0);
     struct alter_user_scram_credentials_request_upsertion u = {
         "anna", SCRAM_SHA_256, 4096, {salt, sizeof salt}, {salted, 32}};
     struct alter_user_scram_credentials_request request = {.upsertions = &u, .upsertions_count = 1};
     const struct alter_user_scram_credentials_response *a =
-        world_call(&w, 0, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
+        api_fixture_call(&f, 0, API_ALTER_USER_SCRAM_CREDENTIALS, 0, &request);
     CU_ASSERT_EQUAL_FATAL(a->results[0].error_code, 0);
 }
 
 static void
 set_up(bool tls)
 {
-    world_init(&w);
-    furnish(tls);
+    api_fixture_init(&f);
+    configure_sasl(tls);
 }
 
 static void
@@ -51,7 +51,7 @@ set_broker(const char *name, const char *value)
     struct incremental_alter_configs_request_resource resource = {4, "", &config, 1};
     struct incremental_alter_configs_request request = {&resource, 1, false};
     const struct incremental_alter_configs_response *a =
-        world_call(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+        api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL_FATAL(a->responses[0].error_code, 0);
 }
 
@@ -59,19 +59,19 @@ static const struct sasl_handshake_response *
 handshake(int16_t version, const char *mechanism)
 {
     struct sasl_handshake_request request = {mechanism};
-    int rc = world_send(&w, 1, API_SASL_HANDSHAKE, version, &request);
+    int rc = api_fixture_send(&f, 1, API_SASL_HANDSHAKE, version, &request);
     if (rc == API_PARKED)
-        world_pass(&w, 100);
-    return world_answer(&w, 1);
+        api_fixture_advance(&f, 100);
+    return api_fixture_response(&f, 1);
 }
 
 static const struct sasl_authenticate_response *
 authenticate(const char *token, size_t n)
 {
     struct sasl_authenticate_request request = {{(const uint8_t *)token, (int32_t)n}};
-    int rc = world_send(&w, 1, API_SASL_AUTHENTICATE, 2, &request);
-    CU_ASSERT(rc == API_ANSWERED || rc == API_PARKED);
-    return rc == API_PARKED ? NULL : world_answer(&w, 1);
+    int rc = api_fixture_send(&f, 1, API_SASL_AUTHENTICATE, 2, &request);
+    CU_ASSERT(rc == API_RESPONDED || rc == API_PARKED);
+    return rc == API_PARKED ? NULL : api_fixture_response(&f, 1);
 }
 
 /** The client's side of the last message, from what both have said. */
@@ -90,7 +90,7 @@ prove(const char *bare, const char *challenge, const uint8_t *with, struct buf *
         key[i] ^= signature[i];
     buf_put(last, plain, strlen(plain));
     buf_put(last, ",p=", 3);
-    base64_put(last, key, 32);
+    base64_encode(last, key, 32);
 }
 
 /** The exchange of tokens; the answer to the last one, or NULL while it is held back. */
@@ -113,53 +113,53 @@ exchange(const char *user, const uint8_t *with)
 }
 
 static int
-ask_metadata(void)
+send_metadata(void)
 {
     struct metadata_request metadata = {.topics_count = -1};
-    return world_send(&w, 1, API_METADATA, 9, &metadata);
+    return api_fixture_send(&f, 1, API_METADATA, 9, &metadata);
 }
 
 static void
-test_comes_in(void)
+test_login_succeeds(void)
 {
     set_up(false);
-    CU_ASSERT_EQUAL(ask_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
+    CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
     const struct sasl_handshake_response *h = handshake(1, "SCRAM-SHA-256");
     CU_ASSERT_EQUAL(h->error_code, 0);
     CU_ASSERT_EQUAL_FATAL(h->mechanisms_count, 2);
     CU_ASSERT_STRING_EQUAL(h->mechanisms[0], "SCRAM-SHA-256");
-    CU_ASSERT_EQUAL(ask_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
+    CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_ILLEGAL_SASL_STATE);
     const struct sasl_authenticate_response *a = exchange("anna", salted);
     CU_ASSERT_PTR_NOT_NULL_FATAL(a);
     CU_ASSERT_EQUAL(a->error_code, 0);
     CU_ASSERT_EQUAL(a->session_lifetime_ms, 0);
     CU_ASSERT_EQUAL(memcmp(a->auth_bytes.data, "v=", 2), 0);
-    CU_ASSERT_STRING_EQUAL(w.peers[1].peer.principal, "User:anna");
-    CU_ASSERT_EQUAL(ask_metadata(), API_ANSWERED);
-    CU_ASSERT_FALSE(w.peers[1].answer.close);
-    world_fini(&w);
+    CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
+    CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+    CU_ASSERT_FALSE(f.clients[1].response.close);
+    api_fixture_fini(&f);
 }
 
 /** Bad news come late and are the last. */
 static void
-test_stays_outside(void)
+test_login_fails(void)
 {
     static const uint8_t guess[32] = {1};
     for (int known = 0; known <= 1; known++) {
         set_up(false);
         CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
         CU_ASSERT_PTR_NULL(exchange(known ? "anna" : "nobody", guess));
-        int before = w.peers[1].answers;
-        world_pass(&w, 99);
-        CU_ASSERT_EQUAL(w.peers[1].answers, before);
-        world_pass(&w, 1);
-        CU_ASSERT_EQUAL_FATAL(w.peers[1].answers, before + 1);
-        const struct sasl_authenticate_response *a = world_answer(&w, 1);
+        int before = f.clients[1].response_count;
+        api_fixture_advance(&f, 99);
+        CU_ASSERT_EQUAL(f.clients[1].response_count, before);
+        api_fixture_advance(&f, 1);
+        CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, before + 1);
+        const struct sasl_authenticate_response *a = api_fixture_response(&f, 1);
         CU_ASSERT_EQUAL(a->error_code, BUS_ERR_SASL_AUTHENTICATION_FAILED);
         CU_ASSERT_PTR_NOT_NULL(strstr(a->error_message, "invalid credentials"));
-        CU_ASSERT(w.peers[1].answer.close);
-        CU_ASSERT_FALSE(w.peers[1].peer.authenticated);
-        world_fini(&w);
+        CU_ASSERT(f.clients[1].response.close);
+        CU_ASSERT_FALSE(f.clients[1].session.authenticated);
+        api_fixture_fini(&f);
     }
 }
 
@@ -170,25 +170,25 @@ test_handshakes(void)
     const struct sasl_handshake_response *h = handshake(1, "PLAIN");
     CU_ASSERT_EQUAL(h->error_code, BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
     CU_ASSERT_EQUAL(h->mechanisms_count, 2);
-    CU_ASSERT(w.peers[1].answer.close);
-    world_fini(&w);
+    CU_ASSERT(f.clients[1].response.close);
+    api_fixture_fini(&f);
     /* A listener without SASL. */
     set_up(false);
     listener.sasl = false;
-    w.peers[1].peer.authenticated = true;
+    f.clients[1].session.authenticated = true;
     h = handshake(0, "PLAIN");
     CU_ASSERT_EQUAL(h->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
-    CU_ASSERT_FALSE(w.peers[1].answer.close);
-    CU_ASSERT_EQUAL(ask_metadata(), API_ANSWERED);
-    world_fini(&w);
+    CU_ASSERT_FALSE(f.clients[1].response.close);
+    CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+    api_fixture_fini(&f);
     /* A token without a handshake. */
     set_up(false);
     CU_ASSERT_PTR_NULL(authenticate("x", 1));
-    world_pass(&w, 100);
-    const struct sasl_authenticate_response *a = world_answer(&w, 1);
+    api_fixture_advance(&f, 100);
+    const struct sasl_authenticate_response *a = api_fixture_response(&f, 1);
     CU_ASSERT_EQUAL(a->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
-    CU_ASSERT(w.peers[1].answer.close);
-    world_fini(&w);
+    CU_ASSERT(f.clients[1].response.close);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -198,12 +198,12 @@ test_no_login(void)
     set_up(false);
     listener.sasl = false;
     CU_ASSERT_EQUAL(authenticate(token, sizeof token)->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
-    w.peers[1].peer.listener = NULL;
-    w.peers[1].peer.address = "";
+    f.clients[1].session.listener = NULL;
+    f.clients[1].session.address = "";
     /* More than may fail: these are no logins that would have to be told of. */
     for (int i = 0; i < 30; i++)
         CU_ASSERT_EQUAL(authenticate(token, sizeof token)->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -217,9 +217,9 @@ test_plain(void)
         CU_ASSERT_EQUAL(h->mechanisms_count, 1 + tls);
         if (tls) {
             CU_ASSERT_EQUAL(authenticate("\0anna\0pencil", 12)->error_code, 0);
-            CU_ASSERT_STRING_EQUAL(w.peers[1].peer.principal, "User:anna");
+            CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
         }
-        world_fini(&w);
+        api_fixture_fini(&f);
     }
 }
 
@@ -231,28 +231,28 @@ hold(void *context)
 
 /** A comparison takes long, so another thread does it, also when nobody waits for it any more. */
 static void
-test_clerk(void)
+test_auth_worker(void)
 {
     pthread_barrier_t over;
     CU_ASSERT_EQUAL_FATAL(pthread_barrier_init(&over, NULL, 2), 0);
-    world_init_threads(&w);
-    furnish(true);
+    api_fixture_init_threads(&f);
+    configure_sasl(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     for (int leaves = 1; leaves >= 0; leaves--) {
-        CU_ASSERT_EQUAL_FATAL(worker_post(w.flusher, hold, &over), 0);
+        CU_ASSERT_EQUAL_FATAL(worker_post(f.flusher, hold, &over), 0);
         CU_ASSERT_EQUAL(handshake(1, "PLAIN")->error_code, 0);
-        w.peers[1].answers = 0;
+        f.clients[1].response_count = 0;
         CU_ASSERT_PTR_NULL(authenticate("\0anna\0pencil", 12));
         if (leaves)
-            api_peer_gone(w.api, &w.peers[1].peer);
-        CU_ASSERT_FALSE(w.peers[1].peer.authenticated);
+            api_session_closed(f.api, &f.clients[1].session);
+        CU_ASSERT_FALSE(f.clients[1].session.authenticated);
         pthread_barrier_wait(&over);
     }
-    world_await(&w, 1);
-    const struct sasl_authenticate_response *a = world_answer(&w, 1);
+    api_fixture_await(&f, 1);
+    const struct sasl_authenticate_response *a = api_fixture_response(&f, 1);
     CU_ASSERT_EQUAL(a->error_code, 0);
-    CU_ASSERT_STRING_EQUAL(w.peers[1].peer.principal, "User:anna");
-    world_fini(&w);
+    CU_ASSERT_STRING_EQUAL(f.clients[1].session.principal, "User:anna");
+    api_fixture_fini(&f);
     pthread_barrier_destroy(&over);
 }
 
@@ -265,26 +265,26 @@ test_guesses(void)
     set_broker("failed.logins.per.minute", "3");
     struct sasl_handshake_request request = {"PLAIN"};
     for (int i = 0; i < 4; i++) {
-        CU_ASSERT_EQUAL(world_send(&w, 1, API_SASL_HANDSHAKE, 1, &request), API_ANSWERED);
+        CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_RESPONDED);
         CU_ASSERT_PTR_NULL(authenticate("\0anna\0pen", 9));
-        api_peer_gone(w.api, &w.peers[1].peer);
+        api_session_closed(f.api, &f.clients[1].session);
     }
-    w.peers[1].answers = 0;
-    CU_ASSERT_EQUAL(world_send(&w, 1, API_SASL_HANDSHAKE, 1, &request), API_PARKED);
-    world_pass(&w, 4999);
-    CU_ASSERT_EQUAL(w.peers[1].answers, 0);
-    world_pass(&w, 1);
-    CU_ASSERT_EQUAL_FATAL(w.peers[1].answers, 1);
+    f.clients[1].response_count = 0;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_PARKED);
+    api_fixture_advance(&f, 4999);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, 0);
+    api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, 1);
     CU_ASSERT_EQUAL(authenticate("\0anna\0pencil", 12)->error_code, 0);
     /* Others are not concerned. */
-    api_peer_gone(w.api, &w.peers[1].peer);
-    w.peers[1].peer.authenticated = false;
-    CU_ASSERT_EQUAL(world_send(&w, 1, API_SASL_HANDSHAKE, 1, &request), API_ANSWERED);
+    api_session_closed(f.api, &f.clients[1].session);
+    f.clients[1].session.authenticated = false;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_RESPONDED);
     CU_ASSERT_PTR_NULL(authenticate("\0anna\0pen", 9));
-    api_peer_gone(w.api, &w.peers[1].peer);
-    w.peers[1].peer.network++;
-    CU_ASSERT_EQUAL(world_send(&w, 1, API_SASL_HANDSHAKE, 1, &request), API_ANSWERED);
-    world_fini(&w);
+    api_session_closed(f.api, &f.clients[1].session);
+    f.clients[1].session.network++;
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_RESPONDED);
+    api_fixture_fini(&f);
 }
 
 /** SaslHandshake 0: what follows has no header. */
@@ -293,28 +293,29 @@ test_raw(void)
 {
     set_up(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
-    struct api_peer *peer = &w.peers[1].peer;
+    struct session *session = &f.clients[1].session;
     CU_ASSERT_EQUAL(handshake(0, "PLAIN")->error_code, 0);
-    int before = w.peers[1].answers;
-    CU_ASSERT_EQUAL(api_dispatch(w.api, peer, (const uint8_t *)"\0anna\0pencil", 12), API_ANSWERED);
-    CU_ASSERT_EQUAL_FATAL(w.peers[1].answers, before + 1);
-    CU_ASSERT_EQUAL_FATAL(w.peers[1].answer.frame.length, 4);
-    CU_ASSERT_EQUAL(bytes_get_i32(w.peers[1].answer.frame.data), 0);
-    CU_ASSERT_EQUAL(ask_metadata(), API_ANSWERED);
-    CU_ASSERT_PTR_NOT_NULL(world_answer(&w, 1));
-    world_fini(&w);
+    int before = f.clients[1].response_count;
+    CU_ASSERT_EQUAL(
+        api_dispatch(f.api, session, (const uint8_t *)"\0anna\0pencil", 12), API_RESPONDED);
+    CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, before + 1);
+    CU_ASSERT_EQUAL_FATAL(f.clients[1].response.frame.length, 4);
+    CU_ASSERT_EQUAL(bytes_get_i32(f.clients[1].response.frame.data), 0);
+    CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+    CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 1));
+    api_fixture_fini(&f);
     /* A wrong one: closed without a word, later. */
     set_up(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     CU_ASSERT_EQUAL(handshake(0, "PLAIN")->error_code, 0);
-    before = w.peers[1].answers;
+    before = f.clients[1].response_count;
     CU_ASSERT_EQUAL(
-        api_dispatch(w.api, &w.peers[1].peer, (const uint8_t *)"\0anna\0pen", 9), API_PARKED);
-    world_pass(&w, 100);
-    CU_ASSERT_EQUAL(w.peers[1].answers, before + 1);
-    CU_ASSERT_EQUAL(w.peers[1].answer.frame.length, 0);
-    CU_ASSERT(w.peers[1].answer.close);
-    world_fini(&w);
+        api_dispatch(f.api, &f.clients[1].session, (const uint8_t *)"\0anna\0pen", 9), API_PARKED);
+    api_fixture_advance(&f, 100);
+    CU_ASSERT_EQUAL(f.clients[1].response_count, before + 1);
+    CU_ASSERT_EQUAL(f.clients[1].response.frame.length, 0);
+    CU_ASSERT(f.clients[1].response.close);
+    api_fixture_fini(&f);
 }
 
 static void
@@ -324,65 +325,65 @@ test_expires(void)
     set_broker("connections.max.reauth.ms", "5000");
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->session_lifetime_ms, 5000);
-    world_pass(&w, 4000);
-    CU_ASSERT_EQUAL(ask_metadata(), API_ANSWERED);
+    api_fixture_advance(&f, 4000);
+    CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
-    world_pass(&w, 4999);
-    CU_ASSERT_EQUAL(ask_metadata(), API_ANSWERED);
-    world_pass(&w, 1);
-    CU_ASSERT_EQUAL(ask_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
-    world_fini(&w);
+    api_fixture_advance(&f, 4999);
+    CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
+    api_fixture_advance(&f, 1);
+    CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
+    api_fixture_fini(&f);
     /* Not again and again, either. */
     set_up(false);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
-    world_pass(&w, 999);
+    api_fixture_advance(&f, 999);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** Rules know it by the name that it has proved, and by its address. */
 static void
-test_rules(void)
+test_acls(void)
 {
     static const char *const closed[] = {"access.read=user:anna", "access.write=user:bert", NULL};
     set_up(false);
-    world_topic(&w, "t", 1, closed);
+    api_fixture_create_topic(&f, "t", 1, closed);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
     struct list_offsets_request_topic_partition p = {.current_leader_epoch = -1, .timestamp = -1};
     struct list_offsets_request_topic t = {"t", &p, 1};
     struct list_offsets_request request = {.topics = &t, .topics_count = 1};
-    const struct list_offsets_response *a = world_call(&w, 1, API_LIST_OFFSETS, 5, &request);
+    const struct list_offsets_response *a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, 0);
     struct create_acls_request_creation rule = {
         ACL_TOPIC, "t", ACL_LITERAL, "User:*", "10.0.0.7", ACL_ALL, ACL_DENY};
     struct create_acls_request rules = {&rule, 1};
-    const struct create_acls_response *added = world_call(&w, 0, API_CREATE_ACLS, 3, &rules);
+    const struct create_acls_response *added = api_fixture_call(&f, 0, API_CREATE_ACLS, 3, &rules);
     CU_ASSERT_EQUAL(added->results[0].error_code, 0);
-    a = world_call(&w, 1, API_LIST_OFFSETS, 5, &request);
+    a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     /* A user of this name is no administrator because root is one. */
     struct create_topics_request_topic topic = {
         .name = "x", .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request create = {.topics = &topic, .topics_count = 1};
-    const struct create_topics_response *c = world_call(&w, 1, API_CREATE_TOPICS, 5, &create);
+    const struct create_topics_response *c = api_fixture_call(&f, 1, API_CREATE_TOPICS, 5, &create);
     CU_ASSERT_EQUAL(c->topics[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
-    {"who proves to be somebody comes in", test_comes_in},
-    {"who does not is told so late, and goes", test_stays_outside},
+    {"who proves to be somebody comes in", test_login_succeeds},
+    {"who does not is told so late, and goes", test_login_fails},
     {"handshakes that lead to nothing", test_handshakes},
     {"tokens where no login is asked for", test_no_login},
     {"PLAIN only where nobody listens", test_plain},
-    {"a password is compared on another thread", test_clerk},
+    {"a password is compared on another thread", test_auth_worker},
     {"who guesses has to wait", test_guesses},
     {"tokens without headers", test_raw},
     {"an authentication ends and is renewed", test_expires},
-    {"rules and access lists know who came in", test_rules},
+    {"rules and access lists know who came in", test_acls},
     {NULL, NULL},
 };
 

@@ -10,77 +10,80 @@
 
 enum { READ = 1, WRITE = 2 };
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(const char *const *settings)
 {
-    world_init(&w);
-    world_topic(&w, "t", 1, settings);
+    api_fixture_init(&f);
+    api_fixture_create_topic(&f, "t", 1, settings);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    w.peers[1].peer.principal[0] = '\0';
+    f.clients[1].session.principal[0] = '\0';
 }
 
 static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /* ---- rules ---------------------------------------------------------------------------------- */
 
 static int16_t
-add_rule(int who, struct acl_rule rule)
+add_acl(int client, struct acl_binding rule)
 {
     struct create_acls_request_creation creation = {(int8_t)rule.resource, rule.name,
         (int8_t)rule.pattern, rule.principal, rule.host, (int8_t)rule.operation,
         (int8_t)rule.permission};
     struct create_acls_request request = {&creation, 1};
-    const struct create_acls_response *answer = world_call(&w, who, API_CREATE_ACLS, 3, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->results_count, 1);
-    CU_ASSERT_EQUAL(answer->results[0].error_code != 0, answer->results[0].error_message != NULL);
-    return answer->results[0].error_code;
+    const struct create_acls_response *response =
+        api_fixture_call(&f, client, API_CREATE_ACLS, 3, &request);
+    CU_ASSERT_EQUAL_FATAL(response->results_count, 1);
+    CU_ASSERT_EQUAL(
+        response->results[0].error_code != 0, response->results[0].error_message != NULL);
+    return response->results[0].error_code;
 }
 
 /** A literal rule about a topic, for the stranger. */
 static void
 rule(enum acl_permission permission, enum acl_operation operation, const char *topic)
 {
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_TOPIC, ACL_LITERAL, topic, "User:stranger",
-                                    "*", operation, permission}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_LITERAL, topic, "User:stranger",
+                                   "*", operation, permission}),
         0);
 }
 
 /** Removes what matches; tells how many did. */
 static int32_t
-remove_rules(int who, enum acl_operation operation, int16_t *error)
+remove_acls(int client, enum acl_operation operation, int16_t *error)
 {
     struct delete_acls_request_filter filter = {.resource_type_filter = ACL_RESOURCE_ANY,
         .pattern_type_filter = ACL_PATTERN_ANY,
         .operation = (int8_t)operation,
         .permission_type = ACL_PERMISSION_ANY};
     struct delete_acls_request request = {&filter, 1};
-    const struct delete_acls_response *answer = world_call(&w, who, API_DELETE_ACLS, 3, &request);
-    CU_ASSERT_EQUAL_FATAL(answer->filter_results_count, 1);
-    *error = answer->filter_results[0].error_code;
-    return answer->filter_results[0].matching_acls_count;
+    const struct delete_acls_response *response =
+        api_fixture_call(&f, client, API_DELETE_ACLS, 3, &request);
+    CU_ASSERT_EQUAL_FATAL(response->filter_results_count, 1);
+    *error = response->filter_results[0].error_code;
+    return response->filter_results[0].matching_acls_count;
 }
 
 static const struct describe_acls_response *
-describe(int who, int16_t version, struct describe_acls_request request)
+describe(int client, int16_t version, struct describe_acls_request request)
 {
-    return world_call(&w, who, API_DESCRIBE_ACLS, version, &request);
+    return api_fixture_call(&f, client, API_DESCRIBE_ACLS, version, &request);
 }
 
-static const struct describe_acls_request all_rules = {.resource_type_filter = ACL_RESOURCE_ANY,
+static const struct describe_acls_request all_acls = {.resource_type_filter = ACL_RESOURCE_ANY,
     .pattern_type_filter = ACL_PATTERN_ANY,
     .operation = ACL_OPERATION_ANY,
     .permission_type = ACL_PERMISSION_ANY};
 
 static void
-test_rules(void)
+test_acls(void)
 {
     set_up(NULL);
     rule(ACL_ALLOW, ACL_READ, "t");
@@ -88,91 +91,92 @@ test_rules(void)
     rule(ACL_DENY, ACL_WRITE, "t");
     rule(ACL_ALLOW, ACL_READ, "other");
     for (int16_t version = 1; version <= 3; version++) {
-        const struct describe_acls_response *answer = describe(0, version, all_rules);
-        CU_ASSERT_EQUAL_FATAL(answer->resources_count, 2);
-        CU_ASSERT_STRING_EQUAL(answer->resources[0].resource_name, "other");
-        CU_ASSERT_EQUAL(answer->resources[1].acls_count, 2);
-        CU_ASSERT_EQUAL(answer->resources[1].pattern_type, ACL_LITERAL);
-        CU_ASSERT_STRING_EQUAL(answer->resources[1].acls[0].principal, "User:stranger");
+        const struct describe_acls_response *response = describe(0, version, all_acls);
+        CU_ASSERT_EQUAL_FATAL(response->resources_count, 2);
+        CU_ASSERT_STRING_EQUAL(response->resources[0].resource_name, "other");
+        CU_ASSERT_EQUAL(response->resources[1].acls_count, 2);
+        CU_ASSERT_EQUAL(response->resources[1].pattern_type, ACL_LITERAL);
+        CU_ASSERT_STRING_EQUAL(response->resources[1].acls[0].principal, "User:stranger");
     }
-    struct describe_acls_request narrow = all_rules;
+    struct describe_acls_request narrow = all_acls;
     narrow.permission_type = ACL_DENY;
-    const struct describe_acls_response *answer = describe(0, 3, narrow);
-    CU_ASSERT_EQUAL_FATAL(answer->resources_count, 1);
-    CU_ASSERT_EQUAL(answer->resources[0].acls[0].operation, ACL_WRITE);
+    const struct describe_acls_response *response = describe(0, 3, narrow);
+    CU_ASSERT_EQUAL_FATAL(response->resources_count, 1);
+    CU_ASSERT_EQUAL(response->resources[0].acls[0].operation, ACL_WRITE);
     narrow.operation = 0;
     CU_ASSERT_EQUAL(describe(0, 3, narrow)->error_code, BUS_ERR_INVALID_REQUEST);
-    world_restart(&w);
-    w.peers[1].peer.principal[0] = '\0';
-    CU_ASSERT_EQUAL(describe(0, 3, all_rules)->resources_count, 2);
+    api_fixture_restart(&f);
+    f.clients[1].session.principal[0] = '\0';
+    CU_ASSERT_EQUAL(describe(0, 3, all_acls)->resources_count, 2);
     int16_t error;
-    CU_ASSERT_EQUAL(remove_rules(0, ACL_READ, &error), 2);
+    CU_ASSERT_EQUAL(remove_acls(0, ACL_READ, &error), 2);
     CU_ASSERT_EQUAL(error, 0);
-    CU_ASSERT_EQUAL(describe(0, 3, all_rules)->resources_count, 1);
-    CU_ASSERT_EQUAL(remove_rules(0, ACL_READ, &error), 0);
-    CU_ASSERT_EQUAL(remove_rules(0, (enum acl_operation)99, &error), 0);
+    CU_ASSERT_EQUAL(describe(0, 3, all_acls)->resources_count, 1);
+    CU_ASSERT_EQUAL(remove_acls(0, ACL_READ, &error), 0);
+    CU_ASSERT_EQUAL(remove_acls(0, (enum acl_operation)99, &error), 0);
     CU_ASSERT_EQUAL(error, BUS_ERR_INVALID_REQUEST);
     tear_down();
 }
 
 static void
-test_who_may_rule(void)
+test_acl_administration(void)
 {
-    const struct acl_rule grab = {
+    const struct acl_binding grab = {
         ACL_TOPIC, ACL_LITERAL, "*", "User:stranger", "*", ACL_ALL, ACL_ALLOW};
-    struct acl_rule cluster = {
+    struct acl_binding cluster = {
         ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME, "User:stranger", "*", ACL_DESCRIBE, ACL_ALLOW};
     int16_t error;
     set_up(NULL);
-    CU_ASSERT_EQUAL(add_rule(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(remove_rules(1, ACL_OPERATION_ANY, &error), 0);
+    CU_ASSERT_EQUAL(add_acl(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(remove_acls(1, ACL_OPERATION_ANY, &error), 0);
     CU_ASSERT_EQUAL(error, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(describe(1, 3, all_rules)->error_code, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(add_rule(0, cluster), 0);
-    CU_ASSERT_EQUAL(describe(1, 3, all_rules)->resources_count, 1);
-    CU_ASSERT_EQUAL(add_rule(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(describe(1, 3, all_acls)->error_code, BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(add_acl(0, cluster), 0);
+    CU_ASSERT_EQUAL(describe(1, 3, all_acls)->resources_count, 1);
+    CU_ASSERT_EQUAL(add_acl(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     cluster.operation = ACL_ALTER;
-    CU_ASSERT_EQUAL(add_rule(0, cluster), 0);
-    CU_ASSERT_EQUAL(add_rule(1, grab), 0);
-    struct acl_rule bad = grab;
+    CU_ASSERT_EQUAL(add_acl(0, cluster), 0);
+    CU_ASSERT_EQUAL(add_acl(1, grab), 0);
+    struct acl_binding bad = grab;
     bad.principal = "stranger";
-    CU_ASSERT_EQUAL(add_rule(0, bad), BUS_ERR_INVALID_REQUEST);
+    CU_ASSERT_EQUAL(add_acl(0, bad), BUS_ERR_INVALID_REQUEST);
     tear_down();
 }
 
 static int16_t
-produce(int who)
+produce(int client)
 {
-    return world_produce(&w, who, "t", world_batch(&builder, 1, 1000, 0), NULL);
+    return api_fixture_produce(&f, client, "t", api_fixture_batch(&builder, 1, 1000, 0), NULL);
 }
 
 static int16_t
-list_offsets_of(int who, const char *topic)
+list_offsets_of(int client, const char *topic)
 {
     struct list_offsets_request_topic_partition p = {.current_leader_epoch = -1, .timestamp = -1};
     struct list_offsets_request_topic t = {topic, &p, 1};
     struct list_offsets_request request = {.topics = &t, .topics_count = 1};
-    const struct list_offsets_response *a = world_call(&w, who, API_LIST_OFFSETS, 5, &request);
+    const struct list_offsets_response *a =
+        api_fixture_call(&f, client, API_LIST_OFFSETS, 5, &request);
     return a->topics[0].partitions[0].error_code;
 }
 
 static int16_t
-list_offsets(int who)
+list_test_offsets(int client)
 {
-    return list_offsets_of(who, "t");
+    return list_offsets_of(client, "t");
 }
 
 /** The error code of a topic in Metadata by name; `*listed`: how many topics are in the list. */
 static int16_t
-metadata(int who, const char *name, int32_t *listed)
+metadata(int client, const char *name, int32_t *listed)
 {
     struct metadata_request all = {.topics_count = -1};
-    const struct metadata_response *answer = world_call(&w, who, API_METADATA, 9, &all);
-    *listed = answer->topics_count;
+    const struct metadata_response *response = api_fixture_call(&f, client, API_METADATA, 9, &all);
+    *listed = response->topics_count;
     struct metadata_request_topic one = {.name = name};
     struct metadata_request named = {.topics = &one, .topics_count = 1};
-    answer = world_call(&w, who, API_METADATA, 9, &named);
-    return answer->topics[0].error_code;
+    response = api_fixture_call(&f, client, API_METADATA, 9, &named);
+    return response->topics[0].error_code;
 }
 
 static void
@@ -183,14 +187,14 @@ test_topics(void)
     CU_ASSERT_EQUAL(produce(1), 0);
     rule(ACL_ALLOW, ACL_DESCRIBE, "t");
     CU_ASSERT_EQUAL(produce(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(list_offsets(1), 0);
+    CU_ASSERT_EQUAL(list_test_offsets(1), 0);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), 0);
     CU_ASSERT_EQUAL(listed, 1);
     rule(ACL_ALLOW, ACL_WRITE, "t");
     CU_ASSERT_EQUAL(produce(1), 0);
     rule(ACL_DENY, ACL_DESCRIBE, "*");
     CU_ASSERT_EQUAL(produce(1), 0);
-    CU_ASSERT_EQUAL(list_offsets(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+    CU_ASSERT_EQUAL(list_test_offsets(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(listed, 0);
     /* Nor does it learn which topics there are. */
@@ -203,83 +207,87 @@ test_topics(void)
 }
 
 static int16_t
-create_topic(int who, const char *name)
+create_topic(int client, const char *name)
 {
     struct create_topics_request_topic topic = {
         .name = name, .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request request = {.topics = &topic, .topics_count = 1};
-    const struct create_topics_response *a = world_call(&w, who, API_CREATE_TOPICS, 5, &request);
+    const struct create_topics_response *a =
+        api_fixture_call(&f, client, API_CREATE_TOPICS, 5, &request);
     return a->topics[0].error_code;
 }
 
 static int16_t
-delete_topic(int who, const char *name)
+delete_topic(int client, const char *name)
 {
     struct delete_topics_request request = {.topic_names = &name, .topic_names_count = 1};
-    const struct delete_topics_response *a = world_call(&w, who, API_DELETE_TOPICS, 5, &request);
+    const struct delete_topics_response *a =
+        api_fixture_call(&f, client, API_DELETE_TOPICS, 5, &request);
     return a->responses[0].error_code;
 }
 
 static int16_t
-fetch(int who, const char *name)
+fetch(int client, const char *name)
 {
     struct fetch_request_topic_partition p = {
         .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 1000};
     struct fetch_request_topic t = {.topic = name, .partitions = &p, .partitions_count = 1};
     struct fetch_request request = {
         .replica_id = -1, .max_bytes = 1000, .session_epoch = -1, .topics = &t, .topics_count = 1};
-    const struct fetch_response *a = world_call(&w, who, API_FETCH, 11, &request);
+    const struct fetch_response *a = api_fixture_call(&f, client, API_FETCH, 11, &request);
     return a->responses[0].partitions[0].error_code;
 }
 
 static int16_t
-find_epoch(int who, const char *name)
+find_epoch(int client, const char *name)
 {
     struct offset_for_leader_epoch_request_topic_partition p = {.current_leader_epoch = -1};
     struct offset_for_leader_epoch_request_topic t = {name, &p, 1};
     struct offset_for_leader_epoch_request request = {-1, &t, 1};
     const struct offset_for_leader_epoch_response *a =
-        world_call(&w, who, API_OFFSET_FOR_LEADER_EPOCH, 4, &request);
+        api_fixture_call(&f, client, API_OFFSET_FOR_LEADER_EPOCH, 4, &request);
     return a->topics[0].partitions[0].error_code;
 }
 
 static int16_t
-delete_records(int who, const char *name)
+delete_records(int client, const char *name)
 {
     struct delete_records_request_topic_partition p = {0, 0};
     struct delete_records_request_topic t = {name, &p, 1};
     struct delete_records_request request = {&t, 1, 1000};
-    const struct delete_records_response *a = world_call(&w, who, API_DELETE_RECORDS, 2, &request);
+    const struct delete_records_response *a =
+        api_fixture_call(&f, client, API_DELETE_RECORDS, 2, &request);
     return a->topics[0].partitions[0].error_code;
 }
 
 static int16_t
-describe_configs(int who, const char *name)
+describe_configs(int client, const char *name)
 {
     struct describe_configs_request_resource t = {
         .resource_type = 2, .resource_name = name, .configuration_keys_count = -1};
     struct describe_configs_request request = {.resources = &t, .resources_count = 1};
     const struct describe_configs_response *a =
-        world_call(&w, who, API_DESCRIBE_CONFIGS, 4, &request);
+        api_fixture_call(&f, client, API_DESCRIBE_CONFIGS, 4, &request);
     return a->results[0].error_code;
 }
 
 static int16_t
-describe_producers(int who, const char *name)
+describe_producers(int client, const char *name)
 {
     int32_t partition = 0;
     struct describe_producers_request_topic t = {name, &partition, 1};
     struct describe_producers_request request = {&t, 1};
     const struct describe_producers_response *a =
-        world_call(&w, who, API_DESCRIBE_PRODUCERS, 0, &request);
+        api_fixture_call(&f, client, API_DESCRIBE_PRODUCERS, 0, &request);
     return a->topics[0].partitions[0].error_code;
 }
 
 static int16_t
-compact(int who, const char *name)
+compact(int client, const char *name)
 {
     struct compact_topic_request request = {.topic = name};
-    const struct compact_topic_response *a = world_call(&w, who, API_COMPACT_TOPIC, 0, &request);
+    const struct compact_topic_response *a =
+        api_fixture_call(&f, client, API_COMPACT_TOPIC, 0, &request);
     return a->error_code;
 }
 
@@ -287,10 +295,10 @@ compact(int who, const char *name)
 static void
 test_hidden_topic(void)
 {
-    static int16_t (*const all[])(int who, const char *name) = {list_offsets_of, fetch, find_epoch,
-        delete_records, delete_topic, describe_configs, describe_producers, compact};
+    static int16_t (*const all[])(int client, const char *name) = {list_offsets_of, fetch,
+        find_epoch, delete_records, delete_topic, describe_configs, describe_producers, compact};
     set_up(NULL);
-    const struct bytes records = world_batch(&builder, 1, 1000, 0);
+    const struct bytes records = api_fixture_batch(&builder, 1, 1000, 0);
     rule(ACL_DENY, ACL_ALL, "*");
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
         CU_ASSERT_EQUAL(all[i](1, "t"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
@@ -298,17 +306,19 @@ test_hidden_topic(void)
         CU_ASSERT_EQUAL(all[i](0, "none"), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     }
     CU_ASSERT_EQUAL(
-        world_produce(&w, 1, "none", records, NULL), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
+        api_fixture_produce(&f, 1, "none", records, NULL), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     tear_down();
 }
 
 static int16_t
-offset_of(int who, const char *topic)
+offset_of(int client, const char *topic)
 {
     int32_t partition = 0;
-    struct offset_fetch_request_topic wanted = {topic, &partition, 1};
-    struct offset_fetch_request request = {.group_id = "g", .topics = &wanted, .topics_count = 1};
-    const struct offset_fetch_response *a = world_call(&w, who, API_OFFSET_FETCH, 5, &request);
+    struct offset_fetch_request_topic requested = {topic, &partition, 1};
+    struct offset_fetch_request request = {
+        .group_id = "g", .topics = &requested, .topics_count = 1};
+    const struct offset_fetch_response *a =
+        api_fixture_call(&f, client, API_OFFSET_FETCH, 5, &request);
     return a->topics[0].partitions[0].error_code;
 }
 
@@ -332,8 +342,8 @@ test_delegated(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(create_topic(1, "mine"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_TOPIC, ACL_PREFIXED, "mine", "User:stranger",
-                                    "127.0.0.1", ACL_ALL, ACL_ALLOW}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_PREFIXED, "mine",
+                                   "User:stranger", "127.0.0.1", ACL_ALL, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(create_topic(1, "yours"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "mine-1"), 0);
@@ -351,25 +361,25 @@ test_creates_again(void)
     struct create_topics_request request = {
         .topics = &topic, .topics_count = 1, .timeout_ms = 1000};
     set_up(NULL);
-    struct removal *removal = world_removing(&w, "mine");
+    struct topic_deletion *deletion = api_fixture_begin_deletion(&f, "mine");
     CU_ASSERT_EQUAL(create_topic(1, "mine"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     rule(ACL_ALLOW, ACL_CREATE, "mine");
-    CU_ASSERT_EQUAL(world_send(&w, 1, API_CREATE_TOPICS, 5, &request), API_PARKED);
-    world_removed(&w, removal);
-    const struct create_topics_response *answer = world_answer(&w, 1);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(answer);
-    CU_ASSERT_EQUAL(answer->topics[0].error_code, 0);
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_CREATE_TOPICS, 5, &request), API_PARKED);
+    api_fixture_end_deletion(&f, deletion);
+    const struct create_topics_response *response = api_fixture_response(&f, 1);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL(response->topics[0].error_code, 0);
     tear_down();
 }
 
 static int16_t
-alter_broker_as(int who, const char *name, const char *value)
+alter_broker_as(int client, const char *name, const char *value)
 {
     struct incremental_alter_configs_request_resource_config config = {name, 0, value};
     struct incremental_alter_configs_request_resource resource = {4, "", &config, 1};
     struct incremental_alter_configs_request request = {&resource, 1, false};
     const struct incremental_alter_configs_response *a =
-        world_call(&w, who, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+        api_fixture_call(&f, client, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     return a->responses[0].error_code;
 }
 
@@ -400,9 +410,9 @@ test_defaults(void)
 static void
 test_super_certificates(void)
 {
-    struct api_peer *peer;
+    struct session *session;
     set_up(NULL);
-    peer = &w.peers[1].peer;
+    session = &f.clients[1].session;
     alter_broker("super.users", "User:CN=anna,O=there; User:CN=bert,O=there,User:CN=carl");
     static const struct {
         const char *principal;
@@ -410,8 +420,8 @@ test_super_certificates(void)
     } all[] = {{"User:CN=anna,O=there", true}, {"User:CN=anna", false}, {"O=there", false},
         {"User:CN=bert,O=there", true}, {"User:CN=bert", false}, {"User:CN=carl", true}};
     for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
-        snprintf(peer->principal, sizeof peer->principal, "%s", all[i].principal);
-        CU_ASSERT_EQUAL(describe(1, 3, all_rules)->error_code,
+        snprintf(session->principal, sizeof session->principal, "%s", all[i].principal);
+        CU_ASSERT_EQUAL(describe(1, 3, all_acls)->error_code,
             all[i].super ? 0 : BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     }
     tear_down();
@@ -422,8 +432,8 @@ static void
 test_no_promotion(void)
 {
     set_up(NULL);
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME,
-                                    "User:stranger", "*", ACL_ALTER_CONFIGS, ACL_ALLOW}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME,
+                                   "User:stranger", "*", ACL_ALTER_CONFIGS, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(alter_broker_as(1, "num.partitions", "2"), 0);
     CU_ASSERT_EQUAL(
@@ -435,11 +445,11 @@ test_no_promotion(void)
 }
 
 static int16_t
-init_producer(int who)
+init_producer(int client)
 {
     struct init_producer_id_request request = {.producer_id = -1, .producer_epoch = -1};
     const struct init_producer_id_response *a =
-        world_call(&w, who, API_INIT_PRODUCER_ID, 4, &request);
+        api_fixture_call(&f, client, API_INIT_PRODUCER_ID, 4, &request);
     return a->error_code;
 }
 
@@ -456,40 +466,40 @@ test_idempotence(void)
 }
 
 static int16_t
-find_coordinator(int who, const char *group)
+find_coordinator(int client, const char *group)
 {
     struct find_coordinator_request request = {
         .coordinator_keys = &group, .coordinator_keys_count = 1};
     const struct find_coordinator_response *a =
-        world_call(&w, who, API_FIND_COORDINATOR, 4, &request);
+        api_fixture_call(&f, client, API_FIND_COORDINATOR, 4, &request);
     return a->coordinators[0].error_code;
 }
 
 static int16_t
-heartbeat(int who, const char *group)
+heartbeat(int client, const char *group)
 {
     struct heartbeat_request request = {.group_id = group, .member_id = "m"};
-    const struct heartbeat_response *a = world_call(&w, who, API_HEARTBEAT, 3, &request);
+    const struct heartbeat_response *a = api_fixture_call(&f, client, API_HEARTBEAT, 3, &request);
     return a->error_code;
 }
 
 static void
 test_groups(void)
 {
-    struct acl_rule group = {
+    struct acl_binding group = {
         ACL_GROUP, ACL_PREFIXED, "team-", "User:stranger", "*", ACL_DESCRIBE, ACL_ALLOW};
     set_up(NULL);
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(add_rule(0, group), 0);
+    CU_ASSERT_EQUAL(add_acl(0, group), 0);
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
     group.operation = ACL_READ;
-    CU_ASSERT_EQUAL(add_rule(0, group), 0);
+    CU_ASSERT_EQUAL(add_acl(0, group), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_UNKNOWN_MEMBER_ID);
     group.permission = ACL_DENY;
     group.operation = ACL_ALL;
-    CU_ASSERT_EQUAL(add_rule(0, group), 0);
+    CU_ASSERT_EQUAL(add_acl(0, group), 0);
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), BUS_ERR_GROUP_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(find_coordinator(1, "tea"), 0);
     tear_down();
@@ -502,24 +512,24 @@ test_every_group_request(void)
     const enum bus_err no = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
     const char *name = "g";
     set_up(NULL);
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_GROUP, ACL_LITERAL, "g", "User:stranger", "*",
-                                    ACL_ALL, ACL_DENY}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "g", "User:stranger",
+                                   "*", ACL_ALL, ACL_DENY}),
         0);
     struct join_group_request join = {.group_id = name,
         .member_id = "",
         .protocol_type = "consumer",
         .session_timeout_ms = 10000};
-    const struct join_group_response *joined = world_call(&w, 1, API_JOIN_GROUP, 5, &join);
+    const struct join_group_response *joined = api_fixture_call(&f, 1, API_JOIN_GROUP, 5, &join);
     CU_ASSERT_EQUAL(joined->error_code, no);
     struct sync_group_request sync = {.group_id = name, .member_id = "m"};
-    const struct sync_group_response *synced = world_call(&w, 1, API_SYNC_GROUP, 3, &sync);
+    const struct sync_group_response *synced = api_fixture_call(&f, 1, API_SYNC_GROUP, 3, &sync);
     CU_ASSERT_EQUAL(synced->error_code, no);
     struct leave_group_request leave = {.group_id = name, .member_id = "m"};
-    const struct leave_group_response *left = world_call(&w, 1, API_LEAVE_GROUP, 2, &leave);
+    const struct leave_group_response *left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 2, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
     leave.members = &(struct leave_group_request_member){.member_id = "m"};
     leave.members_count = 1;
-    left = world_call(&w, 1, API_LEAVE_GROUP, 5, &leave);
+    left = api_fixture_call(&f, 1, API_LEAVE_GROUP, 5, &leave);
     CU_ASSERT_EQUAL(left->error_code, no);
     struct offset_commit_request_topic_partition position = {.committed_offset = 1};
     struct offset_commit_request_topic topic = {"t", &position, 1};
@@ -528,28 +538,34 @@ test_every_group_request(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
-    const struct offset_commit_response *told = world_call(&w, 1, API_OFFSET_COMMIT, 7, &commit);
-    CU_ASSERT_EQUAL(told->topics[0].partitions[0].error_code, no);
+    const struct offset_commit_response *committed =
+        api_fixture_call(&f, 1, API_OFFSET_COMMIT, 7, &commit);
+    CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, no);
     struct offset_fetch_request fetch = {.group_id = name, .topics_count = -1};
-    const struct offset_fetch_response *fetched = world_call(&w, 1, API_OFFSET_FETCH, 7, &fetch);
+    const struct offset_fetch_response *fetched =
+        api_fixture_call(&f, 1, API_OFFSET_FETCH, 7, &fetch);
     CU_ASSERT_EQUAL(fetched->error_code, no);
     struct offset_delete_request forget = {.group_id = name};
-    const struct offset_delete_response *forgot = world_call(&w, 1, API_OFFSET_DELETE, 0, &forget);
+    const struct offset_delete_response *forgot =
+        api_fixture_call(&f, 1, API_OFFSET_DELETE, 0, &forget);
     CU_ASSERT_EQUAL(forgot->error_code, no);
-    struct delete_groups_request gone = {.groups_names = &name, .groups_names_count = 1};
-    const struct delete_groups_response *deleted = world_call(&w, 1, API_DELETE_GROUPS, 1, &gone);
+    struct delete_groups_request delete_request = {.groups_names = &name, .groups_names_count = 1};
+    const struct delete_groups_response *deleted =
+        api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &delete_request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, no);
-    struct describe_groups_request ask = {.groups = &name, .groups_count = 1};
-    const struct describe_groups_response *shown = world_call(&w, 1, API_DESCRIBE_GROUPS, 4, &ask);
+    struct describe_groups_request describe_request = {.groups = &name, .groups_count = 1};
+    const struct describe_groups_response *shown =
+        api_fixture_call(&f, 1, API_DESCRIBE_GROUPS, 4, &describe_request);
     CU_ASSERT_EQUAL(shown->groups[0].error_code, no);
     tear_down();
 }
 
 static int32_t
-listed_groups(int who)
+listed_groups(int client)
 {
     struct list_groups_request request = {0};
-    const struct list_groups_response *a = world_call(&w, who, API_LIST_GROUPS, 3, &request);
+    const struct list_groups_response *a =
+        api_fixture_call(&f, client, API_LIST_GROUPS, 3, &request);
     return a->groups_count;
 }
 
@@ -566,21 +582,22 @@ test_hidden_group(void)
         .member_id = "",
         .topics = &topic,
         .topics_count = 1};
-    if (world_send(&w, 0, API_OFFSET_COMMIT, 7, &commit) == API_PARKED)
-        world_pass(&w, 0);
-    const struct offset_commit_response *told = world_answer(&w, 0);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(told);
-    CU_ASSERT_EQUAL(told->topics[0].partitions[0].error_code, 0);
+    if (api_fixture_send(&f, 0, API_OFFSET_COMMIT, 7, &commit) == API_PARKED)
+        api_fixture_advance(&f, 0);
+    const struct offset_commit_response *committed = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(committed);
+    CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(listed_groups(1), 1);
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_GROUP, ACL_LITERAL, "*", "User:stranger", "*",
-                                    ACL_READ, ACL_ALLOW}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "*", "User:stranger",
+                                   "*", ACL_READ, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(listed_groups(1), 1);
-    struct delete_groups_request gone = {.groups_names = &name, .groups_names_count = 1};
-    const struct delete_groups_response *deleted = world_call(&w, 1, API_DELETE_GROUPS, 1, &gone);
+    struct delete_groups_request delete_request = {.groups_names = &name, .groups_names_count = 1};
+    const struct delete_groups_response *deleted =
+        api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &delete_request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(add_rule(0, (struct acl_rule){ACL_GROUP, ACL_PREFIXED, "g", "User:stranger",
-                                    "*", ACL_DESCRIBE, ACL_DENY}),
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_PREFIXED, "g", "User:stranger",
+                                   "*", ACL_DESCRIBE, ACL_DENY}),
         0);
     CU_ASSERT_EQUAL(listed_groups(1), 0);
     CU_ASSERT_EQUAL(listed_groups(0), 1);
@@ -590,11 +607,11 @@ test_hidden_group(void)
 /* ---- mapped logs ---------------------------------------------------------------------------- */
 
 static const struct attach_partition_response *
-attach(int who, int8_t access)
+attach(int client, int8_t access)
 {
     struct attach_partition_request request = {
         .topic_name = "t", .access = access, .layout_version = SHM_LAYOUT_VERSION};
-    return world_call(&w, who, API_ATTACH_PARTITION, 0, &request);
+    return api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
 }
 
 static void
@@ -604,7 +621,7 @@ alter_topic(const char *name, const char *value)
     struct incremental_alter_configs_request_resource resource = {2, "t", &config, 1};
     struct incremental_alter_configs_request request = {&resource, 1, false};
     const struct incremental_alter_configs_response *a =
-        world_call(&w, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
+        api_fixture_call(&f, 0, API_INCREMENTAL_ALTER_CONFIGS, 1, &request);
     CU_ASSERT_EQUAL(a->responses[0].error_code, 0);
 }
 
@@ -612,8 +629,8 @@ alter_topic(const char *name, const char *value)
 static void
 trust(void)
 {
-    w.peers[1].peer.groups[1] = WORLD_GID_DIRECT;
-    w.peers[1].peer.group_count = 2;
+    f.clients[1].session.groups[1] = API_FIXTURE_GID_DIRECT;
+    f.clients[1].session.group_count = 2;
 }
 
 static void
@@ -621,9 +638,9 @@ test_evicts_writers(void)
 {
     set_up(NULL);
     trust();
-    const struct attach_partition_response *answer = attach(1, WRITE);
-    CU_ASSERT_EQUAL(answer->access, WRITE);
-    int32_t generation = answer->generation;
+    const struct attach_partition_response *response = attach(1, WRITE);
+    CU_ASSERT_EQUAL(response->access, WRITE);
+    int32_t generation = response->generation;
     /* What does not concern it leaves it alone. */
     rule(ACL_ALLOW, ACL_READ, "other");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
@@ -660,9 +677,9 @@ test_narrowed_settings(void)
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
     alter_topic("access.direct", "self");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
-    const struct attach_partition_response *answer = attach(1, WRITE);
-    CU_ASSERT_EQUAL(answer->access, 0);
-    CU_ASSERT(answer->mediated);
+    const struct attach_partition_response *response = attach(1, WRITE);
+    CU_ASSERT_EQUAL(response->access, 0);
+    CU_ASSERT(response->mediated);
     /* As a reader it may come again, and is put out again. */
     CU_ASSERT_EQUAL(attach(1, READ)->access, READ);
     alter_topic("access.read", "self");
@@ -672,7 +689,7 @@ test_narrowed_settings(void)
 
 /** What only busd can keep to binds those who would append in place as well. */
 static void
-test_rules_for_busd(void)
+test_broker_only_constraints(void)
 {
     static const char *const rules[][3] = {{"min.insync.replicas", "2", "1"},
         {"flush.messages", "1000", "9223372036854775807"},
@@ -682,20 +699,20 @@ test_rules_for_busd(void)
     int32_t generation = attach(0, WRITE)->generation;
     for (size_t i = 0; i < sizeof rules / sizeof rules[0]; i++) {
         alter_topic(rules[i][0], rules[i][1]);
-        const struct attach_partition_response *answer = attach(0, WRITE);
-        CU_ASSERT_EQUAL(answer->access, 0);
-        CU_ASSERT(answer->mediated);
+        const struct attach_partition_response *response = attach(0, WRITE);
+        CU_ASSERT_EQUAL(response->access, 0);
+        CU_ASSERT(response->mediated);
         alter_topic(rules[i][0], rules[i][2]);
-        answer = attach(0, WRITE);
-        CU_ASSERT_EQUAL(answer->access, WRITE);
-        CU_ASSERT_EQUAL(answer->generation, ++generation);
+        response = attach(0, WRITE);
+        CU_ASSERT_EQUAL(response->access, WRITE);
+        CU_ASSERT_EQUAL(response->generation, ++generation);
     }
     tear_down();
 }
 
 static const struct unit_case cases[] = {
-    {"rules are added, described and removed, and survive a restart", test_rules},
-    {"rules are changed by whom a rule about the cluster allows it", test_who_may_rule},
+    {"rules are added, described and removed, and survive a restart", test_acls},
+    {"rules are changed by whom a rule about the cluster allows it", test_acl_administration},
     {"rules about topics bind producers, readers and lists", test_topics},
     {"a topic that may not be described does not exist", test_hidden_topic},
     {"so do its offsets not, there or not", test_hidden_offsets},
@@ -711,7 +728,7 @@ static const struct unit_case cases[] = {
     {"who may no more write has its pages taken", test_evicts_writers},
     {"who may no more read has its pages taken", test_evicts_readers},
     {"narrowed settings take pages too", test_narrowed_settings},
-    {"nobody appends beside rules that busd has to keep", test_rules_for_busd},
+    {"nobody appends beside rules that busd has to keep", test_broker_only_constraints},
     {NULL, NULL},
 };
 

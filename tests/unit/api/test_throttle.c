@@ -7,15 +7,15 @@
 
 #include <stdio.h>
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(const char *setting, const char *value)
 {
-    world_init(&w);
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, setting, value), 0);
-    world_topic(&w, "t", 1, NULL);
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&f.static_settings, setting, value), 0);
+    api_fixture_create_topic(&f, "t", 1, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 20, 1 << 22), 0);
 }
 
@@ -23,26 +23,26 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 /** Sends a batch; gives throttle_time_ms, which is also what the door is told. */
 static int32_t
-produce(int who, int records)
+produce(int client, int records)
 {
     struct produce_request_topic_partition partition = {
-        0, world_batch(&builder, records, 1, CODEC_NONE)};
+        0, api_fixture_batch(&builder, records, 1, CODEC_NONE)};
     struct produce_request_topic topic = {"t", &partition, 1};
     struct produce_request request = {
         .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
-    const struct produce_response *a = world_call(&w, who, API_PRODUCE, 9, &request);
+    const struct produce_response *a = api_fixture_call(&f, client, API_PRODUCE, 9, &request);
     CU_ASSERT_EQUAL_FATAL(a->responses[0].partition_responses[0].error_code, 0);
-    CU_ASSERT_EQUAL(a->throttle_time_ms, w.peers[who].answer.mute_ms);
+    CU_ASSERT_EQUAL(a->throttle_time_ms, f.clients[client].response.mute_ms);
     return a->throttle_time_ms;
 }
 
 static int32_t
-fetch(int who)
+fetch(int client)
 {
     struct fetch_request_topic_partition partition = {
         .current_leader_epoch = -1, .last_fetched_epoch = -1, .partition_max_bytes = 1 << 20};
@@ -50,8 +50,8 @@ fetch(int who)
     struct fetch_request request = {.replica_id = -1, .max_bytes = 1 << 20, .session_epoch = -1};
     topic.partitions_count = request.topics_count = 1;
     request.topics = &topic;
-    const struct fetch_response *a = world_call(&w, who, API_FETCH, 12, &request);
-    CU_ASSERT_EQUAL(a->throttle_time_ms, w.peers[who].answer.mute_ms);
+    const struct fetch_response *a = api_fixture_call(&f, client, API_FETCH, 12, &request);
+    CU_ASSERT_EQUAL(a->throttle_time_ms, f.clients[client].response.mute_ms);
     return a->throttle_time_ms;
 }
 
@@ -62,7 +62,7 @@ test_unlimited(void)
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(produce(1, 10000), 0);
     CU_ASSERT_EQUAL(fetch(1), 0);
-    CU_ASSERT_PTR_NULL(w.peers[1].peer.throttled);
+    CU_ASSERT_PTR_NULL(f.clients[1].session.client_quota);
     tear_down();
 }
 
@@ -81,7 +81,7 @@ test_producer(void)
     CU_ASSERT(pause_ms > 0 && pause_ms < 200);
     CU_ASSERT_EQUAL(fetch(1), 0);
     CU_ASSERT_EQUAL(produce(0, 1000), 0); /* somebody else */
-    world_pass(&w, 2000);
+    api_fixture_advance(&f, 2000);
     CU_ASSERT_EQUAL(produce(1, 1000), 0);
     tear_down();
 }
@@ -102,20 +102,20 @@ static void
 test_shared(void)
 {
     set_up("quota.producer.default", "10000");
-    for (int who = 1; who <= 2; who++) {
-        struct api_peer *peer = &w.peers[who].peer;
-        peer->door = API_DOOR_KAFKA;
-        peer->uid = (uid_t)-1;
-        snprintf(peer->principal, sizeof peer->principal, "User:ANONYMOUS");
-        peer->address = "/10.0.0.1";
+    for (int client = 1; client <= 2; client++) {
+        struct session *session = &f.clients[client].session;
+        session->listener_kind = API_LISTENER_TCP;
+        session->uid = (uid_t)-1;
+        snprintf(session->principal, sizeof session->principal, "User:ANONYMOUS");
+        session->address = "/10.0.0.1";
     }
     int32_t first_ms = produce(1, 2000), second_ms = produce(2, 1);
     CU_ASSERT(first_ms > 0 && second_ms > first_ms);
-    api_peer_gone(w.api, &w.peers[1].peer);
-    api_peer_gone(w.api, &w.peers[2].peer);
+    api_session_closed(f.api, &f.clients[1].session);
+    api_session_closed(f.api, &f.clients[2].session);
     CU_ASSERT(produce(1, 1) > second_ms);
     /* Who has no name is known by his address. */
-    w.peers[2].peer.address = "/10.0.0.2";
+    f.clients[2].session.address = "/10.0.0.2";
     CU_ASSERT_EQUAL(produce(2, 1), 0);
     tear_down();
 }
@@ -125,16 +125,16 @@ test_time(void)
 {
     set_up("quota.request.default", "10");
     struct metadata_request request = {.topics_count = -1};
-    w.mono_step_ms = 20; /* of the 100 ms in each second */
+    f.mono_step_ms = 20; /* of the 100 ms in each second */
     int32_t pause_ms = 0;
     for (int i = 0; i < 50 && pause_ms == 0; i++) {
-        const struct metadata_response *a = world_call(&w, 1, API_METADATA, 9, &request);
+        const struct metadata_response *a = api_fixture_call(&f, 1, API_METADATA, 9, &request);
         pause_ms = a->throttle_time_ms;
     }
     CU_ASSERT(pause_ms > 0 && pause_ms <= 1000);
-    CU_ASSERT_EQUAL(w.peers[1].answer.mute_ms, pause_ms);
-    w.mono_step_ms = 0;
-    world_pass(&w, 3000);
+    CU_ASSERT_EQUAL(f.clients[1].response.mute_ms, pause_ms);
+    f.mono_step_ms = 0;
+    api_fixture_advance(&f, 3000);
     CU_ASSERT_EQUAL(produce(1, 1), 0);
     tear_down();
 }

@@ -58,7 +58,7 @@ test_reserve_at_the_edge(void)
 }
 
 static void
-test_extend_gives_zeroes(void)
+test_extend_zeroes(void)
 {
     struct buf buf;
     buf_init(&buf);
@@ -74,7 +74,7 @@ test_extend_gives_zeroes(void)
 }
 
 static void
-test_too_much_is_remembered(void)
+test_failure_is_sticky(void)
 {
     struct buf buf;
     buf_init(&buf);
@@ -98,8 +98,8 @@ static const struct unit_case cases[] = {
     {"an empty buffer owns nothing", test_empty},
     {"bytes survive growth", test_keeps_bytes_while_growing},
     {"reserve moves only past the capacity", test_reserve_at_the_edge},
-    {"extend gives zeroes over old bytes", test_extend_gives_zeroes},
-    {"an impossible size is refused and remembered", test_too_much_is_remembered},
+    {"extend gives zeroes over old bytes", test_extend_zeroes},
+    {"an impossible size is refused and remembered", test_failure_is_sticky},
     {NULL, NULL},
 };
 

@@ -19,15 +19,15 @@ test_sys(void)
 {
     CU_ASSERT_EQUAL(err_sys(ENOSPC, "grow %s", "x.log"), -BUS_ERR_DISK_FULL);
     CU_ASSERT_STRING_EQUAL(err_text(), "grow x.log: No space left on device: make space there");
-    CU_ASSERT_EQUAL(err_of_errno(ENOMEM), BUS_ERR_NO_MEMORY);
-    CU_ASSERT_EQUAL(err_of_errno(EACCES), BUS_ERR_PERMISSION);
-    CU_ASSERT_EQUAL(err_of_errno(EPERM), BUS_ERR_PERMISSION);
-    CU_ASSERT_EQUAL(err_of_errno(EDQUOT), BUS_ERR_DISK_FULL);
-    CU_ASSERT_EQUAL(err_of_errno(EMFILE), BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(err_of_errno(ENFILE), BUS_ERR_LIMIT_REACHED);
-    CU_ASSERT_EQUAL(err_of_errno(ETIMEDOUT), BUS_ERR_TIMED_OUT);
-    CU_ASSERT_EQUAL(err_of_errno(EIO), BUS_ERR_KAFKA_STORAGE_ERROR);
-    CU_ASSERT_EQUAL(err_of_errno(ENOTDIR), BUS_ERR_SYSTEM);
+    CU_ASSERT_EQUAL(err_from_errno(ENOMEM), BUS_ERR_NO_MEMORY);
+    CU_ASSERT_EQUAL(err_from_errno(EACCES), BUS_ERR_PERMISSION);
+    CU_ASSERT_EQUAL(err_from_errno(EPERM), BUS_ERR_PERMISSION);
+    CU_ASSERT_EQUAL(err_from_errno(EDQUOT), BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(err_from_errno(EMFILE), BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_EQUAL(err_from_errno(ENFILE), BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_EQUAL(err_from_errno(ETIMEDOUT), BUS_ERR_TIMED_OUT);
+    CU_ASSERT_EQUAL(err_from_errno(EIO), BUS_ERR_KAFKA_STORAGE_ERROR);
+    CU_ASSERT_EQUAL(err_from_errno(ENOTDIR), BUS_ERR_SYSTEM);
 }
 
 static void
@@ -49,17 +49,17 @@ test_prefix(void)
 }
 
 static void
-test_remedy(void)
+test_hint(void)
 {
     int rc = err_sys(ENOENT, "make a");
-    CU_ASSERT_EQUAL(err_remedy(rc, "choose %s", "b"), rc);
+    CU_ASSERT_EQUAL(err_hint(rc, "choose %s", "b"), rc);
     CU_ASSERT_STRING_EQUAL(err_text(), "make a: No such file or directory: choose b");
-    CU_ASSERT_EQUAL(err_remedy(0, "not this"), 0);
+    CU_ASSERT_EQUAL(err_hint(0, "not this"), 0);
     CU_ASSERT_STRING_EQUAL(err_text(), "make a: No such file or directory: choose b");
 }
 
 static void
-test_long_text_is_cut(void)
+test_long_text_is_truncated(void)
 {
     char words[ERR_TEXT_BYTES_MAX + 2];
     memset(words, 'w', sizeof words);
@@ -69,7 +69,7 @@ test_long_text_is_cut(void)
         CU_ASSERT_EQUAL(strlen(err_text()), kept);
         err_sys(EIO, "%.*s", (int)length, words);
         CU_ASSERT_EQUAL(strlen(err_text()), ERR_TEXT_BYTES_MAX - 1);
-        err_remedy(-1, "%.*s", (int)length, words);
+        err_hint(-1, "%.*s", (int)length, words);
         CU_ASSERT_EQUAL(strlen(err_text()), ERR_TEXT_BYTES_MAX - 1);
         err_prefix(-1, "%.*s", (int)length, words);
         CU_ASSERT_EQUAL(strlen(err_text()), ERR_TEXT_BYTES_MAX - 1);
@@ -96,15 +96,15 @@ test_wire(void)
     CU_ASSERT_EQUAL(err_to_wire(0), 0);
     CU_ASSERT_EQUAL(err_to_wire(-BUS_ERR_OFFSET_OUT_OF_RANGE), 1);
     CU_ASSERT_EQUAL(err_to_wire(-BUS_ERR_UNKNOWN_SERVER_ERROR), -1);
-    CU_ASSERT_EQUAL(err_of_wire(0), 0);
-    CU_ASSERT_EQUAL(err_of_wire(1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    CU_ASSERT_EQUAL(err_of_wire(-1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_EQUAL(err_from_wire(0), 0);
+    CU_ASSERT_EQUAL(err_from_wire(1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(err_from_wire(-1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
     /* No number of any table: still a failure, and negative. */
-    CU_ASSERT_EQUAL(err_of_wire(-5), -BUS_ERR_UNKNOWN_SERVER_ERROR);
+    CU_ASSERT_EQUAL(err_from_wire(-5), -BUS_ERR_UNKNOWN_SERVER_ERROR);
 }
 
 static void *
-set_elsewhere(void *unused)
+set_on_other_thread(void *unused)
 {
     (void)unused;
     err_set(BUS_ERR_SYSTEM, "elsewhere");
@@ -117,7 +117,7 @@ test_a_text_per_thread(void)
     err_set(BUS_ERR_SYSTEM, "here");
     pthread_t thread;
     void *seen = NULL;
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, set_elsewhere, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&thread, NULL, set_on_other_thread, NULL), 0);
     CU_ASSERT_EQUAL(pthread_join(thread, &seen), 0);
     CU_ASSERT_PTR_NOT_NULL(seen);
     CU_ASSERT_STRING_EQUAL(err_text(), "here");
@@ -132,17 +132,17 @@ test_table(void)
         int retriable;
         const char *name;
         const char *text;
-    } rows[] = {
+    } defs[] = {
 #define X(number, name, retriable, text) {(number), (retriable), #name, (text)},
 #include <bus/errors.def>
 #undef X
     };
-    size_t count = sizeof rows / sizeof rows[0];
+    size_t count = sizeof defs / sizeof defs[0];
     for (size_t i = 0; i < count; i++) {
-        CU_ASSERT(rows[i].text[0] != '\0');
-        CU_ASSERT(rows[i].number >= 0 && rows[i].number <= INT16_MAX);
-        CU_ASSERT(rows[i].retriable == 0 || rows[i].retriable == 1);
-        CU_ASSERT_STRING_EQUAL(bus_err_name(rows[i].number), rows[i].name);
+        CU_ASSERT(defs[i].text[0] != '\0');
+        CU_ASSERT(defs[i].number >= 0 && defs[i].number <= INT16_MAX);
+        CU_ASSERT(defs[i].retriable == 0 || defs[i].retriable == 1);
+        CU_ASSERT_STRING_EQUAL(bus_err_name(defs[i].number), defs[i].name);
     }
 }
 
@@ -150,8 +150,8 @@ static const struct unit_case cases[] = {
     {"set keeps the text and negates the code", test_set},
     {"sys appends the words of errno", test_sys},
     {"prefix speaks only on failure", test_prefix},
-    {"puts what helps behind", test_remedy},
-    {"a text at the limit is cut, never overrun", test_long_text_is_cut},
+    {"puts what helps behind", test_hint},
+    {"a text at the limit is cut, never overrun", test_long_text_is_truncated},
     {"names, texts and retriable take either sign", test_names},
     {"the unknown error is -1 on the wire", test_wire},
     {"each thread has its own text", test_a_text_per_thread},

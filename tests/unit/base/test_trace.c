@@ -12,33 +12,33 @@
 enum { CAPTURE_BYTES_MAX = 4096 };
 
 struct capture {
-    int memory; /* stands in for stderr */
-    int kept;   /* the real stderr */
+    int memory;       /* stands in for stderr */
+    int saved_stderr; /* the real stderr */
 };
 
 /* Puts `fd` in the place of stderr, which is given back. */
 static int
-stand_in(int fd)
+redirect_stderr(int fd)
 {
-    int kept = dup(STDERR_FILENO);
-    CU_ASSERT_FATAL(fd >= 0 && kept >= 0);
+    int saved_stderr = dup(STDERR_FILENO);
+    CU_ASSERT_FATAL(fd >= 0 && saved_stderr >= 0);
     CU_ASSERT_EQUAL_FATAL(dup2(fd, STDERR_FILENO), STDERR_FILENO);
-    return kept;
+    return saved_stderr;
 }
 
 static void
 capture_open(struct capture *capture)
 {
     capture->memory = memfd_create("stderr", MFD_CLOEXEC);
-    capture->kept = stand_in(capture->memory);
+    capture->saved_stderr = redirect_stderr(capture->memory);
 }
 
 /* Gives stderr back and fills `text` with what was written meanwhile. */
 static size_t
 capture_close(struct capture *capture, char text[CAPTURE_BYTES_MAX])
 {
-    dup2(capture->kept, STDERR_FILENO);
-    close(capture->kept);
+    dup2(capture->saved_stderr, STDERR_FILENO);
+    close(capture->saved_stderr);
     ssize_t length = pread(capture->memory, text, CAPTURE_BYTES_MAX - 1, 0);
     close(capture->memory);
     CU_ASSERT_FATAL(length >= 0);
@@ -103,16 +103,16 @@ test_terminal(void)
     char text[CAPTURE_BYTES_MAX];
     int reader, terminal, length = 0;
     CU_ASSERT_EQUAL_FATAL(openpty(&reader, &terminal, NULL, NULL, NULL), 0);
-    int kept = stand_in(terminal);
+    int saved_stderr = redirect_stderr(terminal);
     trace_open(TRACE_INFO);
     trace(TRACE_INFO, "one");
     trace_open((enum trace_level) - 1);
-    dup2(kept, STDERR_FILENO);
+    dup2(saved_stderr, STDERR_FILENO);
     ssize_t n = read(reader, text, sizeof text - 1);
     text[n > 0 ? n : 0] = '\0';
     sscanf(text, "%*2[0-9]:%*2[0-9]:%*2[0-9].%*3[0-9] one%n", &length);
     CU_ASSERT_EQUAL(length, (int)strlen("12:34:56.789 one"));
-    close(kept);
+    close(saved_stderr);
     close(terminal);
     close(reader);
 }

@@ -9,14 +9,14 @@
 static void
 test_reads(void)
 {
-    struct cleanfile file;
-    CU_ASSERT_EQUAL(cleanfile_parse("0\nclean 17\nrewritten 12\n", &file), 0);
+    struct cleaner_checkpoint file;
+    CU_ASSERT_EQUAL(cleaner_checkpoint_parse("0\nclean 17\nrewritten 12\n", &file), 0);
     CU_ASSERT_EQUAL(file.rewritten, 12);
     CU_ASSERT_EQUAL(file.swap_base, -1);
-    CU_ASSERT_EQUAL(cleanfile_parse("0\nclean 17\nrewritten 12\nleft 5\n", &file), 0);
+    CU_ASSERT_EQUAL(cleaner_checkpoint_parse("0\nclean 17\nrewritten 12\nleft 5\n", &file), 0);
     CU_ASSERT_EQUAL(file.rewritten, 12);
     CU_ASSERT_EQUAL(
-        cleanfile_parse(
+        cleaner_checkpoint_parse(
             "0\nclean 17\nrewritten 9223372036854775807\nleft 0\nswap 3 17 4096\n", &file),
         0);
     CU_ASSERT_EQUAL(file.rewritten, INT64_MAX);
@@ -27,7 +27,7 @@ test_reads(void)
 
 /* Of a damaged file offsets may be missing everywhere, as busd takes it. */
 static void
-test_refuses(void)
+test_rejects(void)
 {
     static const char *const bad[] = {
         "",
@@ -49,8 +49,8 @@ test_refuses(void)
         "0\nclean 17\nrewritten 12\nmore\n",
     };
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        struct cleanfile file;
-        CU_ASSERT_EQUAL(cleanfile_parse(bad[i], &file), -BUS_ERR_INVALID_FORMAT);
+        struct cleaner_checkpoint file;
+        CU_ASSERT_EQUAL(cleaner_checkpoint_parse(bad[i], &file), -BUS_ERR_INVALID_FORMAT);
         CU_ASSERT_EQUAL(file.rewritten, INT64_MAX);
         CU_ASSERT_EQUAL(file.swap_base, -1);
     }
@@ -60,18 +60,18 @@ static void
 test_path(void)
 {
     char path[PATH_MAX], longer[PATH_MAX + 10];
-    CU_ASSERT(cleanfile_path("/a/t-0/00000000000000000000.log", path));
+    CU_ASSERT(cleaner_checkpoint_path("/a/t-0/00000000000000000000.log", path));
     CU_ASSERT_STRING_EQUAL(path, "/a/t-0/cleaner-checkpoint");
-    CU_ASSERT(cleanfile_path("x.log", path));
+    CU_ASSERT(cleaner_checkpoint_path("x.log", path));
     CU_ASSERT_STRING_EQUAL(path, "cleaner-checkpoint");
     memset(longer, 'a', sizeof longer);
     memcpy(longer + PATH_MAX, "/x", 3);
-    CU_ASSERT_FALSE(cleanfile_path(longer, path));
+    CU_ASSERT_FALSE(cleaner_checkpoint_path(longer, path));
 }
 
 static const struct unit_case cases[] = {
     {"reads what compaction has noted", test_reads},
-    {"takes nothing from a damaged file", test_refuses},
+    {"takes nothing from a damaged file", test_rejects},
     {"lies beside the segments", test_path},
     {NULL, NULL},
 };

@@ -40,12 +40,12 @@ formatted(const char *text, const struct bus_record *record, size_t *size)
 }
 
 static void
-assert_format(const char *text, const struct bus_record *record, const char *wanted, size_t size)
+assert_format(const char *text, const struct bus_record *record, const char *expected, size_t size)
 {
     size_t got;
     char *bytes = formatted(text, record, &got);
     CU_ASSERT_EQUAL(got, size);
-    CU_ASSERT(got == size && memcmp(bytes, wanted, size) == 0);
+    CU_ASSERT(got == size && memcmp(bytes, expected, size) == 0);
     free(bytes);
 }
 
@@ -97,9 +97,9 @@ test_null_and_empty(void)
     struct bus_record tombstone = empty;
     tombstone.value = NULL;
     assert_format("[%s] %S", &tombstone, "[] -1", 5);
-    struct bus_record least = plain;
-    least.offset = INT64_MIN;
-    assert_format("%o", &least, "-9223372036854775808", 20);
+    struct bus_record smallest = plain;
+    smallest.offset = INT64_MIN;
+    assert_format("%o", &smallest, "-9223372036854775808", 20);
 }
 
 static void
@@ -109,7 +109,7 @@ test_escapes(void)
 }
 
 static void
-test_refuses_formats(void)
+test_rejects_formats(void)
 {
     static const char *const bad[] = {
         "%", "%x", "%q%s", "%s%", "\\", "\\y", "\\x", "\\x4", "\\xg0", "a\\", "\\%s"};
@@ -179,14 +179,14 @@ test_visible_text(void)
         const char *bytes;
         size_t size;
         const char *text;
-    } rows[] = {{"plain", 5, "plain"}, {"a\nb\tc\rd\\e", 9, "a\\nb\\tc\\rd\\\\e"},
+    } samples[] = {{"plain", 5, "plain"}, {"a\nb\tc\rd\\e", 9, "a\\nb\\tc\\rd\\\\e"},
         {"\0\x7f", 2, "\\x00\\x7f"}, {"\xc3\xa4", 2, "\xc3\xa4"}, {"\xc3", 1, "\\xc3"},
         {"\xc0\x80", 2, "\\xc0\\x80"}, {"\xed\xa0\x80", 3, "\\xed\\xa0\\x80"},
         {"\xf0\x9f\x9a\x8c", 4, "\xf0\x9f\x9a\x8c"}, {"\xc2\x9b", 2, "\\xc2\\x9b"}, {"", 0, ""}};
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
-        char *text = text_visible(rows[i].bytes, rows[i].size);
+    for (size_t i = 0; i < sizeof samples / sizeof samples[0]; i++) {
+        char *text = text_visible(samples[i].bytes, samples[i].size);
         CU_ASSERT_PTR_NOT_NULL_FATAL(text);
-        CU_ASSERT_STRING_EQUAL(text, rows[i].text);
+        CU_ASSERT_STRING_EQUAL(text, samples[i].text);
         free(text);
     }
     CU_ASSERT_EQUAL(text_columns("a\xc3\xa4z"), 3);
@@ -194,7 +194,7 @@ test_visible_text(void)
 
 /** Cuts what comes through a pipe; `pieces` end with NULL and are written one at a read. */
 static void
-assert_input(const char *separator, const char *const *pieces, const char *const *wanted)
+assert_input(const char *separator, const char *const *chunks, const char *const *expected)
 {
     int fds[2];
     struct input input;
@@ -202,30 +202,30 @@ assert_input(const char *separator, const char *const *pieces, const char *const
     size_t size, seen = 0;
     CU_ASSERT_EQUAL_FATAL(pipe(fds), 0);
     CU_ASSERT_EQUAL_FATAL(input_init(&input, fds[0], separator, strlen(separator)), 0);
-    for (int outcome; (outcome = input_next(&input, &record, &size)) != INPUT_END;) {
-        if (outcome == INPUT_RECORD) {
-            CU_ASSERT_PTR_NOT_NULL_FATAL(wanted[seen]);
-            CU_ASSERT_EQUAL(size, strlen(wanted[seen]));
-            CU_ASSERT_EQUAL(memcmp(record, wanted[seen], strlen(wanted[seen])), 0);
+    for (int status; (status = input_next(&input, &record, &size)) != INPUT_END;) {
+        if (status == INPUT_RECORD) {
+            CU_ASSERT_PTR_NOT_NULL_FATAL(expected[seen]);
+            CU_ASSERT_EQUAL(size, strlen(expected[seen]));
+            CU_ASSERT_EQUAL(memcmp(record, expected[seen], strlen(expected[seen])), 0);
             seen++;
             continue;
         }
-        if (*pieces) {
-            size_t length = strlen(*pieces);
-            CU_ASSERT_EQUAL_FATAL(write(fds[1], *pieces++, length), (ssize_t)length);
+        if (*chunks) {
+            size_t length = strlen(*chunks);
+            CU_ASSERT_EQUAL_FATAL(write(fds[1], *chunks++, length), (ssize_t)length);
         } else if (fds[1] >= 0) {
             close(fds[1]);
             fds[1] = -1;
         }
         CU_ASSERT_EQUAL_FATAL(input_fill(&input), 0);
     }
-    CU_ASSERT_PTR_NULL(wanted[seen]);
+    CU_ASSERT_PTR_NULL(expected[seen]);
     input_fini(&input);
     close(fds[0]);
 }
 
 static void
-test_input_is_cut(void)
+test_input_is_split(void)
 {
     assert_input("\n", (const char *const[]){"one\ntw", "o\n\nthr", "ee", NULL},
         (const char *const[]){"one", "two", "", "three", NULL});
@@ -249,10 +249,10 @@ test_input_grows(void)
     char *record;
     size_t size, largest = 0;
     CU_ASSERT_EQUAL_FATAL(input_init(&input, fileno(file), "\n", 1), 0);
-    for (int outcome; (outcome = input_next(&input, &record, &size)) != INPUT_END;) {
-        if (outcome == INPUT_MORE)
+    for (int status; (status = input_next(&input, &record, &size)) != INPUT_END;) {
+        if (status == INPUT_MORE)
             CU_ASSERT_EQUAL_FATAL(input_fill(&input), 0);
-        if (outcome == INPUT_RECORD && size > largest)
+        if (status == INPUT_RECORD && size > largest)
             largest = size;
     }
     CU_ASSERT_EQUAL(largest, BYTES - 12);
@@ -266,12 +266,12 @@ static const struct unit_case cases[] = {
     {"null and empty values", test_null_and_empty},
     {"a terminal gets no control characters of records", test_for_a_terminal},
     {"escapes", test_escapes},
-    {"refuses unknown tokens and escapes", test_refuses_formats},
+    {"refuses unknown tokens and escapes", test_rejects_formats},
     {"parts are limited", test_parts_are_limited},
     {"numbers", test_numbers},
     {"suggestions", test_suggestions},
     {"visible text", test_visible_text},
-    {"input is cut at separators", test_input_is_cut},
+    {"input is cut at separators", test_input_is_split},
     {"input grows with a record", test_input_grows},
     {NULL, NULL},
 };

@@ -9,49 +9,49 @@
 
 #define NOW_MS INT64_C(1785585600000)
 
-static struct target
-parsed(const char *word, const char *more)
+static struct offset_spec
+parsed(const char *word, const char *next_word)
 {
-    struct target target = {.value = INT64_MIN};
-    CU_ASSERT_EQUAL(target_parse(word, more, NOW_MS, &target), 0);
-    return target;
+    struct offset_spec spec = {.value = INT64_MIN};
+    CU_ASSERT_EQUAL(offset_spec_parse(word, next_word, NOW_MS, &spec), 0);
+    return spec;
 }
 
 static void
-expect(const char *word, const char *more, enum target_kind kind, int64_t value)
+expect(const char *word, const char *next_word, enum offset_spec_kind kind, int64_t value)
 {
-    struct target target = parsed(word, more);
-    CU_ASSERT_EQUAL(target.kind, kind);
-    CU_ASSERT_EQUAL(target.value, value);
+    struct offset_spec spec = parsed(word, next_word);
+    CU_ASSERT_EQUAL(spec.kind, kind);
+    CU_ASSERT_EQUAL(spec.value, value);
 }
 
 static void
-test_places(void)
+test_parses_specs(void)
 {
-    expect("beginning", NULL, TARGET_BEGINNING, 0);
-    expect("end", NULL, TARGET_END, 0);
-    expect("offset", "17", TARGET_OFFSET, 17);
-    expect("offset 17", NULL, TARGET_OFFSET, 17);
-    expect("2k", NULL, TARGET_OFFSET, 2048);
-    expect("shift", "-5", TARGET_SHIFT, -5);
-    expect("shift", "+5", TARGET_SHIFT, 5);
-    expect("shift  5", NULL, TARGET_SHIFT, 5);
-    expect("time", "-1h", TARGET_TIME, NOW_MS - 3600000);
-    expect("time", "@-1h", TARGET_TIME, NOW_MS - 3600000);
-    expect("@-1h", NULL, TARGET_TIME, NOW_MS - 3600000);
-    expect("time 2026-08-01T12:00:00Z", NULL, TARGET_TIME, NOW_MS);
+    expect("beginning", NULL, OFFSET_SPEC_BEGINNING, 0);
+    expect("end", NULL, OFFSET_SPEC_END, 0);
+    expect("offset", "17", OFFSET_SPEC_OFFSET, 17);
+    expect("offset 17", NULL, OFFSET_SPEC_OFFSET, 17);
+    expect("2k", NULL, OFFSET_SPEC_OFFSET, 2048);
+    expect("shift", "-5", OFFSET_SPEC_SHIFT, -5);
+    expect("shift", "+5", OFFSET_SPEC_SHIFT, 5);
+    expect("shift  5", NULL, OFFSET_SPEC_SHIFT, 5);
+    expect("time", "-1h", OFFSET_SPEC_TIME, NOW_MS - 3600000);
+    expect("time", "@-1h", OFFSET_SPEC_TIME, NOW_MS - 3600000);
+    expect("@-1h", NULL, OFFSET_SPEC_TIME, NOW_MS - 3600000);
+    expect("time 2026-08-01T12:00:00Z", NULL, OFFSET_SPEC_TIME, NOW_MS);
     /* Before 1970; -1 to -3 would be places for busd. */
-    expect("time", "-9999w", TARGET_TIME, 0);
-    CU_ASSERT(target_wants_more("offset") && target_wants_more("time"));
-    CU_ASSERT(target_wants_more("shift") && !target_wants_more("offset 1"));
-    CU_ASSERT(!target_wants_more("end") && !target_wants_more("5"));
+    expect("time", "-9999w", OFFSET_SPEC_TIME, 0);
+    CU_ASSERT(offset_spec_needs_value("offset") && offset_spec_needs_value("time"));
+    CU_ASSERT(offset_spec_needs_value("shift") && !offset_spec_needs_value("offset 1"));
+    CU_ASSERT(!offset_spec_needs_value("end") && !offset_spec_needs_value("5"));
 }
 
 static void
-test_refuses(void)
+test_rejects(void)
 {
     static const struct {
-        const char *word, *more, *told;
+        const char *word, *next_word, *message;
     } bad[] = {
         {"", NULL, "beginning, end, offset N"},
         {"middle", NULL, "'middle' is no place"},
@@ -69,61 +69,62 @@ test_refuses(void)
         {"time", "soon", "'soon' is no time"},
         {"@soon", NULL, "'soon' is no time"},
     };
-    struct target target;
+    struct offset_spec spec;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        CU_ASSERT_EQUAL(
-            target_parse(bad[i].word, bad[i].more, NOW_MS, &target), -BUS_ERR_INVALID_FORMAT);
-        CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), bad[i].told));
+        CU_ASSERT_EQUAL(offset_spec_parse(bad[i].word, bad[i].next_word, NOW_MS, &spec),
+            -BUS_ERR_INVALID_FORMAT);
+        CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), bad[i].message));
     }
 }
 
 static void
-resolves(const char *word, struct target_place place, enum target_found found, int64_t offset)
+resolves(const char *word, struct partition_offsets offsets, enum offset_spec_status found,
+    int64_t offset)
 {
-    struct target target = parsed(word, NULL);
+    struct offset_spec spec = parsed(word, NULL);
     int64_t got = INT64_MIN;
-    CU_ASSERT_EQUAL(target_resolve(&target, &place, &got), found);
+    CU_ASSERT_EQUAL(offset_spec_resolve(&spec, &offsets, &got), found);
     CU_ASSERT_EQUAL(got, offset);
 }
 
 static void
 test_resolves(void)
 {
-    const struct target_place place = {
+    const struct partition_offsets offsets = {
         .committed = 30, .log_start = 20, .log_end = 100, .at_time = 42};
-    resolves("beginning", place, TARGET_FOUND, 20);
-    resolves("end", place, TARGET_FOUND, 100);
-    resolves("offset 20", place, TARGET_FOUND, 20);
-    resolves("offset 100", place, TARGET_FOUND, 100);
-    resolves("offset 19", place, TARGET_BELOW, 20);
-    resolves("offset 101", place, TARGET_ABOVE, 100);
-    resolves("offset 9223372036854775807", place, TARGET_ABOVE, 100);
-    resolves("time now", place, TARGET_FOUND, 42);
-    resolves("shift -10", place, TARGET_FOUND, 20);
-    resolves("shift -11", place, TARGET_BELOW, 20);
-    resolves("shift 70", place, TARGET_FOUND, 100);
-    resolves("shift 71", place, TARGET_ABOVE, 100);
-    resolves("shift 9223372036854775807", place, TARGET_ABOVE, 100);
-    resolves("shift -9223372036854775807", place, TARGET_BELOW, 20);
+    resolves("beginning", offsets, OFFSET_SPEC_FOUND, 20);
+    resolves("end", offsets, OFFSET_SPEC_FOUND, 100);
+    resolves("offset 20", offsets, OFFSET_SPEC_FOUND, 20);
+    resolves("offset 100", offsets, OFFSET_SPEC_FOUND, 100);
+    resolves("offset 19", offsets, OFFSET_SPEC_BEFORE_START, 20);
+    resolves("offset 101", offsets, OFFSET_SPEC_PAST_END, 100);
+    resolves("offset 9223372036854775807", offsets, OFFSET_SPEC_PAST_END, 100);
+    resolves("time now", offsets, OFFSET_SPEC_FOUND, 42);
+    resolves("shift -10", offsets, OFFSET_SPEC_FOUND, 20);
+    resolves("shift -11", offsets, OFFSET_SPEC_BEFORE_START, 20);
+    resolves("shift 70", offsets, OFFSET_SPEC_FOUND, 100);
+    resolves("shift 71", offsets, OFFSET_SPEC_PAST_END, 100);
+    resolves("shift 9223372036854775807", offsets, OFFSET_SPEC_PAST_END, 100);
+    resolves("shift -9223372036854775807", offsets, OFFSET_SPEC_BEFORE_START, 20);
 }
 
 static void
-test_what_is_not_there(void)
+test_missing_offsets(void)
 {
-    const struct target_place bare = {
+    const struct partition_offsets bare = {
         .committed = -1, .log_start = 20, .log_end = 100, .at_time = -1};
-    resolves("time now", bare, TARGET_YOUNGER, 100);
-    resolves("shift 0", bare, TARGET_NOTHING, -1);
+    resolves("time now", bare, OFFSET_SPEC_NO_RECORD, 100);
+    resolves("shift 0", bare, OFFSET_SPEC_NO_COMMIT, -1);
     /* What was committed has been deleted since. */
-    const struct target_place old = {.committed = 5, .log_start = 20, .log_end = 100};
-    resolves("shift 0", old, TARGET_BELOW, 20);
+    const struct partition_offsets old = {.committed = 5, .log_start = 20, .log_end = 100};
+    resolves("shift 0", old, OFFSET_SPEC_BEFORE_START, 20);
 }
 
 static const struct unit_case cases[] = {
-    {"places in their long and short forms", test_places},
-    {"refuses what is no place", test_refuses},
+    {"places in their long and short forms", test_parses_specs},
+    {"refuses what is no place", test_rejects},
     {"an offset of the log comes of every place", test_resolves},
-    {"no record, nothing committed, a start that has moved", test_what_is_not_there},
+    {"no record, nothing committed, a start that has moved", test_missing_offsets},
     {NULL, NULL},
 };
 

@@ -9,7 +9,7 @@
 
 /** Lets `say` speak through both fillings and compares. */
 static void
-assert_out(void (*say)(struct out *), const char *text, const char *json)
+assert_out(void (*emit)(struct out *), const char *text, const char *json)
 {
     for (int i = 0; i < 2; i++) {
         char *bytes = NULL;
@@ -18,7 +18,7 @@ assert_out(void (*say)(struct out *), const char *text, const char *json)
         CU_ASSERT_PTR_NOT_NULL_FATAL(to);
         struct out *out = i == 0 ? out_text_open(to) : out_json_open(to);
         CU_ASSERT_PTR_NOT_NULL_FATAL(out);
-        say(out);
+        emit(out);
         CU_ASSERT_TRUE(out_close(&out));
         CU_ASSERT_PTR_NULL(out);
         fclose(to);
@@ -28,7 +28,7 @@ assert_out(void (*say)(struct out *), const char *text, const char *json)
 }
 
 static void
-say_table(struct out *out)
+emit_table(struct out *out)
 {
     static const char *const names[] = {"a", "longer"};
     out_list(out, NULL);
@@ -45,7 +45,7 @@ say_table(struct out *out)
 static void
 test_table(void)
 {
-    assert_out(say_table,
+    assert_out(emit_table,
         "TOPIC   END OFFSET  ON\n"
         "a                0  yes\n"
         "longer        1000  no\n",
@@ -54,7 +54,7 @@ test_table(void)
 }
 
 static void
-say_object(struct out *out)
+emit_object(struct out *out)
 {
     out_object(out, NULL);
     out_text(out, "name", "x");
@@ -73,7 +73,7 @@ say_object(struct out *out)
 static void
 test_object(void)
 {
-    assert_out(say_object,
+    assert_out(emit_object,
         "name:   x\n"
         "p99 us: 1.50\n"
         "note:   -\n"
@@ -87,7 +87,7 @@ test_object(void)
 }
 
 static void
-say_nothing(struct out *out)
+emit_nothing(struct out *out)
 {
     out_list(out, NULL);
     out_end(out);
@@ -96,11 +96,11 @@ say_nothing(struct out *out)
 static void
 test_empty_table(void)
 {
-    assert_out(say_nothing, "", "");
+    assert_out(emit_nothing, "", "");
 }
 
 static void
-say_bytes(struct out *out)
+emit_bytes(struct out *out)
 {
     static const struct out_pair pairs[] = {
         {"h", 1, "v", 1}, {"null", 4, NULL, 0}, {"bin", 3, "\xff", 1}};
@@ -119,7 +119,7 @@ say_bytes(struct out *out)
 static void
 test_bytes(void)
 {
-    assert_out(say_bytes,
+    assert_out(emit_bytes,
         "good:       \xc3\xa4\\n\n"
         "one:        \\xff\n"
         "two:        \\xff\\xfe\n"
@@ -135,7 +135,7 @@ test_bytes(void)
 }
 
 static void
-say_times(struct out *out)
+emit_times(struct out *out)
 {
     out_object(out, NULL);
     out_time(out, "at", 1785585600250);
@@ -149,7 +149,7 @@ test_times(void)
 {
     setenv("TZ", "EAST-02:00", 1);
     tzset();
-    assert_out(say_times,
+    assert_out(emit_times,
         "at:     2026-08-01T14:00:00.250+0200\n"
         "before: 1970-01-01T01:59:58.500+0200\n"
         "none:   -\n",
@@ -159,7 +159,7 @@ test_times(void)
 }
 
 static void
-say_long_table(struct out *out)
+emit_long_table(struct out *out)
 {
     out_list(out, NULL);
     for (int i = 0; i < 1000; i++) {
@@ -171,7 +171,7 @@ say_long_table(struct out *out)
 }
 
 static void
-test_long_table_has_one_head(void)
+test_long_table_has_one_header(void)
 {
     char *bytes = NULL;
     size_t size, lines = 0, heads = 0;
@@ -179,7 +179,7 @@ test_long_table_has_one_head(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(to);
     struct out *out = out_text_open(to);
     CU_ASSERT_PTR_NOT_NULL_FATAL(out);
-    say_long_table(out);
+    emit_long_table(out);
     CU_ASSERT_TRUE(out_close(&out));
     fclose(to);
     for (size_t i = 0; i < size; i++) {
@@ -197,7 +197,7 @@ static const struct unit_case cases[] = {
     {"an empty table is nothing", test_empty_table},
     {"bytes and pairs", test_bytes},
     {"times", test_times},
-    {"a long table has one head", test_long_table_has_one_head},
+    {"a long table has one head", test_long_table_has_one_header},
     {NULL, NULL},
 };
 

@@ -9,7 +9,7 @@ enum { SEQUENCES = 5, LENGTH = 40 };
 
 /** Looks at every head each time: the lowest timestamp, of these the lowest sequence. */
 static size_t
-plain_first(int64_t table[SEQUENCES][LENGTH], const int at[SEQUENCES])
+linear_first(int64_t table[SEQUENCES][LENGTH], const int at[SEQUENCES])
 {
     size_t first = SEQUENCES;
     for (size_t i = 0; i < SEQUENCES; i++)
@@ -27,7 +27,7 @@ merge_all(int64_t table[SEQUENCES][LENGTH])
     for (size_t i = 0; i < SEQUENCES; i++)
         merge_add(&merge, i, table[i][0]);
     for (int taken = 0; taken < SEQUENCES * LENGTH; taken++) {
-        size_t expected = plain_first(table, at);
+        size_t expected = linear_first(table, at);
         const struct merge_head *head = merge_first(&merge);
         CU_ASSERT_PTR_NOT_NULL_FATAL(head);
         CU_ASSERT_EQUAL(head->sequence, expected);
@@ -42,7 +42,7 @@ merge_all(int64_t table[SEQUENCES][LENGTH])
 }
 
 static void
-test_like_a_plain_one(void)
+test_matches_linear_scan(void)
 {
     int64_t table[SEQUENCES][LENGTH];
     srand(1);
@@ -65,7 +65,7 @@ test_nothing(void)
 }
 
 static const struct unit_case cases[] = {
-    {"gives the order that looking at all heads gives", test_like_a_plain_one},
+    {"gives the order that looking at all heads gives", test_matches_linear_scan},
     {"nothing to merge", test_nothing},
     {NULL, NULL},
 };

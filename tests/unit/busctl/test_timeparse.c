@@ -42,7 +42,7 @@ parsed(const char *text)
 }
 
 static void
-test_spans(void)
+test_relative_times(void)
 {
     CU_ASSERT_EQUAL(parsed("now"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("-1h"), NOON_MS - hour_ms);
@@ -106,7 +106,7 @@ static void
 test_clocks_go_back(void)
 {
     int64_t midnight_ms = NOON_MS + (85 * 24 - 12) * hour_ms, time_ms; /* UTC */
-    struct range range;
+    struct range_spec spec;
     setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3", 1);
     tzset();
     CU_ASSERT_EQUAL(time_parse("02:30", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
@@ -114,9 +114,9 @@ test_clocks_go_back(void)
     CU_ASSERT_EQUAL(time_parse("02:50", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
     CU_ASSERT_EQUAL(time_ms, midnight_ms - hour_ms * 23 - hour_ms / 6);
     int64_t afternoon_ms = midnight_ms + 13 * hour_ms; /* 14:00 */
-    CU_ASSERT_EQUAL(range_parse("@14:00:@14:30", afternoon_ms + hour_ms / 6, &range), 0);
-    CU_ASSERT_EQUAL(range.from.value, afternoon_ms);
-    CU_ASSERT_EQUAL(range.to.value, afternoon_ms + hour_ms / 2);
+    CU_ASSERT_EQUAL(range_parse("@14:00:@14:30", afternoon_ms + hour_ms / 6, &spec), 0);
+    CU_ASSERT_EQUAL(spec.from.value, afternoon_ms);
+    CU_ASSERT_EQUAL(spec.to.value, afternoon_ms + hour_ms / 2);
     zone_back();
 }
 
@@ -124,19 +124,19 @@ static void
 test_over_midnight(void)
 {
     int64_t midnight_ms = NOON_MS + 10 * hour_ms;
-    struct range range;
+    struct range_spec spec;
     zone_east();
     for (int64_t half = -1; half < 4; half++) {
-        CU_ASSERT_EQUAL(range_parse("@23:00:@01:00", midnight_ms + half * hour_ms / 2, &range), 0);
-        CU_ASSERT_EQUAL(range.from.value, midnight_ms - hour_ms);
-        CU_ASSERT_EQUAL(range.to.value, midnight_ms + hour_ms);
+        CU_ASSERT_EQUAL(range_parse("@23:00:@01:00", midnight_ms + half * hour_ms / 2, &spec), 0);
+        CU_ASSERT_EQUAL(spec.from.value, midnight_ms - hour_ms);
+        CU_ASSERT_EQUAL(spec.to.value, midnight_ms + hour_ms);
     }
-    CU_ASSERT_EQUAL(range_parse("@15:00:@14:00", midnight_ms, &range), -BUS_ERR_INVALID_FORMAT);
+    CU_ASSERT_EQUAL(range_parse("@15:00:@14:00", midnight_ms, &spec), -BUS_ERR_INVALID_FORMAT);
     zone_back();
 }
 
 static void
-test_refuses(void)
+test_rejects(void)
 {
     static const char *const bad[] = {"", "-", "-1", "-1x", "-1h30", "-h", "--1h", "1h",
         "yesterday", "24:00", "12:60", "12:0", "1:2:3", "2026-13-01", "2026-02-29", "2026-04-31",
@@ -151,7 +151,7 @@ test_refuses(void)
 static void
 assert_start(const char *text, enum start_kind kind, int64_t value)
 {
-    struct start start = {.value = INT64_MIN};
+    struct start_spec start = {.value = INT64_MIN};
     CU_ASSERT_EQUAL(start_parse(text, NOON_MS, &start), 0);
     CU_ASSERT_EQUAL(start.kind, kind);
     CU_ASSERT_EQUAL(start.value, value);
@@ -174,11 +174,11 @@ test_starts(void)
 }
 
 static void
-test_refuses_starts(void)
+test_rejects_starts(void)
 {
     static const char *const bad[] = {
         "", "@", "@x", "first", "5x", "-x", "--5", "+5", "9223372036854775808", "1 2"};
-    struct start start;
+    struct start_spec start;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(start_parse(bad[i], NOON_MS, &start), -BUS_ERR_INVALID_FORMAT);
 }
@@ -187,13 +187,13 @@ static void
 assert_range(const char *text, enum start_kind from, int64_t from_value, enum start_kind to,
     int64_t to_value)
 {
-    struct range range = {.from.value = INT64_MIN, .to.value = INT64_MIN};
-    CU_ASSERT_EQUAL(range_parse(text, NOON_MS, &range), 0);
-    CU_ASSERT_TRUE(range.has_end);
-    CU_ASSERT_EQUAL(range.from.kind, from);
-    CU_ASSERT_EQUAL(range.from.value, from_value);
-    CU_ASSERT_EQUAL(range.to.kind, to);
-    CU_ASSERT_EQUAL(range.to.value, to_value);
+    struct range_spec spec = {.from.value = INT64_MIN, .to.value = INT64_MIN};
+    CU_ASSERT_EQUAL(range_parse(text, NOON_MS, &spec), 0);
+    CU_ASSERT_TRUE(spec.has_end);
+    CU_ASSERT_EQUAL(spec.from.kind, from);
+    CU_ASSERT_EQUAL(spec.from.value, from_value);
+    CU_ASSERT_EQUAL(spec.to.kind, to);
+    CU_ASSERT_EQUAL(spec.to.value, to_value);
 }
 
 static void
@@ -216,40 +216,40 @@ test_ranges(void)
         "@13:45:@14:15", START_TIME, NOON_MS - hour_ms / 4, START_TIME, NOON_MS + hour_ms / 4);
     assert_range("@23:00:@01:30", START_TIME, NOON_MS - 15 * hour_ms, START_TIME,
         NOON_MS - 25 * hour_ms / 2);
-    struct range range;
-    CU_ASSERT_EQUAL(range_parse("@13:00", NOON_MS, &range), 0);
-    CU_ASSERT_FALSE(range.has_end);
-    CU_ASSERT_EQUAL(range.from.value, NOON_MS - hour_ms);
+    struct range_spec spec;
+    CU_ASSERT_EQUAL(range_parse("@13:00", NOON_MS, &spec), 0);
+    CU_ASSERT_FALSE(spec.has_end);
+    CU_ASSERT_EQUAL(spec.from.value, NOON_MS - hour_ms);
     zone_back();
 }
 
 static void
-test_refuses_ranges(void)
+test_rejects_ranges(void)
 {
     static const char *const bad[] = {"", ":", "5:", ":5", "1:2:3", "@-1h:5", "@-1h:", "@-1h:@",
         "@-1h:@x", "20:10", "-3:-9", "@-1h:@-2h", "end:5", "end:beginning", "@-1h:@-1h:@-1h",
         "5:beginning"};
-    struct range range;
+    struct range_spec spec;
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
-        CU_ASSERT_EQUAL(range_parse(bad[i], NOON_MS, &range), -BUS_ERR_INVALID_FORMAT);
-    CU_ASSERT_EQUAL(range_parse("@-1h:500", NOON_MS, &range), -BUS_ERR_INVALID_FORMAT);
+        CU_ASSERT_EQUAL(range_parse(bad[i], NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
+    CU_ASSERT_EQUAL(range_parse("@-1h:500", NOON_MS, &spec), -BUS_ERR_INVALID_FORMAT);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "ends with :@TIME or :end"));
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "is no time"));
 }
 
 static const struct unit_case cases[] = {
-    {"spans before now", test_spans},
+    {"spans before now", test_relative_times},
     {"epochs in seconds and milliseconds", test_epochs},
     {"dates with a zone", test_dates_with_a_zone},
     {"dates in local time", test_local_dates},
     {"a time of day is the latest that was", test_clock_times_are_in_the_past},
     {"on the day when the clocks go back, too", test_clocks_go_back},
     {"a range over midnight that is under way", test_over_midnight},
-    {"refuses what is no time", test_refuses},
+    {"refuses what is no time", test_rejects},
     {"starting points", test_starts},
-    {"refuses what is no starting point", test_refuses_starts},
+    {"refuses what is no starting point", test_rejects_starts},
     {"ranges", test_ranges},
-    {"refuses what is no range", test_refuses_ranges},
+    {"refuses what is no range", test_rejects_ranges},
     {NULL, NULL},
 };
 

@@ -15,8 +15,8 @@ static char names[TOPICS + GROUPS][48];
 static struct top_view view;
 static struct bus_status status;
 
-static struct top_scene
-scene(size_t topic_count, size_t group_count, int width, int height)
+static struct top_frame_input
+make_input(size_t topic_count, size_t group_count, int width, int height)
 {
     for (size_t i = 0; i < TOPICS; i++) {
         snprintf(names[i], sizeof names[i], "topic-%02zu", i);
@@ -28,13 +28,13 @@ scene(size_t topic_count, size_t group_count, int width, int height)
     }
     view = (struct top_view){topics, topic_count, groups, group_count, 3 << 20, 4000, 2048, 987};
     status = (struct bus_status){.version = "1.2.3",
-        .data_folder = "/data",
+        .data_dir = "/data",
         .uptime_ms = 61000,
         .partitions = 90,
         .open_partitions = 12,
         .connections = 4,
         .memory_bytes = 3 << 20};
-    return (struct top_scene){.view = &view,
+    return (struct top_frame_input){.view = &view,
         .status = &status,
         .disk_bytes = INT64_C(5) << 30,
         .time_ms = 1785585600000,
@@ -65,7 +65,7 @@ all_words(const char *line, const char *const *words)
 static void
 test_whole(void)
 {
-    struct top_scene s = scene(2, 1, 110, 20);
+    struct top_frame_input s = make_input(2, 1, 110, 20);
     struct top_frame frame;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.count, 20);
@@ -91,7 +91,7 @@ test_every_size(void)
 {
     for (int height = 0; height < 45; height++)
         for (int width = 0; width < 120; width += 7) {
-            struct top_scene s = scene(TOPICS, GROUPS, width, height);
+            struct top_frame_input s = make_input(TOPICS, GROUPS, width, height);
             struct top_frame frame;
             CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
             CU_ASSERT_EQUAL(frame.count, (size_t)height);
@@ -104,7 +104,7 @@ test_every_size(void)
 static void
 test_narrow(void)
 {
-    struct top_scene s = scene(1, 0, 40, 10);
+    struct top_frame_input s = make_input(1, 0, 40, 10);
     struct top_frame frame;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     const char *title = line_with(&frame, "TOPIC");
@@ -119,7 +119,7 @@ static void
 test_scrolls(void)
 {
     /* 12 lines: 3 of the head, one empty, title, 6 of the table, help. */
-    struct top_scene s = scene(TOPICS, GROUPS, 100, 12);
+    struct top_frame_input s = make_input(TOPICS, GROUPS, 100, 12);
     struct top_frame frame;
     s.show = TOP_SHOW_TOPICS;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
@@ -144,9 +144,9 @@ test_scrolls(void)
 }
 
 static void
-test_groups_have_room(void)
+test_groups_get_space(void)
 {
-    struct top_scene s = scene(TOPICS, GROUPS, 100, 24);
+    struct top_frame_input s = make_input(TOPICS, GROUPS, 100, 24);
     struct top_frame frame;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "group-02"));
@@ -154,7 +154,7 @@ test_groups_have_room(void)
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more topics"));
     top_frame_fini(&frame);
     /* What the topics do not need, the groups get. */
-    s = scene(1, GROUPS, 100, 24);
+    s = make_input(1, GROUPS, 100, 24);
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "group-07"));
     CU_ASSERT_PTR_NULL(line_with(&frame, "more"));
@@ -162,11 +162,11 @@ test_groups_have_room(void)
 }
 
 static void
-test_away(void)
+test_unavailable(void)
 {
-    struct top_scene s = scene(1, 0, 100, 10);
+    struct top_frame_input s = make_input(1, 0, 100, 10);
     struct top_frame frame;
-    s.away = "it went home";
+    s.error = "it went home";
     view.records_per_s = TOP_UNKNOWN;
     topics[0].records_per_s = topics[0].bytes_per_s = TOP_UNKNOWN;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
@@ -181,7 +181,7 @@ test_away(void)
 static void
 test_strange_names(void)
 {
-    struct top_scene s = scene(0, 1, 100, 12);
+    struct top_frame_input s = make_input(0, 1, 100, 12);
     struct top_frame frame;
     snprintf(names[TOPICS], sizeof names[0],
         "\x1b[2Jm\xc3\xbc"
@@ -201,8 +201,8 @@ static const struct unit_case cases[] = {
     {"fills any window and no more", test_every_size},
     {"a narrow window keeps what matters", test_narrow},
     {"scrolls as far as there are rows", test_scrolls},
-    {"groups have room below many topics", test_groups_have_room},
-    {"tells that there is no news", test_away},
+    {"groups have room below many topics", test_groups_get_space},
+    {"tells that there is no news", test_unavailable},
     {"names cannot move the cursor", test_strange_names},
     {NULL, NULL},
 };

@@ -8,23 +8,24 @@
 #define SECOND_NS INT64_C(1000000000)
 
 /** Two topics, "a" with two partitions and "b" with one, and two groups, as seen at a moment. */
-struct world {
-    struct top_part parts[3];
+struct fixture {
+    struct top_partition parts[3];
     struct top_topic topics[2];
     struct top_group groups[2];
-    struct top_look look;
+    struct top_snapshot snapshot;
 };
 
 static void
-world_init(struct world *world, int64_t at_ns)
+init_fixture(struct fixture *api_fixture, int64_t at_ns)
 {
-    *world = (struct world){
+    *api_fixture = (struct fixture){
         .parts = {{0, 100, 1000}, {50, 150, 2000}, {0, 10, 500}},
         .topics = {{.name = "a", .id = "1", .first = 0, .partitions = 2},
             {.name = "b", .id = "2", .first = 2, .partitions = 1}},
         .groups = {{"g", "Stable", 2, 3, 200, 60}, {"h", "Empty", 0, 1, 10, 0}},
     };
-    world->look = (struct top_look){at_ns, world->parts, world->topics, 2, world->groups, 2};
+    api_fixture->snapshot = (struct top_snapshot){
+        at_ns, api_fixture->parts, api_fixture->topics, 2, api_fixture->groups, 2};
 }
 
 static const struct top_topic_row *
@@ -38,18 +39,19 @@ topic(const struct top_view *view, const char *name)
 }
 
 static void
-view(struct top_view *view, const struct world *now, const struct world *before)
+view(struct top_view *view, const struct fixture *now, const struct fixture *before)
 {
-    bool made = top_view_init(view, &now->look, before ? &before->look : NULL, TOP_BY_NAME, false);
+    bool made =
+        top_view_init(view, &now->snapshot, before ? &before->snapshot : NULL, TOP_BY_NAME, false);
     CU_ASSERT_TRUE_FATAL(made);
 }
 
 static void
 test_sums(void)
 {
-    struct world now;
+    struct fixture now;
     struct top_view v;
-    world_init(&now, SECOND_NS);
+    init_fixture(&now, SECOND_NS);
     view(&v, &now, NULL);
     CU_ASSERT_EQUAL(v.topic_count, 2);
     CU_ASSERT_EQUAL(topic(&v, "a")->partitions, 2);
@@ -68,11 +70,11 @@ test_sums(void)
 static void
 test_real_time(void)
 {
-    struct world before, now;
+    struct fixture before, now;
     struct top_view v;
-    world_init(&before, SECOND_NS);
+    init_fixture(&before, SECOND_NS);
     /* Two and a half seconds, though it was to be one. */
-    world_init(&now, SECOND_NS * 7 / 2);
+    init_fixture(&now, SECOND_NS * 7 / 2);
     now.parts[0].end += 200;
     now.parts[0].bytes += 4000;
     now.parts[1].end += 50;
@@ -88,7 +90,7 @@ test_real_time(void)
     CU_ASSERT_EQUAL(v.groups[1].records_per_s, 0);
     top_view_fini(&v);
     /* A clock that stands still gives no rates, and divides by nothing. */
-    now.look.at_ns = before.look.at_ns;
+    now.snapshot.at_ns = before.snapshot.at_ns;
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, TOP_UNKNOWN);
     top_view_fini(&v);
@@ -97,24 +99,24 @@ test_real_time(void)
 static void
 test_retention(void)
 {
-    struct world before, now;
+    struct fixture before, now;
     struct top_view v;
-    world_init(&before, 0);
-    world_init(&now, SECOND_NS);
+    init_fixture(&before, 0);
+    init_fixture(&now, SECOND_NS);
     /* Half of partition 0 went, while 100 records came: 10 bytes each, as those kept are. */
-    now.parts[0] = (struct top_part){100, 200, 1000};
+    now.parts[0] = (struct top_partition){100, 200, 1000};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records, 200);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 100);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 1000);
     top_view_fini(&v);
     /* Compacted: smaller, from the same start. Nothing came, so no bytes did. */
-    now.parts[0] = (struct top_part){0, 100, 200};
+    now.parts[0] = (struct top_partition){0, 100, 200};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 0);
     top_view_fini(&v);
     /* Everything deleted. */
-    now.parts[0] = (struct top_part){100, 100, 0};
+    now.parts[0] = (struct top_partition){100, 100, 0};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 0);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 0);
@@ -124,10 +126,10 @@ test_retention(void)
 static void
 test_new_topics(void)
 {
-    struct world before, now;
+    struct fixture before, now;
     struct top_view v;
-    world_init(&before, 0);
-    world_init(&now, SECOND_NS);
+    init_fixture(&before, 0);
+    init_fixture(&now, SECOND_NS);
     /* Deleted and made anew: another topic, that began empty. */
     now.topics[1].id[0] = 'x';
     /* A partition more. */
@@ -137,7 +139,7 @@ test_new_topics(void)
     CU_ASSERT_EQUAL(topic(&v, "b")->bytes_per_s, 500);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 150);
     top_view_fini(&v);
-    before.look.topic_count = before.look.group_count = 0;
+    before.snapshot.topic_count = before.snapshot.group_count = 0;
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "b")->records_per_s, 10);
     CU_ASSERT_EQUAL(v.groups[0].records_per_s, TOP_UNKNOWN);
@@ -147,12 +149,12 @@ test_new_topics(void)
 static void
 test_unknown(void)
 {
-    struct world before, now;
+    struct fixture before, now;
     struct top_view v;
-    world_init(&before, 0);
-    world_init(&now, SECOND_NS);
-    now.parts[0] = (struct top_part){-1, -1, -1};
-    before.parts[1] = (struct top_part){-1, -1, -1};
+    init_fixture(&before, 0);
+    init_fixture(&now, SECOND_NS);
+    now.parts[0] = (struct top_partition){-1, -1, -1};
+    before.parts[1] = (struct top_partition){-1, -1, -1};
     /* A group that was reset backwards, and one that reads other partitions now. */
     now.groups[0].committed = 5;
     now.groups[1].partitions = 2;
@@ -173,23 +175,23 @@ test_order(void)
         enum top_sort sort;
         const char *topic;
         const char *group;
-    } rows[] = {{TOP_BY_NAME, "a", "g"}, {TOP_BY_RECORDS_PER_S, "b", "h"},
+    } samples[] = {{TOP_BY_NAME, "a", "g"}, {TOP_BY_RECORDS_PER_S, "b", "h"},
         {TOP_BY_BYTES_PER_S, "a", "g"}, {TOP_BY_BYTES, "a", "g"}, {TOP_BY_PARTITIONS, "a", "g"},
         {TOP_BY_LAG, "a", "h"}};
-    struct world before, now;
+    struct fixture before, now;
     struct top_view v;
-    world_init(&before, 0);
-    world_init(&now, SECOND_NS);
+    init_fixture(&before, 0);
+    init_fixture(&now, SECOND_NS);
     now.parts[2].end += 10;
     now.parts[0].bytes += 1;
     now.groups[1].committed += 1;
     now.groups[1].lag = 100;
-    for (size_t i = 0; i < 2 * sizeof rows / sizeof rows[0]; i++) {
+    for (size_t i = 0; i < 2 * sizeof samples / sizeof samples[0]; i++) {
         bool reversed = i % 2;
         CU_ASSERT_TRUE_FATAL(
-            top_view_init(&v, &now.look, &before.look, rows[i / 2].sort, reversed));
-        CU_ASSERT_STRING_EQUAL(v.topics[reversed].name, rows[i / 2].topic);
-        CU_ASSERT_STRING_EQUAL(v.groups[reversed].name, rows[i / 2].group);
+            top_view_init(&v, &now.snapshot, &before.snapshot, samples[i / 2].sort, reversed));
+        CU_ASSERT_STRING_EQUAL(v.topics[reversed].name, samples[i / 2].topic);
+        CU_ASSERT_STRING_EQUAL(v.groups[reversed].name, samples[i / 2].group);
         top_view_fini(&v);
     }
 }

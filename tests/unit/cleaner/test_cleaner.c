@@ -22,145 +22,146 @@ static const char first_log[] = "00000000000000000000.log";
 static void
 test_last_value(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 1);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 1);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 10, 300);
-    clean_world_roll(&world);
-    CU_ASSERT_EQUAL(clean_world_check(&world, true), world.count);
-    int files = fixture_count(&world.fixture, ".log");
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
+        cleaner_fixture_append_key(&fixture, i % 10, 300);
+    cleaner_fixture_roll(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count);
+    int files = fixture_count(&fixture.storage, ".log");
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(status.clean_offset > 190);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT(status.bytes_after < status.bytes_before / 4);
     CU_ASSERT(status.records_dropped > 150);
     CU_ASSERT_STRING_EQUAL(status.failure, "");
-    CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
-    CU_ASSERT(clean_world_check(&world, true) < 60);
-    CU_ASSERT(fixture_count(&world.fixture, ".log") < files);
-    CU_ASSERT_EQUAL(fixture_count(&world.fixture, ".clean"), 0);
+    CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
+    CU_ASSERT(cleaner_fixture_check(&fixture, true) < 60);
+    CU_ASSERT(fixture_count(&fixture.storage, ".log") < files);
+    CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
     /* Once more: nothing is dirty. */
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    clean_world_fini(&world);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_deletions_take_two_passes(void)
+test_tombstones_take_two_passes(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 2);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 1, 100);
-    clean_world_append_key(&world, 1, -1);
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    CU_ASSERT_FALSE(world.records[0].last_seen);
-    CU_ASSERT_TRUE(world.records[1].last_seen);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 2);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 1, 100);
+    cleaner_fixture_append_key(&fixture, 1, -1);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    CU_ASSERT_FALSE(fixture.records[0].present);
+    CU_ASSERT_TRUE(fixture.records[1].present);
     /* Just before the horizon it stays, and at it it goes. */
-    world.now_ms += 999;
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    CU_ASSERT_TRUE(world.records[1].last_seen);
-    world.now_ms += 1;
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    CU_ASSERT_FALSE(world.records[1].last_seen);
-    clean_world_fini(&world);
+    fixture.now_ms += 999;
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    CU_ASSERT_TRUE(fixture.records[1].present);
+    fixture.now_ms += 1;
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    CU_ASSERT_FALSE(fixture.records[1].present);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_records_without_key_go(void)
+test_keyless_records_are_removed(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 3);
-    clean_world_open(&world);
-    struct world_batch batch = {
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 3);
+    cleaner_fixture_open(&fixture);
+    struct batch_spec batch = {
         .records = 3, .first_key = 1, .value_size = 10, .producer_id = -1, .no_keys = true};
-    clean_world_append(&world, &batch);
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    CU_ASSERT_FALSE(world.records[0].last_seen);
-    clean_world_fini(&world);
+    cleaner_fixture_append(&fixture, &batch);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    CU_ASSERT_FALSE(fixture.records[0].present);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_producers_leave_their_last_batch(void)
+test_last_producer_batch_is_kept(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 4);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 4);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 20; i++) {
-        struct world_batch batch = {
+        struct batch_spec batch = {
             .records = 2, .first_key = 5, .value_size = 50, .producer_id = i % 2 ? 700 : 800};
-        clean_world_append(&world, &batch);
+        cleaner_fixture_append(&fixture, &batch);
     }
     for (int i = 0; i < 3; i++)
-        clean_world_append_key(&world, 5 + i, 10);
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
+        cleaner_fixture_append_key(&fixture, 5 + i, 10);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
     /* One for each producer, and perhaps one at the end of the segment. */
-    int empty = clean_world_empty_batches(&world);
+    int empty = cleaner_fixture_empty_batches(&fixture);
     CU_ASSERT(empty == 2 || empty == 3);
     /* Nothing is known of the batches' checksums then, and a read may look at one batch only. */
-    clean_world_restart(&world);
+    cleaner_fixture_restart(&fixture);
     size_t check_bytes;
     struct log_read_options options = {
-        .max_bytes = 1, .at_least_one = true, .check_bytes = &check_bytes};
+        .max_bytes = 1, .at_least_one = true, .verify_budget = &check_bytes};
     struct log_slice slice;
     for (int skip = 0; skip < 2; skip++) {
         options.skip_empty = skip;
         check_bytes = 1;
-        CU_ASSERT_EQUAL_FATAL(log_read(world.fixture.log, &options, &slice), LOG_READ_OK);
+        CU_ASSERT_EQUAL_FATAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
         CU_ASSERT_EQUAL(slice.has_records, options.skip_empty);
         log_slice_release(&slice);
     }
     /* Their records may have times of long ago: what counts is when they were written. */
-    world.fixture.store->options.clock.cutoff = NULL; /* the wall clock, which dates the files */
-    world.upkeep.producer_ms = 86400000;
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    CU_ASSERT(clean_world_empty_batches(&world) >= 2);
+    fixture.storage.manager->options.clock.cutoff =
+        NULL; /* the wall clock, which dates the files */
+    fixture.config.producer_expiration_ms = 86400000;
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT(cleaner_fixture_empty_batches(&fixture) >= 2);
     /* Producers that are silent for too long are forgotten. */
-    world.upkeep.producer_ms = 0;
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    CU_ASSERT(clean_world_empty_batches(&world) <= 1);
-    clean_world_fini(&world);
+    fixture.config.producer_expiration_ms = 0;
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    CU_ASSERT(cleaner_fixture_empty_batches(&fixture) <= 1);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
 test_codecs(void)
 {
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
-        struct clean_world world;
+        struct cleaner_fixture fixture;
         if (!codec_available(codec))
             continue;
-        clean_world_init(&world, 5);
-        clean_world_open(&world);
+        cleaner_fixture_init(&fixture, 5);
+        cleaner_fixture_open(&fixture);
         for (int i = 0; i < 60; i++) {
-            struct world_batch batch = {.records = 7,
+            struct batch_spec batch = {.records = 7,
                 .codec = codec,
                 .first_key = i % 9,
                 .value_size = 500,
                 .producer_id = -1};
-            clean_world_append(&world, &batch);
+            cleaner_fixture_append(&fixture, &batch);
         }
-        clean_world_roll(&world);
-        clean_world_run(&world);
-        clean_world_check(&world, true);
-        CU_ASSERT(clean_world_status(&world).records_dropped > 300);
+        cleaner_fixture_roll(&fixture);
+        cleaner_fixture_run(&fixture);
+        cleaner_fixture_check(&fixture, true);
+        CU_ASSERT(cleaner_fixture_status(&fixture).records_dropped > 300);
         /* The last one stays as it was, those before it lost records. */
-        CU_ASSERT(clean_world_packed_batches(&world, codec) > 1);
-        clean_world_fini(&world);
+        CU_ASSERT(cleaner_fixture_codec_batches(&fixture, codec) > 1);
+        cleaner_fixture_fini(&fixture);
     }
 }
 
@@ -168,25 +169,25 @@ test_codecs(void)
 static void
 test_several_passes(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 6);
-    world.upkeep.dedupe_bytes = 1; /* the least that there is: 57 keys */
-    store_configure(world.fixture.store, &world.upkeep);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 6);
+    fixture.config.dedupe_bytes = 1; /* the least that there is: 57 keys */
+    log_manager_configure(fixture.storage.manager, &fixture.config);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 400; i++) {
-        struct world_batch batch = {
-            .records = 3, .first_key = i % WORLD_KEYS, .value_size = 60, .producer_id = i + 1};
-        clean_world_append(&world, &batch);
+        struct batch_spec batch = {
+            .records = 3, .first_key = i % MODEL_KEYS, .value_size = 60, .producer_id = i + 1};
+        cleaner_fixture_append(&fixture, &batch);
     }
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(status.runs > 1);
     CU_ASSERT(status.clean_offset > 1100);
     /* The figures are those of all passes. */
-    CU_ASSERT_EQUAL(status.records_dropped, world.count - clean_world_check(&world, true));
+    CU_ASSERT_EQUAL(status.records_dropped, fixture.count - cleaner_fixture_check(&fixture, true));
     CU_ASSERT(status.bytes_before > 1200 * 60);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* No key comes twice, and no two segments fit into one: there is nothing to write, so it takes no
@@ -194,197 +195,197 @@ test_several_passes(void)
 static void
 test_nothing_changes(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 22);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 22);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 4 * 9 + 1; i++)
-        clean_world_append_key(&world, i, 4000);
-    clean_world_serve(&world);
-    fixture_disk.full_folder = fixture_inode(world.fixture.log, ".");
-    clean_world_run(&world);
-    fixture_disk.full_folder = 0;
-    struct log_cleaning_status status = clean_world_status(&world);
+        cleaner_fixture_append_key(&fixture, i, 4000);
+    cleaner_fixture_maintain(&fixture);
+    fixture_disk.full_dir_inode = fixture_inode(fixture.storage.log, ".");
+    cleaner_fixture_run(&fixture);
+    fixture_disk.full_dir_inode = 0;
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_STRING_EQUAL(status.failure, "");
     CU_ASSERT_EQUAL(status.clean_offset, 4 * 9);
     /* The last record of the first segment is written anew. */
-    clean_world_append_key(&world, 3, 4000);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).records_dropped, 1);
-    CU_ASSERT_EQUAL(clean_world_check(&world, true), world.count - 1);
-    clean_world_fini(&world);
+    cleaner_fixture_append_key(&fixture, 3, 4000);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).records_dropped, 1);
+    CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count - 1);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
 test_lag(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 7);
-    world.rules.min_lag_ms = 500;
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 7);
+    fixture.cleanup.min_lag_ms = 500;
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 3, 300);
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 0);
-    CU_ASSERT_EQUAL(clean_world_check(&world, true), world.count);
-    world.now_ms += 600;
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    clean_world_check(&world, true);
-    clean_world_fini(&world);
+        cleaner_fixture_append_key(&fixture, i % 3, 300);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
+    CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), fixture.count);
+    fixture.now_ms += 600;
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    cleaner_fixture_check(&fixture, true);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_asked(void)
+test_requested(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 8);
-    world.rules.dirty_ratio = 1;
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 8);
+    fixture.cleanup.dirty_ratio = 1;
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 20; i++)
-        clean_world_append_key(&world, 3, 100);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 0);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    CU_ASSERT_EQUAL(clean_world_status(&world).state, LOG_CLEANING_ASKED);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    CU_ASSERT_EQUAL(clean_world_status(&world).state, LOG_CLEANING_IDLE);
+        cleaner_fixture_append_key(&fixture, 3, 100);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_REQUESTED);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
     /* The active segment was closed for it. */
-    CU_ASSERT_EQUAL(clean_world_check(&world, true), 1);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).state, LOG_CLEANING_IDLE);
-    world.rules.compact = false;
-    world.fixture.options.rules = world.rules;
-    log_configure(world.fixture.log, &world.fixture.options);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), -BUS_ERR_POLICY_VIOLATION);
-    clean_world_fini(&world);
+    CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), 1);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
+    fixture.cleanup.compact = false;
+    fixture.storage.options.cleanup = fixture.cleanup;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), -BUS_ERR_POLICY_VIOLATION);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* Who asks while a run is under way is not told that it was his. */
 static void
-test_asked_meanwhile(void)
+test_requested_meanwhile(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 8);
-    world.rules.dirty_ratio = 1;
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
-    clean_world_append_key(&world, 3, 100);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_allow(&world, true);
-    while (!world.fixture.store->job)
-        clean_world_serve(&world);
-    clean_world_append_key(&world, 3, 100);
-    int64_t end_offset = world.count;
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).state, LOG_CLEANING_IDLE);
-    CU_ASSERT_EQUAL(clean_world_status(&world).clean_offset, end_offset);
-    clean_world_fini(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 8);
+    fixture.cleanup.dirty_ratio = 1;
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_enable(&fixture, true);
+    while (!fixture.storage.manager->job)
+        cleaner_fixture_maintain(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    int64_t end_offset = fixture.count;
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).clean_offset, end_offset);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* What cannot be begun has failed, and says why: nobody waits for it. */
 static void
-test_asked_in_vain(void)
+test_impossible_request(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 8);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 8);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
     fixture_disk.full = true;
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
-    CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
+    CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
     CU_ASSERT(status.ended_ms > 0);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "disk is full"));
     fixture_disk.full = false;
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    CU_ASSERT_STRING_EQUAL(clean_world_status(&world).failure, "");
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
     /* Offline: nothing is closed any more. */
     fixture_disk.flush_fails = true;
-    clean_world_append_key(&world, 3, 100);
-    CU_ASSERT(store_flush(world.fixture.store) <= 0);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    status = clean_world_status(&world);
-    CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    CU_ASSERT(log_manager_flush(fixture.storage.manager) <= 0);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    status = cleaner_fixture_status(&fixture);
+    CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "offline"));
     fixture_disk.flush_fails = false;
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_asked_and_taken_back(void)
+test_request_after_policy_change(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 8);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    world.fixture.options.rules.compact = false;
-    log_configure(world.fixture.log, &world.fixture.options);
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
-    CU_ASSERT_EQUAL(status.state, LOG_CLEANING_IDLE);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 8);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    fixture.storage.options.cleanup.compact = false;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
+    CU_ASSERT_EQUAL(status.state, LOG_COMPACTION_IDLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, "cleanup.policy"));
-    CU_ASSERT_FALSE(world.fixture.store->news.awaited);
-    clean_world_fini(&world);
+    CU_ASSERT_FALSE(fixture.storage.manager->cleaner_signals.urgent);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* What has to be flushed first is flushed for it, once, and the keeper hears of it. */
 static void
-test_asked_waits_for_no_time(void)
+test_request_wakes_flusher(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 8);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
-    clean_world_serve(&world);
-    clean_world_allow(&world, true);
-    CU_ASSERT_EQUAL(world.fixture.flushes_wanted, 0);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    fixture_serve(&world.fixture);
-    fixture_serve(&world.fixture);
-    CU_ASSERT_EQUAL(world.fixture.flushes_wanted, 1);
-    int kicks = world.fixture.kicks;
-    CU_ASSERT_EQUAL(store_flush(world.fixture.store), 0);
-    CU_ASSERT(world.fixture.kicks > kicks);
-    fixture_serve(&world.fixture);
-    CU_ASSERT_TRUE(store_clean(world.fixture.store));
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-    clean_world_fini(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 8);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    cleaner_fixture_maintain(&fixture);
+    cleaner_fixture_enable(&fixture, true);
+    CU_ASSERT_EQUAL(fixture.storage.flush_requests, 0);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    fixture_maintain(&fixture.storage);
+    fixture_maintain(&fixture.storage);
+    CU_ASSERT_EQUAL(fixture.storage.flush_requests, 1);
+    int wakeups = fixture.storage.wakeups;
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.storage.manager), 0);
+    CU_ASSERT(fixture.storage.wakeups > wakeups);
+    fixture_maintain(&fixture.storage);
+    CU_ASSERT_TRUE(log_manager_compact(fixture.storage.manager));
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* The rest between two compactions is for when there is nothing to do. */
 static void
-test_asked_of_several(void)
+test_requests_for_several_logs(void)
 {
-    struct clean_world world;
-    struct log_cleaning_status status;
-    clean_world_init(&world, 8);
-    world.upkeep.backoff_ms = 3600000;
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
-    struct log *first = world.fixture.log;
-    world.fixture.options.partition = 1;
-    world.count = 0;
-    clean_world_open(&world);
-    clean_world_append_key(&world, 3, 100);
-    CU_ASSERT_EQUAL(log_compact(first), 0);
-    CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-    clean_world_run(&world);
-    log_cleaning_status(first, &status);
+    struct cleaner_fixture fixture;
+    struct log_compaction_status status;
+    cleaner_fixture_init(&fixture, 8);
+    fixture.config.backoff_ms = 3600000;
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    struct log *first = fixture.storage.log;
+    fixture.storage.options.partition = 1;
+    fixture.count = 0;
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 3, 100);
+    CU_ASSERT_EQUAL(log_request_compaction(first), 0);
+    CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+    cleaner_fixture_run(&fixture);
+    log_compaction_status(first, &status);
     CU_ASSERT_EQUAL(status.runs, 1);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     log_close(&first);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* Whichever is looked at first. */
@@ -392,33 +393,33 @@ static void
 test_one_cannot_be_compacted(void)
 {
     for (int full = 0; full < 2; full++) {
-        struct clean_world world;
+        struct cleaner_fixture fixture;
         struct log *logs[2];
-        struct log_cleaning_status status = {0};
-        clean_world_init(&world, 8);
+        struct log_compaction_status status = {0};
+        cleaner_fixture_init(&fixture, 8);
         for (int32_t i = 0; i < 2; i++) {
-            world.fixture.options.partition = i;
-            world.count = 0;
-            clean_world_open(&world);
+            fixture.storage.options.partition = i;
+            fixture.count = 0;
+            cleaner_fixture_open(&fixture);
             for (int k = 0; k < 100; k++)
-                clean_world_append_key(&world, k % 5, 300);
-            clean_world_roll(&world);
-            logs[i] = world.fixture.log;
+                cleaner_fixture_append_key(&fixture, k % 5, 300);
+            cleaner_fixture_roll(&fixture);
+            logs[i] = fixture.storage.log;
         }
-        fixture_disk.full_folder = fixture_inode(logs[full], ".");
-        clean_world_allow(&world, true);
+        fixture_disk.full_dir_inode = fixture_inode(logs[full], ".");
+        cleaner_fixture_enable(&fixture, true);
         for (int step = 0; step < 100 && status.runs == 0; step++) {
-            clean_world_serve(&world);
-            store_clean(world.fixture.store);
-            log_cleaning_status(logs[!full], &status);
+            cleaner_fixture_maintain(&fixture);
+            log_manager_compact(fixture.storage.manager);
+            log_compaction_status(logs[!full], &status);
         }
         CU_ASSERT_EQUAL(status.runs, 1);
-        fixture_disk.full_folder = 0;
-        clean_world_run(&world);
-        log_cleaning_status(logs[full], &status);
+        fixture_disk.full_dir_inode = 0;
+        cleaner_fixture_run(&fixture);
+        log_compaction_status(logs[full], &status);
         CU_ASSERT_EQUAL(status.runs, 1);
         log_close(&logs[0]);
-        clean_world_fini(&world);
+        cleaner_fixture_fini(&fixture);
     }
 }
 
@@ -426,69 +427,69 @@ test_one_cannot_be_compacted(void)
 static void
 test_policy_changes(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 9);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 9);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 5, 300);
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    int64_t records = clean_world_check(&world, true);
-    world.fixture.options.flags &= ~(uint32_t)SHM_FLAG_COMPACTED;
-    world.rules.compact = false;
-    world.fixture.options.rules = world.rules;
-    log_configure(world.fixture.log, &world.fixture.options);
-    for (int turn = 0; turn < 3; turn++) {
-        CU_ASSERT_EQUAL(clean_world_check(&world, true), records);
-        struct shm_control *control = fixture_control(&world.fixture);
-        CU_ASSERT(control->flags & SHM_FLAG_HOLES);
+        cleaner_fixture_append_key(&fixture, i % 5, 300);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    int64_t records = cleaner_fixture_check(&fixture, true);
+    fixture.storage.options.flags &= ~(uint32_t)SHM_FLAG_COMPACTED;
+    fixture.cleanup.compact = false;
+    fixture.storage.options.cleanup = fixture.cleanup;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    for (int round = 0; round < 3; round++) {
+        CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), records);
+        struct shm_control *control = fixture_control(&fixture.storage);
+        CU_ASSERT(control->flags & SHM_FLAG_OFFSET_GAPS);
         CU_ASSERT_FALSE(control->flags & SHM_FLAG_COMPACTED);
         munmap(control, SHM_PAGE_BYTES);
-        if (turn == 0)
-            clean_world_restart(&world);
+        if (round == 0)
+            cleaner_fixture_restart(&fixture);
         else
-            clean_world_reboot(&world);
-        clean_world_serve(&world);
+            cleaner_fixture_reboot(&fixture);
+        cleaner_fixture_maintain(&fixture);
     }
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* A world in which most records have a newer one of their key. */
 static void
-begin_superseded(struct clean_world *world, uint64_t seed)
+set_up_superseded(struct cleaner_fixture *fixture, uint64_t seed)
 {
-    clean_world_init(world, seed);
-    clean_world_open(world);
+    cleaner_fixture_init(fixture, seed);
+    cleaner_fixture_open(fixture);
     for (int i = 0; i < 300; i++)
-        clean_world_append_key(world, i % 5, 300);
+        cleaner_fixture_append_key(fixture, i % 5, 300);
 }
 
 /* A run that has written its first segment. */
 static void
-begin_run(struct clean_world *world, uint64_t seed)
+set_up_running_job(struct cleaner_fixture *fixture, uint64_t seed)
 {
-    begin_superseded(world, seed);
-    clean_world_roll(world);
-    clean_world_allow(world, true);
-    while (!world->fixture.store->job)
-        clean_world_serve(world);
-    CU_ASSERT(store_clean(world->fixture.store));
-    CU_ASSERT_EQUAL(world->fixture.store->job->state, CLEAN_INSTALL);
+    set_up_superseded(fixture, seed);
+    cleaner_fixture_roll(fixture);
+    cleaner_fixture_enable(fixture, true);
+    while (!fixture->storage.manager->job)
+        cleaner_fixture_maintain(fixture);
+    CU_ASSERT(log_manager_compact(fixture->storage.manager));
+    CU_ASSERT_EQUAL(fixture->storage.manager->job->phase, CLEANER_INSTALLING);
 }
 
 /* Somebody has set cleanup.policy by mistake, and sets it back. */
 static void
-test_compact_taken_back(void)
+test_policy_change_during_run(void)
 {
-    struct clean_world world;
-    begin_run(&world, 18);
-    world.rules.compact = false;
-    world.fixture.options.rules = world.rules;
-    log_configure(world.fixture.log, &world.fixture.options);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 0);
-    CU_ASSERT_EQUAL(clean_world_check(&world, false), world.count);
-    clean_world_fini(&world);
+    struct cleaner_fixture fixture;
+    set_up_running_job(&fixture, 18);
+    fixture.cleanup.compact = false;
+    fixture.storage.options.cleanup = fixture.cleanup;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 0);
+    CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, false), fixture.count);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* What is removed from the start is not compacted, and all else is. */
@@ -496,24 +497,24 @@ static void
 test_removed_meanwhile(void)
 {
     for (int late = 0; late < 2; late++) {
-        struct clean_world world;
+        struct cleaner_fixture fixture;
         int64_t start;
-        begin_run(&world, 19);
+        set_up_running_job(&fixture, 19);
         if (late)
-            clean_world_serve(&world);
-        int64_t offset = world.fixture.log->segments[late ? 1 : 3]->base_offset;
-        CU_ASSERT_EQUAL(log_set_start(world.fixture.log, offset, &start), 0);
+            cleaner_fixture_maintain(&fixture);
+        int64_t offset = fixture.storage.log->segments[late ? 1 : 3]->base_offset;
+        CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
         for (bool more = true; more;) /* before the keeper looks at the run */
-            CU_ASSERT_EQUAL(log_retain(world.fixture.log, &more), 0);
-        store_service(world.fixture.store, true);
-        CU_ASSERT_PTR_NOT_NULL_FATAL(world.fixture.store->job);
-        CU_ASSERT_EQUAL(world.fixture.store->job->state, CLEAN_REWRITING); /* it goes on */
-        clean_world_run(&world);
-        CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
-        CU_ASSERT_STRING_EQUAL(clean_world_status(&world).failure, "");
-        CU_ASSERT_EQUAL(fixture_bounds(&world.fixture).start_offset, offset);
-        clean_world_check(&world, true);
-        clean_world_fini(&world);
+            CU_ASSERT_EQUAL(log_apply_retention(fixture.storage.log, &more), 0);
+        log_manager_maintain(fixture.storage.manager, true);
+        CU_ASSERT_PTR_NOT_NULL_FATAL(fixture.storage.manager->job);
+        CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_REWRITING); /* it goes on */
+        cleaner_fixture_run(&fixture);
+        CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
+        CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
+        CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).start_offset, offset);
+        cleaner_fixture_check(&fixture, true);
+        cleaner_fixture_fini(&fixture);
     }
 }
 
@@ -521,75 +522,75 @@ test_removed_meanwhile(void)
 static void
 test_rate(void)
 {
-    struct clean_world world;
-    begin_superseded(&world, 12);
-    clean_world_roll(&world);
-    world.upkeep.bytes_per_second_max = 500000;
-    int64_t began_ns = clock_mono_ns();
-    clean_world_run(&world);
-    int64_t took_ns = clock_mono_ns() - began_ns;
-    struct log_cleaning_status status = clean_world_status(&world);
+    struct cleaner_fixture fixture;
+    set_up_superseded(&fixture, 12);
+    cleaner_fixture_roll(&fixture);
+    fixture.config.bytes_per_second_max = 500000;
+    int64_t start_ns = clock_mono_ns();
+    cleaner_fixture_run(&fixture);
+    int64_t took_ns = clock_mono_ns() - start_ns;
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT(status.bytes_before > 50000);
     CU_ASSERT(took_ns >= status.bytes_before * INT64_C(1000000000) / 500000);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_damage_is_left_alone(void)
+test_corrupt_segment_is_skipped(void)
 {
-    struct clean_world world;
-    begin_superseded(&world, 10);
-    clean_world_append_key(&world, 7, -1);
-    clean_world_roll(&world);
-    int64_t size = fixture_size(&world.fixture, first_log);
+    struct cleaner_fixture fixture;
+    set_up_superseded(&fixture, 10);
+    cleaner_fixture_append_key(&fixture, 7, -1);
+    cleaner_fixture_roll(&fixture);
+    int64_t size = fixture_size(&fixture.storage, first_log);
     /* A byte of a value in the first segment. */
-    fixture_damage(&world.fixture, first_log, 5000, 1);
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
+    fixture_corrupt(&fixture.storage, first_log, 5000, 1);
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
-    CU_ASSERT_EQUAL(fixture_size(&world.fixture, first_log), size);
+    CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), size);
     CU_ASSERT(status.records_dropped > 100);
     /* What lies before and behind the damage can be read. */
-    CU_ASSERT(fixture_read(&world.fixture, 0) > 0);
-    CU_ASSERT_EQUAL(fixture_read_all(&world.fixture, 0), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT(fixture_read(&fixture.storage, 0) > 0);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture.storage, 0), -BUS_ERR_CORRUPT_MESSAGE);
     /* The deletion stays for ever: the damaged segment may hold what it deletes. */
-    world.now_ms += 100000;
-    clean_world_roll(&world);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 2);
+    fixture.now_ms += 100000;
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 2);
     struct log_read_options options = {.offset = 300, .max_bytes = 1, .at_least_one = true};
     struct log_slice slice;
-    CU_ASSERT_EQUAL(log_read(world.fixture.log, &options, &slice), LOG_READ_OK);
+    CU_ASSERT_EQUAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.first_offset, 300);
     log_slice_release(&slice);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
-test_unreadable_is_left_alone(void)
+test_unreadable_segment_is_skipped(void)
 {
-    struct clean_world world;
-    begin_superseded(&world, 10);
-    clean_world_roll(&world);
-    int64_t size = fixture_size(&world.fixture, first_log);
-    fixture_disk.bad_inode = fixture_inode(world.fixture.log, first_log);
-    clean_world_run(&world);
+    struct cleaner_fixture fixture;
+    set_up_superseded(&fixture, 10);
+    cleaner_fixture_roll(&fixture);
+    int64_t size = fixture_size(&fixture.storage, first_log);
+    fixture_disk.bad_inode = fixture_inode(fixture.storage.log, first_log);
+    cleaner_fixture_run(&fixture);
     fixture_disk.bad_inode = 0;
-    struct log_cleaning_status status = clean_world_status(&world);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT_PTR_NOT_NULL(strstr(status.failure, first_log));
-    CU_ASSERT_EQUAL(fixture_size(&world.fixture, first_log), size);
+    CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), size);
     CU_ASSERT(status.records_dropped > 100);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* Whether a key that was deleted has its value back. */
 static bool
-is_back(struct clean_world *world, int64_t value, int64_t deletion)
+is_resurrected(struct cleaner_fixture *fixture, int64_t value, int64_t tombstone)
 {
-    clean_world_check(world, false);
-    return world->records[value].last_seen && !world->records[deletion].last_seen;
+    cleaner_fixture_check(fixture, false);
+    return fixture->records[value].present && !fixture->records[tombstone].present;
 }
 
 /* A disk that cannot read a segment may do so again later: what was deleted or written anew behind
@@ -597,90 +598,90 @@ is_back(struct clean_world *world, int64_t value, int64_t deletion)
 static void
 test_readable_again(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 1);
-    clean_world_open(&world);
-    clean_world_append_key(&world, 1, 100);
-    clean_world_append_key(&world, 2, 100);
-    clean_world_roll(&world);
-    int64_t deletion = world.count;
-    clean_world_append_key(&world, 1, -1);
-    clean_world_append_key(&world, 2, 50);
-    clean_world_roll(&world);
-    fixture_disk.bad_inode = fixture_inode(world.fixture.log, first_log);
-    clean_world_run(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 1);
+    cleaner_fixture_open(&fixture);
+    cleaner_fixture_append_key(&fixture, 1, 100);
+    cleaner_fixture_append_key(&fixture, 2, 100);
+    cleaner_fixture_roll(&fixture);
+    int64_t tombstone = fixture.count;
+    cleaner_fixture_append_key(&fixture, 1, -1);
+    cleaner_fixture_append_key(&fixture, 2, 50);
+    cleaner_fixture_roll(&fixture);
+    fixture_disk.bad_inode = fixture_inode(fixture.storage.log, first_log);
+    cleaner_fixture_run(&fixture);
     fixture_disk.bad_inode = 0;
-    CU_ASSERT_PTR_NOT_NULL(strstr(clean_world_status(&world).failure, first_log));
-    CU_ASSERT_FALSE(is_back(&world, 0, deletion));
-    world.records[deletion].seen_ms = world.now_ms;
-    clean_world_restart(&world);
+    CU_ASSERT_PTR_NOT_NULL(strstr(cleaner_fixture_status(&fixture).failure, first_log));
+    CU_ASSERT_FALSE(is_resurrected(&fixture, 0, tombstone));
+    fixture.records[tombstone].seen_ms = fixture.now_ms;
+    cleaner_fixture_restart(&fixture);
     for (int i = 0; i < 3; i++) {
-        world.now_ms += 100000;
-        clean_world_roll(&world);
-        clean_world_run(&world);
-        CU_ASSERT_FALSE(is_back(&world, 0, deletion));
+        fixture.now_ms += 100000;
+        cleaner_fixture_roll(&fixture);
+        cleaner_fixture_run(&fixture);
+        CU_ASSERT_FALSE(is_resurrected(&fixture, 0, tombstone));
     }
-    CU_ASSERT_FALSE(world.records[0].last_seen);
-    CU_ASSERT_FALSE(world.records[1].last_seen);
-    CU_ASSERT_FALSE(world.records[deletion].last_seen);
-    clean_world_fini(&world);
+    CU_ASSERT_FALSE(fixture.records[0].present);
+    CU_ASSERT_FALSE(fixture.records[1].present);
+    CU_ASSERT_FALSE(fixture.records[tombstone].present);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* What a reader has open or mapped stays as it was. */
 static void
 test_readers_keep_their_files(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 11);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 11);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 5, 300);
-    clean_world_roll(&world);
+        cleaner_fixture_append_key(&fixture, i % 5, 300);
+    cleaner_fixture_roll(&fixture);
     struct log_read_options options = {.offset = 0, .max_bytes = 100000, .at_least_one = true};
     struct log_slice slice;
-    CU_ASSERT_EQUAL_FATAL(log_read(world.fixture.log, &options, &slice), LOG_READ_OK);
+    CU_ASSERT_EQUAL_FATAL(log_read(fixture.storage.log, &options, &slice), LOG_READ_OK);
     struct buf before, after;
     buf_init(&before);
     buf_init(&after);
     CU_ASSERT_EQUAL(log_slice_copy(&slice, &before), 0);
-    clean_world_run(&world);
-    CU_ASSERT_EQUAL(clean_world_status(&world).runs, 1);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     CU_ASSERT_EQUAL(log_slice_copy(&slice, &after), 0);
     CU_ASSERT_EQUAL(before.length, after.length);
     CU_ASSERT_EQUAL(memcmp(before.data, after.data, before.length), 0);
     log_slice_release(&slice);
     buf_fini(&before);
     buf_fini(&after);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
 test_closed_while_it_runs(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 12);
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 12);
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 200; i++)
-        clean_world_append_key(&world, i % 5, 300);
-    clean_world_roll(&world);
+        cleaner_fixture_append_key(&fixture, i % 5, 300);
+    cleaner_fixture_roll(&fixture);
     for (int steps = 0; steps < 4; steps++) {
-        clean_world_allow(&world, true);
+        cleaner_fixture_enable(&fixture, true);
         for (int i = 0; i < steps; i++) {
-            fixture_serve(&world.fixture);
-            store_clean(world.fixture.store);
+            fixture_maintain(&fixture.storage);
+            log_manager_compact(fixture.storage.manager);
         }
-        log_close(&world.fixture.log);
-        store_clean(world.fixture.store);
-        CU_ASSERT_FALSE(store_clean(world.fixture.store));
-        clean_world_allow(&world, false);
-        clean_world_open(&world);
-        clean_world_serve(&world);
-        CU_ASSERT_EQUAL(fixture_count(&world.fixture, ".clean"), 0);
-        clean_world_check(&world, false);
+        log_close(&fixture.storage.log);
+        log_manager_compact(fixture.storage.manager);
+        CU_ASSERT_FALSE(log_manager_compact(fixture.storage.manager));
+        cleaner_fixture_enable(&fixture, false);
+        cleaner_fixture_open(&fixture);
+        cleaner_fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
+        cleaner_fixture_check(&fixture, false);
     }
-    clean_world_run(&world);
-    clean_world_check(&world, true);
-    clean_world_fini(&world);
+    cleaner_fixture_run(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    cleaner_fixture_fini(&fixture);
 }
 
 void
@@ -688,25 +689,25 @@ register_cleaner(void)
 {
     static const struct unit_case cases[] = {
         {"the last value of each key stays", test_last_value},
-        {"deletions take two passes", test_deletions_take_two_passes},
-        {"records without a key go", test_records_without_key_go},
-        {"producers leave their last batch", test_producers_leave_their_last_batch},
+        {"deletions take two passes", test_tombstones_take_two_passes},
+        {"records without a key go", test_keyless_records_are_removed},
+        {"producers leave their last batch", test_last_producer_batch_is_kept},
         {"batches keep their codec", test_codecs},
         {"more keys than the map holds", test_several_passes},
         {"segments in which nothing changes are not written", test_nothing_changes},
         {"min.compaction.lag.ms", test_lag},
-        {"somebody asks for it", test_asked},
-        {"and waits for no time", test_asked_waits_for_no_time},
-        {"of several partitions", test_asked_of_several},
-        {"and while it runs", test_asked_meanwhile},
-        {"and in vain", test_asked_in_vain},
-        {"and the topic is no longer compacted before its turn", test_asked_and_taken_back},
+        {"somebody asks for it", test_requested},
+        {"and waits for no time", test_request_wakes_flusher},
+        {"of several partitions", test_requests_for_several_logs},
+        {"and while it runs", test_requested_meanwhile},
+        {"and in vain", test_impossible_request},
+        {"and the topic is no longer compacted before its turn", test_request_after_policy_change},
         {"a topic that is no longer compacted", test_policy_changes},
-        {"nor in the middle of a run", test_compact_taken_back},
+        {"nor in the middle of a run", test_policy_change_during_run},
         {"segments are removed while it runs", test_removed_meanwhile},
         {"it reads and writes no faster than it may", test_rate},
-        {"a damaged segment is left alone", test_damage_is_left_alone},
-        {"and one that cannot be read", test_unreadable_is_left_alone},
+        {"a damaged segment is left alone", test_corrupt_segment_is_skipped},
+        {"and one that cannot be read", test_unreadable_segment_is_skipped},
         {"until it can be read again", test_readable_again},
         {"a log that cannot be compacted keeps no other one waiting", test_one_cannot_be_compacted},
         {"readers keep their files", test_readers_keep_their_files},

@@ -14,17 +14,17 @@
 
 /* Cleans in a child that ends after so many changes of files; whether it did. */
 static bool
-crash_in_child(struct clean_world *world, int after)
+crash_in_child(struct cleaner_fixture *fixture, int after)
 {
     fflush(stdout);
     pid_t child = fork();
     if (child == 0) {
-        struct store *store = world->fixture.store;
-        clean_world_allow(world, true);
-        world_crash_after = after;
+        struct log_manager *manager = fixture->storage.manager;
+        cleaner_fixture_enable(fixture, true);
+        fixture_crash_after = after;
         for (int idle = 0; idle < 3;) {
-            store_service(store, true);
-            idle = store_clean(store) ? 0 : idle + 1;
+            log_manager_maintain(manager, true);
+            idle = log_manager_compact(manager) ? 0 : idle + 1;
         }
         _exit(0);
     }
@@ -37,26 +37,26 @@ crash_in_child(struct clean_world *world, int after)
 
 /* The model judges what the cleaner says that it has compacted: so that must be all. */
 static void
-compact_all(struct clean_world *world)
+compact_all(struct cleaner_fixture *fixture)
 {
-    clean_world_run(world);
-    CU_ASSERT_EQUAL(
-        clean_world_status(world).clean_offset, segments_active(world->fixture.log)->base_offset);
-    clean_world_check(world, true);
+    cleaner_fixture_run(fixture);
+    CU_ASSERT_EQUAL(cleaner_fixture_status(fixture).clean_offset,
+        segments_active(fixture->storage.log)->base_offset);
+    cleaner_fixture_check(fixture, true);
 }
 
 /* Deletions get their horizon in one run, and go in the first one behind it. */
 static void
-check_deletions_go(struct clean_world *world)
+check_tombstones_expire(struct cleaner_fixture *fixture)
 {
-    int64_t count = world->count;
+    int64_t count = fixture->count;
     for (int run = 0; run < 2; run++) {
-        clean_world_roll(world);
-        compact_all(world);
-        world->now_ms += world->rules.delete_retention_ms;
+        cleaner_fixture_roll(fixture);
+        compact_all(fixture);
+        fixture->now_ms += fixture->cleanup.delete_retention_ms;
     }
     for (int64_t i = 0; i < count; i++)
-        CU_ASSERT(world->records[i].value_size >= 0 || !world->records[i].last_seen);
+        CU_ASSERT(fixture->records[i].value_size >= 0 || !fixture->records[i].present);
 }
 
 /* A crash at each point of a compaction, one after the other. */
@@ -64,29 +64,29 @@ static void
 test_crash_at_every_point(void)
 {
     for (int reboot = 0; reboot < 2; reboot++) {
-        struct clean_world world;
-        clean_world_init(&world, 13);
-        clean_world_open(&world);
+        struct cleaner_fixture fixture;
+        cleaner_fixture_init(&fixture, 13);
+        cleaner_fixture_open(&fixture);
         bool crashed = true;
         int after = 1;
         for (; crashed && after < 200; after++) {
             for (int i = 0; i < 60; i++)
-                clean_world_append_key(&world, (after + i) % 20, 900);
-            clean_world_roll(&world);
-            crashed = crash_in_child(&world, after);
+                cleaner_fixture_append_key(&fixture, (after + i) % 20, 900);
+            cleaner_fixture_roll(&fixture);
+            crashed = crash_in_child(&fixture, after);
             if (reboot)
-                clean_world_reboot(&world);
+                cleaner_fixture_reboot(&fixture);
             else
-                clean_world_restart(&world);
-            clean_world_check(&world, false);
-            CU_ASSERT_EQUAL(fixture_count(&world.fixture, ".clean"), 0);
-            clean_world_serve(&world);
+                cleaner_fixture_restart(&fixture);
+            cleaner_fixture_check(&fixture, false);
+            CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
+            cleaner_fixture_maintain(&fixture);
             if (after % 3 == 0)
-                compact_all(&world);
+                compact_all(&fixture);
         }
         CU_ASSERT_FALSE(crashed);
         CU_ASSERT(after > 10);
-        clean_world_fini(&world);
+        cleaner_fixture_fini(&fixture);
     }
 }
 
@@ -94,35 +94,35 @@ test_crash_at_every_point(void)
 static int
 run_history(uint64_t seed)
 {
-    struct clean_world world;
+    struct cleaner_fixture fixture;
     int crashes = 0;
-    clean_world_init(&world, seed);
-    if (clean_world_random(&world, 3) == 0)
-        world.upkeep.dedupe_bytes = 24 * (64 + clean_world_random(&world, 100));
-    store_configure(world.fixture.store, &world.upkeep);
-    clean_world_open(&world);
-    for (int turn = 0; turn < 8; turn++) {
-        uint32_t batches = clean_world_random(&world, 120);
+    cleaner_fixture_init(&fixture, seed);
+    if (cleaner_fixture_random(&fixture, 3) == 0)
+        fixture.config.dedupe_bytes = 24 * (64 + cleaner_fixture_random(&fixture, 100));
+    log_manager_configure(fixture.storage.manager, &fixture.config);
+    cleaner_fixture_open(&fixture);
+    for (int round = 0; round < 8; round++) {
+        uint32_t batches = cleaner_fixture_random(&fixture, 120);
         for (uint32_t i = 0; i < batches; i++) {
-            clean_world_append_random(&world);
+            cleaner_fixture_append_random(&fixture);
             if (i % 16 == 0)
-                clean_world_serve(&world);
+                cleaner_fixture_maintain(&fixture);
         }
-        clean_world_roll(&world);
-        world.now_ms += clean_world_random(&world, 800);
-        uint32_t what = clean_world_random(&world, 4);
+        cleaner_fixture_roll(&fixture);
+        fixture.now_ms += cleaner_fixture_random(&fixture, 800);
+        uint32_t what = cleaner_fixture_random(&fixture, 4);
         if (what > 0)
-            crashes += crash_in_child(&world, 1 + (int)clean_world_random(&world, 60));
+            crashes += crash_in_child(&fixture, 1 + (int)cleaner_fixture_random(&fixture, 60));
         if (what == 1)
-            clean_world_restart(&world);
+            cleaner_fixture_restart(&fixture);
         else if (what >= 2)
-            clean_world_reboot(&world);
+            cleaner_fixture_reboot(&fixture);
         if (what > 0)
-            clean_world_check(&world, false);
-        compact_all(&world);
+            cleaner_fixture_check(&fixture, false);
+        compact_all(&fixture);
     }
-    check_deletions_go(&world);
-    clean_world_fini(&world);
+    check_tombstones_expire(&fixture);
+    cleaner_fixture_fini(&fixture);
     return crashes;
 }
 
@@ -143,22 +143,22 @@ test_random_histories(void)
 
 /* Whoever reads the log now has no value of a key that was deleted. */
 static void
-check_deleted(struct clean_world *world)
+check_deleted(struct cleaner_fixture *fixture)
 {
-    int64_t last[WORLD_KEYS];
+    int64_t last[MODEL_KEYS];
     memset(last, 0xff, sizeof last);
-    for (int64_t i = 0; i < world->count; i++) {
-        if (world->records[i].key >= 0)
-            last[world->records[i].key] = i;
-        if (world->records[i].value_size < 0)
-            world->records[i].seen_ms = 0; /* it may be gone */
+    for (int64_t i = 0; i < fixture->count; i++) {
+        if (fixture->records[i].key >= 0)
+            last[fixture->records[i].key] = i;
+        if (fixture->records[i].value_size < 0)
+            fixture->records[i].seen_ms = 0; /* it may be gone */
     }
-    clean_world_check(world, false);
-    for (int64_t i = 0; i < world->count; i++) {
-        const struct world_record *record = &world->records[i];
+    cleaner_fixture_check(fixture, false);
+    for (int64_t i = 0; i < fixture->count; i++) {
+        const struct model_record *record = &fixture->records[i];
         int64_t newest = record->key >= 0 ? last[record->key] : i;
-        if (newest > i && world->records[newest].value_size < 0)
-            CU_ASSERT(!record->last_seen || world->records[newest].last_seen);
+        if (newest > i && fixture->records[newest].value_size < 0)
+            CU_ASSERT(!record->present || fixture->records[newest].present);
     }
 }
 
@@ -166,38 +166,39 @@ check_deleted(struct clean_world *world)
 static void
 run_on_bad_disk(uint64_t seed)
 {
-    struct clean_world world;
-    clean_world_init(&world, seed);
-    clean_world_open(&world);
-    for (int turn = 0; turn < 20; turn++) {
-        for (uint32_t i = clean_world_random(&world, 60); i > 0; i--)
-            clean_world_append_random(&world);
-        clean_world_roll(&world);
-        world.now_ms += clean_world_random(&world, 3000);
-        const struct log *log = world.fixture.log;
-        int64_t base = log->segments[clean_world_random(&world, (uint32_t)log->count)]->base_offset;
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, seed);
+    cleaner_fixture_open(&fixture);
+    for (int round = 0; round < 20; round++) {
+        for (uint32_t i = cleaner_fixture_random(&fixture, 60); i > 0; i--)
+            cleaner_fixture_append_random(&fixture);
+        cleaner_fixture_roll(&fixture);
+        fixture.now_ms += cleaner_fixture_random(&fixture, 3000);
+        const struct log *log = fixture.storage.log;
+        int64_t base =
+            log->segments[cleaner_fixture_random(&fixture, (uint32_t)log->count)]->base_offset;
         char name[64];
         snprintf(name, sizeof name, "%020" PRId64 ".log", base);
-        if (clean_world_random(&world, 2))
+        if (cleaner_fixture_random(&fixture, 2))
             fixture_disk.bad_inode = fixture_inode(log, name);
-        if (clean_world_random(&world, 2)) {
-            crash_in_child(&world, 1 + (int)clean_world_random(&world, 40));
+        if (cleaner_fixture_random(&fixture, 2)) {
+            crash_in_child(&fixture, 1 + (int)cleaner_fixture_random(&fixture, 40));
             fixture_disk.bad_inode = 0;
-            clean_world_restart(&world);
+            cleaner_fixture_restart(&fixture);
         } else {
-            clean_world_run(&world);
+            cleaner_fixture_run(&fixture);
             fixture_disk.bad_inode = 0;
         }
-        check_deleted(&world);
+        check_deleted(&fixture);
     }
     for (int i = 0; i < 3; i++) {
-        world.now_ms += 3000;
-        clean_world_roll(&world);
-        clean_world_run(&world);
+        fixture.now_ms += 3000;
+        cleaner_fixture_roll(&fixture);
+        cleaner_fixture_run(&fixture);
     }
-    check_deleted(&world);
-    clean_world_check(&world, true);
-    clean_world_fini(&world);
+    check_deleted(&fixture);
+    cleaner_fixture_check(&fixture, true);
+    cleaner_fixture_fini(&fixture);
 }
 
 static void

@@ -19,37 +19,37 @@ enum {
     KEYS = 60,
 };
 
-static struct clean_world world;
-static atomic_bool over;
+static struct cleaner_fixture fixture;
+static atomic_bool stop;
 
 static void *
-keep(void *context)
+maintenance_thread(void *context)
 {
     (void)context;
-    while (!atomic_load(&over)) {
-        store_service(world.fixture.store, true);
+    while (!atomic_load(&stop)) {
+        log_manager_maintain(fixture.storage.manager, true);
         sched_yield();
     }
     return NULL;
 }
 
 static void *
-flush(void *context)
+flusher_thread(void *context)
 {
     (void)context;
-    while (!atomic_load(&over)) {
-        store_flush(world.fixture.store);
+    while (!atomic_load(&stop)) {
+        log_manager_flush(fixture.storage.manager);
         sched_yield();
     }
     return NULL;
 }
 
 static void *
-clean(void *context)
+cleaner_thread(void *context)
 {
     (void)context;
-    while (!atomic_load(&over)) {
-        store_clean(world.fixture.store);
+    while (!atomic_load(&stop)) {
+        log_manager_compact(fixture.storage.manager);
         sched_yield();
     }
     return NULL;
@@ -57,15 +57,15 @@ clean(void *context)
 
 /* Asks for compaction and looks how far it is. */
 static void *
-look(void *context)
+status_thread(void *context)
 {
-    struct log_cleaning_status status;
+    struct log_compaction_status status;
     struct log_bounds bounds;
     (void)context;
-    while (!atomic_load(&over)) {
-        (void)log_compact(world.fixture.log);
-        log_cleaning_status(world.fixture.log, &status);
-        (void)log_bounds(world.fixture.log, &bounds);
+    while (!atomic_load(&stop)) {
+        (void)log_request_compaction(fixture.storage.log);
+        log_compaction_status(fixture.storage.log, &status);
+        (void)log_bounds(fixture.storage.log, &bounds);
         sched_yield();
     }
     return NULL;
@@ -79,39 +79,39 @@ read_log(int64_t *records)
     struct log_read_options options = {
         .max_bytes = 1 << 16, .isolation = LOG_READ_END, .at_least_one = true};
     *records = 0;
-    if (log_bounds(world.fixture.log, &bounds) < 0)
+    if (log_bounds(fixture.storage.log, &bounds) < 0)
         return -1;
     for (options.offset = bounds.start_offset; options.offset < bounds.end_offset;) {
         struct log_slice slice;
         struct batch_header header;
         struct buf bytes;
-        if (log_read(world.fixture.log, &options, &slice) < 0)
+        if (log_read(fixture.storage.log, &options, &slice) < 0)
             return -1;
         buf_init(&bytes);
-        bool good = log_slice_copy(&slice, &bytes) == 0 && bytes.length > 0;
-        for (size_t at = 0; good && at < bytes.length; at += batch_bytes(&header)) {
-            good = batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK &&
-                   batch_crc_ok(bytes.data + at, batch_bytes(&header)) &&
-                   batch_next_offset(&header) > options.offset;
-            *records += good ? header.count : 0;
-            if (good)
+        bool ok = log_slice_copy(&slice, &bytes) == 0 && bytes.length > 0;
+        for (size_t at = 0; ok && at < bytes.length; at += batch_bytes(&header)) {
+            ok = batch_header_read(bytes.data + at, bytes.length - at, &header) == BATCH_OK &&
+                 batch_crc_ok(bytes.data + at, batch_bytes(&header)) &&
+                 batch_next_offset(&header) > options.offset;
+            *records += ok ? header.count : 0;
+            if (ok)
                 options.offset = batch_next_offset(&header);
             else
                 break;
         }
         buf_fini(&bytes);
         log_slice_release(&slice);
-        if (!good)
+        if (!ok)
             return -1;
     }
     return options.offset;
 }
 
 static void *
-read_on(void *context)
+reader_thread(void *context)
 {
     int *failures = context;
-    while (!atomic_load(&over)) {
+    while (!atomic_load(&stop)) {
         int64_t records;
         *failures += read_log(&records) < 0;
     }
@@ -134,12 +134,12 @@ append(struct batch_builder *builder, int number)
             .key_bytes = n,
             .value = "a value of some length, so that segments fill",
             .value_bytes = 45,
-            .ts = world.now_ms};
+            .ts = fixture.now_ms};
         CU_ASSERT_EQUAL_FATAL(builder_append(builder, &record), BUILDER_OK);
     }
     CU_ASSERT_EQUAL_FATAL(builder_finish(builder, &bytes, &size), 0);
-    struct append_batch one = {.bytes = bytes, .size_bytes = size, .offsets = RECORDS};
-    while ((rc = log_append(world.fixture.log, &one, 1000, &result)) == LOG_APPEND_BUSY)
+    struct append_batch one = {.bytes = bytes, .size_bytes = size, .offset_count = RECORDS};
+    while ((rc = log_append(fixture.storage.log, &one, 1000, &result)) == LOG_APPEND_BUSY)
         sched_yield();
     CU_ASSERT_EQUAL_FATAL(rc, LOG_APPENDED);
 }
@@ -147,61 +147,62 @@ append(struct batch_builder *builder, int number)
 static void
 test_all_at_once(void)
 {
-    void *(*const hands[])(void *) = {keep, flush, clean, look, read_on};
-    enum { HANDS = sizeof hands / sizeof hands[0] };
-    pthread_t threads[HANDS];
+    void *(*const workers[])(void *) = {
+        maintenance_thread, flusher_thread, cleaner_thread, status_thread, reader_thread};
+    enum { WORKERS = sizeof workers / sizeof workers[0] };
+    pthread_t threads[WORKERS];
     struct batch_builder builder;
-    struct log_cleaning_status status;
+    struct log_compaction_status status;
     int64_t records;
     int failures = 0;
-    clean_world_init(&world, 1);
-    world.upkeep.clean = true;
-    store_configure(world.fixture.store, &world.upkeep);
-    clean_world_open(&world);
+    cleaner_fixture_init(&fixture, 1);
+    fixture.config.cleaner_enabled = true;
+    log_manager_configure(fixture.storage.manager, &fixture.config);
+    cleaner_fixture_open(&fixture);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    atomic_store(&over, false);
-    for (int i = 0; i < HANDS; i++)
-        CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, hands[i], &failures), 0);
+    atomic_store(&stop, false);
+    for (int i = 0; i < WORKERS; i++)
+        CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, workers[i], &failures), 0);
     for (int i = 0; i < BATCHES; i++)
         append(&builder, i);
     do {
         sched_yield();
-        log_cleaning_status(world.fixture.log, &status);
+        log_compaction_status(fixture.storage.log, &status);
     } while (status.runs < 3);
-    atomic_store(&over, true);
-    for (int i = 0; i < HANDS; i++)
+    atomic_store(&stop, true);
+    for (int i = 0; i < WORKERS; i++)
         pthread_join(threads[i], NULL);
     CU_ASSERT_EQUAL(failures, 0);
     CU_ASSERT_EQUAL(read_log(&records), BATCHES * RECORDS);
     CU_ASSERT(records < BATCHES * RECORDS);
     builder_fini(&builder);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* Segments go at one end while they come at the other. */
 static void
 test_retention(void)
 {
-    pthread_t keeper, flusher;
+    pthread_t maintenance, flusher;
     struct batch_builder builder;
-    clean_world_init(&world, 2);
-    world.rules.compact = false;
-    world.rules.remove = true;
-    world.rules.retention_bytes = 30000;
-    clean_world_open(&world);
+    cleaner_fixture_init(&fixture, 2);
+    fixture.cleanup.compact = false;
+    fixture.cleanup.delete_enabled = true;
+    fixture.cleanup.retention_bytes = 30000;
+    cleaner_fixture_open(&fixture);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    atomic_store(&over, false);
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&keeper, NULL, keep, NULL), 0);
-    CU_ASSERT_EQUAL_FATAL(pthread_create(&flusher, NULL, flush, NULL), 0);
+    atomic_store(&stop, false);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&maintenance, NULL, maintenance_thread, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(pthread_create(&flusher, NULL, flusher_thread, NULL), 0);
     int written = 0;
-    while (written < BATCHES || fixture_bounds(&world.fixture).start_offset == 0)
+    while (written < BATCHES || fixture_bounds(&fixture.storage).start_offset == 0)
         append(&builder, written++);
-    atomic_store(&over, true);
-    pthread_join(keeper, NULL);
+    atomic_store(&stop, true);
+    pthread_join(maintenance, NULL);
     pthread_join(flusher, NULL);
-    CU_ASSERT_EQUAL(fixture_bounds(&world.fixture).end_offset, written * RECORDS);
+    CU_ASSERT_EQUAL(fixture_bounds(&fixture.storage).end_offset, written * RECORDS);
     builder_fini(&builder);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 static const struct unit_case cases[] = {

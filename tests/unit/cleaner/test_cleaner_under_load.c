@@ -11,16 +11,16 @@ enum { LARGE_BYTES = 150000 };
 
 /* One of two batches, each of LARGE_BYTES and more, will be left. */
 static void
-begin_large(struct clean_world *world, uint64_t seed)
+set_up_large(struct cleaner_fixture *fixture, uint64_t seed)
 {
-    struct world_batch batch = {.records = WORLD_KEYS - 1, .value_size = 4000, .producer_id = -1};
-    clean_world_init(world, seed);
-    world->fixture.options.segment_bytes = world->fixture.options.preallocate_bytes = 1 << 20;
-    world->fixture.options.max_message_bytes = 200000;
-    clean_world_open(world);
-    clean_world_append(world, &batch);
-    clean_world_append(world, &batch);
-    clean_world_roll(world);
+    struct batch_spec batch = {.records = MODEL_KEYS - 1, .value_size = 4000, .producer_id = -1};
+    cleaner_fixture_init(fixture, seed);
+    fixture->storage.options.segment_bytes = fixture->storage.options.preallocate_bytes = 1 << 20;
+    fixture->storage.options.max_message_bytes = 200000;
+    cleaner_fixture_open(fixture);
+    cleaner_fixture_append(fixture, &batch);
+    cleaner_fixture_append(fixture, &batch);
+    cleaner_fixture_roll(fixture);
 }
 
 /* A kernel without preemption keeps a reader that wakes up waiting for the call that is under way.
@@ -28,84 +28,85 @@ begin_large(struct clean_world *world, uint64_t seed)
 static void
 test_large_batches_in_short_steps(void)
 {
-    struct clean_world world;
-    begin_large(&world, 19);
+    struct cleaner_fixture fixture;
+    set_up_large(&fixture, 19);
     fixture_disk.written_max = 0;
-    clean_world_run(&world);
-    CU_ASSERT(clean_world_status(&world).bytes_after > LARGE_BYTES);
+    cleaner_fixture_run(&fixture);
+    CU_ASSERT(cleaner_fixture_status(&fixture).bytes_after > LARGE_BYTES);
     CU_ASSERT(fixture_disk.written_max > 0 && fixture_disk.written_max <= 32 * 1024);
-    clean_world_check(&world, true);
-    clean_world_fini(&world);
+    cleaner_fixture_check(&fixture, true);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* The keeper has seen the appends; from now on it is as if they never ended. */
 static void
-begin_beside_stream(struct clean_world *world, int64_t rate)
+set_up_under_load(struct cleaner_fixture *fixture, int64_t rate)
 {
-    begin_large(world, 20);
-    struct clean_news *news = &world->fixture.store->news;
-    CU_ASSERT(news->appended_ms > 0);
-    CU_ASSERT(news->compacted_bytes > 1000000 && news->compacted_bytes < 1100000);
-    news->appended_ms = INT64_MAX;
-    world->upkeep.busy_bytes_per_second = rate;
+    set_up_large(fixture, 20);
+    struct cleaner_signals *signals = &fixture->storage.manager->cleaner_signals;
+    CU_ASSERT(signals->appended_ms > 0);
+    CU_ASSERT(signals->compacted_bytes > 1000000 && signals->compacted_bytes < 1100000);
+    signals->appended_ms = INT64_MAX;
+    fixture->config.busy_bytes_per_second = rate;
 }
 
 /* All is read twice, and that counts. A slow machine takes longer still. */
 static void
-test_beside_a_stream(void)
+test_throttled_under_load(void)
 {
-    struct clean_world world;
-    begin_beside_stream(&world, 4000000);
-    int64_t began_ms = clock_mono_ms();
-    clean_world_run(&world);
-    struct log_cleaning_status status = clean_world_status(&world);
-    CU_ASSERT(clock_mono_ms() - began_ms >= status.bytes_before * 1000 / 4000000 / CLEAN_PACE_PEAK);
+    struct cleaner_fixture fixture;
+    set_up_under_load(&fixture, 4000000);
+    int64_t start_ms = clock_mono_ms();
+    cleaner_fixture_run(&fixture);
+    struct log_compaction_status status = cleaner_fixture_status(&fixture);
+    CU_ASSERT(
+        clock_mono_ms() - start_ms >= status.bytes_before * 1000 / 4000000 / THROTTLER_PEAK_FACTOR);
     CU_ASSERT_EQUAL(status.runs, 1);
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /* At a byte a second it would take two days. */
 static void
-test_asked_beside_a_stream(void)
+test_request_is_not_throttled(void)
 {
-    for (int under_way = 0; under_way < 2; under_way++) {
-        struct clean_world world;
-        begin_beside_stream(&world, 1);
-        clean_world_allow(&world, true);
-        while (under_way && !world.fixture.store->job)
-            clean_world_serve(&world);
-        CU_ASSERT_EQUAL(log_compact(world.fixture.log), 0);
-        clean_world_run(&world);
-        CU_ASSERT_EQUAL(clean_world_status(&world).clean_offset, world.count);
-        CU_ASSERT_FALSE(world.fixture.store->news.awaited);
-        clean_world_fini(&world);
+    for (int running = 0; running < 2; running++) {
+        struct cleaner_fixture fixture;
+        set_up_under_load(&fixture, 1);
+        cleaner_fixture_enable(&fixture, true);
+        while (running && !fixture.storage.manager->job)
+            cleaner_fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
+        cleaner_fixture_run(&fixture);
+        CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).clean_offset, fixture.count);
+        CU_ASSERT_FALSE(fixture.storage.manager->cleaner_signals.urgent);
+        cleaner_fixture_fini(&fixture);
     }
 }
 
 /* The map is full within the first read, and nothing else is waited for: at a byte a second the
  * next one would be due in hours. */
 static void
-test_behind_beside_a_stream(void)
+test_full_map_is_not_throttled(void)
 {
-    struct clean_world world;
-    clean_world_init(&world, 24);
-    world.upkeep.dedupe_bytes = 1;
-    world.upkeep.busy_bytes_per_second = 1;
-    clean_world_open(&world);
+    struct cleaner_fixture fixture;
+    cleaner_fixture_init(&fixture, 24);
+    fixture.config.dedupe_bytes = 1;
+    fixture.config.busy_bytes_per_second = 1;
+    cleaner_fixture_open(&fixture);
     for (int i = 0; i < 100; i++) {
-        struct world_batch batch = {
+        struct batch_spec batch = {
             .records = 1, .first_key = i % 5, .value_size = 10, .producer_id = i + 1};
-        clean_world_append(&world, &batch);
+        cleaner_fixture_append(&fixture, &batch);
     }
-    clean_world_roll(&world);
-    world.fixture.store->news.appended_ms = INT64_MAX;
-    clean_world_allow(&world, true);
-    while (!world.fixture.store->job)
-        clean_world_serve(&world);
-    CU_ASSERT_TRUE(store_clean(world.fixture.store));
-    CU_ASSERT_TRUE(world.fixture.store->job->map_full);
-    CU_ASSERT_EQUAL(world.fixture.store->job->state, CLEAN_INSTALL);
-    clean_world_fini(&world);
+    cleaner_fixture_roll(&fixture);
+    fixture.storage.manager->cleaner_signals.appended_ms = INT64_MAX;
+    cleaner_fixture_enable(&fixture, true);
+    while (!fixture.storage.manager->job)
+        cleaner_fixture_maintain(&fixture);
+    CU_ASSERT_TRUE(log_manager_compact(fixture.storage.manager));
+    CU_ASSERT_TRUE(fixture.storage.manager->job->map_full);
+    CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_INSTALLING);
+    cleaner_fixture_fini(&fixture);
 }
 
 void
@@ -113,9 +114,9 @@ register_cleaner_under_load(void)
 {
     static const struct unit_case cases[] = {
         {"large batches are written in short steps", test_large_batches_in_short_steps},
-        {"beside a stream it stands back", test_beside_a_stream},
-        {"unless somebody asks for it", test_asked_beside_a_stream},
-        {"or there are more keys than it can take at once", test_behind_beside_a_stream},
+        {"beside a stream it stands back", test_throttled_under_load},
+        {"unless somebody asks for it", test_request_is_not_throttled},
+        {"or there are more keys than it can take at once", test_full_map_is_not_throttled},
         {NULL, NULL},
     };
     unit_register("cleaner_under_load", cases);

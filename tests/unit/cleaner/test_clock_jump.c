@@ -10,32 +10,32 @@ enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
 
 /* Two clocks that run side by side until one is set. */
 struct clocks {
-    struct walltime time;
+    struct clock_history history;
     int64_t wall_ms, boot_ms;
 };
 
-static enum walltime_outcome
-pass(struct clocks *clocks, int64_t ms, int64_t jump_ms)
+static enum clock_change
+advance(struct clocks *clocks, int64_t ms, int64_t jump_ms)
 {
-    int64_t told;
+    int64_t detected_ms;
     clocks->boot_ms += ms;
     clocks->wall_ms += ms + jump_ms;
-    return walltime_note(&clocks->time, clocks->wall_ms, clocks->boot_ms, &told);
+    return clock_history_update(&clocks->history, clocks->wall_ms, clocks->boot_ms, &detected_ms);
 }
 
 static void
 start(struct clocks *clocks)
 {
     *clocks = (struct clocks){.wall_ms = NOW, .boot_ms = 5000};
-    walltime_init(&clocks->time);
-    CU_ASSERT_EQUAL(pass(clocks, 0, 0), WALLTIME_STEADY);
+    clock_history_init(&clocks->history);
+    CU_ASSERT_EQUAL(advance(clocks, 0, 0), CLOCK_JUMP_NONE);
 }
 
 /* Whether a record of this time counts as at least so old. */
 static bool
-is_old(const struct clocks *clocks, int64_t timestamp, int64_t span_ms)
+is_old(const struct clocks *clocks, int64_t timestamp, int64_t age_ms)
 {
-    return timestamp < walltime_past(&clocks->time, clocks->wall_ms, span_ms);
+    return timestamp < clock_history_cutoff(&clocks->history, clocks->wall_ms, age_ms);
 }
 
 static void
@@ -44,12 +44,13 @@ test_steady(void)
     struct clocks clocks;
     start(&clocks);
     for (int i = 0; i < 100; i++)
-        CU_ASSERT_EQUAL(pass(&clocks, 1000, 0), WALLTIME_STEADY);
-    CU_ASSERT_EQUAL(walltime_past(&clocks.time, clocks.wall_ms, HOUR), clocks.wall_ms - HOUR);
+        CU_ASSERT_EQUAL(advance(&clocks, 1000, 0), CLOCK_JUMP_NONE);
     CU_ASSERT_EQUAL(
-        walltime_past(&clocks.time, clocks.wall_ms, INT64_MAX), INT64_MIN + 1 + clocks.wall_ms);
-    CU_ASSERT_EQUAL(walltime_past(&clocks.time, clocks.wall_ms, -1), INT64_MIN);
-    CU_ASSERT_EQUAL(walltime_past(&clocks.time, INT64_MIN, 1), INT64_MIN);
+        clock_history_cutoff(&clocks.history, clocks.wall_ms, HOUR), clocks.wall_ms - HOUR);
+    CU_ASSERT_EQUAL(clock_history_cutoff(&clocks.history, clocks.wall_ms, INT64_MAX),
+        INT64_MIN + 1 + clocks.wall_ms);
+    CU_ASSERT_EQUAL(clock_history_cutoff(&clocks.history, clocks.wall_ms, -1), INT64_MIN);
+    CU_ASSERT_EQUAL(clock_history_cutoff(&clocks.history, INT64_MIN, 1), INT64_MIN);
 }
 
 static void
@@ -57,12 +58,12 @@ test_corrections_are_no_jumps(void)
 {
     struct clocks clocks;
     start(&clocks);
-    CU_ASSERT_EQUAL(pass(&clocks, 1000, MINUTE), WALLTIME_STEADY);
-    CU_ASSERT_EQUAL(pass(&clocks, 1000, -2 * MINUTE), WALLTIME_STEADY);
-    CU_ASSERT_EQUAL(clocks.time.count, 0);
+    CU_ASSERT_EQUAL(advance(&clocks, 1000, MINUTE), CLOCK_JUMP_NONE);
+    CU_ASSERT_EQUAL(advance(&clocks, 1000, -2 * MINUTE), CLOCK_JUMP_NONE);
+    CU_ASSERT_EQUAL(clocks.history.count, 0);
     /* Many small ones add up to a jump. */
-    CU_ASSERT_EQUAL(pass(&clocks, 1000, 2 * MINUTE), WALLTIME_STEADY);
-    CU_ASSERT_EQUAL(pass(&clocks, 1000, 1), WALLTIME_FORWARD);
+    CU_ASSERT_EQUAL(advance(&clocks, 1000, 2 * MINUTE), CLOCK_JUMP_NONE);
+    CU_ASSERT_EQUAL(advance(&clocks, 1000, 1), CLOCK_JUMP_FORWARD);
 }
 
 static void
@@ -71,24 +72,24 @@ test_a_day_forward(void)
     struct clocks clocks;
     start(&clocks);
     int64_t before = clocks.wall_ms;
-    pass(&clocks, HOUR, 0);
-    CU_ASSERT_EQUAL(pass(&clocks, 1000, DAY), WALLTIME_FORWARD);
+    advance(&clocks, HOUR, 0);
+    CU_ASSERT_EQUAL(advance(&clocks, 1000, DAY), CLOCK_JUMP_FORWARD);
     int64_t after = clocks.wall_ms;
     /* Written an hour before the jump, by the clock of then; by that of now it is a day old. */
     CU_ASSERT_FALSE(is_old(&clocks, before, 2 * HOUR));
-    pass(&clocks, HOUR, 0);
+    advance(&clocks, HOUR, 0);
     CU_ASSERT_TRUE(is_old(&clocks, before, 2 * HOUR));
     CU_ASSERT_FALSE(is_old(&clocks, before, 2 * HOUR + 2 * MINUTE));
     /* Written after the jump. */
     CU_ASSERT_FALSE(is_old(&clocks, after, HOUR));
-    pass(&clocks, 1, 0);
+    advance(&clocks, 1, 0);
     CU_ASSERT_TRUE(is_old(&clocks, after, HOUR));
     /* At no time is anything older than the time that has passed. */
     for (int hour = 2; hour < 60; hour++) {
-        int64_t passed_ms = clocks.boot_ms - 5000;
-        CU_ASSERT_FALSE(is_old(&clocks, before, passed_ms + 1000));
-        CU_ASSERT_TRUE(is_old(&clocks, before, passed_ms - 1000));
-        pass(&clocks, HOUR, 0);
+        int64_t elapsed_ms = clocks.boot_ms - 5000;
+        CU_ASSERT_FALSE(is_old(&clocks, before, elapsed_ms + 1000));
+        CU_ASSERT_TRUE(is_old(&clocks, before, elapsed_ms - 1000));
+        advance(&clocks, HOUR, 0);
     }
 }
 
@@ -98,10 +99,10 @@ test_back(void)
     struct clocks clocks;
     start(&clocks);
     int64_t before = clocks.wall_ms;
-    CU_ASSERT_EQUAL(pass(&clocks, HOUR, -DAY), WALLTIME_BACK);
-    CU_ASSERT_EQUAL(clocks.time.count, 0);
+    CU_ASSERT_EQUAL(advance(&clocks, HOUR, -DAY), CLOCK_JUMP_BACKWARD);
+    CU_ASSERT_EQUAL(clocks.history.count, 0);
     CU_ASSERT_FALSE(is_old(&clocks, before, 0));
-    pass(&clocks, DAY, 0);
+    advance(&clocks, DAY, 0);
     CU_ASSERT_FALSE(is_old(&clocks, before, 2 * HOUR));
     CU_ASSERT_TRUE(is_old(&clocks, before, 0));
 }
@@ -112,19 +113,19 @@ test_there_and_back(void)
     struct clocks clocks;
     start(&clocks);
     int64_t before = clocks.wall_ms;
-    pass(&clocks, HOUR, DAY);
-    CU_ASSERT_EQUAL(clocks.time.count, 1);
-    CU_ASSERT_EQUAL(pass(&clocks, HOUR, -HOUR), WALLTIME_BACK);
-    CU_ASSERT_EQUAL(clocks.time.count, 1);
+    advance(&clocks, HOUR, DAY);
+    CU_ASSERT_EQUAL(clocks.history.count, 1);
+    CU_ASSERT_EQUAL(advance(&clocks, HOUR, -HOUR), CLOCK_JUMP_BACKWARD);
+    CU_ASSERT_EQUAL(clocks.history.count, 1);
     CU_ASSERT_FALSE(is_old(&clocks, before, 2 * HOUR));
-    CU_ASSERT_EQUAL(pass(&clocks, HOUR, HOUR - DAY), WALLTIME_BACK);
-    CU_ASSERT_EQUAL(clocks.time.count, 0);
+    CU_ASSERT_EQUAL(advance(&clocks, HOUR, HOUR - DAY), CLOCK_JUMP_BACKWARD);
+    CU_ASSERT_EQUAL(clocks.history.count, 0);
     CU_ASSERT_TRUE(is_old(&clocks, before, 3 * HOUR - 1));
     CU_ASSERT_FALSE(is_old(&clocks, before, 3 * HOUR));
     /* What is left of the jump is no more than a correction. */
-    pass(&clocks, HOUR, DAY);
-    pass(&clocks, HOUR, MINUTE / 2 - DAY);
-    CU_ASSERT_EQUAL(clocks.time.count, 0);
+    advance(&clocks, HOUR, DAY);
+    advance(&clocks, HOUR, MINUTE / 2 - DAY);
+    CU_ASSERT_EQUAL(clocks.history.count, 0);
 }
 
 /* From a board without a battery: 1970 until somebody tells the time. */
@@ -132,12 +133,12 @@ static void
 test_from_1970(void)
 {
     struct clocks clocks = {.wall_ms = 1000, .boot_ms = 1000};
-    walltime_init(&clocks.time);
-    pass(&clocks, 0, 0);
-    pass(&clocks, HOUR, 0);
-    CU_ASSERT_EQUAL(pass(&clocks, 0, NOW), WALLTIME_FORWARD);
+    clock_history_init(&clocks.history);
+    advance(&clocks, 0, 0);
+    advance(&clocks, HOUR, 0);
+    CU_ASSERT_EQUAL(advance(&clocks, 0, NOW), CLOCK_JUMP_FORWARD);
     CU_ASSERT_FALSE(is_old(&clocks, 2000, 2 * HOUR));
-    pass(&clocks, HOUR, 0);
+    advance(&clocks, HOUR, 0);
     CU_ASSERT_TRUE(is_old(&clocks, 2000, 2 * HOUR - MINUTE));
 }
 
@@ -150,11 +151,11 @@ test_many_jumps(void)
     int64_t written[64];
     for (int i = 0; i < 64; i++) {
         written[i] = clocks.wall_ms;
-        CU_ASSERT_EQUAL(pass(&clocks, HOUR, DAY), WALLTIME_FORWARD);
+        CU_ASSERT_EQUAL(advance(&clocks, HOUR, DAY), CLOCK_JUMP_FORWARD);
         for (int k = 0; k <= i; k++)
             CU_ASSERT_FALSE(is_old(&clocks, written[k], (int64_t)(i - k + 1) * HOUR + MINUTE));
     }
-    CU_ASSERT_EQUAL(clocks.time.count, WALLTIME_JUMPS_MAX);
+    CU_ASSERT_EQUAL(clocks.history.count, CLOCK_JUMPS_MAX);
     CU_ASSERT_TRUE(is_old(&clocks, written[60], 4 * HOUR - MINUTE));
 }
 

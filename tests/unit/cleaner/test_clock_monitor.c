@@ -14,70 +14,70 @@
 enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
 
 /** What is to be done with a segment whose newest record, and whose file, are of these times. */
-static struct store_dirt
-assess_file(
-    struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms, int64_t closed_ms)
+static struct cleanable_range
+assess_file(struct clock_monitor *monitor, const struct cleanup_config *limits, int64_t newest_ms,
+    int64_t closed_ms)
 {
-    const struct age_clock clock = clock_monitor_age_clock(upkeep);
-    const struct store_facts segment = {.next_offset = 10,
+    const struct age_clock clock = clock_monitor_age_clock(monitor);
+    const struct segment_stats segment = {.next_offset = 10,
         .bytes = 1000,
         .max_timestamp = newest_ms,
         .first_timestamp = newest_ms,
         .closed_ms = closed_ms};
-    const struct store_facts_log log = {
+    const struct log_stats log = {
         .segments = &segment, .count = 1, .total_bytes = 1000, .limit_offset = INT64_MAX};
-    return compaction_evaluate(&clock, limits, &log);
+    return compaction_find_range(&clock, limits, &log);
 }
 
-static struct store_dirt
-assess(struct upkeep *upkeep, const struct log_rules *limits, int64_t newest_ms)
+static struct cleanable_range
+assess(struct clock_monitor *monitor, const struct cleanup_config *limits, int64_t newest_ms)
 {
-    return assess_file(upkeep, limits, newest_ms, newest_ms);
+    return assess_file(monitor, limits, newest_ms, newest_ms);
 }
 
 /* A record of ten minutes ago, which after a jump by a day looks as if it were older than that. */
 static void
 test_compaction(void)
 {
-    char folder[] = "/tmp/shmbus-clock-XXXXXX";
-    struct upkeep upkeep;
-    const struct log_rules lazy = {.compact = true,
+    char dir[] = "/tmp/shmbus-clock-XXXXXX";
+    struct clock_monitor monitor;
+    const struct cleanup_config lazy = {.compact = true,
         .retention_ms = -1,
         .retention_bytes = -1,
         .delete_retention_ms = HOUR,
         .min_lag_ms = HOUR,
         .max_lag_ms = INT64_MAX,
         .dirty_ratio = 0.5};
-    struct log_rules urgent = lazy;
+    struct cleanup_config urgent = lazy;
     urgent.min_lag_ms = 0;
     urgent.max_lag_ms = HOUR;
     urgent.dirty_ratio = 2; /* never by itself */
-    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(folder));
-    CU_ASSERT_EQUAL_FATAL(upkeep_init(&upkeep, folder), 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
+    CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
     int64_t now_ms = clock_wall_ms();
-    upkeep_look(&upkeep);
-    CU_ASSERT_FALSE(assess(&upkeep, &lazy, now_ms - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms - 2 * HOUR).due);
-    CU_ASSERT_TRUE(assess(&upkeep, &urgent, now_ms - 2 * HOUR).due);
-    CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms).passed_ms > now_ms - HOUR);
+    clock_monitor_poll(&monitor);
+    CU_ASSERT_FALSE(assess(&monitor, &lazy, now_ms - 10 * MINUTE).due);
+    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - 2 * HOUR).due);
+    CU_ASSERT_TRUE(assess(&monitor, &urgent, now_ms - 2 * HOUR).due);
+    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms > now_ms - HOUR);
     /* A record from the future is as old as its file, or it would hold up all behind it. */
-    CU_ASSERT_TRUE(assess_file(&upkeep, &lazy, now_ms + DAY, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&upkeep, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess_file(&upkeep, &urgent, now_ms + DAY, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&upkeep, &urgent, now_ms + DAY, now_ms - 10 * MINUTE).due);
+    CU_ASSERT_TRUE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
+    CU_ASSERT_TRUE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 10 * MINUTE).due);
     /* So is one without a time. */
-    CU_ASSERT_TRUE(assess_file(&upkeep, &urgent, -1, now_ms - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess_file(&upkeep, &urgent, -1, now_ms - 10 * MINUTE).due);
+    CU_ASSERT_TRUE(assess_file(&monitor, &urgent, -1, now_ms - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess_file(&monitor, &urgent, -1, now_ms - 10 * MINUTE).due);
     /* At the last look it was a day earlier by the wall clock, and as late as now by the other. */
-    upkeep.time.wall_ms -= DAY;
-    CU_ASSERT_FALSE(assess(&upkeep, &lazy, now_ms - DAY - 10 * MINUTE).due);
-    CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms - DAY - 2 * HOUR).due);
-    CU_ASSERT_FALSE(assess(&upkeep, &urgent, now_ms - DAY - 10 * MINUTE).due);
+    monitor.history.wall_ms -= DAY;
+    CU_ASSERT_FALSE(assess(&monitor, &lazy, now_ms - DAY - 10 * MINUTE).due);
+    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - DAY - 2 * HOUR).due);
+    CU_ASSERT_FALSE(assess(&monitor, &urgent, now_ms - DAY - 10 * MINUTE).due);
     /* The horizon of a deletion that was seen before the jump has not passed. */
-    CU_ASSERT_TRUE(assess(&upkeep, &lazy, now_ms).passed_ms < now_ms - DAY + HOUR);
-    unlink(upkeep.path);
-    upkeep_fini(&upkeep);
-    rmdir(folder);
+    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms < now_ms - DAY + HOUR);
+    unlink(monitor.path);
+    clock_monitor_fini(&monitor);
+    rmdir(dir);
 }
 
 static const struct unit_case cases[] = {

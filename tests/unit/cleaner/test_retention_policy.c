@@ -8,12 +8,14 @@ enum { COUNT = 5, BYTES = 100 };
 
 /* Segments of ten offsets and a hundred bytes each; their times are 1000, 2000, … */
 static void
-fill(struct retain_rules *rules, struct store_facts segments[COUNT])
+fill(struct retention_policy *policy, struct segment_stats segments[COUNT])
 {
-    *rules = (struct retain_rules){
-        .remove = true, .before_ms = INT64_MIN, .retention_bytes = -1, .limit_offset = INT64_MAX};
+    *policy = (struct retention_policy){.delete_enabled = true,
+        .cutoff_ms = INT64_MIN,
+        .retention_bytes = -1,
+        .limit_offset = INT64_MAX};
     for (int i = 0; i < COUNT; i++)
-        segments[i] = (struct store_facts){.next_offset = 10 * (i + 1),
+        segments[i] = (struct segment_stats){.next_offset = 10 * (i + 1),
             .bytes = BYTES,
             .max_timestamp = 1000 * (i + 1),
             .closed_ms = 1000 * (i + 1)};
@@ -22,103 +24,104 @@ fill(struct retain_rules *rules, struct store_facts segments[COUNT])
 static void
 test_nothing(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, 0, 30), 0);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, 0, 30), 0);
 }
 
 static void
 test_age(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
-    rules.before_ms = 3000;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 2);
-    rules.before_ms = 3001;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 3);
-    rules.before_ms = INT64_MAX;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), COUNT);
-    rules.remove = false;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
+    policy.cutoff_ms = 3000;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
+    policy.cutoff_ms = 3001;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
+    policy.cutoff_ms = INT64_MAX;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), COUNT);
+    policy.delete_enabled = false;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
 }
 
 static void
 test_oldest_first(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
     segments[1].max_timestamp = segments[1].closed_ms = 9000;
-    rules.before_ms = 5000;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 1);
+    policy.cutoff_ms = 5000;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
 }
 
 static void
 test_future(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
     /* A producer whose clock is wrong by years keeps nothing alive. */
     segments[0].max_timestamp = INT64_MAX;
     segments[1].max_timestamp = -1;
-    rules.before_ms = 4000;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 3);
-    CU_ASSERT_EQUAL(retain_newest_ms(1000 + RETAIN_FUTURE_MS, 1000), 1000 + RETAIN_FUTURE_MS);
-    CU_ASSERT_EQUAL(retain_newest_ms(1001 + RETAIN_FUTURE_MS, 1000), 1000);
-    CU_ASSERT_EQUAL(retain_newest_ms(5, 1000), 5);
-    CU_ASSERT_EQUAL(retain_newest_ms(-1, 1000), 1000);
-    CU_ASSERT_EQUAL(retain_newest_ms(7, INT64_MAX), 7);
+    policy.cutoff_ms = 4000;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
+    CU_ASSERT_EQUAL(retention_timestamp_ms(1000 + RETENTION_CLOCK_SKEW_MS, 1000),
+        1000 + RETENTION_CLOCK_SKEW_MS);
+    CU_ASSERT_EQUAL(retention_timestamp_ms(1001 + RETENTION_CLOCK_SKEW_MS, 1000), 1000);
+    CU_ASSERT_EQUAL(retention_timestamp_ms(5, 1000), 5);
+    CU_ASSERT_EQUAL(retention_timestamp_ms(-1, 1000), 1000);
+    CU_ASSERT_EQUAL(retention_timestamp_ms(7, INT64_MAX), 7);
 }
 
 static void
 test_size(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
-    rules.retention_bytes = ALL;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
+    policy.retention_bytes = ALL;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
     /* A segment goes only when what is left is still as large as was asked for. */
-    rules.retention_bytes = ALL - BYTES + 1;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 0);
-    rules.retention_bytes = ALL - BYTES;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 1);
-    rules.retention_bytes = 0;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), COUNT);
+    policy.retention_bytes = ALL - BYTES + 1;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
+    policy.retention_bytes = ALL - BYTES;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
+    policy.retention_bytes = 0;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), COUNT);
 }
 
 static void
 test_both(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
-    rules.before_ms = 2500;
-    rules.retention_bytes = ALL - BYTES;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 2);
-    rules.retention_bytes = ALL - 4 * BYTES;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 4);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
+    policy.cutoff_ms = 2500;
+    policy.retention_bytes = ALL - BYTES;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
+    policy.retention_bytes = ALL - 4 * BYTES;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 4);
 }
 
 static void
 test_bounds(void)
 {
-    struct retain_rules rules;
-    struct store_facts segments[COUNT];
-    fill(&rules, segments);
-    rules.remove = false;
-    rules.log_start_offset = 29;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 2);
-    rules.log_start_offset = 30;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 3);
-    rules.limit_offset = 20;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 2);
-    rules.limit_offset = 19;
-    CU_ASSERT_EQUAL(retain_count(&rules, segments, COUNT, ALL), 1);
+    struct retention_policy policy;
+    struct segment_stats segments[COUNT];
+    fill(&policy, segments);
+    policy.delete_enabled = false;
+    policy.log_start_offset = 29;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
+    policy.log_start_offset = 30;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 3);
+    policy.limit_offset = 20;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 2);
+    policy.limit_offset = 19;
+    CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 1);
 }
 
 void

@@ -3,59 +3,60 @@
 
 #include "unit/unit.h"
 
-enum { RATE = 1000000, PER_MS = RATE / 1000, PIECE = 100, BEGIN_MS = 5000 };
+enum { RATE = 1000000, PER_MS = RATE / 1000, CHUNK = 100, BEGIN_MS = 5000 };
 
 /* A cleaner that takes no time but for its rests, and producers. */
-struct scene {
-    struct clean_pace pace;
-    struct clean_traffic traffic;
+struct simulation {
+    struct throttler throttler;
+    struct append_traffic traffic;
     int64_t rate, now_ms;
     int64_t stream_ends_ms;
     int64_t compacted_per_ms;
-    int64_t rest_ms; /* what a rest of 1 ms takes */
+    int64_t sleep_ms; /* what a rest of 1 ms takes */
 };
 
 /* A stream has just begun, on a bus that was quiet. */
-static struct scene
-begin(int64_t rate, int64_t compacted_per_ms)
+static struct simulation
+simulation_start(int64_t rate, int64_t compacted_per_ms)
 {
-    struct scene scene = {.traffic.compacted_bytes = INT64_C(1) << 40, /* which earns nothing */
+    struct simulation sim = {.traffic.compacted_bytes = INT64_C(1) << 40, /* which earns nothing */
         .rate = rate,
         .now_ms = BEGIN_MS,
         .stream_ends_ms = INT64_MAX,
         .compacted_per_ms = compacted_per_ms,
-        .rest_ms = 1};
-    clean_pace_add(&scene.pace, 100 * RATE);
-    CU_ASSERT_EQUAL(clean_pace_ahead_ms(&scene.pace, rate, &scene.traffic, BEGIN_MS), 0);
-    scene.traffic.appended_ms = BEGIN_MS;
-    return scene;
+        .sleep_ms = 1};
+    throttler_add(&sim.throttler, 100 * RATE);
+    CU_ASSERT_EQUAL(throttler_delay_ms(&sim.throttler, rate, &sim.traffic, BEGIN_MS), 0);
+    sim.traffic.appended_ms = BEGIN_MS;
+    return sim;
 }
 
 static void
-pass(struct scene *scene, int64_t ms)
+advance(struct simulation *sim, int64_t ms)
 {
-    scene->now_ms += ms;
-    scene->traffic.compacted_bytes += ms * scene->compacted_per_ms;
-    if (scene->now_ms <= scene->stream_ends_ms)
-        scene->traffic.appended_ms = scene->now_ms;
+    sim->now_ms += ms;
+    sim->traffic.compacted_bytes += ms * sim->compacted_per_ms;
+    if (sim->now_ms <= sim->stream_ends_ms)
+        sim->traffic.appended_ms = sim->now_ms;
 }
 
 static int64_t
-takes_ms(struct scene *scene, int64_t bytes)
+takes_ms(struct simulation *sim, int64_t bytes)
 {
-    int64_t began_ms = scene->now_ms;
-    for (int64_t done = 0; done <= bytes; done += PIECE) {
-        while (clean_pace_ahead_ms(&scene->pace, scene->rate, &scene->traffic, scene->now_ms) > 0)
-            pass(scene, scene->rest_ms);
-        clean_pace_add(&scene->pace, done < bytes ? PIECE : 0);
+    int64_t start_ms = sim->now_ms;
+    for (int64_t done = 0; done <= bytes; done += CHUNK) {
+        while (throttler_delay_ms(&sim->throttler, sim->rate, &sim->traffic, sim->now_ms) > 0)
+            advance(sim, sim->sleep_ms);
+        throttler_add(&sim->throttler, done < bytes ? CHUNK : 0);
     }
-    return scene->now_ms - began_ms;
+    return sim->now_ms - start_ms;
 }
 
 static void
-test_alone(void)
+test_idle(void)
 {
-    struct scene quiet = begin(RATE, 0), free = begin(0, 0), fast = begin(INT64_MAX, 0);
+    struct simulation quiet = simulation_start(RATE, 0), free = simulation_start(0, 0),
+                      fast = simulation_start(INT64_MAX, 0);
     quiet.traffic.appended_ms = 0;
     CU_ASSERT_EQUAL(takes_ms(&quiet, 10 * RATE), 0);
     CU_ASSERT_EQUAL(takes_ms(&free, 10 * RATE), 0);
@@ -63,9 +64,10 @@ test_alone(void)
 }
 
 static void
-test_beside_a_stream(void)
+test_under_load(void)
 {
-    struct scene other = begin(RATE, 0), slow = begin(RATE, PER_MS / CLEAN_PACE_FACTOR);
+    struct simulation other = simulation_start(RATE, 0),
+                      slow = simulation_start(RATE, PER_MS / THROTTLER_APPEND_FACTOR);
     CU_ASSERT_EQUAL(takes_ms(&other, 10 * RATE), 10000);
     CU_ASSERT_EQUAL(takes_ms(&slow, 10 * RATE), 10000);
 }
@@ -75,12 +77,12 @@ test_beside_a_stream(void)
 static void
 test_keeps_up(void)
 {
-    for (int turn = 0; turn < 4; turn++) {
-        struct scene scene = begin(RATE, PER_MS);
-        int64_t clean = turn % 2 ? 10 * RATE : RATE / 10, dirty = clean;
-        scene.rest_ms = 1 + turn / 2;
-        while (scene.now_ms < 200000)
-            dirty = PER_MS * takes_ms(&scene, 2 * dirty + 2 * clean);
+    for (int round = 0; round < 4; round++) {
+        struct simulation sim = simulation_start(RATE, PER_MS);
+        int64_t clean = round % 2 ? 10 * RATE : RATE / 10, dirty = clean;
+        sim.sleep_ms = 1 + round / 2;
+        while (sim.now_ms < 200000)
+            dirty = PER_MS * takes_ms(&sim, 2 * dirty + 2 * clean);
         CU_ASSERT(dirty > clean * 9 / 10 && dirty < clean * 11 / 10);
     }
 }
@@ -88,27 +90,27 @@ test_keeps_up(void)
 static void
 test_makes_up_evenly(void)
 {
-    struct scene scene = begin(RATE, 0);
-    pass(&scene, 60000);
-    CU_ASSERT_EQUAL(takes_ms(&scene, RATE / 10), 100 / CLEAN_PACE_PEAK);
-    CU_ASSERT_EQUAL(takes_ms(&scene, 10 * RATE - RATE / 10),
-        10000 - CLEAN_PACE_CREDIT_MS - 100 / CLEAN_PACE_PEAK);
+    struct simulation sim = simulation_start(RATE, 0);
+    advance(&sim, 60000);
+    CU_ASSERT_EQUAL(takes_ms(&sim, RATE / 10), 100 / THROTTLER_PEAK_FACTOR);
+    CU_ASSERT_EQUAL(takes_ms(&sim, 10 * RATE - RATE / 10),
+        10000 - THROTTLER_CREDIT_MS - 100 / THROTTLER_PEAK_FACTOR);
 }
 
 static void
 test_stream_ends(void)
 {
-    struct scene scene = begin(RATE, 0);
-    scene.stream_ends_ms = BEGIN_MS + 1000;
-    CU_ASSERT_EQUAL(takes_ms(&scene, 10 * RATE), 1000 + CLEAN_PACE_QUIET_MS);
+    struct simulation sim = simulation_start(RATE, 0);
+    sim.stream_ends_ms = BEGIN_MS + 1000;
+    CU_ASSERT_EQUAL(takes_ms(&sim, 10 * RATE), 1000 + THROTTLER_IDLE_MS);
 }
 
 void
 register_throttler(void)
 {
     static const struct unit_case cases[] = {
-        {"alone, or without a rate, the cleaner does not rest", test_alone},
-        {"beside a stream it keeps to its rate", test_beside_a_stream},
+        {"alone, or without a rate, the cleaner does not rest", test_idle},
+        {"beside a stream it keeps to its rate", test_under_load},
         {"but does not fall behind the producers", test_keeps_up},
         {"it makes up for a second, at twice its rate", test_makes_up_evenly},
         {"and goes on at once when the stream has ended", test_stream_ends},

@@ -12,7 +12,7 @@
 
 enum { MEMBERS_MAX = 8, TOPICS_MAX = 6, ROUNDS = 300 };
 
-struct world {
+struct fixture {
     struct arena arena;
     struct assign_topic topics[TOPICS_MAX];
     size_t topic_count;
@@ -27,29 +27,29 @@ static const char *const member_names[MEMBERS_MAX] = {
     "C0", "C1", "C2", "C3", "C4", "C5", "C6", "C7"};
 
 static void
-begin(struct world *world, size_t topics, int32_t partitions, size_t members)
+set_up(struct fixture *fixture, size_t topics, int32_t partitions, size_t members)
 {
-    memset(world, 0, sizeof *world);
-    arena_init(&world->arena, 1 << 24);
-    world->topic_count = topics;
-    world->member_count = members;
+    memset(fixture, 0, sizeof *fixture);
+    arena_init(&fixture->arena, 1 << 24);
+    fixture->topic_count = topics;
+    fixture->member_count = members;
     for (size_t t = 0; t < topics; t++)
-        world->topics[t] = (struct assign_topic){topic_names[t], partitions};
+        fixture->topics[t] = (struct assign_topic){topic_names[t], partitions};
     for (size_t m = 0; m < members; m++) {
         for (size_t t = 0; t < topics; t++)
-            world->names[m][t] = topic_names[t];
-        world->members[m] = (struct assign_member){.id = member_names[m],
-            .topics = world->names[m],
+            fixture->names[m][t] = topic_names[t];
+        fixture->members[m] = (struct assign_member){.id = member_names[m],
+            .topics = fixture->names[m],
             .topic_count = topics,
             .generation = -1};
     }
 }
 
 static void
-solve(struct world *world, enum assign_strategy strategy)
+solve(struct fixture *fixture, enum assign_strategy strategy)
 {
-    CU_ASSERT_EQUAL_FATAL(assign_solve(strategy, world->members, world->member_count, world->topics,
-                              world->topic_count, &world->arena),
+    CU_ASSERT_EQUAL_FATAL(assign_solve(strategy, fixture->members, fixture->member_count,
+                              fixture->topics, fixture->topic_count, &fixture->arena),
         0);
 }
 
@@ -59,76 +59,76 @@ expect(const struct assign_member *member, const char *text)
 {
     char out[512] = "";
     size_t used = 0;
-    for (size_t i = 0; i < member->share.count; i++)
+    for (size_t i = 0; i < member->assignment.count; i++)
         used += (size_t)snprintf(out + used, sizeof out - used, "%s%s-%d", i > 0 ? " " : "",
-            member->share.items[i].topic, member->share.items[i].partition);
+            member->assignment.items[i].topic, member->assignment.items[i].partition);
     CU_ASSERT_STRING_EQUAL(out, text);
 }
 
 /* The members own what they got. */
 static void
-next_generation(struct world *world, int32_t generation)
+next_generation(struct fixture *fixture, int32_t generation)
 {
-    for (size_t m = 0; m < world->member_count; m++) {
-        world->members[m].owned = world->members[m].share;
-        world->members[m].generation = generation;
+    for (size_t m = 0; m < fixture->member_count; m++) {
+        fixture->members[m].owned = fixture->members[m].assignment;
+        fixture->members[m].generation = generation;
     }
 }
 
 static void
 test_range(void)
 {
-    struct world world;
-    begin(&world, 2, 3, 2);
-    solve(&world, ASSIGN_RANGE);
-    expect(&world.members[0], "t0-0 t0-1 t1-0 t1-1");
-    expect(&world.members[1], "t0-2 t1-2");
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 2, 3, 2);
+    solve(&fixture, ASSIGN_RANGE);
+    expect(&fixture.members[0], "t0-0 t0-1 t1-0 t1-1");
+    expect(&fixture.members[1], "t0-2 t1-2");
+    arena_fini(&fixture.arena);
 }
 
 static void
 test_round_robin(void)
 {
-    struct world world;
-    begin(&world, 2, 3, 2);
-    solve(&world, ASSIGN_ROUNDROBIN);
-    expect(&world.members[0], "t0-0 t0-2 t1-1");
-    expect(&world.members[1], "t0-1 t1-0 t1-2");
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 2, 3, 2);
+    solve(&fixture, ASSIGN_ROUNDROBIN);
+    expect(&fixture.members[0], "t0-0 t0-2 t1-1");
+    expect(&fixture.members[1], "t0-1 t1-0 t1-2");
+    arena_fini(&fixture.arena);
     /* Topics of 1, 2, 3 partitions; C0 wants the first, C1 two, C2 all. */
-    begin(&world, 3, 1, 3);
-    world.topics[1].partitions = 2;
-    world.topics[2].partitions = 3;
-    world.members[0].topic_count = 1;
-    world.members[1].topic_count = 2;
-    solve(&world, ASSIGN_ROUNDROBIN);
-    expect(&world.members[0], "t0-0");
-    expect(&world.members[1], "t1-0");
-    expect(&world.members[2], "t1-1 t2-0 t2-1 t2-2");
-    arena_fini(&world.arena);
+    set_up(&fixture, 3, 1, 3);
+    fixture.topics[1].partitions = 2;
+    fixture.topics[2].partitions = 3;
+    fixture.members[0].topic_count = 1;
+    fixture.members[1].topic_count = 2;
+    solve(&fixture, ASSIGN_ROUNDROBIN);
+    expect(&fixture.members[0], "t0-0");
+    expect(&fixture.members[1], "t1-0");
+    expect(&fixture.members[2], "t1-1 t2-0 t2-1 t2-2");
+    arena_fini(&fixture.arena);
 }
 
 static void
 test_sticky(void)
 {
-    struct world world;
-    begin(&world, 3, 1, 3);
-    world.topics[1].partitions = 2;
-    world.topics[2].partitions = 3;
-    world.members[0].topic_count = 1;
-    world.members[1].topic_count = 2;
-    solve(&world, ASSIGN_STICKY);
-    expect(&world.members[0], "t0-0");
-    expect(&world.members[1], "t1-0 t1-1");
-    expect(&world.members[2], "t2-0 t2-1 t2-2");
-    next_generation(&world, 1);
-    world.members[0] = world.members[1];
-    world.members[1] = world.members[2];
-    world.member_count = 2;
-    solve(&world, ASSIGN_STICKY);
-    expect(&world.members[0], "t0-0 t1-0 t1-1");
-    expect(&world.members[1], "t2-0 t2-1 t2-2");
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 3, 1, 3);
+    fixture.topics[1].partitions = 2;
+    fixture.topics[2].partitions = 3;
+    fixture.members[0].topic_count = 1;
+    fixture.members[1].topic_count = 2;
+    solve(&fixture, ASSIGN_STICKY);
+    expect(&fixture.members[0], "t0-0");
+    expect(&fixture.members[1], "t1-0 t1-1");
+    expect(&fixture.members[2], "t2-0 t2-1 t2-2");
+    next_generation(&fixture, 1);
+    fixture.members[0] = fixture.members[1];
+    fixture.members[1] = fixture.members[2];
+    fixture.member_count = 2;
+    solve(&fixture, ASSIGN_STICKY);
+    expect(&fixture.members[0], "t0-0 t1-0 t1-1");
+    expect(&fixture.members[1], "t2-0 t2-1 t2-2");
+    arena_fini(&fixture.arena);
 }
 
 static void
@@ -136,33 +136,35 @@ test_sticky_keeps(void)
 {
     static struct assign_partition first[] = {{"t0", 0}, {"t1", 1}, {"t3", 0}};
     static struct assign_partition third[] = {{"t1", 0}, {"t2", 1}};
-    struct world world;
-    begin(&world, 4, 2, 2);
-    world.members[0].owned = (struct assign_list){first, 3};
-    world.members[1].owned = (struct assign_list){third, 2};
-    solve(&world, ASSIGN_STICKY);
-    CU_ASSERT_EQUAL(world.members[0].share.count, 4);
-    CU_ASSERT_EQUAL(world.members[1].share.count, 4);
+    struct fixture fixture;
+    set_up(&fixture, 4, 2, 2);
+    fixture.members[0].owned = (struct assign_list){first, 3};
+    fixture.members[1].owned = (struct assign_list){third, 2};
+    solve(&fixture, ASSIGN_STICKY);
+    CU_ASSERT_EQUAL(fixture.members[0].assignment.count, 4);
+    CU_ASSERT_EQUAL(fixture.members[1].assignment.count, 4);
     for (size_t i = 0; i < 3; i++)
-        CU_ASSERT_TRUE(assign_has(&world.members[0].share, first[i].topic, first[i].partition));
+        CU_ASSERT_TRUE(
+            assign_has(&fixture.members[0].assignment, first[i].topic, first[i].partition));
     for (size_t i = 0; i < 2; i++)
-        CU_ASSERT_TRUE(assign_has(&world.members[1].share, third[i].topic, third[i].partition));
-    arena_fini(&world.arena);
+        CU_ASSERT_TRUE(
+            assign_has(&fixture.members[1].assignment, third[i].topic, third[i].partition));
+    arena_fini(&fixture.arena);
 }
 
 static void
 test_old_claims(void)
 {
     static struct assign_partition both[] = {{"t0", 0}, {"t0", 1}};
-    struct world world;
-    begin(&world, 1, 2, 2);
-    world.members[0].owned = world.members[1].owned = (struct assign_list){both, 2};
-    world.members[0].generation = 3;
-    world.members[1].generation = 4;
-    solve(&world, ASSIGN_STICKY);
-    CU_ASSERT_EQUAL(world.members[0].share.count, 1);
-    CU_ASSERT_EQUAL(world.members[1].share.count, 1);
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 1, 2, 2);
+    fixture.members[0].owned = fixture.members[1].owned = (struct assign_list){both, 2};
+    fixture.members[0].generation = 3;
+    fixture.members[1].generation = 4;
+    solve(&fixture, ASSIGN_STICKY);
+    CU_ASSERT_EQUAL(fixture.members[0].assignment.count, 1);
+    CU_ASSERT_EQUAL(fixture.members[1].assignment.count, 1);
+    arena_fini(&fixture.arena);
 }
 
 /* To say that one has a partition is no way past who has it, or may have it. */
@@ -171,97 +173,98 @@ test_disputed_claims(void)
 {
     static struct assign_partition both[] = {{"t0", 0}, {"t0", 1}};
     for (int32_t generation = 3; generation <= 4; generation++) {
-        struct world world;
-        begin(&world, 1, 2, 2);
-        world.members[0].owned = world.members[1].owned = (struct assign_list){both, 2};
-        world.members[0].generation = generation;
-        world.members[1].generation = 4;
-        solve(&world, ASSIGN_COOPERATIVE);
-        expect(&world.members[0], "");
-        expect(&world.members[1], generation < 4 ? "t0-0" : "");
-        next_generation(&world, 5);
-        solve(&world, ASSIGN_COOPERATIVE);
-        CU_ASSERT_EQUAL(world.members[0].share.count, 1);
-        CU_ASSERT_EQUAL(world.members[1].share.count, 1);
-        arena_fini(&world.arena);
+        struct fixture fixture;
+        set_up(&fixture, 1, 2, 2);
+        fixture.members[0].owned = fixture.members[1].owned = (struct assign_list){both, 2};
+        fixture.members[0].generation = generation;
+        fixture.members[1].generation = 4;
+        solve(&fixture, ASSIGN_COOPERATIVE);
+        expect(&fixture.members[0], "");
+        expect(&fixture.members[1], generation < 4 ? "t0-0" : "");
+        next_generation(&fixture, 5);
+        solve(&fixture, ASSIGN_COOPERATIVE);
+        CU_ASSERT_EQUAL(fixture.members[0].assignment.count, 1);
+        CU_ASSERT_EQUAL(fixture.members[1].assignment.count, 1);
+        arena_fini(&fixture.arena);
     }
 }
 
 static void
 test_cooperative(void)
 {
-    struct world world;
-    begin(&world, 1, 4, 2);
-    world.member_count = 1;
-    solve(&world, ASSIGN_COOPERATIVE);
-    expect(&world.members[0], "t0-0 t0-1 t0-2 t0-3");
-    next_generation(&world, 1);
-    world.member_count = 2;
-    solve(&world, ASSIGN_COOPERATIVE);
-    CU_ASSERT_EQUAL(world.members[0].share.count, 2);
-    CU_ASSERT_EQUAL(world.members[1].share.count, 0);
-    next_generation(&world, 2);
-    solve(&world, ASSIGN_COOPERATIVE);
-    CU_ASSERT_EQUAL(world.members[0].share.count, 2);
-    CU_ASSERT_EQUAL(world.members[1].share.count, 2);
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 1, 4, 2);
+    fixture.member_count = 1;
+    solve(&fixture, ASSIGN_COOPERATIVE);
+    expect(&fixture.members[0], "t0-0 t0-1 t0-2 t0-3");
+    next_generation(&fixture, 1);
+    fixture.member_count = 2;
+    solve(&fixture, ASSIGN_COOPERATIVE);
+    CU_ASSERT_EQUAL(fixture.members[0].assignment.count, 2);
+    CU_ASSERT_EQUAL(fixture.members[1].assignment.count, 0);
+    next_generation(&fixture, 2);
+    solve(&fixture, ASSIGN_COOPERATIVE);
+    CU_ASSERT_EQUAL(fixture.members[0].assignment.count, 2);
+    CU_ASSERT_EQUAL(fixture.members[1].assignment.count, 2);
+    arena_fini(&fixture.arena);
 }
 
 static void
 test_static_first(void)
 {
-    struct world world;
-    begin(&world, 1, 1, 2);
-    world.members[1].instance_id = "z";
-    solve(&world, ASSIGN_RANGE);
-    expect(&world.members[0], "");
-    expect(&world.members[1], "t0-0");
-    arena_fini(&world.arena);
+    struct fixture fixture;
+    set_up(&fixture, 1, 1, 2);
+    fixture.members[1].instance_id = "z";
+    solve(&fixture, ASSIGN_RANGE);
+    expect(&fixture.members[0], "");
+    expect(&fixture.members[1], "t0-0");
+    arena_fini(&fixture.arena);
 }
 
 static void
-note_once(struct world *world, size_t m)
+check_assigned_once(struct fixture *fixture, size_t m)
 {
-    const struct assign_list *share = &world->members[m].share;
-    for (size_t i = 0; i < share->count; i++) {
-        size_t topic = (size_t)(share->items[i].topic[1] - '0');
-        CU_ASSERT_FALSE(world->seen[topic][share->items[i].partition]);
-        world->seen[topic][share->items[i].partition] = true;
-        bool wanted = false;
-        for (size_t t = 0; t < world->members[m].topic_count; t++)
-            wanted = wanted || strcmp(world->names[m][t], share->items[i].topic) == 0;
-        CU_ASSERT_TRUE(wanted);
+    const struct assign_list *assignment = &fixture->members[m].assignment;
+    for (size_t i = 0; i < assignment->count; i++) {
+        size_t topic = (size_t)(assignment->items[i].topic[1] - '0');
+        CU_ASSERT_FALSE(fixture->seen[topic][assignment->items[i].partition]);
+        fixture->seen[topic][assignment->items[i].partition] = true;
+        bool subscribed = false;
+        for (size_t t = 0; t < fixture->members[m].topic_count; t++)
+            subscribed =
+                subscribed || strcmp(fixture->names[m][t], assignment->items[i].topic) == 0;
+        CU_ASSERT_TRUE(subscribed);
     }
 }
 
 /* Each partition of a topic that anybody wants is one member's, and of one who wants it. */
 static void
-check_complete(struct world *world)
+check_complete(struct fixture *fixture)
 {
-    memset(world->seen, 0, sizeof world->seen);
-    for (size_t m = 0; m < world->member_count; m++)
-        note_once(world, m);
-    for (size_t t = 0; t < world->topic_count; t++) {
-        bool wanted = false;
-        for (size_t m = 0; m < world->member_count; m++)
-            for (size_t i = 0; i < world->members[m].topic_count; i++)
-                wanted = wanted || world->names[m][i] == topic_names[t];
-        for (int32_t p = 0; p < world->topics[t].partitions; p++)
-            CU_ASSERT_EQUAL(world->seen[t][p], wanted);
+    memset(fixture->seen, 0, sizeof fixture->seen);
+    for (size_t m = 0; m < fixture->member_count; m++)
+        check_assigned_once(fixture, m);
+    for (size_t t = 0; t < fixture->topic_count; t++) {
+        bool subscribed = false;
+        for (size_t m = 0; m < fixture->member_count; m++)
+            for (size_t i = 0; i < fixture->members[m].topic_count; i++)
+                subscribed = subscribed || fixture->names[m][i] == topic_names[t];
+        for (int32_t p = 0; p < fixture->topics[t].partitions; p++)
+            CU_ASSERT_EQUAL(fixture->seen[t][p], subscribed);
     }
 }
 
 static void
-random_world(struct world *world)
+random_fixture(struct fixture *fixture)
 {
-    begin(world, 1 + (size_t)(rand() % TOPICS_MAX), 0, 1 + (size_t)(rand() % MEMBERS_MAX));
-    for (size_t t = 0; t < world->topic_count; t++)
-        world->topics[t].partitions = rand() % 16;
-    for (size_t m = 0; m < world->member_count; m++) {
-        world->members[m].topic_count = 0;
-        for (size_t t = 0; t < world->topic_count; t++)
+    set_up(fixture, 1 + (size_t)(rand() % TOPICS_MAX), 0, 1 + (size_t)(rand() % MEMBERS_MAX));
+    for (size_t t = 0; t < fixture->topic_count; t++)
+        fixture->topics[t].partitions = rand() % 16;
+    for (size_t m = 0; m < fixture->member_count; m++) {
+        fixture->members[m].topic_count = 0;
+        for (size_t t = 0; t < fixture->topic_count; t++)
             if (rand() % 3 > 0)
-                world->names[m][world->members[m].topic_count++] = topic_names[t];
+                fixture->names[m][fixture->members[m].topic_count++] = topic_names[t];
     }
 }
 
@@ -270,24 +273,24 @@ test_random(void)
 {
     srand(7);
     for (int round = 0; round < ROUNDS; round++) {
-        struct world world;
-        random_world(&world);
+        struct fixture fixture;
+        random_fixture(&fixture);
         for (int strategy = ASSIGN_RANGE; strategy <= ASSIGN_STICKY; strategy++) {
-            solve(&world, (enum assign_strategy)strategy);
-            check_complete(&world);
+            solve(&fixture, (enum assign_strategy)strategy);
+            check_complete(&fixture);
         }
-        next_generation(&world, 1);
-        solve(&world, ASSIGN_COOPERATIVE);
-        for (size_t m = 0; m < world.member_count; m++) /* nothing has changed */
-            CU_ASSERT_EQUAL(world.members[m].share.count, world.members[m].owned.count);
-        world.members[0] = world.members[--world.member_count];
-        memcpy(world.names[0], world.names[world.member_count], sizeof world.names[0]);
-        world.members[0].topics = world.names[0];
-        solve(&world, ASSIGN_COOPERATIVE);
-        next_generation(&world, 2);
-        solve(&world, ASSIGN_COOPERATIVE);
-        check_complete(&world);
-        arena_fini(&world.arena);
+        next_generation(&fixture, 1);
+        solve(&fixture, ASSIGN_COOPERATIVE);
+        for (size_t m = 0; m < fixture.member_count; m++) /* nothing has changed */
+            CU_ASSERT_EQUAL(fixture.members[m].assignment.count, fixture.members[m].owned.count);
+        fixture.members[0] = fixture.members[--fixture.member_count];
+        memcpy(fixture.names[0], fixture.names[fixture.member_count], sizeof fixture.names[0]);
+        fixture.members[0].topics = fixture.names[0];
+        solve(&fixture, ASSIGN_COOPERATIVE);
+        next_generation(&fixture, 2);
+        solve(&fixture, ASSIGN_COOPERATIVE);
+        check_complete(&fixture);
+        arena_fini(&fixture.arena);
     }
 }
 
@@ -296,13 +299,13 @@ test_subscription_bytes(void)
 {
     static const uint8_t expected[] = {0, 3, 0, 0, 0, 1, 0, 1, 't', 0, 0, 0, 4, 0, 0, 0, 5, 0, 0, 0,
         1, 0, 1, 't', 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 5, 0xff, 0xff};
-    static struct assign_partition had[] = {{"t", 2}, {"t", 1}};
+    static struct assign_partition previous[] = {{"t", 2}, {"t", 1}};
     static const char *const topics[] = {"t"};
-    struct assign_list owned = {had, 2};
+    struct assign_list owned = {previous, 2};
     struct buf out;
     buf_init(&out);
     CU_ASSERT_EQUAL_FATAL(
-        assign_put_subscription(ASSIGN_COOPERATIVE, topics, 1, &owned, 5, &out), 0);
+        assign_encode_subscription(ASSIGN_COOPERATIVE, topics, 1, &owned, 5, &out), 0);
     CU_ASSERT_EQUAL_FATAL(out.length, sizeof expected);
     CU_ASSERT_EQUAL(memcmp(out.data, expected, sizeof expected), 0);
     buf_fini(&out);
@@ -317,19 +320,20 @@ test_sticky_bytes(void)
         0, 7, 0, 0, 0, 0, 0, 0, 0, 7, 0xff, 0xff};
     static const uint8_t nothing[] = {0, 3, 0, 0, 0, 1, 0, 1, 'a', 0xff, 0xff, 0xff, 0xff, 0, 0, 0,
         0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff};
-    static struct assign_partition had[] = {{"b", 1}, {"a", 3}, {"a", 0}};
+    static struct assign_partition previous[] = {{"b", 1}, {"a", 3}, {"a", 0}};
     static const char *const topics[] = {"a", "b"};
-    struct assign_list owned = {had, 3}, none = {NULL, 0};
+    struct assign_list owned = {previous, 3}, none = {NULL, 0};
     struct buf out;
     buf_init(&out);
-    CU_ASSERT_EQUAL(assign_put_subscription(ASSIGN_STICKY, topics, 2, &owned, 7, &out), 0);
+    CU_ASSERT_EQUAL(assign_encode_subscription(ASSIGN_STICKY, topics, 2, &owned, 7, &out), 0);
     CU_ASSERT_EQUAL_FATAL(out.length, sizeof expected);
     CU_ASSERT_EQUAL(memcmp(out.data, expected, sizeof expected), 0);
     buf_clear(&out);
     for (int strategy = ASSIGN_RANGE; strategy <= ASSIGN_STICKY; strategy++) {
         buf_clear(&out);
         CU_ASSERT_EQUAL(
-            assign_put_subscription((enum assign_strategy)strategy, topics, 1, &none, -1, &out), 0);
+            assign_encode_subscription((enum assign_strategy)strategy, topics, 1, &none, -1, &out),
+            0);
         CU_ASSERT_EQUAL_FATAL(out.length, sizeof nothing);
         CU_ASSERT_EQUAL(memcmp(out.data, nothing, sizeof nothing), 0);
     }
@@ -353,17 +357,17 @@ test_versions_read(void)
         size_t size;
         enum assign_strategy strategy;
         int32_t generation;
-    } rows[] = {{v1, sizeof v1, ASSIGN_COOPERATIVE, -1}, {v2, sizeof v2, ASSIGN_COOPERATIVE, 6},
+    } items[] = {{v1, sizeof v1, ASSIGN_COOPERATIVE, -1}, {v2, sizeof v2, ASSIGN_COOPERATIVE, 6},
         {v3, sizeof v3, ASSIGN_COOPERATIVE, 6}, {sticky_v0, sizeof sticky_v0, ASSIGN_STICKY, -1}};
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
+    for (size_t i = 0; i < sizeof items / sizeof items[0]; i++) {
         struct assign_member member = {0};
         struct arena arena;
         arena_init(&arena, 1 << 16);
-        struct bytes data = {rows[i].bytes, (int32_t)rows[i].size};
-        CU_ASSERT_EQUAL(assign_get_subscription(rows[i].strategy, data, &arena, &member), 0);
+        struct bytes data = {items[i].bytes, (int32_t)items[i].size};
+        CU_ASSERT_EQUAL(assign_decode_subscription(items[i].strategy, data, &arena, &member), 0);
         CU_ASSERT_EQUAL_FATAL(member.owned.count, 1);
         CU_ASSERT_TRUE(assign_has(&member.owned, "t", 2));
-        CU_ASSERT_EQUAL(member.generation, rows[i].generation);
+        CU_ASSERT_EQUAL(member.generation, items[i].generation);
         arena_fini(&arena);
     }
 }
@@ -372,57 +376,57 @@ static void
 test_subscription_read(void)
 {
     static const uint8_t old[] = {0, 0, 0, 0, 0, 1, 0, 1, 't', 0xff, 0xff, 0xff, 0xff};
-    static struct assign_partition had[] = {{"t", 1}, {"t", 2}};
+    static struct assign_partition previous[] = {{"t", 1}, {"t", 2}};
     static const char *const topics[] = {"t"};
-    struct assign_list owned = {had, 2};
+    struct assign_list owned = {previous, 2};
     struct assign_member member = {0};
     struct arena arena;
     struct buf out;
     arena_init(&arena, 1 << 16);
     buf_init(&out);
     struct bytes data = {old, sizeof old};
-    CU_ASSERT_EQUAL(assign_get_subscription(ASSIGN_RANGE, data, &arena, &member), 0);
+    CU_ASSERT_EQUAL(assign_decode_subscription(ASSIGN_RANGE, data, &arena, &member), 0);
     CU_ASSERT_STRING_EQUAL(member.topics[0], "t");
     CU_ASSERT_EQUAL(member.owned.count, 0);
     CU_ASSERT_EQUAL(member.generation, -1);
-    CU_ASSERT_EQUAL(assign_put_subscription(ASSIGN_STICKY, topics, 1, &owned, 9, &out), 0);
+    CU_ASSERT_EQUAL(assign_encode_subscription(ASSIGN_STICKY, topics, 1, &owned, 9, &out), 0);
     data = (struct bytes){out.data, (int32_t)out.length};
-    CU_ASSERT_EQUAL(assign_get_subscription(ASSIGN_STICKY, data, &arena, &member), 0);
+    CU_ASSERT_EQUAL(assign_decode_subscription(ASSIGN_STICKY, data, &arena, &member), 0);
     CU_ASSERT_EQUAL(member.owned.count, 2);
     CU_ASSERT_EQUAL(member.generation, 9);
     for (int32_t n = 0; n < data.len; n++) {
-        struct bytes cut = {out.data, n};
-        CU_ASSERT_TRUE(assign_get_subscription(ASSIGN_STICKY, cut, &arena, &member) < 0);
+        struct bytes truncated = {out.data, n};
+        CU_ASSERT_TRUE(assign_decode_subscription(ASSIGN_STICKY, truncated, &arena, &member) < 0);
     }
     /* Fields that a version of some day has behind ours. */
     bytes_put_i16(out.data, 9);
     buf_put(&out, "more", 4);
     data = (struct bytes){out.data, (int32_t)out.length};
-    CU_ASSERT_EQUAL(assign_get_subscription(ASSIGN_STICKY, data, &arena, &member), 0);
+    CU_ASSERT_EQUAL(assign_decode_subscription(ASSIGN_STICKY, data, &arena, &member), 0);
     CU_ASSERT_EQUAL(member.owned.count, 2);
     buf_fini(&out);
     arena_fini(&arena);
 }
 
 static void
-test_share_bytes(void)
+test_assignment_bytes(void)
 {
     static const uint8_t expected[] = {
         0, 3, 0, 0, 0, 1, 0, 1, 't', 0, 0, 0, 1, 0, 0, 0, 7, 0xff, 0xff, 0xff, 0xff};
     static struct assign_partition items[] = {{"t", 7}};
-    struct assign_list share = {items, 1}, back;
+    struct assign_list assignment = {items, 1}, decoded;
     struct arena arena;
     struct buf out;
     arena_init(&arena, 1 << 16);
     buf_init(&out);
-    CU_ASSERT_EQUAL(assign_put_share(&share, &out), 0);
+    CU_ASSERT_EQUAL(assign_encode_assignment(&assignment, &out), 0);
     CU_ASSERT_EQUAL_FATAL(out.length, sizeof expected);
     CU_ASSERT_EQUAL(memcmp(out.data, expected, sizeof expected), 0);
     struct bytes data = {out.data, (int32_t)out.length};
-    CU_ASSERT_EQUAL(assign_get_share(data, &arena, &back), 0);
-    CU_ASSERT_TRUE(back.count == 1 && assign_has(&back, "t", 7));
-    CU_ASSERT_EQUAL(assign_get_share((struct bytes){NULL, 0}, &arena, &back), 0);
-    CU_ASSERT_EQUAL(back.count, 0);
+    CU_ASSERT_EQUAL(assign_decode_assignment(data, &arena, &decoded), 0);
+    CU_ASSERT_TRUE(decoded.count == 1 && assign_has(&decoded, "t", 7));
+    CU_ASSERT_EQUAL(assign_decode_assignment((struct bytes){NULL, 0}, &arena, &decoded), 0);
+    CU_ASSERT_EQUAL(decoded.count, 0);
     buf_fini(&out);
     arena_fini(&arena);
 }
@@ -453,7 +457,7 @@ static const struct unit_case cases[] = {
     {"sticky's user data has Kafka's bytes", test_sticky_bytes},
     {"subscriptions of all versions", test_versions_read},
     {"old and cut subscriptions", test_subscription_read},
-    {"a share has Kafka's bytes", test_share_bytes},
+    {"a share has Kafka's bytes", test_assignment_bytes},
     {"the names of strategies", test_names},
     {NULL, NULL},
 };

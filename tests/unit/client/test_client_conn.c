@@ -18,7 +18,7 @@ static struct fake_busd fake;
 static struct conn *conn;
 
 static int64_t
-soon(void)
+test_deadline(void)
 {
     return clock_mono_ns() + INT64_C(10000000000);
 }
@@ -27,7 +27,7 @@ static struct settings
 settings_for(const char *path)
 {
     struct settings settings;
-    settings_of(NULL, &settings);
+    settings_from_config(NULL, &settings);
     memcpy(settings.socket_path, path, strlen(path) + 1);
     settings.reconnect_backoff_ms = 1;
     settings.reconnect_backoff_max_ms = 500; /* five times this is what a new connection may take */
@@ -50,11 +50,11 @@ tear_down(void)
 }
 
 static int
-ask(unsigned flags, struct conn_reply **reply)
+call_metadata(unsigned flags, struct conn_response **response)
 {
     struct metadata_request_topic topic = {.name = "t"};
     struct metadata_request request = {.topics = &topic, .topics_count = 1};
-    return conn_call(conn, API_METADATA, &request, flags, soon(), reply);
+    return conn_call(conn, API_METADATA, &request, flags, test_deadline(), response);
 }
 
 static int
@@ -72,20 +72,20 @@ static void
 test_call(void)
 {
     set_up();
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL_FATAL(ask(0, &reply), 0);
-    const struct metadata_response *answer = reply->message;
-    CU_ASSERT_EQUAL(answer->topics_count, 1);
-    CU_ASSERT_STRING_EQUAL(answer->topics[0].name, "t");
-    conn_reply_free(&reply);
-    CU_ASSERT_PTR_NULL(reply);
-    CU_ASSERT(conn_up(conn));
+    struct conn_response *response;
+    CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
+    const struct metadata_response *body = response->message;
+    CU_ASSERT_EQUAL(body->topics_count, 1);
+    CU_ASSERT_STRING_EQUAL(body->topics[0].name, "t");
+    conn_response_free(&response);
+    CU_ASSERT_PTR_NULL(response);
+    CU_ASSERT(conn_is_connected(conn));
     CU_ASSERT_EQUAL(conn_epoch(conn), 1);
     tear_down();
 }
 
 static void
-test_nobody_listens(void)
+test_no_listener(void)
 {
     struct settings settings = settings_for("/tmp/shmbus-nobody/bus.sock");
     CU_ASSERT_EQUAL(conn_open(&settings, &conn), -BUS_ERR_DAEMON_UNAVAILABLE);
@@ -96,27 +96,27 @@ test_nobody_listens(void)
 }
 
 static void
-test_away_and_back(void)
+test_reconnect(void)
 {
     set_up();
     fake_busd_stop(&fake);
-    struct conn_reply *reply = NULL;
+    struct conn_response *response = NULL;
     /* Until the thread notices, a call may still be sent: it is lost then. */
-    int rc = ask(0, &reply);
+    int rc = call_metadata(0, &response);
     CU_ASSERT(rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_EQUAL(
         conn_await(conn, clock_mono_ns() + INT64_C(20000000)), -BUS_ERR_DAEMON_UNAVAILABLE);
-    CU_ASSERT_FALSE(conn_up(conn));
+    CU_ASSERT_FALSE(conn_is_connected(conn));
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT, &reply), 0);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
+    conn_response_free(&response);
     CU_ASSERT_EQUAL(conn_epoch(conn), 2);
     tear_down();
 }
 
 /* Goes away once in the middle of an answer. */
 static bool
-half_answer(struct fake_busd *busd, const struct fake_request *request)
+half_response(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     if (fake.connections > 1)
@@ -133,39 +133,40 @@ static void
 test_closed_in_the_middle(void)
 {
     set_up();
-    fake.hook = half_answer;
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL(ask(0, &reply), -BUS_ERR_NETWORK_EXCEPTION);
+    fake.hook = half_response;
+    struct conn_response *response;
+    CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata"));
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT | CONN_AGAIN, &reply), 0);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
+    conn_response_free(&response);
     tear_down();
 }
 
 static void
-test_asks_again(void)
+test_retry(void)
 {
     set_up();
-    fake.hook = half_answer;
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT | CONN_AGAIN, &reply), 0);
-    conn_reply_free(&reply);
+    fake.hook = half_response;
+    struct conn_response *response;
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
+    conn_response_free(&response);
     CU_ASSERT_EQUAL(fake.connections, 2);
     tear_down();
 }
 
 /* What must not be done twice is not asked twice, and who asked is told so. */
 static void
-test_outcome_unknown(void)
+test_indeterminate(void)
 {
     set_up();
-    fake.hook = half_answer;
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL(ask(CONN_RESTART | CONN_ACTS, &reply), -BUS_ERR_NETWORK_EXCEPTION);
+    fake.hook = half_response;
+    struct conn_response *response;
+    CU_ASSERT_EQUAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response),
+        -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "Metadata; whether it has acted is not known"));
     CU_ASSERT_EQUAL(fake.requests, 1);
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_RESTART | CONN_ACTS, &reply), 0);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, &response), 0);
+    conn_response_free(&response);
     tear_down();
 }
 
@@ -184,17 +185,17 @@ test_restart(void)
 {
     set_up();
     struct metadata_request request = {.topics_count = -1};
-    struct conn_reply *reply;
+    struct conn_response *response;
     fake.hook = die;
-    CU_ASSERT_EQUAL(conn_call(conn, API_METADATA, &request, CONN_RESTART | CONN_AGAIN,
-                        clock_mono_ns() + INT64_C(900000000000), &reply),
+    CU_ASSERT_EQUAL(conn_call(conn, API_METADATA, &request, CONN_WAIT_RESTART | CONN_RETRY,
+                        clock_mono_ns() + INT64_C(900000000000), &response),
         -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "start it with busd"));
     fake_busd_stop(&fake);
     fake.hook = NULL;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT, &reply), 0);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
+    conn_response_free(&response);
     tear_down();
 }
 
@@ -203,11 +204,11 @@ wrong_correlation(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     struct fake_request other = *request;
-    struct metadata_response answer = {.cluster_id = "x"};
+    struct metadata_response response = {.cluster_id = "x"};
     other.header.correlation_id += 7;
     if (fake.connections > 1)
         return false;
-    fake_answer(&other, &answer, NULL, 0);
+    fake_respond(&other, &response, NULL, 0);
     return true;
 }
 
@@ -216,10 +217,10 @@ test_wrong_correlation(void)
 {
     set_up();
     fake.hook = wrong_correlation;
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL(ask(0, &reply), -BUS_ERR_NETWORK_EXCEPTION);
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT, &reply), 0);
-    conn_reply_free(&reply);
+    struct conn_response *response;
+    CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
+    conn_response_free(&response);
     tear_down();
 }
 
@@ -242,10 +243,10 @@ test_garbage(void)
 {
     set_up();
     fake.hook = garbage;
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL(ask(0, &reply), -BUS_ERR_NETWORK_EXCEPTION);
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT, &reply), 0);
-    conn_reply_free(&reply);
+    struct conn_response *response;
+    CU_ASSERT_EQUAL(call_metadata(0, &response), -BUS_ERR_NETWORK_EXCEPTION);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT, &response), 0);
+    conn_response_free(&response);
     tear_down();
 }
 
@@ -257,8 +258,8 @@ unwanted_fds(struct fake_busd *busd, const struct fake_request *request)
     int fds[3];
     for (int i = 0; i < 3; i++)
         fds[i] = open("/dev/null", O_RDONLY | O_CLOEXEC);
-    struct metadata_response answer = {.cluster_id = "x"};
-    fake_answer(request, &answer, fds, 3);
+    struct metadata_response response = {.cluster_id = "x"};
+    fake_respond(request, &response, fds, 3);
     for (int i = 0; i < 3; i++)
         close(fds[i]);
     return true;
@@ -270,16 +271,16 @@ test_unwanted_fds(void)
     set_up();
     int before = open_fds();
     fake.hook = unwanted_fds;
-    struct conn_reply *reply;
+    struct conn_response *response;
     for (int i = 0; i < 5; i++) {
-        CU_ASSERT_EQUAL_FATAL(ask(0, &reply), 0);
-        CU_ASSERT_EQUAL(reply->fd_count, 0);
-        conn_reply_free(&reply);
+        CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
+        CU_ASSERT_EQUAL(response->fd_count, 0);
+        conn_response_free(&response);
     }
     fake.hook = NULL;
     /* The thread closes what is left over before it reads the next answer. */
-    CU_ASSERT_EQUAL_FATAL(ask(0, &reply), 0);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
+    conn_response_free(&response);
     CU_ASSERT_EQUAL(open_fds(), before);
     tear_down();
 }
@@ -291,17 +292,17 @@ missing_fds(struct fake_busd *busd, const struct fake_request *request)
     (void)busd;
     if (request->api->key != API_ATTACH_PARTITION)
         return false;
-    struct attach_partition_response answer = {.access = 1};
-    fake_answer(request, &answer, NULL, 0);
+    struct attach_partition_response response = {.access = 1};
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
 static int
-ask_attach(struct conn_reply **reply)
+call_attach(struct conn_response **response)
 {
     struct attach_partition_request request = {
         .topic_name = "t", .access = 1, .layout_version = SHM_LAYOUT_VERSION};
-    return conn_call(conn, API_ATTACH_PARTITION, &request, 0, soon(), reply);
+    return conn_call(conn, API_ATTACH_PARTITION, &request, 0, test_deadline(), response);
 }
 
 static void
@@ -309,27 +310,27 @@ test_fds(void)
 {
     set_up();
     int before = open_fds();
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL_FATAL(ask_attach(&reply), 0);
-    CU_ASSERT_EQUAL(reply->fd_count, 3);
-    int fd = conn_reply_take_fd(reply, 0);
+    struct conn_response *response;
+    CU_ASSERT_EQUAL_FATAL(call_attach(&response), 0);
+    CU_ASSERT_EQUAL(response->fd_count, 3);
+    int fd = conn_response_take_fd(response, 0);
     CU_ASSERT(fd >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC));
-    CU_ASSERT_EQUAL(conn_reply_take_fd(reply, 0), -1);
-    CU_ASSERT_EQUAL(conn_reply_take_fd(reply, 3), -1);
-    conn_reply_free(&reply);
+    CU_ASSERT_EQUAL(conn_response_take_fd(response, 0), -1);
+    CU_ASSERT_EQUAL(conn_response_take_fd(response, 3), -1);
+    conn_response_free(&response);
     close(fd);
     fake.hook = missing_fds;
     int connections = fake.connections;
-    CU_ASSERT_EQUAL(ask_attach(&reply), -BUS_ERR_NETWORK_EXCEPTION);
+    CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_NETWORK_EXCEPTION);
     /* That ends the connection, so that who asks again does so with the pauses between two. */
     struct attach_partition_request request = {
         .topic_name = "t", .access = 1, .layout_version = SHM_LAYOUT_VERSION};
-    CU_ASSERT(conn_call(conn, API_ATTACH_PARTITION, &request, CONN_WAIT | CONN_AGAIN,
-                  clock_mono_ns() + INT64_C(50000000), &reply) < 0);
+    CU_ASSERT(conn_call(conn, API_ATTACH_PARTITION, &request, CONN_WAIT | CONN_RETRY,
+                  clock_mono_ns() + INT64_C(50000000), &response) < 0);
     fake.hook = NULL;
-    CU_ASSERT_EQUAL_FATAL(ask(CONN_WAIT | CONN_AGAIN, &reply), 0);
+    CU_ASSERT_EQUAL_FATAL(call_metadata(CONN_WAIT | CONN_RETRY, &response), 0);
     CU_ASSERT(fake.connections > connections);
-    conn_reply_free(&reply);
+    conn_response_free(&response);
     CU_ASSERT_EQUAL(open_fds(), before);
     tear_down();
 }
@@ -342,58 +343,58 @@ silent(struct fake_busd *busd, const struct fake_request *request)
 }
 
 static void
-test_no_answer(void)
+test_no_response(void)
 {
     set_up();
     fake.hook = silent;
     struct daemon_status_request request = {0};
-    struct conn_reply *reply;
+    struct conn_response *response;
     CU_ASSERT_EQUAL(conn_call(conn, API_DAEMON_STATUS, &request, 0,
-                        clock_mono_ns() + INT64_C(10000000), &reply),
+                        clock_mono_ns() + INT64_C(10000000), &response),
         -BUS_ERR_REQUEST_TIMED_OUT);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "DaemonStatus"));
     tear_down();
 }
 
-struct told {
+struct completions {
     int count;
     int order[32];
 };
 
-struct told_call {
-    struct told *told;
+struct pending_call {
+    struct completions *done;
     int number;
 };
 
 static void
-note_told(void *context, int rc, struct conn_reply *reply)
+on_done(void *context, int rc, struct conn_response *response)
 {
-    struct told_call *call = context;
+    struct pending_call *call = context;
     if (rc == 0)
-        call->told->order[call->told->count++] = call->number;
-    conn_reply_free(&reply);
+        call->done->order[call->done->count++] = call->number;
+    conn_response_free(&response);
 }
 
 static void
 test_pipelined(void)
 {
     set_up();
-    struct told told = {0};
-    struct told_call calls[32];
+    struct completions done = {0};
+    struct pending_call calls[32];
     uint64_t ids[32];
     struct metadata_request_topic topic = {.name = "t"};
     struct metadata_request request = {.topics = &topic, .topics_count = 1};
     for (int i = 0; i < 32; i++) {
-        calls[i] = (struct told_call){&told, i};
+        calls[i] = (struct pending_call){&done, i};
         CU_ASSERT_EQUAL_FATAL(
-            conn_start(conn, API_METADATA, &request, note_told, &calls[i], &ids[i]), 0);
+            conn_start(conn, API_METADATA, &request, on_done, &calls[i], &ids[i]), 0);
     }
-    struct conn_reply *reply;
-    CU_ASSERT_EQUAL_FATAL(ask(0, &reply), 0); /* behind all of them */
-    conn_reply_free(&reply);
-    CU_ASSERT_EQUAL_FATAL(told.count, 32);
+    struct conn_response *response;
+    CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0); /* behind all of them */
+    conn_response_free(&response);
+    CU_ASSERT_EQUAL_FATAL(done.count, 32);
     for (int i = 0; i < 32; i++)
-        CU_ASSERT_EQUAL(told.order[i], i);
+        CU_ASSERT_EQUAL(done.order[i], i);
     tear_down();
 }
 
@@ -402,27 +403,27 @@ test_close_with_calls(void)
 {
     set_up();
     fake.hook = silent;
-    struct told told = {0};
-    struct told_call call = {&told, 0};
+    struct completions done = {0};
+    struct pending_call call = {&done, 0};
     struct daemon_status_request request = {0};
-    CU_ASSERT_EQUAL(conn_start(conn, API_DAEMON_STATUS, &request, note_told, &call, NULL), 0);
+    CU_ASSERT_EQUAL(conn_start(conn, API_DAEMON_STATUS, &request, on_done, &call, NULL), 0);
     tear_down();
-    CU_ASSERT_EQUAL(told.count, 0);
+    CU_ASSERT_EQUAL(done.count, 0);
 }
 
 static const struct unit_case cases[] = {
     {"calls and gets the answer", test_call},
-    {"says what to do when nobody listens", test_nobody_listens},
-    {"reconnects when busd is back", test_away_and_back},
+    {"says what to do when nobody listens", test_no_listener},
+    {"reconnects when busd is back", test_reconnect},
     {"survives a close in the middle of an answer", test_closed_in_the_middle},
-    {"asks again what may be asked again", test_asks_again},
-    {"tells when the outcome is not known", test_outcome_unknown},
+    {"asks again what may be asked again", test_retry},
+    {"tells when the outcome is not known", test_indeterminate},
     {"waits for a restart, not for ever", test_restart},
     {"drops a connection that answers something else", test_wrong_correlation},
     {"drops a connection that sends garbage", test_garbage},
     {"closes fds that nobody wants", test_unwanted_fds},
     {"hands out the fds of an answer", test_fds},
-    {"gives up at the deadline", test_no_answer},
+    {"gives up at the deadline", test_no_response},
     {"tells pipelined calls in order", test_pipelined},
     {"ends the calls under way when it closes", test_close_with_calls},
     {NULL, NULL},

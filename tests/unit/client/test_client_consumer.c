@@ -81,7 +81,7 @@ append(int count, int number, int codec)
             .header_count = i % 3 == 0};
         CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
     }
-    struct append_batch batch = {.offsets = (uint32_t)count};
+    struct append_batch batch = {.offset_count = (uint32_t)count};
     struct append_result result;
     CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch.bytes, &batch.size_bytes), 0);
     CU_ASSERT_EQUAL_FATAL(
@@ -129,7 +129,7 @@ test_read(void)
 }
 
 static void
-test_most_at_a_poll(void)
+test_max_poll_records(void)
 {
     set_up((const char *const[]){"max.poll.records", "3", NULL});
     append(10, 0, CODEC_NONE);
@@ -166,15 +166,15 @@ static bool
 find_by_time(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
-    const struct list_offsets_request *wanted = request->message;
-    if (request->api->key != API_LIST_OFFSETS || wanted->topics[0].partitions[0].timestamp < 0)
+    const struct list_offsets_request *body = request->message;
+    if (request->api->key != API_LIST_OFFSETS || body->topics[0].partitions[0].timestamp < 0)
         return false;
-    int64_t offset = wanted->topics[0].partitions[0].timestamp - 1000;
+    int64_t offset = body->topics[0].partitions[0].timestamp - 1000;
     struct list_offsets_response_topic_partition partition = {.offset = offset < 20 ? offset : -1};
     struct list_offsets_response_topic topic = {
         .name = "t", .partitions = &partition, .partitions_count = 1};
-    struct list_offsets_response answer = {.topics = &topic, .topics_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+    struct list_offsets_response response = {.topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
@@ -219,8 +219,8 @@ test_bad_calls(void)
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 0, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 100001, 0), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 1, 0), 0);
-    struct bus_assignment twice[2] = {{"t", 0, 0}, {"t", 0, 1}};
-    CU_ASSERT_EQUAL(bus_assign(consumer, twice, 2), -BUS_ERR_INVALID_ARGUMENT);
+    struct bus_assignment duplicates[2] = {{"t", 0, 0}, {"t", 0, 1}};
+    CU_ASSERT_EQUAL(bus_assign(consumer, duplicates, 2), -BUS_ERR_INVALID_ARGUMENT);
     struct bus_assignment unknown = {"nix", 0, 0};
     CU_ASSERT_EQUAL(bus_assign(consumer, &unknown, 1), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(assign_at(-3), -BUS_ERR_INVALID_ARGUMENT);
@@ -321,7 +321,7 @@ flip(uint32_t position)
 }
 
 static void
-test_damage(void)
+test_corruption(void)
 {
     set_up(NULL);
     append(5, 0, CODEC_NONE);
@@ -387,37 +387,37 @@ is_asleep(pid_t thread)
 }
 
 static void
-answer_commit(const struct fake_request *request)
+handle_commit(const struct fake_request *request)
 {
     struct offset_commit_response_topic_partition partition = {0};
     struct offset_commit_response_topic topic = {"t", &partition, 1};
-    struct offset_commit_response answer = {.topics = &topic, .topics_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+    struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 /* Answers a commit when the test has nothing else to do than to wait for it. */
 static bool
-answer_late(struct fake_busd *busd, const struct fake_request *request)
+respond_late(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     if (request->api->key != API_OFFSET_COMMIT)
         return false;
     while (!is_asleep(closing))
         sched_yield();
-    answer_commit(request);
+    handle_commit(request);
     return true;
 }
 
 /* Answers a commit when request.timeout.ms, 1, is long over. */
 static bool
-answer_after_20_ms(struct fake_busd *busd, const struct fake_request *request)
+respond_after_20_ms(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     if (request->api->key != API_OFFSET_COMMIT)
         return false;
     for (int64_t until_ns = clock_mono_ns() + 20000000; clock_mono_ns() < until_ns;)
         sched_yield();
-    answer_commit(request);
+    handle_commit(request);
     return true;
 }
 
@@ -427,7 +427,7 @@ test_own_timeout(void)
     struct bus_assignment three = {"t", 0, 3};
     set_up((const char *const[]){
         "group.id", "g", "request.timeout.ms", "1", "default.api.timeout.ms", "600000", NULL});
-    fake.hook = answer_after_20_ms;
+    fake.hook = respond_after_20_ms;
     CU_ASSERT_EQUAL(bus_commit_offsets(consumer, &three, 1), 0);
     tear_down();
 }
@@ -450,7 +450,7 @@ test_close_waits_for_commits(void)
     int stored = 0;
     set_up((const char *const[]){"group.id", "g", NULL});
     closing = gettid();
-    fake.hook = answer_late;
+    fake.hook = respond_late;
     CU_ASSERT_EQUAL(bus_commit_async(consumer, &three, 1, count_stored, &stored), 0);
     bus_consumer_close(&consumer);
     CU_ASSERT_EQUAL(stored, 1);
@@ -483,7 +483,7 @@ test_event_fd(void)
 }
 
 static void
-test_busd_away(void)
+test_busd_down(void)
 {
     set_up(NULL);
     append(5, 0, CODEC_NONE);
@@ -501,7 +501,7 @@ test_busd_away(void)
 
 /* Without busd's index a seek goes through the mapped segment from its start. */
 static void
-test_seek_while_busd_is_away(void)
+test_seek_while_busd_is_down(void)
 {
     set_up(NULL);
     for (int i = 0; i < 20; i++)
@@ -520,7 +520,7 @@ test_seek_while_busd_is_away(void)
 
 /* Who polls without waiting has the spare before busd goes, as one who waits has. */
 static void
-test_roll_while_busd_is_away(void)
+test_roll_while_busd_is_down(void)
 {
     set_up(NULL);
     append(5, 0, CODEC_NONE);
@@ -596,15 +596,15 @@ test_roll(void)
 
 /* A writer scribbles on the number of the active segment, while the consumer waits. */
 static void
-test_mad_numbers(void)
+test_invalid_active_seq(void)
 {
-    static const int64_t mad[] = {INT64_MAX, INT64_MAX - 1, 77, -1, INT64_MIN};
+    static const int64_t invalid[] = {INT64_MAX, INT64_MAX - 1, 77, -1, INT64_MIN};
     set_up(NULL);
     append(5, 0, CODEC_NONE);
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
-    for (size_t i = 0; i < sizeof mad / sizeof mad[0]; i++) {
-        atomic_store(&fake.view.control->active_seq, mad[i]);
+    for (size_t i = 0; i < sizeof invalid / sizeof invalid[0]; i++) {
+        atomic_store(&fake.view.control->active_seq, invalid[i]);
         int rc = bus_poll(consumer, records, 10, 1);
         CU_ASSERT(rc == 0 || rc == -BUS_ERR_CORRUPT_MESSAGE);
         atomic_store(&fake.view.control->active_seq, 0);
@@ -616,40 +616,40 @@ test_mad_numbers(void)
 
 /* As busd does while it replaces a damaged control page. */
 static bool
-refuse_twice(struct fake_busd *busd, const struct fake_request *request)
+reject_twice(struct fake_busd *busd, const struct fake_request *request)
 {
-    struct attach_partition_response answer = {.error_code = BUS_ERR_PARTITION_OFFLINE};
-    int *refused = busd->context;
-    if (request->api->key != API_ATTACH_PARTITION || *refused == 2)
+    struct attach_partition_response response = {.error_code = BUS_ERR_PARTITION_OFFLINE};
+    int *rejected = busd->context;
+    if (request->api->key != API_ATTACH_PARTITION || *rejected == 2)
         return false;
-    (*refused)++;
-    fake_answer(request, &answer, NULL, 0);
+    (*rejected)++;
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
 static void
 test_page_replaced(void)
 {
-    int refused = 0;
+    int rejected = 0;
     set_up(NULL);
     append(5, 0, CODEC_NONE);
-    fake.context = &refused;
-    fake.hook = refuse_twice;
+    fake.context = &rejected;
+    fake.hook = reject_twice;
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     expect(0, 5, 10);
-    CU_ASSERT_EQUAL(refused, 2);
+    CU_ASSERT_EQUAL(rejected, 2);
     tear_down();
 }
 
 static bool
-refuse_layout(struct fake_busd *busd, const struct fake_request *request)
+reject_layout(struct fake_busd *busd, const struct fake_request *request)
 {
-    struct attach_partition_response answer = {
+    struct attach_partition_response response = {
         .error_code = BUS_ERR_LAYOUT_VERSION, .error_message = "bring both to the same version"};
     (void)busd;
     if (request->api->key != API_ATTACH_PARTITION)
         return false;
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
@@ -657,7 +657,7 @@ static void
 test_other_layout(void)
 {
     set_up(NULL);
-    fake.hook = refuse_layout;
+    fake.hook = reject_layout;
     CU_ASSERT_EQUAL(assign_at(0), -BUS_ERR_LAYOUT_VERSION);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "the same version"));
     tear_down();
@@ -681,7 +681,7 @@ test_deleted(void)
 
 static const struct unit_case cases[] = {
     {"reads what was appended", test_read},
-    {"gives no more than max.poll.records", test_most_at_a_poll},
+    {"gives no more than max.poll.records", test_max_poll_records},
     {"starts in the middle of a batch", test_middle_of_a_batch},
     {"seeks to a time, or to the end when no record is that young", test_seek_time},
     {"gives headers", test_headers},
@@ -690,17 +690,17 @@ static const struct unit_case cases[] = {
     {"follows it when the log begins later now", test_start_moves_on},
     {"leaves paused partitions out", test_pause},
     {"waits for the flush with read_durable", test_durable},
-    {"stays at damage until a seek", test_damage},
+    {"stays at damage until a seek", test_corruption},
     {"is woken", test_wakeup},
     {"has a time of its own for its calls", test_own_timeout},
     {"waits at its end for commits under way", test_close_waits_for_commits},
     {"has an fd for event loops", test_event_fd},
     {"tells by the fd what a change brings", test_event_fd_after_changes},
-    {"reads on while busd is away", test_busd_away},
-    {"seeks while busd is away", test_seek_while_busd_is_away},
-    {"follows a roll while busd is away", test_roll_while_busd_is_away},
+    {"reads on while busd is away", test_busd_down},
+    {"seeks while busd is away", test_seek_while_busd_is_down},
+    {"follows a roll while busd is away", test_roll_while_busd_is_down},
     {"follows a roll", test_roll},
-    {"waits on while the number of the active segment is mad", test_mad_numbers},
+    {"waits on while the number of the active segment is mad", test_invalid_active_seq},
     {"waits until a damaged control page is replaced", test_page_replaced},
     {"tells that busd is of another version", test_other_layout},
     {"tells that the topic was deleted", test_deleted},

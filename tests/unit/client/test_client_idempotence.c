@@ -13,51 +13,50 @@
 
 enum { RECORDS = 40 };
 
-enum trouble {
-    TROUBLE_NONE,
-    TROUBLE_FIRST,  /* the first batch has to come again, and the first answer to one is lost */
-    TROUBLE_ANSWER, /* the third batch is in the log, and the answer is that it took too long */
-    TROUBLE_REPAIR, /* the same, and the log is being repaired when the batch comes again */
-    TROUBLE_REFUSE, /* the third batch is refused for good */
-    TROUBLE_FORGET, /* busd does not know the third batch's predecessors as they are */
+enum fault {
+    FAULT_NONE,
+    FAULT_FIRST,    /* the first batch has to come again, and the first answer to one is lost */
+    FAULT_RESPONSE, /* the third batch is in the log, and the answer is that it took too long */
+    FAULT_REPAIR,   /* the same, and the log is being repaired when the batch comes again */
+    FAULT_REJECT,   /* the third batch is refused for good */
+    FAULT_FORGET,   /* busd does not know the third batch's predecessors as they are */
 };
 
 static struct fake_busd fake;
-static enum trouble trouble;
-static struct producers state;
+static enum fault fault;
+static struct producer_state state;
 static int64_t end_offset, producer_id;
-static int batches, appended, refused, repeated, last_epoch;
+static int batches, appended, rejected, duplicates, last_epoch;
 static int delivered, failed;
 static int64_t last_delivered;
 /* Held while records are queued: the troubles need batches behind the one that they strike. */
 static pthread_mutex_t queueing = PTHREAD_MUTEX_INITIALIZER;
 
 static void
-judge(const struct fake_request *request, struct producer_batch *batch)
+check_sequence(const struct fake_request *request, struct batch_metadata *batch)
 {
-    struct producer_batch known;
-    int rc = producers_check(&state, batch, &known);
-    if (rc == PRODUCERS_DUPLICATE) {
-        bool offline = trouble == TROUBLE_REPAIR && repeated == 0;
-        repeated++;
-        fake_answer_produce(
+    struct batch_metadata known;
+    int rc = producer_state_check(&state, batch, &known);
+    if (rc == PRODUCER_STATE_DUPLICATE) {
+        bool offline = fault == FAULT_REPAIR && duplicates == 0;
+        duplicates++;
+        fake_respond_produce(
             request, offline ? BUS_ERR_PARTITION_OFFLINE : 0, offline ? -1 : known.base_offset);
         return;
     }
     if (rc < 0) {
-        refused++;
-        fake_answer_produce(request, -rc, -1);
+        rejected++;
+        fake_respond_produce(request, -rc, -1);
         return;
     }
     batch->base_offset = end_offset;
     end_offset += batch->last_delta + 1;
     last_epoch = batch->epoch;
     appended++;
-    CU_ASSERT_EQUAL(producers_note(&state, batch, 0), 0);
-    bool late =
-        appended == (trouble == TROUBLE_FIRST ? 1 : 3) &&
-        (trouble == TROUBLE_FIRST || trouble == TROUBLE_ANSWER || trouble == TROUBLE_REPAIR);
-    fake_answer_produce(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
+    CU_ASSERT_EQUAL(producer_state_update(&state, batch, 0), 0);
+    bool late = appended == (fault == FAULT_FIRST ? 1 : 3) &&
+                (fault == FAULT_FIRST || fault == FAULT_RESPONSE || fault == FAULT_REPAIR);
+    fake_respond_produce(request, late ? BUS_ERR_REQUEST_TIMED_OUT : 0, batch->base_offset);
 }
 
 static bool
@@ -74,25 +73,25 @@ on_produce(struct fake_busd *busd, const struct fake_request *request)
     pthread_mutex_lock(&queueing);
     pthread_mutex_unlock(&queueing);
     producer_id = header.producer_id;
-    struct producer_batch batch = {.producer_id = header.producer_id,
+    struct batch_metadata batch = {.producer_id = header.producer_id,
         .epoch = header.producer_epoch,
         .first_sequence = header.base_sequence,
         .last_delta = header.last_offset_delta};
-    if (++batches == 1 && trouble == TROUBLE_FIRST) {
-        fake_answer_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
+    if (++batches == 1 && fault == FAULT_FIRST) {
+        fake_respond_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
         return true;
     }
-    if (batches == 3 && trouble == TROUBLE_REFUSE) {
-        fake_answer_produce(request, BUS_ERR_MESSAGE_TOO_LARGE, -1);
+    if (batches == 3 && fault == FAULT_REJECT) {
+        fake_respond_produce(request, BUS_ERR_MESSAGE_TOO_LARGE, -1);
         return true;
     }
-    if (batches == 3 && trouble == TROUBLE_FORGET) {
-        struct producer_batch strange = batch;
-        strange.first_sequence = 1000;
-        strange.base_offset = end_offset++;
-        CU_ASSERT_EQUAL(producers_note(&state, &strange, 0), 0);
+    if (batches == 3 && fault == FAULT_FORGET) {
+        struct batch_metadata unexpected = batch;
+        unexpected.first_sequence = 1000;
+        unexpected.base_offset = end_offset++;
+        CU_ASSERT_EQUAL(producer_state_update(&state, &unexpected, 0), 0);
     }
-    judge(request, &batch);
+    check_sequence(request, &batch);
     return true;
 }
 
@@ -116,15 +115,15 @@ static struct bus_producer *producer;
 static struct bus_topic *topic;
 
 static void
-set_up(enum trouble wanted)
+set_up(enum fault selected)
 {
-    trouble = wanted;
-    batches = appended = refused = repeated = last_epoch = delivered = failed = 0;
+    fault = selected;
+    batches = appended = rejected = duplicates = last_epoch = delivered = failed = 0;
     end_offset = 0;
     last_delivered = -1;
-    producers_init(&state);
+    producer_state_init(&state);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
-    fake.mediated = true;
+    fake.via_broker = true;
     fake.hook = on_produce;
     config = bus_config_new();
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", fake.path), 0);
@@ -142,7 +141,7 @@ tear_down(void)
     bus_close(&bus);
     bus_config_free(&config);
     fake_busd_fini(&fake);
-    producers_fini(&state);
+    producer_state_fini(&state);
     CU_ASSERT_TRUE(producer_id >= 1000);
 }
 
@@ -153,9 +152,9 @@ small(void)
 }
 
 static void
-run(enum trouble wanted)
+run(enum fault selected)
 {
-    set_up(wanted);
+    set_up(selected);
     pthread_mutex_lock(&queueing);
     for (int i = 0; i < RECORDS; i++) {
         struct bus_message message = small();
@@ -167,61 +166,61 @@ run(enum trouble wanted)
 }
 
 static void
-test_numbers(void)
+test_sequence_numbers(void)
 {
-    run(TROUBLE_NONE);
+    run(FAULT_NONE);
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS);
-    CU_ASSERT_EQUAL(refused + repeated, 0);
+    CU_ASSERT_EQUAL(rejected + duplicates, 0);
 }
 
 /* The second batch would be the first that busd knows of the producer. */
 static void
-test_first_refused(void)
+test_first_rejected(void)
 {
-    run(TROUBLE_FIRST);
+    run(FAULT_FIRST);
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS);
-    CU_ASSERT_EQUAL(repeated, 1);
+    CU_ASSERT_EQUAL(duplicates, 1);
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
 static void
-test_answer_lost(void)
+test_response_lost(void)
 {
-    run(TROUBLE_ANSWER);
+    run(FAULT_RESPONSE);
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS);
-    CU_ASSERT_EQUAL(repeated, 1);
+    CU_ASSERT_EQUAL(duplicates, 1);
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
 /* A log that is offline for good fails a batch at once, but not one that it may have. */
 static void
-test_answer_lost_in_repair(void)
+test_response_lost_in_repair(void)
 {
-    run(TROUBLE_REPAIR);
+    run(FAULT_REPAIR);
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS);
-    CU_ASSERT_EQUAL(repeated, 2);
+    CU_ASSERT_EQUAL(duplicates, 2);
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
 static void
-test_refused(void)
+test_rejected(void)
 {
-    run(TROUBLE_REFUSE);
+    run(FAULT_REJECT);
     CU_ASSERT_EQUAL(failed, RECORDS - (int)end_offset);
     CU_ASSERT_TRUE(failed > 0);
-    CU_ASSERT_TRUE(refused > 0);
-    CU_ASSERT_EQUAL(repeated, 0);
+    CU_ASSERT_TRUE(rejected > 0);
+    CU_ASSERT_EQUAL(duplicates, 0);
     CU_ASSERT_EQUAL(last_epoch, 1);
 }
 
 static void
 test_forgotten(void)
 {
-    run(TROUBLE_FORGET);
+    run(FAULT_FORGET);
     CU_ASSERT_EQUAL(failed, 0);
     CU_ASSERT_EQUAL(end_offset, RECORDS + 1);
     CU_ASSERT_EQUAL(last_epoch, 1);
@@ -231,21 +230,21 @@ test_forgotten(void)
 static void
 test_loans(void)
 {
-    set_up(TROUBLE_ANSWER);
+    set_up(FAULT_RESPONSE);
     for (int i = 0; i < 5; i++) {
         struct bus_message message = small();
         struct bus_delivery delivery;
         struct bus_loan loan;
         CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, "key", 3, 1, &loan), 0);
         memcpy(loan.value, "v", 1);
-        CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), 0);
+        CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i);
         CU_ASSERT_EQUAL(bus_send(topic, &message, &delivery), 0);
         CU_ASSERT_EQUAL(delivery.offset, 2 * i + 1);
     }
     tear_down();
-    CU_ASSERT_EQUAL(repeated, 1);
-    CU_ASSERT_EQUAL(refused, 0);
+    CU_ASSERT_EQUAL(duplicates, 1);
+    CU_ASSERT_EQUAL(rejected, 0);
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
@@ -255,35 +254,35 @@ test_not_sent(void)
 {
     static char large[100000];
     struct bus_message message = small();
-    set_up(TROUBLE_NONE);
+    set_up(FAULT_NONE);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
-    struct lane *lane = lane_get(topic, 0);
-    pthread_mutex_lock(&lane->lock);
-    lane->max_request = 65536;
-    pthread_mutex_unlock(&lane->lock);
+    struct partition_writer *writer = writer_get(topic, 0);
+    pthread_mutex_lock(&writer->lock);
+    writer->max_request = 65536;
+    pthread_mutex_unlock(&writer->lock);
     message.value = large;
     message.value_size = sizeof large;
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
     message = small();
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     tear_down();
-    CU_ASSERT_EQUAL(refused, 0);
+    CU_ASSERT_EQUAL(rejected, 0);
     CU_ASSERT_EQUAL(appended, 2);
 }
 
 /* An id has 32768 epochs, and a full disk can use them up: then there is another id. */
 static void
-test_epochs_used_up(void)
+test_epochs_exhausted(void)
 {
     struct bus_message message = small();
-    set_up(TROUBLE_REFUSE);
+    set_up(FAULT_REJECT);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     int64_t first_id = producer_id;
-    struct lane *lane = lane_get(topic, 0);
-    pthread_mutex_lock(&lane->lock);
-    lane->epoch = INT16_MAX;
-    lane->sequence = 0;
-    pthread_mutex_unlock(&lane->lock);
+    struct partition_writer *writer = writer_get(topic, 0);
+    pthread_mutex_lock(&writer->lock);
+    writer->epoch = INT16_MAX;
+    writer->sequence = 0;
+    pthread_mutex_unlock(&writer->lock);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     CU_ASSERT_EQUAL(last_epoch, INT16_MAX);
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -292,16 +291,16 @@ test_epochs_used_up(void)
     CU_ASSERT_TRUE(producer_id > first_id);
     CU_ASSERT_EQUAL(last_epoch, 0);
     tear_down();
-    CU_ASSERT_EQUAL(refused, 0);
+    CU_ASSERT_EQUAL(rejected, 0);
 }
 
 static void
 test_sequences_wrap(void)
 {
-    struct lane lane = {.sequence = INT32_MAX - 1};
-    identity_advance(&lane, 5);
-    CU_ASSERT_EQUAL(lane.sequence, producers_sequence(INT32_MAX - 1, 5));
-    CU_ASSERT_EQUAL(lane.sequence, 3);
+    struct partition_writer writer = {.sequence = INT32_MAX - 1};
+    idempotence_advance(&writer, 5);
+    CU_ASSERT_EQUAL(writer.sequence, sequence_add(INT32_MAX - 1, 5));
+    CU_ASSERT_EQUAL(writer.sequence, 3);
 }
 
 /* The disk is full for the first batch that busd is asked to append, which is closed up then. */
@@ -316,18 +315,18 @@ full_at_first(struct fake_busd *busd, const struct fake_request *request)
     struct batch_header header;
     CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &header), BATCH_OK);
     if (++batches == 1)
-        fake_answer_produce(request, BUS_ERR_DISK_FULL, -1);
+        fake_respond_produce(request, BUS_ERR_DISK_FULL, -1);
     else if (header.producer_epoch == 0)
-        fake_answer_produce(request, BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
+        fake_respond_produce(request, BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER, -1);
     else
-        fake_answer_produce(request, 0, header.base_sequence);
+        fake_respond_produce(request, 0, header.base_sequence);
     return true;
 }
 
 /* A producer that appends in place finds no room: what follows a batch that failed goes through
  * busd with numbers of its own. */
 static void
-test_no_room(void)
+test_log_full(void)
 {
     struct shm_fixture_options options = {
         .segment_bytes = 1 << 20, .limit = 4096, .max_message_bytes = 4000};
@@ -380,16 +379,16 @@ test_settings(void)
 }
 
 static const struct unit_case cases[] = {
-    {"batches are numbered", test_numbers},
-    {"a lost answer doubles nothing", test_answer_lost},
-    {"nor when the first batch had to come again", test_first_refused},
-    {"nor while the log is being repaired", test_answer_lost_in_repair},
-    {"what follows a refused batch is numbered anew", test_refused},
+    {"batches are numbered", test_sequence_numbers},
+    {"a lost answer doubles nothing", test_response_lost},
+    {"nor when the first batch had to come again", test_first_rejected},
+    {"nor while the log is being repaired", test_response_lost_in_repair},
+    {"what follows a refused batch is numbered anew", test_rejected},
     {"and what follows one that was never sent", test_not_sent},
     {"and when busd has lost its memory", test_forgotten},
-    {"and when there is no room to append in place", test_no_room},
+    {"and when there is no room to append in place", test_log_full},
     {"loans too", test_loans},
-    {"epochs that are used up", test_epochs_used_up},
+    {"epochs that are used up", test_epochs_exhausted},
     {"sequences wrap around as busd expects", test_sequences_wrap},
     {"settings that do not fit", test_settings},
     {NULL, NULL},

@@ -19,8 +19,8 @@ static struct bus_consumer *consumer;
 static pthread_mutex_t slow_disk = PTHREAD_MUTEX_INITIALIZER; /* commits wait for it */
 
 /* Written by the thread of fake_busd. */
-static int16_t refusal;
-static _Atomic int refusals; /* to come */
+static int16_t rejection;
+static _Atomic int rejections; /* to come */
 static _Atomic int commits;
 static _Atomic int64_t committed;
 static _Atomic bool left;
@@ -28,69 +28,69 @@ static _Atomic bool rebalancing; /* no member gets a share */
 static _Atomic int joins;
 
 static void
-answer_join(const struct fake_request *request)
+handle_join(const struct fake_request *request)
 {
-    const struct join_group_request *asked = request->message;
-    struct join_group_response answer = {.generation_id = 1,
+    const struct join_group_request *body = request->message;
+    struct join_group_response response = {.generation_id = 1,
         .protocol_type = "consumer",
-        .protocol_name = asked->protocols[0].name,
+        .protocol_name = body->protocols[0].name,
         .leader = "somebody else",
         .member_id = "me"};
-    CU_ASSERT_EQUAL(asked->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
-    fake_answer(request, &answer, NULL, 0);
+    CU_ASSERT_EQUAL(body->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_sync(const struct fake_request *request)
+handle_sync(const struct fake_request *request)
 {
     struct assign_partition mine = {.topic = "t"};
-    const struct assign_list share = {.items = &mine, .count = 1};
+    const struct assign_list assignment = {.items = &mine, .count = 1};
     struct buf buf;
     buf_init(&buf);
-    CU_ASSERT_EQUAL(assign_put_share(&share, &buf), 0);
-    struct sync_group_response answer = {.assignment = {buf.data, (int32_t)buf.length},
+    CU_ASSERT_EQUAL(assign_encode_assignment(&assignment, &buf), 0);
+    struct sync_group_response response = {.assignment = {buf.data, (int32_t)buf.length},
         .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
     buf_fini(&buf);
 }
 
 static void
-answer_heartbeat(const struct fake_request *request)
+handle_heartbeat(const struct fake_request *request)
 {
-    struct heartbeat_response answer = {
+    struct heartbeat_response response = {
         .error_code = rebalancing ? BUS_ERR_REBALANCE_IN_PROGRESS : 0};
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_fetch(const struct fake_request *request)
+handle_fetch(const struct fake_request *request)
 {
-    struct offset_fetch_response_group_topic_partition row = {.committed_offset = -1};
+    struct offset_fetch_response_group_topic_partition item = {.committed_offset = -1};
     struct offset_fetch_response_group_topic topic = {
-        .name = "t", .partitions = &row, .partitions_count = 1};
+        .name = "t", .partitions = &item, .partitions_count = 1};
     struct offset_fetch_response_group group = {
         .group_id = "g", .topics = &topic, .topics_count = 1};
-    struct offset_fetch_response answer = {.groups = &group, .groups_count = 1};
-    fake_answer(request, &answer, NULL, 0);
+    struct offset_fetch_response response = {.groups = &group, .groups_count = 1};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static void
-answer_commit(const struct fake_request *request)
+handle_commit(const struct fake_request *request)
 {
-    const struct offset_commit_request *asked = request->message;
-    struct offset_commit_response_topic_partition row = {0};
+    const struct offset_commit_request *body = request->message;
+    struct offset_commit_response_topic_partition item = {0};
     struct offset_commit_response_topic topic = {
-        .name = "t", .partitions = &row, .partitions_count = 1};
-    struct offset_commit_response answer = {.topics = &topic, .topics_count = 1};
+        .name = "t", .partitions = &item, .partitions_count = 1};
+    struct offset_commit_response response = {.topics = &topic, .topics_count = 1};
     pthread_mutex_lock(&slow_disk);
     pthread_mutex_unlock(&slow_disk);
     CU_ASSERT(!left);
     commits++;
-    if (refusals > 0 && refusals--)
-        row.error_code = refusal;
+    if (rejections > 0 && rejections--)
+        item.error_code = rejection;
     else
-        committed = asked->topics[0].partitions[0].committed_offset;
-    fake_answer(request, &answer, NULL, 0);
+        committed = body->topics[0].partitions[0].committed_offset;
+    fake_respond(request, &response, NULL, 0);
 }
 
 static bool
@@ -100,19 +100,19 @@ coordinate(struct fake_busd *busd, const struct fake_request *request)
     switch (request->api->key) {
     case API_JOIN_GROUP:
         joins++;
-        answer_join(request);
+        handle_join(request);
         return true;
     case API_SYNC_GROUP:
-        answer_sync(request);
+        handle_sync(request);
         return true;
     case API_HEARTBEAT:
-        answer_heartbeat(request);
+        handle_heartbeat(request);
         return true;
     case API_OFFSET_FETCH:
-        answer_fetch(request);
+        handle_fetch(request);
         return true;
     case API_OFFSET_COMMIT:
-        answer_commit(request);
+        handle_commit(request);
         return true;
     case API_LEAVE_GROUP:
         left = true;
@@ -151,7 +151,7 @@ static void
 set_up(void)
 {
     const char *const topics[] = {"t"};
-    refusals = commits = joins = 0;
+    rejections = commits = joins = 0;
     committed = -1;
     left = rebalancing = false;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, NULL), 0);
@@ -180,11 +180,11 @@ tear_down(void)
 
 /* Its next `count` commits are refused with `error`. */
 static void
-leave_refused(int16_t error, int count)
+leave_rejected(int16_t error, int count)
 {
     set_up();
-    refusal = error;
-    refusals = count;
+    rejection = error;
+    rejections = count;
     bus_consumer_close(&consumer);
     tear_down();
 }
@@ -210,12 +210,12 @@ test_reads_on(void)
 /* busd takes no commits between joining and the new shares, before it has read the offsets, and
  * while the disk is slow. Who goes just then asks again. */
 static void
-test_refused_for_now(void)
+test_rejected_temporarily(void)
 {
     static const int16_t errors[] = {BUS_ERR_REBALANCE_IN_PROGRESS,
         BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS, BUS_ERR_COORDINATOR_NOT_AVAILABLE};
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
-        leave_refused(errors[i], 3);
+        leave_rejected(errors[i], 3);
         CU_ASSERT_EQUAL(commits, 4);
         CU_ASSERT_EQUAL(committed, RECORDS);
         CU_ASSERT(left);
@@ -224,9 +224,9 @@ test_refused_for_now(void)
 
 /* What does not pass is no reason to stay. */
 static void
-test_refused_for_good(void)
+test_rejected_permanently(void)
 {
-    leave_refused(BUS_ERR_UNKNOWN_MEMBER_ID, 1);
+    leave_rejected(BUS_ERR_UNKNOWN_MEMBER_ID, 1);
     CU_ASSERT_EQUAL(commits, 1);
     CU_ASSERT_EQUAL(committed, -1);
 }
@@ -251,12 +251,12 @@ set_up_each_poll(void)
 
 /* The answer to a commit wakes the poll, which must not take that for another poll. */
 static void
-test_refused_with_each_poll(void)
+test_rejected_with_each_poll(void)
 {
     struct bus_record record;
     set_up_each_poll();
-    refusal = BUS_ERR_UNKNOWN_MEMBER_ID;
-    refusals = INT32_MAX;
+    rejection = BUS_ERR_UNKNOWN_MEMBER_ID;
+    rejections = INT32_MAX;
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
     bus_consumer_close(&consumer);
     CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* by retry.backoff.ms, and the last */
@@ -265,7 +265,7 @@ test_refused_with_each_poll(void)
 
 /* Polls come faster than answers. */
 static void
-test_under_way_with_each_poll(void)
+test_in_flight_with_each_poll(void)
 {
     struct bus_record record;
     set_up_each_poll();
@@ -273,9 +273,9 @@ test_under_way_with_each_poll(void)
     for (int i = 0; i < 10; i++)
         CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
     pthread_mutex_unlock(&slow_disk);
-    commits_finish(consumer, INT64_MAX);
+    commit_queue_drain(consumer, INT64_MAX);
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 0), 0);
-    commits_finish(consumer, INT64_MAX);
+    commit_queue_drain(consumer, INT64_MAX);
     CU_ASSERT_EQUAL(commits, 1);
     CU_ASSERT_EQUAL(committed, RECORDS);
     bus_consumer_close(&consumer);
@@ -284,10 +284,10 @@ test_under_way_with_each_poll(void)
 
 static const struct unit_case cases[] = {
     {"what stays is read while the group rebalances", test_reads_on},
-    {"the last commit is repeated until the group takes it", test_refused_for_now},
-    {"a last commit that is refused for good is not repeated", test_refused_for_good},
-    {"automatic commits that are refused do not chase each other", test_refused_with_each_poll},
-    {"a position that is on its way is not sent again", test_under_way_with_each_poll},
+    {"the last commit is repeated until the group takes it", test_rejected_temporarily},
+    {"a last commit that is refused for good is not repeated", test_rejected_permanently},
+    {"automatic commits that are refused do not chase each other", test_rejected_with_each_poll},
+    {"a position that is on its way is not sent again", test_in_flight_with_each_poll},
     {NULL, NULL},
 };
 

@@ -58,7 +58,7 @@ tear_down(void)
 }
 
 static int64_t
-soon(void)
+test_deadline(void)
 {
     return clock_mono_ns() + INT64_C(10000000000);
 }
@@ -86,7 +86,7 @@ send_to(int32_t partition, int64_t *offset)
 /* The topic is deleted and made anew: the old page says so, and names, ids and pages are new. Its
  * first generation has the number that the old one had. */
 static void
-make_anew_with(uint32_t flags)
+recreate_topic_with(uint32_t flags)
 {
     struct shm_fixture_options options = flushed;
     options.flags |= flags;
@@ -102,19 +102,19 @@ make_anew_with(uint32_t flags)
 }
 
 static void
-make_anew(void)
+recreate_topic(void)
 {
-    make_anew_with(0);
+    recreate_topic_with(0);
 }
 
 static void
-test_made_anew(void)
+test_recreated(void)
 {
     int64_t offset;
     set_up((const char *const[]){"acks", "all", NULL});
     for (int i = 0; i < 5; i++)
         CU_ASSERT_EQUAL(send_to(0, NULL), 0);
-    make_anew();
+    recreate_topic();
     int rc = send_to(0, &offset);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     int64_t next = rc == 0 ? 1 : 0;
@@ -128,21 +128,21 @@ test_made_anew(void)
 }
 
 static void
-test_made_anew_for_loans(void)
+test_recreated_for_loans(void)
 {
     struct bus_loan loan;
     struct bus_delivery delivery;
     set_up((const char *const[]){"acks", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
-    CU_ASSERT_EQUAL(bus_commit(&loan, NULL), 0);
-    make_anew();
+    CU_ASSERT_EQUAL(bus_loan_commit(&loan, NULL), 0);
+    recreate_topic();
     int rc = bus_loan(topic, 0, NULL, 0, 10, &loan);
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     if (rc == 0)
-        bus_abort(&loan);
+        bus_loan_abort(&loan);
     CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
     memset(loan.value, 'x', 10);
-    CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), 0);
+    CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
     tear_down();
 }
@@ -154,54 +154,54 @@ send_without_key(void)
 }
 
 static int
-lend_without_key(void)
+loan_without_key(void)
 {
     struct bus_loan loan;
     int rc = bus_loan(topic, 0, NULL, 0, 0, &loan);
-    return rc < 0 ? rc : bus_commit(&loan, NULL);
+    return rc < 0 ? rc : bus_loan_commit(&loan, NULL);
 }
 
 static void
 await_busd(void)
 {
     struct bus_status status;
-    int64_t until_ns = soon();
+    int64_t until_ns = test_deadline();
     while (bus_status(bus, &status) < 0)
         CU_ASSERT_FATAL(clock_mono_ns() < until_ns);
 }
 
 /* The page that the producer has when the record comes tells of the topic before. */
 static void
-follow_policy(int (*without_key)(void))
+check_key_policy(int (*without_key)(void))
 {
     set_up((const char *const[]){"acks", "1", NULL});
     CU_ASSERT_EQUAL(without_key(), 0);
-    make_anew_with(SHM_FLAG_COMPACTED);
+    recreate_topic_with(SHM_FLAG_COMPACTED);
     await_busd();
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(without_key(), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(fake.view.control->slots[0].published, 0);
-    make_anew();
+    recreate_topic();
     await_busd();
     CU_ASSERT_EQUAL(without_key(), 0);
     tear_down();
 }
 
 static void
-test_made_anew_compacted(void)
+test_recreated_compacted(void)
 {
-    follow_policy(send_without_key);
-    follow_policy(lend_without_key);
+    check_key_policy(send_without_key);
+    check_key_policy(loan_without_key);
 }
 
 static void
-notice_growth(const char *direct)
+check_new_partition(const char *direct)
 {
     set_up((const char *const[]){"acks", "1", "metadata.max.age.ms", "1", "direct", direct, NULL});
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 1);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     struct bus_status status;
-    int64_t deadline_ns = soon();
+    int64_t deadline_ns = test_deadline();
     while (bus_topic_partitions(topic) == 1 && clock_mono_ns() < deadline_ns) {
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
         CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* time for an answer */
@@ -212,10 +212,10 @@ notice_growth(const char *direct)
 }
 
 static void
-test_grows(void)
+test_partitions_added(void)
 {
-    notice_growth("auto");
-    notice_growth("never");
+    check_new_partition("auto");
+    check_new_partition("never");
 }
 
 /* ---- busd is away --------------------------------------------------------------------------- */
@@ -224,8 +224,8 @@ static void
 test_attached_early(void)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     open_bus((const char *const[]){"acks", "all", "max.block.ms", "0", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     fake_busd_stop(&fake);
@@ -236,13 +236,13 @@ test_attached_early(void)
 }
 
 static bool
-refuse_attach(struct fake_busd *busd, const struct fake_request *request)
+reject_attach(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
-    struct attach_partition_response answer = {.error_code = BUS_ERR_LIMIT_REACHED};
+    struct attach_partition_response response = {.error_code = BUS_ERR_LIMIT_REACHED};
     if (request->api->key != API_ATTACH_PARTITION)
         return false;
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
@@ -251,7 +251,7 @@ static void
 test_does_not_block(void)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    fake.hook = refuse_attach;
+    fake.hook = reject_attach;
     open_bus((const char *const[]){"max.block.ms", "0", "request.timeout.ms", "900000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_LIMIT_REACHED);
@@ -265,7 +265,7 @@ test_does_not_block(void)
 /* ---- several partitions, one in trouble ----------------------------------------------------- */
 
 struct seen {
-    int told;
+    int callbacks;
     int failed;
     int last_error;
     int resent_rc; /* of the send from within the callback */
@@ -274,11 +274,11 @@ struct seen {
 };
 
 static void
-note(void *context, void *opaque, const struct bus_delivery *delivery)
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
     struct seen *seen = context;
     (void)opaque;
-    seen->told++;
+    seen->callbacks++;
     if (delivery->error) {
         seen->failed++;
         seen->last_error = delivery->error;
@@ -296,11 +296,11 @@ static bool
 lose_first(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key == API_ATTACH_PARTITION) {
-        const struct attach_partition_request *wanted = request->message;
-        struct attach_partition_response answer = {.mediated = true};
-        if (wanted->partition != 1)
+        const struct attach_partition_request *body = request->message;
+        struct attach_partition_response response = {.mediated = true};
+        if (body->partition != 1)
             return false;
-        fake_answer(request, &answer, NULL, 0);
+        fake_respond(request, &response, NULL, 0);
         return true;
     }
     if (request->api->key != API_PRODUCE || busd->context)
@@ -315,10 +315,10 @@ test_flush_goes_on(void)
 {
     struct seen seen = {0};
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     fake.hook = lose_first;
     open_bus((const char *const[]){"acks", "all", "linger.ms", "900000", NULL});
-    bus_producer_on_delivery(producer, note, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
@@ -327,7 +327,7 @@ test_flush_goes_on(void)
     shm_fence(&fake.view, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_PARTITION_OFFLINE);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "t-0"));
-    CU_ASSERT_EQUAL(seen.told, 2);
+    CU_ASSERT_EQUAL(seen.callbacks, 2);
     CU_ASSERT_EQUAL(seen.failed, 1);
     CU_ASSERT_PTR_NOT_NULL(strstr(seen.text, "offline"));
     tear_down();
@@ -338,7 +338,7 @@ static void
 test_flush_of_one_fails(void)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+    CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     fake.hook = lose_first;
     open_bus((const char *const[]){"acks", "all", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
@@ -371,12 +371,12 @@ hang(struct fake_busd *busd, const struct fake_request *request)
 
 /* What busd has not answered takes memory, with every acks. */
 static void
-test_unanswered_is_bounded(void)
+test_in_flight_is_bounded(void)
 {
     static char value[60000];
     CU_ASSERT_EQUAL_FATAL(pipe(stall_pipe), 0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    fake.mediated = true;
+    fake.via_broker = true;
     fake.hook = hang;
     open_bus(
         (const char *const[]){"acks", "0", "max.block.ms", "0", "buffer.memory", "256k", NULL});
@@ -402,7 +402,7 @@ hold_flush_lock(void *arg)
 {
     struct shm_partition *view = arg;
     char byte;
-    shm_lock(&view->control->flush_lock, soon());
+    shm_lock(&view->control->flush_lock, test_deadline());
     ssize_t n = write(held_pipe[1], "", 1);
     n += read(release_pipe[0], &byte, 1);
     shm_unlock(&view->control->flush_lock);
@@ -417,7 +417,7 @@ test_unflushed_is_bounded(void)
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
     open_bus(
         (const char *const[]){"acks", "all", "max.block.ms", "0", "buffer.memory", "64k", NULL});
-    bus_producer_on_delivery(producer, note, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     pthread_t holder;
     char byte;
@@ -432,7 +432,7 @@ test_unflushed_is_bounded(void)
     close(release_pipe[1]);
     pthread_join(holder, NULL);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
-    CU_ASSERT_EQUAL(seen.told, taken);
+    CU_ASSERT_EQUAL(seen.callbacks, taken);
     CU_ASSERT_EQUAL(seen.failed, 0);
     tear_down();
     close(release_pipe[0]);
@@ -442,12 +442,12 @@ test_unflushed_is_bounded(void)
 
 /* busd has made room when it is asked to append. */
 static bool
-make_room(struct fake_busd *busd, const struct fake_request *request)
+preallocate(struct fake_busd *busd, const struct fake_request *request)
 {
     char path[128];
     if (request->api->key != API_PRODUCE)
         return false;
-    snprintf(path, sizeof path, "%s/0.log", busd->fixture.folder);
+    snprintf(path, sizeof path, "%s/0.log", busd->fixture.dir);
     int fd = open(path, O_RDWR | O_CLOEXEC);
     if (fd >= 0 && fallocate(fd, 0, 0, busd->fixture.segment_bytes) == 0)
         atomic_store(&busd->view.control->slots[0].limit, busd->fixture.segment_bytes);
@@ -456,13 +456,13 @@ make_room(struct fake_busd *busd, const struct fake_request *request)
 }
 
 static void
-test_no_room_without_acks(void)
+test_log_full_without_acks(void)
 {
     struct shm_fixture_options options = {
         .segment_bytes = 1 << 20, .limit = 4096, .max_message_bytes = 4000};
     static char value[900];
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
-    fake.hook = make_room;
+    fake.hook = preallocate;
     open_bus((const char *const[]){"acks", "0", "batch.size", "1000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = message_to(0);
@@ -511,15 +511,15 @@ test_resends_at_close(void)
 {
     struct seen seen = {.resend = true};
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    fake.mediated = true;
+    fake.via_broker = true;
     open_bus((const char *const[]){"acks", "1", NULL});
-    bus_producer_on_delivery(producer, note, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = message_to(0);
     fake_busd_stop(&fake);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 5), -BUS_ERR_TIMED_OUT);
-    CU_ASSERT_EQUAL(seen.told, 1);
+    CU_ASSERT_EQUAL(seen.callbacks, 1);
     CU_ASSERT_EQUAL(seen.last_error, -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(seen.resent_rc, -BUS_ERR_WRONG_STATE);
     tear_down();
@@ -532,13 +532,13 @@ test_sends_during_close(void)
     struct seen seen = {.resend = true};
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
     open_bus((const char *const[]){"acks", "1", "linger.ms", "900000", NULL});
-    bus_producer_on_delivery(producer, note, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), -BUS_ERR_TIMED_OUT);
     CU_ASSERT_EQUAL(seen.resent_rc, 0);
-    CU_ASSERT_EQUAL(seen.told, 2);
+    CU_ASSERT_EQUAL(seen.callbacks, 2);
     CU_ASSERT_EQUAL(seen.failed, 1);
     tear_down();
 }
@@ -550,7 +550,7 @@ test_text_is_kept(void)
     static char large[1 << 19];
     struct seen seen = {0};
     set_up((const char *const[]){"acks", "1", NULL});
-    bus_producer_on_delivery(producer, note, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     struct bus_message messages[2] = {message_to(0), message_to(0)};
     messages[0].partition = 5;
     CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
@@ -558,7 +558,7 @@ test_text_is_kept(void)
     messages[1].value = large;
     messages[1].value_size = sizeof large;
     CU_ASSERT_EQUAL(bus_send_many(topic, messages, 2), 1);
-    CU_ASSERT_EQUAL(seen.told, 1);
+    CU_ASSERT_EQUAL(seen.callbacks, 1);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "max.message.bytes"));
     tear_down();
 }
@@ -580,7 +580,7 @@ send_sized(size_t size)
 }
 
 static void
-test_follows_rules(void)
+test_limit_changes(void)
 {
     set_up((const char *const[]){"acks", "1", NULL});
     struct shm_control *control = fake.view.control;
@@ -594,8 +594,8 @@ test_follows_rules(void)
     /* One that is made anew has rules of its own, which the old page does not tell. */
     atomic_store_explicit(&control->max_message_bytes, 200, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_sized(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
-    make_anew();
-    int64_t until_ns = soon();
+    recreate_topic();
+    int64_t until_ns = test_deadline();
     while (send_sized(1000) < 0 && clock_mono_ns() < until_ns) {
         /* The new busd is found meanwhile. */
     }
@@ -605,11 +605,11 @@ test_follows_rules(void)
 
 /* What busd allows, and what it tells: the largest batch of the topic, and the largest request. */
 static _Atomic int32_t largest, largest_request;
-static _Atomic bool tells = true;
+static _Atomic bool reports_limits = true;
 static _Atomic int closed; /* connections, for a request that was larger */
 
 static void
-tell_largest(const struct fake_request *request)
+report_limits(const struct fake_request *request)
 {
     char values[2][16];
     snprintf(values[0], sizeof values[0], "%d", largest);
@@ -621,16 +621,16 @@ tell_largest(const struct fake_request *request)
         {.resource_name = "t", .configs = &configs[0], .configs_count = 1},
         {.resource_name = "", .configs = &configs[1], .configs_count = 1}};
     struct describe_configs_response response = {
-        .results = results, .results_count = tells ? 2 : 0};
-    fake_answer(request, &response, NULL, 0);
+        .results = results, .results_count = reports_limits ? 2 : 0};
+    fake_respond(request, &response, NULL, 0);
 }
 
 static bool
-allow_largest(struct fake_busd *busd, const struct fake_request *request)
+enforce_limits(struct fake_busd *busd, const struct fake_request *request)
 {
     (void)busd;
     if (request->api->key == API_DESCRIBE_CONFIGS)
-        tell_largest(request);
+        report_limits(request);
     if (request->api->key != API_PRODUCE)
         return request->api->key == API_DESCRIBE_CONFIGS;
     const struct produce_request *message = request->message;
@@ -642,10 +642,10 @@ allow_largest(struct fake_busd *busd, const struct fake_request *request)
     }
     struct produce_response_topic_partition partition = {
         .error_code = size > largest ? BUS_ERR_MESSAGE_TOO_LARGE : 0, .log_append_time_ms = -1};
-    struct produce_response_topic row = {
+    struct produce_response_topic item = {
         .name = "t", .partition_responses = &partition, .partition_responses_count = 1};
-    struct produce_response response = {.responses = &row, .responses_count = 1};
-    fake_answer(request, &response, NULL, 0);
+    struct produce_response response = {.responses = &item, .responses_count = 1};
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
@@ -665,13 +665,13 @@ send_batched(size_t size)
 }
 
 static void
-test_follows_rules_through_busd(void)
+test_limit_changes_via_broker(void)
 {
     largest = 1 << 18;
     largest_request = 1 << 20;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    fake.mediated = true;
-    fake.hook = allow_largest;
+    fake.via_broker = true;
+    fake.hook = enforce_limits;
     open_bus(NULL);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -687,7 +687,7 @@ enum { SMALL_REQUEST = 65536, LARGER_THAN_THAT = 100000 };
 
 /* A lane that began in place has never heard how large a request may be. */
 static void
-test_asks_before_a_detour(void)
+test_fetches_limit_on_fallback(void)
 {
     struct bus_status status;
     largest = 1 << 18;
@@ -696,8 +696,8 @@ test_asks_before_a_detour(void)
     set_up((const char *const[]){"batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
     fake_busd_stop(&fake);
-    fake.mediated = true;
-    fake.hook = allow_largest;
+    fake.via_broker = true;
+    fake.hook = enforce_limits;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -713,8 +713,8 @@ keep_limit(const char *acks)
     largest_request = 1 << 20;
     closed = 0;
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    fake.mediated = true;
-    fake.hook = allow_largest;
+    fake.via_broker = true;
+    fake.hook = enforce_limits;
     open_bus((const char *const[]){
         "acks", acks, "batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
@@ -726,11 +726,11 @@ keep_limit(const char *acks)
     CU_ASSERT_EQUAL(closed, 1);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
     /* A busd that does not tell has not taken the limit away. */
-    tells = false;
+    reports_limits = false;
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(closed, 1);
-    tells = true;
+    reports_limits = true;
     tear_down();
 }
 
@@ -747,22 +747,22 @@ static _Atomic int attached; /* how often a producer has asked */
 
 /* Who asks first has to go through busd, and from then on all may append in place. */
 static bool
-mediate_first(struct fake_busd *busd, const struct fake_request *request)
+deny_first_attach(struct fake_busd *busd, const struct fake_request *request)
 {
     if (request->api->key == API_ATTACH_PARTITION)
-        busd->mediated = attached++ == 0;
+        busd->via_broker = attached++ == 0;
     return false;
 }
 
 /* The lane gets its view then, but whoever flushes for it gets none. */
 static bool
-refuse_third(struct fake_busd *busd, const struct fake_request *request)
+reject_third(struct fake_busd *busd, const struct fake_request *request)
 {
-    struct attach_partition_response answer = {.error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED};
+    struct attach_partition_response response = {.error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED};
     if (request->api->key != API_ATTACH_PARTITION || attached < 2)
-        return mediate_first(busd, request);
+        return deny_first_attach(busd, request);
     attached++;
-    fake_answer(request, &answer, NULL, 0);
+    fake_respond(request, &response, NULL, 0);
     return true;
 }
 
@@ -771,10 +771,10 @@ test_stays_with_busd(void)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
     attached = 0;
-    fake.hook = refuse_third;
+    fake.hook = reject_third;
     open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
-    int64_t until_ns = soon();
+    int64_t until_ns = test_deadline();
     while (attached < 3 && clock_mono_ns() < until_ns)
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
     CU_ASSERT(attached >= 3);
@@ -784,23 +784,23 @@ test_stays_with_busd(void)
 
 /* A record that is too large has the lane look for its way, and leaves nothing to be flushed. */
 static void
-test_flushes_after_a_detour(void)
+test_flushes_after_fallback(void)
 {
     struct bus_status status;
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    make_anew(); /* with an id that is not the one of no topic */
+    recreate_topic(); /* with an id that is not the one of no topic */
     open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
     fake_busd_stop(&fake);
     attached = 0;
-    fake.hook = mediate_first;
+    fake.hook = deny_first_attach;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
     CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(attached, 1);
-    int64_t until_ns = soon();
+    int64_t until_ns = test_deadline();
     while (attached < 3 && clock_mono_ns() < until_ns)
         CU_ASSERT_EQUAL_FATAL(send_sized(LARGE), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), 0);
@@ -810,28 +810,28 @@ test_flushes_after_a_detour(void)
 }
 
 static const struct unit_case cases[] = {
-    {"finds a topic that was made anew", test_made_anew},
-    {"lends room in a topic that was made anew", test_made_anew_for_loans},
-    {"needs keys as the topic does that was made anew", test_made_anew_compacted},
-    {"notices new partitions", test_grows},
+    {"finds a topic that was made anew", test_recreated},
+    {"lends room in a topic that was made anew", test_recreated_for_loans},
+    {"needs keys as the topic does that was made anew", test_recreated_compacted},
+    {"notices new partitions", test_partitions_added},
     {"has all partitions before busd goes", test_attached_early},
     {"does not wait for busd without max.block.ms", test_does_not_block},
     {"flushes every partition beside one that fails to append", test_flush_goes_on},
     {"flushes every partition beside one that fails to flush", test_flush_of_one_fails},
-    {"bounds what busd does not read", test_unanswered_is_bounded},
+    {"bounds what busd does not read", test_in_flight_is_bounded},
     {"bounds what waits for its flush", test_unflushed_is_bounded},
-    {"goes on in order after a full log with acks=0", test_no_room_without_acks},
+    {"goes on in order after a full log with acks=0", test_log_full_without_acks},
     {"lends nothing in a deleted topic", test_loan_of_deleted},
     {"asks for a new generation with pauses", test_loan_of_fenced},
     {"takes nothing more while it closes", test_resends_at_close},
     {"tells of what a callback sent during the close", test_sends_during_close},
     {"keeps the text of the call", test_text_is_kept},
-    {"follows a topic that is altered", test_follows_rules},
-    {"and does so through busd", test_follows_rules_through_busd},
-    {"asks how large a request may be when its way changes", test_asks_before_a_detour},
+    {"follows a topic that is altered", test_limit_changes},
+    {"and does so through busd", test_limit_changes_via_broker},
+    {"asks how large a request may be when its way changes", test_fetches_limit_on_fallback},
     {"hears of a new limit and keeps the one it knows", test_keeps_limit},
     {"stays with busd when it gets no view to flush by", test_stays_with_busd},
-    {"flushes what it appended before it had to go through busd", test_flushes_after_a_detour},
+    {"flushes what it appended before it had to go through busd", test_flushes_after_fallback},
     {NULL, NULL},
 };
 

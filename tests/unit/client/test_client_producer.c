@@ -34,10 +34,10 @@ configure(const char *const *pairs)
 }
 
 static void
-set_up_with(const struct shm_fixture_options *options, bool mediated, const char *const *pairs)
+set_up_with(const struct shm_fixture_options *options, bool via_broker, const char *const *pairs)
 {
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, options), 0);
-    fake.mediated = mediated;
+    fake.via_broker = via_broker;
     struct bus_config *config = configure(pairs);
     CU_ASSERT_EQUAL_FATAL(bus_open(config, &bus), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_open(bus, config, &producer), 0);
@@ -45,9 +45,9 @@ set_up_with(const struct shm_fixture_options *options, bool mediated, const char
 }
 
 static void
-set_up(bool mediated, const char *const *pairs)
+set_up(bool via_broker, const char *const *pairs)
 {
-    set_up_with(NULL, mediated, pairs);
+    set_up_with(NULL, via_broker, pairs);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
 }
 
@@ -97,11 +97,11 @@ send_one(const char *value, int64_t offset)
 }
 
 static void
-send_three_ways(bool mediated)
+send_three_ways(bool via_broker)
 {
     static const char *const acks[] = {"0", "1", "all"};
     for (int i = 0; i < 3; i++) {
-        set_up(mediated, (const char *const[]){"acks", acks[i], NULL});
+        set_up(via_broker, (const char *const[]){"acks", acks[i], NULL});
         send_one("a", 0);
         send_one("b", 1);
         struct bus_message messages[3] = {message_of("c"), message_of("d"), message_of("e")};
@@ -121,7 +121,7 @@ test_direct(void)
 }
 
 static void
-test_mediated(void)
+test_via_broker(void)
 {
     send_three_ways(true);
 }
@@ -135,7 +135,7 @@ struct seen {
 };
 
 static void
-note_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
+on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 {
     struct seen *seen = context;
     seen->failed += delivery->error != 0;
@@ -153,12 +153,12 @@ note_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
 }
 
 static void
-call_back(bool mediated, const char *acks, const char *linger_ms)
+call_back(bool via_broker, const char *acks, const char *linger_ms)
 {
     struct seen seen = {.in_order = true};
-    set_up(mediated,
+    set_up(via_broker,
         (const char *const[]){"acks", acks, "linger.ms", linger_ms, "batch.size", "512", NULL});
-    bus_producer_on_delivery(producer, note_delivery, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     for (intptr_t i = 0; i < 1000; i++) {
         struct bus_message message = message_of("some value of a few bytes");
         message.opaque = (void *)i;
@@ -193,7 +193,7 @@ test_callbacks(void)
 
 struct chain {
     pthread_t caller;
-    int told_to_caller;
+    int caller_callbacks;
     _Atomic int left;
 };
 
@@ -203,7 +203,7 @@ send_next(void *context, void *opaque, const struct bus_delivery *delivery)
     struct chain *chain = context;
     (void)opaque;
     if (pthread_equal(pthread_self(), chain->caller))
-        chain->told_to_caller++;
+        chain->caller_callbacks++;
     struct bus_message message = message_of("next");
     if (delivery->error == 0 && atomic_fetch_sub(&chain->left, 1) > 1)
         bus_send_async(topic, &message); /* fails when the producer is closed */
@@ -218,7 +218,7 @@ test_chain(void)
     bus_producer_on_delivery(producer, send_next, &chain);
     struct bus_message message = message_of("first");
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
-    CU_ASSERT_EQUAL(chain.told_to_caller, 1);
+    CU_ASSERT_EQUAL(chain.caller_callbacks, 1);
     while (atomic_load(&chain.left) > 0)
         CU_ASSERT_EQUAL_FATAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(end_offset(), 2000);
@@ -233,12 +233,12 @@ test_chain(void)
 
 /* With acks=0 a refusal is told of as with any other, also when busd is who refuses. */
 static void
-test_refused_without_acks(void)
+test_rejected_without_acks(void)
 {
     static char large[1 << 19];
     struct seen seen = {.in_order = true};
     set_up(true, (const char *const[]){"acks", "0", NULL});
-    bus_producer_on_delivery(producer, note_delivery, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     struct bus_message message = message_of("");
     message.value = large;
     message.value_size = sizeof large;
@@ -253,7 +253,7 @@ test_linger_alone(void)
 {
     struct seen seen = {.in_order = true};
     set_up(false, (const char *const[]){"acks", "1", "linger.ms", "1", NULL});
-    bus_producer_on_delivery(producer, note_delivery, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     struct bus_message message = message_of("a");
     message.opaque = (void *)0;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
@@ -297,11 +297,11 @@ enum { PARTITIONS = 3 };
 
 static void
 set_up_partitions(
-    const struct shm_fixture_options *options, bool mediated, const char *const *pairs)
+    const struct shm_fixture_options *options, bool via_broker, const char *const *pairs)
 {
-    set_up_with(options, mediated, pairs);
+    set_up_with(options, via_broker, pairs);
     for (int i = 1; i < PARTITIONS; i++)
-        CU_ASSERT_EQUAL_FATAL(fake_busd_grow(&fake), 0);
+        CU_ASSERT_EQUAL_FATAL(fake_busd_add_partition(&fake), 0);
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL_FATAL(bus_topic_partitions(topic), PARTITIONS);
 }
@@ -385,16 +385,16 @@ static void
 read_all_writings(void)
 {
     struct bus_consumer *consumer;
-    struct bus_assignment places[PARTITIONS];
+    struct bus_assignment assignments[PARTITIONS];
     struct bus_record records[100];
     int32_t next[WRITERS][PARTITIONS];
     for (int32_t i = 0; i < PARTITIONS; i++) {
-        places[i] = (struct bus_assignment){"t", i, BUS_OFFSET_BEGINNING};
+        assignments[i] = (struct bus_assignment){"t", i, BUS_OFFSET_BEGINNING};
         for (int writer = 0; writer < WRITERS; writer++)
             next[writer][i] = i;
     }
     CU_ASSERT_EQUAL_FATAL(bus_consumer_open(bus, NULL, &consumer), 0);
-    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, places, PARTITIONS), 0);
+    CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, assignments, PARTITIONS), 0);
     int read = 0, wrong = 0;
     for (int n; read < WRITERS * WRITES && (n = bus_poll(consumer, records, 100, 5000)) > 0;
          read += n)
@@ -418,14 +418,14 @@ count_delivered(void *context, void *opaque, const struct bus_delivery *delivery
 }
 
 static void
-write_together(bool mediated, bool told, const char *linger_ms)
+write_together(bool via_broker, bool with_callback, const char *linger_ms)
 {
     struct shm_fixture_options flushed = {
         .flags = SHM_FLAG_FLUSH_ON_ACK, .segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     pthread_t threads[WRITERS];
     int delivered = 0;
-    set_up_partitions(&flushed, mediated, (const char *const[]){"linger.ms", linger_ms, NULL});
-    if (told)
+    set_up_partitions(&flushed, via_broker, (const char *const[]){"linger.ms", linger_ms, NULL});
+    if (with_callback)
         bus_producer_on_delivery(producer, count_delivered, &delivered);
     for (intptr_t i = 0; i < WRITERS; i++)
         CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, write_many, (void *)i), 0);
@@ -436,7 +436,7 @@ write_together(bool mediated, bool told, const char *linger_ms)
     }
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     int waited = (WRITES + WAIT_EVERY - 1) / WAIT_EVERY;
-    CU_ASSERT_EQUAL(delivered, told ? WRITERS * (WRITES - waited) : 0);
+    CU_ASSERT_EQUAL(delivered, with_callback ? WRITERS * (WRITES - waited) : 0);
     read_all_writings();
     tear_down();
 }
@@ -465,7 +465,7 @@ test_partitioner(void)
 {
     int32_t add = -1;
     set_up(false, NULL);
-    bus_producer_partition_by(producer, outside, &add);
+    bus_producer_set_partitioner(producer, outside, &add);
     struct bus_message message = message_of("a");
     CU_ASSERT_EQUAL(bus_send(topic, &message, NULL), 0);
     add = 0;
@@ -489,7 +489,7 @@ test_partitioner_decides(void)
     struct bus_message message = message_of("a");
     struct bus_delivery delivery;
     set_up_partitions(NULL, false, NULL);
-    bus_producer_partition_by(producer, by_digit, NULL);
+    bus_producer_set_partitioner(producer, by_digit, NULL);
     for (int32_t i = 0; i < PARTITIONS; i++) {
         char digit = (char)('0' + i);
         message.key = &digit;
@@ -541,21 +541,21 @@ test_keys_of_compacted(void)
 }
 
 static void
-lend(bool mediated)
+check_loans(bool via_broker)
 {
-    set_up(mediated, (const char *const[]){"acks", "1", NULL});
+    set_up(via_broker, (const char *const[]){"acks", "1", NULL});
     struct bus_loan loan;
     struct bus_delivery delivery;
     CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, "key", 3, 100, &loan), 0);
     CU_ASSERT_EQUAL(loan.value_size, 100);
     memset(loan.value, 'v', 100);
-    CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), 0);
+    CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, 0);
     CU_ASSERT_PTR_NULL(loan.value);
-    CU_ASSERT_EQUAL(bus_commit(&loan, &delivery), -BUS_ERR_WRONG_STATE);
+    CU_ASSERT_EQUAL(bus_loan_commit(&loan, &delivery), -BUS_ERR_WRONG_STATE);
     CU_ASSERT_EQUAL_FATAL(bus_loan(topic, 0, NULL, 0, 10, &loan), 0);
-    bus_abort(&loan);
-    bus_abort(&loan);
+    bus_loan_abort(&loan);
+    bus_loan_abort(&loan);
     send_one("after", 1);
     tear_down();
 }
@@ -563,12 +563,12 @@ lend(bool mediated)
 static void
 test_loans(void)
 {
-    lend(false);
-    lend(true);
+    check_loans(false);
+    check_loans(true);
 }
 
 static void
-test_busd_away(void)
+test_busd_down(void)
 {
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
@@ -583,7 +583,7 @@ test_busd_away(void)
 }
 
 static void
-test_mediated_busd_away(void)
+test_via_broker_busd_down(void)
 {
     set_up(true, (const char *const[]){"acks", "1", "linger.ms", "1", NULL});
     send_one("a", 0);
@@ -598,7 +598,7 @@ test_mediated_busd_away(void)
 }
 
 static void
-test_no_room(void)
+test_log_full(void)
 {
     struct shm_fixture_options options = {
         .segment_bytes = 1 << 20, .limit = 4096, .max_message_bytes = 4000};
@@ -607,7 +607,7 @@ test_no_room(void)
         (const char *const[]){
             "acks", "1", "max.block.ms", "0", "buffer.memory", "64k", "batch.size", "1000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
-    bus_producer_on_delivery(producer, note_delivery, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     static char value[900];
     struct bus_message message = message_of("");
     message.value = value;
@@ -692,19 +692,19 @@ test_evicts(void)
     struct shm_partition zombie_view;
     struct shm_fixture_options options = {.segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     pthread_t zombie;
-    int answer_pipe[2];
+    int locked_pipe[2];
     char byte;
     set_up(false, (const char *const[]){"acks", "all", NULL});
     send_one("a", 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fake.fixture, true, &zombie_view), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&next, &options), 0);
-    CU_ASSERT_EQUAL_FATAL(pipe(answer_pipe), 0);
+    CU_ASSERT_EQUAL_FATAL(pipe(locked_pipe), 0);
     int release_pipe[2];
     CU_ASSERT_EQUAL_FATAL(pipe(release_pipe), 0);
     zombie_pipe[0] = release_pipe[0];
-    zombie_pipe[1] = answer_pipe[1];
+    zombie_pipe[1] = locked_pipe[1];
     CU_ASSERT_EQUAL_FATAL(pthread_create(&zombie, NULL, hold_lock, &zombie_view), 0);
-    CU_ASSERT_EQUAL_FATAL(read(answer_pipe[0], &byte, 1), 1);
+    CU_ASSERT_EQUAL_FATAL(read(locked_pipe[0], &byte, 1), 1);
     fake.context = &next;
     fake.hook = evict_on_report;
     send_one("b", 1);
@@ -713,7 +713,7 @@ test_evicts(void)
     CU_ASSERT_EQUAL(write(release_pipe[1], "", 1), 1);
     pthread_join(zombie, NULL);
     for (int i = 0; i < 2; i++) {
-        close(answer_pipe[i]);
+        close(locked_pipe[i]);
         close(release_pipe[i]);
     }
     shm_partition_fini(&zombie_view);
@@ -736,7 +736,7 @@ test_close_late(void)
 {
     struct seen seen = {.in_order = true};
     set_up(true, (const char *const[]){"acks", "1", NULL});
-    bus_producer_on_delivery(producer, note_delivery, &seen);
+    bus_producer_on_delivery(producer, on_delivery, &seen);
     send_one("a", 0); /* so that the producer knows how the partition is written */
     fake_busd_stop(&fake);
     struct bus_message message = message_of("b");
@@ -750,10 +750,10 @@ test_close_late(void)
 
 static const struct unit_case cases[] = {
     {"sends straight into the log", test_direct},
-    {"sends through the socket", test_mediated},
+    {"sends through the socket", test_via_broker},
     {"tells each record once and in order", test_callbacks},
     {"a callback that sends on and on does not keep the caller", test_chain},
-    {"tells what busd refused without acks", test_refused_without_acks},
+    {"tells what busd refused without acks", test_rejected_without_acks},
     {"sends when linger.ms is over", test_linger_alone},
     {"chooses partitions", test_partitions},
     {"sends keys where Kafka's Java client does", test_keys},
@@ -764,9 +764,9 @@ static const struct unit_case cases[] = {
     {"refuses records that cannot be", test_bad_records},
     {"wants keys for a compacted topic", test_keys_of_compacted},
     {"lends room in the log", test_loans},
-    {"goes on while busd is away", test_busd_away},
-    {"waits for busd where it needs it", test_mediated_busd_away},
-    {"reports a log without room", test_no_room},
+    {"goes on while busd is away", test_busd_down},
+    {"waits for busd where it needs it", test_via_broker_busd_down},
+    {"reports a log without room", test_log_full},
     {"follows to the next generation", test_fenced},
     {"has a stopped writer evicted", test_evicts},
     {"reports a deleted topic", test_deleted},

@@ -31,21 +31,21 @@ keep_silent(struct fake_busd *busd, const struct fake_request *request)
 }
 
 static bool
-refuse_for_now(struct fake_busd *busd, const struct fake_request *request)
+reject_retriably(struct fake_busd *busd, const struct fake_request *request)
 {
     if (!keep_silent(busd, request))
         return false;
-    fake_answer_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
+    fake_respond_produce(request, BUS_ERR_NOT_LEADER_OR_FOLLOWER, -1);
     return true;
 }
 
 static void
-set_up(bool mediated, fake_hook *hook, const char *const *pairs)
+set_up(bool via_broker, fake_hook *hook, const char *const *pairs)
 {
     const struct shm_fixture_options options = {
         .flags = SHM_FLAG_FLUSH_ON_ACK, .segment_bytes = 1 << 20, .max_message_bytes = 1 << 18};
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &options), 0);
-    fake.mediated = mediated;
+    fake.via_broker = via_broker;
     fake.hook = hook;
     batches = 0;
     struct bus_config *config = bus_config_new();
@@ -86,7 +86,7 @@ queue_batches(int count)
 }
 
 static void
-expect_too_late(void)
+expect_timeout(void)
 {
     CU_ASSERT_EQUAL(send_one(NULL), -BUS_ERR_REQUEST_TIMED_OUT);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "delivery.timeout.ms"));
@@ -98,18 +98,18 @@ static void
 test_delivery_timeout(void)
 {
     set_up(true, keep_silent, SETTINGS("delivery.timeout.ms", "50"));
-    expect_too_late();
+    expect_timeout();
     tear_down();
     set_up(true, NULL, SETTINGS("delivery.timeout.ms", "1000", "acks", "1"));
     fake_busd_stop(&fake);
-    expect_too_late();
+    expect_timeout();
     tear_down();
 }
 
 static void
 test_retries(void)
 {
-    set_up(true, refuse_for_now, SETTINGS("retries", "2", "retry.backoff.ms", "1"));
+    set_up(true, reject_retriably, SETTINGS("retries", "2", "retry.backoff.ms", "1"));
     CU_ASSERT_EQUAL(send_one(NULL), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
     CU_ASSERT_EQUAL(batches, 3);
     tear_down();
@@ -118,8 +118,8 @@ test_retries(void)
 static void
 test_backoff(void)
 {
-    set_up(
-        true, refuse_for_now, SETTINGS("retry.backoff.ms", "60000", "delivery.timeout.ms", "200"));
+    set_up(true, reject_retriably,
+        SETTINGS("retry.backoff.ms", "60000", "delivery.timeout.ms", "200"));
     CU_ASSERT(send_one(NULL) < 0);
     CU_ASSERT(batches <= 1);
     tear_down();
@@ -155,7 +155,7 @@ test_blocks(void)
 
 enum { FOUND_AT = 77 };
 
-static struct batch_header asked;
+static struct batch_header resent;
 
 static void
 fence(void)
@@ -165,34 +165,34 @@ fence(void)
 
 /* As a busd that has repaired the log, and found the batch in it. */
 static bool
-know_it(struct fake_busd *busd, const struct fake_request *request)
+report_duplicate(struct fake_busd *busd, const struct fake_request *request)
 {
     if (!keep_silent(busd, request))
         return false;
     const struct produce_request *message = request->message;
     const struct bytes *records = &message->topic_data[0].partition_data[0].records;
-    CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &asked), BATCH_OK);
-    fake_answer_produce(request, 0, FOUND_AT);
+    CU_ASSERT_EQUAL(batch_header_read(records->data, (size_t)records->len, &resent), BATCH_OK);
+    fake_respond_produce(request, 0, FOUND_AT);
     return true;
 }
 
 static void
-test_unsure_append(void)
+test_indeterminate_append(void)
 {
     struct bus_delivery delivery;
-    set_up(false, know_it, SETTINGS("acks", "all", "delivery.timeout.ms", "10000"));
+    set_up(false, report_duplicate, SETTINGS("acks", "all", "delivery.timeout.ms", "10000"));
     CU_ASSERT_EQUAL(send_one(NULL), 0);
     CU_ASSERT_EQUAL(batches, 0);
-    writes = (struct writes){.then = fence};
+    write_spy = (struct write_spy){.after_write = fence};
     CU_ASSERT_EQUAL(send_one(&delivery), 0);
     CU_ASSERT_EQUAL(delivery.offset, FOUND_AT);
-    CU_ASSERT_EQUAL(writes.count, 1);
+    CU_ASSERT_EQUAL(write_spy.count, 1);
     CU_ASSERT_EQUAL(batches, 1);
-    CU_ASSERT(asked.producer_id >= 0);
-    CU_ASSERT_EQUAL(asked.producer_epoch, 0);
-    CU_ASSERT_EQUAL(asked.base_sequence, 1);
+    CU_ASSERT(resent.producer_id >= 0);
+    CU_ASSERT_EQUAL(resent.producer_epoch, 0);
+    CU_ASSERT_EQUAL(resent.base_sequence, 1);
     tear_down();
-    writes.then = NULL;
+    write_spy.after_write = NULL;
 }
 
 static const struct unit_case cases[] = {
@@ -201,7 +201,7 @@ static const struct unit_case cases[] = {
     {"and not before retry.backoff.ms", test_backoff},
     {"has no more batches on their way than it may", test_in_flight},
     {"waits for room, but for max.block.ms only", test_blocks},
-    {"asks busd by the same numbers when it was fenced in an append", test_unsure_append},
+    {"asks busd by the same numbers when it was fenced in an append", test_indeterminate_append},
     {NULL, NULL},
 };
 

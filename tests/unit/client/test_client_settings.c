@@ -19,7 +19,7 @@ expect(const char *name, const char *value, const char *then)
 }
 
 static void
-refuse(const char *name, const char *value)
+expect_rejected(const char *name, const char *value)
 {
     struct bus_config *config = bus_config_new();
     CU_ASSERT_PTR_NOT_NULL_FATAL(config);
@@ -52,18 +52,18 @@ test_number_limits(void)
 {
     expect("linger.ms", "0", "0");
     expect("linger.ms", "900000", "900000");
-    refuse("linger.ms", "900001");
-    refuse("linger.ms", "-1");
+    expect_rejected("linger.ms", "900001");
+    expect_rejected("linger.ms", "-1");
     expect("batch.size", "128", "128");
-    refuse("batch.size", "127");
-    refuse("batch.size", "");
-    refuse("batch.size", "x");
-    refuse("batch.size", "10q");
-    refuse("batch.size", " 200");
-    refuse("batch.size", "0x200");
-    refuse("batch.size", "99999999999999999999");
-    refuse("batch.size", "9223372036854775807k");
-    refuse("linger.ms", "5k");
+    expect_rejected("batch.size", "127");
+    expect_rejected("batch.size", "");
+    expect_rejected("batch.size", "x");
+    expect_rejected("batch.size", "10q");
+    expect_rejected("batch.size", " 200");
+    expect_rejected("batch.size", "0x200");
+    expect_rejected("batch.size", "99999999999999999999");
+    expect_rejected("batch.size", "9223372036854775807k");
+    expect_rejected("linger.ms", "5k");
 }
 
 static void
@@ -75,13 +75,13 @@ test_choices(void)
     expect("acks", "-1", "all");
     expect("compression.type", "ZSTD", "zstd");
     expect("auto.offset.reset", "earliest", "earliest");
-    refuse("acks", "2");
-    refuse("acks", "al");
-    refuse("compression.type", "brotli");
+    expect_rejected("acks", "2");
+    expect_rejected("acks", "al");
+    expect_rejected("compression.type", "brotli");
     expect("isolation.level", "read_committed", "read_committed");
-    refuse("isolation.level", "serializable");
+    expect_rejected("isolation.level", "serializable");
     expect("allow.auto.create.topics", "FALSE", "false");
-    refuse("allow.auto.create.topics", "1");
+    expect_rejected("allow.auto.create.topics", "1");
 }
 
 static void
@@ -93,25 +93,25 @@ test_strings(void)
     expect("socket.path", path, path);
     path[107] = 'p';
     path[108] = '\0';
-    refuse("socket.path", path);
+    expect_rejected("socket.path", path);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "give a shorter one"));
-    refuse("no.such.thing", "1");
+    expect_rejected("no.such.thing", "1");
 }
 
 static void
-test_rows(void)
+test_definitions(void)
 {
     struct bus_config *config = bus_config_new();
-    struct bus_config_row row;
+    struct bus_config_info def;
     size_t count = 0;
-    for (; bus_config_row(count, &row) == 0; count++) {
-        CU_ASSERT(strlen(row.text) > 10);
-        CU_ASSERT_STRING_EQUAL(bus_config_get(config, row.name), row.default_value);
-        CU_ASSERT_EQUAL(bus_config_set(config, row.name, row.default_value), 0);
-        CU_ASSERT(strcmp(row.type, "string") == 0 || *row.range);
+    for (; bus_config_info(count, &def) == 0; count++) {
+        CU_ASSERT(strlen(def.description) > 10);
+        CU_ASSERT_STRING_EQUAL(bus_config_get(config, def.name), def.default_value);
+        CU_ASSERT_EQUAL(bus_config_set(config, def.name, def.default_value), 0);
+        CU_ASSERT(strcmp(def.type, "string") == 0 || *def.range);
     }
     CU_ASSERT(count > 20);
-    CU_ASSERT_EQUAL(bus_config_row(count, &row), -BUS_ERR_INVALID_ARGUMENT);
+    CU_ASSERT_EQUAL(bus_config_info(count, &def), -BUS_ERR_INVALID_ARGUMENT);
     CU_ASSERT_PTR_NULL(bus_config_get(config, "no.such.thing"));
     bus_config_free(&config);
     bus_config_free(&config);
@@ -151,13 +151,13 @@ test_parsed(void)
 {
     struct bus_config *config = bus_config_new();
     struct settings settings;
-    settings_of(NULL, &settings);
+    settings_from_config(NULL, &settings);
     CU_ASSERT_EQUAL(settings.acks, SETTING_ACKS_ALL);
     CU_ASSERT_EQUAL(settings.linger_ms, 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "acks", "1"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "isolation.level", "read_durable"), 0);
     CU_ASSERT_EQUAL(bus_config_set(config, "socket.path", "/a/b"), 0);
-    settings_of(config, &settings);
+    settings_from_config(config, &settings);
     CU_ASSERT_EQUAL(settings.acks, SETTING_ACKS_LEADER);
     CU_ASSERT_EQUAL(settings.isolation_level, SETTING_READ_DURABLE);
     CU_ASSERT_STRING_EQUAL(settings.socket_path, "/a/b");
@@ -169,7 +169,7 @@ static const struct unit_case cases[] = {
     {"refuses numbers out of range or malformed", test_number_limits},
     {"knows the choices", test_choices},
     {"takes strings up to their length", test_strings},
-    {"tells its rows", test_rows},
+    {"tells its rows", test_definitions},
     {"gives the defaults promised", test_promised_defaults},
     {"gives the values parsed", test_parsed},
     {NULL, NULL},

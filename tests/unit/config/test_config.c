@@ -48,7 +48,7 @@ test_bad_files(void)
 {
     static const struct {
         const char *text;
-        const char *told;
+        const char *message;
     } bad[] = {
         {"\nnum.partition = 4\n", "busd.conf:2: busd has no setting \"num.partition\"; did you "
                                   "mean num.partitions?"},
@@ -64,7 +64,7 @@ test_bad_files(void)
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
         struct settings settings;
         CU_ASSERT_EQUAL(read_text(bad[i].text, &settings), -BUS_ERR_INVALID_CONFIG);
-        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), bad[i].told));
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), bad[i].message));
         settings_fini(&settings);
     }
 }
@@ -83,12 +83,12 @@ test_long_line(void)
 }
 
 static enum config_command
-parse(struct config_flags *flags, int argc, const char *const *words)
+parse(struct config_flags *flags, int argc, const char *const *args)
 {
     char *argv[16] = {0};
     CU_ASSERT_FATAL(argc < 16);
     for (int i = 0; i < argc; i++)
-        argv[i] = (char *)(uintptr_t)words[i];
+        argv[i] = (char *)(uintptr_t)args[i];
     optind = 0; /* getopt_long() starts anew */
     opterr = 0;
     return config_parse_flags(argc, argv, flags);
@@ -97,15 +97,15 @@ parse(struct config_flags *flags, int argc, const char *const *words)
 static void
 test_flags(void)
 {
-    static const char *const words[] = {"busd", "--set", "num.partitions=3", "--data=/d", "--set",
+    static const char *const args[] = {"busd", "--set", "num.partitions=3", "--data=/d", "--set",
         "num.partitions=5", "--socket", "/s", "--check-config", "--config", "/dev/null"};
     struct config_flags flags;
     struct config config;
     char path[CONFIG_PATH_BYTES_MAX];
-    CU_ASSERT_EQUAL(parse(&flags, 11, words), CONFIG_CHECK);
+    CU_ASSERT_EQUAL(parse(&flags, 11, args), CONFIG_CHECK);
     CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
     CU_ASSERT_EQUAL(settings_int(&config.settings, BROKER_NUM_PARTITIONS), 5);
-    CU_ASSERT_EQUAL(config_data_folder(&config.settings, path), 0);
+    CU_ASSERT_EQUAL(config_data_dir(&config.settings, path), 0);
     CU_ASSERT_STRING_EQUAL(path, "/d");
     CU_ASSERT_EQUAL(config_socket_path(&config.settings, path), 0);
     CU_ASSERT_STRING_EQUAL(path, "/s");
@@ -169,25 +169,25 @@ test_long_paths(void)
     struct settings settings;
     char path[CONFIG_PATH_BYTES_MAX];
     char *before = getenv("XDG_RUNTIME_DIR");
-    char *kept = before ? strdup(before) : NULL;
-    char folder[400];
-    memset(folder, 'd', sizeof folder - 1);
-    folder[0] = '/';
-    folder[sizeof folder - 1] = '\0';
+    char *saved = before ? strdup(before) : NULL;
+    char dir[400];
+    memset(dir, 'd', sizeof dir - 1);
+    dir[0] = '/';
+    dir[sizeof dir - 1] = '\0';
     settings_init(&settings, &setting_table_broker, SETTING_FROM_STATIC, NULL);
-    setenv("XDG_RUNTIME_DIR", folder, 1);
+    setenv("XDG_RUNTIME_DIR", dir, 1);
     int rc = config_socket_path(&settings, path);
     CU_ASSERT_EQUAL(rc, geteuid() == 0 ? 0 : -BUS_ERR_INVALID_CONFIG);
-    if (kept)
-        setenv("XDG_RUNTIME_DIR", kept, 1);
+    if (saved)
+        setenv("XDG_RUNTIME_DIR", saved, 1);
     else
         unsetenv("XDG_RUNTIME_DIR");
-    free(kept);
+    free(saved);
 }
 
 /** No value is a default, or that of another setting. */
 static void
-test_upkeep(void)
+test_maintenance_settings(void)
 {
     struct settings settings;
     CU_ASSERT_EQUAL(read_text("log.retention.check.interval.ms = 1001\n"
@@ -200,15 +200,15 @@ test_upkeep(void)
                               "log.cleaner.threads = 0\n",
                         &settings),
         0);
-    struct store_upkeep upkeep = upkeep_settings(&settings);
-    CU_ASSERT_EQUAL(upkeep.retention_check_ms, 1001);
-    CU_ASSERT_EQUAL(upkeep.backoff_ms, 1002);
-    CU_ASSERT_EQUAL(upkeep.producer_ms, 1003);
-    CU_ASSERT_EQUAL(upkeep.dedupe_bytes, 100004);
-    CU_ASSERT_EQUAL(upkeep.bytes_per_second_max, 100005);
-    CU_ASSERT_EQUAL(upkeep.busy_bytes_per_second, 100006);
-    CU_ASSERT_EQUAL(upkeep.retention_delay_ms, 1007);
-    CU_ASSERT_FALSE(upkeep.clean);
+    struct maintenance_config config = maintenance_config_from_settings(&settings);
+    CU_ASSERT_EQUAL(config.retention_check_ms, 1001);
+    CU_ASSERT_EQUAL(config.backoff_ms, 1002);
+    CU_ASSERT_EQUAL(config.producer_expiration_ms, 1003);
+    CU_ASSERT_EQUAL(config.dedupe_bytes, 100004);
+    CU_ASSERT_EQUAL(config.bytes_per_second_max, 100005);
+    CU_ASSERT_EQUAL(config.busy_bytes_per_second, 100006);
+    CU_ASSERT_EQUAL(config.retention_delay_ms, 1007);
+    CU_ASSERT_FALSE(config.cleaner_enabled);
     settings_fini(&settings);
 }
 
@@ -219,7 +219,7 @@ static const struct unit_case cases[] = {
     {"flags stand above the file", test_flags},
     {"reading again takes what may change", test_reload},
     {"a path that is too long is refused", test_long_paths},
-    {"retention and compaction go by their settings", test_upkeep},
+    {"retention and compaction go by their settings", test_maintenance_settings},
     {NULL, NULL},
 };
 

@@ -12,7 +12,7 @@ test_accepts(void)
         const char *word, *host, *text;
         int port;
         bool sasl, tls;
-    } rows[] = {
+    } examples[] = {
         {"127.0.0.1:9092", "127.0.0.1", "PLAINTEXT://127.0.0.1:9092", 9092, false, false},
         {"[::1]:0", "::1", "PLAINTEXT://[::1]:0", 0, false, false},
         {":65535", "", "PLAINTEXT://:65535", 65535, false, false},
@@ -22,58 +22,58 @@ test_accepts(void)
         {"SASL_SSL://[fe80::1%eth0]:4", "fe80::1%eth0", "SASL_SSL://[fe80::1%eth0]:4", 4, true,
             true},
     };
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
-        struct listener_spec spec;
-        char text[LISTENER_TEXT_BYTES];
-        CU_ASSERT_EQUAL_FATAL(listener_parse(rows[i].word, strlen(rows[i].word), &spec), 0);
-        CU_ASSERT_STRING_EQUAL(spec.host, rows[i].host);
-        CU_ASSERT_EQUAL(spec.port, rows[i].port);
-        CU_ASSERT_EQUAL(spec.sasl, rows[i].sasl);
-        CU_ASSERT_EQUAL(spec.tls, rows[i].tls);
-        listener_text(&spec, text);
-        CU_ASSERT_STRING_EQUAL(text, rows[i].text);
+    for (size_t i = 0; i < sizeof examples / sizeof examples[0]; i++) {
+        struct endpoint spec;
+        char text[ENDPOINT_TEXT_BYTES];
+        CU_ASSERT_EQUAL_FATAL(endpoint_parse(examples[i].word, strlen(examples[i].word), &spec), 0);
+        CU_ASSERT_STRING_EQUAL(spec.host, examples[i].host);
+        CU_ASSERT_EQUAL(spec.port, examples[i].port);
+        CU_ASSERT_EQUAL(spec.sasl, examples[i].sasl);
+        CU_ASSERT_EQUAL(spec.tls, examples[i].tls);
+        endpoint_format(&spec, text);
+        CU_ASSERT_STRING_EQUAL(text, examples[i].text);
     }
 }
 
 static void
-test_refuses(void)
+test_rejects(void)
 {
-    static const char *const words[] = {"", "localhost", "h:", ":", "h:65536", "h:123456", "h:-1",
+    static const char *const args[] = {"", "localhost", "h:", ":", "h:65536", "h:123456", "h:-1",
         "h:1x", "HTTP://h:1", "://h:1", "PLAINTEXT:/h:1", "a b:1", "::1:9092", "a/b:1", "[h:1"};
-    struct listener_spec spec;
-    for (size_t i = 0; i < sizeof words / sizeof words[0]; i++) {
-        CU_ASSERT_EQUAL(listener_parse(words[i], strlen(words[i]), &spec), -BUS_ERR_INVALID_CONFIG);
+    struct endpoint spec;
+    for (size_t i = 0; i < sizeof args / sizeof args[0]; i++) {
+        CU_ASSERT_EQUAL(endpoint_parse(args[i], strlen(args[i]), &spec), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "expected [PROTOCOL://]HOST:PORT"));
     }
-    char host[LISTENER_HOST_BYTES_MAX + 4];
+    char host[ENDPOINT_HOST_BYTES_MAX + 4];
     memset(host, 'a', sizeof host);
-    memcpy(host + LISTENER_HOST_BYTES_MAX, ":1", 2);
-    CU_ASSERT_EQUAL(listener_parse(host, LISTENER_HOST_BYTES_MAX + 2, &spec), 0);
-    memcpy(host + LISTENER_HOST_BYTES_MAX, "a:1", 3);
-    CU_ASSERT(listener_parse(host, LISTENER_HOST_BYTES_MAX + 3, &spec) < 0);
+    memcpy(host + ENDPOINT_HOST_BYTES_MAX, ":1", 2);
+    CU_ASSERT_EQUAL(endpoint_parse(host, ENDPOINT_HOST_BYTES_MAX + 2, &spec), 0);
+    memcpy(host + ENDPOINT_HOST_BYTES_MAX, "a:1", 3);
+    CU_ASSERT(endpoint_parse(host, ENDPOINT_HOST_BYTES_MAX + 3, &spec) < 0);
 }
 
 static void
 test_lists(void)
 {
-    struct listener_spec specs[LISTENERS_MAX];
+    struct endpoint specs[LISTENERS_MAX];
     char many[LISTENERS_MAX * 4 + 4] = "";
-    CU_ASSERT_EQUAL(listener_parse_list("", specs), 0);
-    CU_ASSERT_EQUAL(listener_parse_list("a:1,SSL://b:2", specs), 2);
+    CU_ASSERT_EQUAL(endpoint_parse_list("", specs), 0);
+    CU_ASSERT_EQUAL(endpoint_parse_list("a:1,SSL://b:2", specs), 2);
     CU_ASSERT_STRING_EQUAL(specs[1].host, "b");
     CU_ASSERT_TRUE(specs[1].tls);
-    CU_ASSERT_EQUAL(listener_parse_list("a:1,b", specs), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(endpoint_parse_list("a:1,b", specs), -BUS_ERR_INVALID_CONFIG);
     for (int i = 0; i < LISTENERS_MAX; i++)
         memcpy(many + 4 * i, "a:1,", 4);
     many[4 * LISTENERS_MAX - 1] = '\0';
-    CU_ASSERT_EQUAL(listener_parse_list(many, specs), LISTENERS_MAX);
+    CU_ASSERT_EQUAL(endpoint_parse_list(many, specs), LISTENERS_MAX);
     memcpy(many + 4 * LISTENERS_MAX - 1, ",a:1", 5);
-    CU_ASSERT_EQUAL(listener_parse_list(many, specs), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(endpoint_parse_list(many, specs), -BUS_ERR_INVALID_CONFIG);
 }
 
 static const struct unit_case cases[] = {
     {"reads protocol, host and port", test_accepts},
-    {"refuses what is none", test_refuses},
+    {"refuses what is none", test_rejects},
     {"reads lists", test_lists},
     {NULL, NULL},
 };

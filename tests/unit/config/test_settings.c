@@ -15,14 +15,14 @@ test_defaults_are_canonical(void)
         struct settings layer;
         settings_init(&layer, tables[t], SETTING_FROM_STATIC, NULL);
         for (unsigned i = 0; i < tables[t]->count; i++) {
-            const struct setting_row *row = &tables[t]->rows[i];
-            char space[SETTING_FORMAT_BYTES];
+            const struct setting_def *def = &tables[t]->defs[i];
+            char buffer[SETTING_FORMAT_BYTES];
             CU_ASSERT_EQUAL(settings_source(&layer, i), SETTING_FROM_DEFAULT);
-            CU_ASSERT_EQUAL(settings_set(&layer, i, row->standard), 0);
-            CU_ASSERT_STRING_EQUAL(settings_format(&layer, i, space), row->standard);
+            CU_ASSERT_EQUAL(settings_set(&layer, i, def->default_value), 0);
+            CU_ASSERT_STRING_EQUAL(settings_format(&layer, i, buffer), def->default_value);
             CU_ASSERT_EQUAL(settings_source(&layer, i), SETTING_FROM_STATIC);
-            CU_ASSERT(strlen(row->text) > 10);
-            CU_ASSERT_EQUAL(settings_find(tables[t], row->name), (int)i);
+            CU_ASSERT(strlen(def->description) > 10);
+            CU_ASSERT_EQUAL(settings_find(tables[t], def->name), (int)i);
         }
         settings_fini(&layer);
     }
@@ -31,9 +31,9 @@ test_defaults_are_canonical(void)
 /** What Kafka's documentation promises to whoever sets nothing; of the partitions of
  * __consumer_offsets, what shmbus does. */
 static void
-test_promised_defaults(void)
+test_documented_defaults(void)
 {
-    static const char *const promised[][2] = {
+    static const char *const documented[][2] = {
         {"offsets.topic.num.partitions", "8"},
         {"offsets.topic.segment.bytes", "104857600"},
         {"offsets.retention.minutes", "10080"},
@@ -65,55 +65,55 @@ test_promised_defaults(void)
         {"follower.replication.throttled.replicas", ""},
     };
     struct settings layer;
-    char space[SETTING_FORMAT_BYTES];
+    char buffer[SETTING_FORMAT_BYTES];
     settings_init(&layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
-    for (size_t i = 0; i < sizeof promised / sizeof promised[0]; i++) {
-        int row = settings_find(&setting_table_broker, promised[i][0]);
-        CU_ASSERT_FATAL(row >= 0);
-        CU_ASSERT_STRING_EQUAL(settings_format(&layer, (unsigned)row, space), promised[i][1]);
+    for (size_t i = 0; i < sizeof documented / sizeof documented[0]; i++) {
+        int id = settings_find(&setting_table_broker, documented[i][0]);
+        CU_ASSERT_FATAL(id >= 0);
+        CU_ASSERT_STRING_EQUAL(settings_format(&layer, (unsigned)id, buffer), documented[i][1]);
     }
     settings_fini(&layer);
 }
 
 static void
-test_tables_fit_together(void)
+test_tables_agree(void)
 {
     for (unsigned i = 0; i < TOPIC_SETTINGS; i++) {
-        const struct setting_row *own = &setting_table_topic.rows[i];
-        const struct setting_row *theirs =
-            &setting_table_broker.rows[setting_table_topic.parent_first + i];
-        CU_ASSERT_STRING_EQUAL(own->standard, theirs->standard);
-        CU_ASSERT_EQUAL(own->type, theirs->type);
+        const struct setting_def *topic_def = &setting_table_topic.defs[i];
+        const struct setting_def *broker_def =
+            &setting_table_broker.defs[setting_table_topic.parent_first + i];
+        CU_ASSERT_STRING_EQUAL(topic_def->default_value, broker_def->default_value);
+        CU_ASSERT_EQUAL(topic_def->type, broker_def->type);
     }
     CU_ASSERT_EQUAL(setting_table_topic.parent_first, BROKER_TOPIC_CLEANUP_POLICY);
     for (unsigned i = 0; i < BROKER_SETTINGS; i++)
         for (unsigned j = 0; j < i; j++)
             CU_ASSERT_STRING_NOT_EQUAL(
-                setting_table_broker.rows[i].name, setting_table_broker.rows[j].name);
+                setting_table_broker.defs[i].name, setting_table_broker.defs[j].name);
 }
 
 /** Sets the row at its limits and just outside. */
 static void
 try_limits(struct settings *layer, unsigned i)
 {
-    const struct setting_row *row = &layer->table->rows[i];
-    const char *format = strcmp(row->unit, "octal") == 0 ? "%llo" : "%lld";
+    const struct setting_def *def = &layer->table->defs[i];
+    const char *format = strcmp(def->unit, "octal") == 0 ? "%llo" : "%lld";
     char text[SETTING_FORMAT_BYTES];
-    snprintf(text, sizeof text, format, (long long)row->min);
+    snprintf(text, sizeof text, format, (long long)def->min);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), 0);
-    CU_ASSERT_EQUAL(settings_int(layer, i), row->min);
-    snprintf(text, sizeof text, format, (long long)row->max);
+    CU_ASSERT_EQUAL(settings_int(layer, i), def->min);
+    snprintf(text, sizeof text, format, (long long)def->max);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), 0);
-    CU_ASSERT_EQUAL(settings_int(layer, i), row->max);
-    snprintf(text, sizeof text, format, (long long)row->min - 1);
+    CU_ASSERT_EQUAL(settings_int(layer, i), def->max);
+    snprintf(text, sizeof text, format, (long long)def->min - 1);
     CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), row->name));
-    if (row->max < INT64_MAX) {
-        snprintf(text, sizeof text, format, (long long)row->max + 1);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), def->name));
+    if (def->max < INT64_MAX) {
+        snprintf(text, sizeof text, format, (long long)def->max + 1);
         CU_ASSERT_EQUAL(settings_set(layer, i, text), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), text));
     }
-    CU_ASSERT_EQUAL(settings_int(layer, i), row->max);
+    CU_ASSERT_EQUAL(settings_int(layer, i), def->max);
 }
 
 static void
@@ -123,7 +123,7 @@ test_numbers_at_their_limits(void)
         struct settings layer;
         settings_init(&layer, tables[t], SETTING_FROM_STATIC, NULL);
         for (unsigned i = 0; i < tables[t]->count; i++)
-            if (tables[t]->rows[i].type == SETTING_INT || tables[t]->rows[i].type == SETTING_LONG)
+            if (tables[t]->defs[i].type == SETTING_INT || tables[t]->defs[i].type == SETTING_LONG)
                 try_limits(&layer, i);
         settings_fini(&layer);
     }
@@ -133,7 +133,7 @@ static void
 test_units(void)
 {
     static const struct {
-        unsigned row;
+        unsigned id;
         const char *text;
         int64_t value;
     } good[] = {
@@ -151,11 +151,11 @@ test_units(void)
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
-        CU_ASSERT_EQUAL(settings_set(&layer, good[i].row, good[i].text), 0);
-        CU_ASSERT_EQUAL(settings_int(&layer, good[i].row), good[i].value);
+        CU_ASSERT_EQUAL(settings_set(&layer, good[i].id, good[i].text), 0);
+        CU_ASSERT_EQUAL(settings_int(&layer, good[i].id), good[i].value);
     }
     static const struct {
-        unsigned row;
+        unsigned id;
         const char *text;
     } bad[] = {
         {TOPIC_SEGMENT_BYTES, ""},
@@ -187,7 +187,7 @@ test_units(void)
         {TOPIC_LEADER_REPLICATION_THROTTLED_REPLICAS, "0:1,**"},
     };
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
-        CU_ASSERT_EQUAL(settings_set(&layer, bad[i].row, bad[i].text), -BUS_ERR_INVALID_CONFIG);
+        CU_ASSERT_EQUAL(settings_set(&layer, bad[i].id, bad[i].text), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(settings_set(&layer, 0, NULL), -BUS_ERR_INVALID_CONFIG);
     settings_fini(&layer);
 }
@@ -195,18 +195,18 @@ test_units(void)
 static void
 test_words_and_reals(void)
 {
-    char space[SETTING_FORMAT_BYTES];
+    char buffer[SETTING_FORMAT_BYTES];
     struct settings layer;
     settings_init(&layer, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE, "logappendtime"), 0);
     CU_ASSERT_EQUAL(settings_int(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE), TOPIC_LOG_APPEND_TIME);
     CU_ASSERT_STRING_EQUAL(
-        settings_format(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE, space), "LogAppendTime");
+        settings_format(&layer, TOPIC_MESSAGE_TIMESTAMP_TYPE, buffer), "LogAppendTime");
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_FLUSH_ON_ACK, "FALSE"), 0);
     CU_ASSERT_FALSE(settings_bool(&layer, TOPIC_FLUSH_ON_ACK));
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, "0.10"), 0);
     CU_ASSERT_DOUBLE_EQUAL(settings_real(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO), 0.1, 1e-12);
-    CU_ASSERT_STRING_EQUAL(settings_format(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, space), "0.1");
+    CU_ASSERT_STRING_EQUAL(settings_format(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO, buffer), "0.1");
     CU_ASSERT_EQUAL(settings_set(&layer, TOPIC_COMPRESSION_TYPE, "zstd"), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "producers compressed them"));
     settings_unset(&layer, TOPIC_MIN_CLEANABLE_DIRTY_RATIO);
@@ -253,26 +253,26 @@ test_long_values(void)
     settings_init(&layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
     memset(text, 'x', sizeof text);
     text[200] = '\0';
-    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_FOLDER, text), 0);
+    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), 0);
     text[200] = 'x';
     text[201] = '\0';
-    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_FOLDER, text), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), -BUS_ERR_INVALID_CONFIG);
     text[201] = 'x';
     text[SETTING_TEXT_BYTES_MAX] = '\0';
-    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_FOLDER, text), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_EQUAL(strlen(settings_text(&layer, BROKER_DATA_FOLDER)), 200);
+    CU_ASSERT_EQUAL(settings_set(&layer, BROKER_DATA_DIR, text), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(strlen(settings_text(&layer, BROKER_DATA_DIR)), 200);
     settings_fini(&layer);
 }
 
 static void
 test_layers(void)
 {
-    struct settings fixed, dynamic, topic;
-    settings_init(&fixed, &setting_table_broker, SETTING_FROM_STATIC, NULL);
-    settings_init(&dynamic, &setting_table_broker, SETTING_FROM_DYNAMIC, &fixed);
+    struct settings static_layer, dynamic, topic;
+    settings_init(&static_layer, &setting_table_broker, SETTING_FROM_STATIC, NULL);
+    settings_init(&dynamic, &setting_table_broker, SETTING_FROM_DYNAMIC, &static_layer);
     settings_init(&topic, &setting_table_topic, SETTING_FROM_TOPIC, &dynamic);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 1073741824);
-    CU_ASSERT_EQUAL(settings_set_named(&fixed, "log.segment.bytes", "2m"), 0);
+    CU_ASSERT_EQUAL(settings_set_named(&static_layer, "log.segment.bytes", "2m"), 0);
     CU_ASSERT_EQUAL(settings_int(&topic, TOPIC_SEGMENT_BYTES), 2 << 20);
     CU_ASSERT_EQUAL(settings_source(&topic, TOPIC_SEGMENT_BYTES), SETTING_FROM_STATIC);
     CU_ASSERT_EQUAL(settings_set(&dynamic, BROKER_TOPIC_SEGMENT_BYTES, "3m"), 0);
@@ -285,7 +285,7 @@ test_layers(void)
     CU_ASSERT_STRING_EQUAL(settings_text(&topic, TOPIC_ACCESS_READ), "self");
     settings_fini(&topic);
     settings_fini(&dynamic);
-    settings_fini(&fixed);
+    settings_fini(&static_layer);
 }
 
 static void
@@ -324,7 +324,7 @@ test_unknown_names(void)
 }
 
 static void
-test_topic_as_a_whole(void)
+test_topic_consistency(void)
 {
     struct settings topic;
     settings_init(&topic, &setting_table_topic, SETTING_FROM_TOPIC, NULL);
@@ -339,8 +339,8 @@ test_topic_as_a_whole(void)
 
 static const struct unit_case cases[] = {
     {"every default is its own canonical text", test_defaults_are_canonical},
-    {"defaults are as promised", test_promised_defaults},
-    {"the tables of topic and busd fit together", test_tables_fit_together},
+    {"defaults are as promised", test_documented_defaults},
+    {"the tables of topic and busd fit together", test_tables_agree},
     {"numbers are checked at their limits", test_numbers_at_their_limits},
     {"sizes and durations are understood", test_units},
     {"words, booleans and reals are understood", test_words_and_reals},
@@ -349,7 +349,7 @@ static const struct unit_case cases[] = {
     {"a topic falls back on busd, by run time, file and table", test_layers},
     {"layers are copied and swapped", test_copy_and_swap},
     {"an unknown name is answered with the nearest", test_unknown_names},
-    {"the values of a topic must fit together", test_topic_as_a_whole},
+    {"the values of a topic must fit together", test_topic_consistency},
     {NULL, NULL},
 };
 

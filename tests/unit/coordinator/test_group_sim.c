@@ -17,14 +17,14 @@ enum {
 };
 
 struct sim {
-    struct gw w;
+    struct group_fixture fx;
     uint64_t random;
-    int sent_joins[GW_CLIENTS], sent_syncs[GW_CLIENTS];
-    int lost_joins[GW_CLIENTS], lost_syncs[GW_CLIENTS]; /* cancelled */
-    char leaders[SLOTS][GW_TEXT];                       /* generation -> who was told to lead */
-    bool replaced[SLOTS];                               /* … or a static member led on */
-    char owners[SLOTS][GW_CLIENTS][GW_TEXT];            /* generation, slot -> member */
-    int32_t top;                                        /* the highest generation seen */
+    int sent_joins[GROUP_FX_CLIENTS], sent_syncs[GROUP_FX_CLIENTS];
+    int lost_joins[GROUP_FX_CLIENTS], lost_syncs[GROUP_FX_CLIENTS]; /* cancelled */
+    char leaders[SLOTS][GROUP_FX_TEXT];                  /* generation -> who was told to lead */
+    bool replaced[SLOTS];                                /* … or a static member led on */
+    char owners[SLOTS][GROUP_FX_CLIENTS][GROUP_FX_TEXT]; /* generation, slot -> member */
+    int32_t top;                                         /* the highest generation seen */
 };
 
 static uint32_t
@@ -42,8 +42,8 @@ static void
 check_member(const struct group *group, const struct group_member *m)
 {
     CU_ASSERT(m->group == group);
-    CU_ASSERT(!m->join || (m->join->member == m && !m->join->syncs));
-    CU_ASSERT(!m->sync || (m->sync->member == m && m->sync->syncs));
+    CU_ASSERT(!m->join || (m->join->member == m && !m->join->is_sync));
+    CU_ASSERT(!m->sync || (m->sync->member == m && m->sync->is_sync));
     if (group->state != GROUP_PREPARING)
         CU_ASSERT(!m->join || (m->save != 0 && group->state == GROUP_STABLE));
     if (group->state != GROUP_COMPLETING)
@@ -82,7 +82,7 @@ check_group(const struct sim *s, const struct group *group)
         leads = leads || m == group->leader;
         bytes += (int64_t)m->bytes;
     }
-    for (const struct group_pending *p = group->pending; p; p = p->next)
+    for (const struct group_pending_id *p = group->pending; p; p = p->next)
         bytes += (int64_t)(sizeof *p + strlen(p->id) + 1);
     if (group->by_id)
         bytes += table_bytes(group->by_id->id_hh.tbl);
@@ -90,7 +90,7 @@ check_group(const struct sim *s, const struct group *group)
         bytes += table_bytes(group->by_instance->instance_hh.tbl);
     CU_ASSERT_EQUAL(members, group->member_count);
     CU_ASSERT_EQUAL(joined, group->joined_count);
-    CU_ASSERT_EQUAL(bytes, s->w.groups.bytes);
+    CU_ASSERT_EQUAL(bytes, s->fx.groups.bytes);
     CU_ASSERT_EQUAL(leads, members > 0);
     CU_ASSERT(group->state != GROUP_EMPTY || members == 0);
     CU_ASSERT(group->state == GROUP_EMPTY || group->state == GROUP_PREPARING || members > 0);
@@ -100,33 +100,35 @@ check_group(const struct sim *s, const struct group *group)
 
 /** Every request is answered once, is lost with its connection, or still waits. */
 static void
-check_answers(const struct sim *s, int who)
+check_responses(const struct sim *s, int client)
 {
-    const struct gw_client *c = &s->w.clients[who];
-    CU_ASSERT_EQUAL(s->sent_joins[who], c->joins + s->lost_joins[who] + (c->join.member != NULL));
-    CU_ASSERT_EQUAL(s->sent_syncs[who], c->syncs + s->lost_syncs[who] + (c->sync.member != NULL));
+    const struct group_fx_client *c = &s->fx.clients[client];
+    CU_ASSERT_EQUAL(
+        s->sent_joins[client], c->joins + s->lost_joins[client] + (c->join.member != NULL));
+    CU_ASSERT_EQUAL(
+        s->sent_syncs[client], c->syncs + s->lost_syncs[client] + (c->sync.member != NULL));
 }
 
 static void
-check_owner(struct sim *s, const struct gw_client *c)
+check_owner(struct sim *s, const struct group_fx_client *c)
 {
     int slot = c->assignment[0] == 's' ? (int)strtol(c->assignment + 1, NULL, 10) : -1;
     if (slot < 0 || c->generation >= SLOTS)
         return;
     char *owner = s->owners[c->generation][slot];
     if (owner[0] == '\0' || c->instance_id) /* a static member keeps its share under a new id */
-        memcpy(owner, c->id, GW_TEXT);
+        memcpy(owner, c->id, GROUP_FX_TEXT);
     CU_ASSERT_STRING_EQUAL(owner, c->id);
 }
 
 static void
-check_leader(struct sim *s, const struct gw_client *c)
+check_leader(struct sim *s, const struct group_fx_client *c)
 {
     if (c->generation >= SLOTS || c->members[0] == '\0')
         return;
     char *leader = s->leaders[c->generation];
     if (leader[0] == '\0' || c->skips_assignment)
-        memcpy(leader, c->id, GW_TEXT);
+        memcpy(leader, c->id, GROUP_FX_TEXT);
     CU_ASSERT_STRING_EQUAL(leader, c->id);
     CU_ASSERT_STRING_EQUAL(c->leader, c->id);
 }
@@ -134,115 +136,115 @@ check_leader(struct sim *s, const struct gw_client *c)
 static void
 check_all(struct sim *s)
 {
-    const struct group *group = gw_group(&s->w);
-    for (int i = 0; i < GW_CLIENTS; i++)
-        check_answers(s, i);
+    const struct group *group = group_fx_group(&s->fx);
+    for (int i = 0; i < GROUP_FX_CLIENTS; i++)
+        check_responses(s, i);
     if (group) {
         check_group(s, group);
         s->top = group->generation;
     } else {
         s->top = 0;
-        CU_ASSERT_EQUAL(s->w.groups.bytes, 0);
+        CU_ASSERT_EQUAL(s->fx.groups.bytes, 0);
         memset(s->leaders, 0, sizeof s->leaders);
         memset(s->owners, 0, sizeof s->owners);
     }
-    CU_ASSERT(groups_deadline_ms(&s->w.groups) > s->w.now_ms);
+    CU_ASSERT(groups_deadline_ms(&s->fx.groups) > s->fx.now_ms);
 }
 
 /* ---- what happens --------------------------------------------------------------------------- */
 
 static void
-hang_up(struct sim *s, int who)
+disconnect(struct sim *s, int client)
 {
-    struct gw_client *c = &s->w.clients[who];
-    s->lost_joins[who] += c->join.member != NULL;
-    s->lost_syncs[who] += c->sync.member != NULL;
-    group_cancel(&s->w.groups, s->w.now_ms, &c->join);
-    group_cancel(&s->w.groups, s->w.now_ms, &c->sync);
-    group_forget_given(&s->w.groups, s->w.now_ms, &c->given);
+    struct group_fx_client *c = &s->fx.clients[client];
+    s->lost_joins[client] += c->join.member != NULL;
+    s->lost_syncs[client] += c->sync.member != NULL;
+    group_cancel(&s->fx.groups, s->fx.now_ms, &c->join);
+    group_cancel(&s->fx.groups, s->fx.now_ms, &c->sync);
+    group_drop_pending_ids(&s->fx.groups, s->fx.now_ms, &c->pending_ids);
 }
 
 static void
-do_join(struct sim *s, int who)
+do_join(struct sim *s, int client)
 {
     static const char *const protocols[] = {"range", "range,sticky", "sticky,range", "sticky"};
     static const char *const metadata[] = {"m", "m", "n"};
-    struct gw_client *c = &s->w.clients[who];
+    struct group_fx_client *c = &s->fx.clients[client];
     if (c->join.member || c->sync.member)
         return;
     c->metadata = metadata[pick(s, 3)];
-    s->sent_joins[who]++;
-    gw_join(&s->w, who, protocols[pick(s, 4)]);
+    s->sent_joins[client]++;
+    group_fx_join(&s->fx, client, protocols[pick(s, 4)]);
     if (c->error == BUS_ERR_UNKNOWN_MEMBER_ID || c->error == BUS_ERR_FENCED_INSTANCE_ID)
         c->id[0] = '\0';
 }
 
 static void
-do_sync(struct sim *s, int who)
+do_sync(struct sim *s, int client)
 {
-    struct gw_client *c = &s->w.clients[who];
-    char shares[256] = "";
+    struct group_fx_client *c = &s->fx.clients[client];
+    char assignments[256] = "";
     if (c->join.member || c->sync.member)
         return;
-    for (int i = 0; i < GW_CLIENTS; i++) {
-        char own[GW_TEXT + 2];
-        snprintf(own, sizeof own, "%s=", s->w.clients[i].id);
-        size_t n = strlen(shares);
-        if (s->w.clients[i].id[0] && strstr(c->members, own))
-            snprintf(shares + n, sizeof shares - n, "%s%d=s%d", n ? " " : "", i, i);
+    for (int i = 0; i < GROUP_FX_CLIENTS; i++) {
+        char own[GROUP_FX_TEXT + 2];
+        snprintf(own, sizeof own, "%s=", s->fx.clients[i].id);
+        size_t n = strlen(assignments);
+        if (s->fx.clients[i].id[0] && strstr(c->members, own))
+            snprintf(assignments + n, sizeof assignments - n, "%s%d=s%d", n ? " " : "", i, i);
     }
-    s->sent_syncs[who]++;
+    s->sent_syncs[client]++;
     c->assignment[0] = '\0';
-    gw_sync(&s->w, who, shares);
+    group_fx_sync(&s->fx, client, assignments);
 }
 
 static void
-do_leave(struct sim *s, int who)
+do_leave(struct sim *s, int client)
 {
-    struct group_claim claim = gw_claim(&s->w, who);
-    if (pick(s, 4) == 0 && claim.instance_id)
-        claim.member_id = "";
-    group_leave(&s->w.groups, s->w.now_ms, &claim);
+    struct group_member_ref ref = group_fx_member_ref(&s->fx, client);
+    if (pick(s, 4) == 0 && ref.instance_id)
+        ref.member_id = "";
+    group_leave(&s->fx.groups, s->fx.now_ms, &ref);
 }
 
 static void
 do_storage(struct sim *s)
 {
-    static const int outcomes[] = {0, 0, 0, GROUP_SAVED, -BUS_ERR_DISK_FULL};
-    if (s->w.save_count > GW_SAVES / 2 || (s->w.save_count > 0 && pick(s, 2)))
-        gw_saved(&s->w, pick(s, 5) ? 0 : -BUS_ERR_DISK_FULL);
+    static const int results[] = {0, 0, 0, GROUP_SAVED, -BUS_ERR_DISK_FULL};
+    if (s->fx.save_count > GROUP_FX_SAVES / 2 || (s->fx.save_count > 0 && pick(s, 2)))
+        group_fx_saved(&s->fx, pick(s, 5) ? 0 : -BUS_ERR_DISK_FULL);
     else
-        s->w.save_outcome = outcomes[pick(s, 5)];
+        s->fx.save_result = results[pick(s, 5)];
 }
 
 static void
 step(struct sim *s)
 {
-    int who = (int)pick(s, GW_CLIENTS);
-    struct gw_client *c = &s->w.clients[who];
+    int client = (int)pick(s, GROUP_FX_CLIENTS);
+    struct group_fx_client *c = &s->fx.clients[client];
     switch (pick(s, 16)) {
     case 0:
     case 1:
     case 2:
     case 3:
     case 4:
-        do_join(s, who);
+        do_join(s, client);
         return;
     case 5:
     case 6:
     case 7:
     case 8:
-        do_sync(s, who);
+        do_sync(s, client);
         return;
     case 9:
-        hang_up(s, who);
+        disconnect(s, client);
         return;
     case 10: /* the process ends and another one starts */
-        hang_up(s, who);
+        disconnect(s, client);
         c->id[0] = '\0';
         return;
     case 11:
-        do_leave(s, who);
+        do_leave(s, client);
         return;
     case 12:
         c->generation += (int32_t)pick(s, 3) - 1;
@@ -251,20 +253,20 @@ step(struct sim *s)
         do_storage(s);
         return;
     case 14:
-        gw_beat(&s->w, who);
+        group_fx_heartbeat(&s->fx, client);
         return;
     default:
-        gw_pass(&s->w, pick(s, 4) ? pick(s, 3000) : pick(s, 70000));
+        group_fx_advance(&s->fx, pick(s, 4) ? pick(s, 3000) : pick(s, 70000));
         return;
     }
 }
 
 /** What the last step told the clients. */
 static void
-check_news(struct sim *s, const int *joins, const int *syncs)
+check_new_responses(struct sim *s, const int *joins, const int *syncs)
 {
-    for (int i = 0; i < GW_CLIENTS; i++) {
-        struct gw_client *c = &s->w.clients[i];
+    for (int i = 0; i < GROUP_FX_CLIENTS; i++) {
+        struct group_fx_client *c = &s->fx.clients[i];
         if (c->joins > joins[i] && c->error == BUS_ERR_NONE)
             check_leader(s, c);
         if (c->syncs > syncs[i] && c->error == BUS_ERR_NONE && c->joins == joins[i])
@@ -279,33 +281,33 @@ run_seed(uint64_t seed)
     struct sim *s = &sim;
     memset(s, 0, sizeof *s);
     s->random = seed * UINT64_C(0x9e3779b97f4a7c15) + 1;
-    gw_init(&s->w);
+    group_fx_init(&s->fx);
     static const char *const instances[] = {"i0", "i1", "i1", "i2"};
-    for (int i = 0; i < GW_CLIENTS; i++) {
-        struct gw_client *c = &s->w.clients[i];
+    for (int i = 0; i < GROUP_FX_CLIENTS; i++) {
+        struct group_fx_client *c = &s->fx.clients[i];
         c->version = (int)pick(s, 10);
         c->instance_id = i < 4 ? instances[i] : NULL;
         c->session_timeout_ms = 6000 + (int32_t)pick(s, 30000);
         c->rebalance_timeout_ms = (int32_t)pick(s, 60000);
     }
-    s->w.groups.rules.size_max = 3 + pick(s, 10);
-    s->w.groups.rules.initial_delay_ms = pick(s, 2) ? 0 : 3000;
+    s->fx.groups.config.size_max = 3 + pick(s, 10);
+    s->fx.groups.config.initial_delay_ms = pick(s, 2) ? 0 : 3000;
     for (int i = 0; i < STEPS; i++) {
-        int joins[GW_CLIENTS], syncs[GW_CLIENTS];
-        for (int j = 0; j < GW_CLIENTS; j++) {
-            joins[j] = s->w.clients[j].joins;
-            syncs[j] = s->w.clients[j].syncs;
+        int joins[GROUP_FX_CLIENTS], syncs[GROUP_FX_CLIENTS];
+        for (int j = 0; j < GROUP_FX_CLIENTS; j++) {
+            joins[j] = s->fx.clients[j].joins;
+            syncs[j] = s->fx.clients[j].syncs;
         }
         unsigned failures = CU_get_number_of_failures();
         step(s);
-        check_news(s, joins, syncs);
+        check_new_responses(s, joins, syncs);
         check_all(s);
         if (CU_get_number_of_failures() != failures) {
             fprintf(stderr, "seed %" PRIu64 ", step %d\n", seed, i);
             break;
         }
     }
-    gw_fini(&s->w);
+    group_fx_fini(&s->fx);
 }
 
 static void
@@ -317,29 +319,29 @@ test_histories(void)
 
 /* ---- many groups ---------------------------------------------------------------------------- */
 
-static struct gw many;
-static struct group_pending *given[1000];
+static struct group_fixture many;
+static struct group_pending_id *pending_ids[1000];
 
 static void
 test_many_groups(void)
 {
-    gw_init(&many);
-    many.groups.rules.groups_max = 1000;
+    group_fx_init(&many);
+    many.groups.config.groups_max = 1000;
     struct group_protocol range = {"range", {NULL, 0}};
-    struct sim dice = {.random = 7};
+    struct sim rng = {.random = 7};
     for (int i = 0; i < 1000; i++) {
-        char name[GW_TEXT];
+        char name[GROUP_FX_TEXT];
         snprintf(name, sizeof name, "group-%d", i);
         struct group_join join = {.group_id = name,
             .member_id = "",
-            .fresh_id = "fresh",
-            .given = &given[i],
+            .new_id = "fresh",
+            .pending_ids = &pending_ids[i],
             .client_id = "",
             .client_host = "",
             .protocol_type = "consumer",
             .protocols = &range,
             .protocol_count = 1,
-            .session_timeout_ms = 6000 + (int32_t)pick(&dice, 50000),
+            .session_timeout_ms = 6000 + (int32_t)pick(&rng, 50000),
             .needs_known_id = true};
         group_join(&many.groups, many.now_ms, &join, &many.clients[0].join);
     }
@@ -356,7 +358,7 @@ test_many_groups(void)
         last_ms = next_ms;
     }
     CU_ASSERT_EQUAL(groups_deadline_ms(&many.groups), INT64_MAX);
-    gw_fini(&many);
+    group_fx_fini(&many);
 }
 
 static const struct unit_case cases[] = {

@@ -6,320 +6,320 @@
 
 #include <string.h>
 
-static struct gw w;
+static struct group_fixture fx;
 
 /* ---- dynamic members ------------------------------------------------------------------------ */
 
 static void
 test_session(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 2);
-    gw_pass(&w, 9000);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_NONE);
-    gw_pass(&w, 999);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_PREPARING);
-    CU_ASSERT_EQUAL(gw_beat(&w, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
-    gw_pass(&w, 10000);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_EMPTY);
-    CU_ASSERT_EQUAL(gw_group(&w)->generation, 2);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 2);
+    group_fx_advance(&fx, 9000);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_NONE);
+    group_fx_advance(&fx, 999);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
+    group_fx_advance(&fx, 10000);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->generation, 2);
+    group_fx_fini(&fx);
 }
 
 static void
 test_pending_expires(void)
 {
-    gw_init(&w);
-    gw_join(&w, 0, "range");
-    gw_pass(&w, 9999);
-    CU_ASSERT_PTR_NOT_NULL(gw_group(&w));
-    gw_pass(&w, 1);
-    CU_ASSERT_PTR_NULL(gw_group(&w));
-    CU_ASSERT_EQUAL(groups_deadline_ms(&w.groups), INT64_MAX);
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(w.clients[0].error, BUS_ERR_UNKNOWN_MEMBER_ID);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_join(&fx, 0, "range");
+    group_fx_advance(&fx, 9999);
+    CU_ASSERT_PTR_NOT_NULL(group_fx_group(&fx));
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_PTR_NULL(group_fx_group(&fx));
+    CU_ASSERT_EQUAL(groups_deadline_ms(&fx.groups), INT64_MAX);
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_UNKNOWN_MEMBER_ID);
+    group_fx_fini(&fx);
 }
 
 static void
 test_pending_is_waited_for(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 1);
-    gw_join(&w, 1, "range");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_PREPARING);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 2);
-    gw_pass(&w, 10000);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 3);
-    CU_ASSERT_EQUAL(w.clients[0].generation, 2);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 1);
+    group_fx_join(&fx, 1, "range");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
+    group_fx_advance(&fx, 10000);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 3);
+    CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+    group_fx_fini(&fx);
 }
 
 /** Nobody comes back with an id whose connection is gone: the others go on at once. */
 static void
 test_pending_goes_with_connection(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 1);
-    gw_join(&w, 1, "range");
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(w.clients[0].joins, 2);
-    group_forget_given(&w.groups, w.now_ms, &w.clients[1].given);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 3);
-    CU_ASSERT_EQUAL(w.clients[0].generation, 2);
-    gw_join(&w, 1, "range");
-    CU_ASSERT_EQUAL(w.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 1);
+    group_fx_join(&fx, 1, "range");
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
+    group_drop_pending_ids(&fx.groups, fx.now_ms, &fx.clients[1].pending_ids);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 3);
+    CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+    group_fx_join(&fx, 1, "range");
+    CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
+    group_fx_fini(&fx);
     /* With it goes a group that nobody else knows. */
-    gw_init(&w);
-    gw_join(&w, 0, "range");
-    group_forget_given(&w.groups, w.now_ms, &w.clients[0].given);
-    CU_ASSERT_EQUAL(w.groups.count, 0);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_join(&fx, 0, "range");
+    group_drop_pending_ids(&fx.groups, fx.now_ms, &fx.clients[0].pending_ids);
+    CU_ASSERT_EQUAL(fx.groups.count, 0);
+    group_fx_fini(&fx);
 }
 
 /** So nobody fills the memory or the table of groups with ids that he does not need. */
 static void
 test_few_pending_a_connection(void)
 {
-    char first[GW_TEXT], last[GW_TEXT];
-    gw_init(&w);
-    for (int i = 0; i <= GROUP_IDS_GIVEN_MAX; i++) {
-        w.clients[0].id[0] = '\0';
-        gw_join(&w, 0, "range");
-        CU_ASSERT_EQUAL(w.clients[0].error, BUS_ERR_MEMBER_ID_REQUIRED);
-        memcpy(i == 0 ? first : last, w.clients[0].id, GW_TEXT);
+    char first[GROUP_FX_TEXT], last[GROUP_FX_TEXT];
+    group_fx_init(&fx);
+    for (int i = 0; i <= GROUP_PENDING_IDS_MAX; i++) {
+        fx.clients[0].id[0] = '\0';
+        group_fx_join(&fx, 0, "range");
+        CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_MEMBER_ID_REQUIRED);
+        memcpy(i == 0 ? first : last, fx.clients[0].id, GROUP_FX_TEXT);
     }
-    memcpy(w.clients[0].id, first, GW_TEXT);
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(w.clients[0].error, BUS_ERR_UNKNOWN_MEMBER_ID);
-    memcpy(w.clients[0].id, last, GW_TEXT);
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    group_forget_given(&w.groups, w.now_ms, &w.clients[0].given);
-    CU_ASSERT_PTR_NULL(gw_group(&w)->pending);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    memcpy(fx.clients[0].id, first, GROUP_FX_TEXT);
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_UNKNOWN_MEMBER_ID);
+    memcpy(fx.clients[0].id, last, GROUP_FX_TEXT);
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_drop_pending_ids(&fx.groups, fx.now_ms, &fx.clients[0].pending_ids);
+    CU_ASSERT_PTR_NULL(group_fx_group(&fx)->pending);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 static void
-test_patience(void)
+test_rebalance_timeout(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     for (int i = 0; i < 3; i++)
-        w.clients[i].session_timeout_ms = 100000;
-    w.clients[1].rebalance_timeout_ms = 20000;
-    w.clients[0].rebalance_timeout_ms = 10000;
-    w.clients[2].rebalance_timeout_ms = 10000;
-    gw_stable(&w, 3);
-    gw_join(&w, 0, "range");
-    gw_join(&w, 1, "range");
-    gw_pass(&w, 19999);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 2);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 3);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    CU_ASSERT_EQUAL(gw_beat(&w, 2), BUS_ERR_UNKNOWN_MEMBER_ID);
-    gw_fini(&w);
+        fx.clients[i].session_timeout_ms = 100000;
+    fx.clients[1].rebalance_timeout_ms = 20000;
+    fx.clients[0].rebalance_timeout_ms = 10000;
+    fx.clients[2].rebalance_timeout_ms = 10000;
+    group_fx_stable(&fx, 3);
+    group_fx_join(&fx, 0, "range");
+    group_fx_join(&fx, 1, "range");
+    group_fx_advance(&fx, 19999);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 3);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 2), BUS_ERR_UNKNOWN_MEMBER_ID);
+    group_fx_fini(&fx);
 }
 
 static void
-test_waiting_is_living(void)
+test_parked_member_stays(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 2);
-    gw_join(&w, 0, "range");
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 2);
+    group_fx_join(&fx, 0, "range");
     for (int i = 0; i < 6; i++) {
-        gw_pass(&w, 9000);
-        CU_ASSERT_EQUAL(gw_beat(&w, 1), BUS_ERR_REBALANCE_IN_PROGRESS);
+        group_fx_advance(&fx, 9000);
+        CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_REBALANCE_IN_PROGRESS);
     }
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_join(&w, 1, "range");
-    gw_sync(&w, 1, "");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_join(&fx, 1, "range");
+    group_fx_sync(&fx, 1, "");
     for (int i = 0; i < 6; i++) {
-        gw_pass(&w, 9000);
-        CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_NONE);
+        group_fx_advance(&fx, 9000);
+        CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_NONE);
     }
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_fini(&w);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_fini(&fx);
 }
 
 static void
-test_new_member_waits_not_for_ever(void)
+test_new_member_timeout(void)
 {
-    gw_init(&w);
-    w.clients[0].session_timeout_ms = 1800000;
-    w.clients[0].rebalance_timeout_ms = 3600000;
-    gw_stable(&w, 1);
-    gw_enter(&w, 1, "range");
-    gw_pass(&w, GROUP_NEW_MEMBER_MS - 1);
-    CU_ASSERT_EQUAL(w.clients[1].joins, 1);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.clients[1].joins, 2);
-    CU_ASSERT_EQUAL(w.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    fx.clients[0].session_timeout_ms = 1800000;
+    fx.clients[0].rebalance_timeout_ms = 3600000;
+    group_fx_stable(&fx, 1);
+    group_fx_join_with_id(&fx, 1, "range");
+    group_fx_advance(&fx, GROUP_NEW_MEMBER_TIMEOUT_MS - 1);
+    CU_ASSERT_EQUAL(fx.clients[1].joins, 1);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(fx.clients[1].joins, 2);
+    CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 /** Its first connection got lost: on the second one it may wait as long as on the first. */
 static void
 test_new_member_joins_again(void)
 {
-    gw_init(&w);
-    w.clients[0].session_timeout_ms = w.clients[1].session_timeout_ms = 60000;
-    gw_stable(&w, 2);
-    gw_enter(&w, 2, "range");
-    group_cancel(&w.groups, w.now_ms, &w.clients[2].join);
-    gw_join(&w, 2, "range");
-    gw_pass(&w, 30000);
-    CU_ASSERT_PTR_NOT_NULL(w.clients[2].join.member);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 3);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    fx.clients[0].session_timeout_ms = fx.clients[1].session_timeout_ms = 60000;
+    group_fx_stable(&fx, 2);
+    group_fx_join_with_id(&fx, 2, "range");
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[2].join);
+    group_fx_join(&fx, 2, "range");
+    group_fx_advance(&fx, 30000);
+    CU_ASSERT_PTR_NOT_NULL(fx.clients[2].join.member);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 3);
+    group_fx_fini(&fx);
 }
 
 /** It is gone before its return is saved: its session counts from when it was there. */
 static void
-test_gone_while_saved(void)
+test_disconnect_during_save(void)
 {
-    gw_init(&w);
-    w.clients[1].instance_id = "i1";
-    gw_stable(&w, 2);
-    w.save_outcome = 0;
-    w.clients[1].id[0] = '\0';
-    gw_join(&w, 1, "range");
-    group_cancel(&w.groups, w.now_ms, &w.clients[1].join);
-    gw_pass(&w, 5000);
-    gw_beat(&w, 0);
-    gw_saved(&w, 0);
-    gw_pass(&w, 4999);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    fx.clients[1].instance_id = "i1";
+    group_fx_stable(&fx, 2);
+    fx.save_result = 0;
+    fx.clients[1].id[0] = '\0';
+    group_fx_join(&fx, 1, "range");
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[1].join);
+    group_fx_advance(&fx, 5000);
+    group_fx_heartbeat(&fx, 0);
+    group_fx_saved(&fx, 0);
+    group_fx_advance(&fx, 4999);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 static void
 test_no_sync(void)
 {
-    gw_init(&w);
-    gw_enter(&w, 0, "range");
-    gw_enter(&w, 1, "range");
-    gw_pass(&w, 6000);
-    gw_sync(&w, 0, "0=a 1=b");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
+    group_fx_init(&fx);
+    group_fx_join_with_id(&fx, 0, "range");
+    group_fx_join_with_id(&fx, 1, "range");
+    group_fx_advance(&fx, 6000);
+    group_fx_sync(&fx, 0, "0=a 1=b");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
     for (int i = 0; i < 7; i++) {
-        CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-        CU_ASSERT_EQUAL(gw_beat(&w, 1), 0);
-        gw_pass(&w, 8500);
+        CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), 0);
+        CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), 0);
+        group_fx_advance(&fx, 8500);
     }
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-    CU_ASSERT_EQUAL(gw_beat(&w, 1), 0);
-    gw_pass(&w, 500);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_PREPARING);
-    CU_ASSERT_EQUAL(gw_beat(&w, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
-    gw_fini(&w);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), 0);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), 0);
+    group_fx_advance(&fx, 500);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
+    group_fx_fini(&fx);
 }
 
 static void
 test_leader_does_not_sync(void)
 {
-    gw_init(&w);
-    w.clients[0].session_timeout_ms = 1000000;
-    gw_enter(&w, 0, "range");
-    gw_enter(&w, 1, "range");
-    gw_pass(&w, 6000);
-    gw_sync(&w, 1, "");
-    gw_pass(&w, 59999);
-    CU_ASSERT_EQUAL(w.clients[1].syncs, 0);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.clients[1].syncs, 1);
-    CU_ASSERT_EQUAL(w.clients[1].error, BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_join(&w, 1, "range");
-    CU_ASSERT_EQUAL(w.clients[1].generation, 2);
-    CU_ASSERT_STRING_EQUAL(w.clients[1].leader, w.clients[1].id);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    fx.clients[0].session_timeout_ms = 1000000;
+    group_fx_join_with_id(&fx, 0, "range");
+    group_fx_join_with_id(&fx, 1, "range");
+    group_fx_advance(&fx, 6000);
+    group_fx_sync(&fx, 1, "");
+    group_fx_advance(&fx, 59999);
+    CU_ASSERT_EQUAL(fx.clients[1].syncs, 0);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(fx.clients[1].syncs, 1);
+    CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_join(&fx, 1, "range");
+    CU_ASSERT_EQUAL(fx.clients[1].generation, 2);
+    CU_ASSERT_STRING_EQUAL(fx.clients[1].leader, fx.clients[1].id);
+    group_fx_fini(&fx);
 }
 
 /* ---- clients that are gone ------------------------------------------------------------------ */
 
 static void
-test_gone_while_joining(void)
+test_disconnect_during_join(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 2);
-    gw_join(&w, 0, "range");
-    gw_join(&w, 2, "range");
-    gw_join(&w, 2, "range");
-    group_cancel(&w.groups, w.now_ms, &w.clients[2].join);
-    gw_join(&w, 1, "range");
-    gw_pass(&w, 9999);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 2);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(w.clients[0].joins, 3);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 2);
+    group_fx_join(&fx, 0, "range");
+    group_fx_join(&fx, 2, "range");
+    group_fx_join(&fx, 2, "range");
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[2].join);
+    group_fx_join(&fx, 1, "range");
+    group_fx_advance(&fx, 9999);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 2);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(fx.clients[0].joins, 3);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_fini(&fx);
 }
 
 static void
-test_gone_without_id(void)
+test_disconnect_without_id(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 1);
-    w.clients[1].version = 3;
-    gw_join(&w, 1, "range");
-    gw_join(&w, 2, "range");
-    gw_join(&w, 0, "range");
-    group_cancel(&w.groups, w.now_ms, &w.clients[1].join);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_join(&w, 2, "range");
-    CU_ASSERT_EQUAL(w.clients[0].generation, 2);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 1);
+    fx.clients[1].version = 3;
+    group_fx_join(&fx, 1, "range");
+    group_fx_join(&fx, 2, "range");
+    group_fx_join(&fx, 0, "range");
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[1].join);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_join(&fx, 2, "range");
+    CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+    group_fx_fini(&fx);
 }
 
 static void
-test_gone_while_syncing(void)
+test_disconnect_during_sync(void)
 {
-    gw_init(&w);
-    gw_enter(&w, 0, "range");
-    gw_enter(&w, 1, "range");
-    gw_pass(&w, 6000);
-    gw_sync(&w, 1, "");
-    group_cancel(&w.groups, w.now_ms, &w.clients[1].sync);
-    group_cancel(&w.groups, w.now_ms, &w.clients[1].sync);
-    gw_sync(&w, 0, "0=a 1=b");
-    CU_ASSERT_EQUAL(w.clients[0].syncs, 1);
-    CU_ASSERT_EQUAL(w.clients[1].syncs, 0);
-    gw_pass(&w, 9999);
-    gw_beat(&w, 0);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_join_with_id(&fx, 0, "range");
+    group_fx_join_with_id(&fx, 1, "range");
+    group_fx_advance(&fx, 6000);
+    group_fx_sync(&fx, 1, "");
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[1].sync);
+    group_cancel(&fx.groups, fx.now_ms, &fx.clients[1].sync);
+    group_fx_sync(&fx, 0, "0=a 1=b");
+    CU_ASSERT_EQUAL(fx.clients[0].syncs, 1);
+    CU_ASSERT_EQUAL(fx.clients[1].syncs, 0);
+    group_fx_advance(&fx, 9999);
+    group_fx_heartbeat(&fx, 0);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 /** JoinGroup v0 has no rebalance timeout. */
 static void
-test_patience_of_old_clients(void)
+test_rebalance_timeout_v0(void)
 {
-    gw_init(&w);
-    w.clients[0].rebalance_timeout_ms = w.clients[1].rebalance_timeout_ms = -1;
-    gw_enter(&w, 0, "range");
-    gw_pass(&w, 3000);
-    gw_sync(&w, 0, "0=a0");
-    gw_enter(&w, 1, "range");
-    gw_pass(&w, w.clients[0].session_timeout_ms - 1);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
-    gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_UNKNOWN_MEMBER_ID);
-    CU_ASSERT_EQUAL(w.clients[1].generation, 2);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    fx.clients[0].rebalance_timeout_ms = fx.clients[1].rebalance_timeout_ms = -1;
+    group_fx_join_with_id(&fx, 0, "range");
+    group_fx_advance(&fx, 3000);
+    group_fx_sync(&fx, 0, "0=a0");
+    group_fx_join_with_id(&fx, 1, "range");
+    group_fx_advance(&fx, fx.clients[0].session_timeout_ms - 1);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
+    group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_UNKNOWN_MEMBER_ID);
+    CU_ASSERT_EQUAL(fx.clients[1].generation, 2);
+    group_fx_fini(&fx);
 }
 
 /* ---- busd itself had stopped ---------------------------------------------------------------- */
@@ -327,36 +327,36 @@ test_patience_of_old_clients(void)
 static void
 test_stall(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 2);
-    w.now_ms += 3600000;
-    groups_tick(&w.groups, w.now_ms);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    gw_pass(&w, GROUP_PARDON_MS - GROUP_CALL_MS);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-    gw_pass(&w, GROUP_CALL_MS + GROUP_CALL_MS);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 2);
+    fx.now_ms += 3600000;
+    groups_tick(&fx.groups, fx.now_ms);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    group_fx_advance(&fx, GROUP_GRACE_MS - GROUP_PRECHECK_MS);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), 0);
+    group_fx_advance(&fx, GROUP_PRECHECK_MS + GROUP_PRECHECK_MS);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
+    group_fx_fini(&fx);
 }
 
 /** busd stands still until `end_ms` after the end of two sessions. One member's heartbeat waits in
  * the socket, the other member is gone. Returns how late it is dropped. */
 static int64_t
-stand_still(int64_t end_ms)
+stall_until(int64_t end_ms)
 {
-    gw_init(&w);
-    gw_stable(&w, 2);
-    int64_t over_ms = w.now_ms + w.clients[0].session_timeout_ms;
-    w.now_ms = over_ms + end_ms;
-    groups_tick(&w.groups, w.now_ms);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-    while (gw_group(&w)->member_count == 2)
-        gw_pass(&w, 1);
-    CU_ASSERT_EQUAL(gw_beat(&w, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
-    CU_ASSERT_EQUAL(gw_beat(&w, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
-    int64_t late_ms = w.now_ms - over_ms;
-    gw_fini(&w);
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 2);
+    int64_t expiry_ms = fx.now_ms + fx.clients[0].session_timeout_ms;
+    fx.now_ms = expiry_ms + end_ms;
+    groups_tick(&fx.groups, fx.now_ms);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), 0);
+    while (group_fx_group(&fx)->member_count == 2)
+        group_fx_advance(&fx, 1);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), BUS_ERR_REBALANCE_IN_PROGRESS);
+    CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 1), BUS_ERR_UNKNOWN_MEMBER_ID);
+    int64_t late_ms = fx.now_ms - expiry_ms;
+    group_fx_fini(&fx);
     return late_ms;
 }
 
@@ -365,10 +365,10 @@ stand_still(int64_t end_ms)
 static void
 test_short_stall(void)
 {
-    for (int64_t end_ms = -2 * GROUP_CALL_MS; end_ms <= 3000; end_ms += 10) {
-        int64_t late_ms = stand_still(end_ms);
+    for (int64_t end_ms = -2 * GROUP_PRECHECK_MS; end_ms <= 3000; end_ms += 10) {
+        int64_t late_ms = stall_until(end_ms);
         CU_ASSERT(late_ms >= 0);
-        CU_ASSERT(late_ms <= (end_ms < 500 ? 1000 : end_ms + GROUP_PARDON_MS + GROUP_CALL_MS));
+        CU_ASSERT(late_ms <= (end_ms < 500 ? 1000 : end_ms + GROUP_GRACE_MS + GROUP_PRECHECK_MS));
     }
 }
 
@@ -377,13 +377,13 @@ static void
 test_late_stall(void)
 {
     for (int64_t stall_ms = 0; stall_ms <= 1500; stall_ms += 10) {
-        gw_init(&w);
-        gw_stable(&w, 2);
-        gw_pass(&w, w.clients[0].session_timeout_ms - GROUP_CALL_MS);
-        w.now_ms += GROUP_CALL_MS + stall_ms;
-        groups_tick(&w.groups, w.now_ms);
-        CU_ASSERT_EQUAL(gw_beat(&w, 0), 0);
-        gw_fini(&w);
+        group_fx_init(&fx);
+        group_fx_stable(&fx, 2);
+        group_fx_advance(&fx, fx.clients[0].session_timeout_ms - GROUP_PRECHECK_MS);
+        fx.now_ms += GROUP_PRECHECK_MS + stall_ms;
+        groups_tick(&fx.groups, fx.now_ms);
+        CU_ASSERT_EQUAL(group_fx_heartbeat(&fx, 0), 0);
+        group_fx_fini(&fx);
     }
 }
 
@@ -393,189 +393,189 @@ test_late_stall(void)
 static void
 test_empty_is_stored(void)
 {
-    gw_init(&w);
-    gw_stable(&w, 1);
-    w.save_outcome = -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
-    struct group_claim claim = gw_claim(&w, 0);
-    CU_ASSERT_EQUAL(group_leave(&w.groups, w.now_ms, &claim), 0);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_EMPTY);
-    w.save_outcome = 0;
+    group_fx_init(&fx);
+    group_fx_stable(&fx, 1);
+    fx.save_result = -BUS_ERR_COORDINATOR_NOT_AVAILABLE;
+    struct group_member_ref ref = group_fx_member_ref(&fx, 0);
+    CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), 0);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
+    fx.save_result = 0;
     for (int i = 0; i < 2; i++) {
-        CU_ASSERT_EQUAL(w.save_count, 0);
-        gw_pass(&w, 3600000);
-        CU_ASSERT_EQUAL_FATAL(w.save_count, 1);
-        CU_ASSERT_EQUAL(w.saves[0].members, 0);
-        gw_saved(&w, i == 0 ? -BUS_ERR_COORDINATOR_NOT_AVAILABLE : 0);
+        CU_ASSERT_EQUAL(fx.save_count, 0);
+        group_fx_advance(&fx, 3600000);
+        CU_ASSERT_EQUAL_FATAL(fx.save_count, 1);
+        CU_ASSERT_EQUAL(fx.saves[0].members, 0);
+        group_fx_saved(&fx, i == 0 ? -BUS_ERR_COORDINATOR_NOT_AVAILABLE : 0);
     }
-    gw_pass(&w, 3600000);
-    CU_ASSERT_EQUAL(w.save_count, 0);
-    CU_ASSERT_EQUAL(groups_forget(&w.groups, "g"), BUS_ERR_NONE);
-    gw_fini(&w);
+    group_fx_advance(&fx, 3600000);
+    CU_ASSERT_EQUAL(fx.save_count, 0);
+    CU_ASSERT_EQUAL(groups_delete(&fx.groups, "g"), BUS_ERR_NONE);
+    group_fx_fini(&fx);
 }
 
 /* ---- static members ------------------------------------------------------------------------- */
 
 static void
-make_static(int who, const char *instance_id)
+make_static(int client, const char *instance_id)
 {
-    w.clients[who].instance_id = instance_id;
-    w.clients[who].session_timeout_ms = 60000;
+    fx.clients[client].instance_id = instance_id;
+    fx.clients[client].session_timeout_ms = 60000;
 }
 
 /** The process of a static member ends and comes back without its id. */
 static void
-come_back(int who, int version)
+restart_member(int client, int version)
 {
-    w.clients[who].id[0] = '\0';
-    w.clients[who].version = version;
-    gw_join(&w, who, "range");
+    fx.clients[client].id[0] = '\0';
+    fx.clients[client].version = version;
+    group_fx_join(&fx, client, "range");
 }
 
 static void
 test_static_returns(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
     make_static(1, "i1");
-    gw_stable(&w, 2);
-    char old[GW_TEXT];
-    memcpy(old, w.clients[1].id, sizeof old);
-    w.save_outcome = 0;
-    come_back(1, 9);
-    CU_ASSERT_EQUAL(w.clients[1].joins, 1);
-    CU_ASSERT_EQUAL(w.save_count, 1);
-    gw_saved(&w, 0);
-    CU_ASSERT_EQUAL(w.clients[1].joins, 2);
-    CU_ASSERT_EQUAL(w.clients[1].generation, 1);
-    CU_ASSERT_STRING_NOT_EQUAL(w.clients[1].id, old);
-    CU_ASSERT_FALSE(w.clients[1].skips_assignment);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    gw_sync(&w, 1, "");
-    CU_ASSERT_STRING_EQUAL(w.clients[1].assignment, "a1");
-    struct group_claim fenced = {"g", old, "i1", 1};
-    CU_ASSERT_EQUAL(group_heartbeat(&w.groups, w.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
-    CU_ASSERT_EQUAL(group_commit(&w.groups, w.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
-    CU_ASSERT_EQUAL(group_leave(&w.groups, w.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
+    group_fx_stable(&fx, 2);
+    char old[GROUP_FX_TEXT];
+    memcpy(old, fx.clients[1].id, sizeof old);
+    fx.save_result = 0;
+    restart_member(1, 9);
+    CU_ASSERT_EQUAL(fx.clients[1].joins, 1);
+    CU_ASSERT_EQUAL(fx.save_count, 1);
+    group_fx_saved(&fx, 0);
+    CU_ASSERT_EQUAL(fx.clients[1].joins, 2);
+    CU_ASSERT_EQUAL(fx.clients[1].generation, 1);
+    CU_ASSERT_STRING_NOT_EQUAL(fx.clients[1].id, old);
+    CU_ASSERT_FALSE(fx.clients[1].skips_assignment);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    group_fx_sync(&fx, 1, "");
+    CU_ASSERT_STRING_EQUAL(fx.clients[1].assignment, "a1");
+    struct group_member_ref fenced = {"g", old, "i1", 1};
+    CU_ASSERT_EQUAL(group_heartbeat(&fx.groups, fx.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
+    CU_ASSERT_EQUAL(group_check_commit(&fx.groups, fx.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
+    CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &fenced), BUS_ERR_FENCED_INSTANCE_ID);
     fenced.instance_id = "i7";
-    CU_ASSERT_EQUAL(group_heartbeat(&w.groups, w.now_ms, &fenced), BUS_ERR_UNKNOWN_MEMBER_ID);
-    gw_fini(&w);
+    CU_ASSERT_EQUAL(group_heartbeat(&fx.groups, fx.now_ms, &fenced), BUS_ERR_UNKNOWN_MEMBER_ID);
+    group_fx_fini(&fx);
 }
 
 static void
 test_static_leader_returns(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
     make_static(1, "i1");
-    gw_stable(&w, 2);
-    come_back(0, 9);
-    CU_ASSERT_TRUE(w.clients[0].skips_assignment);
-    CU_ASSERT_STRING_EQUAL(w.clients[0].leader, w.clients[0].id);
-    CU_ASSERT_STRING_NOT_EQUAL(w.clients[0].members, "");
-    char before[GW_TEXT];
-    memcpy(before, w.clients[0].id, sizeof before);
-    come_back(0, 8);
-    CU_ASSERT_FALSE(w.clients[0].skips_assignment);
-    CU_ASSERT_STRING_EQUAL(w.clients[0].leader, before);
-    CU_ASSERT_STRING_EQUAL(w.clients[0].members, "");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    gw_fini(&w);
+    group_fx_stable(&fx, 2);
+    restart_member(0, 9);
+    CU_ASSERT_TRUE(fx.clients[0].skips_assignment);
+    CU_ASSERT_STRING_EQUAL(fx.clients[0].leader, fx.clients[0].id);
+    CU_ASSERT_STRING_NOT_EQUAL(fx.clients[0].members, "");
+    char before[GROUP_FX_TEXT];
+    memcpy(before, fx.clients[0].id, sizeof before);
+    restart_member(0, 8);
+    CU_ASSERT_FALSE(fx.clients[0].skips_assignment);
+    CU_ASSERT_STRING_EQUAL(fx.clients[0].leader, before);
+    CU_ASSERT_STRING_EQUAL(fx.clients[0].members, "");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    group_fx_fini(&fx);
 }
 
 static void
 test_static_save_fails(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
-    gw_stable(&w, 1);
-    w.save_outcome = 0;
-    come_back(0, 9);
-    gw_saved(&w, -BUS_ERR_DISK_FULL);
-    CU_ASSERT_EQUAL(w.clients[0].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    w.save_outcome = GROUP_SAVED;
-    come_back(0, 9);
-    CU_ASSERT_EQUAL(w.clients[0].error, 0);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    group_fx_stable(&fx, 1);
+    fx.save_result = 0;
+    restart_member(0, 9);
+    group_fx_saved(&fx, -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(fx.clients[0].error, BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    fx.save_result = GROUP_SAVED;
+    restart_member(0, 9);
+    CU_ASSERT_EQUAL(fx.clients[0].error, 0);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 static void
 test_static_changes_protocol(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
-    gw_join(&w, 0, "range,sticky");
-    gw_pass(&w, 3000);
-    gw_sync(&w, 0, "0=a");
-    w.clients[0].id[0] = '\0';
-    gw_join(&w, 0, "sticky,range");
-    CU_ASSERT_EQUAL(w.clients[0].generation, 2);
-    CU_ASSERT_STRING_EQUAL(w.clients[0].protocol, "sticky");
-    gw_fini(&w);
+    group_fx_join(&fx, 0, "range,sticky");
+    group_fx_advance(&fx, 3000);
+    group_fx_sync(&fx, 0, "0=a");
+    fx.clients[0].id[0] = '\0';
+    group_fx_join(&fx, 0, "sticky,range");
+    CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+    CU_ASSERT_STRING_EQUAL(fx.clients[0].protocol, "sticky");
+    group_fx_fini(&fx);
 }
 
 static void
 test_static_returns_while_completing(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
     make_static(1, "i1");
-    gw_join(&w, 0, "range");
-    gw_join(&w, 1, "range");
-    gw_pass(&w, 6000);
-    gw_sync(&w, 0, "");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_STABLE);
-    gw_join(&w, 0, "range");
-    gw_join(&w, 1, "range");
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_COMPLETING);
-    gw_sync(&w, 1, "");
-    struct gw_client old = w.clients[1];
-    come_back(1, 5);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_PREPARING);
-    CU_ASSERT_EQUAL(w.clients[1].syncs, old.syncs + 1);
-    CU_ASSERT_EQUAL(w.clients[1].error, BUS_ERR_FENCED_INSTANCE_ID);
-    gw_join(&w, 0, "range");
-    CU_ASSERT_EQUAL(w.clients[1].error, 0);
-    CU_ASSERT_EQUAL(w.clients[1].generation, 3);
-    gw_fini(&w);
+    group_fx_join(&fx, 0, "range");
+    group_fx_join(&fx, 1, "range");
+    group_fx_advance(&fx, 6000);
+    group_fx_sync(&fx, 0, "");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_STABLE);
+    group_fx_join(&fx, 0, "range");
+    group_fx_join(&fx, 1, "range");
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_COMPLETING);
+    group_fx_sync(&fx, 1, "");
+    struct group_fx_client old = fx.clients[1];
+    restart_member(1, 5);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+    CU_ASSERT_EQUAL(fx.clients[1].syncs, old.syncs + 1);
+    CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_FENCED_INSTANCE_ID);
+    group_fx_join(&fx, 0, "range");
+    CU_ASSERT_EQUAL(fx.clients[1].error, 0);
+    CU_ASSERT_EQUAL(fx.clients[1].generation, 3);
+    group_fx_fini(&fx);
 }
 
 static void
 test_static_stays_in_a_rebalance(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
     make_static(1, "i1");
-    w.clients[0].rebalance_timeout_ms = w.clients[1].rebalance_timeout_ms = 10000;
-    gw_stable(&w, 2);
-    gw_join(&w, 0, "range");
-    gw_pass(&w, 10000);
-    CU_ASSERT_EQUAL(w.clients[0].generation, 2);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 2);
-    CU_ASSERT_PTR_NOT_NULL(strstr(w.clients[0].members, w.clients[1].id));
-    gw_sync(&w, 0, "");
-    gw_pass(&w, 10000);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, 1);
-    gw_fini(&w);
+    fx.clients[0].rebalance_timeout_ms = fx.clients[1].rebalance_timeout_ms = 10000;
+    group_fx_stable(&fx, 2);
+    group_fx_join(&fx, 0, "range");
+    group_fx_advance(&fx, 10000);
+    CU_ASSERT_EQUAL(fx.clients[0].generation, 2);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 2);
+    CU_ASSERT_PTR_NOT_NULL(strstr(fx.clients[0].members, fx.clients[1].id));
+    group_fx_sync(&fx, 0, "");
+    group_fx_advance(&fx, 10000);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 1);
+    group_fx_fini(&fx);
 }
 
 static void
-test_nobody_rejoins(void)
+test_no_member_rejoins(void)
 {
-    gw_init(&w);
+    group_fx_init(&fx);
     make_static(0, "i0");
     make_static(1, "i1");
-    w.clients[0].rebalance_timeout_ms = w.clients[1].rebalance_timeout_ms = 7000;
-    gw_stable(&w, 2);
-    struct group_claim claim = {"g", "", "i0", 0};
-    CU_ASSERT_EQUAL(group_leave(&w.groups, w.now_ms, &claim), 0);
-    gw_pass(&w, 50000);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_PREPARING);
-    CU_ASSERT_EQUAL(gw_group(&w)->generation, 1);
-    gw_pass(&w, 10000);
-    CU_ASSERT_EQUAL(gw_group(&w)->state, GROUP_EMPTY);
-    gw_fini(&w);
+    fx.clients[0].rebalance_timeout_ms = fx.clients[1].rebalance_timeout_ms = 7000;
+    group_fx_stable(&fx, 2);
+    struct group_member_ref ref = {"g", "", "i0", 0};
+    CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref), 0);
+    group_fx_advance(&fx, 50000);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_PREPARING);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->generation, 1);
+    group_fx_advance(&fx, 10000);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->state, GROUP_EMPTY);
+    group_fx_fini(&fx);
 }
 
 static const struct unit_case cases[] = {
@@ -584,17 +584,17 @@ static const struct unit_case cases[] = {
     {"a rebalance waits for who was given an id", test_pending_is_waited_for},
     {"an id goes with the connection that asked for it", test_pending_goes_with_connection},
     {"a connection has a few ids to come back with, the newest", test_few_pending_a_connection},
-    {"a rebalance waits as long as the most patient member", test_patience},
-    {"and as long as the session of those who do not say", test_patience_of_old_clients},
-    {"who waits for an answer is alive", test_waiting_is_living},
-    {"a new member is told after five minutes", test_new_member_waits_not_for_ever},
+    {"a rebalance waits as long as the most patient member", test_rebalance_timeout},
+    {"and as long as the session of those who do not say", test_rebalance_timeout_v0},
+    {"who waits for an answer is alive", test_parked_member_stays},
+    {"a new member is told after five minutes", test_new_member_timeout},
     {"a new member that joins again waits as long", test_new_member_joins_again},
-    {"a client that died before its return was saved has its session", test_gone_while_saved},
+    {"a client that died before its return was saved has its session", test_disconnect_during_save},
     {"who does not fetch its share is dropped", test_no_sync},
     {"a leader that does not assign is dropped", test_leader_does_not_sync},
-    {"a client that died while joining has its session to return", test_gone_while_joining},
-    {"a client that died before it knew its id is gone", test_gone_without_id},
-    {"a client that died while syncing has its session to return", test_gone_while_syncing},
+    {"a client that died while joining has its session to return", test_disconnect_during_join},
+    {"a client that died before it knew its id is gone", test_disconnect_without_id},
+    {"a client that died while syncing has its session to return", test_disconnect_during_sync},
     {"nobody expires because busd had stopped", test_stall},
     {"nobody expires because busd had stopped for a moment", test_short_stall},
     {"nor because it stopped at the last moment", test_late_stall},
@@ -606,7 +606,7 @@ static const struct unit_case cases[] = {
     {"a static member that returns between join and sync makes a rebalance",
         test_static_returns_while_completing},
     {"an absent static member stays for one generation", test_static_stays_in_a_rebalance},
-    {"a rebalance that nobody joins ends with the sessions", test_nobody_rejoins},
+    {"a rebalance that nobody joins ends with the sessions", test_no_member_rejoins},
     {NULL, NULL},
 };
 

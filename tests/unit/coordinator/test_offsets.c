@@ -21,40 +21,40 @@
 static void
 test_commit(void)
 {
-    ow_set_up();
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 7, "note"), 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 7);
+    offsets_fx_set_up();
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 7);
     struct offsets_position position;
-    CU_ASSERT_TRUE(offsets_find(ow_offsets(), "g", "t", 0, &position));
+    CU_ASSERT_TRUE(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
     CU_ASSERT_STRING_EQUAL(position.metadata, "note");
-    CU_ASSERT_EQUAL(position.commit_ms, ow.wall_ms);
-    ow_commit("g", "t", 0, 6);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 6);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    CU_ASSERT_EQUAL(ow_committed("h", "t", 0), -1);
-    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), "g"), 1);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(position.commit_ms, offsets_fx.wall_ms);
+    offsets_fx_commit("g", "t", 0, 6);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 6);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("h", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), "g"), 1);
+    offsets_fx_tear_down();
 }
 
 static void
-test_forgets_waiter(void)
+test_cancel_wait(void)
 {
-    ow_set_up();
+    offsets_fx_set_up();
     struct offsets_item item = {"t", 0, 5, 9, NULL};
     struct offsets_commit one = {"g", &item, 1, -1};
     struct offsets_job *job;
-    ow_calls = 0;
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &one, &ow_waiter, &job), 0);
-    offsets_forget_waiter(job);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_calls, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
-    ow_tear_down();
+    offsets_fx_calls = 0;
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &one, &offsets_fx_waiter, &job), 0);
+    offsets_cancel_wait(job);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_calls, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
+    offsets_fx_tear_down();
 }
 
 static int
@@ -70,15 +70,15 @@ static void
 test_each(void)
 {
     char text[200] = "";
-    ow_set_up();
-    ow_commit("g", "u", 0, 1);
-    ow_commit("g", "t", 3, 2);
-    ow_commit("g", "t", 1, 3);
-    ow_commit("h", "t", 1, 4);
-    CU_ASSERT_EQUAL(offsets_each(ow_offsets(), "g", list, text), 0);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "u", 0, 1);
+    offsets_fx_commit("g", "t", 3, 2);
+    offsets_fx_commit("g", "t", 1, 3);
+    offsets_fx_commit("h", "t", 1, 4);
+    CU_ASSERT_EQUAL(offsets_each(offsets_fx_offsets(), "g", list, text), 0);
     CU_ASSERT_STRING_EQUAL(text, "t-1=3 t-3=2 u-0=1 ");
-    CU_ASSERT_EQUAL(offsets_each(ow_offsets(), "nobody", list, text), 0);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(offsets_each(offsets_fx_offsets(), "nobody", list, text), 0);
+    offsets_fx_tear_down();
 }
 
 static void
@@ -86,28 +86,29 @@ test_one_batch(void)
 {
     struct buf bytes;
     struct batch_header header;
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    int64_t before = ow_end_of("g");
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    int64_t before = offsets_fx_end_of("g");
     for (int i = 0; i < 50; i++)
-        CU_ASSERT_EQUAL(ow_submit("g", "t", i % 4, i, NULL), 0);
-    ow_told = 99;
-    ow_calls = 0;
-    struct offsets_job *job = ow_offsets()->parts[offsets_partition(ow_offsets(), "g")].jobs;
+        CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", i % 4, i, NULL), 0);
+    offsets_fx_result = 99;
+    offsets_fx_calls = 0;
+    struct offsets_job *job =
+        offsets_fx_offsets()->partitions[offsets_partition_for(offsets_fx_offsets(), "g")].jobs;
     for (; job->next; job = job->next)
         job->waiter.done = NULL;
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_calls, 1);
-    CU_ASSERT_EQUAL(ow_end_of("g"), before + 50);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_calls, 1);
+    CU_ASSERT_EQUAL(offsets_fx_end_of("g"), before + 50);
     buf_init(&bytes);
-    ow_read_log("g", before, &bytes);
+    offsets_fx_read_log("g", before, &bytes);
     CU_ASSERT_EQUAL(batch_header_read(bytes.data, bytes.length, &header), BATCH_OK);
     CU_ASSERT_EQUAL(header.count, 50);
     CU_ASSERT_EQUAL(batch_bytes(&header), bytes.length);
     buf_fini(&bytes);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 49);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 48);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 49);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 48);
+    offsets_fx_tear_down();
 }
 
 /** The only record of the batch at `offset`. */
@@ -118,7 +119,7 @@ one_record(const char *group, int64_t offset, struct buf *bytes, struct record *
     struct batch_iter it;
     struct buf scratch;
     buf_init(&scratch);
-    ow_read_log(group, offset, bytes);
+    offsets_fx_read_log(group, offset, bytes);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(bytes->data, bytes->length, &header), BATCH_OK);
     CU_ASSERT_EQUAL(header.count, 1);
     CU_ASSERT_EQUAL_FATAL(
@@ -135,31 +136,31 @@ test_kafka_records(void)
     static const uint8_t group_key[] = {0, 2, 0, 2, 'g', 'g'};
     struct buf bytes;
     struct record record;
-    ow_set_up();
+    offsets_fx_set_up();
     buf_init(&bytes);
-    CU_ASSERT_EQUAL(ow_submit("gg", "t", 3, 258, "x"), 0);
-    offsets_run(ow_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_submit("gg", "t", 3, 258, "x"), 0);
+    offsets_run(offsets_fx_offsets());
     one_record("gg", 0, &bytes, &record);
     CU_ASSERT_EQUAL(record.key_bytes, sizeof key);
     CU_ASSERT_EQUAL(memcmp(record.key, key, sizeof key), 0);
     CU_ASSERT_EQUAL(record.value_bytes, sizeof value + 8);
     CU_ASSERT_EQUAL(memcmp(record.value, value, sizeof value), 0);
-    CU_ASSERT_EQUAL(bytes_get_i64(record.value + sizeof value), ow.wall_ms);
+    CU_ASSERT_EQUAL(bytes_get_i64(record.value + sizeof value), offsets_fx.wall_ms);
     buf_clear(&bytes);
-    ow_store_group("gg", 1);
+    offsets_fx_store_group("gg", 1);
     one_record("gg", 1, &bytes, &record);
     CU_ASSERT_EQUAL(record.key_bytes, sizeof group_key);
     CU_ASSERT_EQUAL(memcmp(record.key, group_key, sizeof group_key), 0);
     CU_ASSERT_EQUAL(bytes_get_i16(record.value), 3);
     buf_fini(&bytes);
-    ow_tear_down();
+    offsets_fx_tear_down();
 }
 
 static void
 test_partition(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1); /* makes the topic */
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1); /* makes the topic */
     static const struct {
         const char *group;
         int64_t hash; /* by Java */
@@ -168,13 +169,14 @@ test_partition(void)
         {"\xf0\x9f\x98\x80", 1772899}, {"a\xff", 97 * 31 + 0xfffd}};
     for (size_t i = 0; i < sizeof known / sizeof known[0]; i++)
         if (strcmp(known[i].group, "group-1") != 0)
-            CU_ASSERT_EQUAL(offsets_partition(ow_offsets(), known[i].group), known[i].hash % 3);
-    ow_tear_down();
+            CU_ASSERT_EQUAL(
+                offsets_partition_for(offsets_fx_offsets(), known[i].group), known[i].hash % 3);
+    offsets_fx_tear_down();
 }
 
 /** The name of a group that nobody needs. */
 static const char *
-invented(int number)
+unused_group_name(int number)
 {
     static char name[1001];
     memset(name, 'n', sizeof name - 1);
@@ -190,41 +192,43 @@ fill_up(bool at_once)
     static char text[4000];
     memset(text, 'x', sizeof text - 1);
     const struct offsets_item item = {"t", 0, 5, 5, text};
-    int count = 0, rc = 0;
-    while (count < 26 * 26) {
-        const struct offsets_commit commit = {invented(count), &item, 1, -1};
-        rc = offsets_commit(ow_offsets(), &commit, NULL, NULL);
+    int added = 0, rc = 0;
+    while (added < 26 * 26) {
+        const struct offsets_commit commit = {unused_group_name(added), &item, 1, -1};
+        rc = offsets_commit(offsets_fx_offsets(), &commit, NULL, NULL);
         if (rc < 0)
             break;
-        count++;
+        added++;
         if (!at_once)
-            offsets_run(ow_offsets());
+            offsets_run(offsets_fx_offsets());
     }
     CU_ASSERT_EQUAL(rc, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
-    offsets_run(ow_offsets());
-    return count;
+    offsets_run(offsets_fx_offsets());
+    return added;
 }
 
 /** Whoever invents groups does not take the room of everything else. */
 static void
-test_no_room(void)
+test_no_space(void)
 {
-    ow_set_up();
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "metadata.map.bytes", "1048576"), 0);
-    ow_commit("old", "t", 0, 5);
-    int most = fill_up(false);
-    CU_ASSERT(most > 80 && most < 128);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(fill_up(false), most); /* all of them are there, and none is added */
+    offsets_fx_set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "metadata.map.bytes", "1048576"), 0);
+    offsets_fx_commit("old", "t", 0, 5);
+    int count = fill_up(false);
+    CU_ASSERT(count > 80 && count < 128);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(fill_up(false), count); /* all of them are there, and none is added */
     /* Those who have an offset go on, and what is deleted makes room. */
-    ow_commit("old", "t", 0, 6);
-    for (int i = 0; i < most; i++) {
-        CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), invented(i), NULL, NULL), 0);
-        offsets_run(ow_offsets());
+    offsets_fx_commit("old", "t", 0, 6);
+    for (int i = 0; i < count; i++) {
+        CU_ASSERT_EQUAL(
+            offsets_delete_group(offsets_fx_offsets(), unused_group_name(i), NULL, NULL), 0);
+        offsets_run(offsets_fx_offsets());
     }
     /* Those that are under way count as well. */
-    CU_ASSERT_EQUAL(fill_up(true), most);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(fill_up(true), count);
+    offsets_fx_tear_down();
 }
 
 static void
@@ -239,29 +243,29 @@ test_too_large(void)
     text[2999] = '\0';
     for (int i = 0; i < MANY; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
-    ow_set_up();
+    offsets_fx_set_up();
     struct offsets_commit large = {"g", items, MANY, -1};
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL),
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL),
         -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
     large.count = 348; /* too large only with what a record has around its texts */
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     large.count = 300;
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 296);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 296);
     large.count = 0;
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
-    CU_ASSERT_EQUAL(ow_told, 99);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    ow_tear_down();
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
+    CU_ASSERT_EQUAL(offsets_fx_result, 99);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    offsets_fx_tear_down();
     free(items);
     free(text);
 }
@@ -275,12 +279,12 @@ test_nul_is_one_byte(void)
         at = mempcpy(at, WIRE_NUL, sizeof WIRE_NUL - 1);
     for (int i = 0; i < 200; i++)
         items[i] = (struct offsets_item){"t", i % 4, 5, i, text};
-    ow_set_up();
+    offsets_fx_set_up();
     struct offsets_commit large = {"g", items, 200, -1};
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, NULL, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 3), 199);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 3), 199);
+    offsets_fx_tear_down();
 }
 
 /* ---- removals ------------------------------------------------------------------------------- */
@@ -288,21 +292,21 @@ test_nul_is_one_byte(void)
 static void
 test_delete(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_commit("g", "t", 1, 2);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("g", "t", 1, 2);
     struct offsets_item items[] = {{.topic = "t", .partition = 1}, {.topic = "u", .partition = 7}};
-    struct offsets_commit wanted = {"g", items, 2, -1};
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_delete(ow_offsets(), &wanted, &ow_waiter, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    ow_tear_down();
+    struct offsets_commit request = {"g", items, 2, -1};
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &request, &offsets_fx_waiter, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    offsets_fx_tear_down();
 }
 
 enum { LONG_NAME_BYTES = 32000, LONG_NAME_OFFSETS = 40 };
@@ -313,10 +317,10 @@ commit_under_a_long_name(struct offsets_item items[LONG_NAME_OFFSETS])
 {
     static char name[LONG_NAME_BYTES + 1];
     memset(name, 'g', LONG_NAME_BYTES);
-    world_topic(&ow, "wide", LONG_NAME_OFFSETS, NULL);
+    api_fixture_create_topic(&offsets_fx, "wide", LONG_NAME_OFFSETS, NULL);
     for (int32_t i = 0; i < LONG_NAME_OFFSETS; i++) {
         items[i] = (struct offsets_item){"wide", i, 5, 1, NULL};
-        ow_commit(name, "wide", i, 1);
+        offsets_fx_commit(name, "wide", i, 1);
     }
     return name;
 }
@@ -326,30 +330,30 @@ test_long_name(void)
 {
     struct offsets_item items[LONG_NAME_OFFSETS];
     for (int expires = 0; expires < 2; expires++) {
-        ow_set_up();
+        offsets_fx_set_up();
         const char *name = commit_under_a_long_name(items);
         struct offsets_commit all = {name, items, LONG_NAME_OFFSETS, -1};
-        CU_ASSERT_EQUAL(
-            offsets_delete(ow_offsets(), &all, NULL, NULL), -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+        CU_ASSERT_EQUAL(offsets_delete(offsets_fx_offsets(), &all, NULL, NULL),
+            -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
         if (expires)
-            ow_pass(INT64_C(8) * 86400000);
+            offsets_fx_advance(INT64_C(8) * 86400000);
         else
-            CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, NULL, NULL), 0);
-        ow_pass(0);
-        CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
-        ow_tear_down();
+            CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, NULL, NULL), 0);
+        offsets_fx_advance(0);
+        CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), name));
+        offsets_fx_tear_down();
     }
 }
 
 static void
 limit_batches(const char *bytes)
 {
-    struct command_setting small = {"max.message.bytes", bytes, SETTING_OP_SET};
-    struct command alter = {.type = COMMAND_TOPIC_ALTER,
-        .id = world_id(&ow, OFFSETS_TOPIC),
+    struct setting_change small = {"max.message.bytes", bytes, SETTING_OP_SET};
+    struct metadata_record alter = {.type = METADATA_TOPIC_ALTER,
+        .id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC),
         .settings = &small,
         .setting_count = 1};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&ow.controller, &alter), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&offsets_fx.controller, &alter), 0);
 }
 
 /* Its last batch would fit, those before it do not. */
@@ -357,118 +361,118 @@ static void
 test_delete_group_fails_early(void)
 {
     struct offsets_item items[LONG_NAME_OFFSETS];
-    ow_set_up();
+    offsets_fx_set_up();
     const char *name = commit_under_a_long_name(items);
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
     limit_batches("400000");
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
-    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), name), LONG_NAME_OFFSETS);
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), name, &ow_waiter, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), name));
-    ow_tear_down();
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
+    CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), name), LONG_NAME_OFFSETS);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), name, &offsets_fx_waiter, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), name));
+    offsets_fx_tear_down();
 }
 
 static void
 test_delete_group(void)
 {
-    ow_set_up();
-    ow_store_group("g", 0);
+    offsets_fx_set_up();
+    offsets_fx_store_group("g", 0);
     for (int i = 0; i < 4; i++)
-        ow_commit("g", "t", i, i);
-    ow_commit("h", "t", 0, 5);
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), "g", &ow_waiter, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
-    CU_ASSERT_TRUE(offsets_known(ow_offsets(), "h"));
-    ow_lose_lmdb();
-    world_restart(&ow);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
-    CU_ASSERT_EQUAL(ow_committed("h", "t", 0), 5);
-    ow_tear_down();
+        offsets_fx_commit("g", "t", i, i);
+    offsets_fx_commit("h", "t", 0, 5);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", &offsets_fx_waiter, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+    CU_ASSERT_TRUE(offsets_has_group(offsets_fx_offsets(), "h"));
+    offsets_fx_lose_lmdb();
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+    CU_ASSERT_EQUAL(offsets_fx_committed("h", "t", 0), 5);
+    offsets_fx_tear_down();
 }
 
 /** What was asked for before the group was deleted goes with it. */
 static void
 test_delete_group_with_commits(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 2, NULL), 0);
-    CU_ASSERT_EQUAL(offsets_delete_group(ow_offsets(), "g", NULL, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
-    ow_tear_down();
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, NULL), 0);
+    CU_ASSERT_EQUAL(offsets_delete_group(offsets_fx_offsets(), "g", NULL, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+    offsets_fx_tear_down();
 }
 
 static void
 test_topic_deleted(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_commit("g", "u", 0, 2);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 3, NULL), 0); /* still on its way */
-    ow_delete_topic("t");
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    world_topic(&ow, "t", 4, NULL);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
-    ow_commit("g", "t", 0, 9);
-    ow_lose_lmdb();
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
-    ow_tear_down();
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("g", "u", 0, 2);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 3, NULL), 0); /* still on its way */
+    offsets_fx_delete_topic("t");
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "u", 0), 2);
+    offsets_fx_commit("g", "t", 0, 9);
+    offsets_fx_lose_lmdb();
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "u", 0), 2);
+    offsets_fx_tear_down();
 }
 
 /** The topic goes while busd is away from its offsets: as after a crash in between. */
 static void
 test_topic_deleted_unseen(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_commit("g", "u", 0, 2);
-    ow_freeze_lmdb();
-    ow_commit("g", "t", 1, 3);
-    ow_offsets()->listening = false;
-    ow_delete_topic("t");
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(offsets_count(ow_offsets(), "g"), 1);
-    world_topic(&ow, "t", 4, NULL);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    ow_lose_lmdb();
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "u", 0), 2);
-    ow_tear_down();
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("g", "u", 0, 2);
+    offsets_fx_freeze_lmdb();
+    offsets_fx_commit("g", "t", 1, 3);
+    offsets_fx_offsets()->listening = false;
+    offsets_fx_delete_topic("t");
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_count(offsets_fx_offsets(), "g"), 1);
+    api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    offsets_fx_lose_lmdb();
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "u", 0), 2);
+    offsets_fx_tear_down();
 }
 
 static void
 test_own_topic_deleted(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 1, NULL), 0);
-    ow_delete_topic(OFFSETS_TOPIC);
-    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    CU_ASSERT_FALSE(offsets_known(ow_offsets(), "g"));
-    ow_commit("g", "t", 1, 4);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 4);
-    ow_tear_down();
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 1, NULL), 0);
+    offsets_fx_delete_topic(OFFSETS_TOPIC);
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_FALSE(offsets_has_group(offsets_fx_offsets(), "g"));
+    offsets_fx_commit("g", "t", 1, 4);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 4);
+    offsets_fx_tear_down();
 }
 
 /* ---- trouble -------------------------------------------------------------------------------- */
@@ -476,43 +480,45 @@ test_own_topic_deleted(void)
 static void
 test_no_topic(void)
 {
-    ow_set_up();
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "partitions.max", "8"), 0);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 1, NULL), -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    offsets_fx_set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "partitions.max", "8"), 0);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 1, NULL), -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "partitions.max"));
-    ow_tear_down();
+    offsets_fx_tear_down();
 }
 
 static void
 test_lock_held(void)
 {
-    struct world_holder holder;
-    world_lock_timeout_ms = 60000;
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
+    struct lock_holder holder;
+    api_fixture_lock_timeout_ms = 60000;
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
     struct log_attachment attachment;
-    CU_ASSERT_EQUAL_FATAL(log_attach(ow_log_of("g", &index), LOG_ACCESS_WRITE, &attachment), 0);
+    CU_ASSERT_EQUAL_FATAL(
+        log_attach(offsets_fx_log_of("g", &index), LOG_ACCESS_WRITE, &attachment), 0);
     struct shm_control *control =
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, attachment.control, 0);
     CU_ASSERT_PTR_NOT_EQUAL_FATAL(control, MAP_FAILED);
-    world_hold(&holder, control);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 2, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 99);
-    CU_ASSERT_TRUE(offsets_deadline_ms(ow_offsets()) <= ow.mono_ms + LOG_RETRY_MS);
-    ow_pass(5000);
-    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 3, NULL), 0);
-    offsets_run(ow_offsets());
-    world_release(&holder);
-    ow_pass(LOG_RETRY_MS);
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 3);
+    lock_holder_start(&holder, control);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 2, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 99);
+    CU_ASSERT_TRUE(offsets_deadline_ms(offsets_fx_offsets()) <= offsets_fx.mono_ms + LOG_RETRY_MS);
+    offsets_fx_advance(5000);
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 3, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    lock_holder_release(&holder);
+    offsets_fx_advance(LOG_RETRY_MS);
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 3);
     munmap(control, 4096);
     log_attachment_close(&attachment);
-    ow_tear_down();
-    world_lock_timeout_ms = 100;
+    offsets_fx_tear_down();
+    api_fixture_lock_timeout_ms = 100;
 }
 
 /** A commit larger than what is left of the room in the log; the next one has to wait for more. */
@@ -532,23 +538,23 @@ test_offline(void)
     static char text[2500];
     memset(text, 'x', sizeof text - 1);
     struct offsets_commit large = {"g", items, fill_items(items, 300, text), -1};
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
-    struct log *log = ow_log_of("g", &index);
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, NULL, NULL), 0);
-    ow_told = 99;
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &large, &ow_waiter, NULL), 0);
-    pthread_mutex_lock(&log->service); /* as the keeper has it at times */
+    struct log *log = offsets_fx_log_of("g", &index);
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
+    offsets_fx_result = 99;
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
+    pthread_mutex_lock(&log->maintenance_lock); /* as the keeper has it at times */
     fixture_disk.flush_fails = true;
-    offsets_run(ow_offsets());
+    offsets_run(offsets_fx_offsets());
     fixture_disk.flush_fails = false;
-    pthread_mutex_unlock(&log->service);
-    CU_ASSERT_TRUE(ow_offsets()->parts[index].failed);
-    ow_pass(5001);
-    CU_ASSERT_EQUAL(ow_told, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
-    CU_ASSERT_TRUE(offsets_deadline_ms(ow_offsets()) > ow.mono_ms);
-    ow_tear_down();
+    pthread_mutex_unlock(&log->maintenance_lock);
+    CU_ASSERT_TRUE(offsets_fx_offsets()->partitions[index].failed);
+    offsets_fx_advance(5001);
+    CU_ASSERT_EQUAL(offsets_fx_result, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
+    CU_ASSERT_TRUE(offsets_deadline_ms(offsets_fx_offsets()) > offsets_fx.mono_ms);
+    offsets_fx_tear_down();
 }
 
 /** Each commit fits, all of a turn together do not. */
@@ -557,75 +563,75 @@ test_small_batches(void)
 {
     static char text[700];
     memset(text, 'x', sizeof text - 1);
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
     limit_batches("1000");
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 1, 2, text), 0);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 2, text), 0);
     struct offsets_item item = {"t", 2, 5, 3, text};
     struct offsets_commit other = {"g", &item, 1, -1};
-    CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &other, NULL, NULL), 0);
-    offsets_run(ow_offsets());
-    CU_ASSERT_EQUAL(ow_told, 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 2);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 2), 3);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &other, NULL, NULL), 0);
+    offsets_run(offsets_fx_offsets());
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 2), 3);
+    offsets_fx_tear_down();
 }
 
 static void
-test_strange_records(void)
+test_invalid_records(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
     uint8_t key[] = {0, 1, 0, 1, 'g', 0, 1, 't', 0, 0, 0, 0};
     uint8_t value[] = {0, 3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7};
     for (int version = -1; version < 20; version++)
         for (int32_t n = 0; n <= (int32_t)sizeof key; n++) {
             bytes_put_i16(key, (int16_t)version);
-            struct offsets_raw raw = {key, value, n, (int32_t)sizeof value};
+            struct offsets_raw_record raw = {key, value, n, (int32_t)sizeof value};
             if (n < (int32_t)sizeof key || version > 1 || version < 0)
-                CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
+                CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
         }
     bytes_put_i16(key, 1);
     for (int32_t n = 0; n < (int32_t)sizeof value; n++) {
-        struct offsets_raw raw = {key, value, sizeof key, n};
-        CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
+        struct offsets_raw_record raw = {key, value, sizeof key, n};
+        CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
     }
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 1);
-    struct offsets_raw raw = {key, value, sizeof key, sizeof value};
-    CU_ASSERT_EQUAL(offsets_apply(ow_offsets(), &raw), 0);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 9);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
+    struct offsets_raw_record raw = {key, value, sizeof key, sizeof value};
+    CU_ASSERT_EQUAL(offsets_apply(offsets_fx_offsets(), &raw), 0);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 9);
+    offsets_fx_tear_down();
 }
 
 static void
-test_nobody_else(void)
+test_topic_is_protected(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
     struct attach_partition_request attach = {
         .topic_name = OFFSETS_TOPIC, .access = 2, .layout_version = SHM_LAYOUT_VERSION};
     const struct attach_partition_response *attached =
-        world_call(&ow, 0, API_ATTACH_PARTITION, 0, &attach);
+        api_fixture_call(&offsets_fx, 0, API_ATTACH_PARTITION, 0, &attach);
     CU_ASSERT_EQUAL(attached->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
     struct create_partitions_request_topic more = {
         .name = OFFSETS_TOPIC, .count = 9, .assignments_count = -1};
     struct create_partitions_request grow = {&more, 1, 1000, false};
     const struct create_partitions_response *grown =
-        world_call(&ow, 2, API_CREATE_PARTITIONS, 2, &grow);
+        api_fixture_call(&offsets_fx, 2, API_CREATE_PARTITIONS, 2, &grow);
     CU_ASSERT_EQUAL(grown->results[0].error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);
-    ow_tear_down();
+    offsets_fx_tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"a commit is in force when it is safe", test_commit},
-    {"whoever waits may go away", test_forgets_waiter},
+    {"whoever waits may go away", test_cancel_wait},
     {"offsets are listed in order", test_each},
     {"commits of a turn are one batch", test_one_batch},
     {"records are Kafka's", test_kafka_records},
     {"groups are spread as Kafka does", test_partition},
     {"a commit has to fit into a batch", test_too_large},
     {"where a NUL takes one byte", test_nul_is_one_byte},
-    {"invented groups leave room for others", test_no_room},
+    {"invented groups leave room for others", test_no_space},
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
     {"whatever their names take, and they expire", test_long_name},
@@ -638,8 +644,8 @@ static const struct unit_case cases[] = {
     {"a held lock delays, and does not block", test_lock_held},
     {"the disk fails while a commit waits for room", test_offline},
     {"commits that fit one by one", test_small_batches},
-    {"nobody else writes to the topic, or changes it", test_nobody_else},
-    {"strange records are passed over", test_strange_records},
+    {"nobody else writes to the topic, or changes it", test_topic_is_protected},
+    {"strange records are passed over", test_invalid_records},
     {NULL, NULL},
 };
 

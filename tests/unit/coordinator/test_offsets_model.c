@@ -25,9 +25,10 @@ compare(const struct model *model)
             for (int p = 0; p < PARTITIONS; p++) {
                 int64_t want = model->offset[g][t][p];
                 known = known || want >= 0;
-                CU_ASSERT_EQUAL_FATAL(ow_committed(group_names[g], topic_names[t], p), want);
+                CU_ASSERT_EQUAL_FATAL(
+                    offsets_fx_committed(group_names[g], topic_names[t], p), want);
             }
-        CU_ASSERT_EQUAL_FATAL(offsets_known(ow_offsets(), group_names[g]), known);
+        CU_ASSERT_EQUAL_FATAL(offsets_has_group(offsets_fx_offsets(), group_names[g]), known);
     }
 }
 
@@ -51,7 +52,7 @@ model_commit(struct model *model, int64_t offset)
         model->offset[g][t][p] = offset + i;
     }
     struct offsets_commit one = {group_names[g], items, (size_t)count, -1};
-    CU_ASSERT_EQUAL_FATAL(offsets_commit(ow_offsets(), &one, NULL, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(offsets_commit(offsets_fx_offsets(), &one, NULL, NULL), 0);
 }
 
 static void
@@ -60,7 +61,7 @@ model_remove(struct model *model)
     int g = pick(GROUPS), t = pick(TOPICS), p = pick(PARTITIONS);
     struct offsets_item item = {.topic = topic_names[t], .partition = p};
     struct offsets_commit one = {group_names[g], &item, 1, -1};
-    CU_ASSERT_EQUAL_FATAL(offsets_delete(ow_offsets(), &one, NULL, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(offsets_delete(offsets_fx_offsets(), &one, NULL, NULL), 0);
     model->offset[g][t][p] = -1;
 }
 
@@ -68,8 +69,8 @@ static void
 model_delete_topic(struct model *model)
 {
     int t = pick(TOPICS);
-    ow_delete_topic(topic_names[t]);
-    world_topic(&ow, topic_names[t], 4, NULL);
+    offsets_fx_delete_topic(topic_names[t]);
+    api_fixture_create_topic(&offsets_fx, topic_names[t], 4, NULL);
     for (int g = 0; g < GROUPS; g++)
         for (int p = 0; p < PARTITIONS; p++)
             model->offset[g][t][p] = -1;
@@ -79,13 +80,15 @@ static void
 model_group(struct model *model)
 {
     int g = pick(GROUPS);
-    offsets_run(ow_offsets()); /* what is on its way is not seen by a removal of the group */
+    offsets_run(
+        offsets_fx_offsets()); /* what is on its way is not seen by a removal of the group */
     if (pick(2)) {
-        ow_store_group(group_names[g], pick(2));
+        offsets_fx_store_group(group_names[g], pick(2));
         model->metadata[g] = true;
         return;
     }
-    CU_ASSERT_EQUAL_FATAL(offsets_delete_group(ow_offsets(), group_names[g], NULL, NULL), 0);
+    CU_ASSERT_EQUAL_FATAL(
+        offsets_delete_group(offsets_fx_offsets(), group_names[g], NULL, NULL), 0);
     model->metadata[g] = false;
     memset(model->offset[g], -1, sizeof model->offset[g]);
 }
@@ -95,12 +98,12 @@ model_restart(void)
 {
     int how = pick(4);
     if (how == 1)
-        ow_freeze_lmdb();
+        offsets_fx_freeze_lmdb();
     if (how == 2)
-        ow_lose_lmdb();
+        offsets_fx_lose_lmdb();
     if (how == 3)
-        ow_offsets()->saving.broken = true;
-    world_restart(&ow);
+        offsets_fx_offsets()->snapshot.broken = true;
+    api_fixture_restart(&offsets_fx);
 }
 
 static void
@@ -111,7 +114,7 @@ test_model(void)
         random_state = seed;
         memset(&model, -1, sizeof model);
         memset(model.metadata, 0, sizeof model.metadata);
-        ow_set_up();
+        offsets_fx_set_up();
         for (int step = 0; step < 150; step++) {
             int what = pick(20);
             if (what < 10)
@@ -125,16 +128,16 @@ test_model(void)
             else if (what == 16)
                 model_restart();
             else
-                ow_pass(pick(3) * 600);
+                offsets_fx_advance(pick(3) * 600);
             if (pick(3) == 0) {
-                offsets_run(ow_offsets());
+                offsets_run(offsets_fx_offsets());
                 compare(&model);
             }
         }
-        ow_lose_lmdb();
-        world_restart(&ow);
+        offsets_fx_lose_lmdb();
+        api_fixture_restart(&offsets_fx);
         compare(&model);
-        ow_tear_down();
+        offsets_fx_tear_down();
     }
 }
 

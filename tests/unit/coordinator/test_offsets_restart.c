@@ -13,38 +13,38 @@
 static void
 test_restart(void)
 {
-    ow_set_up();
-    ow_store_group("g", 1);
-    CU_ASSERT_EQUAL(ow_submit("g", "t", 0, 7, "note"), 0);
-    world_restart(&ow); /* the end waits for what is on its way */
-    CU_ASSERT_EQUAL(ow_told, 0);
+    offsets_fx_set_up();
+    offsets_fx_store_group("g", 1);
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
+    api_fixture_restart(&offsets_fx); /* the end waits for what is on its way */
+    CU_ASSERT_EQUAL(offsets_fx_result, 0);
     struct offsets_position position;
-    CU_ASSERT_TRUE_FATAL(offsets_find(ow_offsets(), "g", "t", 0, &position));
+    CU_ASSERT_TRUE_FATAL(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
     CU_ASSERT_EQUAL(position.offset, 7);
     CU_ASSERT_STRING_EQUAL(position.metadata, "note");
-    ow_commit("g", "t", 1, 8);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 7);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 8);
-    ow_tear_down();
+    offsets_fx_commit("g", "t", 1, 8);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 7);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 8);
+    offsets_fx_tear_down();
 }
 
 static void
-test_lmdb_behind(void)
+test_snapshot_lags(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_commit("h", "t", 0, 2);
-    ow_freeze_lmdb();
-    ow_commit("g", "t", 0, 3);
-    ow_commit("g", "t", 2, 4);
-    ow_commit("i", "u", 0, 5);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 3);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 2), 4);
-    CU_ASSERT_EQUAL(ow_committed("h", "t", 0), 2);
-    CU_ASSERT_EQUAL(ow_committed("i", "u", 0), 5);
-    ow_tear_down();
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("h", "t", 0, 2);
+    offsets_fx_freeze_lmdb();
+    offsets_fx_commit("g", "t", 0, 3);
+    offsets_fx_commit("g", "t", 2, 4);
+    offsets_fx_commit("i", "u", 0, 5);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 3);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 2), 4);
+    CU_ASSERT_EQUAL(offsets_fx_committed("h", "t", 0), 2);
+    CU_ASSERT_EQUAL(offsets_fx_committed("i", "u", 0), 5);
+    offsets_fx_tear_down();
 }
 
 static int
@@ -61,16 +61,16 @@ count_groups(void *context, const char *group, const struct group_metadata_value
     return 0;
 }
 
-static struct meta_row entry;
+static struct metastore_entry entry;
 static uint8_t entry_key[32];
 
 static int
-find_entry(void *context, const struct meta_row *row)
+find_entry(void *context, const struct metastore_entry *stored)
 {
     (void)context;
-    if (*(const char *)row->key == '4' && row->key_bytes <= sizeof entry_key) {
-        memcpy(entry_key, row->key, row->key_bytes);
-        entry = (struct meta_row){.key = entry_key, .key_bytes = row->key_bytes};
+    if (*(const char *)stored->key == '4' && stored->key_bytes <= sizeof entry_key) {
+        memcpy(entry_key, stored->key, stored->key_bytes);
+        entry = (struct metastore_entry){.key = entry_key, .key_bytes = stored->key_bytes};
     }
     return 0;
 }
@@ -79,18 +79,19 @@ find_entry(void *context, const struct meta_row *row)
 static void
 test_topic_is_not_read_again(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_freeze_lmdb();
-    entry = (struct meta_row){0};
-    CU_ASSERT_EQUAL(meta_table_each(ow.meta, META_OFFSETS, find_entry, NULL), 0);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_freeze_lmdb();
+    entry = (struct metastore_entry){0};
+    CU_ASSERT_EQUAL(
+        metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, find_entry, NULL), 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(entry.key);
-    CU_ASSERT_EQUAL(meta_table_save(ow.meta, META_OFFSETS, &entry, 1), 0);
-    ow_commit("g", "t", 1, 2); /* and only this one is read */
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), -1);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 1), 2);
-    ow_tear_down();
+    CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &entry, 1), 0);
+    offsets_fx_commit("g", "t", 1, 2); /* and only this one is read */
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
+    offsets_fx_tear_down();
 }
 
 enum { WIDE = 1000, MANY_GROUPS = 20 };
@@ -106,18 +107,18 @@ commit_many(int64_t offset)
         for (int32_t i = 0; i < WIDE; i++)
             items[i] = (struct offsets_item){"wide", i, 5, offset, NULL};
         struct offsets_commit commit = {name, items, WIDE, -1};
-        ow_told = 99;
-        CU_ASSERT_EQUAL(offsets_commit(ow_offsets(), &commit, &ow_waiter, NULL), 0);
-        while (ow_told == 99)
-            offsets_run(ow_offsets());
+        offsets_fx_result = 99;
+        CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &commit, &offsets_fx_waiter, NULL), 0);
+        while (offsets_fx_result == 99)
+            offsets_run(offsets_fx_offsets());
     }
 }
 
 static int
-add_applied(void *context, const struct meta_row *row)
+add_applied(void *context, const struct metastore_entry *stored)
 {
-    if (*(const char *)row->key == '1')
-        *(int64_t *)context += bytes_get_i64((const uint8_t *)row->value + 16);
+    if (*(const char *)stored->key == '1')
+        *(int64_t *)context += bytes_get_i64((const uint8_t *)stored->value + 16);
     return 0;
 }
 
@@ -125,94 +126,97 @@ add_applied(void *context, const struct meta_row *row)
 static void
 test_commits_never_end(void)
 {
-    const int64_t turns = 10, each = MANY_GROUPS * WIDE;
+    const int64_t rounds = 10, each = MANY_GROUPS * WIDE;
     int64_t applied = 0;
-    ow_set_up();
-    world_topic(&ow, "wide", WIDE, NULL);
-    for (int64_t turn = 1; turn <= turns; turn++) {
-        commit_many(turn);
-        ow_pass(1000);
+    offsets_fx_set_up();
+    api_fixture_create_topic(&offsets_fx, "wide", WIDE, NULL);
+    for (int64_t round = 1; round <= rounds; round++) {
+        commit_many(round);
+        offsets_fx_advance(1000);
     }
-    ow_offsets()->saving.broken = true;
-    CU_ASSERT_EQUAL(meta_table_each(ow.meta, META_OFFSETS, add_applied, &applied), 0);
-    CU_ASSERT(applied >= (turns - 1) * each);
-    world_restart(&ow);
+    offsets_fx_offsets()->snapshot.broken = true;
+    CU_ASSERT_EQUAL(
+        metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, add_applied, &applied), 0);
+    CU_ASSERT(applied >= (rounds - 1) * each);
+    api_fixture_restart(&offsets_fx);
     for (int g = 0; g < MANY_GROUPS; g++) {
         char name[16];
         snprintf(name, sizeof name, "g%d", g);
         for (int32_t i = 0; i < WIDE; i++)
-            CU_ASSERT_EQUAL(ow_committed(name, "wide", i), turns);
+            CU_ASSERT_EQUAL(offsets_fx_committed(name, "wide", i), rounds);
     }
-    ow_tear_down();
+    offsets_fx_tear_down();
 }
 
 /* Whatever other topics do. */
 static void
 test_on_disk(void)
 {
-    ow_set_up();
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&ow.fixed, "log.storage.type", "memory"), 0);
-    world_restart(&ow);
-    ow_commit("g", "t", 0, 1);
+    offsets_fx_set_up();
+    CU_ASSERT_EQUAL_FATAL(
+        settings_set_named(&offsets_fx.static_settings, "log.storage.type", "memory"), 0);
+    api_fixture_restart(&offsets_fx);
+    offsets_fx_commit("g", "t", 0, 1);
     int32_t index;
-    CU_ASSERT_FALSE(ow_log_of("g", &index)->memory);
-    ow_tear_down();
+    CU_ASSERT_FALSE(offsets_fx_log_of("g", &index)->in_memory);
+    offsets_fx_tear_down();
 }
 
 static void
 test_lmdb_lost(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    ow_commit("g", "t", 0, 2);
-    ow_store_group("h", 1);
-    ow_lose_lmdb();
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 2);
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    offsets_fx_commit("g", "t", 0, 2);
+    offsets_fx_store_group("h", 1);
+    offsets_fx_lose_lmdb();
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
     int counts[2] = {0};
-    CU_ASSERT_EQUAL(offsets_each_group(ow_offsets(), count_groups, counts), 0);
+    CU_ASSERT_EQUAL(offsets_each_group(offsets_fx_offsets(), count_groups, counts), 0);
     CU_ASSERT_EQUAL(counts[0], 1);
     CU_ASSERT_EQUAL(counts[1], 1);
-    ow_tear_down();
+    offsets_fx_tear_down();
 }
 
 static void
-test_lmdb_damaged(void)
+test_lmdb_corrupt(void)
 {
-    static const struct meta_row bad[] = {{"x1234", "value", 5, 5}, {"1234", "v", 4, 1},
+    static const struct metastore_entry bad[] = {{"x1234", "value", 5, 5}, {"1234", "v", 4, 1},
         {"4123456789012", "short", 13, 5}, {"3\0\0\0\1", "\0\0\0\0\0\0\0\0\xff\0\0\0x", 5, 13},
         {"2\0\0\0\1", "id", 5, 2}, {"0\0\0\0\0", "x", 5, 1}};
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
-        ow_set_up();
-        ow_commit("g", "t", 0, 2);
-        ow_freeze_lmdb();
-        CU_ASSERT_EQUAL(meta_table_save(ow.meta, META_OFFSETS, &bad[i], 1), 0);
-        world_restart(&ow);
-        CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 2);
-        ow_tear_down();
+        offsets_fx_set_up();
+        offsets_fx_commit("g", "t", 0, 2);
+        offsets_fx_freeze_lmdb();
+        CU_ASSERT_EQUAL(
+            metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &bad[i], 1), 0);
+        api_fixture_restart(&offsets_fx);
+        CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
+        offsets_fx_tear_down();
     }
 }
 
 /** LMDB knows more than the log has: what the log lacks is not believed. */
 static void
-test_log_behind(void)
+test_snapshot_ahead(void)
 {
-    ow_set_up();
-    ow_commit("g", "t", 0, 1);
-    int32_t index = offsets_partition(ow_offsets(), "g");
+    offsets_fx_set_up();
+    offsets_fx_commit("g", "t", 0, 1);
+    int32_t index = offsets_partition_for(offsets_fx_offsets(), "g");
     uint8_t key[5] = {'1', 0, 0, 0, (uint8_t)index};
     uint8_t value[24];
-    struct uuid id = world_id(&ow, OFFSETS_TOPIC);
+    struct uuid id = api_fixture_topic_id(&offsets_fx, OFFSETS_TOPIC);
     memcpy(value, id.b, sizeof id.b);
     bytes_put_i64(value + 16, 1000);
-    ow_freeze_lmdb();
-    ow_commit("g", "t", 0, 2);
-    struct meta_row row = {key, value, sizeof key, sizeof value};
-    CU_ASSERT_EQUAL(meta_table_save(ow.meta, META_OFFSETS, &row, 1), 0);
-    world_restart(&ow);
-    CU_ASSERT_EQUAL(ow_committed("g", "t", 0), 2);
-    CU_ASSERT_EQUAL(ow_offsets()->parts[index].applied, 2);
-    ow_tear_down();
+    offsets_fx_freeze_lmdb();
+    offsets_fx_commit("g", "t", 0, 2);
+    struct metastore_entry stored = {key, value, sizeof key, sizeof value};
+    CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &stored, 1), 0);
+    api_fixture_restart(&offsets_fx);
+    CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 2);
+    CU_ASSERT_EQUAL(offsets_fx_offsets()->partitions[index].applied, 2);
+    offsets_fx_tear_down();
 }
 
 static const struct unit_case cases[] = {
@@ -220,10 +224,10 @@ static const struct unit_case cases[] = {
     {"for which the topic is not read again", test_topic_is_not_read_again},
     {"also when commits never end", test_commits_never_end},
     {"the topic is on disk", test_on_disk},
-    {"LMDB lags behind", test_lmdb_behind},
+    {"LMDB lags behind", test_snapshot_lags},
     {"LMDB is lost", test_lmdb_lost},
-    {"LMDB is damaged", test_lmdb_damaged},
-    {"LMDB is ahead of the log", test_log_behind},
+    {"LMDB is damaged", test_lmdb_corrupt},
+    {"LMDB is ahead of the log", test_snapshot_ahead},
     {NULL, NULL},
 };
 

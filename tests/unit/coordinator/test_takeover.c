@@ -12,58 +12,58 @@ enum {
     MEMBERS = 3,
     VICTIM = 0, /* leads, so another one has to */
     LATE_STEP_MS = 100,
-    PATIENCE_MS = 100000,
+    TIMEOUT_MS = 100000,
     PROMISED_MS = 1000, /* beyond the session */
 };
 
-static struct gw w;
+static struct group_fixture fx;
 static struct member members[MEMBERS];
 static int joins[MEMBERS], syncs[MEMBERS]; /* answers that were taken */
 
 static void
-take_answer(int who)
+handle_response(int client)
 {
-    const struct gw_client *c = &w.clients[who];
-    struct member *member = &members[who];
-    if (member->asked == MEMBER_ASK_JOIN && c->joins > joins[who]) {
+    const struct group_fx_client *c = &fx.clients[client];
+    struct member *member = &members[client];
+    if (member->in_flight == MEMBER_SEND_JOIN && c->joins > joins[client]) {
         bool leads = c->error == BUS_ERR_NONE && strcmp(c->leader, c->id) == 0;
-        member_joined(member, w.now_ms, (int16_t)c->error, c->id, c->generation, leads);
+        member_on_join_response(member, fx.now_ms, (int16_t)c->error, c->id, c->generation, leads);
     }
-    if (member->asked == MEMBER_ASK_SYNC && c->syncs > syncs[who])
-        member_synced(member, w.now_ms, (int16_t)c->error);
-    joins[who] = c->joins;
-    syncs[who] = c->syncs;
+    if (member->in_flight == MEMBER_SEND_SYNC && c->syncs > syncs[client])
+        member_on_sync_response(member, fx.now_ms, (int16_t)c->error);
+    joins[client] = c->joins;
+    syncs[client] = c->syncs;
 }
 
 /* The application polls all the time. */
 static void
-do_duty(struct member *member)
+run_pending_action(struct member *member)
 {
-    member_polled(member, w.now_ms, w.now_ms);
-    CU_ASSERT_NOT_EQUAL(member->duty, MEMBER_DUTY_LOSE);
-    if (member->duty == MEMBER_DUTY_REVOKE)
-        member_revoked(member, w.now_ms);
-    if (member->duty == MEMBER_DUTY_TAKE)
-        member_taken(member, w.now_ms, false);
+    member_on_poll(member, fx.now_ms, fx.now_ms);
+    CU_ASSERT_NOT_EQUAL(member->pending_action, MEMBER_ACTION_LOST);
+    if (member->pending_action == MEMBER_ACTION_REVOKE)
+        member_on_revoked(member, fx.now_ms);
+    if (member->pending_action == MEMBER_ACTION_ASSIGN)
+        member_on_assigned(member, fx.now_ms, false);
 }
 
 static void
-ask(int who)
+send_request(int client)
 {
-    struct member *member = &members[who];
+    struct member *member = &members[client];
     int64_t until_ms;
-    switch (member_next(member, w.now_ms, &until_ms)) {
-    case MEMBER_ASK_JOIN:
-        gw_join(&w, who, "range");
+    switch (member_next(member, fx.now_ms, &until_ms)) {
+    case MEMBER_SEND_JOIN:
+        group_fx_join(&fx, client, "range");
         break;
-    case MEMBER_ASK_METADATA:
-        member_informed(member, w.now_ms, true);
+    case MEMBER_SEND_METADATA:
+        member_on_metadata(member, fx.now_ms, true);
         break;
-    case MEMBER_ASK_SYNC:
-        gw_sync(&w, who, "");
+    case MEMBER_SEND_SYNC:
+        group_fx_sync(&fx, client, "");
         break;
-    case MEMBER_ASK_HEARTBEAT:
-        member_beaten(member, w.now_ms, (int16_t)gw_beat(&w, who));
+    case MEMBER_SEND_HEARTBEAT:
+        member_on_heartbeat_response(member, fx.now_ms, (int16_t)group_fx_heartbeat(&fx, client));
         break;
     default:
         break;
@@ -71,27 +71,27 @@ ask(int who)
 }
 
 static void
-live(int who)
+run_member(int client)
 {
-    take_answer(who);
-    do_duty(&members[who]);
-    ask(who);
+    handle_response(client);
+    run_pending_action(&members[client]);
+    send_request(client);
 }
 
 /* A millisecond for busd and the members from `first` on. */
 static void
-pass(int first)
+advance(int first)
 {
-    gw_pass(&w, 1);
+    group_fx_advance(&fx, 1);
     for (int i = first; i < MEMBERS; i++)
-        live(i);
+        run_member(i);
 }
 
 static bool
-have_shares(int first, int32_t generation)
+are_assigned(int first, int32_t generation)
 {
     for (int i = first; i < MEMBERS; i++)
-        if (members[i].state != MEMBER_STABLE || members[i].duty != MEMBER_DUTY_NONE ||
+        if (members[i].state != MEMBER_STABLE || members[i].pending_action != MEMBER_ACTION_NONE ||
             members[i].generation < generation)
             return false;
     return true;
@@ -100,21 +100,21 @@ have_shares(int first, int32_t generation)
 static void
 start(const struct settings *settings)
 {
-    struct member_rules rules = {.session_ms = settings->session_timeout_ms,
+    struct member_config config = {.session_ms = settings->session_timeout_ms,
         .heartbeat_ms = settings->heartbeat_interval_ms,
         .poll_ms = settings->max_poll_interval_ms,
         .retry_ms = 100,
-        .look_ms = settings->metadata_max_age_ms};
-    gw_init(&w);
+        .topic_check_ms = settings->metadata_max_age_ms};
+    group_fx_init(&fx);
     for (int i = 0; i < MEMBERS; i++) {
-        w.clients[i].session_timeout_ms = (int32_t)settings->session_timeout_ms;
-        w.clients[i].rebalance_timeout_ms = (int32_t)settings->max_poll_interval_ms;
+        fx.clients[i].session_timeout_ms = (int32_t)settings->session_timeout_ms;
+        fx.clients[i].rebalance_timeout_ms = (int32_t)settings->max_poll_interval_ms;
         joins[i] = syncs[i] = 0;
-        member_init(&members[i], &rules);
-        member_subscribe(&members[i], w.now_ms);
+        member_init(&members[i], &config);
+        member_subscribe(&members[i], fx.now_ms);
     }
-    for (int i = 0; i < PATIENCE_MS && !have_shares(0, 1); i++)
-        pass(0);
+    for (int i = 0; i < TIMEOUT_MS && !are_assigned(0, 1); i++)
+        advance(0);
 }
 
 /* From a death right behind a heartbeat, the others' being `late_ms` away from it, to the end. */
@@ -123,25 +123,25 @@ takeover_ms(const struct settings *settings, int64_t late_ms)
 {
     start(settings);
     int32_t generation = members[VICTIM].generation;
-    CU_ASSERT_TRUE(members[VICTIM].leads);
+    CU_ASSERT_TRUE(members[VICTIM].is_leader);
     for (int64_t i = 0; i < late_ms; i++)
-        pass(VICTIM + 1);
+        advance(VICTIM + 1);
     do
-        pass(VICTIM);
-    while (members[VICTIM].heard_ms != w.now_ms);
-    int64_t died_ms = w.now_ms;
-    while (!have_shares(VICTIM + 1, generation + 1) && w.now_ms < died_ms + PATIENCE_MS)
-        pass(VICTIM + 1);
-    CU_ASSERT_EQUAL(gw_group(&w)->member_count, MEMBERS - 1);
-    gw_fini(&w);
-    return w.now_ms - died_ms;
+        advance(VICTIM);
+    while (members[VICTIM].session_start_ms != fx.now_ms);
+    int64_t died_ms = fx.now_ms;
+    while (!are_assigned(VICTIM + 1, generation + 1) && fx.now_ms < died_ms + TIMEOUT_MS)
+        advance(VICTIM + 1);
+    CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, MEMBERS - 1);
+    group_fx_fini(&fx);
+    return fx.now_ms - died_ms;
 }
 
 static void
 test_death(void)
 {
     struct settings settings;
-    settings_of(NULL, &settings);
+    settings_from_config(NULL, &settings);
     for (int64_t late_ms = 0; late_ms < settings.heartbeat_interval_ms; late_ms += LATE_STEP_MS) {
         int64_t took_ms = takeover_ms(&settings, late_ms);
         CU_ASSERT(took_ms >= settings.session_timeout_ms);

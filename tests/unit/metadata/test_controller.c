@@ -8,157 +8,157 @@
 #include <string.h>
 #include <unistd.h>
 
-struct scene {
-    char folder[64];
-    struct meta *meta;
+struct fixture {
+    char dir[64];
+    struct metastore *metastore;
     struct controller controller;
     struct controller_listener first, second;
-    char told[256];
+    char events[256];
 };
 
 static void
-open_scene(struct scene *scene)
+open_fixture(struct fixture *fixture)
 {
-    struct meta_options options = {scene->folder, 16 << 20, 1};
-    CU_ASSERT_EQUAL_FATAL(meta_open(&options, &scene->meta), 0);
-    CU_ASSERT_EQUAL_FATAL(controller_open(&scene->controller, scene->meta, NULL), 0);
+    struct metastore_options options = {fixture->dir, 16 << 20, 1};
+    CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &fixture->metastore), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_open(&fixture->controller, fixture->metastore, NULL), 0);
 }
 
 static void
-close_scene(struct scene *scene)
+close_fixture(struct fixture *fixture)
 {
-    controller_close(&scene->controller);
-    meta_close(&scene->meta);
+    controller_close(&fixture->controller);
+    metastore_close(&fixture->metastore);
 }
 
 static void
-begin(struct scene *scene)
+begin(struct fixture *fixture)
 {
-    *scene = (struct scene){.folder = "/tmp/shmbus-test-controller-XXXXXX"};
-    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(scene->folder));
-    open_scene(scene);
-    struct command node = {.type = COMMAND_NODE_REGISTER, .node = 1, .name = ""};
-    CU_ASSERT_EQUAL_FATAL(controller_propose(&scene->controller, &node), 0);
+    *fixture = (struct fixture){.dir = "/tmp/shmbus-test-controller-XXXXXX"};
+    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(fixture->dir));
+    open_fixture(fixture);
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    CU_ASSERT_EQUAL_FATAL(controller_propose(&fixture->controller, &node), 0);
 }
 
 static void
-end(struct scene *scene)
+end(struct fixture *fixture)
 {
     static const char *const names[] = {"data.mdb", "lock.mdb", "backup"};
-    close_scene(scene);
+    close_fixture(fixture);
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
         char path[128];
-        snprintf(path, sizeof path, "%s/%s", scene->folder, names[i]);
+        snprintf(path, sizeof path, "%s/%s", fixture->dir, names[i]);
         unlink(path);
     }
-    CU_ASSERT_EQUAL(rmdir(scene->folder), 0);
+    CU_ASSERT_EQUAL(rmdir(fixture->dir), 0);
 }
 
 static int
-create(struct scene *scene, const char *name, struct uuid *id)
+create(struct fixture *fixture, const char *name, struct uuid *id)
 {
     CU_ASSERT_EQUAL(controller_new_id(id), 0);
-    struct command command = {
-        .type = COMMAND_TOPIC_CREATE, .name = name, .id = *id, .count = 3, .replicas = {{1}, 1}};
-    return controller_propose(&scene->controller, &command);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_CREATE, .name = name, .id = *id, .count = 3, .replicas = {{1}, 1}};
+    return controller_propose(&fixture->controller, &record);
 }
 
 static void
-tell_first(void *context, const struct changes *changes)
+on_change_first(void *context, const struct metadata_delta *delta)
 {
-    struct scene *scene = context;
-    size_t used = strlen(scene->told);
-    snprintf(scene->told + used, sizeof scene->told - used, "1:%d:%s ", (int)changes->type,
-        changes->topic->name);
+    struct fixture *fixture = context;
+    size_t used = strlen(fixture->events);
+    snprintf(fixture->events + used, sizeof fixture->events - used, "1:%d:%s ", (int)delta->type,
+        delta->topic->name);
 }
 
 static void
-tell_second(void *context, const struct changes *changes)
+on_change_second(void *context, const struct metadata_delta *delta)
 {
-    struct scene *scene = context;
-    size_t used = strlen(scene->told);
-    snprintf(scene->told + used, sizeof scene->told - used, "2:%d ", (int)changes->type);
-    CU_ASSERT(changes->committed);
+    struct fixture *fixture = context;
+    size_t used = strlen(fixture->events);
+    snprintf(fixture->events + used, sizeof fixture->events - used, "2:%d ", (int)delta->type);
+    CU_ASSERT(delta->committed);
 }
 
 static void
-test_state_stays(void)
+test_state_persists(void)
 {
-    struct scene scene;
+    struct fixture fixture;
     struct uuid a, b;
-    begin(&scene);
-    CU_ASSERT_EQUAL(create(&scene, "a", &a), 0);
-    CU_ASSERT_EQUAL(create(&scene, "b", &b), 0);
-    struct command command = {.type = COMMAND_TOPIC_DELETE, .id = a};
-    CU_ASSERT_EQUAL(controller_propose(&scene.controller, &command), 0);
-    command =
-        (struct command){.type = COMMAND_TOPIC_GROW, .id = b, .count = 9, .replicas = {{1}, 1}};
-    CU_ASSERT_EQUAL(controller_propose(&scene.controller, &command), 0);
-    close_scene(&scene);
-    open_scene(&scene);
-    CU_ASSERT_EQUAL(scene.controller.cluster.topic_count, 1);
-    const struct cluster_topic *topic = cluster_topic(&scene.controller.cluster, "b");
+    begin(&fixture);
+    CU_ASSERT_EQUAL(create(&fixture, "a", &a), 0);
+    CU_ASSERT_EQUAL(create(&fixture, "b", &b), 0);
+    struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = a};
+    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    record = (struct metadata_record){
+        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = b, .count = 9, .replicas = {{1}, 1}};
+    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    close_fixture(&fixture);
+    open_fixture(&fixture);
+    CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
+    const struct topic_image *topic = image_find_topic(&fixture.controller.image, "b");
     CU_ASSERT_PTR_NOT_NULL_FATAL(topic);
     CU_ASSERT_EQUAL(topic->partition_count, 9);
     CU_ASSERT_EQUAL(memcmp(&topic->id, &b, sizeof b), 0);
-    CU_ASSERT_EQUAL(controller_node(&scene.controller), 1);
-    end(&scene);
+    CU_ASSERT_EQUAL(controller_node_id(&fixture.controller), 1);
+    end(&fixture);
 }
 
 static void
 test_listeners(void)
 {
-    struct scene scene;
+    struct fixture fixture;
     struct uuid id;
-    begin(&scene);
-    scene.first = (struct controller_listener){.changed = tell_first, .context = &scene};
-    scene.second = (struct controller_listener){.changed = tell_second, .context = &scene};
-    controller_listen(&scene.controller, &scene.first);
-    controller_listen(&scene.controller, &scene.second);
-    CU_ASSERT_EQUAL(create(&scene, "a", &id), 0);
-    CU_ASSERT_EQUAL(create(&scene, "a", &id), -BUS_ERR_TOPIC_ALREADY_EXISTS);
-    struct command command = {
-        .type = COMMAND_TOPIC_DELETE, .id = cluster_topic(&scene.controller.cluster, "a")->id};
-    CU_ASSERT_EQUAL(controller_check(&scene.controller, &command), 0);
-    CU_ASSERT_PTR_NOT_NULL(cluster_topic(&scene.controller.cluster, "a"));
-    CU_ASSERT_EQUAL(controller_propose(&scene.controller, &command), 0);
-    CU_ASSERT_STRING_EQUAL(scene.told, "1:1:a 2:1 1:2:a 2:2 ");
-    end(&scene);
+    begin(&fixture);
+    fixture.first = (struct controller_listener){.changed = on_change_first, .context = &fixture};
+    fixture.second = (struct controller_listener){.changed = on_change_second, .context = &fixture};
+    controller_listen(&fixture.controller, &fixture.first);
+    controller_listen(&fixture.controller, &fixture.second);
+    CU_ASSERT_EQUAL(create(&fixture, "a", &id), 0);
+    CU_ASSERT_EQUAL(create(&fixture, "a", &id), -BUS_ERR_TOPIC_ALREADY_EXISTS);
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_DELETE, .id = image_find_topic(&fixture.controller.image, "a")->id};
+    CU_ASSERT_EQUAL(controller_check(&fixture.controller, &record), 0);
+    CU_ASSERT_PTR_NOT_NULL(image_find_topic(&fixture.controller.image, "a"));
+    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    CU_ASSERT_STRING_EQUAL(fixture.events, "1:1:a 2:1 1:2:a 2:2 ");
+    end(&fixture);
 }
 
 /** A command that cannot be stored changes nothing. */
 static void
 test_full_disk(void)
 {
-    struct scene scene;
-    struct meta *meta;
-    char folder[] = "/tmp/shmbus-test-controller-XXXXXX";
-    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(folder));
-    struct meta_options options = {folder, 100 * 4096, 1};
-    CU_ASSERT_EQUAL_FATAL(meta_open(&options, &meta), 0);
-    CU_ASSERT_EQUAL_FATAL(controller_open(&scene.controller, meta, NULL), 0);
-    struct command node = {.type = COMMAND_NODE_REGISTER, .node = 1, .name = ""};
-    CU_ASSERT_EQUAL(controller_propose(&scene.controller, &node), 0);
+    struct fixture fixture;
+    struct metastore *metastore;
+    char dir[] = "/tmp/shmbus-test-controller-XXXXXX";
+    CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
+    struct metastore_options options = {dir, 100 * 4096, 1};
+    CU_ASSERT_EQUAL_FATAL(metastore_open(&options, &metastore), 0);
+    CU_ASSERT_EQUAL_FATAL(controller_open(&fixture.controller, metastore, NULL), 0);
+    struct metadata_record node = {.type = METADATA_NODE_REGISTER, .node = 1, .name = ""};
+    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &node), 0);
     struct uuid id = {{9}};
-    struct command command = {.type = COMMAND_TOPIC_CREATE,
+    struct metadata_record record = {.type = METADATA_TOPIC_CREATE,
         .name = "large",
         .id = id,
         .count = 10000,
         .replicas = {{1}, 1}};
-    CU_ASSERT_EQUAL(controller_propose(&scene.controller, &command), 0);
-    command.id.b[0]++;
-    command.name = "larger";
+    CU_ASSERT_EQUAL(controller_propose(&fixture.controller, &record), 0);
+    record.id.b[0]++;
+    record.name = "larger";
     for (int i = 0; i < 4; i++)
-        CU_ASSERT(controller_propose(&scene.controller, &command) < 0);
-    CU_ASSERT_EQUAL(scene.controller.cluster.topic_count, 1);
-    CU_ASSERT_PTR_NULL(cluster_topic(&scene.controller.cluster, "larger"));
-    scene.meta = meta;
-    snprintf(scene.folder, sizeof scene.folder, "%s", folder);
-    end(&scene);
+        CU_ASSERT(controller_propose(&fixture.controller, &record) < 0);
+    CU_ASSERT_EQUAL(fixture.controller.image.topic_count, 1);
+    CU_ASSERT_PTR_NULL(image_find_topic(&fixture.controller.image, "larger"));
+    fixture.metastore = metastore;
+    snprintf(fixture.dir, sizeof fixture.dir, "%s", dir);
+    end(&fixture);
 }
 
 static const struct unit_case cases[] = {
-    {"the state is there again after a restart", test_state_stays},
+    {"the state is there again after a restart", test_state_persists},
     {"listeners are told in order, of what was committed", test_listeners},
     {"what cannot be stored changes nothing", test_full_disk},
     {NULL, NULL},

@@ -5,17 +5,17 @@
 
 #include <string.h>
 
-static const struct command_setting three_settings[] = {
+static const struct setting_change three_settings[] = {
     {"retention.ms", "5s", SETTING_OP_SET},
     {"cleanup.policy", NULL, SETTING_OP_DELETE},
     {"access.read", "user:anna", SETTING_OP_APPEND},
 };
 
-static struct command
-full_command(void)
+static struct metadata_record
+full_record(void)
 {
-    struct command command = {
-        .type = COMMAND_TOPIC_ALTER,
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_ALTER,
         .name = "orders",
         .node = -1,
         .count = 12,
@@ -23,12 +23,12 @@ full_command(void)
         .settings = three_settings,
         .setting_count = 3,
     };
-    memset(command.id.b, 0xab, sizeof command.id.b);
-    return command;
+    memset(record.id.b, 0xab, sizeof record.id.b);
+    return record;
 }
 
 static void
-check_same(const struct command *a, const struct command *b)
+check_same(const struct metadata_record *a, const struct metadata_record *b)
 {
     CU_ASSERT_EQUAL(a->type, b->type);
     CU_ASSERT_STRING_EQUAL(a->name, b->name);
@@ -47,44 +47,45 @@ check_same(const struct command *a, const struct command *b)
 }
 
 static void
-test_there_and_back(void)
+test_round_trip(void)
 {
-    struct command command = full_command(), back;
+    struct metadata_record record = full_record(), decoded;
     struct arena arena;
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
-    CU_ASSERT_EQUAL_FATAL(command_encode(&command, &bytes), 0);
-    CU_ASSERT_EQUAL_FATAL(command_decode(bytes.data, bytes.length, &back, &arena), 0);
-    check_same(&command, &back);
-    CU_ASSERT_PTR_NULL(back.settings[1].value);
+    CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
+    check_same(&record, &decoded);
+    CU_ASSERT_PTR_NULL(decoded.settings[1].value);
     buf_clear(&bytes);
-    struct command bare = {.type = COMMAND_PRODUCER_IDS, .count = 5};
-    CU_ASSERT_EQUAL_FATAL(command_encode(&bare, &bytes), 0);
-    CU_ASSERT_EQUAL_FATAL(command_decode(bytes.data, bytes.length, &back, &arena), 0);
-    CU_ASSERT_PTR_NULL(back.name);
-    CU_ASSERT_EQUAL(back.setting_count, 0);
+    struct metadata_record bare = {.type = METADATA_PRODUCER_IDS, .count = 5};
+    CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&bare, &bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), 0);
+    CU_ASSERT_PTR_NULL(decoded.name);
+    CU_ASSERT_EQUAL(decoded.setting_count, 0);
     arena_fini(&arena);
     buf_fini(&bytes);
 }
 
 /** Every prefix of a command, and a command with a byte behind it, is refused. */
 static void
-test_cut_or_longer(void)
+test_wrong_length(void)
 {
-    struct command command = full_command(), back;
+    struct metadata_record record = full_record(), decoded;
     struct arena arena;
     struct buf bytes;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
-    CU_ASSERT_EQUAL_FATAL(command_encode(&command, &bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
     for (size_t n = 0; n < bytes.length; n++) {
-        CU_ASSERT_EQUAL(command_decode(bytes.data, n, &back, &arena), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_EQUAL(
+            metadata_record_decode(bytes.data, n, &decoded, &arena), -BUS_ERR_CORRUPT_MESSAGE);
         arena_reset(&arena);
     }
     buf_put(&bytes, "", 1);
-    CU_ASSERT_EQUAL(
-        command_decode(bytes.data, bytes.length, &back, &arena), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(metadata_record_decode(bytes.data, bytes.length, &decoded, &arena),
+        -BUS_ERR_CORRUPT_MESSAGE);
     arena_fini(&arena);
     buf_fini(&bytes);
 }
@@ -94,25 +95,26 @@ static void
 test_hostile_bytes(void)
 {
     static const uint8_t values[] = {0, 1, 7, 8, 0x7f, 0x80, 0xff};
-    struct command command = full_command(), back;
+    struct metadata_record record = full_record(), decoded;
     struct arena arena;
     struct buf bytes;
-    unsigned refused = 0;
+    unsigned rejected = 0;
     buf_init(&bytes);
     arena_init(&arena, 1 << 20);
-    CU_ASSERT_EQUAL_FATAL(command_encode(&command, &bytes), 0);
+    CU_ASSERT_EQUAL_FATAL(metadata_record_encode(&record, &bytes), 0);
     for (size_t i = 0; i < bytes.length; i++) {
-        uint8_t was = bytes.data[i];
+        uint8_t original = bytes.data[i];
         for (size_t v = 0; v < sizeof values; v++) {
             bytes.data[i] = values[v];
-            refused += command_decode(bytes.data, bytes.length, &back, &arena) < 0;
+            rejected += metadata_record_decode(bytes.data, bytes.length, &decoded, &arena) < 0;
             arena_reset(&arena);
         }
-        bytes.data[i] = was;
+        bytes.data[i] = original;
     }
-    CU_ASSERT(refused > bytes.length);
+    CU_ASSERT(rejected > bytes.length);
     bytes.data[0] = 2;
-    CU_ASSERT_EQUAL(command_decode(bytes.data, bytes.length, &back, &arena), -BUS_ERR_DATA_VERSION);
+    CU_ASSERT_EQUAL(
+        metadata_record_decode(bytes.data, bytes.length, &decoded, &arena), -BUS_ERR_DATA_VERSION);
     arena_fini(&arena);
     buf_fini(&bytes);
 }
@@ -120,28 +122,28 @@ test_hostile_bytes(void)
 static void
 test_limits(void)
 {
-    static struct command_setting many[COMMAND_SETTINGS_MAX + 1];
-    struct command command = full_command();
+    static struct setting_change many[METADATA_SETTINGS_MAX + 1];
+    struct metadata_record record = full_record();
     struct buf bytes;
     buf_init(&bytes);
-    for (size_t i = 0; i <= COMMAND_SETTINGS_MAX; i++)
+    for (size_t i = 0; i <= METADATA_SETTINGS_MAX; i++)
         many[i] = three_settings[0];
-    command.settings = many;
-    command.setting_count = COMMAND_SETTINGS_MAX;
-    CU_ASSERT_EQUAL(command_encode(&command, &bytes), 0);
+    record.settings = many;
+    record.setting_count = METADATA_SETTINGS_MAX;
+    CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), 0);
     size_t length = bytes.length;
-    command.setting_count++;
-    CU_ASSERT_EQUAL(command_encode(&command, &bytes), -BUS_ERR_INVALID_REQUEST);
-    command.setting_count = 0;
-    command.replicas.count = CLUSTER_REPLICAS_MAX + 1;
-    CU_ASSERT_EQUAL(command_encode(&command, &bytes), -BUS_ERR_INVALID_REQUEST);
+    record.setting_count++;
+    CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), -BUS_ERR_INVALID_REQUEST);
+    record.setting_count = 0;
+    record.replicas.count = CLUSTER_REPLICAS_MAX + 1;
+    CU_ASSERT_EQUAL(metadata_record_encode(&record, &bytes), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(bytes.length, length);
     buf_fini(&bytes);
 }
 
 static const struct unit_case cases[] = {
-    {"a command comes back as it was", test_there_and_back},
-    {"a cut or longer command is refused", test_cut_or_longer},
+    {"a command comes back as it was", test_round_trip},
+    {"a cut or longer command is refused", test_wrong_length},
     {"hostile bytes are refused", test_hostile_bytes},
     {"too much for one command is refused", test_limits},
     {NULL, NULL},

@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { STRANGER = 65534 };
+enum { OTHER_UID = 65534 };
 
 /** A connection within this machine: what was accepted, and the client's end. */
 struct pair {
@@ -41,7 +41,7 @@ listen_at(int family, bool both, struct sockaddr_storage *name, socklen_t *bytes
 }
 
 static void
-join(int family, bool both, struct pair *pair)
+connect_pair(int family, bool both, struct pair *pair)
 {
     struct sockaddr_storage name;
     socklen_t bytes;
@@ -61,7 +61,7 @@ join(int family, bool both, struct pair *pair)
 }
 
 static void
-leave(const struct pair *pair)
+close_pair(const struct pair *pair)
 {
     close(pair->accepted);
     close(pair->client);
@@ -90,10 +90,10 @@ knows_own_user(void)
         uid_t uid = (uid_t)-1;
         if (kinds[i].family == AF_INET6 && !has_v6())
             continue;
-        join(kinds[i].family, kinds[i].both, &pair);
-        CU_ASSERT_EQUAL(local_uid_read(pair.accepted, &uid), LOCAL_UID_KNOWN);
+        connect_pair(kinds[i].family, kinds[i].both, &pair);
+        CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_KNOWN);
         CU_ASSERT_EQUAL(uid, geteuid());
-        leave(&pair);
+        close_pair(&pair);
     }
 }
 
@@ -123,11 +123,11 @@ knows_another_user(void)
         return;
     int listener = listen_at(AF_INET, false, &name, &bytes);
     CU_ASSERT_EQUAL_FATAL(pipe(stay), 0);
-    pid_t child = connect_as(STRANGER, &name, bytes, stay[0]);
+    pid_t child = connect_as(OTHER_UID, &name, bytes, stay[0]);
     int accepted = accept(listener, NULL, NULL);
     uid_t uid = 0;
-    CU_ASSERT_EQUAL(local_uid_read(accepted, &uid), LOCAL_UID_KNOWN);
-    CU_ASSERT_EQUAL(uid, STRANGER);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(accepted, &uid), TCP_PEER_UID_KNOWN);
+    CU_ASSERT_EQUAL(uid, OTHER_UID);
     close(stay[1]);
     close(stay[0]);
     kill(child, SIGTERM);
@@ -142,16 +142,16 @@ trusts_no_closed_socket(void)
 {
     struct pair pair;
     uid_t uid = 4711;
-    join(AF_INET, false, &pair);
+    connect_pair(AF_INET, false, &pair);
     close(pair.client);
-    CU_ASSERT_EQUAL(local_uid_read(pair.accepted, &uid), LOCAL_UID_GONE);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_CLOSED);
     CU_ASSERT_EQUAL(uid, 4711);
     close(pair.accepted);
     const struct linger at_once = {.l_onoff = 1};
-    join(AF_INET, false, &pair);
+    connect_pair(AF_INET, false, &pair);
     setsockopt(pair.client, SOL_SOCKET, SO_LINGER, &at_once, sizeof at_once);
     close(pair.client);
-    CU_ASSERT_EQUAL(local_uid_read(pair.accepted, &uid), LOCAL_UID_GONE);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_CLOSED);
     CU_ASSERT_EQUAL(uid, 4711);
     close(pair.accepted);
 }
@@ -162,21 +162,21 @@ knows_half_closed(void)
 {
     struct pair pair;
     uid_t uid = (uid_t)-1;
-    join(AF_INET, false, &pair);
+    connect_pair(AF_INET, false, &pair);
     shutdown(pair.client, SHUT_WR);
-    CU_ASSERT_EQUAL(local_uid_read(pair.accepted, &uid), LOCAL_UID_KNOWN);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(pair.accepted, &uid), TCP_PEER_UID_KNOWN);
     CU_ASSERT_EQUAL(uid, geteuid());
-    leave(&pair);
+    close_pair(&pair);
 }
 
 static void
-refuses_other_sockets(void)
+rejects_other_sockets(void)
 {
     int ends[2];
     uid_t uid;
     CU_ASSERT_EQUAL_FATAL(socketpair(AF_UNIX, SOCK_STREAM, 0, ends), 0);
-    CU_ASSERT_EQUAL(local_uid_read(ends[0], &uid), LOCAL_UID_ELSEWHERE);
-    CU_ASSERT_EQUAL(local_uid_read(-1, &uid), LOCAL_UID_GONE);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(ends[0], &uid), TCP_PEER_UID_REMOTE);
+    CU_ASSERT_EQUAL(tcp_peer_uid_read(-1, &uid), TCP_PEER_UID_CLOSED);
     close(ends[0]);
     close(ends[1]);
 }
@@ -186,7 +186,7 @@ static const struct unit_case cases[] = {
     {"knows another user", knows_another_user},
     {"trusts no closed socket", trusts_no_closed_socket},
     {"knows who has closed one half", knows_half_closed},
-    {"refuses other sockets", refuses_other_sockets},
+    {"refuses other sockets", rejects_other_sockets},
     {NULL, NULL},
 };
 

@@ -111,7 +111,7 @@ expect_nothing(void)
 
 /** A heap of messages without any data is not looked through in one call. */
 static void
-test_new_keys(void)
+test_key_updates(void)
 {
     enum { KEYS = 100 };
     char text[6] = "";
@@ -144,10 +144,10 @@ test_new_keys(void)
 
 /** Nor is a greeting that comes byte by byte, each in a record of its own. */
 static void
-test_greeting_in_drops(void)
+test_fragmented_handshake(void)
 {
     enum { HELLO_MAX = 2000 };
-    uint8_t hello[HELLO_MAX], drops[6 * HELLO_MAX];
+    uint8_t hello[HELLO_MAX], fragments[6 * HELLO_MAX];
     set_up();
     SSL_CTX *context = SSL_CTX_new(TLS_client_method());
     SSL *client = SSL_new(context);
@@ -160,10 +160,10 @@ test_greeting_in_drops(void)
     size_t bytes = 0;
     for (int i = 5; i < n; i++) {
         const uint8_t record[] = {22, 3, 1, 0, 1, hello[i]}; /* of one byte */
-        memcpy(drops + bytes, record, sizeof record);
+        memcpy(fragments + bytes, record, sizeof record);
         bytes += sizeof record;
     }
-    CU_ASSERT_EQUAL_FATAL(write(t.client, drops, bytes), (ssize_t)bytes);
+    CU_ASSERT_EQUAL_FATAL(write(t.client, fragments, bytes), (ssize_t)bytes);
     expect_nothing();
     CU_ASSERT(waiting() > 0);
     while (waiting() > 0 && !t.failed)
@@ -177,8 +177,8 @@ test_greeting_in_drops(void)
 }
 
 static const struct unit_case cases[] = {
-    {"new keys without end do not keep the loop", test_new_keys},
-    {"nor does a greeting in drops", test_greeting_in_drops},
+    {"new keys without end do not keep the loop", test_key_updates},
+    {"nor does a greeting in drops", test_fragmented_handshake},
     {NULL, NULL},
 };
 

@@ -7,15 +7,15 @@
 #include "partition/log_cache.h"
 #include "unit/fixture/api.h"
 
-static struct world w;
+static struct api_fixture f;
 static struct batch_builder builder;
 
 static void
 set_up(void)
 {
-    world_init(&w);
-    CU_ASSERT_EQUAL_FATAL(settings_set_named(&w.fixed, "max.open.partitions", "2"), 0);
-    world_topic(&w, "t", 4, NULL);
+    api_fixture_init(&f);
+    CU_ASSERT_EQUAL_FATAL(settings_set_named(&f.static_settings, "max.open.partitions", "2"), 0);
+    api_fixture_create_topic(&f, "t", 4, NULL);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
 }
 
@@ -23,25 +23,27 @@ static void
 tear_down(void)
 {
     builder_fini(&builder);
-    world_fini(&w);
+    api_fixture_fini(&f);
 }
 
 static const struct produce_response_topic_partition *
 produce_to(int32_t partition)
 {
-    struct produce_request_topic_partition row = {partition, world_batch(&builder, 2, 1, 0)};
-    struct produce_request_topic topic = {"t", &row, 1};
+    struct produce_request_topic_partition entry = {
+        partition, api_fixture_batch(&builder, 2, 1, 0)};
+    struct produce_request_topic topic = {"t", &entry, 1};
     struct produce_request request = {NULL, 1, 1000, &topic, 1};
-    const struct produce_response *answer = world_call(&w, 0, API_PRODUCE, 9, &request);
-    return &answer->responses[0].partition_responses[0];
+    const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 9, &request);
+    return &response->responses[0].partition_responses[0];
 }
 
 static int32_t
 open_count(void)
 {
     struct daemon_status_request request = {0};
-    const struct daemon_status_response *answer = world_call(&w, 0, API_DAEMON_STATUS, 0, &request);
-    return answer->open_partitions;
+    const struct daemon_status_response *response =
+        api_fixture_call(&f, 0, API_DAEMON_STATUS, 0, &request);
+    return response->open_partitions;
 }
 
 static int16_t
@@ -51,9 +53,9 @@ attach_to(int32_t partition)
         .partition = partition,
         .access = 1,
         .layout_version = SHM_LAYOUT_VERSION};
-    const struct attach_partition_response *answer =
-        world_call(&w, 0, API_ATTACH_PARTITION, 0, &request);
-    return answer->error_code;
+    const struct attach_partition_response *response =
+        api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &request);
+    return response->error_code;
 }
 
 static void
@@ -83,30 +85,31 @@ test_keeps_what_is_used(void)
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_LIMIT_REACHED);
     CU_ASSERT_PTR_NOT_NULL(p->error_message);
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
-    api_peer_gone(w.api, &w.peers[0].peer);
+    api_session_closed(f.api, &f.clients[0].session);
     CU_ASSERT_EQUAL(produce_to(3)->error_code, 0);
     tear_down();
 }
 
 /** Kafka's own consumer comes again after one error, and ends with another. */
 static void
-test_tells_consumers_to_come_again(void)
+test_retriable_error(void)
 {
     set_up();
     CU_ASSERT_EQUAL(attach_to(0), 0);
     CU_ASSERT_EQUAL(attach_to(2), 0);
-    struct fetch_request_topic_partition row = {
+    struct fetch_request_topic_partition entry = {
         .partition = 3, .current_leader_epoch = -1, .partition_max_bytes = 1000};
-    struct fetch_request_topic topic = {.topic = "t", .partitions = &row, .partitions_count = 1};
+    struct fetch_request_topic topic = {.topic = "t", .partitions = &entry, .partitions_count = 1};
     struct fetch_request request = {.replica_id = -1,
         .max_bytes = 1000,
         .session_epoch = -1,
         .topics = &topic,
         .topics_count = 1,
         .rack_id = ""};
-    w.peers[1].peer.door = API_DOOR_KAFKA;
-    const struct fetch_response *answer = world_call(&w, 1, API_FETCH, 11, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].partitions[0].error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+    f.clients[1].session.listener_kind = API_LISTENER_TCP;
+    const struct fetch_response *response = api_fixture_call(&f, 1, API_FETCH, 11, &request);
+    CU_ASSERT_EQUAL(
+        response->responses[0].partitions[0].error_code, BUS_ERR_NOT_LEADER_OR_FOLLOWER);
     tear_down();
 }
 
@@ -115,16 +118,16 @@ static void
 test_keeps_what_is_not_flushed(void)
 {
     set_up();
-    struct uuid id = world_id(&w, "t");
+    struct uuid id = api_fixture_topic_id(&f, "t");
     CU_ASSERT_EQUAL(produce_to(0)->error_code, 0);
     CU_ASSERT_EQUAL(produce_to(1)->error_code, 0);
-    struct open_log *newer = logs_find(&w.broker.logs, id.b, 1);
+    struct cached_log *newer = log_cache_find(&f.broker.cache, id.b, 1);
     CU_ASSERT_EQUAL(log_flush(newer->log, 2, clock_mono_ns() + INT64_C(60000000000)), 0);
     CU_ASSERT_EQUAL(produce_to(2)->error_code, 0);
-    CU_ASSERT_PTR_NOT_NULL(logs_find(&w.broker.logs, id.b, 0));
-    CU_ASSERT_PTR_NULL(logs_find(&w.broker.logs, id.b, 1));
+    CU_ASSERT_PTR_NOT_NULL(log_cache_find(&f.broker.cache, id.b, 0));
+    CU_ASSERT_PTR_NULL(log_cache_find(&f.broker.cache, id.b, 1));
     CU_ASSERT_EQUAL(produce_to(3)->error_code, 0);
-    CU_ASSERT_PTR_NULL(logs_find(&w.broker.logs, id.b, 0));
+    CU_ASSERT_PTR_NULL(log_cache_find(&f.broker.cache, id.b, 0));
     tear_down();
 }
 
@@ -133,7 +136,7 @@ test_survives_restart(void)
 {
     set_up();
     CU_ASSERT_EQUAL(produce_to(1)->base_offset, 0);
-    world_restart(&w);
+    api_fixture_restart(&f);
     CU_ASSERT_EQUAL(open_count(), 0);
     CU_ASSERT_EQUAL(produce_to(1)->base_offset, 2);
     tear_down();
@@ -145,10 +148,11 @@ flush_timer(const char *flush_ms)
     struct alter_configs_request_resource_config config = {"flush.ms", flush_ms};
     struct alter_configs_request_resource resource = {2, "t", &config, 1};
     struct alter_configs_request request = {&resource, 1, false};
-    const struct alter_configs_response *answer = world_call(&w, 0, API_ALTER_CONFIGS, 1, &request);
-    CU_ASSERT_EQUAL(answer->responses[0].error_code, 0);
-    struct uuid id = world_id(&w, "t");
-    return logs_find(&w.broker.logs, id.b, 0)->flush.timer;
+    const struct alter_configs_response *response =
+        api_fixture_call(&f, 0, API_ALTER_CONFIGS, 1, &request);
+    CU_ASSERT_EQUAL(response->responses[0].error_code, 0);
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    return log_cache_find(&f.broker.cache, id.b, 0)->flush.timer;
 }
 
 /** Nothing else flushes in this world. */
@@ -157,16 +161,16 @@ test_flush_ms(void)
 {
     static const char *const soon[] = {"flush.ms=20", NULL};
     struct log_bounds bounds = {0};
-    world_init_threads(&w);
-    world_topic(&w, "t", 1, soon);
+    api_fixture_init_threads(&f);
+    api_fixture_create_topic(&f, "t", 1, soon);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 1 << 16, 1 << 20), 0);
-    CU_ASSERT_EQUAL(world_produce(&w, 0, "t", world_batch(&builder, 2, 1, 0), NULL), 0);
-    struct uuid id = world_id(&w, "t");
-    const struct open_log *log = logs_find(&w.broker.logs, id.b, 0);
-    int64_t give_up_ms = clock_mono_ms() + 60000;
+    CU_ASSERT_EQUAL(api_fixture_produce(&f, 0, "t", api_fixture_batch(&builder, 2, 1, 0), NULL), 0);
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    const struct cached_log *log = log_cache_find(&f.broker.cache, id.b, 0);
+    int64_t deadline_ms = clock_mono_ms() + 60000;
     while (log_bounds(log->log, &bounds) == 0 && bounds.durable_offset < 2 &&
-           clock_mono_ms() < give_up_ms)
-        loop_turn(w.loop);
+           clock_mono_ms() < deadline_ms)
+        loop_run_once(f.loop);
     CU_ASSERT_EQUAL(bounds.durable_offset, 2);
     CU_ASSERT_PTR_NULL(flush_timer("1000"));
     CU_ASSERT_PTR_NOT_NULL(flush_timer("999"));
@@ -176,7 +180,7 @@ test_flush_ms(void)
 static const struct unit_case cases[] = {
     {"closes the log that was not used for longest", test_closes_the_oldest},
     {"never closes what is attached", test_keeps_what_is_used},
-    {"consumers are told to come again", test_tells_consumers_to_come_again},
+    {"consumers are told to come again", test_retriable_error},
     {"closes what is flushed before what is not", test_keeps_what_is_not_flushed},
     {"finds its logs after a restart", test_survives_restart},
     {"flush.ms is kept where it is shorter than for all", test_flush_ms},

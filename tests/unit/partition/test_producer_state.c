@@ -6,196 +6,197 @@
 
 #include <string.h>
 
-static struct producers state;
-static struct producer_batch known;
+static struct producer_state state;
+static struct batch_metadata original;
 
-static struct producer_batch
+static struct batch_metadata
 batch(int64_t id, int16_t epoch, int32_t first, int32_t count, int64_t offset)
 {
-    return (struct producer_batch){id, epoch, first, count - 1, offset, -1};
+    return (struct batch_metadata){id, epoch, first, count - 1, offset, -1};
 }
 
 static int
 check(int64_t id, int16_t epoch, int32_t first, int32_t count)
 {
-    struct producer_batch wanted = batch(id, epoch, first, count, 0);
-    return producers_check(&state, &wanted, &known);
+    struct batch_metadata requested = batch(id, epoch, first, count, 0);
+    return producer_state_check(&state, &requested, &original);
 }
 
 static void
-note(int64_t id, int16_t epoch, int32_t first, int32_t count, int64_t offset)
+apply(int64_t id, int16_t epoch, int32_t first, int32_t count, int64_t offset)
 {
-    struct producer_batch noted = batch(id, epoch, first, count, offset);
-    CU_ASSERT_EQUAL(producers_note(&state, &noted, 1000), 0);
+    struct batch_metadata applied = batch(id, epoch, first, count, offset);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &applied, 1000), 0);
 }
 
 static void
 test_order(void)
 {
-    producers_init(&state);
-    CU_ASSERT_EQUAL(check(7, 0, 0, 10), PRODUCERS_NEW);
-    note(7, 0, 0, 10, 100);
-    CU_ASSERT_EQUAL(check(7, 0, 10, 1), PRODUCERS_NEW);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(check(7, 0, 0, 10), PRODUCER_STATE_NEW);
+    apply(7, 0, 0, 10, 100);
+    CU_ASSERT_EQUAL(check(7, 0, 10, 1), PRODUCER_STATE_NEW);
     CU_ASSERT_EQUAL(check(7, 0, 9, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     CU_ASSERT_EQUAL(check(7, 0, 11, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     CU_ASSERT_EQUAL(check(7, 0, 0, 9), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    CU_ASSERT_EQUAL(check(8, 0, 0, 1), PRODUCERS_NEW);
-    producers_fini(&state);
+    CU_ASSERT_EQUAL(check(8, 0, 0, 1), PRODUCER_STATE_NEW);
+    producer_state_fini(&state);
 }
 
 static void
 test_unknown(void)
 {
-    producers_init(&state);
-    CU_ASSERT_EQUAL(check(7, 3, 1234, 10), PRODUCERS_NEW);
-    note(7, 3, 1234, 10, 100);
-    CU_ASSERT_EQUAL(check(7, 3, 1244, 1), PRODUCERS_NEW);
-    producers_fini(&state);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(check(7, 3, 1234, 10), PRODUCER_STATE_NEW);
+    apply(7, 3, 1234, 10, 100);
+    CU_ASSERT_EQUAL(check(7, 3, 1244, 1), PRODUCER_STATE_NEW);
+    producer_state_fini(&state);
 }
 
 static void
 test_window(void)
 {
-    producers_init(&state);
+    producer_state_init(&state);
     for (int i = 0; i < 6; i++)
-        note(7, 0, i * 2, 2, 100 + i * 2);
+        apply(7, 0, i * 2, 2, 100 + i * 2);
     CU_ASSERT_EQUAL(check(7, 0, 0, 2), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     for (int i = 1; i < 6; i++) {
-        CU_ASSERT_EQUAL(check(7, 0, i * 2, 2), PRODUCERS_DUPLICATE);
-        CU_ASSERT_EQUAL(known.base_offset, 100 + i * 2);
+        CU_ASSERT_EQUAL(check(7, 0, i * 2, 2), PRODUCER_STATE_DUPLICATE);
+        CU_ASSERT_EQUAL(original.base_offset, 100 + i * 2);
     }
     CU_ASSERT_EQUAL(check(7, 0, 10, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    CU_ASSERT_EQUAL(check(7, 0, 12, 2), PRODUCERS_NEW);
-    producers_fini(&state);
+    CU_ASSERT_EQUAL(check(7, 0, 12, 2), PRODUCER_STATE_NEW);
+    producer_state_fini(&state);
 }
 
 static void
 test_epochs(void)
 {
-    producers_init(&state);
-    note(7, 2, 0, 5, 100);
+    producer_state_init(&state);
+    apply(7, 2, 0, 5, 100);
     CU_ASSERT_EQUAL(check(7, 1, 5, 1), -BUS_ERR_INVALID_PRODUCER_EPOCH);
     CU_ASSERT_EQUAL(check(7, 1, 0, 5), -BUS_ERR_INVALID_PRODUCER_EPOCH);
     CU_ASSERT_EQUAL(check(7, 3, 5, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    CU_ASSERT_EQUAL(check(7, 3, 0, 5), PRODUCERS_NEW);
-    note(7, 3, 0, 5, 105);
-    CU_ASSERT_EQUAL(check(7, 3, 0, 5), PRODUCERS_DUPLICATE);
-    CU_ASSERT_EQUAL(known.base_offset, 105);
+    CU_ASSERT_EQUAL(check(7, 3, 0, 5), PRODUCER_STATE_NEW);
+    apply(7, 3, 0, 5, 105);
+    CU_ASSERT_EQUAL(check(7, 3, 0, 5), PRODUCER_STATE_DUPLICATE);
+    CU_ASSERT_EQUAL(original.base_offset, 105);
     CU_ASSERT_EQUAL(check(7, 2, 0, 5), -BUS_ERR_INVALID_PRODUCER_EPOCH);
-    note(7, 2, 5, 5, 110);
-    CU_ASSERT_EQUAL(check(7, 3, 5, 5), PRODUCERS_NEW);
-    producers_fini(&state);
+    apply(7, 2, 5, 5, 110);
+    CU_ASSERT_EQUAL(check(7, 3, 5, 5), PRODUCER_STATE_NEW);
+    producer_state_fini(&state);
 }
 
 static void
 test_wraps(void)
 {
-    producers_init(&state);
-    CU_ASSERT_EQUAL(producers_sequence(INT32_MAX, 1), 0);
-    CU_ASSERT_EQUAL(producers_sequence(INT32_MAX - 1, 1), INT32_MAX);
-    CU_ASSERT_EQUAL(producers_sequence(INT32_MAX, INT32_MAX), INT32_MAX - 1);
-    note(7, 0, INT32_MAX - 1, 2, 100);
-    CU_ASSERT_EQUAL(check(7, 0, 0, 1), PRODUCERS_NEW);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(sequence_add(INT32_MAX, 1), 0);
+    CU_ASSERT_EQUAL(sequence_add(INT32_MAX - 1, 1), INT32_MAX);
+    CU_ASSERT_EQUAL(sequence_add(INT32_MAX, INT32_MAX), INT32_MAX - 1);
+    apply(7, 0, INT32_MAX - 1, 2, 100);
+    CU_ASSERT_EQUAL(check(7, 0, 0, 1), PRODUCER_STATE_NEW);
     CU_ASSERT_EQUAL(check(7, 0, INT32_MAX, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    note(8, 0, INT32_MAX - 1, 5, 110);
-    CU_ASSERT_EQUAL(check(8, 0, 3, 1), PRODUCERS_NEW);
-    CU_ASSERT_EQUAL(check(8, 0, INT32_MAX - 1, 5), PRODUCERS_DUPLICATE);
-    producers_fini(&state);
+    apply(8, 0, INT32_MAX - 1, 5, 110);
+    CU_ASSERT_EQUAL(check(8, 0, 3, 1), PRODUCER_STATE_NEW);
+    CU_ASSERT_EQUAL(check(8, 0, INT32_MAX - 1, 5), PRODUCER_STATE_DUPLICATE);
+    producer_state_fini(&state);
 }
 
 static void
-test_noted_twice(void)
+test_applied_twice(void)
 {
-    producers_init(&state);
+    producer_state_init(&state);
     for (int i = 0; i < 8; i++)
-        note(7, 0, i, 1, i);
+        apply(7, 0, i, 1, i);
     for (int i = 0; i < 8; i++)
-        note(7, 0, i, 1, i);
-    CU_ASSERT_EQUAL(check(7, 0, 8, 1), PRODUCERS_NEW);
-    CU_ASSERT_EQUAL(check(7, 0, 7, 1), PRODUCERS_DUPLICATE);
-    producers_fini(&state);
+        apply(7, 0, i, 1, i);
+    CU_ASSERT_EQUAL(check(7, 0, 8, 1), PRODUCER_STATE_NEW);
+    CU_ASSERT_EQUAL(check(7, 0, 7, 1), PRODUCER_STATE_DUPLICATE);
+    producer_state_fini(&state);
 }
 
 static void
 test_expires(void)
 {
-    producers_init(&state);
-    note(7, 0, 0, 5, 100);
-    producers_expire(&state, 1999, 1000);
+    producer_state_init(&state);
+    apply(7, 0, 0, 5, 100);
+    producer_state_expire(&state, 1999, 1000);
     CU_ASSERT_EQUAL(check(7, 0, 9, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    producers_expire(&state, 2000, 1000);
-    CU_ASSERT_EQUAL(check(7, 0, 9, 1), PRODUCERS_NEW);
+    producer_state_expire(&state, 2000, 1000);
+    CU_ASSERT_EQUAL(check(7, 0, 9, 1), PRODUCER_STATE_NEW);
     CU_ASSERT_EQUAL(state.count, 0);
-    producers_fini(&state);
+    producer_state_fini(&state);
 }
 
 static void
 test_limit(void)
 {
-    producers_init(&state);
-    struct producer_batch first = batch(1000000, 0, 0, 1, 0);
-    CU_ASSERT_EQUAL(producers_note(&state, &first, 500), 0);
-    for (int i = 0; i < PRODUCERS_MAX - 1; i++)
-        note(i, 0, 0, 1, i);
-    CU_ASSERT_EQUAL(state.count, PRODUCERS_MAX);
+    producer_state_init(&state);
+    struct batch_metadata first = batch(1000000, 0, 0, 1, 0);
+    CU_ASSERT_EQUAL(producer_state_update(&state, &first, 500), 0);
+    for (int i = 0; i < PRODUCER_STATE_MAX - 1; i++)
+        apply(i, 0, 0, 1, i);
+    CU_ASSERT_EQUAL(state.count, PRODUCER_STATE_MAX);
     CU_ASSERT_EQUAL(check(1000000, 0, 5, 1), -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
-    note(2000000, 0, 0, 1, 5);
-    CU_ASSERT_EQUAL(state.count, PRODUCERS_MAX);
-    CU_ASSERT_EQUAL(check(1000000, 0, 5, 1), PRODUCERS_NEW);
-    CU_ASSERT_EQUAL(check(1, 0, 0, 1), PRODUCERS_DUPLICATE);
-    producers_fini(&state);
+    apply(2000000, 0, 0, 1, 5);
+    CU_ASSERT_EQUAL(state.count, PRODUCER_STATE_MAX);
+    CU_ASSERT_EQUAL(check(1000000, 0, 5, 1), PRODUCER_STATE_NEW);
+    CU_ASSERT_EQUAL(check(1, 0, 0, 1), PRODUCER_STATE_DUPLICATE);
+    producer_state_fini(&state);
 }
 
 static void
 test_bytes(void)
 {
-    struct buf bytes, damaged;
-    struct producers copy;
-    producers_init(&state);
+    struct buf bytes, corrupt;
+    struct producer_state copy;
+    producer_state_init(&state);
     for (int i = 0; i < 9; i++)
-        note(i % 3, (int16_t)(i % 3), i / 3 * 4, 4, i * 4);
+        apply(i % 3, (int16_t)(i % 3), i / 3 * 4, 4, i * 4);
     buf_init(&bytes);
-    buf_init(&damaged);
-    CU_ASSERT_EQUAL(producers_pack(&state, 1500, &bytes), 0);
+    buf_init(&corrupt);
+    CU_ASSERT_EQUAL(producer_state_pack(&state, 1500, &bytes), 0);
     for (size_t n = 0; n < bytes.length; n++) {
-        producers_init(&copy);
-        CU_ASSERT_EQUAL(producers_unpack(&copy, bytes.data, n, 0), -BUS_ERR_CORRUPT_MESSAGE);
+        producer_state_init(&copy);
+        CU_ASSERT_EQUAL(producer_state_unpack(&copy, bytes.data, n, 0), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(copy.count, 0);
-        producers_fini(&copy);
-        buf_clear(&damaged);
-        buf_put(&damaged, bytes.data, bytes.length);
-        damaged.data[n] ^= 0x81;
-        producers_init(&copy);
-        (void)producers_unpack(&copy, damaged.data, damaged.length, 0);
-        producers_fini(&copy);
+        producer_state_fini(&copy);
+        buf_clear(&corrupt);
+        buf_put(&corrupt, bytes.data, bytes.length);
+        corrupt.data[n] ^= 0x81;
+        producer_state_init(&copy);
+        (void)producer_state_unpack(&copy, corrupt.data, corrupt.length, 0);
+        producer_state_fini(&copy);
     }
     /* The first sequence, and the last delta, of the first batch are below zero. */
     for (size_t n = 5 + 19; n <= 5 + 19 + 4; n += 4) {
         bytes.data[n] ^= 0x80;
-        producers_init(&copy);
+        producer_state_init(&copy);
         CU_ASSERT_EQUAL(
-            producers_unpack(&copy, bytes.data, bytes.length, 0), -BUS_ERR_CORRUPT_MESSAGE);
-        producers_fini(&copy);
+            producer_state_unpack(&copy, bytes.data, bytes.length, 0), -BUS_ERR_CORRUPT_MESSAGE);
+        producer_state_fini(&copy);
         bytes.data[n] ^= 0x80;
     }
     /* One producer, which has written nothing. */
     static const uint8_t silent[5 + 19] = {1, 0, 0, 0, 1};
-    producers_init(&copy);
-    CU_ASSERT_EQUAL(producers_unpack(&copy, silent, sizeof silent, 0), -BUS_ERR_CORRUPT_MESSAGE);
-    producers_fini(&copy);
-    producers_fini(&state);
-    producers_init(&state);
-    CU_ASSERT_EQUAL(producers_unpack(&state, bytes.data, bytes.length, 9000), 0);
-    CU_ASSERT_EQUAL(check(2, 2, 12, 1), PRODUCERS_NEW);
-    CU_ASSERT_EQUAL(check(2, 2, 4, 4), PRODUCERS_DUPLICATE);
-    CU_ASSERT_EQUAL(known.base_offset, 20);
-    producers_expire(&state, 9499, 1000);
+    producer_state_init(&copy);
+    CU_ASSERT_EQUAL(
+        producer_state_unpack(&copy, silent, sizeof silent, 0), -BUS_ERR_CORRUPT_MESSAGE);
+    producer_state_fini(&copy);
+    producer_state_fini(&state);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(producer_state_unpack(&state, bytes.data, bytes.length, 9000), 0);
+    CU_ASSERT_EQUAL(check(2, 2, 12, 1), PRODUCER_STATE_NEW);
+    CU_ASSERT_EQUAL(check(2, 2, 4, 4), PRODUCER_STATE_DUPLICATE);
+    CU_ASSERT_EQUAL(original.base_offset, 20);
+    producer_state_expire(&state, 9499, 1000);
     CU_ASSERT_EQUAL(state.count, 3);
-    producers_expire(&state, 9500, 1000);
+    producer_state_expire(&state, 9500, 1000);
     CU_ASSERT_EQUAL(state.count, 0);
     buf_fini(&bytes);
-    buf_fini(&damaged);
-    producers_fini(&state);
+    buf_fini(&corrupt);
+    producer_state_fini(&state);
 }
 
 /* ---- against a plain model ------------------------------------------------------------------ */
@@ -203,37 +204,39 @@ test_bytes(void)
 enum { IDS = 3, HISTORY = 4000 };
 
 /** All that was appended, and no cleverness. */
-static struct producer_batch history[HISTORY];
+static struct batch_metadata history[HISTORY];
 static int history_count;
 
 static int
-model_check(const struct producer_batch *wanted, int64_t *offset)
+model_check(const struct batch_metadata *requested, int64_t *offset)
 {
     int16_t epoch = -1;
     int64_t next = 0;
     int seen = 0;
     for (int i = 0; i < history_count; i++)
-        if (history[i].producer_id == wanted->producer_id)
+        if (history[i].producer_id == requested->producer_id)
             epoch = history[i].epoch;
     for (int i = history_count - 1; i >= 0; i--) {
-        const struct producer_batch *at = &history[i];
-        if (at->producer_id != wanted->producer_id || at->epoch != epoch)
+        const struct batch_metadata *at = &history[i];
+        if (at->producer_id != requested->producer_id || at->epoch != epoch)
             continue;
         if (seen == 0)
             next = ((int64_t)at->first_sequence + at->last_delta + 1) % (INT64_C(1) << 31);
-        if (seen++ < 5 && wanted->epoch == epoch && at->first_sequence == wanted->first_sequence &&
-            at->last_delta == wanted->last_delta) {
+        if (seen++ < 5 && requested->epoch == epoch &&
+            at->first_sequence == requested->first_sequence &&
+            at->last_delta == requested->last_delta) {
             *offset = at->base_offset;
-            return PRODUCERS_DUPLICATE;
+            return PRODUCER_STATE_DUPLICATE;
         }
     }
     if (epoch < 0)
-        return PRODUCERS_NEW;
-    if (wanted->epoch < epoch)
+        return PRODUCER_STATE_NEW;
+    if (requested->epoch < epoch)
         return -BUS_ERR_INVALID_PRODUCER_EPOCH;
-    if (wanted->epoch > epoch)
+    if (requested->epoch > epoch)
         next = 0;
-    return wanted->first_sequence == next ? PRODUCERS_NEW : -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER;
+    return requested->first_sequence == next ? PRODUCER_STATE_NEW
+                                             : -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER;
 }
 
 static uint64_t random_state;
@@ -246,18 +249,18 @@ pick(int n)
 }
 
 /** A batch that is new, repeated, or wrong, near to what the producer wrote last. */
-static struct producer_batch
+static struct batch_metadata
 invent(void)
 {
-    struct producer_batch made =
+    struct batch_metadata made =
         batch(pick(IDS), (int16_t)pick(2), pick(4) ? 0 : INT32_MAX - 3, 1 + pick(3), 0);
     for (int i = history_count - 1, back = pick(8); i >= 0; i--) {
-        const struct producer_batch *at = &history[i];
+        const struct batch_metadata *at = &history[i];
         if (at->producer_id != made.producer_id || back-- > 0)
             continue;
         made = *at;
         if (pick(3) > 0)
-            made.first_sequence = producers_sequence(at->first_sequence, at->last_delta + pick(3));
+            made.first_sequence = sequence_add(at->first_sequence, at->last_delta + pick(3));
         made.epoch = (int16_t)(made.epoch + (pick(12) == 0) - (pick(12) == 0));
         if (pick(20) == 0)
             made.first_sequence = 0;
@@ -271,10 +274,10 @@ pass_through_bytes(void)
 {
     struct buf bytes;
     buf_init(&bytes);
-    CU_ASSERT_EQUAL(producers_pack(&state, 1000, &bytes), 0);
-    producers_fini(&state);
-    producers_init(&state);
-    CU_ASSERT_EQUAL(producers_unpack(&state, bytes.data, bytes.length, 1000), 0);
+    CU_ASSERT_EQUAL(producer_state_pack(&state, 1000, &bytes), 0);
+    producer_state_fini(&state);
+    producer_state_init(&state);
+    CU_ASSERT_EQUAL(producer_state_unpack(&state, bytes.data, bytes.length, 1000), 0);
     buf_fini(&bytes);
 }
 
@@ -284,71 +287,71 @@ test_model(void)
     for (uint64_t seed = 1; seed <= 20; seed++) {
         random_state = seed;
         history_count = 0;
-        producers_init(&state);
+        producer_state_init(&state);
         int64_t offset = 0;
         for (int step = 0; step < 2000; step++) {
-            struct producer_batch wanted = invent();
+            struct batch_metadata requested = invent();
             int64_t where = -1;
-            int want = model_check(&wanted, &where);
-            CU_ASSERT_EQUAL_FATAL(producers_check(&state, &wanted, &known), want);
-            if (want == PRODUCERS_DUPLICATE)
-                CU_ASSERT_EQUAL_FATAL(known.base_offset, where);
-            if (want == PRODUCERS_NEW) {
-                wanted.base_offset = offset;
-                offset += wanted.last_delta + 1;
-                CU_ASSERT_EQUAL_FATAL(producers_note(&state, &wanted, 1000), 0);
-                history[history_count++] = wanted;
+            int want = model_check(&requested, &where);
+            CU_ASSERT_EQUAL_FATAL(producer_state_check(&state, &requested, &original), want);
+            if (want == PRODUCER_STATE_DUPLICATE)
+                CU_ASSERT_EQUAL_FATAL(original.base_offset, where);
+            if (want == PRODUCER_STATE_NEW) {
+                requested.base_offset = offset;
+                offset += requested.last_delta + 1;
+                CU_ASSERT_EQUAL_FATAL(producer_state_update(&state, &requested, 1000), 0);
+                history[history_count++] = requested;
             }
             if (pick(50) == 0)
                 pass_through_bytes();
             if (pick(50) == 0) /* the log is read once more */
                 for (int i = history_count > 30 ? history_count - 30 : 0; i < history_count; i++)
-                    CU_ASSERT_EQUAL_FATAL(producers_note(&state, &history[i], 1000), 0);
+                    CU_ASSERT_EQUAL_FATAL(producer_state_update(&state, &history[i], 1000), 0);
         }
-        producers_fini(&state);
+        producer_state_fini(&state);
     }
 }
 
 static void
 test_newest(void)
 {
-    struct producer_batch newest, other;
-    producers_init(&state);
-    CU_ASSERT_FALSE(producers_newest(&state, &newest));
-    note(7, 0, 0, 2, 100);
-    note(8, 3, 5, 4, 110);
-    note(7, 0, 2, 1, 105);
-    CU_ASSERT_TRUE_FATAL(producers_newest(&state, &newest));
+    struct batch_metadata newest, other;
+    producer_state_init(&state);
+    CU_ASSERT_FALSE(producer_state_newest(&state, &newest));
+    apply(7, 0, 0, 2, 100);
+    apply(8, 3, 5, 4, 110);
+    apply(7, 0, 2, 1, 105);
+    CU_ASSERT_TRUE_FATAL(producer_state_newest(&state, &newest));
     other = batch(8, 3, 5, 4, 110);
-    CU_ASSERT_TRUE(producers_same(&newest, &other));
+    CU_ASSERT_TRUE(batch_metadata_equal(&newest, &other));
     other.append_time_ms = 77; /* what a broker writes into it makes no other batch */
-    CU_ASSERT_TRUE(producers_same(&newest, &other));
-    struct producer_batch wrong[] = {batch(7, 3, 5, 4, 110), batch(8, 2, 5, 4, 110),
+    CU_ASSERT_TRUE(batch_metadata_equal(&newest, &other));
+    struct batch_metadata wrong[] = {batch(7, 3, 5, 4, 110), batch(8, 2, 5, 4, 110),
         batch(8, 3, 6, 4, 110), batch(8, 3, 5, 3, 110), batch(8, 3, 5, 4, 111)};
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++)
-        CU_ASSERT_FALSE(producers_same(&newest, &wrong[i]));
-    producers_fini(&state);
+        CU_ASSERT_FALSE(batch_metadata_equal(&newest, &wrong[i]));
+    producer_state_fini(&state);
 }
 
 static void
-test_cut(void)
+test_truncate(void)
 {
-    struct producer_batch newest;
-    producers_init(&state);
-    note(7, 0, 0, 1, 100);
-    note(8, 0, 0, 1, 101);
-    note(7, 0, 1, 1, 102);
-    note(9, 0, 0, 1, 103);
-    note(7, 0, 2, 1, 104);
-    producers_cut(&state, 102);
+    struct batch_metadata newest;
+    producer_state_init(&state);
+    apply(7, 0, 0, 1, 100);
+    apply(8, 0, 0, 1, 101);
+    apply(7, 0, 1, 1, 102);
+    apply(9, 0, 0, 1, 103);
+    apply(7, 0, 2, 1, 104);
+    producer_state_truncate(&state, 102);
     CU_ASSERT_EQUAL(state.count, 2);
-    CU_ASSERT_TRUE_FATAL(producers_newest(&state, &newest));
+    CU_ASSERT_TRUE_FATAL(producer_state_newest(&state, &newest));
     CU_ASSERT_EQUAL(newest.base_offset, 101);
-    struct producer_batch again = batch(7, 0, 1, 1, 0), found;
-    CU_ASSERT_EQUAL(producers_check(&state, &again, &found), PRODUCERS_NEW);
-    producers_cut(&state, 0);
+    struct batch_metadata again = batch(7, 0, 1, 1, 0), found;
+    CU_ASSERT_EQUAL(producer_state_check(&state, &again, &found), PRODUCER_STATE_NEW);
+    producer_state_truncate(&state, 0);
     CU_ASSERT_EQUAL(state.count, 0);
-    producers_fini(&state);
+    producer_state_fini(&state);
 }
 
 static const struct unit_case cases[] = {
@@ -357,13 +360,13 @@ static const struct unit_case cases[] = {
     {"five batches are recognised", test_window},
     {"epochs", test_epochs},
     {"sequences wrap around", test_wraps},
-    {"a batch noted twice counts once", test_noted_twice},
+    {"a batch noted twice counts once", test_applied_twice},
     {"silent producers are forgotten", test_expires},
     {"there are not more than so many", test_limit},
     {"a state survives as bytes", test_bytes},
     {"random histories against a plain model", test_model},
     {"the newest batch tells whose log it is", test_newest},
-    {"what the log has lost is forgotten", test_cut},
+    {"what the log has lost is forgotten", test_truncate},
     {NULL, NULL},
 };
 

@@ -9,26 +9,26 @@
 enum { ALIGNMENT = _Alignof(max_align_t) };
 
 static void
-test_pieces(void)
+test_allocations(void)
 {
     struct arena arena;
     arena_init(&arena, 1 << 20);
-    uint8_t *pieces[200];
+    uint8_t *blocks[200];
     size_t used = 0;
     for (size_t i = 0; i < 200; i++) {
         size_t n = i * 7;
-        pieces[i] = arena_alloc(&arena, n);
-        CU_ASSERT_PTR_NOT_NULL_FATAL(pieces[i]);
-        CU_ASSERT_EQUAL((uintptr_t)pieces[i] % ALIGNMENT, 0);
+        blocks[i] = arena_alloc(&arena, n);
+        CU_ASSERT_PTR_NOT_NULL_FATAL(blocks[i]);
+        CU_ASSERT_EQUAL((uintptr_t)blocks[i] % ALIGNMENT, 0);
         for (size_t k = 0; k < n; k++)
-            CU_ASSERT_EQUAL_FATAL(pieces[i][k], 0);
-        memset(pieces[i], (int)i, n);
+            CU_ASSERT_EQUAL_FATAL(blocks[i][k], 0);
+        memset(blocks[i], (int)i, n);
         used += (n + ALIGNMENT - 1) / ALIGNMENT * ALIGNMENT;
     }
     CU_ASSERT_EQUAL(arena.used, used);
     for (size_t i = 0; i < 200; i++)
         for (size_t k = 0; k < i * 7; k++)
-            CU_ASSERT_EQUAL_FATAL(pieces[i][k], (uint8_t)i);
+            CU_ASSERT_EQUAL_FATAL(blocks[i][k], (uint8_t)i);
     arena_fini(&arena);
     CU_ASSERT_EQUAL(arena.used, 0);
     CU_ASSERT_PTR_NULL(arena.chunks);
@@ -98,7 +98,7 @@ test_texts(void)
 }
 
 static const struct unit_case cases[] = {
-    {"pieces are zeroed, aligned and apart", test_pieces},
+    {"pieces are zeroed, aligned and apart", test_allocations},
     {"the limit holds to the byte", test_limit},
     {"an array that overflows is refused", test_array_overflow},
     {"a reset keeps one small chunk", test_reset_keeps_one_chunk},

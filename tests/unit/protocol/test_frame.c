@@ -147,19 +147,19 @@ test_reader(void)
     const uint8_t *frame;
     size_t n;
     frame_reader_init(&reader, 100);
-    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_WANTED);
+    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
     CU_ASSERT_EQUAL(frame_reader_feed(&reader, stream, sizeof stream - 1), 0);
     expect(&reader, "one");
     expect(&reader, "");
     expect(&reader, "three");
-    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_WANTED);
+    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
     /* Byte by byte: a frame is there with its last byte and not before. */
     unsigned frames = 0;
     for (size_t i = 0; i < sizeof stream - 1; i++) {
         CU_ASSERT_EQUAL(frame_reader_feed(&reader, stream + i, 1), 0);
         int rc = frame_reader_next(&reader, &frame, &n);
         bool last = i == 6 || i == 10 || i == sizeof stream - 2;
-        CU_ASSERT_EQUAL(rc, last ? FRAME_READY : FRAME_WANTED);
+        CU_ASSERT_EQUAL(rc, last ? FRAME_READY : FRAME_INCOMPLETE);
         frames += rc == FRAME_READY;
     }
     CU_ASSERT_EQUAL(frames, 3);
@@ -186,7 +186,7 @@ test_reader_limit(void)
     frame_reader_fini(&reader);
     /* The largest frame is announced: nothing is taken for it until its bytes come. */
     CU_ASSERT_EQUAL(frame_reader_feed(&reader, "\x06\x40\0\0", 4), 0);
-    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_WANTED);
+    CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
     CU_ASSERT_PTR_NOT_NULL(frame_reader_space(&reader, &n));
     CU_ASSERT(reader.capacity <= 65536);
     frame_reader_fini(&reader);
@@ -198,7 +198,7 @@ test_reader_large(void)
     enum { LARGE = 3000000 };
     struct frame_reader reader;
     const uint8_t *frame = NULL;
-    size_t n, sent = 0, room;
+    size_t n, sent = 0, available;
     frame_reader_init(&reader, FRAME_BYTES_MAX);
     uint8_t *bytes = malloc(FRAME_PREFIX_BYTES + LARGE);
     CU_ASSERT_PTR_NOT_NULL_FATAL(bytes);
@@ -206,20 +206,20 @@ test_reader_large(void)
     for (size_t i = 0; i < LARGE; i++)
         bytes[FRAME_PREFIX_BYTES + i] = (uint8_t)(i * 31 >> 3);
     while (sent < FRAME_PREFIX_BYTES + LARGE) {
-        CU_ASSERT_EQUAL_FATAL(frame_reader_next(&reader, &frame, &n), FRAME_WANTED);
-        uint8_t *space = frame_reader_space(&reader, &room);
+        CU_ASSERT_EQUAL_FATAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
+        uint8_t *space = frame_reader_space(&reader, &available);
         CU_ASSERT_PTR_NOT_NULL_FATAL(space);
-        if (room > FRAME_PREFIX_BYTES + LARGE - sent)
-            room = FRAME_PREFIX_BYTES + LARGE - sent;
-        memcpy(space, bytes + sent, room);
-        frame_reader_filled(&reader, room);
-        sent += room;
+        if (available > FRAME_PREFIX_BYTES + LARGE - sent)
+            available = FRAME_PREFIX_BYTES + LARGE - sent;
+        memcpy(space, bytes + sent, available);
+        frame_reader_filled(&reader, available);
+        sent += available;
     }
     CU_ASSERT_EQUAL_FATAL(frame_reader_next(&reader, &frame, &n), FRAME_READY);
     CU_ASSERT_EQUAL_FATAL(n, LARGE);
     CU_ASSERT_EQUAL(memcmp(frame, bytes + FRAME_PREFIX_BYTES, LARGE), 0);
     /* Once the large frame is gone, its memory goes too. */
-    CU_ASSERT_PTR_NOT_NULL(frame_reader_space(&reader, &room));
+    CU_ASSERT_PTR_NOT_NULL(frame_reader_space(&reader, &available));
     CU_ASSERT(reader.capacity <= 65536);
     free(bytes);
     frame_reader_fini(&reader);

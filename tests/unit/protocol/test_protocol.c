@@ -73,7 +73,7 @@ check(const struct schema *schema, int16_t version, const void *message, const c
     CU_ASSERT_PTR_NOT_NULL_FATAL(decoded);
     const char *wrong = NULL;
     CU_ASSERT_EQUAL(wire_decode(schema, version, want.data, want.length, decoded, &arena), 0);
-    CU_ASSERT(filled_same(schema, version, message, decoded, &wrong));
+    CU_ASSERT(message_matches(schema, version, message, decoded, &wrong));
     if (wrong)
         fprintf(stderr, "%s v%d: %s\n", schema->name, version, wrong);
     buf_fini(&got);
@@ -433,11 +433,11 @@ test_api_table(void)
         CU_ASSERT_EQUAL(api->flexible_from, announced[i].flexible);
         CU_ASSERT_EQUAL(api->min, api->key == API_PRODUCE ? 3 : api->min_announced);
         CU_ASSERT_PTR_EQUAL(api_find(api->key), api);
-        unsigned all = API_DOOR_UNIX | API_DOOR_KAFKA | API_DOOR_PEER;
-        CU_ASSERT_EQUAL(api->doors, api->key >= 1000 ? API_DOOR_UNIX : all);
-        CU_ASSERT(api_serves(api, api->min) && api_serves(api, api->max));
-        CU_ASSERT_FALSE(api_serves(api, (int16_t)(api->min - 1)));
-        CU_ASSERT_FALSE(api_serves(api, (int16_t)(api->max + 1)));
+        unsigned all = API_LISTENER_UNIX | API_LISTENER_TCP | API_LISTENER_PEER;
+        CU_ASSERT_EQUAL(api->listeners, api->key >= 1000 ? API_LISTENER_UNIX : all);
+        CU_ASSERT(api_supports_version(api, api->min) && api_supports_version(api, api->max));
+        CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->min - 1)));
+        CU_ASSERT_FALSE(api_supports_version(api, (int16_t)(api->max + 1)));
     }
     CU_ASSERT_PTR_NULL(api_find(-1));
     CU_ASSERT_PTR_NULL(api_find(4));

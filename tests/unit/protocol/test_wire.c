@@ -49,13 +49,13 @@ decode_copy(const struct schema *schema, int16_t version, const uint8_t *p, size
 }
 
 static void
-check_round_trip(const struct schema *schema, int16_t version, enum filled how)
+check_round_trip(const struct schema *schema, int16_t version, enum fill_mode how)
 {
     struct arena arena;
     struct buf buf;
     arena_init(&arena, ARENA_BYTES);
     buf_init(&buf);
-    const void *put = filled_new(schema, how, &arena);
+    const void *put = message_fill(schema, how, &arena);
     void *got = arena_alloc(&arena, schema->size);
     CU_ASSERT_FATAL(put && got);
     int rc = wire_encode(schema, version, put, &buf);
@@ -63,7 +63,7 @@ check_round_trip(const struct schema *schema, int16_t version, enum filled how)
     rc = wire_decode(schema, version, buf.data, buf.length, got, &arena);
     holds_for(rc == 0, schema, version, rc < 0 ? err_text() : "is decoded");
     const char *wrong = NULL;
-    holds_for(rc < 0 || filled_same(schema, version, put, got, &wrong), schema, version,
+    holds_for(rc < 0 || message_matches(schema, version, put, got, &wrong), schema, version,
         wrong ? wrong : "");
     buf_fini(&buf);
     arena_fini(&arena);
@@ -72,19 +72,19 @@ check_round_trip(const struct schema *schema, int16_t version, enum filled how)
 static void
 check_full(const struct schema *schema, int16_t version)
 {
-    check_round_trip(schema, version, FILLED_FULL);
+    check_round_trip(schema, version, FILL_FULL);
 }
 
 static void
 check_empty(const struct schema *schema, int16_t version)
 {
-    check_round_trip(schema, version, FILLED_EMPTY);
+    check_round_trip(schema, version, FILL_EMPTY);
 }
 
 static void
 check_null(const struct schema *schema, int16_t version)
 {
-    check_round_trip(schema, version, FILLED_NULL);
+    check_round_trip(schema, version, FILL_NULL);
 }
 
 static void
@@ -109,12 +109,12 @@ check_zeroed(const struct schema *schema, int16_t version)
     const char *wrong = "cannot be encoded or decoded";
     bool good = wire_encode(schema, version, zeroed, &buf) == 0 &&
                 wire_decode(schema, version, buf.data, buf.length, got, &arena) == 0 &&
-                filled_same(schema, version, zeroed, got, &wrong);
+                message_matches(schema, version, zeroed, got, &wrong);
     holds_for(good, schema, version, wrong);
     buf_clear(&buf);
     good = wire_encode(schema, version, initial, &buf) == 0 &&
            wire_decode(schema, version, buf.data, buf.length, got, &arena) == 0 &&
-           filled_same(schema, version, initial, got, &wrong);
+           message_matches(schema, version, initial, got, &wrong);
     holds_for(good, schema, version, wrong);
     buf_fini(&buf);
     arena_fini(&arena);
@@ -132,12 +132,12 @@ encode_full(const struct schema *schema, int16_t version, struct buf *buf, struc
 {
     arena_init(arena, ARENA_BYTES);
     buf_init(buf);
-    const void *put = filled_new(schema, FILLED_FULL, arena);
+    const void *put = message_fill(schema, FILL_FULL, arena);
     CU_ASSERT_FATAL(put && wire_encode(schema, version, put, buf) == 0);
 }
 
 static void
-check_cut(const struct schema *schema, int16_t version)
+check_truncated(const struct schema *schema, int16_t version)
 {
     struct arena arena;
     struct buf buf;
@@ -160,14 +160,14 @@ check_cut(const struct schema *schema, int16_t version)
 }
 
 static void
-test_cut_anywhere(void)
+test_truncated_anywhere(void)
 {
-    each_message(check_cut);
+    each_message(check_truncated);
 }
 
 /* A damaged message is refused, or it is another message: then it survives a round trip. */
 static void
-check_damaged(const struct schema *schema, int16_t version)
+check_corrupt(const struct schema *schema, int16_t version)
 {
     struct arena arena, scratch;
     struct buf buf, again;
@@ -197,9 +197,9 @@ check_damaged(const struct schema *schema, int16_t version)
 }
 
 static void
-test_damaged_anywhere(void)
+test_corrupt_anywhere(void)
 {
-    each_message(check_damaged);
+    each_message(check_corrupt);
 }
 
 /* Decodes bytes given as a string literal; its final NUL is no part of them. */
@@ -300,7 +300,7 @@ test_malformed_tags(void)
 }
 
 static void
-test_refused_strings(void)
+test_rejected_strings(void)
 {
     struct arena arena;
     struct find_coordinator_request request;
@@ -382,31 +382,31 @@ static void
 check_gaps(const struct schema *schema, int16_t version)
 {
     struct arena arena;
-    struct buf whole, thin, joined;
+    struct buf whole, with_gaps, joined;
     encode_full(schema, version, &whole, &arena);
-    buf_init(&thin);
+    buf_init(&with_gaps);
     buf_init(&joined);
     struct wire_gaps gaps = {0};
-    const void *put = filled_new(schema, FILLED_FULL, &arena);
+    const void *put = message_fill(schema, FILL_FULL, &arena);
     CU_ASSERT_PTR_NOT_NULL_FATAL(put);
-    buf_put(&thin, "before", 6);
-    CU_ASSERT_EQUAL(wire_encode_gaps(schema, version, put, &thin, &gaps), 0);
+    buf_put(&with_gaps, "before", 6);
+    CU_ASSERT_EQUAL(wire_encode_gaps(schema, version, put, &with_gaps, &gaps), 0);
     size_t at = 6;
     for (size_t i = 0; i < gaps.count; i++) {
-        buf_put(&joined, thin.data + at, gaps.items[i].at - at);
+        buf_put(&joined, with_gaps.data + at, gaps.items[i].at - at);
         buf_put(&joined, gaps.items[i].data, gaps.items[i].bytes);
         at = gaps.items[i].at;
     }
-    buf_put(&joined, thin.data + at, thin.length - at);
+    buf_put(&joined, with_gaps.data + at, with_gaps.length - at);
     bool same = joined.length == whole.length &&
                 (whole.length == 0 || memcmp(joined.data, whole.data, whole.length) == 0);
     holds_for(same, schema, version, "is the same with gaps");
-    CU_ASSERT_EQUAL(thin.length - 6 + gaps.bytes, whole.length);
+    CU_ASSERT_EQUAL(with_gaps.length - 6 + gaps.bytes, whole.length);
     bool has_records = schema == &produce_request_schema || schema == &fetch_response_schema;
     holds_for(gaps.count == (has_records ? 4 : 0), schema, version, "has a gap for each RECORDS");
     wire_gaps_fini(&gaps);
     buf_fini(&joined);
-    buf_fini(&thin);
+    buf_fini(&with_gaps);
     buf_fini(&whole);
     arena_fini(&arena);
 }
@@ -469,13 +469,13 @@ test_uvarints(void)
 static const struct unit_case cases[] = {
     {"every message of every version survives a round trip", test_round_trips},
     {"zeroed and initial structs are valid messages", test_zeroed_and_initial},
-    {"a message cut off at any byte is refused", test_cut_anywhere},
-    {"a message damaged at any byte is refused or another one", test_damaged_anywhere},
+    {"a message cut off at any byte is refused", test_truncated_anywhere},
+    {"a message damaged at any byte is refused or another one", test_corrupt_anywhere},
     {"a count beyond the message takes no memory", test_huge_counts},
     {"the arena bounds what a message may take", test_arena_limit},
     {"unknown tags are skipped", test_unknown_tags},
     {"malformed tags are refused", test_malformed_tags},
-    {"NUL bytes, nulls and negative lengths are refused", test_refused_strings},
+    {"NUL bytes, nulls and negative lengths are refused", test_rejected_strings},
     {"strings have a longest length", test_longest_string},
     {"unknown versions are refused", test_unknown_versions},
     {"record payloads can be left out", test_gaps},

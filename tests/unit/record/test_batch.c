@@ -186,7 +186,7 @@ verify_records(const char *records, size_t n, int32_t count, int32_t last, unsig
 }
 
 static bool
-text_says(const char *words)
+error_contains(const char *words)
 {
     return strstr(err_text(), words) != NULL;
 }
@@ -224,13 +224,13 @@ test_header_short(void)
 {
     struct batch_header h;
     for (size_t n = 0; n < sizeof golden; n++) {
-        uint8_t *cut = malloc(n + 1);
-        CU_ASSERT_PTR_NOT_NULL_FATAL(cut);
-        memcpy(cut + 1, golden, n); /* odd addresses as well */
-        CU_ASSERT_EQUAL(batch_header_read(cut + 1, n, &h), BATCH_SHORT);
+        uint8_t *truncated = malloc(n + 1);
+        CU_ASSERT_PTR_NOT_NULL_FATAL(truncated);
+        memcpy(truncated + 1, golden, n); /* odd addresses as well */
+        CU_ASSERT_EQUAL(batch_header_read(truncated + 1, n, &h), BATCH_SHORT);
         CU_ASSERT_EQUAL(h.length, n < BATCH_HEADER_BYTES ? 0 : 87);
         CU_ASSERT_EQUAL(h.base_offset, n < BATCH_HEADER_BYTES ? 0 : 100);
-        free(cut);
+        free(truncated);
     }
 }
 
@@ -257,7 +257,7 @@ read_with(size_t at, size_t width, int64_t value)
 }
 
 static void
-test_header_refuses(void)
+test_header_rejects(void)
 {
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
     CU_ASSERT_EQUAL(read_with(BATCH_AT_LENGTH, 4, 48), corrupt);
@@ -335,7 +335,7 @@ test_log_append(void)
 }
 
 static bool
-is(const uint8_t *bytes, int32_t n, const char *text)
+equals(const uint8_t *bytes, int32_t n, const char *text)
 {
     if (!text)
         return n == -1 && bytes == NULL;
@@ -349,8 +349,8 @@ expect_headers(const struct record *record, const char *const *texts)
     struct record_header header;
     int32_t count = 0;
     for (; record_header_next(record, &cursor, &header) > 0; count++, texts += 2) {
-        CU_ASSERT(is(header.key, header.key_bytes, texts[0]));
-        CU_ASSERT(is(header.value, header.value_bytes, texts[1]));
+        CU_ASSERT(equals(header.key, header.key_bytes, texts[0]));
+        CU_ASSERT(equals(header.value, header.value_bytes, texts[1]));
     }
     CU_ASSERT_EQUAL(count, record->header_count);
     CU_ASSERT_EQUAL(record_header_next(record, &cursor, &header), 0);
@@ -378,8 +378,8 @@ test_iterate(void)
         CU_ASSERT_EQUAL_FATAL(batch_iter_next(&it, &record), 1);
         CU_ASSERT_EQUAL(record.offset, 100 + i);
         CU_ASSERT_EQUAL(record.timestamp, expected[i].timestamp);
-        CU_ASSERT(is(record.key, record.key_bytes, expected[i].key));
-        CU_ASSERT(is(record.value, record.value_bytes, expected[i].value));
+        CU_ASSERT(equals(record.key, record.key_bytes, expected[i].key));
+        CU_ASSERT(equals(record.value, record.value_bytes, expected[i].value));
         CU_ASSERT_EQUAL(record.header_count, expected[i].header_count);
         expect_headers(&record, expected[i].headers);
     }
@@ -390,7 +390,7 @@ test_iterate(void)
 /* Every value of every byte of the records: whatever comes out lies within the batch. The memory
  * is exactly as large as the batch, so that a sanitizer sees the first byte beyond it. */
 static void
-test_iterate_damaged(void)
+test_iterate_corrupt(void)
 {
     uint8_t *bytes = malloc(sizeof golden);
     CU_ASSERT_PTR_NOT_NULL_FATAL(bytes);
@@ -425,7 +425,7 @@ test_iterate_damaged(void)
 }
 
 static void
-test_iterate_cut(void)
+test_iterate_truncated(void)
 {
     struct raw raw;
     struct batch_iter it;
@@ -461,9 +461,9 @@ test_verify_accepts(void)
     static const char two[] = RECORD("\0") RECORD("\2");
     CU_ASSERT_EQUAL(verify_records(two, 16, 2, 1, BATCH_VERIFY_PRODUCE | BATCH_VERIFY_KEYS), 0);
     /* What compaction leaves: holes, a last record gone, all records gone. */
-    static const char holes[] = RECORD("\2") RECORD("\10");
-    CU_ASSERT_EQUAL(verify_records(holes, 16, 2, 9, 0), 0);
-    CU_ASSERT_EQUAL(verify_records(holes, 16, 2, 9, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_RECORD);
+    static const char gaps[] = RECORD("\2") RECORD("\10");
+    CU_ASSERT_EQUAL(verify_records(gaps, 16, 2, 9, 0), 0);
+    CU_ASSERT_EQUAL(verify_records(gaps, 16, 2, 9, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_RECORD);
     CU_ASSERT_EQUAL(verify_records(NULL, 0, 0, 9, 0), 0);
     CU_ASSERT_EQUAL(verify_records(NULL, 0, 0, 9, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_RECORD);
 }
@@ -474,17 +474,17 @@ test_verify_structure(void)
     const int corrupt = -BUS_ERR_CORRUPT_MESSAGE;
     static const char same[] = RECORD("\0") RECORD("\0");
     CU_ASSERT_EQUAL(verify_records(same, 16, 2, 1, 0), corrupt);
-    CU_ASSERT(text_says("record 1 of 2"));
+    CU_ASSERT(error_contains("record 1 of 2"));
     static const char falling[] = RECORD("\2") RECORD("\0");
     CU_ASSERT_EQUAL(verify_records(falling, 16, 2, 1, 0), corrupt);
     static const char beyond[] = RECORD("\0") RECORD("\4");
     CU_ASSERT_EQUAL(verify_records(beyond, 16, 2, 1, 0), corrupt);
     static const char negative[] = RECORD("\1");
     CU_ASSERT_EQUAL(verify_records(negative, 8, 1, 0, 0), corrupt);
-    CU_ASSERT(text_says("record 0 of 1"));
+    CU_ASSERT(error_contains("record 0 of 1"));
     static const char two[] = RECORD("\0") RECORD("\2");
     CU_ASSERT_EQUAL(verify_records(two, 16, 1, 1, 0), corrupt);
-    CU_ASSERT(text_says("8 bytes follow"));
+    CU_ASSERT(error_contains("8 bytes follow"));
     CU_ASSERT_EQUAL(verify_records(two, 15, 2, 1, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records(two, 8, 2, 1, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\0", 1, 0, 0, 0), corrupt);
@@ -528,8 +528,8 @@ test_verify_headers(void)
     CU_ASSERT_EQUAL(verify_headers("\2\0\0", 3), 0);
     CU_ASSERT_EQUAL(verify_headers("\2\0\1", 3), 0);
     CU_ASSERT_EQUAL(verify_headers("\2\1\0", 3), corrupt);
-    CU_ASSERT(text_says("header 0 of 1"));
-    CU_ASSERT(text_says("record 0"));
+    CU_ASSERT(error_contains("header 0 of 1"));
+    CU_ASSERT(error_contains("record 0"));
     CU_ASSERT_EQUAL(verify_headers("\1", 1), corrupt);
     CU_ASSERT_EQUAL(verify_headers("\0\0", 2), corrupt);
     CU_ASSERT_EQUAL(verify_headers("\2", 1), corrupt);
@@ -574,20 +574,20 @@ test_verify_keys(void)
     static const char keyless[] = RECORD("\0") "\x0e\0\0\2\1\2v\0";
     CU_ASSERT_EQUAL(verify_records(keyless, 16, 2, 1, BATCH_VERIFY_PRODUCE), 0);
     CU_ASSERT_EQUAL(verify_records(keyless, 16, 2, 1, BATCH_VERIFY_KEYS), -BUS_ERR_INVALID_RECORD);
-    CU_ASSERT(text_says("record 1: has no key"));
+    CU_ASSERT(error_contains("record 1: has no key"));
 }
 
 static void
 test_verify_timestamps(void)
 {
     /* The batch has base 1000 and maximum 2000. */
-    static const char at_most[] = "\x10\0\xd0\x0f\0\0\2v\0";
+    static const char at_max[] = "\x10\0\xd0\x0f\0\0\2v\0";
     static const char above[] = "\x10\0\xd2\x0f\0\0\2v\0";
-    CU_ASSERT_EQUAL(verify_records(at_most, 9, 1, 0, 0), 0);
+    CU_ASSERT_EQUAL(verify_records(at_max, 9, 1, 0, 0), 0);
     CU_ASSERT_EQUAL(verify_records(above, 9, 1, 0, 0), -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(
         verify_records(above, 9, 1, 0, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_TIMESTAMP);
-    CU_ASSERT(text_says("record 0"));
+    CU_ASSERT(error_contains("record 0"));
     struct raw raw;
     raw_make(&raw, above, 9, 1, 0);
     batch_stamp_log_append(raw.bytes, raw.n, 5);
@@ -598,17 +598,17 @@ test_verify_timestamps(void)
 static void
 raw_compressed(struct raw *raw, int codec)
 {
-    struct buf packed;
-    buf_init(&packed);
+    struct buf compressed;
+    buf_init(&compressed);
     size_t head = BATCH_HEADER_BYTES;
     CU_ASSERT_EQUAL_FATAL(
-        codec_compress(codec, 0, golden + head, sizeof golden - head, &packed), 0);
+        codec_compress(codec, 0, golden + head, sizeof golden - head, &compressed), 0);
     memcpy(raw->bytes, golden, head);
-    memcpy(raw->bytes + head, packed.data, packed.length);
-    raw->n = head + packed.length;
+    memcpy(raw->bytes + head, compressed.data, compressed.length);
+    raw->n = head + compressed.length;
     bytes_put_i16(raw->bytes + BATCH_AT_ATTRIBUTES, (int16_t)codec);
     raw_seal(raw);
-    buf_fini(&packed);
+    buf_fini(&compressed);
 }
 
 static void
@@ -633,7 +633,7 @@ test_compressed(void)
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, &scratch, records_bytes), 0);
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 1);
-        CU_ASSERT(is(record.value, record.value_bytes, "hello"));
+        CU_ASSERT(equals(record.value, record.value_bytes, "hello"));
         CU_ASSERT_EQUAL(batch_iter_init(&it, raw.bytes, raw.n, &h, NULL, records_bytes),
             -BUS_ERR_UNSUPPORTED_CODEC);
         CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
@@ -645,21 +645,22 @@ test_compressed(void)
 }
 
 static void
-test_summed(void)
+test_skip_crc(void)
 {
     struct raw raw;
     struct batch_header h;
     struct buf scratch;
-    int64_t newest;
+    int64_t max_timestamp;
     static const char record[] = "\x0c\0\0\0\1\1\0";
     raw_make(&raw, record, sizeof record - 1, 1, 0);
     raw.bytes[BATCH_AT_CRC] ^= 1;
     buf_init(&scratch);
     CU_ASSERT_EQUAL_FATAL(batch_header_read(raw.bytes, raw.n, &h), BATCH_OK);
-    CU_ASSERT_EQUAL(batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, 0, &newest),
+    CU_ASSERT_EQUAL(
+        batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, 0, &max_timestamp),
         -BUS_ERR_CORRUPT_MESSAGE);
-    CU_ASSERT_EQUAL(batch_verify_produced(
-                        raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES, BATCH_VERIFY_SUMMED, &newest),
+    CU_ASSERT_EQUAL(batch_verify_produced(raw.bytes, raw.n, &h, &scratch, LIMIT_BYTES,
+                        BATCH_VERIFY_SKIP_CRC, &max_timestamp),
         0);
     buf_fini(&scratch);
 }
@@ -668,14 +669,14 @@ static const struct unit_case cases[] = {
     {"the header of a batch written by hand is read and written", test_header_fields},
     {"a cut header or batch is short at every byte", test_header_short},
     {"zeroes are the end of the log", test_header_end},
-    {"impossible header fields are refused", test_header_refuses},
-    {"a checksum that was right is not worked out again", test_summed},
+    {"impossible header fields are refused", test_header_rejects},
+    {"a checksum that was right is not worked out again", test_skip_crc},
     {"the CRC covers all but offset, length, epoch and magic", test_crc},
     {"patching sets offset and epoch only", test_patch},
     {"LogAppendTime holds for every record", test_log_append},
     {"the records of a batch written by hand are read", test_iterate},
-    {"damaged records give nothing outside the batch", test_iterate_damaged},
-    {"cut records are refused", test_iterate_cut},
+    {"damaged records give nothing outside the batch", test_iterate_corrupt},
+    {"cut records are refused", test_iterate_truncated},
     {"verify accepts what producers and compaction make", test_verify_accepts},
     {"verify refuses wrong offsets and counts", test_verify_structure},
     {"verify refuses lengths that do not nest", test_verify_lengths},

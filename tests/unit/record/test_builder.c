@@ -77,15 +77,15 @@ static void
 test_init_limits(void)
 {
     struct batch_builder b;
-    const size_t least = BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX;
+    const size_t min_capacity = BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX;
     const int invalid = -BUS_ERR_INVALID_ARGUMENT;
-    CU_ASSERT_EQUAL(builder_init(&b, least - 1, BYTES_MAX), invalid);
+    CU_ASSERT_EQUAL(builder_init(&b, min_capacity - 1, BYTES_MAX), invalid);
     CU_ASSERT_EQUAL(builder_init(&b, 101, 100), invalid);
     CU_ASSERT_EQUAL(builder_init(&b, 100, (size_t)INT32_MAX + 1), invalid);
     builder_fini(&b);
-    CU_ASSERT_EQUAL(builder_init(&b, least, least), 0);
+    CU_ASSERT_EQUAL(builder_init(&b, min_capacity, min_capacity), 0);
     builder_fini(&b);
-    CU_ASSERT_EQUAL(builder_init(&b, least, INT32_MAX), 0);
+    CU_ASSERT_EQUAL(builder_init(&b, min_capacity, INT32_MAX), 0);
     CU_ASSERT_EQUAL(builder_count(&b), 0);
     CU_ASSERT_EQUAL(builder_bytes(&b), BATCH_HEADER_BYTES);
     builder_fini(&b);
@@ -138,8 +138,8 @@ test_single_large(void)
     struct batch_header h;
     CU_ASSERT_EQUAL_FATAL(builder_init(&b, CAPACITY, BYTES_MAX), 0);
     /* The overhead of a record of this size is 9. */
-    const size_t most = BYTES_MAX - BATCH_HEADER_BYTES - 9;
-    struct builder_record r = value_of(value, most);
+    const size_t max_value_bytes = BYTES_MAX - BATCH_HEADER_BYTES - 9;
+    struct builder_record r = value_of(value, max_value_bytes);
     CU_ASSERT_EQUAL(builder_append(&b, &r), BUILDER_OK);
     CU_ASSERT_EQUAL(builder_bytes(&b), BYTES_MAX);
     CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_FULL);
@@ -349,9 +349,9 @@ single_like_builder(struct batch_builder *b, int32_t key_bytes, int32_t value_by
         .producer_epoch = 2,
         .base_sequence = 1};
     size_t n = batch_single_bytes(key_bytes, value_bytes);
-    uint8_t *room = malloc(n + 1);
-    CU_ASSERT_PTR_NOT_NULL_FATAL(room);
-    uint8_t *dst = room + 1;
+    uint8_t *memory = malloc(n + 1);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(memory);
+    uint8_t *dst = memory + 1;
     size_t at = batch_single_begin(dst, &single);
     if (value_bytes > 0)
         memcpy(dst + at, bytes, (size_t)value_bytes);
@@ -369,7 +369,7 @@ single_like_builder(struct batch_builder *b, int32_t key_bytes, int32_t value_by
     size_t batch_n;
     CU_ASSERT_EQUAL(builder_finish(b, &batch, &batch_n), 0);
     CU_ASSERT(batch_n == n && memcmp(batch, dst, n) == 0);
-    free(room);
+    free(memory);
 }
 
 static void

@@ -43,20 +43,20 @@ fill_noise(uint8_t *bytes, size_t n)
 
 /* Whether `bytes` survive, behind what the buffers held before. */
 static bool
-survives(int codec, int level, const uint8_t *bytes, size_t n)
+round_trips(int codec, int level, const uint8_t *bytes, size_t n)
 {
-    struct buf packed;
+    struct buf compressed;
     struct buf out;
-    buf_init(&packed);
+    buf_init(&compressed);
     buf_init(&out);
-    buf_put(&packed, "head", 4);
+    buf_put(&compressed, "head", 4);
     buf_put(&out, "top", 3);
-    bool same = codec_compress(codec, level, bytes, n, &packed) == 0 &&
-                memcmp(packed.data, "head", 4) == 0 &&
-                codec_decompress(codec, packed.data + 4, packed.length - 4, n, &out) == 0 &&
+    bool same = codec_compress(codec, level, bytes, n, &compressed) == 0 &&
+                memcmp(compressed.data, "head", 4) == 0 &&
+                codec_decompress(codec, compressed.data + 4, compressed.length - 4, n, &out) == 0 &&
                 out.length == n + 3 && memcmp(out.data, "top", 3) == 0 &&
                 (n == 0 || memcmp(out.data + 3, bytes, n) == 0);
-    buf_fini(&packed);
+    buf_fini(&compressed);
     buf_fini(&out);
     return same;
 }
@@ -73,8 +73,8 @@ test_round_trip(void)
     fill_noise(noise, BYTES_MAX);
     for (int codec = 0; codec < CODEC_COUNT; codec++)
         for (size_t i = 0; codec_available(codec) && i < sizeof sizes / sizeof sizes[0]; i++) {
-            CU_ASSERT(survives(codec, 0, text, sizes[i]));
-            CU_ASSERT(survives(codec, 0, noise, sizes[i]));
+            CU_ASSERT(round_trips(codec, 0, text, sizes[i]));
+            CU_ASSERT(round_trips(codec, 0, noise, sizes[i]));
         }
     free(text);
     free(noise);
@@ -88,7 +88,7 @@ test_levels(void)
     static const int levels[] = {INT32_MIN, -1, 0, 1, 3, 9, 12, 17, 22, INT32_MAX};
     for (int codec = 0; codec < CODEC_COUNT; codec++)
         for (size_t i = 0; codec_available(codec) && i < sizeof levels / sizeof levels[0]; i++)
-            CU_ASSERT(survives(codec, levels[i], text, sizeof text));
+            CU_ASSERT(round_trips(codec, levels[i], text, sizeof text));
 }
 
 static void
@@ -118,19 +118,19 @@ test_limit(void)
 {
     uint8_t *zeroes = calloc(1, BYTES_MAX);
     CU_ASSERT_PTR_NOT_NULL_FATAL(zeroes);
-    struct buf packed;
+    struct buf compressed;
     struct buf out;
-    buf_init(&packed);
+    buf_init(&compressed);
     buf_init(&out);
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
-        buf_clear(&packed);
+        buf_clear(&compressed);
         buf_clear(&out);
         buf_put(&out, "top", 3);
-        CU_ASSERT_EQUAL(codec_compress(codec, 0, zeroes, BYTES_MAX, &packed), 0);
-        const uint8_t *p = packed.data;
-        size_t n = packed.length;
+        CU_ASSERT_EQUAL(codec_compress(codec, 0, zeroes, BYTES_MAX, &compressed), 0);
+        const uint8_t *p = compressed.data;
+        size_t n = compressed.length;
         CU_ASSERT_EQUAL(
             codec_decompress(codec, p, n, BYTES_MAX - 1, &out), -BUS_ERR_MESSAGE_TOO_LARGE);
         CU_ASSERT_EQUAL(out.length, 3);
@@ -142,104 +142,105 @@ test_limit(void)
         CU_ASSERT_EQUAL(codec_decompress(codec, p, n, SIZE_MAX, &out), 0);
         CU_ASSERT_EQUAL(out.length, BYTES_MAX);
     }
-    buf_fini(&packed);
+    buf_fini(&compressed);
     buf_fini(&out);
     free(zeroes);
 }
 
 /* A prefix of a stream never gives the whole; how it ends does not matter, nor does its memory. */
 static void
-test_cut_short(void)
+test_truncated(void)
 {
     uint8_t text[3000];
     fill(text, sizeof text);
-    struct buf packed;
+    struct buf compressed;
     struct buf out;
-    buf_init(&packed);
+    buf_init(&compressed);
     buf_init(&out);
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
-        buf_clear(&packed);
-        CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &packed), 0);
+        buf_clear(&compressed);
+        CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
         unsigned whole = 0;
-        for (size_t n = 0; n < packed.length; n++) {
-            uint8_t *cut = malloc(n + 1);
-            CU_ASSERT_PTR_NOT_NULL_FATAL(cut);
-            memcpy(cut, packed.data, n);
+        for (size_t n = 0; n < compressed.length; n++) {
+            uint8_t *truncated = malloc(n + 1);
+            CU_ASSERT_PTR_NOT_NULL_FATAL(truncated);
+            memcpy(truncated, compressed.data, n);
             buf_clear(&out);
-            int rc = codec_decompress(codec, cut, n, sizeof text, &out);
+            int rc = codec_decompress(codec, truncated, n, sizeof text, &out);
             /* snappy's frame may end behind each block; here there is but one, and its header. */
             whole += rc == 0 && out.length > 0;
             whole += rc != 0 && rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_MESSAGE_TOO_LARGE;
-            free(cut);
+            free(truncated);
         }
         CU_ASSERT_EQUAL(whole, 0);
     }
-    buf_fini(&packed);
+    buf_fini(&compressed);
     buf_fini(&out);
 }
 
 /* Behind its blocks a frame of snappy has one to three bytes more; nothing behind those is read. */
 static void
-test_snappy_rest(void)
+test_snappy_trailing_bytes(void)
 {
     if (!codec_available(CODEC_SNAPPY))
         return;
-    struct buf packed;
+    struct buf compressed;
     struct buf out;
-    buf_init(&packed);
+    buf_init(&compressed);
     buf_init(&out);
-    CU_ASSERT_EQUAL_FATAL(codec_compress(CODEC_SNAPPY, 0, "some text", 9, &packed), 0);
+    CU_ASSERT_EQUAL_FATAL(codec_compress(CODEC_SNAPPY, 0, "some text", 9, &compressed), 0);
     size_t page = (size_t)sysconf(_SC_PAGESIZE);
     uint8_t *pages =
         mmap(NULL, 2 * page, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     CU_ASSERT_FATAL(pages != MAP_FAILED);
     CU_ASSERT_EQUAL_FATAL(mprotect(pages + page, page, PROT_NONE), 0);
-    for (size_t rest = 0; rest < 4; rest++) {
-        uint8_t *at = pages + page - packed.length - rest;
-        memcpy(at, packed.data, packed.length);
-        memset(at + packed.length, 0, rest);
+    for (size_t trailing = 0; trailing < 4; trailing++) {
+        uint8_t *at = pages + page - compressed.length - trailing;
+        memcpy(at, compressed.data, compressed.length);
+        memset(at + compressed.length, 0, trailing);
         buf_clear(&out);
-        int rc = codec_decompress(CODEC_SNAPPY, at, packed.length + rest, 100, &out);
-        CU_ASSERT_EQUAL(rc, rest == 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE);
+        int rc = codec_decompress(CODEC_SNAPPY, at, compressed.length + trailing, 100, &out);
+        CU_ASSERT_EQUAL(rc, trailing == 0 ? 0 : -BUS_ERR_CORRUPT_MESSAGE);
     }
     munmap(pages, 2 * page);
-    buf_fini(&packed);
+    buf_fini(&compressed);
     buf_fini(&out);
 }
 
 static void
-test_damaged(void)
+test_corrupt(void)
 {
     uint8_t text[2000];
     fill(text, sizeof text);
-    struct buf packed;
+    struct buf compressed;
     struct buf out;
-    buf_init(&packed);
+    buf_init(&compressed);
     buf_init(&out);
     for (int codec = CODEC_GZIP; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
-        buf_clear(&packed);
-        CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &packed), 0);
-        unsigned strange = 0;
-        for (size_t i = 0; i < packed.length; i++) {
-            packed.data[i] ^= 0x55;
+        buf_clear(&compressed);
+        CU_ASSERT_EQUAL_FATAL(codec_compress(codec, 0, text, sizeof text, &compressed), 0);
+        unsigned unexpected = 0;
+        for (size_t i = 0; i < compressed.length; i++) {
+            compressed.data[i] ^= 0x55;
             buf_clear(&out);
-            int rc = codec_decompress(codec, packed.data, packed.length, 100000, &out);
-            strange += rc != 0 && rc != -BUS_ERR_CORRUPT_MESSAGE;
-            strange += out.length > 100000;
-            packed.data[i] ^= 0x55;
+            int rc = codec_decompress(codec, compressed.data, compressed.length, 100000, &out);
+            unexpected += rc != 0 && rc != -BUS_ERR_CORRUPT_MESSAGE;
+            unexpected += out.length > 100000;
+            compressed.data[i] ^= 0x55;
         }
-        CU_ASSERT_EQUAL(strange, 0);
-        CU_ASSERT_EQUAL(codec_decompress(codec, packed.data, packed.length, 100000, &out), 0);
+        CU_ASSERT_EQUAL(unexpected, 0);
+        CU_ASSERT_EQUAL(
+            codec_decompress(codec, compressed.data, compressed.length, 100000, &out), 0);
         CU_ASSERT_EQUAL(
             codec_decompress(codec, "\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", 17, 100, &out),
             -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(codec_decompress(codec, NULL, 0, 100, &out), -BUS_ERR_CORRUPT_MESSAGE);
     }
-    buf_fini(&packed);
+    buf_fini(&compressed);
     buf_fini(&out);
 }
 
@@ -250,12 +251,12 @@ test_names(void)
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         CU_ASSERT_STRING_EQUAL(codec_name(codec), names[codec]);
         int expected = codec_available(codec) ? codec : -BUS_ERR_UNSUPPORTED_CODEC;
-        CU_ASSERT_EQUAL(codec_of_name(names[codec]), expected);
+        CU_ASSERT_EQUAL(codec_from_name(names[codec]), expected);
     }
     CU_ASSERT_STRING_EQUAL(codec_name(-1), "unknown");
     CU_ASSERT_STRING_EQUAL(codec_name(CODEC_COUNT), "unknown");
-    CU_ASSERT_EQUAL(codec_of_name("ZSTD"), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_EQUAL(codec_of_name(""), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(codec_from_name("ZSTD"), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_EQUAL(codec_from_name(""), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT(codec_available(CODEC_NONE));
     CU_ASSERT(codec_available(CODEC_ZSTD));
     CU_ASSERT_FALSE(codec_available(-1));
@@ -290,7 +291,7 @@ expect_text(int codec, const void *bytes, size_t n, const char *text)
 
 /* Bytes written by hand from the formats: raw literals, so that no compressor is involved. */
 static void
-test_snappy_forms(void)
+test_snappy_formats(void)
 {
     if (!codec_available(CODEC_SNAPPY))
         return;
@@ -299,12 +300,12 @@ test_snappy_forms(void)
     static const char framed[] =
         "\x82SNAPPY\0\0\0\0\1\0\0\0\1\0\0\0\7\x05\x10hello\0\0\0\7\x05\x10world";
     expect_text(CODEC_SNAPPY, framed, sizeof framed - 1, "helloworld");
-    struct buf packed;
-    buf_init(&packed);
-    CU_ASSERT_EQUAL(codec_compress(CODEC_SNAPPY, 0, "hello", 5, &packed), 0);
-    CU_ASSERT_EQUAL(packed.length, 27);
-    CU_ASSERT(packed.length == 27 && memcmp(packed.data, framed, 27) == 0);
-    buf_fini(&packed);
+    struct buf compressed;
+    buf_init(&compressed);
+    CU_ASSERT_EQUAL(codec_compress(CODEC_SNAPPY, 0, "hello", 5, &compressed), 0);
+    CU_ASSERT_EQUAL(compressed.length, 27);
+    CU_ASSERT(compressed.length == 27 && memcmp(compressed.data, framed, 27) == 0);
+    buf_fini(&compressed);
     struct buf out;
     buf_init(&out);
     static const char too_long[] = "\x82SNAPPY\0\0\0\0\1\0\0\0\1\xff\xff\xff\xff\x05\x10hello";
@@ -346,12 +347,12 @@ test_gzip_members(void)
 {
     if (!codec_available(CODEC_GZIP))
         return;
-    struct buf packed;
-    buf_init(&packed);
-    CU_ASSERT_EQUAL(codec_compress(CODEC_GZIP, 0, "hello", 5, &packed), 0);
-    CU_ASSERT_EQUAL(codec_compress(CODEC_GZIP, 9, "world", 5, &packed), 0);
-    expect_text(CODEC_GZIP, packed.data, packed.length, "helloworld");
-    buf_fini(&packed);
+    struct buf compressed;
+    buf_init(&compressed);
+    CU_ASSERT_EQUAL(codec_compress(CODEC_GZIP, 0, "hello", 5, &compressed), 0);
+    CU_ASSERT_EQUAL(codec_compress(CODEC_GZIP, 9, "world", 5, &compressed), 0);
+    expect_text(CODEC_GZIP, compressed.data, compressed.length, "helloworld");
+    buf_fini(&compressed);
 }
 
 static void
@@ -359,23 +360,23 @@ test_lz4_frame(void)
 {
     if (!codec_available(CODEC_LZ4))
         return;
-    struct buf packed;
-    buf_init(&packed);
-    CU_ASSERT_EQUAL(codec_compress(CODEC_LZ4, 0, "hello", 5, &packed), 0);
-    CU_ASSERT_FATAL(packed.length > 7);
-    CU_ASSERT_EQUAL(memcmp(packed.data, "\x04\x22\x4d\x18", 4), 0);
+    struct buf compressed;
+    buf_init(&compressed);
+    CU_ASSERT_EQUAL(codec_compress(CODEC_LZ4, 0, "hello", 5, &compressed), 0);
+    CU_ASSERT_FATAL(compressed.length > 7);
+    CU_ASSERT_EQUAL(memcmp(compressed.data, "\x04\x22\x4d\x18", 4), 0);
     /* Version 1 and independent blocks, which Kafka's Java client insists on. */
-    CU_ASSERT_EQUAL(packed.data[4] & 0xe0, 0x60);
-    buf_fini(&packed);
+    CU_ASSERT_EQUAL(compressed.data[4] & 0xe0, 0x60);
+    buf_fini(&compressed);
 }
 
 static void *
-use_and_end(void *failed)
+use_all_codecs(void *failed)
 {
     uint8_t text[1000];
     fill(text, sizeof text);
     for (int codec = 0; codec < CODEC_COUNT; codec++)
-        if (codec_available(codec) && !survives(codec, 0, text, sizeof text))
+        if (codec_available(codec) && !round_trips(codec, 0, text, sizeof text))
             *(bool *)failed = true;
     return NULL;
 }
@@ -386,7 +387,7 @@ test_threads(void)
     pthread_t threads[3];
     bool failed[3] = {false};
     for (size_t i = 0; i < 3; i++)
-        CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, use_and_end, &failed[i]), 0);
+        CU_ASSERT_EQUAL_FATAL(pthread_create(&threads[i], NULL, use_all_codecs, &failed[i]), 0);
     for (size_t i = 0; i < 3; i++) {
         pthread_join(threads[i], NULL);
         CU_ASSERT_FALSE(failed[i]);
@@ -397,10 +398,10 @@ static void
 test_thread_fini(void)
 {
     bool failed = false;
-    use_and_end(&failed);
+    use_all_codecs(&failed);
     codec_thread_fini();
     codec_thread_fini();
-    use_and_end(&failed);
+    use_all_codecs(&failed);
     codec_thread_fini();
     CU_ASSERT_FALSE(failed);
 }
@@ -410,12 +411,12 @@ static const struct unit_case cases[] = {
     {"levels are clamped", test_levels},
     {"levels out of range are refused by the check", test_level_check},
     {"output beyond the limit is refused", test_limit},
-    {"a stream cut short is refused at every byte", test_cut_short},
-    {"snappy reads no rest of a length", test_snappy_rest},
-    {"damage is refused or harmless", test_damaged},
+    {"a stream cut short is refused at every byte", test_truncated},
+    {"snappy reads no rest of a length", test_snappy_trailing_bytes},
+    {"damage is refused or harmless", test_corrupt},
     {"names and numbers agree", test_names},
     {"unknown codecs are refused", test_unknown_codec},
-    {"snappy is read raw and framed, written framed", test_snappy_forms},
+    {"snappy is read raw and framed, written framed", test_snappy_formats},
     {"zstd frames with and without a size are read", test_zstd_frames},
     {"gzip members are joined", test_gzip_members},
     {"lz4 frames have independent blocks", test_lz4_frame},

@@ -53,10 +53,10 @@ test_extend(void)
     fill(bytes, sizeof bytes);
     uint32_t whole = crc32c(bytes, sizeof bytes);
     unsigned wrong = 0;
-    for (size_t cut = 0; cut <= BYTES_MAX; cut++) {
-        uint32_t head = crc32c(bytes, cut);
-        wrong += crc32c_extend(head, bytes + cut, BYTES_MAX - cut) != whole;
-        wrong += crc32c_extend_by_table(head, bytes + cut, BYTES_MAX - cut) != whole;
+    for (size_t split = 0; split <= BYTES_MAX; split++) {
+        uint32_t head = crc32c(bytes, split);
+        wrong += crc32c_extend(head, bytes + split, BYTES_MAX - split) != whole;
+        wrong += crc32c_extend_by_table(head, bytes + split, BYTES_MAX - split) != whole;
     }
     CU_ASSERT_EQUAL(wrong, 0);
 }

@@ -68,7 +68,7 @@ test_get(void)
 }
 
 static void
-test_cut_short(void)
+test_truncated(void)
 {
     for (size_t i = 0; i < KNOWN; i++)
         for (size_t n = 0; n < known[i].n; n++) {
@@ -147,7 +147,7 @@ test_round_trip(void)
 static const struct unit_case cases[] = {
     {"known numbers are written", test_put},
     {"known numbers are read", test_get},
-    {"a number cut short is refused at every byte", test_cut_short},
+    {"a number cut short is refused at every byte", test_truncated},
     {"numbers of more than 32 and 64 bits are refused", test_too_long},
     {"a number with superfluous bytes is read", test_padded},
     {"numbers survive around every size", test_round_trip},

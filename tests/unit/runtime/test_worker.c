@@ -6,7 +6,7 @@
 #include <semaphore.h>
 #include <stdatomic.h>
 
-struct scene {
+struct worker_fixture {
     struct worker *worker;
     sem_t ticked, gate;
     _Atomic int ticks, jobs;
@@ -15,119 +15,119 @@ struct scene {
 static void
 tick(void *context)
 {
-    struct scene *scene = context;
-    atomic_fetch_add_explicit(&scene->ticks, 1, memory_order_relaxed);
-    sem_post(&scene->ticked);
+    struct worker_fixture *fixture = context;
+    atomic_fetch_add_explicit(&fixture->ticks, 1, memory_order_relaxed);
+    sem_post(&fixture->ticked);
 }
 
 static void
 job(void *context)
 {
-    struct scene *scene = context;
-    atomic_fetch_add_explicit(&scene->jobs, 1, memory_order_relaxed);
+    struct worker_fixture *fixture = context;
+    atomic_fetch_add_explicit(&fixture->jobs, 1, memory_order_relaxed);
 }
 
 static void
 wait_at_gate(void *context)
 {
-    struct scene *scene = context;
-    sem_wait(&scene->gate);
+    struct worker_fixture *fixture = context;
+    sem_wait(&fixture->gate);
 }
 
 static void
-begin(struct scene *scene, int64_t tick_ms, size_t jobs_max)
+set_up(struct worker_fixture *fixture, int64_t tick_ms, size_t jobs_max)
 {
-    *scene = (struct scene){0};
-    sem_init(&scene->ticked, 0, 0);
-    sem_init(&scene->gate, 0, 0);
-    struct worker_options options = {"test", tick_ms, tick, scene, jobs_max, PRIORITY_NORMAL};
-    CU_ASSERT_EQUAL_FATAL(worker_start(&options, &scene->worker), 0);
+    *fixture = (struct worker_fixture){0};
+    sem_init(&fixture->ticked, 0, 0);
+    sem_init(&fixture->gate, 0, 0);
+    struct worker_options options = {"test", tick_ms, tick, fixture, jobs_max, PRIORITY_NORMAL};
+    CU_ASSERT_EQUAL_FATAL(worker_start(&options, &fixture->worker), 0);
 }
 
 static int
-ticks(struct scene *scene)
+ticks(struct worker_fixture *fixture)
 {
-    return atomic_load_explicit(&scene->ticks, memory_order_relaxed);
+    return atomic_load_explicit(&fixture->ticks, memory_order_relaxed);
 }
 
 static int
-jobs(struct scene *scene)
+jobs(struct worker_fixture *fixture)
 {
-    return atomic_load_explicit(&scene->jobs, memory_order_relaxed);
+    return atomic_load_explicit(&fixture->jobs, memory_order_relaxed);
 }
 
 static void
-end(struct scene *scene)
+tear_down(struct worker_fixture *fixture)
 {
-    worker_stop(&scene->worker);
-    CU_ASSERT_PTR_NULL(scene->worker);
-    worker_stop(&scene->worker);
-    sem_destroy(&scene->ticked);
-    sem_destroy(&scene->gate);
+    worker_stop(&fixture->worker);
+    CU_ASSERT_PTR_NULL(fixture->worker);
+    worker_stop(&fixture->worker);
+    sem_destroy(&fixture->ticked);
+    sem_destroy(&fixture->gate);
 }
 
 static void
 test_jobs(void)
 {
-    struct scene scene;
-    begin(&scene, 0, 1000);
+    struct worker_fixture fixture;
+    set_up(&fixture, 0, 1000);
     for (int i = 0; i < 1000; i++)
-        while (worker_post(scene.worker, job, &scene) < 0)
-            worker_drain(scene.worker);
-    worker_drain(scene.worker);
-    CU_ASSERT_EQUAL(jobs(&scene), 1000);
-    end(&scene);
-    CU_ASSERT_EQUAL(ticks(&scene), 0);
+        while (worker_post(fixture.worker, job, &fixture) < 0)
+            worker_drain(fixture.worker);
+    worker_drain(fixture.worker);
+    CU_ASSERT_EQUAL(jobs(&fixture), 1000);
+    tear_down(&fixture);
+    CU_ASSERT_EQUAL(ticks(&fixture), 0);
 }
 
 static void
 test_full_queue(void)
 {
-    struct scene scene;
-    begin(&scene, 0, 2);
-    CU_ASSERT_EQUAL(worker_post(scene.worker, wait_at_gate, &scene), 0);
+    struct worker_fixture fixture;
+    set_up(&fixture, 0, 2);
+    CU_ASSERT_EQUAL(worker_post(fixture.worker, wait_at_gate, &fixture), 0);
     int rc = 0, posted = 0;
     while (rc == 0 && posted < 10)
-        if ((rc = worker_post(scene.worker, job, &scene)) == 0)
+        if ((rc = worker_post(fixture.worker, job, &fixture)) == 0)
             posted++;
     CU_ASSERT_EQUAL(rc, -BUS_ERR_QUEUE_FULL);
     CU_ASSERT(posted <= 2);
-    sem_post(&scene.gate);
-    worker_stop(&scene.worker);
-    CU_ASSERT_EQUAL(jobs(&scene), posted); /* what was taken is run before the end */
-    end(&scene);
+    sem_post(&fixture.gate);
+    worker_stop(&fixture.worker);
+    CU_ASSERT_EQUAL(jobs(&fixture), posted); /* what was taken is run before the end */
+    tear_down(&fixture);
 }
 
 static void
 test_ticks(void)
 {
-    struct scene scene;
-    begin(&scene, 1, 10);
-    sem_wait(&scene.ticked);
-    sem_wait(&scene.ticked);
-    worker_tick_every(scene.worker, 3600000);
-    worker_drain(scene.worker);
-    while (sem_trywait(&scene.ticked) == 0)
+    struct worker_fixture fixture;
+    set_up(&fixture, 1, 10);
+    sem_wait(&fixture.ticked);
+    sem_wait(&fixture.ticked);
+    worker_tick_every(fixture.worker, 3600000);
+    worker_drain(fixture.worker);
+    while (sem_trywait(&fixture.ticked) == 0)
         continue;
-    worker_wake(scene.worker);
-    sem_wait(&scene.ticked);
-    worker_wake_in(scene.worker, 1);
-    sem_wait(&scene.ticked);
-    end(&scene);
-    CU_ASSERT(ticks(&scene) >= 4);
+    worker_wake(fixture.worker);
+    sem_wait(&fixture.ticked);
+    worker_wake_in(fixture.worker, 1);
+    sem_wait(&fixture.ticked);
+    tear_down(&fixture);
+    CU_ASSERT(ticks(&fixture) >= 4);
 }
 
 static void
 test_late_wake(void)
 {
-    struct scene scene;
-    begin(&scene, 0, 10);
-    CU_ASSERT_EQUAL(worker_post(scene.worker, job, &scene), 0);
-    worker_end(scene.worker);
-    CU_ASSERT_EQUAL(jobs(&scene), 1);
-    worker_wake(scene.worker);
-    end(&scene);
-    CU_ASSERT_EQUAL(ticks(&scene), 0);
+    struct worker_fixture fixture;
+    set_up(&fixture, 0, 10);
+    CU_ASSERT_EQUAL(worker_post(fixture.worker, job, &fixture), 0);
+    worker_join(fixture.worker);
+    CU_ASSERT_EQUAL(jobs(&fixture), 1);
+    worker_wake(fixture.worker);
+    tear_down(&fixture);
+    CU_ASSERT_EQUAL(ticks(&fixture), 0);
 }
 
 static void

@@ -11,58 +11,59 @@
 static struct acl_set set;
 
 static void
-add(struct acl_rule rule)
+add_binding(struct acl_binding binding)
 {
     static uint8_t number;
     struct uuid id = {{++number, 1}};
-    CU_ASSERT_EQUAL_FATAL(acl_check(&rule), 0);
+    CU_ASSERT_EQUAL_FATAL(acl_check(&binding), 0);
     CU_ASSERT_EQUAL_FATAL(acl_set_reserve(&set), 0);
-    acl_set_add(&set, acl_new(&id, &rule));
+    acl_set_add(&set, acl_new(&id, &binding));
 }
 
 static void
-rule(enum acl_permission permission, const char *principal, enum acl_operation operation,
+add_topic_acl(enum acl_permission permission, const char *principal, enum acl_operation operation,
     enum acl_pattern pattern, const char *name)
 {
-    add((struct acl_rule){ACL_TOPIC, pattern, name, principal, "*", operation, permission});
+    add_binding(
+        (struct acl_binding){ACL_TOPIC, pattern, name, principal, "*", operation, permission});
 }
 
-static enum acl_answer
-ask(const char *principal, enum acl_operation operation, const char *name)
+static enum acl_result
+authorize(const char *principal, enum acl_operation operation, const char *name)
 {
-    struct acl_question q = {principal, "10.0.0.1", operation, ACL_TOPIC, name};
-    return acl_ask(&set, &q);
+    struct acl_action q = {principal, "10.0.0.1", operation, ACL_TOPIC, name};
+    return acl_authorize(&set, &q);
 }
 
 static void
-test_silence(void)
+test_no_match(void)
 {
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "t"), ACL_SILENT);
-    rule(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "t");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "t"), ACL_ALLOWED);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_WRITE, "t"), ACL_DENIED);
-    CU_ASSERT_EQUAL(ask("User:bert", ACL_READ, "t"), ACL_DENIED);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "tt"), ACL_SILENT);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, ""), ACL_SILENT);
-    struct acl_question group = {"User:anna", "::1", ACL_READ, ACL_GROUP, "t"};
-    CU_ASSERT_EQUAL(acl_ask(&set, &group), ACL_SILENT);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_NO_MATCH);
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "t");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_ALLOWED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "t"), ACL_DENIED);
+    CU_ASSERT_EQUAL(authorize("User:bert", ACL_READ, "t"), ACL_DENIED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "tt"), ACL_NO_MATCH);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, ""), ACL_NO_MATCH);
+    struct acl_action group = {"User:anna", "::1", ACL_READ, ACL_GROUP, "t"};
+    CU_ASSERT_EQUAL(acl_authorize(&set, &group), ACL_NO_MATCH);
     acl_set_fini(&set);
 }
 
 static void
 test_deny_wins(void)
 {
-    rule(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_ALTER, "t"), ACL_ALLOWED);
-    rule(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_WRITE, "orders"), ACL_DENIED);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "orders"), ACL_ALLOWED);
+    add_topic_acl(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_ALTER, "t"), ACL_ALLOWED);
+    add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "orders"), ACL_DENIED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "orders"), ACL_ALLOWED);
     /* To deny writing is not to deny describing. */
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_DESCRIBE, "orders"), ACL_ALLOWED);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_WRITE, "o"), ACL_ALLOWED);
-    CU_ASSERT_EQUAL(ask("User:bert", ACL_WRITE, "orders"), ACL_ALLOWED);
-    rule(ACL_DENY, "User:bert", ACL_ALL, ACL_LITERAL, "*");
-    CU_ASSERT_EQUAL(ask("User:bert", ACL_DESCRIBE, "x"), ACL_DENIED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "orders"), ACL_ALLOWED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "o"), ACL_ALLOWED);
+    CU_ASSERT_EQUAL(authorize("User:bert", ACL_WRITE, "orders"), ACL_ALLOWED);
+    add_topic_acl(ACL_DENY, "User:bert", ACL_ALL, ACL_LITERAL, "*");
+    CU_ASSERT_EQUAL(authorize("User:bert", ACL_DESCRIBE, "x"), ACL_DENIED);
     acl_set_fini(&set);
 }
 
@@ -71,17 +72,17 @@ test_implied(void)
 {
     static const enum acl_operation describing[] = {ACL_READ, ACL_WRITE, ACL_DELETE, ACL_ALTER};
     for (size_t i = 0; i < 4; i++) {
-        rule(ACL_ALLOW, "User:anna", describing[i], ACL_LITERAL, "t");
-        CU_ASSERT_EQUAL(ask("User:anna", ACL_DESCRIBE, "t"), ACL_ALLOWED);
-        CU_ASSERT_EQUAL(ask("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_DENIED);
+        add_topic_acl(ACL_ALLOW, "User:anna", describing[i], ACL_LITERAL, "t");
+        CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "t"), ACL_ALLOWED);
+        CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_DENIED);
         acl_set_fini(&set);
     }
-    rule(ACL_ALLOW, "User:anna", ACL_ALTER_CONFIGS, ACL_LITERAL, "t");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_ALLOWED);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_DESCRIBE, "t"), ACL_DENIED);
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_ALTER_CONFIGS, ACL_LITERAL, "t");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE_CONFIGS, "t"), ACL_ALLOWED);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "t"), ACL_DENIED);
     acl_set_fini(&set);
-    rule(ACL_ALLOW, "User:anna", ACL_DESCRIBE, ACL_LITERAL, "t");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "t"), ACL_DENIED);
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_DESCRIBE, ACL_LITERAL, "t");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "t"), ACL_DENIED);
     acl_set_fini(&set);
 }
 
@@ -92,70 +93,71 @@ test_prefixes(void)
     static const char *const others[] = {
         "aa", "abb", "abca", "abcdea", "abcdefg", "abcdf", "b", "Z"};
     for (size_t i = 0; i < sizeof others / sizeof others[0]; i++)
-        rule(ACL_ALLOW, "User:x", ACL_READ, ACL_PREFIXED, others[i]);
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "abcdef"), ACL_SILENT);
+        add_topic_acl(ACL_ALLOW, "User:x", ACL_READ, ACL_PREFIXED, others[i]);
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_NO_MATCH);
     for (int length = 1; length <= 6; length++) {
         char prefix[8] = "";
         memcpy(prefix, "abcdef", (size_t)length);
-        rule(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, prefix);
-        CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "abcdef"), ACL_ALLOWED);
-        CU_ASSERT_EQUAL(ask("User:bert", ACL_READ, "abcdef"), ACL_DENIED);
-        struct acl_rule same = {
+        add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, prefix);
+        CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_ALLOWED);
+        CU_ASSERT_EQUAL(authorize("User:bert", ACL_READ, "abcdef"), ACL_DENIED);
+        struct acl_binding same = {
             ACL_TOPIC, ACL_PREFIXED, prefix, "User:anna", "*", ACL_READ, ACL_ALLOW};
-        struct acl *twin = acl_set_twin(&set, &same);
-        CU_ASSERT_PTR_NOT_NULL_FATAL(twin);
-        acl_set_remove(&set, twin);
-        acl_free(&twin);
-        CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "abcdef"), ACL_SILENT);
+        struct acl *found = acl_set_find(&set, &same);
+        CU_ASSERT_PTR_NOT_NULL_FATAL(found);
+        acl_set_remove(&set, found);
+        acl_free(&found);
+        CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_NO_MATCH);
     }
     acl_set_fini(&set);
     /* A star in a prefix is a letter. */
-    rule(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, "*");
-    CU_ASSERT_EQUAL(ask("User:anna", ACL_READ, "abc"), ACL_SILENT);
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, "*");
+    CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abc"), ACL_NO_MATCH);
     acl_set_fini(&set);
 }
 
 static void
 test_hosts(void)
 {
-    struct acl_rule here = {ACL_TOPIC, ACL_LITERAL, "t", "User:*", "10.0.0.1", ACL_READ, ACL_ALLOW};
-    add(here);
-    struct acl_question q = {"User:anna", "10.0.0.1", ACL_READ, ACL_TOPIC, "t"};
-    CU_ASSERT_EQUAL(acl_ask(&set, &q), ACL_ALLOWED);
+    struct acl_binding here = {
+        ACL_TOPIC, ACL_LITERAL, "t", "User:*", "10.0.0.1", ACL_READ, ACL_ALLOW};
+    add_binding(here);
+    struct acl_action q = {"User:anna", "10.0.0.1", ACL_READ, ACL_TOPIC, "t"};
+    CU_ASSERT_EQUAL(acl_authorize(&set, &q), ACL_ALLOWED);
     q.host = "10.0.0.11";
-    CU_ASSERT_EQUAL(acl_ask(&set, &q), ACL_DENIED);
+    CU_ASSERT_EQUAL(acl_authorize(&set, &q), ACL_DENIED);
     acl_set_fini(&set);
 }
 
 static void
 test_any(void)
 {
-    struct acl_question q = {"User:anna", "::1", ACL_WRITE, ACL_TOPIC, ""};
-    CU_ASSERT_FALSE(acl_ask_any(&set, &q));
-    rule(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "a");
-    CU_ASSERT_FALSE(acl_ask_any(&set, &q));
-    rule(ACL_ALLOW, "User:anna", ACL_WRITE, ACL_PREFIXED, "orders-");
-    CU_ASSERT(acl_ask_any(&set, &q));
-    rule(ACL_DENY, "User:anna", ACL_WRITE, ACL_LITERAL, "orders-1");
-    CU_ASSERT(acl_ask_any(&set, &q));
-    rule(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
-    CU_ASSERT_FALSE(acl_ask_any(&set, &q));
-    rule(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
-    CU_ASSERT(acl_ask_any(&set, &q));
-    rule(ACL_DENY, "User:*", ACL_WRITE, ACL_LITERAL, "*");
-    CU_ASSERT_FALSE(acl_ask_any(&set, &q));
+    struct acl_action q = {"User:anna", "::1", ACL_WRITE, ACL_TOPIC, ""};
+    CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_LITERAL, "a");
+    CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_ALLOW, "User:anna", ACL_WRITE, ACL_PREFIXED, "orders-");
+    CU_ASSERT(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_LITERAL, "orders-1");
+    CU_ASSERT(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
+    CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_ALLOW, "User:*", ACL_ALL, ACL_LITERAL, "*");
+    CU_ASSERT(acl_authorize_any(&set, &q));
+    add_topic_acl(ACL_DENY, "User:*", ACL_WRITE, ACL_LITERAL, "*");
+    CU_ASSERT_FALSE(acl_authorize_any(&set, &q));
     acl_set_fini(&set);
 }
 
-static const struct acl_rule everything = {
+static const struct acl_binding everything = {
     ACL_RESOURCE_ANY, ACL_PATTERN_ANY, NULL, NULL, NULL, ACL_OPERATION_ANY, ACL_PERMISSION_ANY};
 
 static void
 test_filters(void)
 {
-    struct acl_rule literal = {
+    struct acl_binding literal = {
         ACL_TOPIC, ACL_LITERAL, "orders-1", "User:anna", "*", ACL_READ, ACL_ALLOW};
-    struct acl_rule prefix = literal, star = literal, filter = everything;
+    struct acl_binding prefix = literal, star = literal, filter = everything;
     prefix.pattern = ACL_PREFIXED;
     prefix.name = "orders-";
     star.name = "*";
@@ -196,16 +198,16 @@ check_name(size_t n)
 {
     char name[ACL_NAME_BYTES_MAX + 2] = "";
     memset(name, 'n', n);
-    struct acl_rule r = {ACL_GROUP, ACL_LITERAL, name, "User:a", "*", ACL_READ, ACL_ALLOW};
+    struct acl_binding r = {ACL_GROUP, ACL_LITERAL, name, "User:a", "*", ACL_READ, ACL_ALLOW};
     return acl_check(&r);
 }
 
 static void
 test_checks(void)
 {
-    const struct acl_rule good = {
+    const struct acl_binding good = {
         ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME, "User:a", "*", ACL_ALTER, ACL_ALLOW};
-    struct acl_rule r = good;
+    struct acl_binding r = good;
     CU_ASSERT_EQUAL(acl_check(&r), 0);
     r.name = "other";
     CU_ASSERT_EQUAL(acl_check(&r), -BUS_ERR_INVALID_REQUEST);
@@ -250,7 +252,7 @@ test_host_checks(void)
 
 static const struct unit_case cases[] = {
     {"says nothing where no rule is about the resource, and denies where none allows",
-        test_silence},
+        test_no_match},
     {"denies what any rule denies", test_deny_wins},
     {"allows what is implied", test_implied},
     {"finds each prefix of a name", test_prefixes},

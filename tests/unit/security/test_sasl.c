@@ -31,7 +31,7 @@ static const uint8_t secret[SCRAM_SECRET_BYTES] = {1, 2, 3};
 static struct {
     struct user_set users;
     struct sasl sasl;
-    struct sasl_world world;
+    struct sasl_context context;
     struct buf out;
 } t;
 
@@ -42,17 +42,17 @@ add_user(const char *name, enum scram_mechanism mechanism, const char *salt, con
     uint8_t salted[CRYPTO_BYTES_MAX];
     struct buf bytes;
     buf_init(&bytes);
-    CU_ASSERT_EQUAL_FATAL(base64_take(&bytes, salt, strlen(salt)), 0);
+    CU_ASSERT_EQUAL_FATAL(base64_decode(&bytes, salt, strlen(salt)), 0);
     memcpy(credential.salt, bytes.data, bytes.length);
     credential.salt_bytes = bytes.length;
     buf_fini(&bytes);
     struct crypto_password salting = {
         password, strlen(password), credential.salt, credential.salt_bytes, 4096};
-    CU_ASSERT_EQUAL_FATAL(crypto_salted(scram_hash(mechanism), &salting, salted), 0);
-    CU_ASSERT_EQUAL_FATAL(scram_keys(&credential, salted), 0);
+    CU_ASSERT_EQUAL_FATAL(crypto_pbkdf2(scram_hash(mechanism), &salting, salted), 0);
+    CU_ASSERT_EQUAL_FATAL(scram_derive_keys(&credential, salted), 0);
     CU_ASSERT_EQUAL_FATAL(scram_check(&credential), 0);
     CU_ASSERT_EQUAL_FATAL(user_set_reserve(&t.users), 0);
-    CU_ASSERT_PTR_NULL(user_set_put(&t.users, user_row_new(name, &credential)));
+    CU_ASSERT_PTR_NULL(user_set_put(&t.users, user_credential_new(name, &credential)));
 }
 
 static void
@@ -62,7 +62,7 @@ begin(void)
     add_user("user", SCRAM_SHA_256, "W22ZaJ0SNY7soEsUEjb6gQ==", "pencil");
     add_user("user", SCRAM_SHA_512, "Yin2FuHTt/M0kJWb0t9OI32n2VmOGi3m+JfjOvuDF88=", "pencil");
     add_user("a,b=c", SCRAM_SHA_256, "W22ZaJ0SNY7soEsUEjb6gQ==", "pen");
-    t.world = (struct sasl_world){&t.users, secret, nonce_256};
+    t.context = (struct sasl_context){&t.users, secret, nonce_256};
 }
 
 static void
@@ -77,10 +77,10 @@ static int
 step_bytes(const char *token, size_t n)
 {
     buf_clear(&t.out);
-    int rc = sasl_step(&t.sasl, &t.world, (const uint8_t *)token, n, &t.out);
-    if (rc != SASL_COMPARE)
+    int rc = sasl_step(&t.sasl, &t.context, (const uint8_t *)token, n, &t.out);
+    if (rc != SASL_VERIFY)
         return rc;
-    rc = sasl_compared(&t.sasl, t.sasl.password, sasl_compare(t.sasl.password));
+    rc = sasl_finish_verify(&t.sasl, t.sasl.password, sasl_verify_password(t.sasl.password));
     sasl_password_free(&t.sasl.password);
     return rc;
 }
@@ -92,32 +92,32 @@ step(const char *token)
 }
 
 static bool
-said(const char *text)
+output_is(const char *text)
 {
     return t.out.length == strlen(text) && memcmp(t.out.data, text, t.out.length) == 0;
 }
 
 static int
-choose(const char *mechanism)
+handshake(const char *mechanism)
 {
-    return sasl_choose(&t.sasl, SASL_ALL, mechanism, false);
+    return sasl_handshake(&t.sasl, SASL_ALL, mechanism, false);
 }
 
 static void
 test_example(void)
 {
     begin();
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(step(first_256), SASL_MORE);
-    CU_ASSERT(said(challenge_256));
+    CU_ASSERT(output_is(challenge_256));
     CU_ASSERT_FALSE(t.sasl.authenticated);
     CU_ASSERT_EQUAL(step(final_256), SASL_DONE);
-    CU_ASSERT(said(signature_256));
+    CU_ASSERT(output_is(signature_256));
     CU_ASSERT(t.sasl.authenticated);
     CU_ASSERT_STRING_EQUAL(t.sasl.user, "user");
     /* Renewed by the same mechanism and the same user. */
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-512"), -BUS_ERR_ILLEGAL_SASL_STATE);
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-512"), -BUS_ERR_ILLEGAL_SASL_STATE);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(step(first_256), SASL_MORE);
     CU_ASSERT_EQUAL(step(final_256), SASL_DONE);
     end();
@@ -127,11 +127,11 @@ static void
 test_example_512(void)
 {
     begin();
-    t.world.nonce = nonce_512;
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-512"), 0);
+    t.context.nonce = nonce_512;
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-512"), 0);
     CU_ASSERT_EQUAL(step(first_512), SASL_MORE);
     CU_ASSERT_EQUAL(step(final_512), SASL_DONE);
-    CU_ASSERT(said(signature_512));
+    CU_ASSERT(output_is(signature_512));
     end();
 }
 
@@ -140,12 +140,12 @@ static int
 exchange(const char *first, const char *last)
 {
     begin();
-    CU_ASSERT_EQUAL_FATAL(choose("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL_FATAL(handshake("SCRAM-SHA-256"), 0);
     int rc = step(first);
     if (rc == SASL_MORE)
         rc = step(last);
     CU_ASSERT(rc == 0 || !t.sasl.authenticated);
-    CU_ASSERT(rc == 0 || t.sasl.state == SASL_ENDED);
+    CU_ASSERT(rc == 0 || t.sasl.state == SASL_FAILED);
     if (rc < 0)
         CU_ASSERT_EQUAL(step(last), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
@@ -153,7 +153,7 @@ exchange(const char *first, const char *last)
 }
 
 static void
-test_lies(void)
+test_invalid_messages(void)
 {
     static const int wrong = -BUS_ERR_SASL_AUTHENTICATION_FAILED;
     static const char head[] = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
@@ -189,7 +189,7 @@ test_lies(void)
 
 /** Each byte of both messages changed in turn, and each prefix: never somebody. */
 static void
-test_damage(void)
+test_corruption(void)
 {
     char text[sizeof final_256];
     for (size_t i = 0; i < sizeof final_256 - 1; i++) {
@@ -230,21 +230,21 @@ test_nonces(void)
 static void
 test_lengths(void)
 {
-    static char long_one[SASL_TOKEN_BYTES_MAX + 2];
-    memset(long_one, 'x', sizeof long_one);
-    memcpy(long_one, "n,,n=", 5);
+    static char long_token[SASL_TOKEN_BYTES_MAX + 2];
+    memset(long_token, 'x', sizeof long_token);
+    memcpy(long_token, "n,,n=", 5);
     begin();
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(
-        step_bytes(long_one, SASL_TOKEN_BYTES_MAX + 1), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
+        step_bytes(long_token, SASL_TOKEN_BYTES_MAX + 1), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     end();
     /* A name of 255 bytes is somebody unknown, one of 256 is none. */
     for (size_t n = USER_NAME_BYTES_MAX; n <= USER_NAME_BYTES_MAX + 1; n++) {
-        memset(long_one + 5, 'x', n);
-        memcpy(long_one + 5 + n, ",r=abc", 7);
+        memset(long_token + 5, 'x', n);
+        memcpy(long_token + 5 + n, ",r=abc", 7);
         begin();
-        CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
-        CU_ASSERT_EQUAL(step(long_one),
+        CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
+        CU_ASSERT_EQUAL(step(long_token),
             n == USER_NAME_BYTES_MAX ? (int)SASL_MORE : -BUS_ERR_SASL_AUTHENTICATION_FAILED);
         end();
     }
@@ -256,7 +256,7 @@ challenge(const char *mechanism, const char *first, char text[200])
 {
     sasl_fini(&t.sasl);
     t.sasl = (struct sasl){0};
-    CU_ASSERT_EQUAL(choose(mechanism), 0);
+    CU_ASSERT_EQUAL(handshake(mechanism), 0);
     CU_ASSERT_EQUAL(step(first), SASL_MORE);
     CU_ASSERT_FATAL(t.out.length < 200);
     memset(text, 0, 200);
@@ -296,7 +296,7 @@ text_salt(const char *first, char salt[40])
     CU_ASSERT_PTR_NOT_NULL_FATAL(from);
     from += 3;
     buf_init(&bytes);
-    CU_ASSERT_EQUAL_FATAL(base64_take(&bytes, from, strcspn(from, ",")), 0);
+    CU_ASSERT_EQUAL_FATAL(base64_decode(&bytes, from, strcspn(from, ",")), 0);
     CU_ASSERT_FATAL(bytes.length < 40);
     memset(salt, 0, 40);
     memcpy(salt, bytes.data, bytes.length);
@@ -331,7 +331,7 @@ static void
 test_names(void)
 {
     begin();
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(step("y,a=a=2Cb=3Dc,n=a=2Cb=3Dc,r=abc"), SASL_MORE);
     CU_ASSERT_STRING_EQUAL(t.sasl.scram.user, "a,b=c");
     CU_ASSERT(t.sasl.scram.known);
@@ -343,7 +343,7 @@ plain(const char *token, size_t n)
 {
     sasl_fini(&t.sasl);
     t.sasl = (struct sasl){0};
-    CU_ASSERT_EQUAL_FATAL(choose("PLAIN"), 0);
+    CU_ASSERT_EQUAL_FATAL(handshake("PLAIN"), 0);
     int rc = step_bytes(token, n);
     CU_ASSERT_EQUAL(t.sasl.authenticated, rc == 0);
     CU_ASSERT_EQUAL(t.out.length, 0);
@@ -379,18 +379,18 @@ test_order(void)
     CU_ASSERT_EQUAL(step(first_256), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
     begin();
-    CU_ASSERT_EQUAL(choose("GSSAPI"), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
-    CU_ASSERT_EQUAL(choose(NULL), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
-    CU_ASSERT_EQUAL(sasl_choose(&t.sasl, SASL_ALL & ~(unsigned)SASL_PLAIN, "PLAIN", false),
+    CU_ASSERT_EQUAL(handshake("GSSAPI"), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
+    CU_ASSERT_EQUAL(handshake(NULL), -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
+    CU_ASSERT_EQUAL(sasl_handshake(&t.sasl, SASL_ALL & ~(unsigned)SASL_PLAIN, "PLAIN", false),
         -BUS_ERR_UNSUPPORTED_SASL_MECHANISM);
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), 0);
-    CU_ASSERT_EQUAL(choose("SCRAM-SHA-256"), -BUS_ERR_ILLEGAL_SASL_STATE);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
+    CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
     /* Another user cannot take over. */
     begin();
-    CU_ASSERT_EQUAL(choose("PLAIN"), 0);
+    CU_ASSERT_EQUAL(handshake("PLAIN"), 0);
     CU_ASSERT_EQUAL(step_bytes("\0user\0pencil", 12), SASL_DONE);
-    CU_ASSERT_EQUAL(choose("PLAIN"), 0);
+    CU_ASSERT_EQUAL(handshake("PLAIN"), 0);
     CU_ASSERT_EQUAL(step_bytes("\0a,b=c\0pen", 10), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     CU_ASSERT_STRING_EQUAL(t.sasl.user, "user");
     end();
@@ -408,13 +408,13 @@ test_base64(void)
     for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
         buf_clear(&bytes);
         buf_clear(&text);
-        CU_ASSERT_EQUAL(base64_take(&bytes, good[i], strlen(good[i])), 0);
-        base64_put(&text, bytes.data, bytes.length);
+        CU_ASSERT_EQUAL(base64_decode(&bytes, good[i], strlen(good[i])), 0);
+        base64_encode(&text, bytes.data, bytes.length);
         CU_ASSERT_EQUAL_FATAL(text.length, strlen(good[i]));
         CU_ASSERT(text.length == 0 || memcmp(text.data, good[i], text.length) == 0);
     }
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
-        CU_ASSERT_EQUAL(base64_take(&bytes, bad[i], strlen(bad[i])), -BUS_ERR_INVALID_REQUEST);
+        CU_ASSERT_EQUAL(base64_decode(&bytes, bad[i], strlen(bad[i])), -BUS_ERR_INVALID_REQUEST);
     buf_fini(&bytes);
     buf_fini(&text);
 }
@@ -445,8 +445,8 @@ test_credentials(void)
 static const struct unit_case cases[] = {
     {"SCRAM-SHA-256 as in RFC 7677, and once more", test_example},
     {"SCRAM-SHA-512", test_example_512},
-    {"who lies is not admitted", test_lies},
-    {"messages with a changed byte, or cut, admit nobody", test_damage},
+    {"who lies is not admitted", test_invalid_messages},
+    {"messages with a changed byte, or cut, admit nobody", test_corruption},
     {"the nonce of an older librdkafka", test_nonces},
     {"long tokens and names", test_lengths},
     {"unknown users cannot be told from others", test_unknown},

@@ -22,16 +22,16 @@ gid_of(void *context, const char *name, uint32_t *gid)
     return strcmp(name, "staff") == 0 || strcmp(name, "shmbus-direct") == 0;
 }
 
-static const struct access_names names = {.uid_of = uid_of, .gid_of = gid_of};
+static const struct user_resolver resolver = {.uid_of = uid_of, .gid_of = gid_of};
 
 /** "rwd" as far as the peer may; '-' where it may not. */
 static const char *
-access_text(const struct settings *topic, const struct access_peer *peer)
+access_text(const struct settings *topic, const struct access_client *client)
 {
     static char text[4];
-    struct access access = access_of(topic, peer, &names);
+    struct topic_access access = topic_access_get(topic, client, &resolver);
     text[0] = access.read ? 'r' : '-';
-    text[1] = access.mediated ? 'w' : '-';
+    text[1] = access.via_broker ? 'w' : '-';
     text[2] = access.direct ? 'd' : '-';
     return text;
 }
@@ -39,11 +39,11 @@ access_text(const struct settings *topic, const struct access_peer *peer)
 static const uint32_t no_groups[] = {7};
 static const uint32_t direct_group[] = {7, 60};
 static const uint32_t staff_group[] = {50};
-static const struct access_peer self = {0, no_groups, 1, NULL, true};
-static const struct access_peer anna = {1000, no_groups, 1, NULL, false};
-static const struct access_peer trusted = {1001, direct_group, 2, NULL, false};
-static const struct access_peer staff = {1002, staff_group, 1, NULL, false};
-static const struct access_peer stranger = {1003, NULL, 0, NULL, false};
+static const struct access_client self = {0, no_groups, 1, NULL, true};
+static const struct access_client anna = {1000, no_groups, 1, NULL, false};
+static const struct access_client trusted = {1001, direct_group, 2, NULL, false};
+static const struct access_client staff = {1002, staff_group, 1, NULL, false};
+static const struct access_client other_user = {1003, NULL, 0, NULL, false};
 
 static void
 test_default(void)
@@ -53,7 +53,7 @@ test_default(void)
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &self), "rwd");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &trusted), "rwd");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &anna), "rw-");
-    CU_ASSERT_STRING_EQUAL(access_text(&topic, &stranger), "rw-");
+    CU_ASSERT_STRING_EQUAL(access_text(&topic, &other_user), "rw-");
 }
 
 static void
@@ -67,9 +67,9 @@ test_lists(void)
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &anna), "rwd");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &staff), "-w-");
     CU_ASSERT_STRING_EQUAL(access_text(&topic, &self), "r--");
-    CU_ASSERT_STRING_EQUAL(access_text(&topic, &stranger), "---");
+    CU_ASSERT_STRING_EQUAL(access_text(&topic, &other_user), "---");
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_DIRECT, "*"), 0);
-    CU_ASSERT_STRING_EQUAL(access_text(&topic, &stranger), "rwd");
+    CU_ASSERT_STRING_EQUAL(access_text(&topic, &other_user), "rwd");
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_DIRECT, ""), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_WRITE, ""), 0);
     CU_ASSERT_EQUAL(settings_set(&topic, TOPIC_ACCESS_READ, ""), 0);
@@ -83,15 +83,15 @@ test_words(void)
     char name[80];
     memcpy(name, "user:", 5);
     memset(name + 5, 'n', sizeof name - 5);
-    CU_ASSERT(access_word_ok(name, 5 + 64));
-    CU_ASSERT_FALSE(access_word_ok(name, 5 + 65));
-    CU_ASSERT_FALSE(access_word_ok(name, 5));
-    CU_ASSERT(access_word_ok("*", 1));
-    CU_ASSERT(access_word_ok("self", 4));
-    CU_ASSERT(access_word_ok("group:x", 7));
-    CU_ASSERT_FALSE(access_word_ok("selfish", 7));
-    CU_ASSERT_FALSE(access_word_ok("user:a:b", 8));
-    CU_ASSERT_FALSE(access_word_ok("", 0));
+    CU_ASSERT(topic_access_item_is_valid(name, 5 + 64));
+    CU_ASSERT_FALSE(topic_access_item_is_valid(name, 5 + 65));
+    CU_ASSERT_FALSE(topic_access_item_is_valid(name, 5));
+    CU_ASSERT(topic_access_item_is_valid("*", 1));
+    CU_ASSERT(topic_access_item_is_valid("self", 4));
+    CU_ASSERT(topic_access_item_is_valid("group:x", 7));
+    CU_ASSERT_FALSE(topic_access_item_is_valid("selfish", 7));
+    CU_ASSERT_FALSE(topic_access_item_is_valid("user:a:b", 8));
+    CU_ASSERT_FALSE(topic_access_item_is_valid("", 0));
 }
 
 static const struct unit_case cases[] = {

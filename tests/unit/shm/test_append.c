@@ -22,7 +22,7 @@ static struct shm_partition writer, reader;
 static struct cursor cursor;
 
 static int64_t
-soon(void)
+long_deadline(void)
 {
     return clock_mono_ns() + INT64_C(10000000000);
 }
@@ -63,7 +63,7 @@ build(struct batch_builder *builder, int count, int number, int32_t size)
             .ts = 1000 + number + i, .key_bytes = -1, .value = value, .value_bytes = size};
         CU_ASSERT_EQUAL_FATAL(builder_append(builder, &record), BUILDER_OK);
     }
-    struct append_batch batch = {.offsets = (uint32_t)count};
+    struct append_batch batch = {.offset_count = (uint32_t)count};
     CU_ASSERT_EQUAL_FATAL(builder_finish(builder, &batch.bytes, &batch.size_bytes), 0);
     return batch;
 }
@@ -75,7 +75,7 @@ append_to(struct shm_partition *view, int count, int number, int32_t size, int64
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4 * SEGMENT_BYTES, 4 * SEGMENT_BYTES), 0);
     struct append_batch batch = build(&builder, count, number, size);
     struct append_result result = {.base_offset = -1};
-    int rc = shm_append(view, &batch, soon(), &result);
+    int rc = shm_append(view, &batch, long_deadline(), &result);
     *base = result.base_offset;
     builder_fini(&builder);
     return rc;
@@ -111,7 +111,7 @@ expect_batch(int64_t number, int32_t count)
 }
 
 static int
-next_outcome(void)
+next_status(void)
 {
     const uint8_t *bytes;
     struct batch_header header;
@@ -122,14 +122,14 @@ static void
 test_append_then_read(void)
 {
     set_up(0, 0);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(append(5, 1, 10), APPEND_DONE);
     CU_ASSERT(cursor_ready(&cursor));
     expect_batch(0, 1);
     expect_batch(1, 5);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     tear_down();
 }
@@ -145,21 +145,21 @@ test_size_limits(void)
     atomic_store(&writer.control->max_message_bytes, 4 * SEGMENT_BYTES);
     CU_ASSERT_EQUAL(append(1, 1, SEGMENT_BYTES), -BUS_ERR_RECORD_LIST_TOO_LARGE);
     expect_batch(0, 1);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     tear_down();
 }
 
 static void
-test_reservation_is_never_passed(void)
+test_limit_is_never_exceeded(void)
 {
     set_up(0, 8192);
     int number = 0;
     while (append(1, number, 500) == APPEND_DONE)
         number++;
     CU_ASSERT(number > 0);
-    CU_ASSERT_EQUAL(append(1, number, 500), APPEND_NO_ROOM);
+    CU_ASSERT_EQUAL(append(1, number, 500), APPEND_NO_SPACE);
     CU_ASSERT(fixture.kicks > 0);
-    CU_ASSERT(atomic_load(&writer.control->ask_at) > SHM_ASKED + 500);
+    CU_ASSERT(atomic_load(&writer.control->prealloc_trigger) > SHM_PREALLOC_REQUESTED + 500);
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT(tail.position <= 8192);
@@ -182,11 +182,11 @@ test_roll_to_the_spare(void)
     CU_ASSERT_FALSE(tail.has_spare);
     for (int i = 0; i < number; i++)
         expect_batch(i, 1);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     /* Without another spare the second segment fills up and no more. */
     while (append(1, number, 1000) == APPEND_DONE)
         number++;
-    CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_NO_ROOM);
+    CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_NO_SPACE);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_DONE);
     tear_down();
@@ -197,12 +197,12 @@ test_roll_on_demand(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
-    CU_ASSERT_EQUAL(shm_roll(&writer, soon()), 0);
+    CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT_EQUAL(tail.seq, 0); /* an empty segment stays */
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(shm_roll(&writer, soon()), 0);
+    CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
     CU_ASSERT_EQUAL(tail.seq, 1);
     CU_ASSERT_EQUAL(tail.base_offset, 3);
@@ -219,7 +219,7 @@ test_half_done_roll_is_finished(void)
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
     /* As a writer leaves it that dies between the seal and the step to the spare. */
     atomic_fetch_or(&writer.control->slots[0].published, SHM_SEALED);
-    CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_NO_ROOM);
+    CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_NO_SPACE);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_DONE);
     expect_batch(0, 3);
@@ -228,7 +228,7 @@ test_half_done_roll_is_finished(void)
 }
 
 static void
-test_late_reader_is_told_where_a_segment_ends(void)
+test_late_reader_finds_segment_ends(void)
 {
     set_up(0, 0);
     struct shm_tail tail;
@@ -237,7 +237,7 @@ test_late_reader_is_told_where_a_segment_ends(void)
         CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
         shm_fixture_close(&fixture, tail.seq, &tail);
         CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fixture, &writer), 0);
-        CU_ASSERT_EQUAL_FATAL(shm_roll(&writer, soon()), 0);
+        CU_ASSERT_EQUAL_FATAL(shm_roll(&writer, long_deadline()), 0);
     }
     for (int i = 0; i < SHM_SLOTS + 3; i++)
         expect_batch(i, 1);
@@ -253,39 +253,39 @@ test_fence_ends_the_generation(void)
     shm_fence(&writer, SHM_STATE_FENCED);
     CU_ASSERT_EQUAL(append(1, 2, 10), APPEND_FENCED);
     expect_batch(0, 2);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_FENCED);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
     CU_ASSERT(cursor_ready(&cursor));
     tear_down();
 }
 
 static void
-test_other_ends(void)
+test_offline_and_deleted(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
     shm_fence(&writer, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(append(1, 2, 10), -BUS_ERR_PARTITION_OFFLINE);
     expect_batch(0, 2); /* what is there can be read */
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     shm_fence(&writer, SHM_STATE_DELETED);
     CU_ASSERT_EQUAL(append(1, 2, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CU_ASSERT_EQUAL(next_outcome(), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     tear_down();
 }
 
 static void
-test_late_publish_reaches_nobody(void)
+test_publish_after_fence_fails(void)
 {
     set_up(0, 0);
     struct append_loan loan;
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, soon(), &loan), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     memset(loan.bytes, 'z', loan.size_bytes);
     shm_fence(&writer, SHM_STATE_FENCED); /* the eviction, while the lock is held */
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_EVICTED);
     expect_batch(0, 1);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_FENCED);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
     tear_down();
 }
 
@@ -297,11 +297,11 @@ test_loan(void)
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     struct append_batch batch = build(&builder, 1, 0, 100);
     struct append_loan loan;
-    CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, soon(), &loan), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, long_deadline(), &loan), APPEND_DONE);
     CU_ASSERT_EQUAL(append(1, 0, 10), -BUS_ERR_WRONG_STATE);
     shm_loan_abort(&writer, &loan);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
-    CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, soon(), &loan), APPEND_DONE);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, batch.size_bytes, long_deadline(), &loan), APPEND_DONE);
     CU_ASSERT_EQUAL(loan.base_offset, 0);
     memcpy(loan.bytes, batch.bytes, batch.size_bytes);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), 0);
@@ -335,7 +335,7 @@ test_log_append_time(void)
     struct append_batch batch = build(&builder, 2, 0, 10);
     struct append_result result;
     int64_t before_ms = clock_wall_ms();
-    CU_ASSERT_EQUAL(shm_append(&writer, &batch, soon(), &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
     CU_ASSERT(result.log_append_time_ms >= before_ms);
     const uint8_t *bytes;
     struct batch_header header;
@@ -357,15 +357,15 @@ test_seek(void)
     expect_batch(8, 4);
     expect_batch(12, 4);
     cursor_seek(&cursor, 20);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(append(1, 20, 10), APPEND_DONE);
     expect_batch(20, 1);
     cursor_seek(&cursor, 22);
-    CU_ASSERT_EQUAL(next_outcome(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "22"));
     atomic_store(&writer.control->log_start_offset, 4);
     cursor_seek(&cursor, 3);
-    CU_ASSERT_EQUAL(next_outcome(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     cursor_seek(&cursor, 4);
     expect_batch(4, 4);
     tear_down();
@@ -378,7 +378,7 @@ test_isolation(void)
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     atomic_store(&writer.control->durable_offset, 2);
     CU_ASSERT(cursor_ready(&cursor));
@@ -386,14 +386,14 @@ test_isolation(void)
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_UNCOMMITTED);
     atomic_fetch_or(&writer.control->flags, SHM_FLAG_REPLICATED);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     atomic_store(&writer.control->high_watermark, 2);
     expect_batch(0, 2);
     tear_down();
 }
 
 static void
-test_damaged_batches_are_refused(void)
+test_corrupt_batches_are_rejected(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(1, 0, 100), APPEND_DONE);
@@ -404,21 +404,21 @@ test_damaged_batches_are_refused(void)
     static const struct {
         size_t at;
         uint8_t value;
-    } damages[] = {{BATCH_AT_LENGTH, 0x7f}, {BATCH_AT_LENGTH + 3, 0}, {BATCH_AT_MAGIC, 1},
+    } corruptions[] = {{BATCH_AT_LENGTH, 0x7f}, {BATCH_AT_LENGTH + 3, 0}, {BATCH_AT_MAGIC, 1},
         {BATCH_AT_BASE_OFFSET, 0x7f}, {BATCH_AT_BASE_OFFSET + 7, 9},
         {BATCH_AT_LAST_OFFSET_DELTA, 0x40}};
-    for (size_t i = 0; i < sizeof damages / sizeof damages[0]; i++) {
+    for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
         memcpy(bytes, saved, sizeof saved);
-        bytes[damages[i].at] = damages[i].value;
+        bytes[corruptions[i].at] = corruptions[i].value;
         cursor_seek(&cursor, 0);
-        CU_ASSERT_EQUAL(next_outcome(), -BUS_ERR_CORRUPT_MESSAGE);
+        CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(cursor.offset, 0);
     }
     tear_down();
 }
 
 static void
-test_scribbled_control_page(void)
+test_overwritten_control_page(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(1, 0, 100), APPEND_DONE);
@@ -437,8 +437,8 @@ test_scribbled_control_page(void)
             struct append_result result;
             memcpy((char *)writer.control + at, &values[i], 8);
             cursor_seek(&cursor, 0);
-            next_outcome();
-            next_outcome();
+            next_status();
+            next_status();
             cursor_ready(&cursor);
             shm_append(&writer, &batch, clock_mono_ns(), &result);
             memcpy((void *)writer.control, &saved, sizeof saved);
@@ -472,7 +472,7 @@ test_loan_of_a_missing_page(void)
 {
     set_up(0, 0);
     struct append_loan loan;
-    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, soon(), &loan), APPEND_DONE);
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     CU_ASSERT_EQUAL(ftruncate(writer.segments[0]->fd, 0), 0);
     memset(loan.bytes, 'z', loan.size_bytes);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_CORRUPT_MESSAGE);
@@ -483,7 +483,7 @@ test_loan_of_a_missing_page(void)
 }
 
 static void
-cut_off(const char *object)
+truncate_object(const char *object)
 {
     int fd = shm_object_open(object, true);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
@@ -492,34 +492,34 @@ cut_off(const char *object)
 
 /* Publishing into the page that the guard put there would be told as a success. */
 static void
-test_control_page_cut_off_under_a_loan(void)
+test_control_page_truncated_during_loan(void)
 {
     set_up(0, 0);
     struct append_loan loan;
-    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, soon(), &loan), APPEND_DONE);
-    cut_off(fixture.control_name);
+    CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
+    truncate_object(fixture.control_name);
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
 
 /* Every reader may write the bell. */
 static void
-test_bell_harms_nobody(void)
+test_doorbell_tampering_is_harmless(void)
 {
     set_up(0, 0);
     struct shm_partition late;
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
-    memset((void *)reader.bell, 0, SHM_PAGE_BYTES);
+    memset((void *)reader.doorbell, 0, SHM_PAGE_BYTES);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
     shm_partition_fini(&late);
-    cut_off(fixture.bell_name);
+    truncate_object(fixture.doorbell_name);
     CU_ASSERT_EQUAL(append(1, 1, 10), APPEND_DONE);
-    CU_ASSERT(writer.deaf);
-    CU_ASSERT_FALSE(writer.damaged);
+    CU_ASSERT(writer.doorbell_lost);
+    CU_ASSERT_FALSE(writer.corrupt);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
     int64_t base;
     CU_ASSERT_EQUAL(append_to(&late, 1, 2, 10, &base), APPEND_DONE);
-    CU_ASSERT_FALSE(late.deaf);
+    CU_ASSERT_FALSE(late.doorbell_lost);
     shm_partition_fini(&late);
     for (int i = 0; i < 3; i++)
         expect_batch(i, 1);
@@ -528,7 +528,7 @@ test_bell_harms_nobody(void)
 
 /* busd prepares a spare while a client, whose flush failed, ends the generation. */
 static void
-test_spare_behind_the_fence(void)
+test_spare_after_fence(void)
 {
     set_up(0, 0);
     shm_fence(&writer, SHM_STATE_OFFLINE);
@@ -549,16 +549,16 @@ test_not_ready_before_it_is_visible(void)
     cursor_fini(&cursor);
     cursor_init(&cursor, &reader, 0, CURSOR_DURABLE);
     atomic_store(&writer.control->durable_offset, 2); /* within the batch */
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     /* The same in a segment that is known to be closed. */
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
-    CU_ASSERT_EQUAL(shm_roll(&writer, soon()), 0);
+    CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     CU_ASSERT(shm_slot_read(writer.control, 0, &tail));
     shm_fixture_close(&fixture, 0, &tail);
     atomic_store(&writer.control->durable_offset, 0);
     cursor_seek(&cursor, 1);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(cursor.segment->next_offset, 4);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     atomic_store(&writer.control->durable_offset, 4);
@@ -573,7 +573,7 @@ test_truncated_segment(void)
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(1, 0, 100), APPEND_DONE);
     CU_ASSERT_EQUAL(ftruncate(writer.segments[0]->fd, 0), 0);
-    CU_ASSERT_EQUAL(next_outcome(), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(next_status(), -BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
 }
 
@@ -595,7 +595,7 @@ append_many(void *unused)
 }
 
 static void
-test_writers_side_by_side(void)
+test_concurrent_writers(void)
 {
     set_up(0, 0);
     atomic_store(&writer.control->segment_bytes, 1 << 20);
@@ -620,36 +620,36 @@ test_writers_side_by_side(void)
     }
     for (int i = 0; i < WRITERS; i++)
         pthread_join(threads[i], NULL);
-    CU_ASSERT_EQUAL(next_outcome(), CURSOR_EMPTY);
+    CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"what was appended is read", test_append_then_read},
     {"batches above the limits are refused", test_size_limits},
-    {"an append never passes the reservation", test_reservation_is_never_passed},
+    {"an append never passes the reservation", test_limit_is_never_exceeded},
     {"a full segment rolls to the spare", test_roll_to_the_spare},
     {"a segment rolls on demand", test_roll_on_demand},
     {"a roll left half done is finished", test_half_done_roll_is_finished},
-    {"a late reader learns where a segment ends", test_late_reader_is_told_where_a_segment_ends},
+    {"a late reader learns where a segment ends", test_late_reader_finds_segment_ends},
     {"a fence ends the generation", test_fence_ends_the_generation},
-    {"offline reads, deleted does not", test_other_ends},
-    {"a late publish reaches nobody", test_late_publish_reaches_nobody},
+    {"offline reads, deleted does not", test_offline_and_deleted},
+    {"a late publish reaches nobody", test_publish_after_fence_fails},
     {"a loan is published or given back", test_loan},
     {"a busy lock is an outcome", test_busy_lock},
     {"LogAppendTime is stamped under the lock", test_log_append_time},
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
-    {"damaged batches are refused", test_damaged_batches_are_refused},
-    {"a scribbled control page harms nobody", test_scribbled_control_page},
+    {"damaged batches are refused", test_corrupt_batches_are_rejected},
+    {"a scribbled control page harms nobody", test_overwritten_control_page},
     {"a truncated segment is damage, not death", test_truncated_segment},
     {"a batch that met a missing page is not published", test_batch_into_a_missing_page},
     {"a loan that met a missing page is not published", test_loan_of_a_missing_page},
-    {"a control page cut off under a loan", test_control_page_cut_off_under_a_loan},
-    {"what readers do to the bell harms nobody", test_bell_harms_nobody},
-    {"a spare that comes behind the fence is sealed", test_spare_behind_the_fence},
+    {"a control page cut off under a loan", test_control_page_truncated_during_loan},
+    {"what readers do to the bell harms nobody", test_doorbell_tampering_is_harmless},
+    {"a spare that comes behind the fence is sealed", test_spare_after_fence},
     {"what is not visible makes no reader ready", test_not_ready_before_it_is_visible},
-    {"writers side by side make one log", test_writers_side_by_side},
+    {"writers side by side make one log", test_concurrent_writers},
     {NULL, NULL},
 };
 

@@ -35,7 +35,7 @@ set_up(uint32_t flags)
 {
     struct shm_fixture_options options = {
         .flags = flags, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = SEGMENT_BYTES};
-    writes = (struct writes){0};
+    write_spy = (struct write_spy){0};
     CU_ASSERT_EQUAL_FATAL(shm_fixture_init(&fixture, &options), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, false, &reader), 0);
@@ -60,7 +60,7 @@ append(char letter, size_t size, bool flush, struct append_result *result)
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
     struct builder_record record = {
         .ts = 7, .key_bytes = -1, .value = value, .value_bytes = (int32_t)size};
-    struct append_batch batch = {.offsets = 1, .flush = flush};
+    struct append_batch batch = {.offset_count = 1, .flush = flush};
     memset(value, letter, size);
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, SEGMENT_BYTES, SEGMENT_BYTES), 0);
     builder_reset(&builder, &options);
@@ -91,18 +91,18 @@ expect(int64_t offset, char letter, size_t size)
 }
 
 static void
-test_ways(void)
+test_write_paths(void)
 {
     struct append_result result;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     CU_ASSERT_EQUAL(append('a', 10, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 0);
+    CU_ASSERT_EQUAL(write_spy.count, 0);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 1);
+    CU_ASSERT_EQUAL(write_spy.count, 1);
     CU_ASSERT_EQUAL(append('c', LARGE_BYTES, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 2);
+    CU_ASSERT_EQUAL(write_spy.count, 2);
     CU_ASSERT_EQUAL(append('d', 10, false, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 2);
+    CU_ASSERT_EQUAL(write_spy.count, 2);
     CU_ASSERT_EQUAL(result.base_offset, 3);
     expect(0, 'a', 10);
     expect(1, 'b', 10);
@@ -117,11 +117,11 @@ test_no_flush_no_write(void)
     struct append_result result;
     set_up(0);
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 0);
+    CU_ASSERT_EQUAL(write_spy.count, 0);
     tear_down();
     set_up(SHM_FLAG_FLUSH_ON_ACK | SHM_FLAG_MEMORY);
     CU_ASSERT_EQUAL(append('a', 10, true, &result), APPEND_DONE);
-    CU_ASSERT_EQUAL(writes.count, 0);
+    CU_ASSERT_EQUAL(write_spy.count, 0);
     tear_down();
 }
 
@@ -135,7 +135,7 @@ test_log_append_time(void)
     for (int i = 0; i < 2; i++) {
         int64_t before_ms = clock_wall_ms();
         CU_ASSERT_EQUAL(append('a', i == 0 ? 10 : LARGE_BYTES, true, &result), APPEND_DONE);
-        CU_ASSERT_EQUAL(writes.count, i + 1);
+        CU_ASSERT_EQUAL(write_spy.count, i + 1);
         CU_ASSERT(result.log_append_time_ms >= before_ms);
         CU_ASSERT_EQUAL_FATAL(cursor_next(&cursor, &bytes, &header), CURSOR_BATCH);
         CU_ASSERT_EQUAL(header.max_timestamp, result.log_append_time_ms);
@@ -152,14 +152,14 @@ test_failed_write(void)
     const uint8_t *bytes;
     struct batch_header header;
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    writes.errnum = EIO;
+    write_spy.errnum = EIO;
     CU_ASSERT(append('a', 10, true, &result) < 0);
-    writes.errnum = ENOSPC;
+    write_spy.errnum = ENOSPC;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
-    writes.errnum = 0;
-    writes.missing = 1;
+    write_spy.errnum = 0;
+    write_spy.short_by = 1;
     CU_ASSERT_EQUAL(append('a', 10, true, &result), -BUS_ERR_DISK_FULL);
-    writes.missing = 0;
+    write_spy.short_by = 0;
     CU_ASSERT_EQUAL(cursor_next(&cursor, &bytes, &header), CURSOR_EMPTY);
     CU_ASSERT_EQUAL(append('b', 10, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(result.base_offset, 0);
@@ -181,13 +181,13 @@ test_limit_on_file_sizes(void)
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &writer), 0);
     CU_ASSERT_EQUAL(append('a', LARGE_BYTES, true, &result), APPEND_DONE);
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
-    CU_ASSERT_EQUAL(writes.count, 0);
+    CU_ASSERT_EQUAL(write_spy.count, 0);
     expect(0, 'a', LARGE_BYTES);
     tear_down();
 }
 
 static void
-test_fill_spares_what_was_appended(void)
+test_zero_fill_preserves_records(void)
 {
     struct append_result result;
     struct shm_tail tail;
@@ -196,14 +196,14 @@ test_fill_spares_what_was_appended(void)
     CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
     uint8_t *bytes = writer.segments[0]->bytes;
     memset(bytes + PAGE_BYTES, 'x', 3 * PAGE_BYTES);
-    struct fill_range range = {.until = 3 * PAGE_BYTES, .fd = writer.segments[0]->fd};
-    CU_ASSERT_EQUAL(shm_fill(&writer, &range, in_ms(10000)), FILL_DONE);
+    struct zero_fill_range range = {.until = 3 * PAGE_BYTES, .fd = writer.segments[0]->fd};
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     for (size_t i = tail.position; i < range.until; i++)
         CU_ASSERT_EQUAL_FATAL(bytes[i], 0);
     CU_ASSERT_EQUAL(bytes[range.until], 'x');
     range.from = range.until + PAGE_BYTES / 2; /* a range of its own, behind a gap */
     range.until = 4 * PAGE_BYTES;
-    CU_ASSERT_EQUAL(shm_fill(&writer, &range, in_ms(10000)), FILL_DONE);
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     CU_ASSERT_EQUAL(bytes[range.from - 1], 'x');
     CU_ASSERT_EQUAL(bytes[range.from], 0);
     expect(0, 'a', 10);
@@ -211,35 +211,35 @@ test_fill_spares_what_was_appended(void)
 }
 
 static void
-test_fill_not_now(void)
+test_zero_fill_skipped(void)
 {
     set_up(0);
     struct shm_segment *segment;
     CU_ASSERT_EQUAL_FATAL(shm_partition_segment(&writer, 0, &segment), 0);
-    struct fill_range range = {.until = PAGE_BYTES, .fd = segment->fd};
-    struct fill_range other = range, beyond = range;
+    struct zero_fill_range range = {.until = PAGE_BYTES, .fd = segment->fd};
+    struct zero_fill_range other = range, beyond = range;
     other.seq = 1;
     beyond.until = SEGMENT_BYTES + 1;
-    CU_ASSERT_EQUAL(shm_fill(&writer, &other, in_ms(10000)), FILL_NOT_NOW);
-    CU_ASSERT_EQUAL(shm_fill(&writer, &beyond, in_ms(10000)), FILL_NOT_NOW);
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &other, in_ms(10000)), ZERO_FILL_SKIPPED);
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &beyond, in_ms(10000)), ZERO_FILL_SKIPPED);
     CU_ASSERT_EQUAL(shm_lock(&writer.control->append_lock, in_ms(10000)), SHM_LOCK_TAKEN);
-    CU_ASSERT_EQUAL(shm_fill(&writer, &range, in_ms(1)), FILL_NOT_NOW);
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(1)), ZERO_FILL_SKIPPED);
     shm_unlock(&writer.control->append_lock);
-    CU_ASSERT_EQUAL(shm_fill(&writer, &range, in_ms(10000)), FILL_DONE);
+    CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     range.fd = -1;
-    CU_ASSERT(shm_fill(&writer, &range, in_ms(10000)) < 0);
+    CU_ASSERT(shm_zero_fill(&writer, &range, in_ms(10000)) < 0);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->append_lock), 0);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
-    {"large batches, and those to be flushed, go by a system call", test_ways},
+    {"large batches, and those to be flushed, go by a system call", test_write_paths},
     {"nothing is written that way for a flush that does not come", test_no_flush_no_write},
     {"LogAppendTime is stamped on that way too", test_log_append_time},
     {"a write that fails publishes nothing", test_failed_write},
     {"a limit on file sizes kills nobody", test_limit_on_file_sizes},
-    {"zeros spare what was appended", test_fill_spares_what_was_appended},
-    {"zeros only ahead of the tail, below the limit, under the lock", test_fill_not_now},
+    {"zeros spare what was appended", test_zero_fill_preserves_records},
+    {"zeros only ahead of the tail, below the limit, under the lock", test_zero_fill_skipped},
     {NULL, NULL},
 };
 

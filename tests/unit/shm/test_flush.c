@@ -19,13 +19,13 @@
 
 static struct shm_fixture fixture;
 static struct shm_partition writer;
-static int whole_syncs;
+static int syncfs_calls;
 
 /* In the place of the C library's, to see the calls. */
 int
 syncfs(int fd)
 {
-    whole_syncs++;
+    syncfs_calls++;
     return (int)syscall(SYS_syncfs, fd);
 }
 
@@ -57,7 +57,7 @@ append_one(struct shm_partition *view)
     struct batch_builder builder;
     struct builder_options options = {.producer_id = -1, .producer_epoch = -1, .base_sequence = -1};
     struct builder_record record = {.key_bytes = -1, .value = "v", .value_bytes = 1};
-    struct append_batch batch = {.offsets = 1};
+    struct append_batch batch = {.offset_count = 1};
     struct append_result result;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     builder_reset(&builder, &options);
@@ -95,19 +95,19 @@ test_flush_covers_rolled_segments(void)
 
 /* Whoever holds a closed segment holds its disk space, too, when retention removes it. */
 static void
-test_view_lets_go_of_what_is_flushed(void)
+test_view_releases_flushed_segments(void)
 {
     set_up(0);
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     append_one(&writer);
-    CU_ASSERT_FALSE(shm_partition_let_go(&writer, INT64_MAX));
+    CU_ASSERT_FALSE(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]); /* a flush would need it */
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, in_ms(10000)), FLUSH_DONE);
-    CU_ASSERT_FALSE(shm_partition_let_go(&writer, 0)); /* a reader is still there */
+    CU_ASSERT_FALSE(shm_partition_release_segments(&writer, 0)); /* a reader is still there */
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]);
-    CU_ASSERT(shm_partition_let_go(&writer, INT64_MAX));
+    CU_ASSERT(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NULL(writer.segments[0]);
     CU_ASSERT_PTR_NOT_NULL(writer.segments[1]);
     append_one(&writer);
@@ -124,12 +124,12 @@ test_flush_covers_segments_without_a_slot(void)
         CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
         CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     }
-    whole_syncs = 0;
+    syncfs_calls = 0;
     CU_ASSERT_EQUAL(shm_flush(&writer, SHM_SLOTS, in_ms(10000)), FLUSH_DONE);
-    CU_ASSERT_EQUAL(whole_syncs, 1);
+    CU_ASSERT_EQUAL(syncfs_calls, 1);
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_flush(&writer, SHM_SLOTS + 3, in_ms(10000)), FLUSH_DONE);
-    CU_ASSERT_EQUAL(whole_syncs, 1);
+    CU_ASSERT_EQUAL(syncfs_calls, 1);
     tear_down();
 }
 
@@ -146,43 +146,43 @@ test_flush_beyond_the_end(void)
 
 /* What the page says about those who may come is a guess, or a lie. */
 static void
-test_flush_does_not_wait_for_a_lie(void)
+test_flush_ignores_bad_estimate(void)
 {
-    static const int64_t lies[] = {INT64_MAX, INT64_MIN, 5};
+    static const int64_t estimates[] = {INT64_MAX, INT64_MIN, 5};
     set_up(0);
     for (int i = 0; i < 3; i++) {
         append_one(&writer);
-        atomic_store(&writer.control->flush_expected, lies[i]);
+        atomic_store(&writer.control->flush_expected, estimates[i]);
         CU_ASSERT_EQUAL(shm_flush(&writer, i + 1, in_ms(10000)), FLUSH_DONE);
         CU_ASSERT_EQUAL(shm_durable_offset(&writer), i + 1);
-        CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_turn), (uint32_t)i + 1);
+        CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_seq), (uint32_t)i + 1);
         CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_expected), 0); /* nobody was woken */
     }
     tear_down();
 }
 
-static struct shm_source plain;
-static enum shm_state ending;
+static struct shm_source real_source;
+static enum shm_state fence_state;
 
 /* The generation ends while the flush waits for a segment; the one that comes may be another. */
 static int
-open_behind_the_end(
+open_after_fence(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
 {
-    shm_fence(&writer, ending);
-    return plain.open(context, seq, offset, segment, position);
+    shm_fence(&writer, fence_state);
+    return real_source.open(context, seq, offset, segment, position);
 }
 
 static void
-flush_while_it_ends(enum shm_state state, int expected)
+flush_during_fence(enum shm_state state, int expected)
 {
     set_up(0);
     append_one(&writer);
     struct shm_partition late;
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
-    plain = late.source;
-    ending = state;
-    late.source.open = open_behind_the_end;
+    real_source = late.source;
+    fence_state = state;
+    late.source.open = open_after_fence;
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), expected);
     CU_ASSERT_EQUAL(shm_durable_offset(&late), 0);
     shm_partition_fini(&late);
@@ -192,12 +192,12 @@ flush_while_it_ends(enum shm_state state, int expected)
 static void
 test_end_during_a_flush(void)
 {
-    flush_while_it_ends(SHM_STATE_FENCED, FLUSH_FENCED);
-    flush_while_it_ends(SHM_STATE_OFFLINE, -BUS_ERR_KAFKA_STORAGE_ERROR);
+    flush_during_fence(SHM_STATE_FENCED, FLUSH_FENCED);
+    flush_during_fence(SHM_STATE_OFFLINE, -BUS_ERR_KAFKA_STORAGE_ERROR);
 }
 
 static void *
-roll_on(void *unused)
+roll_thread(void *unused)
 {
     CU_ASSERT_EQUAL(shm_roll(&writer, in_ms(10000)), 0);
     return unused;
@@ -205,27 +205,27 @@ roll_on(void *unused)
 
 /* The log rolls on while the flush waits for a segment, and retention takes the segment away. */
 static int
-open_what_is_gone(
+open_deleted_segment(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
 {
     pthread_t other; /* this thread holds the lock for flushes, and may hold one only */
     if (seq > 0)
-        return plain.open(context, seq, offset, segment, position);
-    CU_ASSERT_EQUAL(pthread_create(&other, NULL, roll_on, NULL), 0);
+        return real_source.open(context, seq, offset, segment, position);
+    CU_ASSERT_EQUAL(pthread_create(&other, NULL, roll_thread, NULL), 0);
     CU_ASSERT_EQUAL(pthread_join(other, NULL), 0);
     return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no segment %lld", (long long)seq);
 }
 
 static void
-test_tail_is_gone_during_a_flush(void)
+test_tail_deleted_during_flush(void)
 {
     struct shm_partition late;
     set_up(0);
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL_FATAL(shm_fixture_view(&fixture, true, &late), 0);
-    plain = late.source;
-    late.source.open = open_what_is_gone;
+    real_source = late.source;
+    late.source.open = open_deleted_segment;
     CU_ASSERT_EQUAL(shm_flush(&late, 1, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(shm_durable_offset(&late), 1);
     shm_partition_fini(&late);
@@ -275,10 +275,10 @@ test_flush_wakes_readers(void)
 {
     set_up(0);
     append_one(&writer);
-    atomic_store(&writer.bell->sleeping, 1);
+    atomic_store(&writer.doorbell->sleeping, 1);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
-    CU_ASSERT_EQUAL(atomic_load(&writer.bell->sleeping), 0);
+    CU_ASSERT_EQUAL(atomic_load(&writer.doorbell->sleeping), 0);
     tear_down();
 }
 
@@ -292,7 +292,7 @@ test_memory_needs_no_flush(void)
 }
 
 static void
-test_flush_waits_for_the_one_who_does_it(void)
+test_flush_waits_for_lock_holder(void)
 {
     set_up(0);
     append_one(&writer);
@@ -374,7 +374,7 @@ append_later(void *go)
     if (shm_fixture_view(&fixture, true, &view) < 0)
         return NULL;
     /* Until the sleeper has raised its flag. */
-    while (atomic_load(&view.bell->sleeping) == 0) {
+    while (atomic_load(&view.doorbell->sleeping) == 0) {
     }
     append_one(&view);
     atomic_store((_Atomic int *)go, 1);
@@ -383,7 +383,7 @@ append_later(void *go)
 }
 
 static void
-sleep_until_news(int partitions)
+wait_for_append(int partitions)
 {
     struct wait_set set;
     static _Atomic uint32_t own;
@@ -410,7 +410,7 @@ static void
 test_sleeper_is_woken(void)
 {
     set_up(0);
-    sleep_until_news(1);
+    wait_for_append(1);
     CU_ASSERT(atomic_load(&writer.control->wake_seq) > 0);
     tear_down();
 }
@@ -419,7 +419,7 @@ static void
 test_sleep_on_many(void)
 {
     set_up(0);
-    sleep_until_news(WAIT_WORDS_MAX);
+    wait_for_append(WAIT_WORDS_MAX);
     struct wait_set set;
     wait_init(&set);
     for (int i = 0; i < WAIT_WORDS_MAX; i++)
@@ -434,26 +434,26 @@ test_no_sleeper_no_call(void)
     set_up(0);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 0);
-    atomic_store(&writer.bell->sleeping, 1);
+    atomic_store(&writer.doorbell->sleeping, 1);
     append_one(&writer);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->wake_seq), 1);
-    CU_ASSERT_EQUAL(atomic_load(&writer.bell->sleeping), 0);
+    CU_ASSERT_EQUAL(atomic_load(&writer.doorbell->sleeping), 0);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
     {"a flush raises the durable offset to the tail", test_flush_raises_the_durable_offset},
-    {"the segment of the tail may go during a flush", test_tail_is_gone_during_a_flush},
+    {"the segment of the tail may go during a flush", test_tail_deleted_during_flush},
     {"a flush covers segments that were rolled", test_flush_covers_rolled_segments},
-    {"a view lets go of closed segments that are flushed", test_view_lets_go_of_what_is_flushed},
+    {"a view lets go of closed segments that are flushed", test_view_releases_flushed_segments},
     {"a flush covers segments without a slot", test_flush_covers_segments_without_a_slot},
     {"a flush beyond the end is refused", test_flush_beyond_the_end},
-    {"a flush does not wait for those who never come", test_flush_does_not_wait_for_a_lie},
+    {"a flush does not wait for those who never come", test_flush_ignores_bad_estimate},
     {"a flush in a generation that ends meanwhile is void", test_end_during_a_flush},
     {"those who wait are woken when the lock is free", test_woken_when_the_lock_is_free},
     {"a flush wakes readers of what is durable", test_flush_wakes_readers},
     {"a memory topic needs no flush", test_memory_needs_no_flush},
-    {"those who wait do so until their deadline", test_flush_waits_for_the_one_who_does_it},
+    {"those who wait do so until their deadline", test_flush_waits_for_lock_holder},
     {"a failed flush is final", test_failed_flush_is_final},
     {"an ended generation is an outcome", test_flush_of_an_ended_generation},
     {"a group commits together", test_group_commit},

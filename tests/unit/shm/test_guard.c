@@ -27,15 +27,15 @@ static void
 test_truncated_file_reads_as_zeros(void)
 {
     int fd;
-    _Atomic bool damaged = false;
+    _Atomic bool corrupt = false;
     volatile char *bytes = map_file(&fd, 2 * PAGE);
     memset((void *)bytes, 'x', 2 * PAGE);
-    CU_ASSERT_EQUAL(guard_add((void *)bytes, 2 * PAGE, &damaged), 0);
+    CU_ASSERT_EQUAL(guard_add((void *)bytes, 2 * PAGE, &corrupt), 0);
     CU_ASSERT_EQUAL(bytes[PAGE], 'x');
-    CU_ASSERT_FALSE(damaged);
+    CU_ASSERT_FALSE(corrupt);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     CU_ASSERT_EQUAL(bytes[PAGE + 7], 0);
-    CU_ASSERT(damaged);
+    CU_ASSERT(corrupt);
     bytes[0] = 'y'; /* writes go nowhere, and hurt nobody */
     CU_ASSERT_EQUAL(bytes[0], 'y');
     guard_remove((void *)bytes);
@@ -44,12 +44,12 @@ test_truncated_file_reads_as_zeros(void)
 }
 
 static void
-test_elsewhere_it_still_kills(void)
+test_unguarded_fault_kills(void)
 {
     int fd, status = 0;
     volatile char *bytes = map_file(&fd, PAGE);
-    _Atomic bool damaged = false;
-    CU_ASSERT_EQUAL(guard_add((void *)bytes, PAGE, &damaged), 0);
+    _Atomic bool corrupt = false;
+    CU_ASSERT_EQUAL(guard_add((void *)bytes, PAGE, &corrupt), 0);
     guard_remove((void *)bytes);
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     pid_t child = fork();
@@ -60,7 +60,7 @@ test_elsewhere_it_still_kills(void)
     }
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT(WIFSIGNALED(status) && WTERMSIG(status) == SIGBUS);
-    CU_ASSERT_FALSE(damaged);
+    CU_ASSERT_FALSE(corrupt);
     munmap((void *)bytes, PAGE);
     close(fd);
 }
@@ -70,11 +70,11 @@ static void
 test_sent_signal_is_no_fault(void)
 {
     int fd, status = 0;
-    _Atomic bool *damaged =
+    _Atomic bool *corrupt =
         mmap(NULL, PAGE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    CU_ASSERT_PTR_NOT_EQUAL_FATAL(damaged, MAP_FAILED);
+    CU_ASSERT_PTR_NOT_EQUAL_FATAL(corrupt, MAP_FAILED);
     void *bytes = map_file(&fd, PAGE);
-    CU_ASSERT_EQUAL(guard_add(bytes, PAGE, damaged), 0);
+    CU_ASSERT_EQUAL(guard_add(bytes, PAGE, corrupt), 0);
     pid_t child = fork();
     if (child == 0) {
         close(STDERR_FILENO); /* a sanitizer tells of it */
@@ -85,10 +85,10 @@ test_sent_signal_is_no_fault(void)
     }
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
     CU_ASSERT_FALSE(WIFEXITED(status) && WEXITSTATUS(status) == 0);
-    CU_ASSERT_FALSE(*damaged);
+    CU_ASSERT_FALSE(*corrupt);
     guard_remove(bytes);
     munmap(bytes, PAGE);
-    munmap(damaged, PAGE);
+    munmap(corrupt, PAGE);
     close(fd);
 }
 
@@ -96,22 +96,22 @@ static void
 test_many_regions(void)
 {
     enum { REGIONS = 1000 };
-    static char places[REGIONS][16];
-    static _Atomic bool damaged;
+    static char regions[REGIONS][16];
+    static _Atomic bool corrupt;
     for (int i = 0; i < REGIONS; i++)
-        CU_ASSERT_EQUAL(guard_add(places[i], sizeof places[i], &damaged), 0);
+        CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);
     for (int i = 0; i < REGIONS; i++)
-        guard_remove(places[i]);
+        guard_remove(regions[i]);
     /* The places are free again. */
     for (int i = 0; i < REGIONS; i++)
-        CU_ASSERT_EQUAL(guard_add(places[i], sizeof places[i], &damaged), 0);
+        CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);
     for (int i = 0; i < REGIONS; i++)
-        guard_remove(places[i]);
+        guard_remove(regions[i]);
 }
 
 static const struct unit_case cases[] = {
     {"a truncated file reads as zeros", test_truncated_file_reads_as_zeros},
-    {"outside the regions the signal does what it did", test_elsewhere_it_still_kills},
+    {"outside the regions the signal does what it did", test_unguarded_fault_kills},
     {"a signal that was sent is no fault", test_sent_signal_is_no_fault},
     {"many regions come and go", test_many_regions},
     {NULL, NULL},

@@ -65,7 +65,7 @@ test_any_value_times_out(void)
 }
 
 static void
-test_taken_away(void)
+test_lock_stolen(void)
 {
     _Atomic uint32_t word = 0;
     CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1000)), SHM_LOCK_TAKEN);
@@ -147,7 +147,7 @@ test_owner_process_is_killed(void)
 }
 
 static void
-test_child_of_fork_has_its_own_name(void)
+test_forked_child_uses_own_tid(void)
 {
     _Atomic uint32_t *words =
         mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -167,7 +167,7 @@ test_child_of_fork_has_its_own_name(void)
 }
 
 static void
-test_child_of_fork_is_free(void)
+test_forked_child_holds_no_locks(void)
 {
     int status = -1;
     _Atomic uint32_t held = 0, other = 0;
@@ -187,7 +187,7 @@ test_child_of_fork_is_free(void)
 
 /* As in a sandbox, or under an emulator that does not know the call. */
 static void
-refuse_robust_lists(void)
+block_get_robust_list(void)
 {
     struct sock_filter filter[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
@@ -208,7 +208,7 @@ test_kernel_without_robust_lists(void)
     pid_t child = fork();
     if (child == 0) {
         _Atomic uint32_t word = 0, other = 0;
-        refuse_robust_lists();
+        block_get_robust_list();
         bool taken = shm_lock(&word, in_ms(1000)) == SHM_LOCK_TAKEN;
         bool nested = shm_lock_try(&other) == SHM_LOCK_NESTED;
         shm_unlock(&word);
@@ -222,12 +222,12 @@ static const struct unit_case cases[] = {
     {"the owner's thread id is in the word", test_take_and_release},
     {"a thread holds one lock at a time", test_one_at_a_time},
     {"whatever the word holds, the call returns", test_any_value_times_out},
-    {"a lock that was taken away is left alone", test_taken_away},
+    {"a lock that was taken away is left alone", test_lock_stolen},
     {"threads exclude each other", test_excludes},
     {"the lock of an ended thread goes on", test_owner_thread_ends},
     {"the lock of a killed process goes on", test_owner_process_is_killed},
-    {"the child of a fork locks under its own id", test_child_of_fork_has_its_own_name},
-    {"the child of a fork has none of its parent's locks", test_child_of_fork_is_free},
+    {"the child of a fork locks under its own id", test_forked_child_uses_own_tid},
+    {"the child of a fork has none of its parent's locks", test_forked_child_holds_no_locks},
     {"a kernel without robust lists is no reason to stop", test_kernel_without_robust_lists},
     {NULL, NULL},
 };

@@ -21,7 +21,7 @@ open_segment(void)
 
 /* Memory that the file takes. */
 static size_t
-taken(const struct shm_segment *segment)
+allocated_bytes(const struct shm_segment *segment)
 {
     struct stat status;
     CU_ASSERT_EQUAL_FATAL(fstat(segment->fd, &status), 0);
@@ -29,16 +29,16 @@ taken(const struct shm_segment *segment)
 }
 
 static void
-test_pages_come_as_they_are_used(void)
+test_prefault_follows_use(void)
 {
     struct shm_segment *segment = open_segment();
-    CU_ASSERT(shm_segment_bring_in(segment, RECORD, CAPACITY));
-    CU_ASSERT(taken(segment) <= 2 * PAGE);
+    CU_ASSERT(shm_segment_prefault(segment, RECORD, CAPACITY));
+    CU_ASSERT(allocated_bytes(segment) <= 2 * PAGE);
     int calls = 0;
     for (size_t end = RECORD; end < 4 * MIB; end += RECORD) {
-        calls += shm_segment_bring_in(segment, end, CAPACITY);
-        size_t there = taken(segment);
-        if (there < end || there > end + MIB + PAGE || there > 2 * end + 3 * PAGE)
+        calls += shm_segment_prefault(segment, end, CAPACITY);
+        size_t allocated = allocated_bytes(segment);
+        if (allocated < end || allocated > end + MIB + PAGE || allocated > 2 * end + 3 * PAGE)
             CU_FAIL_FATAL("too little or too much is there");
     }
     CU_ASSERT(calls < 30);
@@ -46,18 +46,18 @@ test_pages_come_as_they_are_used(void)
 }
 
 static void
-test_pages_end_with_the_room(void)
+test_prefault_stops_at_limit(void)
 {
     struct shm_segment *segment = open_segment();
     for (size_t end = 0; end < 3 * MIB; end += RECORD)
-        (void)shm_segment_bring_in(segment, end, 3 * MIB);
-    CU_ASSERT_EQUAL(taken(segment), 3 * MIB);
+        (void)shm_segment_prefault(segment, end, 3 * MIB);
+    CU_ASSERT_EQUAL(allocated_bytes(segment), 3 * MIB);
     shm_segment_unref(&segment);
 }
 
 static const struct unit_case cases[] = {
-    {"pages come as they are used", test_pages_come_as_they_are_used},
-    {"pages end with the room", test_pages_end_with_the_room},
+    {"pages come as they are used", test_prefault_follows_use},
+    {"pages end with the room", test_prefault_stops_at_limit},
     {NULL, NULL},
 };
 

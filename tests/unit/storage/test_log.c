@@ -35,11 +35,11 @@ deadline(void)
 static void
 test_empty(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
-    CU_ASSERT_FALSE(log_exists(fixture.store, &fixture.options));
+    CU_ASSERT_FALSE(log_exists(fixture.manager, &fixture.options));
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT(log_exists(fixture.store, &fixture.options));
+    CU_ASSERT(log_exists(fixture.manager, &fixture.options));
     struct log_bounds bounds = fixture_bounds(&fixture);
     CU_ASSERT_EQUAL(bounds.start_offset, 0);
     CU_ASSERT_EQUAL(bounds.end_offset, 0);
@@ -49,13 +49,13 @@ test_empty(void)
     CU_ASSERT_EQUAL(fixture_read(&fixture, 0), 0);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(fixture_read(&fixture, -1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    struct log_found found;
+    struct timestamp_offset found;
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 0, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, -1);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 5, deadline()), LOG_FLUSHED);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 1);
     fixture_fini(&fixture);
 }
@@ -63,7 +63,7 @@ test_empty(void)
 static void
 test_append_and_read(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int i = 0; i < 100; i++)
@@ -72,7 +72,7 @@ test_append_and_read(void)
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 300);
     for (int64_t offset = 0; offset < 300; offset++)
         CU_ASSERT(fixture_read(&fixture, offset) > offset);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "00000000000000000000.index") > 0);
     for (int64_t offset = 0; offset < 300; offset++)
         CU_ASSERT(fixture_read(&fixture, offset) > offset);
@@ -84,7 +84,7 @@ test_append_and_read(void)
 static void
 test_read_limits(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     size_t bytes;
@@ -96,14 +96,14 @@ test_read_limits(void)
     static const struct {
         int add;
         bool at_least_one;
-        int outcome;
+        int status;
         size_t batches;
     } cases[] = {{-1, false, LOG_READ_TOO_SMALL, 0}, {-1, true, LOG_READ_OK, 1},
         {0, false, LOG_READ_OK, 1}, {1, false, LOG_READ_OK, 1}};
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         options.max_bytes = bytes + (size_t)cases[i].add;
         options.at_least_one = cases[i].at_least_one;
-        CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), cases[i].outcome);
+        CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), cases[i].status);
         CU_ASSERT_EQUAL(slice.bytes, cases[i].batches * bytes);
         log_slice_release(&slice);
     }
@@ -119,9 +119,9 @@ test_read_limits(void)
 }
 
 static void
-test_sizes_refused(void)
+test_sizes_rejected(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     size_t bytes;
     free(fixture_batch(1, 5000, 1, &bytes));
@@ -140,15 +140,15 @@ test_sizes_refused(void)
 static void
 test_rolls(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int i = 0; i < 106; i++) {
         CU_ASSERT_EQUAL(fixture_append(&fixture, 2, 10000, 1000 + i), 2 * i);
         if (i % 7 == 0)
-            fixture_serve(&fixture);
+            fixture_maintain(&fixture);
     }
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT(usage.segments >= 10);
@@ -168,22 +168,22 @@ test_rolls(void)
 static void
 test_roll_by_age(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     struct log_usage usage;
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.segments, 1);
     fixture.options.segment_ms = 1;
     log_configure(fixture.log, &fixture.options);
     for (int64_t until_ns = deadline(); usage.segments == 1 && clock_mono_ns() < until_ns;) {
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
         log_usage(fixture.log, &usage);
     }
     CU_ASSERT_EQUAL(usage.segments, 2);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     log_usage(fixture.log, &usage);
     CU_ASSERT_EQUAL(usage.segments, 2);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
@@ -193,16 +193,16 @@ test_roll_by_age(void)
 static void
 test_find_by_time(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int i = 0; i < 200; i++) {
         fixture_append(&fixture, 2, 3000, 10000 + 10 * i);
         if (i == 150)
-            fixture_serve(&fixture);
+            fixture_maintain(&fixture);
     }
-    for (int turn = 0; turn < 2; turn++) {
-        struct log_found found;
+    for (int round = 0; round < 2; round++) {
+        struct timestamp_offset found;
         for (int i = 0; i < 200; i++) {
             CU_ASSERT_EQUAL(log_find_time(fixture.log, 10000 + 10 * i - 5, &found), 0);
             CU_ASSERT_EQUAL(found.offset, 2 * i);
@@ -215,7 +215,7 @@ test_find_by_time(void)
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
         CU_ASSERT_EQUAL(found.offset, 398);
         CU_ASSERT_EQUAL(found.timestamp, 10000 + 10 * 199);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
     }
     fixture_fini(&fixture);
 }
@@ -223,15 +223,15 @@ test_find_by_time(void)
 static void
 test_find_time_after_late_records(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 2000, 5000);
     fixture_append(&fixture, 1, 2000, 9000);
     for (int i = 0; i < 50; i++)
         fixture_append(&fixture, 1, 2000, 100 + i);
-    fixture_serve(&fixture);
-    struct log_found found;
+    fixture_maintain(&fixture);
+    struct timestamp_offset found;
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 50, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 0);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 5001, &found), 0);
@@ -239,7 +239,7 @@ test_find_time_after_late_records(void)
     CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 1);
     int64_t start;
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 2, &start), 0);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), 0);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 120, &found), 0);
     CU_ASSERT_EQUAL(found.offset, 22);
     CU_ASSERT_EQUAL(log_find_time(fixture.log, 5000, &found), 0);
@@ -248,10 +248,10 @@ test_find_time_after_late_records(void)
 }
 
 static void
-append_times(struct store_fixture *fixture, const int64_t *times, uint32_t count)
+append_times(struct storage_fixture *fixture, const int64_t *times, uint32_t count)
 {
     struct batch_builder builder;
-    struct append_batch batch = {.offsets = count};
+    struct append_batch batch = {.offset_count = count};
     struct append_result result;
     CU_ASSERT_EQUAL_FATAL(builder_init(&builder, 4096, 4096), 0);
     for (uint32_t i = 0; i < count; i++) {
@@ -265,18 +265,18 @@ append_times(struct store_fixture *fixture, const int64_t *times, uint32_t count
 
 /* The header of a batch tells of records that were deleted, too. */
 static void
-test_newest_in_a_batch_that_is_cut(void)
+test_max_time_ignores_deleted_records(void)
 {
     static const int64_t times[] = {300, 100, 200, 200, 120}, later[] = {150};
     static const int64_t newest[] = {0, 2, 2, 3, 5, 5, -1}; /* by the start of the log */
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     append_times(&fixture, times, 5);
     append_times(&fixture, later, 1);
     for (int64_t offset = 0, start; offset <= 6; offset++) {
-        struct log_found found;
-        CU_ASSERT_EQUAL(log_set_start(fixture.log, offset, &start), 0);
+        struct timestamp_offset found;
+        CU_ASSERT_EQUAL(log_delete_records(fixture.log, offset, &start), 0);
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &found), 0);
         CU_ASSERT_EQUAL(found.offset, newest[offset]);
     }
@@ -286,7 +286,7 @@ test_newest_in_a_batch_that_is_cut(void)
 static void
 test_epochs(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     fixture.options.leader_epoch = 2;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -295,7 +295,7 @@ test_epochs(void)
     log_set_leader_epoch(fixture.log, 3);
     fixture_append(&fixture, 5, 10, 1);
     log_set_leader_epoch(fixture.log, 7);
-    for (int turn = 0; turn < 2; turn++) {
+    for (int round = 0; round < 2; round++) {
         static const struct log_epoch_end ends[] = {
             {1, 0}, {2, 5}, {2, 5}, {4, 10}, {4, 10}, {4, 10}, {7, 10}, {-1, -1}};
         for (int epoch = 1; epoch <= 8; epoch++) {
@@ -312,11 +312,11 @@ test_epochs(void)
         CU_ASSERT_EQUAL(log_find_epoch(fixture.log, 10, &epoch), 0);
         CU_ASSERT_EQUAL(epoch, 7);
         CU_ASSERT_EQUAL(log_find_epoch(fixture.log, 11, &epoch), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
         fixture_restart(&fixture);
         fixture.options.leader_epoch = 7;
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-        if (turn == 0)
+        if (round == 0)
             unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     }
     fixture_fini(&fixture);
@@ -325,28 +325,28 @@ test_epochs(void)
 static void
 test_delete_records(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     int64_t start;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int i = 0; i < 60; i++)
         fixture_append(&fixture, 1, 20000, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     int files = fixture_count(&fixture, ".log");
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 61, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, -2, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 25, &start), 0);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 61, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, -2, &start), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 25, &start), 0);
     CU_ASSERT_EQUAL(start, 25);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 20, &start), 0);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 20, &start), 0);
     CU_ASSERT_EQUAL(start, 25);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT(fixture_count(&fixture, ".log") < files);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 24), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 25), 60);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 25);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, -1, &start), 0);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, -1, &start), 0);
     CU_ASSERT_EQUAL(start, 60);
     CU_ASSERT_EQUAL(fixture_read(&fixture, 60), 60);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 60);
@@ -361,7 +361,7 @@ test_delete_records(void)
 static void
 test_durable_and_isolation(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 4, 10, 1);
@@ -378,8 +378,8 @@ test_durable_and_isolation(void)
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
     CU_ASSERT_EQUAL(slice.bytes, 0);
     log_slice_release(&slice);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 8);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 8);
     CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
@@ -391,7 +391,7 @@ test_durable_and_isolation(void)
 static void
 test_high_watermark(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     fixture.options.flags |= SHM_FLAG_REPLICATED;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -414,7 +414,7 @@ test_high_watermark(void)
 static void
 test_attach(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     struct log_attachment reader, writer;
@@ -435,7 +435,7 @@ test_attach(void)
     log_attachment_close(&writer);
     CU_ASSERT_EQUAL(flock(probe, LOCK_EX | LOCK_NB), 0);
     close(probe);
-    CU_ASSERT_EQUAL(room_spare(fixture.log, true), 0);
+    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, true), 0);
     CU_ASSERT_EQUAL_FATAL(log_attach(fixture.log, LOG_ACCESS_WRITE, &writer), 0);
     CU_ASSERT_EQUAL(writer.segment_count, 2);
     CU_ASSERT_EQUAL(writer.segments[1].seq, 1);
@@ -448,25 +448,25 @@ test_attach(void)
 static void
 test_direct_writer(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     fixture_init(&fixture);
     fixture.options.preallocate_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(room_spare(fixture.log, true), 0);
-    store_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(prealloc_ensure_spare(fixture.log, true), 0);
+    storage_client_open(&fixture, &view, NULL);
     int appended = 0;
-    while (store_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&view, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT(appended > 20);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
-    CU_ASSERT_EQUAL(log_make_room(fixture.log), 0);
+    CU_ASSERT_EQUAL(log_preallocate(fixture.log), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(log_flush(fixture.log, appended, deadline()), LOG_FLUSHED);
     shm_partition_fini(&view);
-    fixture_serve(&fixture);
-    store_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(store_client_append(&view, 9000), APPEND_DONE);
+    fixture_maintain(&fixture);
+    storage_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), appended + 1);
     shm_partition_fini(&view);
     fixture_fini(&fixture);
@@ -475,16 +475,16 @@ test_direct_writer(void)
 static void
 test_segment_by_offset_and_number(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int i = 0; i < 30; i++) {
         fixture_append(&fixture, 1, 20000, 1);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
     }
-    struct log_segment_wanted wanted = {.seq = -1, .offset = 15};
+    struct log_segment_query query = {.seq = -1, .offset = 15};
     struct log_segment segment;
-    CU_ASSERT_EQUAL_FATAL(log_segment(fixture.log, &wanted, &segment), 0);
+    CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
     CU_ASSERT(segment.base_offset <= 15 && segment.next_offset > 15);
     CU_ASSERT(segment.end > 0 && segment.end <= segment.capacity);
     uint8_t head[61];
@@ -493,23 +493,24 @@ test_segment_by_offset_and_number(void)
     batch_header_read(head, (size_t)segment.end, &header);
     CU_ASSERT(header.base_offset <= 15);
     close(segment.fd);
-    wanted.offset = 31;
-    CU_ASSERT_EQUAL(log_segment(fixture.log, &wanted, &segment), -BUS_ERR_OFFSET_OUT_OF_RANGE);
-    wanted = (struct log_segment_wanted){.seq = 0, .generation = 2};
-    wanted.generation = fixture_bounds(&fixture).generation + 1;
-    CU_ASSERT_EQUAL(log_segment(fixture.log, &wanted, &segment), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
-    wanted.generation--;
-    CU_ASSERT_EQUAL_FATAL(log_segment(fixture.log, &wanted, &segment), 0);
+    query.offset = 31;
+    CU_ASSERT_EQUAL(log_open_segment(fixture.log, &query, &segment), -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    query = (struct log_segment_query){.seq = 0, .generation = 2};
+    query.generation = fixture_bounds(&fixture).generation + 1;
+    CU_ASSERT_EQUAL(
+        log_open_segment(fixture.log, &query, &segment), -BUS_ERR_NOT_LEADER_OR_FOLLOWER);
+    query.generation--;
+    CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
     CU_ASSERT_EQUAL(segment.seq, 0);
     CU_ASSERT_EQUAL(segment.base_offset, 0);
     CU_ASSERT_FALSE(segment.writable);
     close(segment.fd);
-    wanted.access = LOG_ACCESS_WRITE;
-    CU_ASSERT_EQUAL_FATAL(log_segment(fixture.log, &wanted, &segment), 0);
+    query.access = LOG_ACCESS_WRITE;
+    CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
     CU_ASSERT(segment.writable);
     close(segment.fd);
-    wanted.seq = 1000;
-    CU_ASSERT_EQUAL(log_segment(fixture.log, &wanted, &segment), -BUS_ERR_RESOURCE_NOT_FOUND);
+    query.seq = 1000;
+    CU_ASSERT_EQUAL(log_open_segment(fixture.log, &query, &segment), -BUS_ERR_RESOURCE_NOT_FOUND);
     fixture_fini(&fixture);
 }
 
@@ -517,7 +518,7 @@ test_segment_by_offset_and_number(void)
 struct holder {
     struct shm_partition *view;
     pthread_barrier_t barrier;
-    int outcome;
+    int status;
 };
 
 static void *
@@ -525,12 +526,12 @@ hold_lock(void *context)
 {
     struct holder *holder = context;
     struct append_loan loan;
-    holder->outcome = shm_loan_begin(holder->view, 200, deadline(), &loan);
+    holder->status = shm_loan_begin(holder->view, 200, deadline(), &loan);
     pthread_barrier_wait(&holder->barrier);
     pthread_barrier_wait(&holder->barrier);
-    if (holder->outcome == APPEND_DONE) {
+    if (holder->status == APPEND_DONE) {
         memset(loan.bytes, 0x5a, 200);
-        holder->outcome = shm_loan_commit(holder->view, &loan, 1);
+        holder->status = shm_loan_commit(holder->view, &loan, 1);
     }
     return NULL;
 }
@@ -538,36 +539,36 @@ hold_lock(void *context)
 static void
 test_evicts_a_stuck_writer(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     pthread_t thread;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    store_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(store_client_append(&view, 100), APPEND_DONE);
+    storage_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 100), APPEND_DONE);
     uint32_t generation = fixture_bounds(&fixture).generation;
-    CU_ASSERT_EQUAL(log_stalled(fixture.log, generation), LOG_STALL_OVER);
-    CU_ASSERT_EQUAL(log_stalled(fixture.log, generation - 1), LOG_STALL_OVER);
+    CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
+    CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation - 1), LOG_STALL_CLEARED);
     struct holder holder = {.view = &view};
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
-    CU_ASSERT_EQUAL(log_stalled(fixture.log, generation), LOG_STALL_WAIT);
+    CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_WAIT);
     int rc = LOG_STALL_WAIT;
     for (int64_t until_ns = deadline(); rc == LOG_STALL_WAIT && clock_mono_ns() < until_ns;)
-        rc = log_stalled(fixture.log, generation);
+        rc = log_check_stall(fixture.log, generation);
     CU_ASSERT_EQUAL(rc, LOG_STALL_EVICTED);
-    CU_ASSERT_EQUAL(log_stalled(fixture.log, generation), LOG_STALL_OVER);
+    CU_ASSERT_EQUAL(log_check_stall(fixture.log, generation), LOG_STALL_CLEARED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation + 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 1);
     pthread_barrier_wait(&holder.barrier);
     pthread_join(thread, NULL);
     pthread_barrier_destroy(&holder.barrier);
-    CU_ASSERT_EQUAL(holder.outcome, -BUS_ERR_EVICTED);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_FENCED);
+    CU_ASSERT_EQUAL(holder.status, -BUS_ERR_EVICTED);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_FENCED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 2);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
-    CU_ASSERT_EQUAL(fixture_objects(&fixture), 2);
+    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 2);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), LOG_FLUSHED);
     shm_partition_fini(&view);
     fixture_restart(&fixture);
@@ -580,21 +581,21 @@ test_evicts_a_stuck_writer(void)
 }
 
 static void
-test_mediated_append_evicts(void)
+test_broker_append_evicts(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     pthread_t thread;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    store_client_open(&fixture, &view, NULL);
+    storage_client_open(&fixture, &view, NULL);
     struct holder holder = {.view = &view};
     pthread_barrier_init(&holder.barrier, NULL, 2);
     pthread_create(&thread, NULL, hold_lock, &holder);
     pthread_barrier_wait(&holder.barrier);
     size_t bytes;
     void *batch = fixture_batch(1, 10, 1, &bytes);
-    struct append_batch append = {.bytes = batch, .size_bytes = bytes, .offsets = 1};
+    struct append_batch append = {.bytes = batch, .size_bytes = bytes, .offset_count = 1};
     struct append_result result;
     int rc = log_append(fixture.log, &append, 0, &result);
     CU_ASSERT_EQUAL(rc, LOG_APPEND_BUSY);
@@ -616,20 +617,20 @@ test_mediated_append_evicts(void)
 static void
 test_delete(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    store_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    storage_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(log_delete(&fixture.log), 0);
     CU_ASSERT_PTR_NULL(fixture.log);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CU_ASSERT_FALSE(log_exists(fixture.store, &fixture.options));
-    CU_ASSERT_EQUAL(fixture_objects(&fixture), 0);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CU_ASSERT_FALSE(log_exists(fixture.manager, &fixture.options));
+    CU_ASSERT_EQUAL(fixture_shm_objects(&fixture), 0);
     CU_ASSERT_EQUAL(fixture.checkpoint_count, 0);
-    CU_ASSERT_EQUAL(log_remove(fixture.store, &fixture.options), 0);
+    CU_ASSERT_EQUAL(log_remove(fixture.manager, &fixture.options), 0);
     shm_partition_fini(&view);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
@@ -639,15 +640,15 @@ test_delete(void)
 static void
 test_memory_topic(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     fixture.options.flags = SHM_FLAG_MEMORY;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 3, 100, 1);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, 3);
     CU_ASSERT_EQUAL(fixture_size(&fixture, first_log), -1);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 3);
@@ -662,35 +663,35 @@ test_memory_topic(void)
 static void
 test_watch(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     struct wait_set set;
-    struct log_watch *hold;
+    struct log_watch *handle;
     wait_init(&set);
-    CU_ASSERT_EQUAL_FATAL(log_watch(fixture.log, &set, &hold), 0);
+    CU_ASSERT_EQUAL_FATAL(log_watch(fixture.log, &set, &handle), 0);
     wait_begin(&set);
     fixture_append(&fixture, 1, 10, 1);
     wait_sleep(&set, INT64_MAX);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 1);
-    log_watch_end(&hold);
-    CU_ASSERT_PTR_NULL(hold);
-    log_watch_end(&hold);
+    log_unwatch(&handle);
+    CU_ASSERT_PTR_NULL(handle);
+    log_unwatch(&handle);
     set.count = WAIT_WORDS_MAX;
-    CU_ASSERT_EQUAL(log_watch(fixture.log, &set, &hold), -BUS_ERR_LIMIT_REACHED);
+    CU_ASSERT_EQUAL(log_watch(fixture.log, &set, &handle), -BUS_ERR_LIMIT_REACHED);
     fixture_fini(&fixture);
 }
 
 static void
-test_folder(void)
+test_data_dir(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
-    struct store *second = NULL;
-    struct store_options options = {.data = fixture.data};
-    CU_ASSERT_EQUAL(store_open(&options, &second), -BUS_ERR_DATA_LOCKED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data));
-    store_close(&fixture.store);
+    struct log_manager *second = NULL;
+    struct log_manager_options options = {.data_dir = fixture.data_dir};
+    CU_ASSERT_EQUAL(log_manager_open(&options, &second), -BUS_ERR_DATA_LOCKED);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
+    log_manager_close(&fixture.manager);
     static const struct {
         const char *text;
         int rc;
@@ -700,55 +701,55 @@ test_folder(void)
         {"shmbus-data 0\ninstance 0123456789abcdef0123456789abcdef", -BUS_ERR_INVALID_FORMAT},
         {"shmbus-data 1\ninstance 0123456789abcdef0123456789abcdef\n", 0}};
     char path[128];
-    snprintf(path, sizeof path, "%s/format", fixture.data);
+    snprintf(path, sizeof path, "%s/format", fixture.data_dir);
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         FILE *file = fopen(path, "w");
         fputs(cases[i].text, file);
         fclose(file);
-        CU_ASSERT_EQUAL(store_open(&options, &second), cases[i].rc);
+        CU_ASSERT_EQUAL(log_manager_open(&options, &second), cases[i].rc);
         if (cases[i].rc < 0)
-            CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data));
-        store_close(&second);
+            CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
+        log_manager_close(&second);
     }
     fixture_fini(&fixture);
 }
 
 /* Everybody who works on a log at the same time, until the appender is done. */
-struct crowd {
-    struct store_fixture *fixture;
+struct stress {
+    struct storage_fixture *fixture;
     _Atomic bool done;
-    _Atomic int wrong;
+    _Atomic int errors;
 };
 
 static void *
-crowd_keeper(void *context)
+stress_maintenance(void *context)
 {
-    struct crowd *crowd = context;
-    while (!atomic_load(&crowd->done))
-        store_service(crowd->fixture->store, true);
+    struct stress *stress = context;
+    while (!atomic_load(&stress->done))
+        log_manager_maintain(stress->fixture->manager, true);
     return NULL;
 }
 
 static void *
-crowd_flusher(void *context)
+stress_flusher(void *context)
 {
-    struct crowd *crowd = context;
-    while (!atomic_load(&crowd->done))
-        crowd->wrong += store_flush(crowd->fixture->store) != 0;
+    struct stress *stress = context;
+    while (!atomic_load(&stress->done))
+        stress->errors += log_manager_flush(stress->fixture->manager) != 0;
     return NULL;
 }
 
 static void *
-crowd_waiter(void *context)
+stress_waiter(void *context)
 {
-    struct crowd *crowd = context;
-    while (!atomic_load(&crowd->done)) {
+    struct stress *stress = context;
+    while (!atomic_load(&stress->done)) {
         struct log_bounds bounds;
         struct log_attachment attachment;
-        crowd->wrong += log_bounds(crowd->fixture->log, &bounds) != 0;
-        crowd->wrong +=
-            log_flush(crowd->fixture->log, bounds.end_offset, deadline()) != LOG_FLUSHED;
-        crowd->wrong += log_attach(crowd->fixture->log, LOG_ACCESS_WRITE, &attachment) != 0;
+        stress->errors += log_bounds(stress->fixture->log, &bounds) != 0;
+        stress->errors +=
+            log_flush(stress->fixture->log, bounds.end_offset, deadline()) != LOG_FLUSHED;
+        stress->errors += log_attach(stress->fixture->log, LOG_ACCESS_WRITE, &attachment) != 0;
         log_attachment_close(&attachment);
     }
     return NULL;
@@ -756,14 +757,14 @@ crowd_waiter(void *context)
 
 /* Reads everything in order, then starts over. */
 static void *
-crowd_reader(void *context)
+stress_reader(void *context)
 {
-    struct crowd *crowd = context;
+    struct stress *stress = context;
     struct log_read_options options = {.max_bytes = 50000, .at_least_one = true};
-    while (!atomic_load(&crowd->done)) {
+    while (!atomic_load(&stress->done)) {
         struct log_slice slice;
-        crowd->wrong += log_read(crowd->fixture->log, &options, &slice) != LOG_READ_OK;
-        crowd->wrong += slice.bytes > 0 && slice.first_offset != options.offset;
+        stress->errors += log_read(stress->fixture->log, &options, &slice) != LOG_READ_OK;
+        stress->errors += slice.bytes > 0 && slice.first_offset != options.offset;
         options.offset = slice.bytes > 0 ? slice.next_offset : 0;
         log_slice_release(&slice);
     }
@@ -771,27 +772,28 @@ crowd_reader(void *context)
 }
 
 static void
-test_crowd(void)
+test_stress(void)
 {
     enum { BATCHES = 400 };
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    struct crowd crowd = {.fixture = &fixture};
-    void *(*const parts[])(void *) = {crowd_keeper, crowd_flusher, crowd_waiter, crowd_reader};
+    struct stress stress = {.fixture = &fixture};
+    void *(*const workers[])(void *) = {
+        stress_maintenance, stress_flusher, stress_waiter, stress_reader};
     pthread_t threads[4];
     for (int i = 0; i < 4; i++)
-        pthread_create(&threads[i], NULL, parts[i], &crowd);
+        pthread_create(&threads[i], NULL, workers[i], &stress);
     for (int i = 0; i < BATCHES; i++) {
         int64_t offset = -1; /* as long as the keeper makes room just now */
         for (int64_t until_ns = deadline(); offset == -1 && clock_mono_ns() < until_ns;)
             offset = fixture_append(&fixture, 1, 9000, 1000 + i);
         CU_ASSERT_EQUAL(offset, i);
     }
-    atomic_store(&crowd.done, true);
+    atomic_store(&stress.done, true);
     for (int i = 0; i < 4; i++)
         pthread_join(threads[i], NULL);
-    CU_ASSERT_EQUAL(crowd.wrong, 0);
+    CU_ASSERT_EQUAL(stress.errors, 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), BATCHES);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -803,12 +805,12 @@ static const struct unit_case cases[] = {
     {"an empty log", test_empty},
     {"what is appended is read", test_append_and_read},
     {"a read keeps its limits", test_read_limits},
-    {"batches that are too large are refused", test_sizes_refused},
+    {"batches that are too large are refused", test_sizes_rejected},
     {"a full segment is rolled, named, indexed and trimmed", test_rolls},
     {"an old segment is rolled", test_roll_by_age},
     {"records are found by time", test_find_by_time},
     {"late records do not hide others", test_find_time_after_late_records},
-    {"the newest record is none that was deleted", test_newest_in_a_batch_that_is_cut},
+    {"the newest record is none that was deleted", test_max_time_ignores_deleted_records},
     {"leader epochs are known", test_epochs},
     {"records are deleted from the start", test_delete_records},
     {"reading the durable part only", test_durable_and_isolation},
@@ -817,12 +819,12 @@ static const struct unit_case cases[] = {
     {"a direct writer appends and rolls", test_direct_writer},
     {"segments are given by offset and by number", test_segment_by_offset_and_number},
     {"a stuck writer is evicted and its late write reaches nobody", test_evicts_a_stuck_writer},
-    {"a mediated append evicts a stuck writer", test_mediated_append_evicts},
+    {"a mediated append evicts a stuck writer", test_broker_append_evicts},
     {"a deleted partition is gone for its clients", test_delete},
     {"a memory topic survives busd and not a reboot", test_memory_topic},
     {"a watch sees an append", test_watch},
-    {"keeper, flusher, readers and appender at once", test_crowd},
-    {"the data folder is locked and versioned", test_folder},
+    {"keeper, flusher, readers and appender at once", test_stress},
+    {"the data folder is locked and versioned", test_data_dir},
     {NULL, NULL},
 };
 

@@ -15,21 +15,21 @@
 
 enum {
     MIB = 1024 * 1024,
-    USUAL = 64 * MIB,
+    CONFIGURED = 64 * MIB,
     RECORD_BYTES = 250000,
     MINUTE_MS = 60000,
 };
 
 static const char segment_name[] = "00000000000000000000.log";
 
-static struct store_fixture fixture;
+static struct storage_fixture fixture;
 
 static void
 set_up_for(int32_t max_message_bytes)
 {
     fixture_init(&fixture);
     fixture.options.segment_bytes = 1 << 30;
-    fixture.options.preallocate_bytes = USUAL;
+    fixture.options.preallocate_bytes = CONFIGURED;
     fixture.options.max_message_bytes = (uint32_t)max_message_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
 }
@@ -42,23 +42,23 @@ set_up(void)
 
 /* Disk space that a file takes up. */
 static int64_t
-held(const char *name)
+allocated_bytes(const char *name)
 {
     struct stat status;
     return stat(fixture_path(&fixture, name), &status) < 0 ? -1 : (int64_t)status.st_blocks * 512;
 }
 
 static int64_t
-ahead(void)
+bytes_ahead(void)
 {
-    return segments_active(fixture.log)->reserved - fixture.log->end_position;
+    return segments_active(fixture.log)->allocated - fixture.log->end_position;
 }
 
 /* Takes the last growth for one that many ms ago. */
 static void
-let_pass(int64_t ms)
+backdate_step(int64_t ms)
 {
-    fixture.log->step_ns = clock_mono_ns() - ms * 1000000;
+    fixture.log->prealloc_step_ns = clock_mono_ns() - ms * 1000000;
 }
 
 /* Appends as fast as it goes, whatever this machine makes of it. */
@@ -66,9 +66,9 @@ static void
 write_fast(int64_t bytes)
 {
     for (int64_t written = 0; written < bytes; written += RECORD_BYTES) {
-        let_pass(-MINUTE_MS);
+        backdate_step(-MINUTE_MS);
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
     }
 }
 
@@ -76,7 +76,7 @@ static void
 test_step(void)
 {
     static const struct {
-        int64_t step, lasted_ms, usual, next;
+        int64_t step, lasted_ms, configured, next;
     } cases[] = {
         {1, 0, 64, 4},
         {4, 9999, 64, 16},
@@ -92,26 +92,27 @@ test_step(void)
         {1, MINUTE_MS + 1, 64, 1},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++)
-        CU_ASSERT_EQUAL(
-            room_step(cases[i].step * MIB, cases[i].lasted_ms, MIB, cases[i].usual * MIB) / MIB,
+        CU_ASSERT_EQUAL(prealloc_next_step(cases[i].step * MIB, cases[i].lasted_ms, MIB,
+                            cases[i].configured * MIB) /
+                            MIB,
             cases[i].next);
-    CU_ASSERT_EQUAL(room_step(65536, 1000, 65536, 65536), 65536);
-    CU_ASSERT_EQUAL(room_step(65536, MINUTE_MS + 1, 65536, 65536), 65536);
+    CU_ASSERT_EQUAL(prealloc_next_step(65536, 1000, 65536, 65536), 65536);
+    CU_ASSERT_EQUAL(prealloc_next_step(65536, MINUTE_MS + 1, 65536, 65536), 65536);
 }
 
 static void
-test_a_record_takes_little(void)
+test_small_log(void)
 {
     struct shm_partition view;
     set_up();
-    int kicks = fixture.kicks;
-    store_client_open(&fixture, &view, NULL);
-    CU_ASSERT_EQUAL(store_client_append(&view, 3), APPEND_DONE);
+    int wakeups = fixture.wakeups;
+    storage_client_open(&fixture, &view, NULL);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 3), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 1);
-    CU_ASSERT_EQUAL(fixture.kicks, kicks);
-    CU_ASSERT_FALSE(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
-    CU_ASSERT(held(segment_name) <= MIB + 65536);
+    CU_ASSERT_EQUAL(fixture.wakeups, wakeups);
+    CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
+    CU_ASSERT(allocated_bytes(segment_name) <= MIB + 65536);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 1);
     shm_partition_fini(&view);
     fixture_fini(&fixture);
@@ -122,46 +123,46 @@ test_grows_with_need(void)
 {
     set_up();
     write_fast(MIB / 4);
-    CU_ASSERT(ahead() <= MIB);
+    CU_ASSERT(bytes_ahead() <= MIB);
     write_fast(MIB);
-    CU_ASSERT(ahead() > MIB && ahead() <= 16 * MIB);
+    CU_ASSERT(bytes_ahead() > MIB && bytes_ahead() <= 16 * MIB);
     write_fast(16 * MIB);
-    CU_ASSERT(ahead() >= USUAL / 2);
+    CU_ASSERT(bytes_ahead() >= CONFIGURED / 2);
     fixture_fini(&fixture);
 }
 
 /* They ask when half of the step is used, once, and before they have to wait. */
 static void
-test_writers_ask(void)
+test_writers_request_space(void)
 {
     set_up();
-    int kicks = fixture.kicks;
+    int wakeups = fixture.wakeups;
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 1);
-    CU_ASSERT_EQUAL(fixture.kicks, kicks);
+    CU_ASSERT_EQUAL(fixture.wakeups, wakeups);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), 2);
-    CU_ASSERT_EQUAL(fixture.kicks, kicks + 1);
+    CU_ASSERT_EQUAL(fixture.wakeups, wakeups + 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 3);
-    CU_ASSERT_EQUAL(fixture.kicks, kicks + 1);
-    CU_ASSERT(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
-    CU_ASSERT_FALSE(log_wants_service(fixture.log));
-    CU_ASSERT(ahead() > MIB);
+    CU_ASSERT_EQUAL(fixture.wakeups, wakeups + 1);
+    CU_ASSERT(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
+    CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+    CU_ASSERT(bytes_ahead() > MIB);
     fixture_fini(&fixture);
 }
 
 /* Who asks too early, as in a page that busd has not looked at yet, keeps others from asking. */
 static void
-test_early_question(void)
+test_early_request(void)
 {
     set_up();
-    _Atomic uint32_t *ask_at = &fixture.log->generation->view.control->ask_at;
-    atomic_store(ask_at, 0);
+    _Atomic uint32_t *request_word = &fixture.log->generation->view.control->prealloc_trigger;
+    atomic_store(request_word, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 3, 1), 0);
-    CU_ASSERT_EQUAL(atomic_load(ask_at), SHM_ASKED);
-    CU_ASSERT(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
-    CU_ASSERT(atomic_load(ask_at) < MIB);
+    CU_ASSERT_EQUAL(atomic_load(request_word), SHM_PREALLOC_REQUESTED);
+    CU_ASSERT(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
+    CU_ASSERT(atomic_load(request_word) < MIB);
     fixture_fini(&fixture);
 }
 
@@ -172,17 +173,17 @@ test_large_batch(void)
 {
     struct shm_partition view;
     set_up();
-    store_client_open(&fixture, &view, NULL);
+    storage_client_open(&fixture, &view, NULL);
     for (int i = 0; i < 3; i++)
-        CU_ASSERT_EQUAL(store_client_append(&view, RECORD_BYTES), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&view, RECORD_BYTES), APPEND_DONE);
     fixture_disk.full = true;
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture_disk.full = false;
-    CU_ASSERT_FALSE(log_wants_service(fixture.log));
-    CU_ASSERT_EQUAL(store_client_append(&view, MIB / 2 - 1000), APPEND_NO_ROOM);
-    CU_ASSERT(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_client_append(&view, MIB / 2 - 1000), APPEND_DONE);
+    CU_ASSERT_FALSE(log_needs_maintenance(fixture.log));
+    CU_ASSERT_EQUAL(storage_client_append(&view, MIB / 2 - 1000), APPEND_NO_SPACE);
+    CU_ASSERT(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(storage_client_append(&view, MIB / 2 - 1000), APPEND_DONE);
     shm_partition_fini(&view);
     fixture_fini(&fixture);
 }
@@ -194,9 +195,9 @@ test_largest_batch(void)
     set_up_for(3 * MIB);
     for (int i = 0; i < 60; i++) {
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, 90000, 1) >= 0);
-        let_pass(20000);
-        fixture_serve(&fixture);
-        CU_ASSERT(ahead() >= 3 * MIB);
+        backdate_step(20000);
+        fixture_maintain(&fixture);
+        CU_ASSERT(bytes_ahead() >= 3 * MIB);
     }
     fixture_fini(&fixture);
 }
@@ -209,13 +210,13 @@ test_restart(void)
     int writers;
     set_up();
     write_fast(16 * MIB);
-    store_client_open(&fixture, &view, &writers);
-    int64_t before = ahead();
+    storage_client_open(&fixture, &view, &writers);
+    int64_t before = bytes_ahead();
     log_close(&fixture.log);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    fixture_serve(&fixture);
-    CU_ASSERT(ahead() >= before);
-    CU_ASSERT(fixture.log->step > 16 * MIB);
+    fixture_maintain(&fixture);
+    CU_ASSERT(bytes_ahead() >= before);
+    CU_ASSERT(fixture.log->prealloc_step > 16 * MIB);
     shm_partition_fini(&view);
     close(writers);
     fixture_fini(&fixture);
@@ -227,15 +228,15 @@ test_idle_log(void)
     set_up();
     write_fast(16 * MIB);
     int64_t records = fixture_bounds(&fixture).end_offset;
-    CU_ASSERT(held(segment_name) > 40 * MIB);
+    CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
     for (int minutes = 0; minutes < 5; minutes++) {
-        let_pass(MINUTE_MS + 1000);
-        fixture_serve(&fixture);
+        backdate_step(MINUTE_MS + 1000);
+        fixture_maintain(&fixture);
     }
-    CU_ASSERT(held(segment_name) <= 18 * MIB);
+    CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), records);
     write_fast(4 * MIB);
-    CU_ASSERT(ahead() > MIB);
+    CU_ASSERT(bytes_ahead() > MIB);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), fixture_bounds(&fixture).end_offset);
     fixture_fini(&fixture);
 }
@@ -247,9 +248,9 @@ test_idle_log_with_a_writer(void)
     set_up();
     write_fast(16 * MIB);
     atomic_store(&fixture.log->generation->view.control->append_lock, 1);
-    let_pass(MINUTE_MS + 1000);
-    fixture_serve(&fixture);
-    CU_ASSERT(held(segment_name) > 40 * MIB);
+    backdate_step(MINUTE_MS + 1000);
+    fixture_maintain(&fixture);
+    CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
     atomic_store(&fixture.log->generation->view.control->append_lock, 0);
     fixture_fini(&fixture);
 }
@@ -261,15 +262,15 @@ test_closed_log(void)
     int writers;
     set_up();
     write_fast(16 * MIB);
-    store_client_open(&fixture, &view, &writers);
+    storage_client_open(&fixture, &view, &writers);
     log_close(&fixture.log);
-    CU_ASSERT(held(segment_name) > 40 * MIB);
-    CU_ASSERT_EQUAL(store_client_append(&view, RECORD_BYTES), APPEND_DONE);
+    CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
+    CU_ASSERT_EQUAL(storage_client_append(&view, RECORD_BYTES), APPEND_DONE);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     shm_partition_fini(&view);
     close(writers);
     log_close(&fixture.log);
-    CU_ASSERT(held(segment_name) <= 18 * MIB);
+    CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     write_fast(4 * MIB);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), fixture_bounds(&fixture).end_offset);
@@ -284,9 +285,9 @@ test_after_a_reboot(void)
     int64_t records = fixture_bounds(&fixture).end_offset;
     atomic_store(&fixture.log->generation->view.control->append_lock, 1); /* as in a crash */
     fixture_reboot(&fixture);
-    CU_ASSERT(held(segment_name) > 40 * MIB);
+    CU_ASSERT(allocated_bytes(segment_name) > 40 * MIB);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT(held(segment_name) <= 18 * MIB);
+    CU_ASSERT(allocated_bytes(segment_name) <= 18 * MIB);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, RECORD_BYTES, 1), records);
     fixture_fini(&fixture);
 }
@@ -300,18 +301,18 @@ test_spare(void)
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     while (fixture.log->end_position + RECORD_BYTES < 3 * MIB) {
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
-        let_pass(20000);
-        fixture_serve(&fixture);
+        backdate_step(20000);
+        fixture_maintain(&fixture);
     }
     CU_ASSERT_PTR_NULL(fixture.log->spare);
     while (fixture.log->end_position < 4 * MIB)
         CU_ASSERT_FATAL(fixture_append(&fixture, 1, RECORD_BYTES, 1) >= 0);
-    CU_ASSERT(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
+    CU_ASSERT(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
     CU_ASSERT_PTR_NOT_NULL(fixture.log->spare);
-    CU_ASSERT(fixture.log->spare->reserved < 4 * MIB);
+    CU_ASSERT(fixture.log->spare->allocated < 4 * MIB);
     write_fast(MIB);
-    CU_ASSERT_EQUAL(fixture.log->spare->reserved, fixture.log->step);
+    CU_ASSERT_EQUAL(fixture.log->spare->allocated, fixture.log->prealloc_step);
     fixture_fini(&fixture);
 }
 
@@ -321,15 +322,15 @@ test_found_full(void)
 {
     struct shm_partition view;
     int writers, appended = 0;
-    store_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &view, &writers);
     log_close(&fixture.log);
-    while (store_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&view, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    CU_ASSERT_EQUAL(store_client_append(&view, 9000), APPEND_NO_ROOM);
-    CU_ASSERT(log_wants_service(fixture.log));
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_client_append(&view, 9000), -BUS_ERR_DAEMON_UNAVAILABLE);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), APPEND_NO_SPACE);
+    CU_ASSERT(log_needs_maintenance(fixture.log));
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 9000), -BUS_ERR_DAEMON_UNAVAILABLE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 9000, 1), appended);
     shm_partition_fini(&view);
     close(writers);
@@ -338,24 +339,24 @@ test_found_full(void)
 
 /* What there is is taken before the disk is called full. */
 static void
-test_short_disk(void)
+test_nearly_full_disk(void)
 {
     set_up();
-    fixture_disk.reserve_limit = 400 * 1024;
+    fixture_disk.fallocate_limit = 400 * 1024;
     write_fast(3 * MIB);
     CU_ASSERT_FALSE(fixture.log->disk_full);
-    fixture_disk.reserve_limit = 0;
+    fixture_disk.fallocate_limit = 0;
     write_fast(4 * MIB);
-    CU_ASSERT(ahead() > MIB);
+    CU_ASSERT(bytes_ahead() > MIB);
     fixture_fini(&fixture);
 }
 
 static const struct unit_case cases[] = {
     {"the next step follows from how long the last one lasted", test_step},
-    {"a log with a record takes little, and nobody asks for more", test_a_record_takes_little},
+    {"a log with a record takes little, and nobody asks for more", test_small_log},
     {"the more is written the more is reserved", test_grows_with_need},
-    {"writers ask once, when half of it is used", test_writers_ask},
-    {"an early question is answered", test_early_question},
+    {"writers ask once, when half of it is used", test_writers_request_space},
+    {"an early question is answered", test_early_request},
     {"a large batch gets the room that it lacks", test_large_batch},
     {"there is always room for the largest batch", test_largest_batch},
     {"busd goes on with the room that it finds", test_restart},
@@ -365,7 +366,7 @@ static const struct unit_case cases[] = {
     {"and what a crash has left", test_after_a_reboot},
     {"a spare comes when half of the segment is used", test_spare},
     {"a log that busd finds full gets one too", test_found_full},
-    {"on a short disk a smaller piece will do", test_short_disk},
+    {"on a short disk a smaller piece will do", test_nearly_full_disk},
     {NULL, NULL},
 };
 

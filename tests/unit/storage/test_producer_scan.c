@@ -13,87 +13,90 @@
 #include <sys/stat.h>
 
 /* What was heard, in memory and on stable storage. */
-struct ear {
-    int64_t known, kept;
-    int64_t heard[WORLD_RECORDS_MAX]; /* by base offset of a batch: its producer + 1 */
-    int64_t wrote[WORLD_RECORDS_MAX]; /* what it should be */
-    int keeps;
+struct state_spy {
+    int64_t scanned, persisted;
+    int64_t reported[MODEL_RECORDS_MAX]; /* by base offset of a batch: its producer + 1 */
+    int64_t expected[MODEL_RECORDS_MAX]; /* what it should be */
+    int persist_calls;
 };
 
-static struct clean_world world;
-static struct ear ear;
+static struct cleaner_fixture fixture;
+static struct state_spy spy;
 
 static int64_t
-known(void *context, struct log *log)
+scanned_offset(void *context, struct log *log)
 {
-    struct ear *e = context;
-    CU_ASSERT_PTR_EQUAL(log, world.fixture.log);
-    return e->known;
+    struct state_spy *state = context;
+    CU_ASSERT_PTR_EQUAL(log, fixture.storage.log);
+    return state->scanned;
 }
 
 static void
-hear(void *context, struct log *log, const struct store_told *told)
+apply_range(void *context, struct log *log, const struct scanned_range *range)
 {
-    struct ear *e = context;
-    CU_ASSERT_PTR_EQUAL(log, world.fixture.log);
-    CU_ASSERT(told->from < told->next_offset);
-    if (told->from > e->known || told->next_offset <= e->known)
+    struct state_spy *state = context;
+    CU_ASSERT_PTR_EQUAL(log, fixture.storage.log);
+    CU_ASSERT(range->from < range->next_offset);
+    if (range->from > state->scanned || range->next_offset <= state->scanned)
         return;
-    e->known = told->next_offset;
-    if (told->batch)
-        e->heard[told->batch->base_offset] = told->batch->producer_id + 1;
+    state->scanned = range->next_offset;
+    if (range->batch)
+        state->reported[range->batch->base_offset] = range->batch->producer_id + 1;
 }
 
 static int
-keep(void *context, struct log *log)
+persist(void *context, struct log *log)
 {
-    struct ear *e = context;
-    CU_ASSERT_PTR_EQUAL(log, world.fixture.log);
-    e->kept = e->known;
-    e->keeps++;
+    struct state_spy *state = context;
+    CU_ASSERT_PTR_EQUAL(log, fixture.storage.log);
+    state->persisted = state->scanned;
+    state->persist_calls++;
     return 0;
 }
 
 static void
-begin(uint64_t seed, bool compacted)
+set_up(uint64_t seed, bool compacted)
 {
-    memset(&ear, 0, sizeof ear);
-    clean_world_init(&world, seed);
-    world.producers =
-        (struct store_producers){.known = known, .tell = hear, .keep = keep, .context = &ear};
-    store_set_producers(world.fixture.store, &world.producers);
-    world.rules.compact = compacted;
-    world.rules.remove = !compacted;
+    memset(&spy, 0, sizeof spy);
+    cleaner_fixture_init(&fixture, seed);
+    fixture.producer_ops = (struct producer_state_ops){.scanned_offset = scanned_offset,
+        .apply = apply_range,
+        .persist = persist,
+        .context = &spy};
+    log_manager_set_producer_ops(fixture.storage.manager, &fixture.producer_ops);
+    fixture.cleanup.compact = compacted;
+    fixture.cleanup.delete_enabled = !compacted;
     if (!compacted)
-        world.fixture.options.flags &= ~(uint32_t)SHM_FLAG_COMPACTED;
-    clean_world_open(&world);
+        fixture.storage.options.flags &= ~(uint32_t)SHM_FLAG_COMPACTED;
+    cleaner_fixture_open(&fixture);
 }
 
 static void
 append(int64_t producer_id)
 {
-    struct world_batch batch = {.records = 1 + (int)clean_world_random(&world, 5),
+    struct batch_spec batch = {.records = 1 + (int)cleaner_fixture_random(&fixture, 5),
         .first_key = -1,
         .value_size = 400,
         .producer_id = producer_id};
-    int64_t base = clean_world_append(&world, &batch);
-    ear.wrote[base] = producer_id + 1;
+    int64_t base = cleaner_fixture_append(&fixture, &batch);
+    spy.expected[base] = producer_id + 1;
 }
 
 /** All below `known` was heard as it was written. */
 static void
-check(void)
+check_reported(void)
 {
-    CU_ASSERT_EQUAL(memcmp(ear.heard, ear.wrote, (size_t)ear.known * sizeof ear.heard[0]), 0);
+    CU_ASSERT_EQUAL(
+        memcmp(spy.reported, spy.expected, (size_t)spy.scanned * sizeof spy.reported[0]), 0);
 }
 
 static int64_t
 remove_below(int64_t offset)
 {
     int64_t start;
-    CU_ASSERT_EQUAL(log_set_start(world.fixture.log, offset, &start), 0);
-    CU_ASSERT(ear.kept >= start);
-    check();
+    CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
+    CU_ASSERT(spy.persisted >= start);
+    check_reported();
     return start;
 }
 
@@ -101,74 +104,75 @@ remove_below(int64_t offset)
 static void
 crash(void)
 {
-    ear.known = ear.kept;
-    memset(&ear.heard[ear.known], 0, sizeof ear.heard - (size_t)ear.known * sizeof ear.heard[0]);
-    clean_world_restart(&world);
+    spy.scanned = spy.persisted;
+    memset(&spy.reported[spy.scanned], 0,
+        sizeof spy.reported - (size_t)spy.scanned * sizeof spy.reported[0]);
+    cleaner_fixture_restart(&fixture);
 }
 
 static void
-live(uint64_t seed)
+run_history(uint64_t seed)
 {
-    begin(seed, false);
+    set_up(seed, false);
     for (int i = 0; i < 300; i++) {
-        uint32_t what = clean_world_random(&world, 40);
+        uint32_t what = cleaner_fixture_random(&fixture, 40);
         if (what == 0)
             crash();
         else if (what == 1)
-            remove_below(clean_world_random(&world, (uint32_t)world.count + 1));
+            remove_below(cleaner_fixture_random(&fixture, (uint32_t)fixture.count + 1));
         else if (what < 6)
-            clean_world_serve(&world);
+            cleaner_fixture_maintain(&fixture);
         else
-            append((int64_t)clean_world_random(&world, 4) - 1);
+            append((int64_t)cleaner_fixture_random(&fixture, 4) - 1);
     }
     /* The keeper may have come to the older segments last; then it goes on with the next record. */
-    clean_world_serve(&world);
+    cleaner_fixture_maintain(&fixture);
     append(1);
-    clean_world_serve(&world);
-    CU_ASSERT_EQUAL(ear.known, world.count);
-    check();
-    clean_world_fini(&world);
+    cleaner_fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(spy.scanned, fixture.count);
+    check_reported();
+    cleaner_fixture_fini(&fixture);
 }
 
 static void
 test_histories(void)
 {
     for (uint64_t seed = 1; seed <= 30; seed++)
-        live(seed);
+        run_history(seed);
 }
 
 static void
 test_retention(void)
 {
-    begin(1, false);
+    set_up(1, false);
     for (int i = 0; i < 100; i++)
         append(i % 3);
-    clean_world_serve(&world);
-    world.rules.retention_bytes = 0;
-    world.fixture.options.rules = world.rules;
-    log_configure(world.fixture.log, &world.fixture.options);
-    world.fixture.log->retained_ms = -1;
-    clean_world_serve(&world);
-    int64_t start = fixture_bounds(&world.fixture).start_offset;
+    cleaner_fixture_maintain(&fixture);
+    fixture.cleanup.retention_bytes = 0;
+    fixture.storage.options.cleanup = fixture.cleanup;
+    log_configure(fixture.storage.log, &fixture.storage.options);
+    fixture.storage.log->retention_checked_ms = -1;
+    cleaner_fixture_maintain(&fixture);
+    int64_t start = fixture_bounds(&fixture.storage).start_offset;
     CU_ASSERT(start > 0);
-    CU_ASSERT(ear.kept >= start);
-    check();
-    clean_world_fini(&world);
+    CU_ASSERT(spy.persisted >= start);
+    check_reported();
+    cleaner_fixture_fini(&fixture);
 }
 
 /** What lies behind a damaged place is heard nonetheless. */
 static void
-test_damage(void)
+test_corruption(void)
 {
-    begin(1, false);
+    set_up(1, false);
     for (int i = 0; i < 10; i++)
         append(i);
-    clean_world_serve(&world);
-    fixture_damage(&world.fixture, "00000000000000000000.log", 4, 10);
-    ear.known = ear.wrote[0] = 0;
-    memset(ear.heard, 0, sizeof ear.heard);
-    CU_ASSERT_EQUAL(remove_below(-1), world.count);
-    clean_world_fini(&world);
+    cleaner_fixture_maintain(&fixture);
+    fixture_corrupt(&fixture.storage, "00000000000000000000.log", 4, 10);
+    spy.scanned = spy.expected[0] = 0;
+    memset(spy.reported, 0, sizeof spy.reported);
+    CU_ASSERT_EQUAL(remove_below(-1), fixture.count);
+    cleaner_fixture_fini(&fixture);
 }
 
 /** So is a segment that the disk cannot read; others are not. */
@@ -176,47 +180,47 @@ static void
 test_unreadable(void)
 {
     struct stat status;
-    begin(1, false);
+    set_up(1, false);
     for (int i = 0; i < 100; i++)
         append(1 + i % 3);
-    clean_world_serve(&world);
-    int64_t second = world.fixture.log->segments[1]->base_offset;
-    int64_t third = world.fixture.log->segments[2]->base_offset;
+    cleaner_fixture_maintain(&fixture);
+    int64_t second = fixture.storage.log->segments[1]->base_offset;
+    int64_t third = fixture.storage.log->segments[2]->base_offset;
     char name[64];
     snprintf(name, sizeof name, "%020" PRId64 ".log", second);
-    CU_ASSERT_EQUAL_FATAL(stat(fixture_path(&world.fixture, name), &status), 0);
-    ear.known = 0;
-    memset(ear.heard, 0, sizeof ear.heard);
-    memset(&ear.wrote[second], 0, (size_t)(third - second) * sizeof ear.wrote[0]);
+    CU_ASSERT_EQUAL_FATAL(stat(fixture_path(&fixture.storage, name), &status), 0);
+    spy.scanned = 0;
+    memset(spy.reported, 0, sizeof spy.reported);
+    memset(&spy.expected[second], 0, (size_t)(third - second) * sizeof spy.expected[0]);
     fixture_disk.bad_inode = status.st_ino;
-    CU_ASSERT_EQUAL(remove_below(-1), world.count);
+    CU_ASSERT_EQUAL(remove_below(-1), fixture.count);
     fixture_disk.bad_inode = 0;
-    clean_world_fini(&world);
+    cleaner_fixture_fini(&fixture);
 }
 
 /** Compaction leaves holes, also at the end of a segment. */
 static void
-test_holes(void)
+test_gaps(void)
 {
-    begin(1, true);
+    set_up(1, true);
     for (int i = 0; i < 100; i++)
         append(i % 3);
-    clean_world_roll(&world);
-    clean_world_allow(&world, true);
-    CU_ASSERT(clean_world_run(&world) > 0);
-    ear.known = 0;
-    clean_world_restart(&world);
-    clean_world_serve(&world);
-    CU_ASSERT_EQUAL(ear.known, world.count);
-    clean_world_fini(&world);
+    cleaner_fixture_roll(&fixture);
+    cleaner_fixture_enable(&fixture, true);
+    CU_ASSERT(cleaner_fixture_run(&fixture) > 0);
+    spy.scanned = 0;
+    cleaner_fixture_restart(&fixture);
+    cleaner_fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(spy.scanned, fixture.count);
+    cleaner_fixture_fini(&fixture);
 }
 
 static const struct unit_case cases[] = {
     {"each batch once, in order, before it goes", test_histories},
     {"retention tells, too", test_retention},
-    {"damage is passed over", test_damage},
+    {"damage is passed over", test_corruption},
     {"and what cannot be read", test_unreadable},
-    {"holes are, too", test_holes},
+    {"holes are, too", test_gaps},
     {NULL, NULL},
 };
 

@@ -3,39 +3,40 @@
 #include "unit/unit.h"
 
 static void
-test_join(void)
+test_merge(void)
 {
-    struct spans spans = {0};
-    CU_ASSERT_FALSE(spans_have(&spans, 0, 10));
-    spans_add(&spans, 0, 10);
-    spans_add(&spans, 20, 30);
-    CU_ASSERT_TRUE(spans_have(&spans, 0, 10));
-    CU_ASSERT_TRUE(spans_have(&spans, 25, 30));
-    CU_ASSERT_FALSE(spans_have(&spans, 5, 25));
-    spans_add(&spans, 10, 20);
-    CU_ASSERT_TRUE(spans_have(&spans, 0, 30));
-    CU_ASSERT_FALSE(spans_have(&spans, 0, 31));
-    CU_ASSERT_FALSE(spans_have(&spans, -1, 30));
+    struct range_set set = {0};
+    CU_ASSERT_FALSE(range_set_contains(&set, 0, 10));
+    range_set_add(&set, 0, 10);
+    range_set_add(&set, 20, 30);
+    CU_ASSERT_TRUE(range_set_contains(&set, 0, 10));
+    CU_ASSERT_TRUE(range_set_contains(&set, 25, 30));
+    CU_ASSERT_FALSE(range_set_contains(&set, 5, 25));
+    range_set_add(&set, 10, 20);
+    CU_ASSERT_TRUE(range_set_contains(&set, 0, 30));
+    CU_ASSERT_FALSE(range_set_contains(&set, 0, 31));
+    CU_ASSERT_FALSE(range_set_contains(&set, -1, 30));
 }
 
 /* One grows on while others stay where they are. */
 static void
-test_forgets_the_shortest(void)
+test_drops_shortest(void)
 {
-    struct spans spans = {0};
-    for (int i = 0; i < SPANS; i++)
-        spans_add(&spans, i * 1000, i * 1000 + 100 - i);
+    struct range_set set = {0};
+    for (int i = 0; i < RANGE_SET_CAPACITY; i++)
+        range_set_add(&set, i * 1000, i * 1000 + 100 - i);
     for (int i = 1; i <= 50; i++)
-        spans_add(&spans, 100000 + i, 100000 + i + 1);
-    CU_ASSERT_TRUE(spans_have(&spans, 100001, 100051));
-    for (int i = 0; i < SPANS - 1; i++)
-        CU_ASSERT_TRUE(spans_have(&spans, i * 1000, i * 1000 + 100 - i));
-    CU_ASSERT_FALSE(spans_have(&spans, (SPANS - 1) * 1000, (SPANS - 1) * 1000 + 1));
+        range_set_add(&set, 100000 + i, 100000 + i + 1);
+    CU_ASSERT_TRUE(range_set_contains(&set, 100001, 100051));
+    for (int i = 0; i < RANGE_SET_CAPACITY - 1; i++)
+        CU_ASSERT_TRUE(range_set_contains(&set, i * 1000, i * 1000 + 100 - i));
+    CU_ASSERT_FALSE(range_set_contains(
+        &set, (RANGE_SET_CAPACITY - 1) * 1000, (RANGE_SET_CAPACITY - 1) * 1000 + 1));
 }
 
 static const struct unit_case cases[] = {
-    {"what touches is joined", test_join},
-    {"the shortest is forgotten", test_forgets_the_shortest},
+    {"what touches is joined", test_merge},
+    {"the shortest is forgotten", test_drops_shortest},
     {NULL, NULL},
 };
 

@@ -15,11 +15,11 @@ enum {
     BATCHES = 2000, /* of one record */
     VALUE_BYTES = 400,
     SEGMENT_BYTES = 2 << 20,
-    LITTLE_BYTES = 16 * 1024, /* what lies between two index entries at either end, and some more */
+    FEW_BYTES = 16 * 1024, /* what lies between two index entries at either end, and some more */
 };
 
 static const char first_log[] = "00000000000000000000.log";
-static struct store_fixture fixture;
+static struct storage_fixture fixture;
 static int64_t size; /* of a batch */
 
 static void
@@ -44,7 +44,7 @@ set_up(void)
 /** A read gives the batches from its offset up to `end`; returns how many bytes it has looked at.
  */
 static int64_t
-gives(struct log_read_options options, int64_t end)
+expect_slice(struct log_read_options options, int64_t end)
 {
     struct log_slice slice;
     fixture_disk.bytes_read = 0;
@@ -57,7 +57,7 @@ gives(struct log_read_options options, int64_t end)
 }
 
 static struct log_read_options
-at_most(int64_t offset, int64_t bytes)
+read_options(int64_t offset, int64_t bytes)
 {
     return (struct log_read_options){.offset = offset, .max_bytes = (size_t)bytes};
 }
@@ -66,10 +66,10 @@ static void
 test_to_the_end(void)
 {
     set_up();
-    CU_ASSERT(gives(at_most(0, BATCHES * size), BATCHES) < LITTLE_BYTES);
-    gives(at_most(0, BATCHES * size - 1), BATCHES - 1);
+    CU_ASSERT(expect_slice(read_options(0, BATCHES * size), BATCHES) < FEW_BYTES);
+    expect_slice(read_options(0, BATCHES * size - 1), BATCHES - 1);
     append(100);
-    CU_ASSERT(gives(at_most(BATCHES, INT64_MAX), BATCHES + 100) < LITTLE_BYTES);
+    CU_ASSERT(expect_slice(read_options(BATCHES, INT64_MAX), BATCHES + 100) < FEW_BYTES);
     fixture_fini(&fixture);
 }
 
@@ -77,10 +77,10 @@ static void
 test_closed_segment(void)
 {
     set_up();
-    int64_t held = SEGMENT_BYTES / size;
-    append((int)held);
-    CU_ASSERT(gives(at_most(0, INT64_MAX), held) < LITTLE_BYTES);
-    CU_ASSERT_EQUAL(fixture_read_all(&fixture, held), BATCHES + held);
+    int64_t per_segment = SEGMENT_BYTES / size;
+    append((int)per_segment);
+    CU_ASSERT(expect_slice(read_options(0, INT64_MAX), per_segment) < FEW_BYTES);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, per_segment), BATCHES + per_segment);
     fixture_fini(&fixture);
 }
 
@@ -88,11 +88,11 @@ static void
 test_max_bytes(void)
 {
     set_up();
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     for (int64_t count = 1000; count < 1020; count++) {
-        CU_ASSERT(gives(at_most(77, count * size - 1), 77 + count - 1) < LITTLE_BYTES);
-        CU_ASSERT(gives(at_most(77, count * size), 77 + count) < LITTLE_BYTES);
-        CU_ASSERT(gives(at_most(77, count * size + 1), 77 + count) < LITTLE_BYTES);
+        CU_ASSERT(expect_slice(read_options(77, count * size - 1), 77 + count - 1) < FEW_BYTES);
+        CU_ASSERT(expect_slice(read_options(77, count * size), 77 + count) < FEW_BYTES);
+        CU_ASSERT(expect_slice(read_options(77, count * size + 1), 77 + count) < FEW_BYTES);
     }
     fixture_fini(&fixture);
 }
@@ -107,14 +107,14 @@ set_up_partly_durable(void)
     int64_t deadline_ns = clock_mono_ns() + 60 * INT64_C(1000000000);
     CU_ASSERT_EQUAL(log_flush(fixture.log, BATCHES, deadline_ns), LOG_FLUSHED);
     append(500);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
 }
 
 static void
 test_bound(void)
 {
     set_up_partly_durable();
-    CU_ASSERT(gives(durable, BATCHES) < LITTLE_BYTES);
+    CU_ASSERT(expect_slice(durable, BATCHES) < FEW_BYTES);
     fixture_fini(&fixture);
 }
 
@@ -122,14 +122,14 @@ static void
 test_unverified(void)
 {
     set_up();
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    fixture_damage(&fixture, first_log, 1500 * size + 200, 4);
-    CU_ASSERT(gives(at_most(0, 1000 * size), 1000) >= 1000 * size);
-    gives(at_most(1501, INT64_MAX), BATCHES);
-    gives(at_most(0, INT64_MAX), 1500);
-    CU_ASSERT(gives(at_most(0, 1400 * size), 1400) < LITTLE_BYTES);
+    fixture_corrupt(&fixture, first_log, 1500 * size + 200, 4);
+    CU_ASSERT(expect_slice(read_options(0, 1000 * size), 1000) >= 1000 * size);
+    expect_slice(read_options(1501, INT64_MAX), BATCHES);
+    expect_slice(read_options(0, INT64_MAX), 1500);
+    CU_ASSERT(expect_slice(read_options(0, 1400 * size), 1400) < FEW_BYTES);
     fixture_fini(&fixture);
 }
 
@@ -152,20 +152,20 @@ test_wrong_index(void)
 {
     set_up_partly_durable();
     shift_index(1);
-    gives(at_most(0, 1000 * size), 1000);
+    expect_slice(read_options(0, 1000 * size), 1000);
     /* Now it names real batches, but later ones: some that this reader may not see. */
     shift_index(100 * size - 1);
-    gives(durable, BATCHES);
+    expect_slice(durable, BATCHES);
     fixture_fini(&fixture);
 }
 
 static void
-test_cut_file(void)
+test_truncated_file(void)
 {
     struct log_slice slice;
-    struct log_read_options all = at_most(0, INT64_MAX);
+    struct log_read_options all = read_options(0, INT64_MAX);
     set_up();
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(truncate(fixture_path(&fixture, first_log), 1000 * size), 0);
     CU_ASSERT_EQUAL(log_read(fixture.log, &all, &slice), LOG_READ_OK);
     CU_ASSERT(slice.bytes > 0 && (int64_t)slice.bytes <= 1000 * size);
@@ -180,7 +180,7 @@ static const struct unit_case cases[] = {
     {"keeps to what the reader may see", test_bound},
     {"passes over nothing that was not verified", test_unverified},
     {"does not believe a wrong index", test_wrong_index},
-    {"gives nothing behind the end of a file that was cut", test_cut_file},
+    {"gives nothing behind the end of a file that was cut", test_truncated_file},
     {NULL, NULL},
 };
 

@@ -29,17 +29,17 @@ deadline(void)
 }
 
 static void
-test_restart_trusts(void)
+test_restart_adopts_generation(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     int writers;
-    store_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &view, &writers);
     uint32_t generation = fixture_bounds(&fixture).generation;
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     log_close(&fixture.log);
     int appended = 1;
-    while (store_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&view, 9000) == APPEND_DONE)
         appended++;
     CU_ASSERT_EQUAL(shm_flush(&view, appended, deadline()), FLUSH_DONE);
     fixture_restart(&fixture);
@@ -47,11 +47,11 @@ test_restart_trusts(void)
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).generation, generation);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, appended);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).durable_offset, appended);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended + 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".log"), 3);
     shm_partition_fini(&view);
     close(writers);
@@ -61,13 +61,13 @@ test_restart_trusts(void)
 static void
 test_reboot_takes_the_activated_spare(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     int writers;
-    store_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &view, &writers);
     log_close(&fixture.log);
     int appended = 0;
-    while (store_client_append(&view, 9000) == APPEND_DONE)
+    while (storage_client_append(&view, 9000) == APPEND_DONE)
         appended++;
     shm_partition_fini(&view);
     close(writers);
@@ -92,25 +92,25 @@ batch_size(size_t value_bytes)
 }
 
 static void
-test_cuts_a_torn_tail(void)
+test_truncates_torn_tail(void)
 {
     int64_t bytes = (int64_t)batch_size(500);
     /* Damage in the header, in the CRC, at the start and in the last byte of batch 7. */
-    const int64_t places[] = {0, 8, 17, 61, bytes - 1};
-    for (size_t i = 0; i < sizeof places / sizeof places[0]; i++) {
-        struct store_fixture fixture;
+    const int64_t positions[] = {0, 8, 17, 61, bytes - 1};
+    for (size_t i = 0; i < sizeof positions / sizeof positions[0]; i++) {
+        struct storage_fixture fixture;
         fixture_init(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         for (int n = 0; n < 10; n++)
             fixture_append(&fixture, 1, 500, 1);
-        fixture_damage(&fixture, first_log, 7 * bytes + places[i], 1);
+        fixture_corrupt(&fixture, first_log, 7 * bytes + positions[i], 1);
         fixture_reboot(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 7);
-        CU_ASSERT_EQUAL(fixture_nonzero(&fixture, first_log, 7 * bytes), -1);
+        CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, first_log, 7 * bytes), -1);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 500, 1), 7);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 8);
         fixture_fini(&fixture);
     }
@@ -119,34 +119,34 @@ test_cuts_a_torn_tail(void)
 static void
 test_scans_from_the_checkpoint_only(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     int64_t bytes = (int64_t)batch_size(500);
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 20; n++)
         fixture_append(&fixture, 1, 500, 1);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].position, 20 * bytes);
     for (int n = 0; n < 5; n++)
         fixture_append(&fixture, 1, 500, 1);
     /* One body and one header below the checkpoint: damage there is never cut. */
-    fixture_damage(&fixture, first_log, 5 * bytes + 100, 1);
-    fixture_damage(&fixture, first_log, 10 * bytes + 16, 1);
+    fixture_corrupt(&fixture, first_log, 5 * bytes + 100, 1);
+    fixture_corrupt(&fixture, first_log, 10 * bytes + 16, 1);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 25);
-    for (int turn = 0; turn < 2; turn++) {
+    for (int round = 0; round < 2; round++) {
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 5), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "t-3: offsets 5 to 5"));
         CU_ASSERT_EQUAL(fixture_read(&fixture, 6), 10);
         CU_ASSERT_EQUAL(fixture_read(&fixture, 10), -BUS_ERR_CORRUPT_MESSAGE);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 12), 25);
-        struct log_found found;
+        struct timestamp_offset found;
         CU_ASSERT_EQUAL(log_find_time(fixture.log, 1, &found), 0);
         CU_ASSERT_EQUAL(found.offset, 0);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
     }
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 25);
     fixture_fini(&fixture);
@@ -155,17 +155,17 @@ test_scans_from_the_checkpoint_only(void)
 static void
 test_segments_that_do_not_continue(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 34; n++)
         fixture_append(&fixture, 1, 20000, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     int files = fixture_count(&fixture, ".log");
     fixture.checkpoints[0] =
-        (struct store_checkpoint){.topic_id = {7, 7, 7}, .partition = 3, .generation = 5};
+        (struct log_checkpoint){.topic_id = {7, 7, 7}, .partition = 3, .generation = 5};
     fixture.checkpoint_count = 1;
-    fixture_damage(&fixture, first_log, 4 * (int64_t)batch_size(20000) + 70, 1);
+    fixture_corrupt(&fixture, first_log, 4 * (int64_t)batch_size(20000) + 70, 1);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
@@ -179,13 +179,13 @@ test_segments_that_do_not_continue(void)
 static void
 test_missing_files(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 5; n++)
         fixture_append(&fixture, 1, 20000, 1);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     unlink(fixture_path(&fixture, first_log));
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -198,63 +198,63 @@ test_missing_files(void)
 
 /* Damages one index file in some way and checks that everything is found and written again. */
 static void
-damage_index(const char *name, void (*damage)(const struct store_fixture *, const char *))
+check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixture *, const char *))
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 60; n++)
         fixture_append(&fixture, 1, 5000, 1000 + 10 * n);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     int64_t size = fixture_size(&fixture, name);
     CU_ASSERT(size > 24);
     log_close(&fixture.log);
-    damage(&fixture, name);
-    for (int turn = 0; turn < 2; turn++) {
+    corrupt(&fixture, name);
+    for (int round = 0; round < 2; round++) {
         fixture_restart(&fixture);
         CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
         for (int offset = 0; offset < 60; offset++) {
-            struct log_found found;
+            struct timestamp_offset found;
             CU_ASSERT(fixture_read(&fixture, offset) > offset);
             CU_ASSERT_EQUAL(log_find_time(fixture.log, 1000 + 10 * offset, &found), 0);
             CU_ASSERT_EQUAL(found.offset, offset);
         }
-        struct log_found latest;
+        struct timestamp_offset latest;
         CU_ASSERT_EQUAL(log_find_max_time(fixture.log, &latest), 0);
         CU_ASSERT_EQUAL(latest.offset, 59);
-        fixture_serve(&fixture);
+        fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_size(&fixture, name), size);
     }
     fixture_fini(&fixture);
 }
 
 static void
-index_missing(const struct store_fixture *fixture, const char *name)
+index_missing(const struct storage_fixture *fixture, const char *name)
 {
     unlink(fixture_path(fixture, name));
 }
 
 static void
-index_odd(const struct store_fixture *fixture, const char *name)
+index_odd(const struct storage_fixture *fixture, const char *name)
 {
     CU_ASSERT_EQUAL(
         truncate(fixture_path(fixture, name), fixture_size(fixture, name) / 2 / 24 * 24 + 5), 0);
 }
 
 static void
-index_garbage(const struct store_fixture *fixture, const char *name)
+index_garbage(const struct storage_fixture *fixture, const char *name)
 {
-    fixture_damage(fixture, name, 24, 24);
+    fixture_corrupt(fixture, name, 24, 24);
 }
 
 static void
-index_too_long(const struct store_fixture *fixture, const char *name)
+index_too_long(const struct storage_fixture *fixture, const char *name)
 {
-    fixture_damage(fixture, name, fixture_size(fixture, name), 240);
+    fixture_corrupt(fixture, name, fixture_size(fixture, name), 240);
 }
 
 static void
-index_zeroed(const struct store_fixture *fixture, const char *name)
+index_zeroed(const struct storage_fixture *fixture, const char *name)
 {
     int64_t size = fixture_size(fixture, name);
     CU_ASSERT_EQUAL(truncate(fixture_path(fixture, name), 24), 0);
@@ -262,7 +262,7 @@ index_zeroed(const struct store_fixture *fixture, const char *name)
 }
 
 static void
-index_shifted(const struct store_fixture *fixture, const char *name)
+index_shifted(const struct storage_fixture *fixture, const char *name)
 {
     /* Entries that rise and lie within the segment, but point between batches. */
     uint8_t bytes[8];
@@ -275,7 +275,7 @@ index_shifted(const struct store_fixture *fixture, const char *name)
 
 /* Changes the timestamp of a time entry: 12 bytes each, the time first. */
 static void
-shift_time(const struct store_fixture *fixture, int64_t entry, int64_t by_ms)
+shift_time(const struct storage_fixture *fixture, int64_t entry, int64_t by_ms)
 {
     uint8_t bytes[8];
     int fd = open(fixture_path(fixture, first_timeindex), O_RDWR);
@@ -287,46 +287,46 @@ shift_time(const struct store_fixture *fixture, int64_t entry, int64_t by_ms)
 
 /* Retention goes by this one, too, and would keep the segment for too long. */
 static void
-last_time_later(const struct store_fixture *fixture, const char *name)
+last_time_later(const struct storage_fixture *fixture, const char *name)
 {
     shift_time(fixture, fixture_size(fixture, name) / 12 - 1, 5000);
 }
 
 /* All entries still rise, but one would hide its batch from who looks for its time. */
 static void
-time_earlier(const struct store_fixture *fixture, const char *name)
+time_earlier(const struct storage_fixture *fixture, const char *name)
 {
     (void)name;
     shift_time(fixture, 7, -5);
 }
 
 static void
-test_damaged_indexes(void)
+test_corrupt_indexes(void)
 {
-    void (*const damages[])(const struct store_fixture *, const char *) = {
+    void (*const corruptions[])(const struct storage_fixture *, const char *) = {
         index_missing, index_odd, index_garbage, index_too_long, index_zeroed};
-    for (size_t i = 0; i < sizeof damages / sizeof damages[0]; i++) {
-        damage_index(first_index, damages[i]);
-        damage_index(first_timeindex, damages[i]);
+    for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
+        check_index_rebuild(first_index, corruptions[i]);
+        check_index_rebuild(first_timeindex, corruptions[i]);
     }
-    damage_index(first_index, index_shifted);
-    damage_index(first_timeindex, last_time_later);
-    damage_index(first_timeindex, time_earlier);
+    check_index_rebuild(first_index, index_shifted);
+    check_index_rebuild(first_timeindex, last_time_later);
+    check_index_rebuild(first_timeindex, time_earlier);
 }
 
 static void
 test_writers_of_a_lost_page(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     int writers;
-    store_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    storage_client_start(&fixture, &view, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL(fixture_open(&fixture), -BUS_ERR_PARTITION_OFFLINE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "writers.lock"));
     CU_ASSERT_PTR_NULL(fixture.log);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     shm_partition_fini(&view);
     close(writers);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -343,7 +343,7 @@ evict(void)
 }
 
 static void
-check_offline(struct store_fixture *fixture)
+check_offline(struct storage_fixture *fixture)
 {
     fixture_disk.flush_fails = false;
     CU_ASSERT_EQUAL(fixture_bounds(fixture).state, SHM_STATE_OFFLINE);
@@ -352,21 +352,22 @@ check_offline(struct store_fixture *fixture)
 
 /* The kernel tells of it once: a flush of the next generation would succeed, and prove nothing. */
 static void
-test_failed_flush_of_the_past(void)
+test_failed_flush_of_previous_generation(void)
 {
     for (int by_client = 0; by_client < 2; by_client++) {
-        struct store_fixture fixture;
+        struct storage_fixture fixture;
         struct shm_partition view;
         int writers;
-        store_client_start(&fixture, &view, &writers);
-        CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+        storage_client_start(&fixture, &view, &writers);
+        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
         evicted = fixture.log;
         fixture_disk.on_flush = evict;
         fixture_disk.flush_fails = true;
         int rc =
             by_client ? shm_flush(&view, 1, deadline()) : log_flush(fixture.log, 1, deadline());
         CU_ASSERT_EQUAL(rc, -BUS_ERR_KAFKA_STORAGE_ERROR);
-        CU_ASSERT_EQUAL(view.failed_late, by_client); /* libbus tells the next generation then */
+        CU_ASSERT_EQUAL(
+            view.late_flush_failure, by_client); /* libbus tells the next generation then */
         if (!by_client)
             check_offline(&fixture);
         fixture_disk.flush_fails = false;
@@ -378,21 +379,21 @@ test_failed_flush_of_the_past(void)
 
 /* Nor does it help that the pages were ruined as well. */
 static void
-test_failed_flush_and_damage(void)
+test_failed_flush_and_corruption(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     int writers;
-    store_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    storage_client_start(&fixture, &view, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     fixture_disk.flush_fails = true;
     CU_ASSERT_EQUAL(shm_flush(&view, 1, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
-    CU_ASSERT_FALSE(view.failed_late);
+    CU_ASSERT_FALSE(view.late_flush_failure);
     fixture_disk.flush_fails = false;
-    fixture.log->damaged = true;
+    fixture.log->corrupt = true;
     /* Whoever flushes for others does not wait for the keeper. */
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, INT64_MAX), LOG_FLUSH_TIMED_OUT);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture.log->rebuilds, 1);
     check_offline(&fixture);
     shm_partition_fini(&view);
@@ -402,13 +403,13 @@ test_failed_flush_and_damage(void)
 
 /* busd is killed behind the first word of an eviction. */
 static void
-test_half_an_eviction(void)
+test_interrupted_eviction(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     int writers;
-    store_client_start(&fixture, &view, &writers);
-    CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+    storage_client_start(&fixture, &view, &writers);
+    CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     atomic_store_explicit(&view.control->state, SHM_STATE_FENCED, memory_order_relaxed);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -423,7 +424,7 @@ test_half_an_eviction(void)
 static void
 test_failed_flush(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 10, 1);
@@ -437,10 +438,10 @@ test_failed_flush(void)
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, deadline()), LOG_FLUSHED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), -BUS_ERR_PARTITION_OFFLINE);
-    CU_ASSERT_EQUAL(log_make_room(fixture.log), -BUS_ERR_PARTITION_OFFLINE);
+    CU_ASSERT_EQUAL(log_preallocate(fixture.log), -BUS_ERR_PARTITION_OFFLINE);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     fixture_disk.flush_fails = true;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -459,7 +460,7 @@ test_failed_flush(void)
 static void
 test_full_disk(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     fixture.options.segment_bytes = 3 << 20;
     fixture.options.preallocate_bytes = 1 << 20;
@@ -470,10 +471,10 @@ test_full_disk(void)
     while ((rc = fixture_append(&fixture, 1, 50000, 1)) >= 0)
         appended++;
     CU_ASSERT_EQUAL(rc, -BUS_ERR_DISK_FULL);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), fixture.data_dir));
     CU_ASSERT(appended > 10);
-    CU_ASSERT_EQUAL(log_make_room(fixture.log), -BUS_ERR_DISK_FULL);
-    fixture_serve(&fixture);
+    CU_ASSERT_EQUAL(log_preallocate(fixture.log), -BUS_ERR_DISK_FULL);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended);
     CU_ASSERT_EQUAL(log_flush(fixture.log, appended, deadline()), LOG_FLUSHED);
     fixture_reboot(&fixture);
@@ -482,7 +483,7 @@ test_full_disk(void)
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 50000, 1), -BUS_ERR_DISK_FULL);
     fixture_disk.full = false;
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 50000, 1), appended);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     for (int n = 0; n < 100; n++)
         CU_ASSERT(fixture_append(&fixture, 1, 50000, 1) > 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), appended + 101);
@@ -492,20 +493,20 @@ test_full_disk(void)
 static void
 test_full_table_of_checkpoints(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     int64_t start;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 4, 10, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture.save_fails = true;
-    CU_ASSERT_EQUAL(store_flush(fixture.store), -BUS_ERR_DISK_FULL);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 2, &start), -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), -BUS_ERR_DISK_FULL);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), -BUS_ERR_DISK_FULL);
     CU_ASSERT_EQUAL(start, 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).start_offset, 0);
     fixture.save_fails = false;
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
-    CU_ASSERT_EQUAL(log_set_start(fixture.log, 2, &start), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
+    CU_ASSERT_EQUAL(log_delete_records(fixture.log, 2, &start), 0);
     CU_ASSERT_EQUAL(start, 2);
     fixture_fini(&fixture);
 }
@@ -513,12 +514,12 @@ test_full_table_of_checkpoints(void)
 static void
 test_log_without_checkpoint(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 30; n++)
         fixture_append(&fixture, 1, 20000, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     log_close(&fixture.log);
     fixture.checkpoint_count = 0;
     fixture_reboot(&fixture);
@@ -533,24 +534,24 @@ test_log_without_checkpoint(void)
 static void
 test_unreadable_segment(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct stat status;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_append(&fixture, 1, 20000, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     for (int n = 1; n < 15; n++)
         fixture_append(&fixture, 1, 20000, 1);
     CU_ASSERT_EQUAL(stat(fixture_path(&fixture, first_log), &status), 0);
     fixture_disk.bad_inode = status.st_ino;
-    for (int turn = 0; turn < 5; turn++)
-        fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    for (int round = 0; round < 5; round++)
+        fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 15);
     fixture_disk.bad_inode = 0;
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 15);
     CU_ASSERT_EQUAL(fixture_size(&fixture, first_index), 8 * INDEX_ENTRY_BYTES);
     fixture_fini(&fixture);
@@ -559,18 +560,18 @@ test_unreadable_segment(void)
 /* The log rolls between each pass of the keeper and the next one of the flusher. Compaction waits
  * for the checkpoint, and a recovery reads all behind it. */
 static void
-test_checkpoint_behind_a_roll(void)
+test_checkpoint_after_roll(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     int64_t end = 0;
     fixture_init(&fixture);
     fixture.options.max_message_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    size_t most_of_a_segment = fixture.options.segment_bytes * 2 / 3;
+    size_t large_bytes = fixture.options.segment_bytes * 2 / 3;
     for (; end < 5; end++) {
-        fixture_serve(&fixture);
-        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, most_of_a_segment, 1), end);
-        CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+        fixture_maintain(&fixture);
+        CU_ASSERT_EQUAL(fixture_append(&fixture, 1, large_bytes, 1), end);
+        CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
         CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, end);
     }
     fixture_reboot(&fixture);
@@ -582,23 +583,23 @@ test_checkpoint_behind_a_roll(void)
 /* The keeper has stepped over the damaged end of a closed segment, and not yet looked at the next
  * one. What that holds continues the log all the same. */
 static void
-test_checkpoint_behind_damage(void)
+test_checkpoint_after_corruption(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     bool more;
     fixture_init(&fixture);
     fixture.options.max_message_bytes = fixture.options.segment_bytes;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     size_t two_fit = fixture.options.segment_bytes * 2 / 5;
     fixture_append(&fixture, 1, two_fit, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture_append(&fixture, 1, two_fit, 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, two_fit, 1), 2);
-    fixture_damage(&fixture, first_log, (int64_t)batch_size(two_fit), BATCH_HEADER_BYTES);
-    pthread_mutex_lock(&fixture.log->service);
-    CU_ASSERT_EQUAL(log_follow(fixture.log, &more), 0);
-    pthread_mutex_unlock(&fixture.log->service);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    fixture_corrupt(&fixture, first_log, (int64_t)batch_size(two_fit), BATCH_HEADER_BYTES);
+    pthread_mutex_lock(&fixture.log->maintenance_lock);
+    CU_ASSERT_EQUAL(log_index_tail(fixture.log, &more), 0);
+    pthread_mutex_unlock(&fixture.log->maintenance_lock);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].segment_base, 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 2);
     fixture_reboot(&fixture);
@@ -610,19 +611,19 @@ test_checkpoint_behind_damage(void)
 /* Checkpoints follow the indexes, so these must keep up with a writer: the keeper comes back as
  * long as there is work, not with its next tick. */
 static void
-test_keeper_comes_back(void)
+test_maintenance_continues(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     fixture_init(&fixture);
     fixture.options.segment_bytes = fixture.options.preallocate_bytes = 16 << 20;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 3000; n++)
         fixture_append(&fixture, 1, 1100, 1);
-    size_t waiting = store_service(fixture.store, true);
-    for (int turn = 0; waiting > 0 && turn < 100; turn++)
-        waiting = store_service(fixture.store, false);
+    size_t waiting = log_manager_maintain(fixture.manager, true);
+    for (int round = 0; waiting > 0 && round < 100; round++)
+        waiting = log_manager_maintain(fixture.manager, false);
     CU_ASSERT_EQUAL(waiting, 0);
-    CU_ASSERT_EQUAL(store_flush(fixture.store), 0);
+    CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     CU_ASSERT_EQUAL(fixture.checkpoints[0].durable_offset, 3000);
     fixture_fini(&fixture);
 }
@@ -630,15 +631,15 @@ test_keeper_comes_back(void)
 static void
 test_many_segments(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct log_usage usage;
-    struct log_found found;
+    struct timestamp_offset found;
     fixture_init(&fixture);
     fixture.options.segment_bytes = fixture.options.max_message_bytes = 11000;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 100; n++)
         fixture_append(&fixture, 1, 10000, 1);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     log_close(&fixture.log);
     unlink(fixture_path(&fixture, "leader-epoch-checkpoint"));
     fixture_reboot(&fixture);
@@ -660,14 +661,14 @@ test_many_segments(void)
 static void
 test_time_after_a_start(void)
 {
-    struct store_fixture fixture;
-    struct log_found found;
+    struct storage_fixture fixture;
+    struct timestamp_offset found;
     fixture_init(&fixture);
     fixture.options.segment_bytes = fixture.options.preallocate_bytes = 1 << 20;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     for (int n = 0; n < 1000; n++)
         fixture_append(&fixture, 1, 5000, 1000 + n);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     fixture_disk.bytes_read = 0;
@@ -684,18 +685,18 @@ test_time_after_a_start(void)
 
 /* The epoch of a batch is written by whoever writes it. */
 static void
-test_epochs_that_nobody_gave(void)
+test_forged_epochs(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct shm_partition view;
     struct log_epoch_end end;
     int writers;
-    store_client_start(&fixture, &view, &writers);
+    storage_client_start(&fixture, &view, &writers);
     for (int n = 0; n < 100; n++) {
         atomic_store(&view.control->leader_epoch, 1000 + n);
-        CU_ASSERT_EQUAL(store_client_append(&view, 10), APPEND_DONE);
+        CU_ASSERT_EQUAL(storage_client_append(&view, 10), APPEND_DONE);
     }
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT(fixture_size(&fixture, "leader-epoch-checkpoint") < 10);
     fixture.options.leader_epoch = 1;
     log_configure(fixture.log, &fixture.options);
@@ -718,16 +719,16 @@ test_epochs_that_nobody_gave(void)
 static void
 test_start_of_an_epoch(void)
 {
-    struct store_fixture fixture;
+    struct storage_fixture fixture;
     struct log_epoch_end end;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 5, 10, 1), 0);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     fixture.options.leader_epoch = 1;
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    fixture_serve(&fixture);
+    fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 3, 10, 1), 5);
     fixture.options.leader_epoch = 2;
     fixture_reboot(&fixture);
@@ -741,28 +742,29 @@ test_start_of_an_epoch(void)
 
 static const struct unit_case cases[] = {
     {"the start of an epoch is known before its first record", test_start_of_an_epoch},
-    {"a restart trusts the pages of this boot", test_restart_trusts},
+    {"a restart trusts the pages of this boot", test_restart_adopts_generation},
     {"a spare that was written to is taken", test_reboot_takes_the_activated_spare},
-    {"a torn tail is cut and zeroed", test_cuts_a_torn_tail},
+    {"a torn tail is cut and zeroed", test_truncates_torn_tail},
     {"damage below the checkpoint is withheld and not cut", test_scans_from_the_checkpoint_only},
     {"segments that do not continue the log are set aside", test_segments_that_do_not_continue},
     {"missing data gives no offset twice", test_missing_files},
-    {"damaged indexes are written anew", test_damaged_indexes},
+    {"damaged indexes are written anew", test_corrupt_indexes},
     {"writers of a lost page keep the partition offline", test_writers_of_a_lost_page},
     {"a failed flush is final until a restart writes again", test_failed_flush},
-    {"and one of the generation before is known to the next", test_failed_flush_of_the_past},
-    {"also when its pages were ruined", test_failed_flush_and_damage},
-    {"an eviction that busd did not end is ended", test_half_an_eviction},
+    {"and one of the generation before is known to the next",
+        test_failed_flush_of_previous_generation},
+    {"also when its pages were ruined", test_failed_flush_and_corruption},
+    {"an eviction that busd did not end is ended", test_interrupted_eviction},
     {"a full disk is an error that passes", test_full_disk},
     {"checkpoints that cannot be saved", test_full_table_of_checkpoints},
-    {"a log that has just rolled gets a checkpoint", test_checkpoint_behind_a_roll},
-    {"a checkpoint behind the damaged end of a segment", test_checkpoint_behind_damage},
+    {"a log that has just rolled gets a checkpoint", test_checkpoint_after_roll},
+    {"a checkpoint behind the damaged end of a segment", test_checkpoint_after_corruption},
     {"a log without checkpoint", test_log_without_checkpoint},
     {"a segment that cannot be read stops no checkpoint", test_unreadable_segment},
-    {"the keeper comes back while there is work", test_keeper_comes_back},
+    {"the keeper comes back while there is work", test_maintenance_continues},
     {"many segments need few file descriptors", test_many_segments},
     {"times are looked up in the indexes of a start", test_time_after_a_start},
-    {"an epoch that nobody gave is not believed", test_epochs_that_nobody_gave},
+    {"an epoch that nobody gave is not believed", test_forged_epochs},
     {NULL, NULL},
 };
 

@@ -11,220 +11,220 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { LARGE_BYTES = 7 << 20, LAST_PIECE_BYTES = 2 << 20 };
+enum { LARGE_BYTES = 7 << 20, LAST_CHUNK_BYTES = 2 << 20 };
 
 static const char first[] = "00000000000000000000.log";
 
-struct scene {
-    struct clean_world world;
-    int watch; /* the first segment, by O_PATH, which is no use of it */
+struct trash_fixture {
+    struct cleaner_fixture fixture;
+    int path_fd; /* the first segment, by O_PATH, which is no use of it */
 };
 
 /* One closed segment, whose file has several pieces. */
 static void
-begin(struct scene *scene)
+set_up(struct trash_fixture *test)
 {
     static char zeros[LARGE_BYTES];
-    struct clean_world *world = &scene->world;
-    clean_world_init(world, 1);
-    world->rules.remove = true;
-    clean_world_open(world);
-    clean_world_append_key(world, 1, 10);
-    clean_world_append_key(world, 1, 10);
-    clean_world_roll(world);
-    int fd = open(fixture_path(&world->fixture, first), O_WRONLY | O_CLOEXEC);
+    struct cleaner_fixture *fixture = &test->fixture;
+    cleaner_fixture_init(fixture, 1);
+    fixture->cleanup.delete_enabled = true;
+    cleaner_fixture_open(fixture);
+    cleaner_fixture_append_key(fixture, 1, 10);
+    cleaner_fixture_append_key(fixture, 1, 10);
+    cleaner_fixture_roll(fixture);
+    int fd = open(fixture_path(&fixture->storage, first), O_WRONLY | O_CLOEXEC);
     ssize_t more = LARGE_BYTES - lseek(fd, 0, SEEK_END);
     CU_ASSERT_EQUAL_FATAL(write(fd, zeros, (size_t)more), more);
     close(fd);
-    scene->watch = open(fixture_path(&world->fixture, first), O_PATH | O_CLOEXEC);
+    test->path_fd = open(fixture_path(&fixture->storage, first), O_PATH | O_CLOEXEC);
 }
 
 static void
-end(struct scene *scene)
+tear_down(struct trash_fixture *test)
 {
-    close(scene->watch);
-    clean_world_fini(&scene->world);
+    close(test->path_fd);
+    cleaner_fixture_fini(&test->fixture);
 }
 
 static struct stat
-watched(const struct scene *scene)
+segment_stat(const struct trash_fixture *test)
 {
     struct stat status;
-    CU_ASSERT_EQUAL_FATAL(fstat(scene->watch, &status), 0);
+    CU_ASSERT_EQUAL_FATAL(fstat(test->path_fd, &status), 0);
     return status;
 }
 
 static bool
-is_whole(const struct scene *scene, nlink_t names)
+is_intact(const struct trash_fixture *test, nlink_t names)
 {
-    return watched(scene).st_nlink == names && watched(scene).st_size == LARGE_BYTES;
+    return segment_stat(test).st_nlink == names && segment_stat(test).st_size == LARGE_BYTES;
 }
 
 static bool
-went_in_pieces(const struct scene *scene)
+was_freed_in_chunks(const struct trash_fixture *test)
 {
-    off_t last = sysconf(_SC_PAGESIZE) == 4096 ? LAST_PIECE_BYTES : LARGE_BYTES;
-    return watched(scene).st_nlink == 0 && watched(scene).st_size == last;
+    off_t last = sysconf(_SC_PAGESIZE) == 4096 ? LAST_CHUNK_BYTES : LARGE_BYTES;
+    return segment_stat(test).st_nlink == 0 && segment_stat(test).st_size == last;
 }
 
 static void
-retain_nothing(struct scene *scene)
+expire_all(struct trash_fixture *test)
 {
-    struct store_fixture *fixture = &scene->world.fixture;
-    fixture->options.rules.retention_bytes = 0;
+    struct storage_fixture *fixture = &test->fixture.storage;
+    fixture->options.cleanup.retention_bytes = 0;
     log_configure(fixture->log, &fixture->options);
-    fixture->log->retained_ms = -1;
-    clean_world_serve(&scene->world);
+    fixture->log->retention_checked_ms = -1;
+    cleaner_fixture_maintain(&test->fixture);
     CU_ASSERT_EQUAL(fixture_size(fixture, first), -1);
 }
 
 /* The remover, until it would rest. Whether nothing is left for later. */
 static bool
-empty(struct scene *scene)
+empty_trash(struct trash_fixture *test)
 {
-    int64_t again_ms = 0;
-    while (again_ms == 0)
-        CU_ASSERT_EQUAL(store_empty_trash(scene->world.fixture.store, &again_ms), 0);
-    return again_ms < 0;
+    int64_t retry_ms = 0;
+    while (retry_ms == 0)
+        CU_ASSERT_EQUAL(log_manager_empty_trash(test->fixture.storage.manager, &retry_ms), 0);
+    return retry_ms < 0;
 }
 
 static int64_t
-all_is_old(void *context, int64_t span_ms)
+all_is_old(void *context, int64_t age_ms)
 {
     (void)context;
-    (void)span_ms;
+    (void)age_ms;
     return INT64_MAX;
 }
 
 static void
 test_retention(void)
 {
-    struct scene scene;
-    begin(&scene);
-    CU_ASSERT(empty(&scene));
-    retain_nothing(&scene);
-    CU_ASSERT(is_whole(&scene, 1));
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(went_in_pieces(&scene));
-    end(&scene);
+    struct trash_fixture test;
+    set_up(&test);
+    CU_ASSERT(empty_trash(&test));
+    expire_all(&test);
+    CU_ASSERT(is_intact(&test, 1));
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(was_freed_in_chunks(&test));
+    tear_down(&test);
 }
 
 static void
 test_compaction(void)
 {
-    struct scene scene;
-    begin(&scene);
-    clean_world_run(&scene.world);
-    CU_ASSERT(is_whole(&scene, 1));
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(went_in_pieces(&scene));
-    clean_world_check(&scene.world, true);
-    end(&scene);
+    struct trash_fixture test;
+    set_up(&test);
+    cleaner_fixture_run(&test.fixture);
+    CU_ASSERT(is_intact(&test, 1));
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(was_freed_in_chunks(&test));
+    cleaner_fixture_check(&test.fixture, true);
+    tear_down(&test);
 }
 
 static void
 test_reader(void)
 {
-    struct scene scene;
-    begin(&scene);
-    int reader = open(fixture_path(&scene.world.fixture, first), O_RDONLY | O_CLOEXEC);
-    retain_nothing(&scene);
-    CU_ASSERT_FALSE(empty(&scene));
+    struct trash_fixture test;
+    set_up(&test);
+    int reader = open(fixture_path(&test.fixture.storage, first), O_RDONLY | O_CLOEXEC);
+    expire_all(&test);
+    CU_ASSERT_FALSE(empty_trash(&test));
     close(reader);
-    CU_ASSERT(is_whole(&scene, 1));
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(went_in_pieces(&scene));
-    end(&scene);
+    CU_ASSERT(is_intact(&test, 1));
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(was_freed_in_chunks(&test));
+    tear_down(&test);
 }
 
 static void
 test_slow_reader(void)
 {
-    struct scene scene;
-    begin(&scene);
-    int reader = open(fixture_path(&scene.world.fixture, first), O_RDONLY | O_CLOEXEC);
-    retain_nothing(&scene);
-    scene.world.fixture.store->options.clock.cutoff = all_is_old;
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(is_whole(&scene, 0));
+    struct trash_fixture test;
+    set_up(&test);
+    int reader = open(fixture_path(&test.fixture.storage, first), O_RDONLY | O_CLOEXEC);
+    expire_all(&test);
+    test.fixture.storage.manager->options.clock.cutoff = all_is_old;
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(is_intact(&test, 0));
     close(reader);
-    end(&scene);
+    tear_down(&test);
 }
 
 static void
-test_other_name(void)
+test_hard_link(void)
 {
-    struct scene scene;
-    begin(&scene);
-    char *backup = files_path(scene.world.fixture.data, "backup");
-    CU_ASSERT_EQUAL(link(fixture_path(&scene.world.fixture, first), backup), 0);
-    retain_nothing(&scene);
-    CU_ASSERT_FALSE(empty(&scene));
-    scene.world.fixture.store->options.clock.cutoff = all_is_old;
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(is_whole(&scene, 1));
+    struct trash_fixture test;
+    set_up(&test);
+    char *backup = files_path(test.fixture.storage.data_dir, "backup");
+    CU_ASSERT_EQUAL(link(fixture_path(&test.fixture.storage, first), backup), 0);
+    expire_all(&test);
+    CU_ASSERT_FALSE(empty_trash(&test));
+    test.fixture.storage.manager->options.clock.cutoff = all_is_old;
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(is_intact(&test, 1));
     free(backup);
-    end(&scene);
+    tear_down(&test);
 }
 
 static void
 test_restart(void)
 {
-    struct scene scene;
-    begin(&scene);
-    retain_nothing(&scene);
-    store_clean_stop(scene.world.fixture.store);
-    CU_ASSERT_FALSE(empty(&scene));
-    clean_world_restart(&scene.world);
-    CU_ASSERT(is_whole(&scene, 1));
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(went_in_pieces(&scene));
-    end(&scene);
+    struct trash_fixture test;
+    set_up(&test);
+    expire_all(&test);
+    log_manager_stop_cleanup(test.fixture.storage.manager);
+    CU_ASSERT_FALSE(empty_trash(&test));
+    cleaner_fixture_restart(&test.fixture);
+    CU_ASSERT(is_intact(&test, 1));
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(was_freed_in_chunks(&test));
+    tear_down(&test);
 }
 
 static void
 test_opening(void)
 {
-    struct scene scene;
+    struct trash_fixture test;
     int64_t start;
-    begin(&scene);
-    CU_ASSERT_EQUAL(log_set_start(scene.world.fixture.log, -1, &start), 0);
-    clean_world_restart(&scene.world);
-    CU_ASSERT_EQUAL(fixture_size(&scene.world.fixture, first), -1);
-    CU_ASSERT(is_whole(&scene, 1));
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(went_in_pieces(&scene));
-    end(&scene);
+    set_up(&test);
+    CU_ASSERT_EQUAL(log_delete_records(test.fixture.storage.log, -1, &start), 0);
+    cleaner_fixture_restart(&test.fixture);
+    CU_ASSERT_EQUAL(fixture_size(&test.fixture.storage, first), -1);
+    CU_ASSERT(is_intact(&test, 1));
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(was_freed_in_chunks(&test));
+    tear_down(&test);
 }
 
 static void
 test_full_disk(void)
 {
-    struct scene scene;
+    struct trash_fixture test;
     struct stat trash;
-    begin(&scene);
-    CU_ASSERT_EQUAL(mkdir(scene.world.fixture.store->trash, 0700), 0);
-    CU_ASSERT_EQUAL_FATAL(stat(scene.world.fixture.store->trash, &trash), 0);
-    fixture_disk.full_folder = trash.st_ino;
-    retain_nothing(&scene);
-    fixture_disk.full_folder = 0;
-    CU_ASSERT_EQUAL(watched(&scene).st_nlink, 0);
-    end(&scene);
+    set_up(&test);
+    CU_ASSERT_EQUAL(mkdir(test.fixture.storage.manager->trash_dir, 0700), 0);
+    CU_ASSERT_EQUAL_FATAL(stat(test.fixture.storage.manager->trash_dir, &trash), 0);
+    fixture_disk.full_dir_inode = trash.st_ino;
+    expire_all(&test);
+    fixture_disk.full_dir_inode = 0;
+    CU_ASSERT_EQUAL(segment_stat(&test).st_nlink, 0);
+    tear_down(&test);
 }
 
 static void
 test_symbolic_link(void)
 {
-    struct scene scene;
-    begin(&scene);
-    char *elsewhere = files_path(scene.world.fixture.data, "elsewhere");
-    CU_ASSERT_EQUAL(rename(fixture_path(&scene.world.fixture, first), elsewhere), 0);
-    CU_ASSERT_EQUAL(symlink(elsewhere, fixture_path(&scene.world.fixture, first)), 0);
-    retain_nothing(&scene);
-    CU_ASSERT(empty(&scene));
-    CU_ASSERT(is_whole(&scene, 1));
+    struct trash_fixture test;
+    set_up(&test);
+    char *elsewhere = files_path(test.fixture.storage.data_dir, "elsewhere");
+    CU_ASSERT_EQUAL(rename(fixture_path(&test.fixture.storage, first), elsewhere), 0);
+    CU_ASSERT_EQUAL(symlink(elsewhere, fixture_path(&test.fixture.storage, first)), 0);
+    expire_all(&test);
+    CU_ASSERT(empty_trash(&test));
+    CU_ASSERT(is_intact(&test, 1));
     free(elsewhere);
-    end(&scene);
+    tear_down(&test);
 }
 
 void
@@ -236,7 +236,7 @@ register_trash(void)
         {"and what an opening finds below the start", test_opening},
         {"not under a reader, nor by him", test_reader},
         {"a reader who stays for long keeps all of it", test_slow_reader},
-        {"a backup by hard links stays whole", test_other_name},
+        {"a backup by hard links stays whole", test_hard_link},
         {"so does what a symbolic link leads to", test_symbolic_link},
         {"neither the end nor the start waits for it", test_restart},
         {"a full disk gets its space at once", test_full_disk},

@@ -16,12 +16,12 @@ enum {
     SEGMENT_BYTES = 16 * 1024 * 1024,
     MARK = 1024 * 1024, /* where rubbish lies, behind the tail */
     FAST_BYTES = 100000,
-    OFTEN = 100, /* flushes a second, for those who wait */
+    FREQUENT = 100, /* flushes a second, for those who wait */
 };
 
 static const char segment_name[] = "00000000000000000000.log";
 
-static struct store_fixture fixture;
+static struct storage_fixture fixture;
 
 static void
 set_up(uint32_t flags)
@@ -32,17 +32,17 @@ set_up(uint32_t flags)
     fixture.options.flags = flags;
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
-    CU_ASSERT_EQUAL_FATAL(room_reserve(fixture.log, SEGMENT_BYTES / 2), 0);
-    fixture_serve(&fixture);
-    fixture_damage(&fixture, segment_name, MARK, 1);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    CU_ASSERT_EQUAL_FATAL(prealloc_extend(fixture.log, SEGMENT_BYTES / 2), 0);
+    fixture_maintain(&fixture);
+    fixture_corrupt(&fixture, segment_name, MARK, 1);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
 }
 
 static bool
-serve_once(void)
+maintain_once(void)
 {
     bool more;
-    CU_ASSERT_EQUAL(log_service(fixture.log, &more), 0);
+    CU_ASSERT_EQUAL(log_maintain(fixture.log, &more), 0);
     return more;
 }
 
@@ -52,17 +52,17 @@ append_and_flush(uint32_t times)
 {
     struct shm_control *control = &fixture.log->generation->view.control[0];
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
-    fixture.log->fill.turn = atomic_fetch_add(&control->flush_turn, times);
-    fixture.log->fill.turn_ns = clock_mono_ns() - INT64_C(1000000000);
+    fixture.log->zero_fill.flush_seq = atomic_fetch_add(&control->flush_seq, times);
+    fixture.log->zero_fill.flush_seq_ns = clock_mono_ns() - INT64_C(1000000000);
 }
 
 static void
 test_flushed_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    append_and_flush(OFTEN);
-    CU_ASSERT_TRUE(serve_once());
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), -1);
+    append_and_flush(FREQUENT);
+    CU_ASSERT_TRUE(maintain_once());
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), -1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
     fixture_fini(&fixture);
 }
@@ -72,8 +72,8 @@ test_slow_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     CU_ASSERT(fixture_append(&fixture, 1, 10, 1) >= 0);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);
 }
 
@@ -82,21 +82,21 @@ static void
 test_large_flushes(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    append_and_flush(OFTEN);
-    fixture.log->fill.grown = OFTEN * INT64_C(1000000);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    append_and_flush(FREQUENT);
+    fixture.log->zero_fill.appended_bytes = FREQUENT * INT64_C(1000000);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);
 }
 
 /* As busd itself does it once a second, when nobody waits. */
 static void
-test_log_flushed_now_and_then(void)
+test_rarely_flushed_log(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
     append_and_flush(1);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);
 }
 
@@ -104,9 +104,9 @@ static void
 test_log_that_does_not_flush(void)
 {
     set_up(0);
-    append_and_flush(OFTEN);
-    fixture_serve(&fixture);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    append_and_flush(FREQUENT);
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);
 }
 
@@ -114,17 +114,17 @@ test_log_that_does_not_flush(void)
 static bool
 fill_as_fast(void)
 {
-    fixture.log->fill.looked_ns = clock_mono_ns() + INT64_C(60000000000);
-    return log_fill(fixture.log);
+    fixture.log->zero_fill.sampled_ns = clock_mono_ns() + INT64_C(60000000000);
+    return log_zero_fill(fixture.log);
 }
 
 static void
 test_fast_log(void)
 {
     set_up(0);
-    CU_ASSERT_EQUAL(store_client_append(&fixture.log->generation->view, FAST_BYTES), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(&fixture.log->generation->view, FAST_BYTES), APPEND_DONE);
     CU_ASSERT_TRUE(fill_as_fast());
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), -1);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), -1);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
     fixture_fini(&fixture);
 }
@@ -136,13 +136,13 @@ test_slow_zeros(void)
     set_up(0);
     struct shm_partition *view = &fixture.log->generation->view;
     fixture_disk.slow_writes = true;
-    CU_ASSERT_EQUAL(store_client_append(view, FAST_BYTES), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(view, FAST_BYTES), APPEND_DONE);
     CU_ASSERT_TRUE(fill_as_fast());
     fixture_disk.slow_writes = false;
-    CU_ASSERT_EQUAL(store_client_append(view, FAST_BYTES), APPEND_DONE);
+    CU_ASSERT_EQUAL(storage_client_append(view, FAST_BYTES), APPEND_DONE);
     CU_ASSERT_FALSE(fill_as_fast());
-    fixture.log->fill.rest_ns = 0;
-    CU_ASSERT_EQUAL(store_client_append(view, FAST_BYTES), APPEND_DONE);
+    fixture.log->zero_fill.backoff_until_ns = 0;
+    CU_ASSERT_EQUAL(storage_client_append(view, FAST_BYTES), APPEND_DONE);
     CU_ASSERT_TRUE(fill_as_fast());
     fixture_fini(&fixture);
 }
@@ -153,25 +153,25 @@ test_busd_appends_fast(void)
     set_up(0);
     CU_ASSERT(fixture_append(&fixture, 1, FAST_BYTES, 1) >= 0);
     CU_ASSERT_FALSE(fill_as_fast());
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     fixture_fini(&fixture);
 }
 
 /* The keeper's other work goes on. */
 static void
-test_failure_harms_nobody(void)
+test_failure_is_harmless(void)
 {
     struct rlimit old, small = {.rlim_cur = 64 * 1024};
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    append_and_flush(OFTEN);
+    append_and_flush(FREQUENT);
     CU_ASSERT_EQUAL_FATAL(getrlimit(RLIMIT_FSIZE, &old), 0);
     small.rlim_max = old.rlim_max;
     void (*handler)(int) = signal(SIGXFSZ, SIG_IGN);
     CU_ASSERT_EQUAL_FATAL(setrlimit(RLIMIT_FSIZE, &small), 0);
-    serve_once();
+    maintain_once();
     CU_ASSERT_EQUAL(setrlimit(RLIMIT_FSIZE, &old), 0);
     signal(SIGXFSZ, handler);
-    CU_ASSERT_EQUAL(fixture_nonzero(&fixture, segment_name, MARK), MARK);
+    CU_ASSERT_EQUAL(fixture_first_nonzero(&fixture, segment_name, MARK), MARK);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
     fixture_fini(&fixture);
 }
@@ -181,9 +181,9 @@ static void
 test_failed_flush_of_zeros(void)
 {
     set_up(SHM_FLAG_FLUSH_ON_ACK);
-    append_and_flush(OFTEN);
+    append_and_flush(FREQUENT);
     fixture_disk.flush_fails = true;
-    CU_ASSERT_TRUE(log_fill(fixture.log));
+    CU_ASSERT_TRUE(log_zero_fill(fixture.log));
     fixture_disk.flush_fails = false;
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
     fixture_fini(&fixture);
@@ -193,12 +193,12 @@ static const struct unit_case cases[] = {
     {"a log that is flushed for those who wait gets zeros", test_flushed_log},
     {"a log that grows slowly goes without", test_slow_log},
     {"so does one whose flushes are large", test_large_flushes},
-    {"so does one that is flushed now and then", test_log_flushed_now_and_then},
+    {"so does one that is flushed now and then", test_rarely_flushed_log},
     {"so does one whose topic does not flush", test_log_that_does_not_flush},
     {"a log that grows fast gets zeros", test_fast_log},
     {"unless they take too long", test_slow_zeros},
     {"or it is busd that appends for others", test_busd_appends_fast},
-    {"not to get them harms nobody", test_failure_harms_nobody},
+    {"not to get them harms nobody", test_failure_is_harmless},
     {"a flush of them that fails is final", test_failed_flush_of_zeros},
     {NULL, NULL},
 };

@@ -23,14 +23,14 @@ static const int64_t disk_ns = 1500000000;
 
 /** One side of the exchange: waits for its line, answers on the other. */
 static int
-exchange(struct member *member)
+ping_pong(struct bench_worker *worker)
 {
-    struct team_shared *shared = member->shared;
-    bool first = member->index == 0;
+    struct workers_shared *shared = worker->shared;
+    bool first = worker->index == 0;
     _Atomic int64_t *own = first ? &shared->ping : &shared->pong;
     _Atomic int64_t *other = first ? &shared->pong : &shared->ping;
-    member_pin(member);
-    if (!member_ready(member))
+    worker_pin(worker);
+    if (!worker_wait_for_start(worker))
         return -1;
     int64_t before = clock_mono_ns();
     for (int64_t i = 1; i <= LINE_ROUNDS + LINE_WARM_ROUNDS; i++) {
@@ -45,35 +45,35 @@ exchange(struct member *member)
         }
         int64_t now = clock_mono_ns();
         if (i > LINE_WARM_ROUNDS)
-            member_sample(member, now - before);
+            worker_add_sample(worker, now - before);
         before = now;
     }
     return 0;
 }
 
 int
-bench_floor_line(struct bench *bench, double *p50_ns)
+bench_baseline_cache_line(struct bench *bench, double *p50_ns)
 {
-    struct team team;
+    struct workers workers;
     uint32_t *sorted;
-    struct team_options options = {.count = 2,
+    struct workers_options options = {.count = 2,
         .cpus = bench_cpus(bench, 2),
         .samples_max = LINE_ROUNDS,
-        .work = exchange,
+        .run_worker = ping_pong,
         .context = bench};
     if (!bench_may_spin(bench, 2))
         return ctl_fail(bench->ctl, "this process may use one CPU only: allow two, see taskset(1)");
-    int code = bench_run(bench, &team, &options);
+    int code = bench_run(bench, &workers, &options);
     if (code == CTL_OK) {
-        size_t count = team_sort(&team, 0, &sorted);
+        size_t count = workers_sort_samples(&workers, 0, &sorted);
         *p50_ns = bench_percentile(sorted, count, 0.5);
     }
-    team_fini(&team);
+    workers_fini(&workers);
     return code;
 }
 
 void
-bench_warm(int64_t bytes)
+bench_prefault(int64_t bytes)
 {
     int64_t page = sysconf(_SC_PAGESIZE), free_pages = sysconf(_SC_AVPHYS_PAGES);
     if (bytes > free_pages / 2 * page)
@@ -90,10 +90,10 @@ bench_warm(int64_t bytes)
 }
 
 int
-bench_floor_copy(struct bench *bench, size_t block_bytes, double *bytes_per_s)
+bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per_s)
 {
     size_t blocks = COPY_AREA_BYTES / block_bytes ? COPY_AREA_BYTES / block_bytes : 1;
-    int code = bench_go_on(bench);
+    int code = bench_check_interrupt(bench);
     if (code != CTL_OK)
         return code;
     uint8_t *from = malloc(block_bytes), *to = malloc(blocks * block_bytes);
@@ -121,7 +121,7 @@ bench_floor_copy(struct bench *bench, size_t block_bytes, double *bytes_per_s)
 /** A file without a name whose blocks are allocated and written: overwriting them is the fastest
  * that the file system has. */
 static int
-disk_file(const char *directory, const uint8_t *bytes)
+open_disk_file(const char *directory, const uint8_t *bytes)
 {
     int fd = open(directory, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
     if (fd < 0)
@@ -165,7 +165,7 @@ disk_measure(const char *directory, size_t group_bytes, uint8_t *bytes, uint32_t
 {
     size_t count = 0;
     memset(bytes, 1, DISK_AREA_BYTES);
-    int fd = disk_file(directory, bytes);
+    int fd = open_disk_file(directory, bytes);
     if (fd < 0)
         return fd;
     int64_t start = clock_mono_ns();
@@ -181,10 +181,10 @@ disk_measure(const char *directory, size_t group_bytes, uint8_t *bytes, uint32_t
 }
 
 int
-bench_floor_disk(
+bench_baseline_disk(
     struct bench *bench, const char *directory, size_t group_bytes, struct bench_disk *disk)
 {
-    int code = bench_go_on(bench);
+    int code = bench_check_interrupt(bench);
     if (code != CTL_OK)
         return code;
     uint8_t *bytes = malloc(DISK_AREA_BYTES);

@@ -31,7 +31,7 @@ parse_pin(struct bench *bench, struct opts *opts)
 }
 
 static int
-take_option(struct bench *bench, struct opts *opts, int key)
+parse_option(struct bench *bench, struct opts *opts, int key)
 {
     switch (key) {
     case 's':
@@ -45,9 +45,9 @@ take_option(struct bench *bench, struct opts *opts, int key)
         bench->count = 0;
         return opts_number(opts, "--seconds", 1, 86400, &bench->seconds);
     case 'P':
-        return opts_number(opts, "--producers", 1, TEAM_MAX / 2, &bench->producers);
+        return opts_number(opts, "--producers", 1, WORKERS_MAX / 2, &bench->producers);
     case 'R':
-        return opts_number(opts, "--readers", 0, TEAM_MAX / 2, &bench->readers);
+        return opts_number(opts, "--readers", 0, WORKERS_MAX / 2, &bench->readers);
     case 'r':
         return opts_number(opts, "--runs", 1, BENCH_RUNS_MAX, &bench->runs);
     case 'T':
@@ -61,7 +61,7 @@ take_option(struct bench *bench, struct opts *opts, int key)
         bench->directory = opts->value;
         return CTL_OK;
     default:
-        bench->floor_only = true;
+        bench->baseline_only = true;
         return CTL_OK;
     }
 }
@@ -86,7 +86,7 @@ bench_parse(struct bench *bench, struct opts *opts)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take_option(bench, opts, key);
+        code = parse_option(bench, opts, key);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
@@ -109,7 +109,7 @@ int
 bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic)
 {
     struct bus *bus;
-    *topic = (struct bench_topic){.ours = !bench->topic};
+    *topic = (struct bench_topic){.is_temporary = !bench->topic};
     if (bench->topic) {
         if (strlen(bench->topic) >= sizeof topic->name)
             return ctl_fail(bench->ctl, "--topic %s: the name is too long here", bench->topic);
@@ -120,7 +120,7 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
     int code = ctl_connect(bench->ctl, &bus);
     if (code != CTL_OK)
         return code;
-    int rc = bus_topic_create(bus, topic->name, 1, bench->settings.rows, bench->settings.count);
+    int rc = bus_topic_create(bus, topic->name, 1, bench->settings.items, bench->settings.count);
     if (rc < 0)
         code = ctl_fail_bus(bench->ctl, rc, topic->name);
     bus_close(&bus);
@@ -131,7 +131,7 @@ void
 bench_topic_close(struct bench *bench, struct bench_topic *topic)
 {
     struct bus *bus;
-    if (!topic->ours || ctl_connect(bench->ctl, &bus) != CTL_OK)
+    if (!topic->is_temporary || ctl_connect(bench->ctl, &bus) != CTL_OK)
         return;
     int rc = bus_topic_delete(bus, topic->name);
     if (rc < 0)
@@ -142,7 +142,7 @@ bench_topic_close(struct bench *bench, struct bench_topic *topic)
 const int *
 bench_cpus(const struct bench *bench, int count)
 {
-    static int cpus[TEAM_MAX];
+    static int cpus[WORKERS_MAX];
     if (bench->cpu_count == 0 || (count > bench->cpu_count && !bench->pin))
         return NULL;
     for (int i = 0; i < count; i++)
@@ -157,31 +157,31 @@ bench_may_spin(const struct bench *bench, int count)
 }
 
 int
-bench_go_on(const struct bench *bench)
+bench_check_interrupt(const struct bench *bench)
 {
     return interrupted() ? ctl_fail(bench->ctl, "interrupted") : CTL_OK;
 }
 
 int
-bench_run(struct bench *bench, struct team *team, const struct team_options *options)
+bench_run(struct bench *bench, struct workers *workers, const struct workers_options *options)
 {
-    *team = (struct team){0};
-    if (bench_go_on(bench) != CTL_OK)
+    *workers = (struct workers){0};
+    if (bench_check_interrupt(bench) != CTL_OK)
         return CTL_FAILED;
     fflush(stdout); /* else every process would have what waits in the buffer */
-    if (team_run(team, options) == 0)
+    if (workers_run(workers, options) == 0)
         return CTL_OK;
     /* The processes get a terminal's signal as well; how they ended is of no interest then. */
-    int code = bench_go_on(bench);
+    int code = bench_check_interrupt(bench);
     return code == CTL_OK ? ctl_fail(bench->ctl, "%s", bus_error()) : code;
 }
 
 double
-bench_percentile(const uint32_t *sorted, size_t count, double share)
+bench_percentile(const uint32_t *sorted, size_t count, double fraction)
 {
     if (count == 0)
         return 0;
-    size_t index = (size_t)((double)count * share);
+    size_t index = (size_t)((double)count * fraction);
     return sorted[index < count ? index : count - 1];
 }
 

@@ -16,7 +16,7 @@ enum {
 /** Keys of the options without a letter. */
 enum {
     BENCH_PIN = OPT_LONG,
-    BENCH_FLOOR_ONLY,
+    BENCH_BASELINE_ONLY,
     BENCH_DIRECTORY,
 };
 
@@ -31,7 +31,7 @@ struct bench {
     int64_t runs;
     const char *topic;            /* an existing one; NULL: a new one that is deleted afterwards */
     struct opt_settings settings; /* of the new topic */
-    bool floor_only;
+    bool baseline_only;
     const char *directory; /* where the floor of the disk is measured; NULL: busd's data folder */
     bool pin;              /* as told by --pin */
     int cpus[BENCH_CPUS_MAX];
@@ -48,7 +48,7 @@ void bench_fini(struct bench *bench);
 /** A topic to measure on. */
 struct bench_topic {
     char name[BENCH_TOPIC_BYTES];
-    bool ours; /* to be deleted */
+    bool is_temporary; /* to be deleted */
 };
 
 /** Makes a topic for the measurement, or takes that of --topic. Exit code after telling. */
@@ -64,13 +64,13 @@ const int *bench_cpus(const struct bench *bench, int count);
 bool bench_may_spin(const struct bench *bench, int count);
 
 /** Runs a team; tells its failure. Exit code. */
-int bench_run(struct bench *bench, struct team *team, const struct team_options *options);
+int bench_run(struct bench *bench, struct workers *workers, const struct workers_options *options);
 
 /** CTL_OK, or after SIGINT or SIGTERM CTL_FAILED after telling: topics of ours are deleted then. */
-int bench_go_on(const struct bench *bench);
+int bench_check_interrupt(const struct bench *bench);
 
 /** The value below which `share` (0.5, 0.99) of the sorted samples lie. */
-double bench_percentile(const uint32_t *sorted, size_t count, double share);
+double bench_percentile(const uint32_t *sorted, size_t count, double fraction);
 
 /** The middle one of `count` values; sorts them. */
 double bench_median(double *values, size_t count);
@@ -84,7 +84,7 @@ struct bench_client {
 };
 
 /** What a member's producer needs beside the defaults. */
-struct bench_producing {
+struct bench_producer_options {
     const char *topic;
     const char *acks;
     int64_t batch_bytes; /* 0: the default */
@@ -92,21 +92,21 @@ struct bench_producing {
 
 /** Opens the connection and a producer (`producing`) or a consumer at the end of partition 0 of
  * `consuming`; either may be NULL. 0, or negative after member_fail(). */
-int bench_client_open(struct bench_client *client, struct member *member,
-    const struct bench_producing *producing, const char *consuming);
+int bench_client_open(struct bench_client *client, struct bench_worker *worker,
+    const struct bench_producer_options *producer_options, const char *consume_topic);
 
 /** Closes everything. */
 void bench_client_close(struct bench_client *client);
 
 /** p50 in nanoseconds of a cache line's way there and back between two processes. Exit code. */
-int bench_floor_line(struct bench *bench, double *p50_ns);
+int bench_baseline_cache_line(struct bench *bench, double *p50_ns);
 
 /** Bytes per second of memcpy() of blocks of this size into memory out of the cache. */
-int bench_floor_copy(struct bench *bench, size_t block_bytes, double *bytes_per_s);
+int bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per_s);
 
 /** Touches so much memory, at most half of what is free, and gives it back: the kernel under a
  * virtual machine takes free memory away, and to get it back costs ten times a first touch. */
-void bench_warm(int64_t bytes);
+void bench_prefault(int64_t bytes);
 
 struct bench_disk {
     double bytes_per_s;
@@ -114,7 +114,7 @@ struct bench_disk {
 };
 
 /** Writes of `group_bytes`, each followed by fdatasync(), in the folder. Exit code. */
-int bench_floor_disk(
+int bench_baseline_disk(
     struct bench *bench, const char *directory, size_t group_bytes, struct bench_disk *disk);
 
 #endif

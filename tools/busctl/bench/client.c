@@ -4,21 +4,21 @@
 #include <stdio.h>
 
 static int
-producer_open(struct bench_client *client, const struct bench_producing *producing)
+producer_open(struct bench_client *client, const struct bench_producer_options *producer_options)
 {
     char batch_bytes[24];
     struct bus_config *config = bus_config_new();
     if (!config)
         return -BUS_ERR_NO_MEMORY;
-    int rc = bus_config_set(config, "acks", producing->acks);
-    if (rc == 0 && producing->batch_bytes > 0) {
-        snprintf(batch_bytes, sizeof batch_bytes, "%lld", (long long)producing->batch_bytes);
+    int rc = bus_config_set(config, "acks", producer_options->acks);
+    if (rc == 0 && producer_options->batch_bytes > 0) {
+        snprintf(batch_bytes, sizeof batch_bytes, "%lld", (long long)producer_options->batch_bytes);
         rc = bus_config_set(config, "batch.size", batch_bytes);
     }
     if (rc == 0)
         rc = bus_producer_open(client->bus, config, &client->producer);
     if (rc == 0)
-        rc = bus_producer_topic(client->producer, producing->topic, &client->topic);
+        rc = bus_producer_topic(client->producer, producer_options->topic, &client->topic);
     bus_config_free(&config);
     return rc;
 }
@@ -45,17 +45,18 @@ connect_bus(struct bench_client *client, const char *socket)
 }
 
 int
-bench_client_open(struct bench_client *client, struct member *member,
-    const struct bench_producing *producing, const char *consuming)
+bench_client_open(struct bench_client *client, struct bench_worker *worker,
+    const struct bench_producer_options *producer_options, const char *consume_topic)
 {
-    const struct bench *bench = member->context;
+    const struct bench *bench = worker->context;
     *client = (struct bench_client){0};
     int rc = connect_bus(client, bench->ctl->socket);
-    if (rc == 0 && producing)
-        rc = producer_open(client, producing);
-    if (rc == 0 && consuming)
-        rc = consumer_open(client, consuming);
-    return rc < 0 ? member_fail(member, producing ? producing->topic : consuming) : 0;
+    if (rc == 0 && producer_options)
+        rc = producer_open(client, producer_options);
+    if (rc == 0 && consume_topic)
+        rc = consumer_open(client, consume_topic);
+    return rc < 0 ? worker_fail(worker, producer_options ? producer_options->topic : consume_topic)
+                  : 0;
 }
 
 void

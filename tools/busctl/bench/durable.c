@@ -15,7 +15,7 @@ struct durable {
     char directory[PATH_MAX];
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'s', "size", "BYTES", "of a value; default: 1024", OPT_NOTHING},
     {'b', "batch", "N", "records that a producer sends at once; default: 1", OPT_NOTHING},
     {'P', "producers", "N", "processes; default: 16", OPT_NOTHING},
@@ -27,8 +27,8 @@ static const struct opt_row options[] = {
     {'c', "config", "NAME=VALUE", "a setting of the new topic", OPT_TOPIC_SETTING},
     {BENCH_DIRECTORY, "directory", "PATH",
         "where the floor is measured; default: busd's data folder", OPT_FILE},
-    {BENCH_FLOOR_ONLY, "floor-only", NULL, "measure the floor only; needs no busd but --directory",
-        OPT_NOTHING},
+    {BENCH_BASELINE_ONLY, "floor-only", NULL,
+        "measure the floor only; needs no busd but --directory", OPT_NOTHING},
     {0},
 };
 
@@ -56,17 +56,18 @@ send_group(struct bench_client *client, const struct bus_message *message, int64
 }
 
 static int
-send_all(struct member *member, struct bench_client *client, const struct bus_message *messages)
+send_all(
+    struct bench_worker *worker, struct bench_client *client, const struct bus_message *messages)
 {
-    const struct bench *bench = member->context;
-    struct team_report *report = member->report;
+    const struct bench *bench = worker->context;
+    struct worker_report *report = worker->report;
     int64_t before = report->start_ns = clock_mono_ns();
     int64_t stop_ns = before + bench->seconds * 1000000000;
-    while (before < stop_ns && !member_alone(member)) {
+    while (before < stop_ns && !worker_should_stop(worker)) {
         if (send_group(client, messages, bench->batch, messages) < 0)
-            return member_fail(member, "send");
+            return worker_fail(worker, "send");
         int64_t now = clock_mono_ns();
-        member_sample(member, now - before);
+        worker_add_sample(worker, now - before);
         report->records += bench->batch;
         report->end_ns = before = now;
     }
@@ -74,11 +75,11 @@ send_all(struct member *member, struct bench_client *client, const struct bus_me
 }
 
 static int
-work(struct member *member)
+run_worker(struct bench_worker *worker)
 {
-    const struct durable *durable = member->context;
+    const struct durable *durable = worker->context;
     const struct bench *bench = &durable->bench;
-    struct bench_producing producing = {.topic = durable->topic.name, .acks = "all"};
+    struct bench_producer_options producer_options = {.topic = durable->topic.name, .acks = "all"};
     struct bench_client client;
     char *value = calloc(1, (size_t)bench->size);
     struct bus_message *messages = calloc((size_t)bench->batch, sizeof *messages);
@@ -87,12 +88,12 @@ work(struct member *member)
         messages[i] = (struct bus_message){
             .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = (size_t)bench->size};
     if (rc == 0) {
-        rc = bench_client_open(&client, member, &producing, NULL);
-        if (rc == 0 && !member_ready(member))
+        rc = bench_client_open(&client, worker, &producer_options, NULL);
+        if (rc == 0 && !worker_wait_for_start(worker))
             rc = -1;
-        member_pin(member);
+        worker_pin(worker);
         if (rc == 0)
-            rc = send_all(member, &client, messages);
+            rc = send_all(worker, &client, messages);
         bench_client_close(&client);
     }
     free(messages);
@@ -100,44 +101,44 @@ work(struct member *member)
     return rc;
 }
 
-struct figures {
+struct results {
     double rate[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX];
-    double floor[BENCH_RUNS_MAX], floor_p99[BENCH_RUNS_MAX];
+    double baseline[BENCH_RUNS_MAX], baseline_p99[BENCH_RUNS_MAX];
 };
 
 static void
-evaluate(struct team *team, struct figures *figures, int64_t run)
+evaluate(struct workers *workers, struct results *results, int64_t run)
 {
     int64_t start = INT64_MAX, end = 0, records = 0;
-    for (int i = 0; i < team->count; i++) {
-        const struct team_report *report = &team->shared->reports[i];
+    for (int i = 0; i < workers->count; i++) {
+        const struct worker_report *report = &workers->shared->reports[i];
         records += report->records;
         start = report->start_ns < start ? report->start_ns : start;
         end = report->end_ns > end ? report->end_ns : end;
     }
     uint32_t *sorted;
-    size_t count = team_sort(team, 0, &sorted);
-    figures->rate[run] = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
-    figures->p99[run] = bench_percentile(sorted, count, 0.99) / 1e3;
+    size_t count = workers_sort_samples(workers, 0, &sorted);
+    results->rate[run] = end > start ? (double)records * 1e9 / (double)(end - start) : 0;
+    results->p99[run] = bench_percentile(sorted, count, 0.99) / 1e3;
 }
 
 static int
-measure(struct durable *durable, struct figures *figures, int64_t run)
+measure(struct durable *durable, struct results *results, int64_t run)
 {
     struct bench *bench = &durable->bench;
-    struct team team;
-    struct team_options team_options = {.count = (int)bench->producers,
+    struct workers workers;
+    struct workers_options workers_options = {.count = (int)bench->producers,
         .cpus = bench->pin ? bench_cpus(bench, (int)bench->producers) : NULL,
         .samples_max = SAMPLES_MAX,
-        .work = work,
+        .run_worker = run_worker,
         .context = durable};
     int code = bench_topic_open(bench, "durable", &durable->topic);
     if (code != CTL_OK)
         return code;
-    code = bench_run(bench, &team, &team_options);
+    code = bench_run(bench, &workers, &workers_options);
     if (code == CTL_OK)
-        evaluate(&team, figures, run);
-    team_fini(&team);
+        evaluate(&workers, results, run);
+    workers_fini(&workers);
     bench_topic_close(bench, &durable->topic);
     return code;
 }
@@ -160,58 +161,58 @@ find_directory(struct durable *durable)
     if (rc < 0)
         code = ctl_fail_bus(bench->ctl, rc, NULL);
     else
-        snprintf(durable->directory, sizeof durable->directory, "%s", status.data_folder);
+        snprintf(durable->directory, sizeof durable->directory, "%s", status.data_dir);
     bus_close(&bus);
     return code;
 }
 
 static void
-print(struct bench *bench, struct figures *figures)
+print_results(struct bench *bench, struct results *results)
 {
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
-    double rate = bench_median(figures->rate, runs);
+    double rate = bench_median(results->rate, runs);
     out_object(out, NULL);
     out_text(out, "bench", "durable");
     out_integer(out, "size", bench->size);
     out_integer(out, "batch", bench->batch);
-    if (!bench->floor_only) {
+    if (!bench->baseline_only) {
         out_integer(out, "msgs_per_s", (int64_t)rate);
         out_integer(out, "bytes_per_s", (int64_t)(rate * (double)bench->size));
     }
-    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(figures->floor, runs));
+    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(results->baseline, runs));
     out_integer(out, "producers", bench->producers);
-    if (!bench->floor_only)
-        out_real(out, "p99_us", bench_median(figures->p99, runs));
-    out_real(out, "floor_fdatasync_p99_us", bench_median(figures->floor_p99, runs));
+    if (!bench->baseline_only)
+        out_real(out, "p99_us", bench_median(results->p99, runs));
+    out_real(out, "floor_fdatasync_p99_us", bench_median(results->baseline_p99, runs));
     out_end(out);
 }
 
 static int
-run_all(struct durable *durable, struct figures *figures)
+run_all(struct durable *durable, struct results *results)
 {
     struct bench *bench = &durable->bench;
     size_t group = (size_t)(bench->producers * bench->batch * bench->size);
     int code = find_directory(durable);
     for (int64_t i = 0; i < bench->runs && code == CTL_OK; i++) {
         struct bench_disk disk;
-        code = bench_floor_disk(bench, durable->directory, group, &disk);
+        code = bench_baseline_disk(bench, durable->directory, group, &disk);
         if (code != CTL_OK)
             break;
-        figures->floor[i] = disk.bytes_per_s;
-        figures->floor_p99[i] = disk.p99_us;
-        if (!bench->floor_only)
-            code = measure(durable, figures, i);
+        results->baseline[i] = disk.bytes_per_s;
+        results->baseline_p99[i] = disk.p99_us;
+        if (!bench->baseline_only)
+            code = measure(durable, results, i);
     }
     if (code == CTL_OK)
-        print(bench, figures);
+        print_results(bench, results);
     return code;
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct figures figures;
+    static struct results results;
     static struct durable durable;
     durable.bench = (struct bench){
         .ctl = ctl, .size = 1024, .batch = 1, .producers = 16, .seconds = 3, .runs = 5};
@@ -219,7 +220,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
-        code = run_all(&durable, &figures);
+        code = run_all(&durable, &results);
     bench_fini(&durable.bench);
     return code;
 }

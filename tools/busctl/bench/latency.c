@@ -17,7 +17,7 @@ struct latency {
     struct bench_topic pong;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'s', "size", "BYTES", "of a value; default: 32", OPT_NOTHING},
     {'n', "count", "N", "round trips of a run; default: 200000", OPT_NOTHING},
     {'r', "runs", "N", "the figures are medians of so many runs; default: 5", OPT_NOTHING},
@@ -25,7 +25,7 @@ static const struct opt_row options[] = {
         OPT_NOTHING},
     {'T', "topic", "TOPIC", "send on this topic instead of a new one", OPT_TOPIC},
     {'c', "config", "NAME=VALUE", "a setting of the new topics", OPT_TOPIC_SETTING},
-    {BENCH_FLOOR_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
+    {BENCH_BASELINE_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
     {0},
 };
 
@@ -38,15 +38,15 @@ static const char *const examples[] = {
 
 /** Waits for the next record and checks that it is number `round`. */
 static int
-receive(struct member *member, struct bench_client *client, int64_t round, int wait_ms)
+receive(struct bench_worker *worker, struct bench_client *client, int64_t round, int wait_ms)
 {
     struct bus_record record;
-    for (int64_t turn = 1;; turn++) {
+    for (int64_t polls = 1;; polls++) {
         int got = bus_poll(client->consumer, &record, 1, wait_ms);
         if (got < 0)
-            return member_fail(member, "poll");
+            return worker_fail(worker, "poll");
         if (got == 0) {
-            if (turn % 4096 == 0 && member_alone(member))
+            if (polls % 4096 == 0 && worker_should_stop(worker))
                 return -1;
             continue;
         }
@@ -57,110 +57,111 @@ receive(struct member *member, struct bench_client *client, int64_t round, int w
             return 0;
         err_set(BUS_ERR_CORRUPT_MESSAGE, "round %lld came, %lld was sent", (long long)seen,
             (long long)round);
-        return member_fail(member, "a record that is not ours: use another topic");
+        return worker_fail(worker, "a record that is not ours: use another topic");
     }
 }
 
 static int
-send_round(struct member *member, struct bench_client *client, char *value, int64_t round)
+send_round(struct bench_worker *worker, struct bench_client *client, char *value, int64_t round)
 {
-    const struct latency *latency = member->context;
+    const struct latency *latency = worker->context;
     memcpy(value, &round, sizeof round);
     struct bus_message message = {
         .timestamp_ms = BUS_TIME_NOW, .value = value, .value_size = (size_t)latency->bench.size};
-    return bus_send(client->topic, &message, NULL) < 0 ? member_fail(member, "send") : 0;
+    return bus_send(client->topic, &message, NULL) < 0 ? worker_fail(worker, "send") : 0;
 }
 
 static int
-play(struct member *member, struct bench_client *client, char *value, int wait_ms)
+run_round_trips(struct bench_worker *worker, struct bench_client *client, char *value, int wait_ms)
 {
-    const struct latency *latency = member->context;
-    bool first = member->index == 0;
+    const struct latency *latency = worker->context;
+    bool first = worker->index == 0;
     int rc = 0;
     int64_t before = clock_mono_ns();
     for (int64_t i = 0; i < WARM_ROUNDS + latency->bench.count && rc == 0; i++) {
         if (i == WARM_ROUNDS / 2)
-            member_pin(member);
+            worker_pin(worker);
         if (first)
-            rc = send_round(member, client, value, i);
+            rc = send_round(worker, client, value, i);
         if (rc == 0)
-            rc = receive(member, client, i, wait_ms);
+            rc = receive(worker, client, i, wait_ms);
         if (rc == 0 && !first)
-            rc = send_round(member, client, value, i);
+            rc = send_round(worker, client, value, i);
         int64_t now = clock_mono_ns();
         if (first && i >= WARM_ROUNDS)
-            member_sample(member, now - before);
+            worker_add_sample(worker, now - before);
         before = now;
     }
     return rc;
 }
 
 static int
-work(struct member *member)
+run_worker(struct bench_worker *worker)
 {
-    const struct latency *latency = member->context;
-    const struct bench_topic *to = member->index == 0 ? &latency->ping : &latency->pong;
-    const struct bench_topic *from = member->index == 0 ? &latency->pong : &latency->ping;
-    struct bench_producing producing = {.topic = to->name, .acks = "1"};
+    const struct latency *latency = worker->context;
+    const struct bench_topic *to = worker->index == 0 ? &latency->ping : &latency->pong;
+    const struct bench_topic *from = worker->index == 0 ? &latency->pong : &latency->ping;
+    struct bench_producer_options producer_options = {.topic = to->name, .acks = "1"};
     struct bench_client client;
     char *value = calloc(1, (size_t)latency->bench.size);
-    int rc = value ? bench_client_open(&client, member, &producing, from->name) : -1;
-    if (rc == 0 && !member_ready(member))
+    int rc = value ? bench_client_open(&client, worker, &producer_options, from->name) : -1;
+    if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
     if (rc == 0)
-        rc = play(member, &client, value, bench_may_spin(&latency->bench, 2) ? 0 : WAIT_MS);
+        rc = run_round_trips(
+            worker, &client, value, bench_may_spin(&latency->bench, 2) ? 0 : WAIT_MS);
     if (value)
         bench_client_close(&client);
     free(value);
     return rc;
 }
 
-struct figures {
-    double p50[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX], p999[BENCH_RUNS_MAX], floor[BENCH_RUNS_MAX];
+struct results {
+    double p50[BENCH_RUNS_MAX], p99[BENCH_RUNS_MAX], p999[BENCH_RUNS_MAX], baseline[BENCH_RUNS_MAX];
 };
 
 static int
-measure(struct latency *latency, struct figures *figures, int64_t run)
+measure(struct latency *latency, struct results *results, int64_t run)
 {
     struct bench *bench = &latency->bench;
-    struct team team;
+    struct workers workers;
     uint32_t *sorted;
-    struct team_options team_options = {.count = 2,
+    struct workers_options workers_options = {.count = 2,
         .cpus = bench_cpus(bench, 2),
         .samples_max = (size_t)bench->count,
-        .work = work,
+        .run_worker = run_worker,
         .context = latency};
-    int code = bench_run(bench, &team, &team_options);
+    int code = bench_run(bench, &workers, &workers_options);
     if (code == CTL_OK) {
-        size_t count = team_sort(&team, 0, &sorted);
-        figures->p50[run] = bench_percentile(sorted, count, 0.5);
-        figures->p99[run] = bench_percentile(sorted, count, 0.99);
-        figures->p999[run] = bench_percentile(sorted, count, 0.999);
+        size_t count = workers_sort_samples(&workers, 0, &sorted);
+        results->p50[run] = bench_percentile(sorted, count, 0.5);
+        results->p99[run] = bench_percentile(sorted, count, 0.99);
+        results->p999[run] = bench_percentile(sorted, count, 0.999);
     }
-    team_fini(&team);
+    workers_fini(&workers);
     return code;
 }
 
 static int
-measure_on_topics(struct latency *latency, struct figures *figures, int64_t run)
+measure_on_topics(struct latency *latency, struct results *results, int64_t run)
 {
     struct bench *bench = &latency->bench;
-    const char *given = bench->topic;
+    const char *user_topic = bench->topic;
     int code = bench_topic_open(bench, "ping", &latency->ping);
     bench->topic = NULL; /* the way back has a topic of its own in any case */
     if (code == CTL_OK) {
         code = bench_topic_open(bench, "pong", &latency->pong);
         if (code == CTL_OK)
-            code = measure(latency, figures, run);
+            code = measure(latency, results, run);
         bench_topic_close(bench, &latency->pong);
     }
-    bench->topic = given;
+    bench->topic = user_topic;
     bench_topic_close(bench, &latency->ping);
     return code;
 }
 
 static void
-print(struct bench *bench, struct figures *figures)
+print_results(struct bench *bench, struct results *results)
 {
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
@@ -168,19 +169,19 @@ print(struct bench *bench, struct figures *figures)
     out_text(out, "bench", "latency");
     out_integer(out, "size", bench->size);
     out_integer(out, "batch", bench->batch);
-    if (!bench->floor_only) {
-        out_integer(out, "p50_ns", (int64_t)bench_median(figures->p50, runs));
-        out_integer(out, "p99_ns", (int64_t)bench_median(figures->p99, runs));
-        out_integer(out, "p999_ns", (int64_t)bench_median(figures->p999, runs));
+    if (!bench->baseline_only) {
+        out_integer(out, "p50_ns", (int64_t)bench_median(results->p50, runs));
+        out_integer(out, "p99_ns", (int64_t)bench_median(results->p99, runs));
+        out_integer(out, "p999_ns", (int64_t)bench_median(results->p999, runs));
     }
-    out_integer(out, "floor_p50_ns", (int64_t)bench_median(figures->floor, runs));
+    out_integer(out, "floor_p50_ns", (int64_t)bench_median(results->baseline, runs));
     out_end(out);
 }
 
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct figures figures;
+    static struct results results;
     struct latency latency = {
         .bench = {.ctl = ctl, .size = 32, .batch = 1, .count = 200000, .runs = 5}};
     struct bench *bench = &latency.bench;
@@ -188,12 +189,12 @@ run(struct ctl *ctl, struct opts *opts)
     if (code < 0)
         return opts->exit_code;
     for (int64_t i = 0; i < bench->runs && code == CTL_OK; i++) {
-        code = bench_floor_line(bench, &figures.floor[i]);
-        if (code == CTL_OK && !bench->floor_only)
-            code = measure_on_topics(&latency, &figures, i);
+        code = bench_baseline_cache_line(bench, &results.baseline[i]);
+        if (code == CTL_OK && !bench->baseline_only)
+            code = measure_on_topics(&latency, &results, i);
     }
     if (code == CTL_OK)
-        print(bench, &figures);
+        print_results(bench, &results);
     bench_fini(bench);
     return code;
 }

@@ -7,7 +7,7 @@
 #include <string.h>
 
 enum {
-    RECORDS_AT_ONCE = 1000,
+    POLL_RECORDS_MAX = 1000,
     WAIT_MS = 20,              /* a poll of readers without a CPU of their own */
     HEADER_BYTES = 61,         /* of a batch */
     RECORD_OVERHEAD_BYTES = 24 /* more than a record's lengths and deltas take */
@@ -21,7 +21,7 @@ struct throughput {
     struct bench_topic topic;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'s', "size", "BYTES", "of a value; default: 100", OPT_NOTHING},
     {'b', "batch", "N", "records of a batch; default: 1000, or what fits into 1 MiB", OPT_NOTHING},
     {'n', "count", "N", "records of a run; default: 256 MiB, at most 10000000", OPT_NOTHING},
@@ -34,7 +34,7 @@ static const struct opt_row options[] = {
         OPT_NOTHING},
     {'T', "topic", "TOPIC", "use this topic instead of a new one", OPT_TOPIC},
     {'c', "config", "NAME=VALUE", "a setting of the new topic", OPT_TOPIC_SETTING},
-    {BENCH_FLOOR_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
+    {BENCH_BASELINE_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
     {0},
 };
 
@@ -60,63 +60,64 @@ make_messages(const struct bench *bench, char **block)
 }
 
 static int
-send_batch(struct member *member, struct bench_client *client, const struct bus_message *messages,
-    int64_t count)
+send_batch(struct bench_worker *worker, struct bench_client *client,
+    const struct bus_message *messages, int64_t count)
 {
     for (int64_t sent = 0; sent < count;) {
         int rc = bus_send_many(client->topic, messages + sent, (int)(count - sent));
         if (rc < 0)
-            return member_fail(member, "send");
+            return worker_fail(worker, "send");
         sent += rc;
     }
-    member->report->records += count;
+    worker->report->records += count;
     return 0;
 }
 
 static int
-send_all(struct member *member, struct bench_client *client, const struct bus_message *messages)
+send_all(
+    struct bench_worker *worker, struct bench_client *client, const struct bus_message *messages)
 {
-    const struct bench *bench = member->context;
-    int64_t share = bench->count / bench->producers;
-    int64_t stop_ns = member->report->start_ns + bench->seconds * 1000000000;
+    const struct bench *bench = worker->context;
+    int64_t records_per_producer = bench->count / bench->producers;
+    int64_t stop_ns = worker->report->start_ns + bench->seconds * 1000000000;
     int rc = 0;
-    while (rc == 0 && !member_alone(member)) {
-        int64_t left = bench->count ? share - member->report->records : bench->batch;
+    while (rc == 0 && !worker_should_stop(worker)) {
+        int64_t left = bench->count ? records_per_producer - worker->report->records : bench->batch;
         if (left <= 0 || (!bench->count && clock_mono_ns() >= stop_ns))
             break;
-        bool first = member->report->records == 0;
-        rc = send_batch(member, client, messages, left < bench->batch ? left : bench->batch);
+        bool first = worker->report->records == 0;
+        rc = send_batch(worker, client, messages, left < bench->batch ? left : bench->batch);
         /* Threads that the first batch started are not to share our CPU. */
         if (first)
-            member_pin(member);
+            worker_pin(worker);
     }
     if (rc == 0 && bus_flush(client->producer, -1) < 0)
-        rc = member_fail(member, "flush");
+        rc = worker_fail(worker, "flush");
     return rc;
 }
 
 static int
-produce(struct member *member)
+produce(struct bench_worker *worker)
 {
-    const struct throughput *throughput = member->context;
+    const struct throughput *throughput = worker->context;
     const struct bench *bench = &throughput->bench;
-    struct bench_producing producing = {.topic = throughput->topic.name,
+    struct bench_producer_options producer_options = {.topic = throughput->topic.name,
         .acks = "1",
         .batch_bytes = HEADER_BYTES + bench->batch * (bench->size + RECORD_OVERHEAD_BYTES)};
     struct bench_client client;
     char *block = NULL;
     struct bus_message *messages = make_messages(bench, &block);
-    int rc = messages ? bench_client_open(&client, member, &producing, NULL) : -1;
-    if (rc == 0 && !member_ready(member))
+    int rc = messages ? bench_client_open(&client, worker, &producer_options, NULL) : -1;
+    if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
     if (rc == 0) {
-        member->report->start_ns = clock_mono_ns();
-        rc = send_all(member, &client, messages);
-        member->report->end_ns = clock_mono_ns();
+        worker->report->start_ns = clock_mono_ns();
+        rc = send_all(worker, &client, messages);
+        worker->report->end_ns = clock_mono_ns();
     }
-    atomic_fetch_add(&member->shared->sent, member->report->records);
+    atomic_fetch_add(&worker->shared->sent, worker->report->records);
     /* Release: whoever sees us finished sees what we sent. */
-    atomic_fetch_add_explicit(&member->shared->finished, 1, memory_order_release);
+    atomic_fetch_add_explicit(&worker->shared->finished, 1, memory_order_release);
     if (messages)
         bench_client_close(&client);
     free(messages);
@@ -126,74 +127,74 @@ produce(struct member *member)
 
 /** Whether everything that was sent has been seen. */
 static bool
-is_all(const struct member *member)
+has_read_all(const struct bench_worker *worker)
 {
-    const struct bench *bench = member->context;
+    const struct bench *bench = worker->context;
     /* Acquire: pairs with the release in produce(). */
-    return atomic_load_explicit(&member->shared->finished, memory_order_acquire) ==
+    return atomic_load_explicit(&worker->shared->finished, memory_order_acquire) ==
                (int)bench->producers &&
-           atomic_load(&member->shared->sent) <= member->report->records;
+           atomic_load(&worker->shared->sent) <= worker->report->records;
 }
 
 static int
-read_all(struct member *member, struct bench_client *client)
+read_all(struct bench_worker *worker, struct bench_client *client)
 {
-    static struct bus_record records[RECORDS_AT_ONCE];
-    const struct bench *bench = member->context;
+    static struct bus_record records[POLL_RECORDS_MAX];
+    const struct bench *bench = worker->context;
     bool spin = bench_may_spin(bench, (int)(bench->producers + bench->readers));
     int64_t next = -1;
     uint64_t sum = 0;
-    while (!is_all(member)) {
-        int got = bus_poll(client->consumer, records, RECORDS_AT_ONCE, spin ? 0 : WAIT_MS);
+    while (!has_read_all(worker)) {
+        int got = bus_poll(client->consumer, records, POLL_RECORDS_MAX, spin ? 0 : WAIT_MS);
         if (got < 0)
-            return member_fail(member, "poll");
-        if (got == 0 && member_alone(member))
+            return worker_fail(worker, "poll");
+        if (got == 0 && worker_should_stop(worker))
             return -1;
         if (got > 0 && next < 0)
-            member_pin(member);
+            worker_pin(worker);
         for (int i = 0; i < got; i++) {
             if (next >= 0 && records[i].offset != next) {
                 err_set(BUS_ERR_CORRUPT_MESSAGE, "offset %lld came, %lld was due",
                     (long long)records[i].offset, (long long)next);
-                return member_fail(member, "poll");
+                return worker_fail(worker, "poll");
             }
             next = records[i].offset + 1;
             sum += *(const uint8_t *)records[i].value;
         }
-        member->report->records += got;
+        worker->report->records += got;
         if (got > 0)
-            member->report->end_ns = clock_mono_ns();
+            worker->report->end_ns = clock_mono_ns();
     }
     __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
     return 0;
 }
 
 static int
-work(struct member *member)
+run_worker(struct bench_worker *worker)
 {
-    const struct throughput *throughput = member->context;
+    const struct throughput *throughput = worker->context;
     struct bench_client client;
-    if (member->index < throughput->bench.producers)
-        return produce(member);
-    int rc = bench_client_open(&client, member, NULL, throughput->topic.name);
-    if (rc == 0 && !member_ready(member))
+    if (worker->index < throughput->bench.producers)
+        return produce(worker);
+    int rc = bench_client_open(&client, worker, NULL, throughput->topic.name);
+    if (rc == 0 && !worker_wait_for_start(worker))
         rc = -1;
     if (rc == 0)
-        rc = read_all(member, &client);
+        rc = read_all(worker, &client);
     bench_client_close(&client);
     return rc;
 }
 
-struct figures {
-    double rate[BENCH_RUNS_MAX], floor[BENCH_RUNS_MAX];
+struct results {
+    double rate[BENCH_RUNS_MAX], baseline[BENCH_RUNS_MAX];
 };
 
 static void
-evaluate(const struct bench *bench, const struct team *team, double *rate)
+evaluate(const struct bench *bench, const struct workers *workers, double *rate)
 {
     int64_t start = INT64_MAX, end = 0, records = 0;
-    for (int i = 0; i < team->count; i++) {
-        const struct team_report *report = &team->shared->reports[i];
+    for (int i = 0; i < workers->count; i++) {
+        const struct worker_report *report = &workers->shared->reports[i];
         if ((i >= bench->producers || bench->readers == 0) && report->end_ns > end)
             end = report->end_ns;
         if (i >= bench->producers)
@@ -209,43 +210,46 @@ static int
 measure(struct throughput *throughput, double *rate)
 {
     struct bench *bench = &throughput->bench;
-    struct team team;
+    struct workers workers;
     int count = (int)(bench->producers + bench->readers);
-    struct team_options team_options = {
-        .count = count, .cpus = bench_cpus(bench, count), .work = work, .context = throughput};
-    bench_warm(bench->count ? bench->count * (bench->size + RECORD_OVERHEAD_BYTES) : default_bytes);
+    struct workers_options workers_options = {.count = count,
+        .cpus = bench_cpus(bench, count),
+        .run_worker = run_worker,
+        .context = throughput};
+    bench_prefault(
+        bench->count ? bench->count * (bench->size + RECORD_OVERHEAD_BYTES) : default_bytes);
     int code = bench_topic_open(bench, "throughput", &throughput->topic);
     if (code != CTL_OK)
         return code;
-    code = bench_run(bench, &team, &team_options);
+    code = bench_run(bench, &workers, &workers_options);
     if (code == CTL_OK)
-        evaluate(bench, &team, rate);
-    team_fini(&team);
+        evaluate(bench, &workers, rate);
+    workers_fini(&workers);
     bench_topic_close(bench, &throughput->topic);
     return code;
 }
 
 static void
-print(struct bench *bench, struct figures *figures)
+print_results(struct bench *bench, struct results *results)
 {
     struct out *out = bench->ctl->out;
     size_t runs = (size_t)bench->runs;
-    double rate = bench_median(figures->rate, runs);
+    double rate = bench_median(results->rate, runs);
     out_object(out, NULL);
     out_text(out, "bench", "throughput");
     out_integer(out, "size", bench->size);
     out_integer(out, "batch", bench->batch);
-    if (!bench->floor_only) {
+    if (!bench->baseline_only) {
         out_integer(out, "msgs_per_s", (int64_t)rate);
         out_integer(out, "bytes_per_s", (int64_t)(rate * (double)bench->size));
     }
-    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(figures->floor, runs));
+    out_integer(out, "floor_bytes_per_s", (int64_t)bench_median(results->baseline, runs));
     out_end(out);
 }
 
 /** What was not said on the command line. */
 static void
-settle(struct bench *bench)
+apply_defaults(struct bench *bench)
 {
     if (bench->batch == 0) {
         int64_t fits = ((1 << 20) - HEADER_BYTES) / (bench->size + RECORD_OVERHEAD_BYTES);
@@ -261,21 +265,22 @@ settle(struct bench *bench)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    static struct figures figures;
+    static struct results results;
     struct throughput throughput = {
         .bench = {.ctl = ctl, .size = 100, .producers = 1, .readers = 1, .runs = 5}};
     struct bench *bench = &throughput.bench;
     int code = bench_parse(bench, opts);
     if (code < 0)
         return opts->exit_code;
-    settle(bench);
+    apply_defaults(bench);
     for (int64_t i = 0; i < bench->runs && code == CTL_OK; i++) {
-        code = bench_floor_copy(bench, (size_t)(bench->batch * bench->size), &figures.floor[i]);
-        if (code == CTL_OK && !bench->floor_only)
-            code = measure(&throughput, &figures.rate[i]);
+        code = bench_baseline_memcpy(
+            bench, (size_t)(bench->batch * bench->size), &results.baseline[i]);
+        if (code == CTL_OK && !bench->baseline_only)
+            code = measure(&throughput, &results.rate[i]);
     }
     if (code == CTL_OK)
-        print(bench, &figures);
+        print_results(bench, &results);
     bench_fini(bench);
     return code;
 }

@@ -13,7 +13,7 @@ struct command {
     const char *name;      /* "create" */
     const char *arguments; /* "TOPIC [FILE]..." for the usage line */
     const char *text;      /* one sentence */
-    const struct opt_row *options;
+    const struct opt_def *options;
     const char *const *examples; /* command lines with $0 for the program; NULL ends */
     enum opt_complete first;     /* what the first argument is */
     enum opt_complete others;    /* what the others are */

@@ -12,12 +12,12 @@
 #include <unistd.h>
 
 enum {
-    STARTING_MS = 300, /* a busd that was started just before may take so long to listen */
-    PAUSE_NS = 5 * 1000000,
+    STARTUP_GRACE_MS = 300, /* a busd that was started just before may take so long to listen */
+    RETRY_INTERVAL_NS = 5 * 1000000,
 };
 
 static void
-tell(const struct ctl *ctl, const char *format, va_list args)
+print_message(const struct ctl *ctl, const char *format, va_list args)
 {
     fflush(stdout);
     fprintf(stderr, "%s: ", ctl->program);
@@ -33,7 +33,7 @@ ctl_fail(const struct ctl *ctl, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    tell(ctl, format, args);
+    print_message(ctl, format, args);
     va_end(args);
     fputc('\n', stderr);
     return CTL_FAILED;
@@ -44,7 +44,7 @@ ctl_note(const struct ctl *ctl, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    tell(ctl, format, args);
+    print_message(ctl, format, args);
     va_end(args);
     fputc('\n', stderr);
 }
@@ -54,7 +54,7 @@ ctl_usage(const struct ctl *ctl, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
-    tell(ctl, format, args);
+    print_message(ctl, format, args);
     va_end(args);
     fprintf(stderr, ": see '%s", ctl->program);
     if (ctl->command && ctl->command->group)
@@ -66,54 +66,54 @@ ctl_usage(const struct ctl *ctl, const char *format, ...)
 }
 
 /** What busctl can add to the words of the library, which name the thing and mostly the remedy. */
-static const struct remedy {
+static const struct hint {
     int code;
-    const char *words;
-} remedies[] = {
+    const char *text;
+} hints[] = {
     {BUS_ERR_DAEMON_UNAVAILABLE, " (--socket)"},
     {BUS_ERR_OFFSET_OUT_OF_RANGE, ": begin at one of these, at beginning or at end"},
     {BUS_ERR_PARTITION_OFFLINE, ": the trace of busd tells why"},
     {BUS_ERR_CORRUPT_MESSAGE, ": 'log verify' shows the extent; what is behind it can be read"},
 };
 
-static const struct remedy *
-remedy_of(int code)
+static const struct hint *
+find_hint(int code)
 {
-    for (size_t i = 0; i < sizeof remedies / sizeof remedies[0]; i++)
-        if (remedies[i].code == code)
-            return &remedies[i];
+    for (size_t i = 0; i < sizeof hints / sizeof hints[0]; i++)
+        if (hints[i].code == code)
+            return &hints[i];
     return NULL;
 }
 
 /** Leaves out "topic NAME: " in front of words that name it once more. */
 static const char *
-once(const char *words, const char *thing)
+strip_topic_prefix(const char *text, const char *subject)
 {
     static const char topic[] = "topic ";
     size_t length = sizeof topic - 1;
-    if (strncmp(words, topic, length) != 0 || !*thing)
-        return words;
-    size_t name = strlen(thing);
-    if (strncmp(words + length, thing, name) != 0 || words[length + name] != ':')
-        return words;
-    const char *rest = words + length + name + 2;
-    return strstr(rest, thing) ? rest : words;
+    if (strncmp(text, topic, length) != 0 || !*subject)
+        return text;
+    size_t name = strlen(subject);
+    if (strncmp(text + length, subject, name) != 0 || text[length + name] != ':')
+        return text;
+    const char *remainder = text + length + name + 2;
+    return strstr(remainder, subject) ? remainder : text;
 }
 
 int
-ctl_fail_bus(const struct ctl *ctl, int rc, const char *thing)
+ctl_fail_bus(const struct ctl *ctl, int rc, const char *subject)
 {
     int code = rc < 0 ? -rc : rc;
-    const char *words = bus_error();
-    if (words[0] == '\0')
-        words = bus_err_text(code);
-    if (thing)
-        words = once(words, thing);
-    if (thing && strstr(words, thing))
-        thing = NULL;
-    const struct remedy *remedy = remedy_of(code);
+    const char *text = bus_error();
+    if (text[0] == '\0')
+        text = bus_err_text(code);
+    if (subject)
+        text = strip_topic_prefix(text, subject);
+    if (subject && strstr(text, subject))
+        subject = NULL;
+    const struct hint *hint = find_hint(code);
     return ctl_fail(
-        ctl, "%s%s%s%s", thing ? thing : "", thing ? ": " : "", words, remedy ? remedy->words : "");
+        ctl, "%s%s%s%s", subject ? subject : "", subject ? ": " : "", text, hint ? hint->text : "");
 }
 
 int
@@ -131,27 +131,27 @@ ctl_out(struct ctl *ctl)
 
 /** "busd & busctl …" in a script: who was started a moment ago is given time to listen. */
 static int
-open_patiently(const struct bus_config *config, struct bus **bus)
+open_with_retry(const struct bus_config *config, struct bus **bus)
 {
-    int64_t until_ms = clock_mono_ms() + STARTING_MS;
+    int64_t until_ms = clock_mono_ms() + STARTUP_GRACE_MS;
     int rc;
     while (
         (rc = bus_open(config, bus)) == -BUS_ERR_DAEMON_UNAVAILABLE && clock_mono_ms() < until_ms) {
-        struct timespec pause = {.tv_nsec = PAUSE_NS};
+        struct timespec pause = {.tv_nsec = RETRY_INTERVAL_NS};
         nanosleep(&pause, NULL);
     }
     return rc;
 }
 
 int
-ctl_connect_as(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
+ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
     /* Others see it in the members of groups. */
     int rc = bus_config_set(config, "client.id", ctl->program);
     if (rc == 0 && ctl->socket)
         rc = bus_config_set(config, "socket.path", ctl->socket);
     if (rc == 0)
-        rc = open_patiently(config, bus);
+        rc = open_with_retry(config, bus);
     return rc < 0 ? ctl_fail_bus(ctl, rc, ctl->socket) : CTL_OK;
 }
 
@@ -161,23 +161,23 @@ ctl_connect(const struct ctl *ctl, struct bus **bus)
     struct bus_config *config = bus_config_new();
     if (!config)
         return ctl_no_memory(ctl);
-    int code = ctl_connect_as(ctl, config, bus);
+    int code = ctl_connect_with(ctl, config, bus);
     bus_config_free(&config);
     return code;
 }
 
 bool
-ctl_is_watched(void)
+ctl_is_interactive(void)
 {
     return isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
 }
 
 bool
-ctl_agrees(void)
+ctl_confirm(void)
 {
-    char answer[16] = "";
+    char reply[16] = "";
     fputs("? [y/N] ", stderr);
-    return fgets(answer, sizeof answer, stdin) && (answer[0] == 'y' || answer[0] == 'Y');
+    return fgets(reply, sizeof reply, stdin) && (reply[0] == 'y' || reply[0] == 'Y');
 }
 
 bool
@@ -186,7 +186,7 @@ ctl_confirm_names(const char *prompt, char **names)
     fputs(prompt, stderr);
     for (; *names; names++)
         fprintf(stderr, " %s", *names);
-    return ctl_agrees();
+    return ctl_confirm();
 }
 
 int

@@ -43,7 +43,7 @@ void ctl_note(const struct ctl *ctl, const char *format, ...) __attribute__((for
  * Tells the failure `rc` of a libbus call in bus_error()'s words, with what busctl can add as a
  * remedy. `thing` (may be NULL) is put in front unless the words name it. Returns CTL_FAILED.
  */
-int ctl_fail_bus(const struct ctl *ctl, int rc, const char *thing);
+int ctl_fail_bus(const struct ctl *ctl, int rc, const char *subject);
 
 /** Tells that memory is out. Returns CTL_FAILED. */
 int ctl_no_memory(const struct ctl *ctl);
@@ -55,16 +55,16 @@ int ctl_out(struct ctl *ctl);
 int ctl_connect(const struct ctl *ctl, struct bus **bus);
 
 /** Whether somebody sits at a terminal and can be asked. */
-bool ctl_is_watched(void);
+bool ctl_is_interactive(void);
 
 /** Ends the question that was begun on stderr, and waits for the answer: true for "y" and "yes". */
-bool ctl_agrees(void);
+bool ctl_confirm(void);
 
 /** Prints `prompt` and the NULL-terminated `names` to stderr. Returns true if the user confirms. */
 bool ctl_confirm_names(const char *prompt, char **names);
 
 /** As ctl_connect(), with the settings of `config`, which gets --socket. */
-int ctl_connect_as(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
+int ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus);
 
 /** Sends what is left in stdout's buffer; a reader that went away is no failure. Exit code. */
 int ctl_flush(const struct ctl *ctl);

@@ -5,16 +5,16 @@
 #include <signal.h>
 #include <stddef.h>
 
-static volatile sig_atomic_t came;
-static struct bus_consumer *volatile waiting;
+static volatile sig_atomic_t signal_received;
+static struct bus_consumer *volatile polling_consumer;
 
 static void
 on_signal(int signal_number)
 {
     (void)signal_number;
     int saved = errno;
-    came = 1;
-    struct bus_consumer *consumer = waiting;
+    signal_received = 1;
+    struct bus_consumer *consumer = polling_consumer;
     if (consumer)
         bus_wakeup(consumer);
     errno = saved;
@@ -25,7 +25,7 @@ interrupt_catch(struct bus_consumer *consumer)
 {
     struct sigaction action = {.sa_handler = on_signal};
     action.sa_flags = (int)SA_RESETHAND;
-    waiting = consumer;
+    polling_consumer = consumer;
     sigemptyset(&action.sa_mask);
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
@@ -36,11 +36,11 @@ interrupt_release(void)
 {
     signal(SIGINT, SIG_DFL);
     signal(SIGTERM, SIG_DFL);
-    waiting = NULL;
+    polling_consumer = NULL;
 }
 
 bool
 interrupted(void)
 {
-    return came != 0;
+    return signal_received != 0;
 }

@@ -11,52 +11,52 @@
 
 static const struct {
     const char *word;
-    enum target_kind kind;
-} words[] = {
-    {"beginning", TARGET_BEGINNING},
-    {"end", TARGET_END},
-    {"offset", TARGET_OFFSET},
-    {"time", TARGET_TIME},
-    {"shift", TARGET_SHIFT},
+    enum offset_spec_kind kind;
+} keywords[] = {
+    {"beginning", OFFSET_SPEC_BEGINNING},
+    {"end", OFFSET_SPEC_END},
+    {"offset", OFFSET_SPEC_OFFSET},
+    {"time", OFFSET_SPEC_TIME},
+    {"shift", OFFSET_SPEC_SHIFT},
 };
 
-enum { WORDS = sizeof words / sizeof words[0] };
+enum { KEYWORD_COUNT = sizeof keywords / sizeof keywords[0] };
 
 static int
-find(const char *word, size_t n)
+find_keyword(const char *word, size_t n)
 {
-    for (int i = 0; i < WORDS; i++)
-        if (strlen(words[i].word) == n && memcmp(words[i].word, word, n) == 0)
+    for (int i = 0; i < KEYWORD_COUNT; i++)
+        if (strlen(keywords[i].word) == n && memcmp(keywords[i].word, word, n) == 0)
             return i;
     return -1;
 }
 
 bool
-target_wants_more(const char *word)
+offset_spec_needs_value(const char *word)
 {
-    int i = find(word, strlen(word));
-    return i >= 0 && words[i].kind >= TARGET_OFFSET;
+    int i = find_keyword(word, strlen(word));
+    return i >= 0 && keywords[i].kind >= OFFSET_SPEC_OFFSET;
 }
 
 static int
-no_target(const char *word)
+invalid_spec(const char *word)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
         "'%s' is no place: write beginning, end, offset N, time T or shift ±N", word);
 }
 
 static int
-parse_value(const char *word, const char *text, int64_t now_ms, struct target *target)
+parse_value(const char *word, const char *text, int64_t now_ms, struct offset_spec *spec)
 {
-    if (target->kind == TARGET_TIME) {
-        int rc = time_parse(text + (text[0] == '@'), now_ms, &target->value);
+    if (spec->kind == OFFSET_SPEC_TIME) {
+        int rc = time_parse(text + (text[0] == '@'), now_ms, &spec->value);
         /* Nothing is older than the epoch, and what is below zero are no times for busd. */
-        target->value = target->value < 0 ? 0 : target->value;
+        spec->value = spec->value < 0 ? 0 : spec->value;
         return rc;
     }
-    bool shift = target->kind == TARGET_SHIFT;
+    bool shift = spec->kind == OFFSET_SPEC_SHIFT;
     bool plus = shift && text[0] == '+' && text[1] != '-';
-    if (number_parse(text + plus, shift ? -INT64_MAX : 0, INT64_MAX, &target->value) == 0)
+    if (number_parse(text + plus, shift ? -INT64_MAX : 0, INT64_MAX, &spec->value) == 0)
         return 0;
     return err_set(BUS_ERR_INVALID_FORMAT, "%s %s: a number is wanted, as in %s", word, text,
         shift ? "shift -100" : "offset 100");
@@ -64,72 +64,75 @@ parse_value(const char *word, const char *text, int64_t now_ms, struct target *t
 
 /** The short forms. */
 static int
-parse_short(const char *word, int64_t now_ms, struct target *target)
+parse_short(const char *word, int64_t now_ms, struct offset_spec *spec)
 {
-    *target = (struct target){.kind = word[0] == '@' ? TARGET_TIME : TARGET_OFFSET};
+    *spec = (struct offset_spec){.kind = word[0] == '@' ? OFFSET_SPEC_TIME : OFFSET_SPEC_OFFSET};
     if (word[0] == '@')
-        return parse_value("time", word, now_ms, target);
-    return number_parse(word, 0, INT64_MAX, &target->value) == 0 ? 0 : no_target(word);
+        return parse_value("time", word, now_ms, spec);
+    return number_parse(word, 0, INT64_MAX, &spec->value) == 0 ? 0 : invalid_spec(word);
 }
 
 int
-target_parse(const char *word, const char *more, int64_t now_ms, struct target *target)
+offset_spec_parse(const char *word, const char *next_word, int64_t now_ms, struct offset_spec *spec)
 {
     size_t n = strcspn(word, " ");
-    int i = find(word, n);
+    int i = find_keyword(word, n);
     if (i < 0)
-        return parse_short(word, now_ms, target);
+        return parse_short(word, now_ms, spec);
     if (word[n])
-        more = word + n + strspn(word + n, " ");
-    *target = (struct target){.kind = words[i].kind};
-    bool wants_more = words[i].kind >= TARGET_OFFSET;
-    if (!wants_more)
-        return word[n] ? no_target(word) : 0;
-    if (!more || !*more)
-        return err_set(BUS_ERR_INVALID_FORMAT, "%s: a value must follow, as in %s", words[i].word,
-            words[i].kind == TARGET_OFFSET ? "offset 100"
-            : words[i].kind == TARGET_TIME ? "time -1h"
-                                           : "shift -100");
-    return parse_value(words[i].word, more, now_ms, target);
+        next_word = word + n + strspn(word + n, " ");
+    *spec = (struct offset_spec){.kind = keywords[i].kind};
+    bool needs_value = keywords[i].kind >= OFFSET_SPEC_OFFSET;
+    if (!needs_value)
+        return word[n] ? invalid_spec(word) : 0;
+    if (!next_word || !*next_word)
+        return err_set(BUS_ERR_INVALID_FORMAT, "%s: a value must follow, as in %s",
+            keywords[i].word,
+            keywords[i].kind == OFFSET_SPEC_OFFSET ? "offset 100"
+            : keywords[i].kind == OFFSET_SPEC_TIME ? "time -1h"
+                                                   : "shift -100");
+    return parse_value(keywords[i].word, next_word, now_ms, spec);
 }
 
 /** The nearest offset that the log has, or its end. */
-static enum target_found
-clamp(const struct target_place *place, int64_t wanted, int64_t *offset)
+static enum offset_spec_status
+clamp(const struct partition_offsets *offsets, int64_t requested, int64_t *offset)
 {
-    *offset = wanted;
-    if (wanted < place->log_start) {
-        *offset = place->log_start;
-        return TARGET_BELOW;
+    *offset = requested;
+    if (requested < offsets->log_start) {
+        *offset = offsets->log_start;
+        return OFFSET_SPEC_BEFORE_START;
     }
-    if (wanted > place->log_end) {
-        *offset = place->log_end;
-        return TARGET_ABOVE;
+    if (requested > offsets->log_end) {
+        *offset = offsets->log_end;
+        return OFFSET_SPEC_PAST_END;
     }
-    return TARGET_FOUND;
+    return OFFSET_SPEC_FOUND;
 }
 
-enum target_found
-target_resolve(const struct target *target, const struct target_place *place, int64_t *offset)
+enum offset_spec_status
+offset_spec_resolve(
+    const struct offset_spec *spec, const struct partition_offsets *offsets, int64_t *offset)
 {
-    int64_t wanted;
-    switch (target->kind) {
-    case TARGET_BEGINNING:
-        return clamp(place, place->log_start, offset);
-    case TARGET_END:
-        return clamp(place, place->log_end, offset);
-    case TARGET_OFFSET:
-        return clamp(place, target->value, offset);
-    case TARGET_TIME:
-        *offset = place->log_end;
-        return place->at_time < 0 ? TARGET_YOUNGER : clamp(place, place->at_time, offset);
-    case TARGET_SHIFT:
+    int64_t requested;
+    switch (spec->kind) {
+    case OFFSET_SPEC_BEGINNING:
+        return clamp(offsets, offsets->log_start, offset);
+    case OFFSET_SPEC_END:
+        return clamp(offsets, offsets->log_end, offset);
+    case OFFSET_SPEC_OFFSET:
+        return clamp(offsets, spec->value, offset);
+    case OFFSET_SPEC_TIME:
+        *offset = offsets->log_end;
+        return offsets->at_time < 0 ? OFFSET_SPEC_NO_RECORD
+                                    : clamp(offsets, offsets->at_time, offset);
+    case OFFSET_SPEC_SHIFT:
         break;
     }
     *offset = -1;
-    if (place->committed < 0)
-        return TARGET_NOTHING;
-    if (__builtin_add_overflow(place->committed, target->value, &wanted))
-        wanted = INT64_MAX;
-    return clamp(place, wanted, offset);
+    if (offsets->committed < 0)
+        return OFFSET_SPEC_NO_COMMIT;
+    if (__builtin_add_overflow(offsets->committed, spec->value, &requested))
+        requested = INT64_MAX;
+    return clamp(offsets, requested, offset);
 }

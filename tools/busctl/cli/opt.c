@@ -11,9 +11,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { OPTION_LETTERS = 63 }; /* of a name that may be meant for one of ours */
+enum { OPTION_NAME_MAX = 63 }; /* of a name that may be meant for one of ours */
 
-const struct opt_row opt_global[] = {
+const struct opt_def opt_global[] = {
     {OPT_SOCKET, "socket", "PATH", "the socket of busd", OPT_FILE},
     {OPT_JSON, "json", NULL, "print data as JSON, one object a line", OPT_NOTHING},
     {OPT_HELP, "help", NULL, "show this help", OPT_NOTHING},
@@ -22,23 +22,23 @@ const struct opt_row opt_global[] = {
 };
 
 static void
-add_rows(struct opts *opts, const struct opt_row *rows, size_t *longs, size_t *shorts)
+add_options(struct opts *opts, const struct opt_def *defs, size_t *longs, size_t *shorts)
 {
-    for (; rows && rows->key; rows++) {
-        MUST(*longs < OPT_ROWS_MAX);
-        opts->longs[(*longs)++] = (struct option){.name = rows->name,
-            .has_arg = rows->value ? required_argument : no_argument,
-            .val = rows->key};
-        if (rows->key >= OPT_LONG)
+    for (; defs && defs->key; defs++) {
+        MUST(*longs < OPT_DEFS_MAX);
+        opts->longs[(*longs)++] = (struct option){.name = defs->name,
+            .has_arg = defs->value ? required_argument : no_argument,
+            .val = defs->key};
+        if (defs->key >= OPT_LONG)
             continue;
-        opts->shorts[(*shorts)++] = (char)rows->key;
-        if (rows->value)
+        opts->shorts[(*shorts)++] = (char)defs->key;
+        if (defs->value)
             opts->shorts[(*shorts)++] = ':';
     }
 }
 
 void
-opts_init(struct opts *opts, struct ctl *ctl, const struct opt_row *rows, int argc, char **argv,
+opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int argc, char **argv,
     bool stop_at_argument)
 {
     memset(opts, 0, sizeof *opts);
@@ -50,14 +50,14 @@ opts_init(struct opts *opts, struct ctl *ctl, const struct opt_row *rows, int ar
     if (stop_at_argument)
         opts->shorts[shorts++] = '+';
     opts->shorts[shorts++] = ':';
-    add_rows(opts, rows, &longs, &shorts);
-    add_rows(opts, opt_global, &longs, &shorts);
+    add_options(opts, defs, &longs, &shorts);
+    add_options(opts, opt_global, &longs, &shorts);
     opterr = 0;
     optind = 0; /* glibc starts anew */
 }
 
 static int
-leave(struct opts *opts, int exit_code)
+request_exit(struct opts *opts, int exit_code)
 {
     opts->exit_code = exit_code;
     return OPTS_EXIT;
@@ -65,12 +65,12 @@ leave(struct opts *opts, int exit_code)
 
 /** What is wrong with a word that is, or begins as, a long option. */
 static int
-complain_long(struct opts *opts, const char *word)
+report_long_option(struct opts *opts, const char *word)
 {
     size_t length = strcspn(word + 2, "="), found = 0;
     struct suggest suggest;
-    char name[OPTION_LETTERS + 1];
-    if (length > OPTION_LETTERS)
+    char name[OPTION_NAME_MAX + 1];
+    if (length > OPTION_NAME_MAX)
         return ctl_usage(opts->ctl, "no option %s", word);
     memcpy(name, word + 2, length);
     name[length] = '\0';
@@ -92,7 +92,7 @@ complain_long(struct opts *opts, const char *word)
 
 /** Whether getopt complains of a long option: what has no name of ours leaves 0 in optopt. */
 static bool
-is_of_long(const struct opts *opts, const char *word)
+is_long_option_error(const struct opts *opts, const char *word)
 {
     if (strncmp(word, "--", 2) != 0)
         return false;
@@ -107,17 +107,17 @@ is_of_long(const struct opts *opts, const char *word)
 
 /** Tells what getopt did not like in a word, as the user wrote it. */
 static int
-complain(struct opts *opts, int why)
+report_error(struct opts *opts, int error)
 {
     const char *word = opts->argv[optind - 1];
-    bool is_long = is_of_long(opts, word);
+    bool is_long = is_long_option_error(opts, word);
     char letter[3] = {'-', (char)optopt, '\0'};
-    if (why == ':')
-        return leave(
+    if (error == ':')
+        return request_exit(
             opts, ctl_usage(opts->ctl, "option %s needs a value", is_long ? word : letter));
     if (is_long)
-        return leave(opts, complain_long(opts, word));
-    return leave(opts, ctl_usage(opts->ctl, "no option %s", letter));
+        return request_exit(opts, report_long_option(opts, word));
+    return request_exit(opts, ctl_usage(opts->ctl, "no option %s", letter));
 }
 
 static void
@@ -137,7 +137,7 @@ opts_next(struct opts *opts)
             return OPTS_END;
         case OPT_SOCKET:
             if (!*optarg)
-                return leave(opts, ctl_usage(opts->ctl, "--socket is empty: give a path"));
+                return request_exit(opts, ctl_usage(opts->ctl, "--socket is empty: give a path"));
             opts->ctl->socket = optarg;
             continue;
         case OPT_JSON:
@@ -145,13 +145,13 @@ opts_next(struct opts *opts)
             continue;
         case OPT_HELP:
             opts->ctl->help(opts->ctl);
-            return leave(opts, CTL_OK);
+            return request_exit(opts, CTL_OK);
         case OPT_VERSION:
             show_version(opts->ctl);
-            return leave(opts, CTL_OK);
+            return request_exit(opts, CTL_OK);
         case '?':
         case ':':
-            return complain(opts, key);
+            return report_error(opts, key);
         default:
             return key;
         }
@@ -159,7 +159,7 @@ opts_next(struct opts *opts)
 }
 
 const char *
-opts_more(struct opts *opts)
+opts_next_word(struct opts *opts)
 {
     return optind < opts->argc ? opts->argv[optind++] : NULL;
 }
@@ -201,9 +201,9 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
         return ctl_usage(opts->ctl, "'%s' has not the form name=value", argument);
     if (value)
         *value++ = '\0';
-    if (!ARRAY_RESERVE(list->rows, list->capacity, list->count + 1))
+    if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
         return ctl_no_memory(opts->ctl);
-    list->rows[list->count++] = (struct bus_setting){.name = argument, .value = value};
+    list->items[list->count++] = (struct bus_setting){.name = argument, .value = value};
     return CTL_OK;
 }
 
@@ -211,11 +211,11 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
 static int
 unknown_setting(const struct opts *opts, const char *name)
 {
-    struct bus_config_row row;
+    struct bus_config_info def;
     struct suggest suggest;
     suggest_init(&suggest, name);
-    for (size_t i = 0; bus_config_row(i, &row) == 0; i++)
-        suggest_try(&suggest, row.name);
+    for (size_t i = 0; bus_config_info(i, &def) == 0; i++)
+        suggest_try(&suggest, def.name);
     if (suggest.best)
         ctl_fail(opts->ctl, "no setting '%s': did you mean '%s'?", name, suggest.best);
     else
@@ -227,11 +227,11 @@ unknown_setting(const struct opts *opts, const char *name)
 int
 opts_config(const struct opts *opts, struct bus_config *config, const char *name, const char *value)
 {
-    struct bus_config_row row;
+    struct bus_config_info def;
     if (bus_config_set(config, name, value) == 0)
         return CTL_OK;
-    for (size_t i = 0; bus_config_row(i, &row) == 0; i++)
-        if (strcmp(row.name, name) == 0)
+    for (size_t i = 0; bus_config_info(i, &def) == 0; i++)
+        if (strcmp(def.name, name) == 0)
             return ctl_usage(opts->ctl, "%s", bus_error());
     return unknown_setting(opts, name);
 }
@@ -251,6 +251,6 @@ opts_config_pair(const struct opts *opts, struct bus_config *config)
 void
 opts_settings_fini(struct opt_settings *list)
 {
-    free(list->rows);
+    free(list->items);
     *list = (struct opt_settings){0};
 }

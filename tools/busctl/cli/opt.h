@@ -9,7 +9,7 @@
 #include <getopt.h>
 
 enum {
-    OPT_ROWS_MAX = 32, /* of a command with the global ones */
+    OPT_DEFS_MAX = 32, /* of a command with the global ones */
     OPT_LONG = 256,    /* first key of options that have no letter */
 };
 
@@ -24,7 +24,7 @@ enum opt_complete {
     OPT_ANY_SETTING,    /* name */
 };
 
-struct opt_row {
+struct opt_def {
     int key;           /* the letter, or OPT_LONG and up; 0 ends the table */
     const char *name;  /* the long name */
     const char *value; /* "N", or "none|zstd" for words; NULL: takes no value */
@@ -33,7 +33,7 @@ struct opt_row {
 };
 
 /** The options that every command takes; ends with key 0. */
-extern const struct opt_row opt_global[];
+extern const struct opt_def opt_global[];
 
 /** Keys of the global options. */
 enum {
@@ -55,15 +55,15 @@ struct opts {
     char **argv; /* permuted by getopt */
     const char *value;
     int exit_code;
-    struct option longs[OPT_ROWS_MAX + 1];
-    char shorts[2 * OPT_ROWS_MAX + 3];
+    struct option longs[OPT_DEFS_MAX + 1];
+    char shorts[2 * OPT_DEFS_MAX + 3];
 };
 
 /**
  * Prepares the options of `rows` (may be NULL) and the global ones over argv, whose first word is
  * skipped. With `stop_at_argument` parsing ends at the first word that is no option.
  */
-void opts_init(struct opts *opts, struct ctl *ctl, const struct opt_row *rows, int argc,
+void opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int argc,
     char **argv, bool stop_at_argument);
 
 /**
@@ -74,7 +74,7 @@ int opts_next(struct opts *opts);
 
 /** The next word of the command line, for an option whose value has two words; NULL: none is left.
  */
-const char *opts_more(struct opts *opts);
+const char *opts_next_word(struct opts *opts);
 
 /** The arguments behind the options; NULL ends. */
 char **opts_arguments(struct opts *opts);
@@ -94,7 +94,7 @@ int opts_number(
 
 /** A table of name=value arguments. */
 struct opt_settings {
-    struct bus_setting *rows; /* owned; the strings are borrowed from argv */
+    struct bus_setting *items; /* owned; the strings are borrowed from argv */
     size_t count, capacity;
 };
 

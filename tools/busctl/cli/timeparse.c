@@ -24,7 +24,7 @@ static const struct unit {
 
 /** Reads `min` to `max` digits; false when there are fewer. */
 static bool
-digits(const char **at, int min, int max, int64_t *value)
+parse_digits(const char **at, int min, int max, int64_t *value)
 {
     int count = 0;
     for (*value = 0; isdigit((unsigned char)**at) && count < max; (*at)++, count++)
@@ -34,7 +34,7 @@ digits(const char **at, int min, int max, int64_t *value)
 
 /** Reads ".25" as 250 milliseconds; digits beyond the third are dropped. */
 static bool
-fraction(const char **at, int64_t *ms)
+parse_fraction(const char **at, int64_t *ms)
 {
     *ms = 0;
     if (**at != '.' && **at != ',')
@@ -66,12 +66,12 @@ unit(const char **at, int64_t *ms)
 
 /** "1h30m" */
 static bool
-span(const char *at, int64_t *ms)
+parse_duration(const char *at, int64_t *ms)
 {
     *ms = 0;
     do {
         int64_t count, each, part;
-        if (!digits(&at, 1, DIGITS_MAX, &count) || !unit(&at, &each) ||
+        if (!parse_digits(&at, 1, DIGITS_MAX, &count) || !unit(&at, &each) ||
             __builtin_mul_overflow(count, each, &part) || __builtin_add_overflow(*ms, part, ms))
             return false;
     } while (*at);
@@ -80,15 +80,15 @@ span(const char *at, int64_t *ms)
 
 /** "14:00", "14:00:05.250" */
 static bool
-clock_time(const char **at, struct tm *tm, int64_t *ms)
+parse_clock_time(const char **at, struct tm *tm, int64_t *ms)
 {
     int64_t hour, minute, second = 0;
-    if (!digits(at, 1, 2, &hour) || *(*at)++ != ':' || !digits(at, 2, 2, &minute))
+    if (!parse_digits(at, 1, 2, &hour) || *(*at)++ != ':' || !parse_digits(at, 2, 2, &minute))
         return false;
     *ms = 0;
     if (**at == ':') {
         (*at)++;
-        if (!digits(at, 2, 2, &second) || !fraction(at, ms))
+        if (!parse_digits(at, 2, 2, &second) || !parse_fraction(at, ms))
             return false;
     }
     tm->tm_hour = (int)hour;
@@ -99,12 +99,12 @@ clock_time(const char **at, struct tm *tm, int64_t *ms)
 
 /** "2026-08-01" */
 static bool
-date(const char **at, struct tm *tm)
+parse_date(const char **at, struct tm *tm)
 {
     static const int days[] = {31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31};
     int64_t year, month, day;
-    if (!digits(at, 4, 4, &year) || *(*at)++ != '-' || !digits(at, 2, 2, &month) ||
-        *(*at)++ != '-' || !digits(at, 2, 2, &day))
+    if (!parse_digits(at, 4, 4, &year) || *(*at)++ != '-' || !parse_digits(at, 2, 2, &month) ||
+        *(*at)++ != '-' || !parse_digits(at, 2, 2, &day))
         return false;
     if (year > YEAR_MAX || month < 1 || month > 12 || day < 1)
         return false;
@@ -117,7 +117,7 @@ date(const char **at, struct tm *tm)
 
 /** "Z", "+02:00", "-0530": seconds east of Greenwich. */
 static bool
-zone(const char **at, int64_t *east)
+parse_zone(const char **at, int64_t *east)
 {
     *east = 0;
     if (**at == 'Z' || **at == 'z') {
@@ -127,32 +127,32 @@ zone(const char **at, int64_t *east)
     bool west = **at == '-';
     int64_t hours, minutes;
     (*at)++;
-    if (!digits(at, 2, 2, &hours))
+    if (!parse_digits(at, 2, 2, &hours))
         return false;
     *at += **at == ':';
-    if (!digits(at, 2, 2, &minutes))
+    if (!parse_digits(at, 2, 2, &minutes))
         return false;
     *east = (hours * 3600 + minutes * 60) * (west ? -1 : 1);
     return hours < 24 && minutes < 60;
 }
 
 static bool
-date_time(const char *at, int64_t *time_ms)
+parse_date_time(const char *at, int64_t *time_ms)
 {
     struct tm tm = {.tm_isdst = -1};
     int64_t ms = 0, east;
-    if (!date(&at, &tm))
+    if (!parse_date(&at, &tm))
         return false;
     if (*at == 'T' || *at == 't' || *at == ' ') {
         at++;
-        if (!clock_time(&at, &tm, &ms))
+        if (!parse_clock_time(&at, &tm, &ms))
             return false;
     }
     if (*at == '\0') {
         *time_ms = (int64_t)mktime(&tm) * 1000 + ms;
         return true;
     }
-    if (!strchr("Zz+-", *at) || !zone(&at, &east) || *at != '\0')
+    if (!strchr("Zz+-", *at) || !parse_zone(&at, &east) || *at != '\0')
         return false;
     *time_ms = ((int64_t)timegm(&tm) - east) * 1000 + ms;
     return true;
@@ -160,12 +160,12 @@ date_time(const char *at, int64_t *time_ms)
 
 /** Today's time of that clock, or yesterday's when it is still to come. */
 static bool
-latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
+parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
 {
     time_t now = (time_t)(now_ms / 1000);
     struct tm tm;
     int64_t ms;
-    if (!localtime_r(&now, &tm) || !clock_time(&at, &tm, &ms) || *at != '\0')
+    if (!localtime_r(&now, &tm) || !parse_clock_time(&at, &tm, &ms) || *at != '\0')
         return false;
     struct tm first = tm, day_before = tm;
     int hour = tm.tm_hour;
@@ -183,22 +183,22 @@ latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
 }
 
 static bool
-epoch(const char *at, int64_t *time_ms)
+parse_epoch(const char *at, int64_t *time_ms)
 {
     int64_t value, ms;
-    if (!digits(&at, 1, DIGITS_MAX, &value))
+    if (!parse_digits(&at, 1, DIGITS_MAX, &value))
         return false;
     if (value >= EPOCH_MS_MIN) {
         *time_ms = value;
         return *at == '\0';
     }
-    bool good = fraction(&at, &ms) && *at == '\0';
+    bool good = parse_fraction(&at, &ms) && *at == '\0';
     *time_ms = value * 1000 + ms;
     return good;
 }
 
 static bool
-any_form(const char *text, int64_t now_ms, int64_t *time_ms)
+parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
 {
     int64_t before;
     if (strcmp(text, "now") == 0) {
@@ -206,19 +206,19 @@ any_form(const char *text, int64_t now_ms, int64_t *time_ms)
         return true;
     }
     if (text[0] == '-') {
-        bool good = span(text + 1, &before);
+        bool good = parse_duration(text + 1, &before);
         *time_ms = now_ms - before;
         return good;
     }
-    return epoch(text, time_ms) || latest_clock_time(text, now_ms, time_ms) ||
-           date_time(text, time_ms);
+    return parse_epoch(text, time_ms) || parse_latest_clock_time(text, now_ms, time_ms) ||
+           parse_date_time(text, time_ms);
 }
 
 int
 time_parse(const char *text, int64_t now_ms, int64_t *time_ms)
 {
     int64_t found;
-    if (!any_form(text, now_ms, &found))
+    if (!parse_any_form(text, now_ms, &found))
         return err_set(BUS_ERR_INVALID_FORMAT,
             "'%s' is no time: write -1h30m, now, 14:00, 2026-08-01T14:00:00Z or seconds since 1970",
             text);
@@ -227,7 +227,7 @@ time_parse(const char *text, int64_t now_ms, int64_t *time_ms)
 }
 
 int
-start_parse(const char *text, int64_t now_ms, struct start *start)
+start_parse(const char *text, int64_t now_ms, struct start_spec *start)
 {
     int64_t number = 0;
     if (text[0] == '@') {
@@ -235,22 +235,22 @@ start_parse(const char *text, int64_t now_ms, struct start *start)
         return time_parse(text + 1, now_ms, &start->value);
     }
     if (strcmp(text, "beginning") == 0)
-        *start = (struct start){.kind = START_BEGINNING};
+        *start = (struct start_spec){.kind = START_BEGINNING};
     else if (strcmp(text, "end") == 0)
-        *start = (struct start){.kind = START_END};
+        *start = (struct start_spec){.kind = START_END};
     else if (number_parse(text, -INT64_MAX, INT64_MAX, &number) < 0)
         return err_set(BUS_ERR_INVALID_FORMAT,
             "'%s' is no start: write beginning, end, N, -N, @TIME or @-1h", text);
     else if (text[0] == '-')
-        *start = (struct start){.kind = START_TAIL, .value = -number};
+        *start = (struct start_spec){.kind = START_TAIL, .value = -number};
     else
-        *start = (struct start){.kind = START_OFFSET, .value = number};
+        *start = (struct start_spec){.kind = START_OFFSET, .value = number};
     return 0;
 }
 
 /** Where TO begins in FROM:TO, or NULL. The ':' in times of day are those without '@' behind. */
 static const char *
-end_of(const char *text)
+find_range_end(const char *text)
 {
     const char *colon = text[0] == '@' ? strstr(text, ":@") : strchr(text, ':');
     size_t n = strlen(text);
@@ -261,7 +261,7 @@ end_of(const char *text)
 
 /** Whether `to` is before `from` in every partition, whatever is in it. */
 static bool
-is_reversed(const struct start *from, const struct start *to)
+is_reversed(const struct start_spec *from, const struct start_spec *to)
 {
     if (from->kind == START_END || to->kind == START_BEGINNING)
         return from->kind != to->kind;
@@ -272,11 +272,11 @@ is_reversed(const struct start *from, const struct start *to)
 
 /** Reads a start that is a time of day, "@14:00" or "14:00", as milliseconds since midnight. */
 static bool
-time_of_day(const char *text, int64_t *ms)
+parse_time_of_day(const char *text, int64_t *ms)
 {
     struct tm tm = {0};
     const char *at = text + (text[0] == '@');
-    if (!clock_time(&at, &tm, ms) || *at != '\0')
+    if (!parse_clock_time(&at, &tm, ms) || *at != '\0')
         return false;
     *ms += ((tm.tm_hour * 60 + tm.tm_min) * INT64_C(60) + tm.tm_sec) * 1000;
     return true;
@@ -296,15 +296,15 @@ next_day(int64_t time_ms)
 }
 
 int
-range_settle(struct range *range, const char *from, const char *to)
+range_check_order(struct range_spec *spec, const char *from, const char *to)
 {
     int64_t from_ms, to_ms;
-    if (!range->has_end || !is_reversed(&range->from, &range->to))
+    if (!spec->has_end || !is_reversed(&spec->from, &spec->to))
         return 0;
     /* From 23:00 to 01:00 is over midnight; from 15:00 to 14:00 is rather a mistake. */
-    if (time_of_day(from, &from_ms) && time_of_day(to, &to_ms) &&
+    if (parse_time_of_day(from, &from_ms) && parse_time_of_day(to, &to_ms) &&
         (from_ms < to_ms || from_ms - to_ms > DAY_MS / 2)) {
-        range->to.value = next_day(range->to.value);
+        spec->to.value = next_day(spec->to.value);
         return 0;
     }
     return err_set(BUS_ERR_INVALID_FORMAT,
@@ -312,35 +312,35 @@ range_settle(struct range *range, const char *from, const char *to)
 }
 
 static int
-parse_both(char *from, const char *to, int64_t now_ms, struct range *range)
+parse_both(char *from, const char *to, int64_t now_ms, struct range_spec *spec)
 {
-    range->has_end = true;
+    spec->has_end = true;
     from[to - from - 1] = '\0';
-    int rc = start_parse(from, now_ms, &range->from);
+    int rc = start_parse(from, now_ms, &spec->from);
     if (rc == 0)
-        rc = start_parse(to, now_ms, &range->to);
-    return rc < 0 ? rc : range_settle(range, from, to);
+        rc = start_parse(to, now_ms, &spec->to);
+    return rc < 0 ? rc : range_check_order(spec, from, to);
 }
 
 /* @TIME:N cannot be allowed: @14:00:30 would be two things. Who has tried it is told the way. */
 static int
-parse_one(const char *text, int64_t now_ms, struct start *start)
+parse_one(const char *text, int64_t now_ms, struct start_spec *start)
 {
     int rc = start_parse(text, now_ms, start);
-    return strchr(text, ':') ? err_remedy(rc, "a range from a time ends with :@TIME or :end") : rc;
+    return strchr(text, ':') ? err_hint(rc, "a range from a time ends with :@TIME or :end") : rc;
 }
 
 int
-range_parse(const char *text, int64_t now_ms, struct range *range)
+range_parse(const char *text, int64_t now_ms, struct range_spec *spec)
 {
-    const char *to = end_of(text);
-    *range = (struct range){0};
+    const char *to = find_range_end(text);
+    *spec = (struct range_spec){0};
     if (!to)
-        return parse_one(text, now_ms, &range->from);
+        return parse_one(text, now_ms, &spec->from);
     char *copy = strdup(text);
     if (!copy)
         return err_no_memory();
-    int rc = parse_both(copy, copy + (to - text), now_ms, range);
+    int rc = parse_both(copy, copy + (to - text), now_ms, spec);
     free(copy);
     return rc;
 }

@@ -29,18 +29,18 @@ enum start_kind {
 };
 
 /** Where to begin reading. */
-struct start {
+struct start_spec {
     enum start_kind kind;
     int64_t value;
 };
 
 /** Reads beginning, end, N, -N or @TIME. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
-int start_parse(const char *text, int64_t now_ms, struct start *start);
+int start_parse(const char *text, int64_t now_ms, struct start_spec *start);
 
 /** What to read: from a place on, or from one up to another. */
-struct range {
-    struct start from;
-    struct start to; /* the first that is not read; valid with `has_end` */
+struct range_spec {
+    struct start_spec from;
+    struct start_spec to; /* the first that is not read; valid with `has_end` */
     bool has_end;
 };
 
@@ -49,7 +49,7 @@ struct range {
  * written as ":@TIME". Returns 0, or -BUS_ERR_INVALID_FORMAT also for a TO that is before FROM as
  * far as the text alone can tell.
  */
-int range_parse(const char *text, int64_t now_ms, struct range *range);
+int range_parse(const char *text, int64_t now_ms, struct range_spec *spec);
 
 /**
  * Looks at the two together, as range_parse() does; `from` and `to` are their words. From 14:00 to
@@ -57,6 +57,6 @@ int range_parse(const char *text, int64_t now_ms, struct range *range);
  * so is a range over midnight of less than twelve hours.
  * Returns 0, or -BUS_ERR_INVALID_FORMAT when TO is before FROM.
  */
-int range_settle(struct range *range, const char *from, const char *to);
+int range_check_order(struct range_spec *spec, const char *from, const char *to);
 
 #endif

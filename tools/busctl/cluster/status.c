@@ -12,7 +12,7 @@ print(struct out *out, const struct bus_status *status)
 {
     out_object(out, NULL);
     out_text(out, "version", status->version);
-    out_text(out, "data_folder", status->data_folder);
+    out_text(out, "data_folder", status->data_dir);
     out_text(out, "cluster_id", status->cluster_id);
     out_integer(out, "node_id", status->node_id);
     out_integer(out, "uptime_ms", status->uptime_ms);

@@ -13,7 +13,7 @@ static const char *const examples[] = {
 };
 
 static void
-print(struct ctl *ctl, const struct setting *setting, bool *first)
+print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
 {
     if (!*first && !ctl->json)
         fputc('\n', stdout);
@@ -23,7 +23,7 @@ print(struct ctl *ctl, const struct setting *setting, bool *first)
     out_text(ctl->out, "scope", setting->scope);
     out_text(ctl->out, "text", setting->text);
     out_text(ctl->out, "type", setting->type);
-    out_text(ctl->out, "default", setting->standard);
+    out_text(ctl->out, "default", setting->default_value);
     out_text(ctl->out, "range", setting->range);
     out_text(ctl->out, "unit", *setting->unit ? setting->unit : NULL);
     if (strcmp(setting->scope, "topic") == 0)
@@ -48,7 +48,7 @@ explain(struct ctl *ctl, const char *name, bool *first)
             suggest_try(&suggest, setting.name);
         if (name && strcmp(name, setting.name) != 0)
             continue;
-        print(ctl, &setting, first);
+        print_setting(ctl, &setting, first);
         found++;
     }
     if (found > 0)

@@ -4,13 +4,13 @@
 
 #include <string.h>
 
-struct plan {
+struct list_args {
     const char *scope; /* of the table */
     const char *topic; /* the values in force of a topic */
     bool busd;         /* the values in force of busd */
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'t', "topic", "TOPIC", "the values in force of a topic", OPT_TOPIC},
     {'b', "busd", NULL, "the values in force of busd", OPT_NOTHING},
     {'s', "scope", "topic|busd|client|producer|consumer", "only the settings of this kind",
@@ -38,7 +38,7 @@ print_table(struct out *out, const char *scope)
         out_text(out, "name", setting.name);
         out_text(out, "scope", setting.scope);
         out_text(out, "type", setting.type);
-        out_text(out, "default", setting.standard);
+        out_text(out, "default", setting.default_value);
         out_text(out, "range", setting.range);
         out_text(out, "unit", setting.unit);
         out_end(out);
@@ -92,21 +92,21 @@ scope_exists(const char *scope)
 }
 
 static int
-parse(struct opts *opts, struct plan *plan)
+parse(struct opts *opts, struct list_args *args)
 {
     for (int key; (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == 't')
-            plan->topic = opts->value;
+            args->topic = opts->value;
         else if (key == 's')
-            plan->scope = opts->value;
+            args->scope = opts->value;
         else
-            plan->busd = true;
+            args->busd = true;
     }
-    if (plan->scope && !scope_exists(plan->scope))
-        return ctl_usage(opts->ctl, "-s %s: one of %s is wanted", plan->scope, options[2].value);
-    if ((plan->topic != NULL) + plan->busd + (plan->scope != NULL) > 1)
+    if (args->scope && !scope_exists(args->scope))
+        return ctl_usage(opts->ctl, "-s %s: one of %s is wanted", args->scope, options[2].value);
+    if ((args->topic != NULL) + args->busd + (args->scope != NULL) > 1)
         return ctl_usage(opts->ctl, "--topic, --busd and --scope exclude each other");
     return opts_expect(opts, 0, 0, "");
 }
@@ -114,17 +114,17 @@ parse(struct opts *opts, struct plan *plan)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct plan plan = {0};
-    int code = parse(opts, &plan);
+    struct list_args args = {0};
+    int code = parse(opts, &args);
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code != CTL_OK)
         return code;
-    if (plan.topic || plan.busd)
-        return list_values(ctl, plan.topic);
-    print_table(ctl->out, plan.scope);
+    if (args.topic || args.busd)
+        return list_values(ctl, args.topic);
+    print_table(ctl->out, args.scope);
     return CTL_OK;
 }
 

@@ -10,17 +10,17 @@ enum type { BOOL, STRING, INT, LONG, DOUBLE, LIST, ENUM };
 
 static const char *const type_names[] = {"bool", "string", "int", "long", "double", "list", "enum"};
 
-struct row {
+struct setting_def {
     const char *name;
     enum type type;
-    const char *standard;
+    const char *default_value;
     double min, max;
     const char *unit;
     const char *remark;
     const char *text;
 };
 
-static const struct row topic_rows[] = {
+static const struct setting_def topic_defs[] = {
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
     {name, type, standard, (double)(min), (double)(max), unit, broker_name, text},
 #include "config/topic.def"
@@ -28,7 +28,7 @@ static const struct row topic_rows[] = {
 };
 
 /* The settings of busd that are the defaults of topics: the rows of topics under another name. */
-static const struct row default_rows[] = {
+static const struct setting_def topic_default_defs[] = {
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
     {broker_name, type, standard, (double)(min), (double)(max), unit, name, text},
 #include "config/topic.def"
@@ -38,7 +38,7 @@ static const struct row default_rows[] = {
 #define RESTART "takes effect at the next start"
 #define DYNAMIC "takes effect at once"
 
-static const struct row busd_rows[] = {
+static const struct setting_def busd_defs[] = {
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
     {name, type, standard, (double)(min), (double)(max), unit, when, text},
 #include "config/broker.def"
@@ -46,53 +46,53 @@ static const struct row busd_rows[] = {
 };
 
 enum {
-    TOPIC_ROWS = sizeof topic_rows / sizeof topic_rows[0],
-    BUSD_ROWS = sizeof busd_rows / sizeof busd_rows[0],
+    TOPIC_DEF_COUNT = sizeof topic_defs / sizeof topic_defs[0],
+    BUSD_DEF_COUNT = sizeof busd_defs / sizeof busd_defs[0],
 };
 
 static bool
-is_number(const struct row *row)
+is_number(const struct setting_def *def)
 {
-    return row->type == INT || row->type == LONG || row->type == DOUBLE;
+    return def->type == INT || def->type == LONG || def->type == DOUBLE;
 }
 
 /** The unit column of ENUM and of most LIST rows holds the words allowed. */
 static bool
-has_words(const struct row *row)
+has_choices(const struct setting_def *def)
 {
-    return strchr(row->unit, '|') || row->type == ENUM;
+    return strchr(def->unit, '|') || def->type == ENUM;
 }
 
 static void
-put_limit(char *to, size_t room, double limit, bool octal)
+put_limit(char *to, size_t capacity, double limit, bool octal)
 {
     if (limit >= 9.2e18)
-        snprintf(to, room, "%lld", (long long)INT64_MAX);
+        snprintf(to, capacity, "%lld", (long long)INT64_MAX);
     else if (octal)
-        snprintf(to, room, "0%llo", (unsigned long long)limit);
+        snprintf(to, capacity, "0%llo", (unsigned long long)limit);
     else
-        snprintf(to, room, "%.0f", limit);
+        snprintf(to, capacity, "%.0f", limit);
 }
 
 static void
-of_row(const struct row *row, const char *scope, struct setting *setting)
+describe_setting(const struct setting_def *def, const char *scope, struct setting *setting)
 {
-    *setting = (struct setting){.name = row->name,
+    *setting = (struct setting){.name = def->name,
         .scope = scope,
-        .type = type_names[row->type],
-        .standard = row->standard,
-        .unit = has_words(row) ? "" : row->unit,
-        .text = row->text,
-        .remark = row->remark};
-    if (has_words(row)) {
-        snprintf(setting->range, sizeof setting->range, "%s", row->unit);
-    } else if (is_number(row)) {
-        bool octal = strcmp(row->unit, "octal") == 0;
-        put_limit(setting->range, sizeof setting->range, row->min, octal);
+        .type = type_names[def->type],
+        .default_value = def->default_value,
+        .unit = has_choices(def) ? "" : def->unit,
+        .text = def->text,
+        .remark = def->remark};
+    if (has_choices(def)) {
+        snprintf(setting->range, sizeof setting->range, "%s", def->unit);
+    } else if (is_number(def)) {
+        bool octal = strcmp(def->unit, "octal") == 0;
+        put_limit(setting->range, sizeof setting->range, def->min, octal);
         size_t used = strlen(setting->range);
         snprintf(setting->range + used, sizeof setting->range - used, "..");
-        put_limit(setting->range + used + 2, sizeof setting->range - used - 2, row->max, octal);
-    } else if (row->type == BOOL) {
+        put_limit(setting->range + used + 2, sizeof setting->range - used - 2, def->max, octal);
+    } else if (def->type == BOOL) {
         snprintf(setting->range, sizeof setting->range, "true|false");
     }
 }
@@ -100,31 +100,31 @@ of_row(const struct row *row, const char *scope, struct setting *setting)
 bool
 settings_at(size_t index, struct setting *setting)
 {
-    struct bus_config_row row;
-    if (index < TOPIC_ROWS) {
-        of_row(&topic_rows[index], "topic", setting);
+    struct bus_config_info def;
+    if (index < TOPIC_DEF_COUNT) {
+        describe_setting(&topic_defs[index], "topic", setting);
         return true;
     }
-    index -= TOPIC_ROWS;
-    if (index < BUSD_ROWS) {
-        of_row(&busd_rows[index], "busd", setting);
+    index -= TOPIC_DEF_COUNT;
+    if (index < BUSD_DEF_COUNT) {
+        describe_setting(&busd_defs[index], "busd", setting);
         return true;
     }
-    index -= BUSD_ROWS;
-    if (index < TOPIC_ROWS) {
-        of_row(&default_rows[index], "busd", setting);
+    index -= BUSD_DEF_COUNT;
+    if (index < TOPIC_DEF_COUNT) {
+        describe_setting(&topic_default_defs[index], "busd", setting);
         setting->topic_setting = setting->remark;
         setting->remark = DYNAMIC;
         return true;
     }
-    if (bus_config_row(index - TOPIC_ROWS, &row) < 0)
+    if (bus_config_info(index - TOPIC_DEF_COUNT, &def) < 0)
         return false;
-    *setting = (struct setting){.name = row.name,
-        .scope = row.scope,
-        .type = row.type,
-        .standard = row.default_value,
-        .unit = row.unit,
-        .text = row.text};
-    snprintf(setting->range, sizeof setting->range, "%s", row.range);
+    *setting = (struct setting){.name = def.name,
+        .scope = def.scope,
+        .type = def.type,
+        .default_value = def.default_value,
+        .unit = def.unit,
+        .text = def.description};
+    snprintf(setting->range, sizeof setting->range, "%s", def.range);
     return true;
 }

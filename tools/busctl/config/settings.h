@@ -14,7 +14,7 @@ struct setting {
     const char *name;
     const char *scope; /* "topic", "busd", "client", "producer", "consumer" */
     const char *type;  /* "int", "long", "bool", "enum", "list", "double", "string" */
-    const char *standard;
+    const char *default_value;
     char range[SETTING_RANGE_BYTES]; /* "0..3600000" or words between bars, or "" */
     const char *unit;                /* "bytes", "ms", "" */
     const char *text;                /* a sentence */

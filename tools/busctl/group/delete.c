@@ -2,7 +2,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'y', "yes", NULL, "do not ask", OPT_NOTHING},
     {0},
 };
@@ -39,7 +39,7 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "the name of a group");
     if (code != CTL_OK)
         return code;
-    if (!yes && ctl_is_watched() &&
+    if (!yes && ctl_is_interactive() &&
         !ctl_confirm_names("Delete with all that they have committed:", opts_arguments(opts)))
         return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     return delete_all(ctl, opts_arguments(opts));

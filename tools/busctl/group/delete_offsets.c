@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'y', "yes", NULL, "do not ask", OPT_NOTHING},
     {0},
 };
@@ -22,35 +22,35 @@ confirmed(const char *group, const struct bus_commit_change *changes, size_t cou
     fprintf(stderr, "Forget what group %s has committed for", group);
     for (size_t i = 0; i < count; i++)
         fprintf(stderr, " %s-%d", changes[i].topic, changes[i].partition);
-    return ctl_agrees();
+    return ctl_confirm();
 }
 
 /** Those of the places that the group has committed for; how many. */
 static size_t
-choose(const struct bus_commits *commits, const struct places *places,
+select_commits(const struct bus_commits *commits, const struct partition_list *partitions,
     struct bus_commit_change *changes)
 {
-    struct bus_commit_state row;
+    struct bus_commit_state commit;
     size_t count = 0;
-    for (size_t i = 0; bus_commits_get(commits, i, &row) == 0; i++)
-        if (places_have(places, row.topic, row.partition))
+    for (size_t i = 0; bus_commits_get(commits, i, &commit) == 0; i++)
+        if (partition_list_contains(partitions, commit.topic, commit.partition))
             changes[count++] =
-                (struct bus_commit_change){.topic = row.topic, .partition = row.partition};
+                (struct bus_commit_change){.topic = commit.topic, .partition = commit.partition};
     return count;
 }
 
 static int
-delete_chosen(struct ctl *ctl, struct bus *bus, const char *group,
-    const struct bus_commits *commits, const struct places *places, bool ask)
+delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
+    const struct bus_commits *commits, const struct partition_list *partitions, bool confirm)
 {
     struct bus_commit_change *changes = calloc(bus_commits_count(commits) + 1, sizeof *changes);
     if (!changes)
         return ctl_no_memory(ctl);
-    size_t count = choose(commits, places, changes);
+    size_t count = select_commits(commits, partitions, changes);
     int code = CTL_OK;
     if (count == 0)
         code = ctl_fail(ctl, "group %s has committed nothing there: see group describe", group);
-    else if (ask && !confirmed(group, changes, count))
+    else if (confirm && !confirmed(group, changes, count))
         code = ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     if (code == CTL_OK) {
         int rc = bus_commits_delete(bus, group, changes, count);
@@ -61,10 +61,10 @@ delete_chosen(struct ctl *ctl, struct bus *bus, const char *group,
 }
 
 static int
-delete_offsets(struct ctl *ctl, struct bus *bus, char **arguments, bool ask)
+delete_offsets(struct ctl *ctl, struct bus *bus, char **arguments, bool confirm)
 {
     const char *group = arguments[0];
-    struct places places = {0};
+    struct partition_list partitions = {0};
     struct bus_groups *groups = NULL;
     struct bus_commits *commits = NULL;
     int rc = bus_groups_fetch(bus, group, &groups);
@@ -72,12 +72,12 @@ delete_offsets(struct ctl *ctl, struct bus *bus, char **arguments, bool ask)
         rc = bus_commits_fetch(bus, &group, 1, &commits);
     int code = rc < 0 ? ctl_fail_bus(ctl, rc, group) : CTL_OK;
     for (char **topic = arguments + 1; code == CTL_OK && *topic; topic++)
-        code = places_add(ctl, bus, &places, *topic);
+        code = partition_list_add(ctl, bus, &partitions, *topic);
     if (code == CTL_OK)
-        code = delete_chosen(ctl, bus, group, commits, &places, ask);
+        code = delete_selected(ctl, bus, group, commits, &partitions, confirm);
     bus_groups_free(&groups);
     bus_commits_free(&commits);
-    places_fini(&places);
+    partition_list_fini(&partitions);
     return code;
 }
 
@@ -94,7 +94,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    code = delete_offsets(ctl, bus, opts_arguments(opts), !yes && ctl_is_watched());
+    code = delete_offsets(ctl, bus, opts_arguments(opts), !yes && ctl_is_interactive());
     bus_close(&bus);
     return code;
 }

@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <string.h>
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'m', "members", NULL, "also the members, with all that each of them has", OPT_NOTHING},
     {0},
 };
@@ -55,20 +55,20 @@ lag_of(const struct group_view *view, int32_t member)
 
 /** What a member has, as "orders:0,2 users:1". */
 static void
-put_share(struct ctl *ctl, const struct group_view *view, size_t index, struct buf *line)
+put_assignment(struct ctl *ctl, const struct group_view *view, size_t index, struct buf *line)
 {
-    struct bus_place place;
+    struct bus_topic_partition assigned;
     const char *topic = NULL;
     char number[16];
     buf_clear(line);
-    for (size_t i = 0; bus_groups_assigned(view->groups, 0, index, i, &place) == 0; i++) {
-        bool is_next = !topic || strcmp(topic, place.topic) != 0;
+    for (size_t i = 0; bus_groups_assigned(view->groups, 0, index, i, &assigned) == 0; i++) {
+        bool is_next = !topic || strcmp(topic, assigned.topic) != 0;
         if (is_next && topic)
             buf_put(line, " ", 1);
         if (is_next)
-            buf_put(line, place.topic, strlen(place.topic));
-        topic = place.topic;
-        int n = snprintf(number, sizeof number, "%c%d", is_next ? ':' : ',', place.partition);
+            buf_put(line, assigned.topic, strlen(assigned.topic));
+        topic = assigned.topic;
+        int n = snprintf(number, sizeof number, "%c%d", is_next ? ':' : ',', assigned.partition);
         buf_put(line, number, (size_t)n);
     }
     out_bytes(ctl->out, "assignment", topic ? line->data : NULL, line->length);
@@ -89,7 +89,7 @@ put_members(struct ctl *ctl, const struct group_view *view)
         out_text(ctl->out, "host", member.host);
         out_offset(ctl->out, "partitions", member.partitions);
         out_offset(ctl->out, "lag", lag_of(view, (int32_t)i));
-        put_share(ctl, view, i, &line);
+        put_assignment(ctl, view, i, &line);
         out_end(ctl->out);
     }
     out_end(ctl->out);

@@ -37,38 +37,38 @@ add_commits(struct group_view *view)
 }
 
 static int
-by_place(const void *a, const void *b)
+by_partition(const void *a, const void *b)
 {
     const struct group_row *left = a, *right = b;
-    const struct bus_place one = {.topic = left->topic, .partition = left->partition};
-    const struct bus_place other = {.topic = right->topic, .partition = right->partition};
-    return places_compare(&one, &other);
+    const struct bus_topic_partition one = {.topic = left->topic, .partition = left->partition};
+    const struct bus_topic_partition other = {.topic = right->topic, .partition = right->partition};
+    return partition_list_compare(&one, &other);
 }
 
 /** Partitions that a member has and nothing is committed for. */
 static void
 add_assigned(struct group_view *view)
 {
-    struct bus_place place;
+    struct bus_topic_partition assigned;
     size_t committed = view->count;
     struct bus_member_state member;
     for (size_t i = 0; bus_groups_member(view->groups, 0, i, &member) == 0; i++)
-        for (size_t j = 0; bus_groups_assigned(view->groups, 0, i, j, &place) == 0; j++) {
-            const struct group_row row = {.topic = place.topic,
-                .partition = place.partition,
+        for (size_t j = 0; bus_groups_assigned(view->groups, 0, i, j, &assigned) == 0; j++) {
+            const struct group_row row = {.topic = assigned.topic,
+                .partition = assigned.partition,
                 .member = (int32_t)i,
                 .committed = -1,
                 .log_start = -1,
                 .log_end = -1,
                 .lag = -1};
-            if (!bsearch(&row, view->rows, committed, sizeof row, by_place))
+            if (!bsearch(&row, view->rows, committed, sizeof row, by_partition))
                 view->rows[view->count++] = row;
         }
 }
 
 /** The ends of the partitions for which nothing is committed, so that none came with that. */
 static int
-find_ends(struct bus *bus, struct group_view *view, size_t first)
+fetch_log_offsets(struct bus *bus, struct group_view *view, size_t first)
 {
     size_t count = view->count - first;
     if (count == 0)
@@ -92,19 +92,19 @@ find_ends(struct bus *bus, struct group_view *view, size_t first)
 }
 
 static int
-fill(struct ctl *ctl, struct bus *bus, struct group_view *view)
+build_rows(struct ctl *ctl, struct bus *bus, struct group_view *view)
 {
-    size_t room = bus_commits_count(view->commits) + count_assigned(view->groups);
-    view->rows = calloc(room + 1, sizeof *view->rows);
+    size_t capacity = bus_commits_count(view->commits) + count_assigned(view->groups);
+    view->rows = calloc(capacity + 1, sizeof *view->rows);
     if (!view->rows)
         return ctl_no_memory(ctl);
     add_commits(view);
     size_t committed = view->count;
     add_assigned(view);
-    int rc = find_ends(bus, view, committed);
+    int rc = fetch_log_offsets(bus, view, committed);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
-    qsort(view->rows, view->count, sizeof *view->rows, by_place);
+    qsort(view->rows, view->count, sizeof *view->rows, by_partition);
     view->lag = -1;
     for (size_t i = 0; i < view->count; i++)
         group_add_lag(&view->lag, view->rows[i].lag);
@@ -125,7 +125,7 @@ group_view_init(struct ctl *ctl, struct bus *bus, const char *group, struct grou
     int rc = bus_groups_fetch(bus, group, &view->groups);
     if (rc == 0)
         rc = bus_commits_fetch(bus, &group, 1, &view->commits);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, group) : fill(ctl, bus, view);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, group) : build_rows(ctl, bus, view);
 }
 
 void
@@ -169,7 +169,7 @@ has_static(const struct bus_groups *groups)
 }
 
 int
-group_fail_live(struct ctl *ctl, const struct bus_groups *groups, const char *then)
+group_fail_has_members(struct ctl *ctl, const struct bus_groups *groups, const char *action)
 {
     struct bus_group_state state;
     struct buf names;
@@ -187,13 +187,13 @@ group_fail_live(struct ctl *ctl, const struct bus_groups *groups, const char *th
         has_static(groups) ? " (a static one stays for its session.timeout.ms: see group "
                              "remove-member)"
                            : "",
-        then);
+        action);
     free(visible);
     return code;
 }
 
 int
-group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const char *then)
+group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const char *action)
 {
     struct bus_groups *groups = NULL;
     struct bus_group_state state;
@@ -202,9 +202,9 @@ group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const ch
         return ctl_fail_bus(ctl, rc, group);
     if (bus_groups_fetch(bus, group, &groups) == 0 && bus_groups_get(groups, 0, &state) == 0 &&
         state.members > 0)
-        code = group_fail_live(ctl, groups, then);
+        code = group_fail_has_members(ctl, groups, action);
     else
-        code = ctl_fail(ctl, "group %s has members: stop them, then %s", group, then);
+        code = ctl_fail(ctl, "group %s has members: stop them, then %s", group, action);
     bus_groups_free(&groups);
     return code;
 }

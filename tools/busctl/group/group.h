@@ -36,12 +36,12 @@ void group_view_fini(struct group_view *view);
  * Tells that the group has members and names some of them; `then` is what can be done when they
  * are stopped. Returns CTL_FAILED.
  */
-int group_fail_live(struct ctl *ctl, const struct bus_groups *groups, const char *then);
+int group_fail_has_members(struct ctl *ctl, const struct bus_groups *groups, const char *action);
 
 /**
  * Tells why something could not be done with a group, as ctl_fail_bus(); when members are in the
  * way it names them.
  */
-int group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const char *then);
+int group_fail(struct ctl *ctl, struct bus *bus, int rc, const char *group, const char *action);
 
 #endif

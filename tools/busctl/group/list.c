@@ -18,7 +18,7 @@ struct listing {
     struct bus_groups *groups;
     struct bus_commits *commits;
     const char **topics; /* owned; those of a group, each once or more */
-    size_t topic_count, room;
+    size_t topic_count, capacity;
     size_t at; /* the next of the commits */
 };
 
@@ -36,7 +36,7 @@ add_topic(struct listing *listing, const char *topic)
     size_t count = listing->topic_count;
     if (count > 0 && strcmp(listing->topics[count - 1], topic) == 0)
         return true;
-    if (!ARRAY_RESERVE(listing->topics, listing->room, count + 1))
+    if (!ARRAY_RESERVE(listing->topics, listing->capacity, count + 1))
         return false;
     listing->topics[listing->topic_count++] = topic;
     return true;
@@ -47,12 +47,12 @@ static bool
 add_assigned(struct listing *listing, size_t group)
 {
     struct bus_member_state member;
-    struct bus_place place;
+    struct bus_topic_partition assigned;
     bool good = true;
     for (size_t i = 0; good && bus_groups_member(listing->groups, group, i, &member) == 0; i++)
         for (int32_t j = 0; good && j < member.partitions; j++)
-            good = bus_groups_assigned(listing->groups, group, i, (size_t)j, &place) == 0 &&
-                   add_topic(listing, place.topic);
+            good = bus_groups_assigned(listing->groups, group, i, (size_t)j, &assigned) == 0 &&
+                   add_topic(listing, assigned.topic);
     return good;
 }
 
@@ -60,16 +60,16 @@ add_assigned(struct listing *listing, size_t group)
 static bool
 add_committed(struct listing *listing, const char *group, int64_t *lag)
 {
-    struct bus_commit_state row;
+    struct bus_commit_state commit;
     bool good = true;
     *lag = -1;
-    for (; good && bus_commits_get(listing->commits, listing->at, &row) == 0; listing->at++) {
-        if (strcmp(row.group, group) != 0)
+    for (; good && bus_commits_get(listing->commits, listing->at, &commit) == 0; listing->at++) {
+        if (strcmp(commit.group, group) != 0)
             break;
-        if (!*row.topic)
+        if (!*commit.topic)
             continue;
-        group_add_lag(lag, row.lag);
-        good = add_topic(listing, row.topic);
+        group_add_lag(lag, commit.lag);
+        good = add_topic(listing, commit.topic);
     }
     return good;
 }

@@ -14,23 +14,23 @@ enum { OPT_TO = OPT_LONG, OPT_DRY_RUN, OPT_EXECUTE };
 /** A partition to be moved. */
 struct move {
     int64_t offset; /* where to; -1: it stays */
-    enum target_found found;
+    enum offset_spec_status status;
     int32_t error; /* why busd did not do it; 0 it did, or was not asked */
 };
 
 struct reset {
     const char *group; /* borrowed */
-    bool has_target, dry_run, execute;
+    bool has_spec, dry_run, execute;
     int64_t now_ms;
-    struct target target;
+    struct offset_spec spec;
     struct bus *bus;
     struct bus_commits *commits; /* owned */
-    struct places places;
-    struct target_place *known; /* owned; of each of the places */
-    struct move *moves;         /* owned; the same */
+    struct partition_list partitions;
+    struct partition_offsets *offsets; /* owned; of each of the places */
+    struct move *moves;                /* owned; the same */
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {OPT_TO, "to", "beginning|end|offset N|time T|shift ±N",
         "where to: times as in -1h, 14:00 or 2026-08-01T14:00:00Z; shift counts from what is "
         "committed",
@@ -57,7 +57,7 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     struct bus_groups *groups;
     struct bus_group_state state;
     int rc = bus_groups_fetch(reset->bus, reset->group, &groups);
-    if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->target.kind == TARGET_SHIFT)
+    if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->spec.kind == OFFSET_SPEC_SHIFT)
         return ctl_fail(
             ctl, "there is no group %s, so nothing that could be shifted", reset->group);
     /* Old clients make such a group; here it is a variable of the shell that was not set. */
@@ -70,43 +70,44 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, reset->group);
     bus_groups_get(groups, 0, &state);
-    int code = state.members > 0 ? group_fail_live(ctl, groups, "reset the group") : CTL_OK;
+    int code = state.members > 0 ? group_fail_has_members(ctl, groups, "reset the group") : CTL_OK;
     bus_groups_free(&groups);
     return code;
 }
 
 /** The topics named, or all that the group has committed for. */
 static int
-list_places(struct ctl *ctl, struct reset *reset, char **topics)
+select_partitions(struct ctl *ctl, struct reset *reset, char **topics)
 {
-    struct bus_commit_state row;
+    struct bus_commit_state committed;
     int code = CTL_OK;
     for (; code == CTL_OK && *topics; topics++)
-        code = places_add(ctl, reset->bus, &reset->places, *topics);
-    if (reset->places.count > 0 || code != CTL_OK)
+        code = partition_list_add(ctl, reset->bus, &reset->partitions, *topics);
+    if (reset->partitions.count > 0 || code != CTL_OK)
         return code;
     const char *last = NULL;
-    for (size_t i = 0; code == CTL_OK && bus_commits_get(reset->commits, i, &row) == 0; i++) {
-        if (!last || strcmp(last, row.topic) != 0)
-            code = places_add(ctl, reset->bus, &reset->places, row.topic);
-        last = row.topic;
+    for (size_t i = 0; code == CTL_OK && bus_commits_get(reset->commits, i, &committed) == 0; i++) {
+        if (!last || strcmp(last, committed.topic) != 0)
+            code = partition_list_add(ctl, reset->bus, &reset->partitions, committed.topic);
+        last = committed.topic;
     }
-    if (code == CTL_OK && reset->places.count == 0)
+    if (code == CTL_OK && reset->partitions.count == 0)
         return ctl_fail(
             ctl, "group %s has committed nothing: name the topics to reset", reset->group);
     return code;
 }
 
 static void
-take_commits(struct reset *reset)
+copy_commits(struct reset *reset)
 {
-    struct bus_commit_state row;
-    for (size_t i = 0; bus_commits_get(reset->commits, i, &row) == 0; i++) {
-        const struct bus_place wanted = {.topic = row.topic, .partition = row.partition};
-        const struct bus_place *found = bsearch(
-            &wanted, reset->places.rows, reset->places.count, sizeof wanted, places_compare);
+    struct bus_commit_state committed;
+    for (size_t i = 0; bus_commits_get(reset->commits, i, &committed) == 0; i++) {
+        const struct bus_topic_partition key = {
+            .topic = committed.topic, .partition = committed.partition};
+        const struct bus_topic_partition *found = bsearch(&key, reset->partitions.items,
+            reset->partitions.count, sizeof key, partition_list_compare);
         if (found)
-            reset->known[found - reset->places.rows].committed = row.offset;
+            reset->offsets[found - reset->partitions.items].committed = committed.offset;
     }
 }
 
@@ -114,42 +115,42 @@ take_commits(struct reset *reset)
 
 /** Tells what did not come out as it was asked for. */
 static void
-warn(struct ctl *ctl, const struct reset *reset)
+print_warnings(struct ctl *ctl, const struct reset *reset)
 {
-    size_t counts[TARGET_NOTHING + 1] = {0};
-    for (size_t i = 0; i < reset->places.count; i++)
-        counts[reset->moves[i].found]++;
-    if (reset->target.kind == TARGET_TIME && reset->target.value > reset->now_ms) {
+    size_t counts[OFFSET_SPEC_NO_COMMIT + 1] = {0};
+    for (size_t i = 0; i < reset->partitions.count; i++)
+        counts[reset->moves[i].status]++;
+    if (reset->spec.kind == OFFSET_SPEC_TIME && reset->spec.value > reset->now_ms) {
         char time[TEXT_TIME_BYTES];
-        text_time(reset->target.value, time);
+        text_time(reset->spec.value, time);
         ctl_note(ctl, "%s is in the future: what has no record from then goes to the end", time);
     }
-    if (counts[TARGET_BELOW] > 0)
+    if (counts[OFFSET_SPEC_BEFORE_START] > 0)
         ctl_note(ctl, "%zu of %zu partitions: the offset is before the log start, which is taken",
-            counts[TARGET_BELOW], reset->places.count);
-    if (counts[TARGET_ABOVE] > 0)
+            counts[OFFSET_SPEC_BEFORE_START], reset->partitions.count);
+    if (counts[OFFSET_SPEC_PAST_END] > 0)
         ctl_note(ctl, "%zu of %zu partitions: the offset is past the log end, which is taken",
-            counts[TARGET_ABOVE], reset->places.count);
-    if (counts[TARGET_NOTHING] > 0)
+            counts[OFFSET_SPEC_PAST_END], reset->partitions.count);
+    if (counts[OFFSET_SPEC_NO_COMMIT] > 0)
         ctl_note(ctl, "%zu of %zu partitions: nothing is committed that could be shifted",
-            counts[TARGET_NOTHING], reset->places.count);
+            counts[OFFSET_SPEC_NO_COMMIT], reset->partitions.count);
 }
 
 static int
 commit(struct ctl *ctl, struct reset *reset)
 {
     size_t count = 0;
-    struct bus_commit_change *changes = calloc(reset->places.count, sizeof *changes);
+    struct bus_commit_change *changes = calloc(reset->partitions.count, sizeof *changes);
     if (!changes)
         return ctl_no_memory(ctl);
-    for (size_t i = 0; i < reset->places.count; i++)
+    for (size_t i = 0; i < reset->partitions.count; i++)
         if (reset->moves[i].offset >= 0)
-            changes[count++] = (struct bus_commit_change){.topic = reset->places.rows[i].topic,
-                .partition = reset->places.rows[i].partition,
+            changes[count++] = (struct bus_commit_change){.topic = reset->partitions.items[i].topic,
+                .partition = reset->partitions.items[i].partition,
                 .offset = reset->moves[i].offset};
     int rc = count > 0 ? bus_commits_set(reset->bus, reset->group, changes, count) : 0;
     int code = rc < 0 ? group_fail(ctl, reset->bus, rc, reset->group, "reset the group") : CTL_OK;
-    for (size_t i = reset->places.count; i-- > 0;)
+    for (size_t i = reset->partitions.count; i-- > 0;)
         if (reset->moves[i].offset >= 0)
             reset->moves[i].error = changes[--count].error;
     free(changes);
@@ -160,28 +161,28 @@ static const char *
 remark(const struct move *move)
 {
     static const char *const remarks[] = {
-        [TARGET_FOUND] = "",
-        [TARGET_BELOW] = "log start",
-        [TARGET_ABOVE] = "log end",
-        [TARGET_YOUNGER] = "no record that young",
-        [TARGET_NOTHING] = "nothing committed",
+        [OFFSET_SPEC_FOUND] = "",
+        [OFFSET_SPEC_BEFORE_START] = "log start",
+        [OFFSET_SPEC_PAST_END] = "log end",
+        [OFFSET_SPEC_NO_RECORD] = "no record that young",
+        [OFFSET_SPEC_NO_COMMIT] = "nothing committed",
     };
-    return move->error ? bus_err_name(move->error) : remarks[move->found];
+    return move->error ? bus_err_name(move->error) : remarks[move->status];
 }
 
 static void
 put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
 {
     out_list(ctl->out, NULL);
-    for (size_t i = 0; i < reset->places.count; i++) {
+    for (size_t i = 0; i < reset->partitions.count; i++) {
         const struct move *move = &reset->moves[i];
-        const struct target_place *place = &reset->known[i];
+        const struct partition_offsets *offsets = &reset->offsets[i];
         out_object(ctl->out, NULL);
-        out_text(ctl->out, "topic", reset->places.rows[i].topic);
-        out_integer(ctl->out, "partition", reset->places.rows[i].partition);
-        out_offset(ctl->out, "committed", place->committed);
+        out_text(ctl->out, "topic", reset->partitions.items[i].topic);
+        out_integer(ctl->out, "partition", reset->partitions.items[i].partition);
+        out_offset(ctl->out, "committed", offsets->committed);
         out_offset(ctl->out, "new_offset", move->offset);
-        out_offset(ctl->out, "new_lag", move->offset < 0 ? -1 : place->log_end - move->offset);
+        out_offset(ctl->out, "new_lag", move->offset < 0 ? -1 : offsets->log_end - move->offset);
         out_boolean(ctl->out, "done", executed && move->offset >= 0 && !move->error);
         out_text(ctl->out, "remark", *remark(move) ? remark(move) : NULL);
         out_end(ctl->out);
@@ -197,7 +198,7 @@ has_terminal(void)
 }
 
 static int
-reset_open(struct ctl *ctl, struct reset *reset, char **topics)
+reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
 {
     int code = check_group(ctl, reset, *topics != NULL);
     if (code != CTL_OK)
@@ -205,20 +206,21 @@ reset_open(struct ctl *ctl, struct reset *reset, char **topics)
     int rc = bus_commits_fetch(reset->bus, &reset->group, 1, &reset->commits);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, reset->group);
-    code = list_places(ctl, reset, topics);
+    code = select_partitions(ctl, reset, topics);
     if (code == CTL_OK)
-        code = places_survey(ctl, reset->bus, &reset->places, &reset->target, &reset->known);
+        code = partition_list_fetch_offsets(
+            ctl, reset->bus, &reset->partitions, &reset->spec, &reset->offsets);
     if (code != CTL_OK)
         return code;
-    reset->moves = calloc(reset->places.count, sizeof *reset->moves);
+    reset->moves = calloc(reset->partitions.count, sizeof *reset->moves);
     if (!reset->moves)
         return ctl_no_memory(ctl);
-    take_commits(reset);
-    for (size_t i = 0; i < reset->places.count; i++) {
+    copy_commits(reset);
+    for (size_t i = 0; i < reset->partitions.count; i++) {
         struct move *move = &reset->moves[i];
-        move->found = target_resolve(&reset->target, &reset->known[i], &move->offset);
+        move->status = offset_spec_resolve(&reset->spec, &reset->offsets[i], &move->offset);
     }
-    warn(ctl, reset);
+    print_warnings(ctl, reset);
     bool execute = reset->execute || (!reset->dry_run && !has_terminal());
     if (execute)
         code = commit(ctl, reset);
@@ -233,12 +235,12 @@ reset_open(struct ctl *ctl, struct reset *reset, char **topics)
 /* ---- the command line ----------------------------------------------------------------------- */
 
 static int
-take_target(struct opts *opts, struct reset *reset)
+parse_spec(struct opts *opts, struct reset *reset)
 {
     const char *word = opts->value;
-    const char *more = target_wants_more(word) ? opts_more(opts) : NULL;
-    reset->has_target = true;
-    if (target_parse(word, more, reset->now_ms, &reset->target) < 0)
+    const char *next_word = offset_spec_needs_value(word) ? opts_next_word(opts) : NULL;
+    reset->has_spec = true;
+    if (offset_spec_parse(word, next_word, reset->now_ms, &reset->spec) < 0)
         return ctl_usage(opts->ctl, "--to: %s", bus_error());
     return CTL_OK;
 }
@@ -251,7 +253,7 @@ parse(struct opts *opts, struct reset *reset)
         if (key == OPTS_EXIT)
             return -1;
         if (key == OPT_TO)
-            code = take_target(opts, reset);
+            code = parse_spec(opts, reset);
         else if (key == OPT_EXECUTE)
             reset->execute = true;
         else
@@ -261,7 +263,7 @@ parse(struct opts *opts, struct reset *reset)
         code = opts_expect(opts, 1, -1, "the name of a group");
     if (code != CTL_OK)
         return code;
-    if (!reset->has_target)
+    if (!reset->has_spec)
         return ctl_usage(opts->ctl, "--to is missing: say where to");
     if (reset->dry_run && reset->execute)
         return ctl_usage(opts->ctl, "--dry-run and --execute: one of them");
@@ -280,10 +282,10 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK) {
         char **arguments = opts_arguments(opts);
         reset.group = arguments[0];
-        code = reset_open(ctl, &reset, arguments + 1);
+        code = reset_offsets(ctl, &reset, arguments + 1);
         bus_commits_free(&reset.commits);
-        places_fini(&reset.places);
-        free(reset.known);
+        partition_list_fini(&reset.partitions);
+        free(reset.offsets);
         free(reset.moves);
         bus_close(&reset.bus);
     }

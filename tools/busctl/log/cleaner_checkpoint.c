@@ -20,7 +20,7 @@ skip_blanks(const char **at)
 
 /** Reads a word and behind it a number that is not negative. */
 static bool
-field(const char **at, const char *word, int64_t *number)
+parse_field(const char **at, const char *word, int64_t *number)
 {
     char *end;
     skip_blanks(at);
@@ -37,55 +37,56 @@ field(const char **at, const char *word, int64_t *number)
 }
 
 static bool
-swap(const char **at, struct cleanfile *file)
+parse_swap(const char **at, struct cleaner_checkpoint *file)
 {
-    return field(at, "swap", &file->swap_base) && field(at, "", &file->swap_end) &&
-           field(at, "", &file->swap_bytes) && file->swap_end > file->swap_base;
+    return parse_field(at, "swap", &file->swap_base) && parse_field(at, "", &file->swap_end) &&
+           parse_field(at, "", &file->swap_bytes) && file->swap_end > file->swap_base;
 }
 
 int
-cleanfile_parse(const char *text, struct cleanfile *file)
+cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
 {
     int64_t version, clean, left;
     const char *at = text;
-    *file = (struct cleanfile){.swap_base = -1};
-    bool good = field(&at, "", &version) && version == 0 && field(&at, "clean", &clean) &&
-                field(&at, "rewritten", &file->rewritten);
+    *file = (struct cleaner_checkpoint){.swap_base = -1};
+    bool good = parse_field(&at, "", &version) && version == 0 &&
+                parse_field(&at, "clean", &clean) &&
+                parse_field(&at, "rewritten", &file->rewritten);
     if (good)
-        (void)field(&at, "left", &left); /* there may be none */
+        (void)parse_field(&at, "left", &left); /* there may be none */
     skip_blanks(&at);
     if (good && *at)
-        good = swap(&at, file);
+        good = parse_swap(&at, file);
     skip_blanks(&at);
     if (good && !*at)
         return 0;
-    *file = (struct cleanfile){.rewritten = INT64_MAX, .swap_base = -1};
+    *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
     return err_set(BUS_ERR_INVALID_FORMAT, "this is no %s", file_name);
 }
 
 bool
-cleanfile_path(const char *segment, char path[PATH_MAX])
+cleaner_checkpoint_path(const char *segment, char path[PATH_MAX])
 {
     const char *slash = strrchr(segment, '/');
-    int folder = slash ? (int)(slash + 1 - segment) : 0;
-    int n = snprintf(path, PATH_MAX, "%.*s%s", folder, segment, file_name);
+    int dir = slash ? (int)(slash + 1 - segment) : 0;
+    int n = snprintf(path, PATH_MAX, "%.*s%s", dir, segment, file_name);
     return n > 0 && n < PATH_MAX;
 }
 
 int
-cleanfile_read(const char *segment, struct cleanfile *file)
+cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
 {
-    char path[PATH_MAX], text[CLEANFILE_TEXT_MAX] = {0};
-    *file = (struct cleanfile){.swap_base = -1};
-    if (!cleanfile_path(segment, path))
+    char path[PATH_MAX], text[CLEANER_CHECKPOINT_TEXT_MAX] = {0};
+    *file = (struct cleaner_checkpoint){.swap_base = -1};
+    if (!cleaner_checkpoint_path(segment, path))
         return 0;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && (errno == ENOENT || errno == ENOTDIR))
         return 0;
     ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text - 1);
-    int rc = n < 0 ? err_sys(errno, "read it") : cleanfile_parse(text, file);
+    int rc = n < 0 ? err_sys(errno, "read it") : cleaner_checkpoint_parse(text, file);
     if (rc < 0)
-        *file = (struct cleanfile){.rewritten = INT64_MAX, .swap_base = -1};
+        *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
     if (fd >= 0)
         close(fd);
     return rc;

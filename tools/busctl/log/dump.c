@@ -11,10 +11,10 @@ struct dump {
     bool records;
     int64_t from;  /* offsets below are left out */
     int64_t count; /* rows to print; -1: no limit */
-    bool damaged;
+    bool corrupt;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'r', "records", NULL, "print records instead of batches", OPT_NOTHING},
     {'o', "offset", "N", "begin at this offset", OPT_NOTHING},
     {'c', "count", "COUNT", "end after so many rows", OPT_NOTHING},
@@ -30,18 +30,18 @@ static const char *const examples[] = {
 };
 
 static bool
-is_full(const struct dump *dump)
+reached_limit(const struct dump *dump)
 {
     return dump->count == 0;
 }
 
 static void
-print_batch(struct ctl *ctl, struct dump *dump, const struct logfile *file, int64_t position,
+print_batch(struct ctl *ctl, struct dump *dump, const struct segment_file *file, int64_t position,
     const uint8_t *bytes, const struct batch_header *header)
 {
     bool crc_ok = batch_crc_ok(bytes, batch_bytes(header));
     dump->count -= dump->count > 0;
-    dump->damaged |= !crc_ok;
+    dump->corrupt |= !crc_ok;
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "position", position);
     out_integer(ctl->out, "bytes", (int64_t)batch_bytes(header));
@@ -69,30 +69,30 @@ print_record(struct ctl *ctl, const struct record *record)
         return ctl_no_memory(ctl);
     struct record_header_cursor cursor = {0};
     struct record_header header;
-    size_t given = 0;
-    for (; given < count && record_header_next(record, &cursor, &header) == 1; given++)
-        pairs[given] = (struct out_pair){header.key, (size_t)header.key_bytes, header.value,
+    size_t filled = 0;
+    for (; filled < count && record_header_next(record, &cursor, &header) == 1; filled++)
+        pairs[filled] = (struct out_pair){header.key, (size_t)header.key_bytes, header.value,
             header.value ? (size_t)header.value_bytes : 0};
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "offset", record->offset);
     out_time(ctl->out, "timestamp", record->timestamp);
     out_bytes(ctl->out, "key", record->key, record->key ? (size_t)record->key_bytes : 0);
     out_bytes(ctl->out, "value", record->value, record->value ? (size_t)record->value_bytes : 0);
-    out_pairs(ctl->out, "headers", pairs, given);
+    out_pairs(ctl->out, "headers", pairs, filled);
     out_end(ctl->out);
     free(pairs);
     return CTL_OK;
 }
 
 static int
-print_records(struct ctl *ctl, struct dump *dump, struct logfile *file, const uint8_t *bytes,
+print_records(struct ctl *ctl, struct dump *dump, struct segment_file *file, const uint8_t *bytes,
     const struct batch_header *header)
 {
     struct batch_iter iter;
     struct record record;
     int rc = batch_iter_init(
-        &iter, bytes, batch_bytes(header), header, &file->scratch, LOGFILE_DECOMPRESSED_MAX);
-    while (rc >= 0 && !is_full(dump) && (rc = batch_iter_next(&iter, &record)) == 1) {
+        &iter, bytes, batch_bytes(header), header, &file->scratch, SEGMENT_FILE_DECOMPRESSED_MAX);
+    while (rc >= 0 && !reached_limit(dump) && (rc = batch_iter_next(&iter, &record)) == 1) {
         if (record.offset < dump->from)
             continue;
         dump->count -= dump->count > 0;
@@ -102,7 +102,7 @@ print_records(struct ctl *ctl, struct dump *dump, struct logfile *file, const ui
     }
     if (rc >= 0)
         return CTL_OK;
-    dump->damaged = true;
+    dump->corrupt = true;
     ctl_fail(ctl, "%s: batch at offset %lld: %s", file->path, (long long)header->base_offset,
         bus_error());
     return CTL_OK;
@@ -110,37 +110,37 @@ print_records(struct ctl *ctl, struct dump *dump, struct logfile *file, const ui
 
 /** Tells of damage at `position` and finds where to go on; -1: nowhere. */
 static int64_t
-skip_damage(
-    struct ctl *ctl, struct dump *dump, struct logfile *file, int64_t position, int64_t offset)
+skip_corruption(
+    struct ctl *ctl, struct dump *dump, struct segment_file *file, int64_t position, int64_t offset)
 {
-    int64_t next = logfile_resume(file, position + 1, offset);
+    int64_t next = segment_file_resync(file, position + 1, offset);
     /* Behind the tail of the last segment lies whatever an unfinished append left. */
     out_flush(ctl->out);
     ctl_fail(ctl, "%s: position %lld, offset %lld: %s: %s", file->path, (long long)position,
         (long long)offset, bus_error(),
         next < 0 ? "nothing behind it can be read; 'log verify' tells more" : "going on behind it");
-    dump->damaged = true;
+    dump->corrupt = true;
     return next;
 }
 
 static int
-dump_file(struct ctl *ctl, struct dump *dump, const struct logset_file *entry)
+dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
 {
-    struct logfile file;
-    if (logfile_open(&file, entry->path) < 0)
+    struct segment_file file;
+    if (segment_file_open(&file, entry->path) < 0)
         return ctl_fail(ctl, "%s", bus_error());
     int64_t position = 0, offset = entry->base < 0 ? 0 : entry->base;
     int code = CTL_OK;
     /* Behind the end of a closed segment may lie what was never published. */
-    while (code == CTL_OK && position >= 0 && !is_full(dump) &&
+    while (code == CTL_OK && position >= 0 && !reached_limit(dump) &&
            (entry->next < 0 || offset < entry->next)) {
         const uint8_t *bytes;
         struct batch_header header;
-        int rc = logfile_batch(&file, position, &bytes, &header);
-        if (rc == LOGFILE_END)
+        int rc = segment_file_read_batch(&file, position, &bytes, &header);
+        if (rc == SEGMENT_FILE_END)
             break;
         if (rc < 0) {
-            position = skip_damage(ctl, dump, &file, position, offset);
+            position = skip_corruption(ctl, dump, &file, position, offset);
             continue;
         }
         offset = batch_next_offset(&header);
@@ -150,18 +150,18 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct logset_file *entry)
             print_batch(ctl, dump, &file, position, bytes, &header);
         position += (int64_t)batch_bytes(&header);
     }
-    logfile_close(&file);
+    segment_file_close(&file);
     return ferror(stdout) ? CTL_FAILED : code;
 }
 
 static void
-print_entry(struct out *out, enum indexfile_kind kind, const struct indexfile_entry *entry)
+print_entry(struct out *out, enum index_file_kind kind, const struct index_file_entry *entry)
 {
     out_object(out, NULL);
-    if (kind == INDEXFILE_TIME)
+    if (kind == INDEX_FILE_TIME)
         out_time(out, "timestamp", entry->time_ms);
     out_integer(out, "offset", entry->offset);
-    if (kind == INDEXFILE_OFFSET)
+    if (kind == INDEX_FILE_OFFSET)
         out_integer(out, "position", entry->position);
     out_end(out);
 }
@@ -170,20 +170,20 @@ print_entry(struct out *out, enum indexfile_kind kind, const struct indexfile_en
 static int
 dump_index(struct ctl *ctl, struct dump *dump, const char *path)
 {
-    struct indexfile index;
-    struct indexfile_entry entry;
-    int64_t base = logfile_base_of_name(path);
+    struct index_file index;
+    struct index_file_entry entry;
+    int64_t base = segment_file_base_of_name(path);
     int code = CTL_OK;
-    int rc = indexfile_open(&index, path);
+    int rc = index_file_open(&index, path);
     if (rc < 0)
         code = ctl_fail(ctl, "%s", bus_error());
-    else if (rc == INDEXFILE_MISSING)
+    else if (rc == INDEX_FILE_MISSING)
         code = ctl_fail(ctl, "%s: no such file: name one that can be read", path);
-    for (size_t at = 0; code == CTL_OK && at < index.used && !is_full(dump);
+    for (size_t at = 0; code == CTL_OK && at < index.used && !reached_limit(dump);
          at += index.entry_bytes) {
-        if (!indexfile_entry(&index, at, &entry)) {
+        if (!index_file_entry(&index, at, &entry)) {
             code = ctl_fail(
-                ctl, "%s: position %zu: the last entry is cut off" INDEXFILE_REMEDY, path, at);
+                ctl, "%s: position %zu: the last entry is cut off" INDEX_FILE_HINT, path, at);
             break;
         }
         entry.offset += base < 0 ? 0 : base;
@@ -192,28 +192,28 @@ dump_index(struct ctl *ctl, struct dump *dump, const char *path)
         dump->count -= dump->count > 0;
         print_entry(ctl->out, index.kind, &entry);
     }
-    indexfile_close(&index);
+    index_file_close(&index);
     return code;
 }
 
 static int
 dump_segments(struct ctl *ctl, struct dump *dump, const char *path)
 {
-    struct logset set;
+    struct segment_list list;
     int code = CTL_OK;
-    if (logset_init(&set, path) < 0)
+    if (segment_list_init(&list, path) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
-    for (size_t i = 0; i < set.count && code == CTL_OK; i++)
-        if (set.files[i].next < 0 || set.files[i].next > dump->from)
-            code = dump_file(ctl, dump, &set.files[i]);
-    logset_fini(&set);
+    for (size_t i = 0; i < list.count && code == CTL_OK; i++)
+        if (list.files[i].next < 0 || list.files[i].next > dump->from)
+            code = dump_file(ctl, dump, &list.files[i]);
+    segment_list_fini(&list);
     return code;
 }
 
 static int
 dump_path(struct ctl *ctl, struct dump *dump, const char *path)
 {
-    bool is_index = indexfile_kind(path) != INDEXFILE_NONE;
+    bool is_index = index_file_kind(path) != INDEX_FILE_NONE;
     if (is_index && dump->records)
         return ctl_fail(
             ctl, "%s: an index has no records: leave out -r, or name the segment", path);
@@ -248,7 +248,7 @@ run(struct ctl *ctl, struct opts *opts)
         code = dump_path(ctl, &dump, *path);
     if (ferror(stdout))
         return ctl_flush(ctl);
-    return code == CTL_OK && dump.damaged ? CTL_FAILED : code;
+    return code == CTL_OK && dump.corrupt ? CTL_FAILED : code;
 }
 
 const struct command command_log_dump = {

@@ -24,24 +24,24 @@ suffix_of(const char *path)
     return dot ? dot : name + strlen(name);
 }
 
-enum indexfile_kind
-indexfile_kind(const char *path)
+enum index_file_kind
+index_file_kind(const char *path)
 {
     const char *suffix = suffix_of(path);
     if (strcmp(suffix, ".index") == 0)
-        return INDEXFILE_OFFSET;
-    return strcmp(suffix, ".timeindex") == 0 ? INDEXFILE_TIME : INDEXFILE_NONE;
+        return INDEX_FILE_OFFSET;
+    return strcmp(suffix, ".timeindex") == 0 ? INDEX_FILE_TIME : INDEX_FILE_NONE;
 }
 
 bool
-indexfile_sibling(const char *path, const char *suffix, char to[PATH_MAX])
+index_file_sibling(const char *path, const char *suffix, char to[PATH_MAX])
 {
     int length = (int)(suffix_of(path) - path);
     return snprintf(to, PATH_MAX, "%.*s%s", length, path, suffix) < PATH_MAX;
 }
 
 static int
-read_all(struct indexfile *index, int fd, size_t size)
+read_all(struct index_file *index, int fd, size_t size)
 {
     index->bytes = malloc(size + 1);
     if (!index->bytes)
@@ -55,7 +55,7 @@ read_all(struct indexfile *index, int fd, size_t size)
 
 /** Entries of zeros at the end are room that was not used. */
 static void
-leave_out_zeros(struct indexfile *index)
+trim_zero_entries(struct index_file *index)
 {
     size_t size = index->used;
     while (index->used > 0 && index->bytes[index->used - 1] == 0)
@@ -67,16 +67,16 @@ leave_out_zeros(struct indexfile *index)
 }
 
 int
-indexfile_open(struct indexfile *index, const char *path)
+index_file_open(struct index_file *index, const char *path)
 {
     struct stat status;
-    *index = (struct indexfile){.kind = indexfile_kind(path)};
-    index->entry_bytes = index->kind == INDEXFILE_TIME ? TIME_ENTRY_BYTES : OFFSET_ENTRY_BYTES;
+    *index = (struct index_file){.kind = index_file_kind(path)};
+    index->entry_bytes = index->kind == INDEX_FILE_TIME ? TIME_ENTRY_BYTES : OFFSET_ENTRY_BYTES;
     if (snprintf(index->path, sizeof index->path, "%s", path) >= (int)sizeof index->path)
         return err_sys(ENAMETOOLONG, "%.100s…", path);
     int fd = open(index->path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 && errno == ENOENT)
-        return INDEXFILE_MISSING;
+        return INDEX_FILE_MISSING;
     if (fd < 0)
         return err_sys(errno, "%s", index->path);
     int rc = fstat(fd, &status) < 0 ? err_sys(errno, "%s", index->path) : 0;
@@ -84,26 +84,26 @@ indexfile_open(struct indexfile *index, const char *path)
         rc = read_all(index, fd, (size_t)status.st_size);
     close(fd);
     if (rc == 0)
-        leave_out_zeros(index);
+        trim_zero_entries(index);
     return rc;
 }
 
 void
-indexfile_close(struct indexfile *index)
+index_file_close(struct index_file *index)
 {
     free(index->bytes);
     index->bytes = NULL;
 }
 
 bool
-indexfile_entry(const struct indexfile *index, size_t at, struct indexfile_entry *entry)
+index_file_entry(const struct index_file *index, size_t at, struct index_file_entry *entry)
 {
     MUST(at < index->used);
     const uint8_t *bytes = index->bytes + at;
     if (index->used - at < index->entry_bytes)
         return false;
-    *entry = (struct indexfile_entry){0};
-    if (index->kind == INDEXFILE_TIME) {
+    *entry = (struct index_file_entry){0};
+    if (index->kind == INDEX_FILE_TIME) {
         entry->time_ms = bytes_get_i64(bytes);
         entry->offset = bytes_get_u32(bytes + 8);
     } else {

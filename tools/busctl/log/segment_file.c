@@ -17,7 +17,7 @@ enum {
 };
 
 int64_t
-logfile_base_of_name(const char *path)
+segment_file_base_of_name(const char *path)
 {
     const char *name = strrchr(path, '/') ? strrchr(path, '/') + 1 : path;
     if (strspn(name, "0123456789") != NAME_DIGITS)
@@ -31,24 +31,24 @@ logfile_base_of_name(const char *path)
 }
 
 int
-logfile_refused(const char *path, int errnum)
+segment_file_open_error(const char *path, int errnum)
 {
     struct stat status;
     int rc = err_sys(errnum, "%s", path);
     if (errnum != EACCES || stat(path, &status) < 0)
         return rc;
-    return err_remedy(
+    return err_hint(
         rc, "do it as its owner (uid %u), busd's user, or as root", (unsigned)status.st_uid);
 }
 
 int
-logfile_open(struct logfile *file, const char *path)
+segment_file_open(struct segment_file *file, const char *path)
 {
     struct stat status;
-    *file = (struct logfile){.path = path, .base_offset = logfile_base_of_name(path)};
+    *file = (struct segment_file){.path = path, .base_offset = segment_file_base_of_name(path)};
     file->fd = open(path, O_RDONLY | O_CLOEXEC);
     if (file->fd < 0)
-        return logfile_refused(path, errno);
+        return segment_file_open_error(path, errno);
     int rc = 0;
     if (fstat(file->fd, &status) < 0)
         rc = err_sys(errno, "%s", path);
@@ -62,7 +62,7 @@ logfile_open(struct logfile *file, const char *path)
 }
 
 void
-logfile_close(struct logfile *file)
+segment_file_close(struct segment_file *file)
 {
     close(file->fd);
     buf_fini(&file->window);
@@ -71,7 +71,7 @@ logfile_close(struct logfile *file)
 
 /** Reads `want` bytes (fewer at the end of the file) at `position` into the window. */
 static int
-read_window(struct logfile *file, int64_t position, size_t want)
+read_window(struct segment_file *file, int64_t position, size_t want)
 {
     buf_clear(&file->window);
     int rc = buf_reserve(&file->window, want);
@@ -96,7 +96,8 @@ read_window(struct logfile *file, int64_t position, size_t want)
 
 /** Gives at least `want` bytes at `position`, unless the file ends before. */
 static int
-window(struct logfile *file, int64_t position, size_t want, const uint8_t **bytes, size_t *avail)
+get_bytes(
+    struct segment_file *file, int64_t position, size_t want, const uint8_t **bytes, size_t *avail)
 {
     int64_t end = file->window_at + (int64_t)file->window.length;
     int64_t left = file->size - position;
@@ -117,52 +118,53 @@ window(struct logfile *file, int64_t position, size_t want, const uint8_t **byte
 }
 
 int
-logfile_batch(
-    struct logfile *file, int64_t position, const uint8_t **bytes, struct batch_header *header)
+segment_file_read_batch(
+    struct segment_file *file, int64_t position, const uint8_t **bytes, struct batch_header *header)
 {
     size_t avail;
     if (position >= file->size)
-        return LOGFILE_END;
-    int rc = window(file, position, BATCH_HEADER_BYTES, bytes, &avail);
+        return SEGMENT_FILE_END;
+    int rc = get_bytes(file, position, BATCH_HEADER_BYTES, bytes, &avail);
     if (rc < 0)
         return rc;
     rc = batch_header_read(*bytes, avail, header);
     if (rc == BATCH_SHORT && avail >= BATCH_HEADER_BYTES &&
         (int64_t)batch_bytes(header) <= file->size - position) {
-        rc = window(file, position, batch_bytes(header), bytes, &avail);
+        rc = get_bytes(file, position, batch_bytes(header), bytes, &avail);
         if (rc < 0)
             return rc;
         rc = batch_header_read(*bytes, avail, header);
     }
     if (rc == BATCH_SHORT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file ends within a batch");
-    return rc == BATCH_END ? LOGFILE_END : rc;
+    return rc == BATCH_END ? SEGMENT_FILE_END : rc;
 }
 
 int
-logfile_verify(struct logfile *file, const uint8_t *bytes, const struct batch_header *header)
+segment_file_verify(
+    struct segment_file *file, const uint8_t *bytes, const struct batch_header *header)
 {
     return batch_verify(
-        bytes, batch_bytes(header), header, &file->scratch, LOGFILE_DECOMPRESSED_MAX, 0);
+        bytes, batch_bytes(header), header, &file->scratch, SEGMENT_FILE_DECOMPRESSED_MAX, 0);
 }
 
 /** Whether a batch with a right CRC and an offset from `offset` on stands at `position`. */
 static bool
-is_batch(struct logfile *file, int64_t position, int64_t offset)
+is_batch(struct segment_file *file, int64_t position, int64_t offset)
 {
     const uint8_t *bytes;
     struct batch_header header;
-    return logfile_batch(file, position, &bytes, &header) == LOGFILE_BATCH &&
+    return segment_file_read_batch(file, position, &bytes, &header) == SEGMENT_FILE_BATCH &&
            header.base_offset >= offset && batch_crc_ok(bytes, batch_bytes(&header));
 }
 
 int64_t
-logfile_resume(struct logfile *file, int64_t position, int64_t offset)
+segment_file_resync(struct segment_file *file, int64_t position, int64_t offset)
 {
     while (position + BATCH_HEADER_BYTES <= file->size) {
         const uint8_t *bytes;
         size_t avail;
-        int rc = window(file, position, BATCH_HEADER_BYTES, &bytes, &avail);
+        int rc = get_bytes(file, position, BATCH_HEADER_BYTES, &bytes, &avail);
         if (rc < 0)
             return rc;
         if (avail < BATCH_HEADER_BYTES)
@@ -182,7 +184,7 @@ logfile_resume(struct logfile *file, int64_t position, int64_t offset)
 }
 
 int64_t
-logfile_nonzero(struct logfile *file, int64_t position)
+segment_file_find_nonzero(struct segment_file *file, int64_t position)
 {
     while (position < file->size) {
         const uint8_t *bytes;
@@ -193,7 +195,7 @@ logfile_nonzero(struct logfile *file, int64_t position)
             break;
         if (data > position)
             position = data;
-        int rc = window(file, position, 1, &bytes, &avail);
+        int rc = get_bytes(file, position, 1, &bytes, &avail);
         if (rc < 0)
             return rc;
         if (avail == 0)

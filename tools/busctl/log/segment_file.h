@@ -7,9 +7,9 @@
 #include "base/buf.h"
 #include "record/batch.h"
 
-enum { LOGFILE_DECOMPRESSED_MAX = 1 << 30 };
+enum { SEGMENT_FILE_DECOMPRESSED_MAX = 1 << 30 };
 
-struct logfile {
+struct segment_file {
     int fd;
     int64_t size;        /* of the file in bytes */
     struct buf window;   /* a part of the file */
@@ -21,40 +21,41 @@ struct logfile {
 
 /** Outcomes of logfile_batch(). */
 enum {
-    LOGFILE_BATCH = 0,
-    LOGFILE_END = 1, /* the file ends here, or nothing was written from here on */
+    SEGMENT_FILE_BATCH = 0,
+    SEGMENT_FILE_END = 1, /* the file ends here, or nothing was written from here on */
 };
 
 /** The failure of opening a file or folder of logs; who may read it is told where that helps. */
-int logfile_refused(const char *path, int errnum);
+int segment_file_open_error(const char *path, int errnum);
 
 /** Opens `path` (borrowed). Returns 0 or a failure. */
-int logfile_open(struct logfile *file, const char *path);
+int segment_file_open(struct segment_file *file, const char *path);
 
 /** Closes it. */
-void logfile_close(struct logfile *file);
+void segment_file_close(struct segment_file *file);
 
 /**
  * Reads the batch at `position` in bytes: header checked, the rest not. *bytes is valid until the
  * next call. Outcomes; failures: CORRUPT_MESSAGE (no batch stands here, or it is cut off by the
  * end of the file), or of reading. Blocks: for the disk.
  */
-int logfile_batch(
-    struct logfile *file, int64_t position, const uint8_t **bytes, struct batch_header *header);
+int segment_file_read_batch(struct segment_file *file, int64_t position, const uint8_t **bytes,
+    struct batch_header *header);
 
 /** Checks CRC and records of the batch that logfile_batch() just gave. 0 or a failure. */
-int logfile_verify(struct logfile *file, const uint8_t *bytes, const struct batch_header *header);
+int segment_file_verify(
+    struct segment_file *file, const uint8_t *bytes, const struct batch_header *header);
 
 /**
  * Looks behind damage for the next batch at or behind `position` whose CRC is right and whose
  * offset is not below `offset`. Returns its position, -1 when there is none, or a failure.
  */
-int64_t logfile_resume(struct logfile *file, int64_t position, int64_t offset);
+int64_t segment_file_resync(struct segment_file *file, int64_t position, int64_t offset);
 
 /** The position of the first byte at or behind `position` that is not zero; -1: none; a failure. */
-int64_t logfile_nonzero(struct logfile *file, int64_t position);
+int64_t segment_file_find_nonzero(struct segment_file *file, int64_t position);
 
 /** The base offset in a name ("…/00000000000000000042.log": 42), -1 when there is none. */
-int64_t logfile_base_of_name(const char *path);
+int64_t segment_file_base_of_name(const char *path);
 
 #endif

@@ -37,41 +37,41 @@ is_spare_name(const char *path)
 static int
 base_of(const char *path, int64_t *base)
 {
-    struct logfile file;
+    struct segment_file file;
     const uint8_t *bytes;
     struct batch_header header;
-    *base = logfile_base_of_name(path);
+    *base = segment_file_base_of_name(path);
     if (*base >= 0)
         return 0;
-    int rc = logfile_open(&file, path);
+    int rc = segment_file_open(&file, path);
     if (rc < 0)
         return rc;
-    if (logfile_batch(&file, 0, &bytes, &header) == LOGFILE_BATCH)
+    if (segment_file_read_batch(&file, 0, &bytes, &header) == SEGMENT_FILE_BATCH)
         *base = header.base_offset;
-    else if (!is_spare_name(path) && logfile_resume(&file, 0, 0) < 0)
+    else if (!is_spare_name(path) && segment_file_resync(&file, 0, 0) < 0)
         rc = err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s: there is no batch in it: name a segment (*.log), its .index or .timeindex, a "
             "partition's folder or busd's data",
             path);
-    logfile_close(&file);
+    segment_file_close(&file);
     return rc;
 }
 
 /** `below` the folder that was named, busd may have taken the file away or renamed it meanwhile. */
 static int
-add(struct logset *set, const char *path, const struct stat *status, bool below)
+add_file(struct segment_list *list, const char *path, const struct stat *status, bool from_scan)
 {
-    if (!ARRAY_RESERVE(set->files, set->capacity, set->count + 1))
+    if (!ARRAY_RESERVE(list->files, list->capacity, list->count + 1))
         return -BUS_ERR_NO_MEMORY;
-    struct logset_file *file = &set->files[set->count];
-    *file = (struct logset_file){
+    struct segment_entry *file = &list->files[list->count];
+    *file = (struct segment_entry){
         .path = strdup(path), .next = -1, .size = status->st_size, .inode = status->st_ino};
     if (!file->path)
         return err_no_memory();
-    set->count++;
+    list->count++;
     int rc = base_of(path, &file->base);
-    if (rc < 0 && below && access(path, F_OK) < 0) {
-        free(set->files[--set->count].path);
+    if (rc < 0 && from_scan && access(path, F_OK) < 0) {
+        free(list->files[--list->count].path);
         return 0;
     }
     return rc;
@@ -81,31 +81,33 @@ add(struct logset *set, const char *path, const struct stat *status, bool below)
 static int
 by_base(const void *a, const void *b)
 {
-    uint64_t left = (uint64_t)((const struct logset_file *)a)->base;
-    uint64_t right = (uint64_t)((const struct logset_file *)b)->base;
+    uint64_t left = (uint64_t)((const struct segment_entry *)a)->base;
+    uint64_t right = (uint64_t)((const struct segment_entry *)b)->base;
     return left < right ? -1 : left > right;
 }
 
 /** Whether a swap that a crash has cut off has its new segment in place. */
 static bool
-is_swapped(const struct logset_file *files, size_t count, const struct cleanfile *clean)
+is_swapped(
+    const struct segment_entry *files, size_t count, const struct cleaner_checkpoint *checkpoint)
 {
-    for (size_t i = 0; i < count && clean->swap_base >= 0; i++)
-        if (files[i].base == clean->swap_base && files[i].size == clean->swap_bytes)
+    for (size_t i = 0; i < count && checkpoint->swap_base >= 0; i++)
+        if (files[i].base == checkpoint->swap_base && files[i].size == checkpoint->swap_bytes)
             return true;
     return false;
 }
 
 /** Takes out what such a swap has replaced, and only not removed yet; how many are left. */
 static size_t
-drop_replaced(struct logset_file *files, size_t count)
+drop_replaced(struct segment_entry *files, size_t count)
 {
-    struct cleanfile clean;
-    if (cleanfile_read(files[0].path, &clean) < 0 || !is_swapped(files, count, &clean))
+    struct cleaner_checkpoint checkpoint;
+    if (cleaner_checkpoint_read(files[0].path, &checkpoint) < 0 ||
+        !is_swapped(files, count, &checkpoint))
         return count;
     size_t kept = 0;
     for (size_t i = 0; i < count; i++) {
-        if (files[i].base > clean.swap_base && files[i].base < clean.swap_end)
+        if (files[i].base > checkpoint.swap_base && files[i].base < checkpoint.swap_end)
             free(files[i].path);
         else
             files[kept++] = files[i];
@@ -115,7 +117,7 @@ drop_replaced(struct logset_file *files, size_t count)
 
 /** Orders the files of one folder; how many are left of them. */
 static size_t
-link_files(struct logset_file *files, size_t count)
+link_files(struct segment_entry *files, size_t count)
 {
     qsort(files, count, sizeof *files, by_base);
     count = drop_replaced(files, count);
@@ -125,34 +127,34 @@ link_files(struct logset_file *files, size_t count)
 }
 
 static int
-walk(struct logset *set, const char *path, int depth)
+scan_path(struct segment_list *list, const char *path, int depth)
 {
     struct stat status;
-    bool there = stat(path, &status) == 0;
-    if (!there && errno == ENOENT && depth > 0)
+    bool exists = stat(path, &status) == 0;
+    if (!exists && errno == ENOENT && depth > 0)
         return 0; /* busd was faster */
-    if (!there)
+    if (!exists)
         return err_set(BUS_ERR_SYSTEM, "%s: %s: name a file or a folder that can be read", path,
             strerror(errno));
     if (!S_ISDIR(status.st_mode))
-        return depth == 0 || is_segment_name(path) ? add(set, path, &status, depth > 0) : 0;
-    set->found = true;
+        return depth == 0 || is_segment_name(path) ? add_file(list, path, &status, depth > 0) : 0;
+    list->from_scan = true;
     if (depth > DEPTH_MAX)
         return 0;
     struct dirent **entries;
     int count = scandir(path, &entries, NULL, alphasort);
     if (count < 0)
-        return logfile_refused(path, errno);
+        return segment_file_open_error(path, errno);
     int rc = 0;
     for (int i = 0; i < count; i++) {
         char inner[4096];
         int length = snprintf(inner, sizeof inner, "%s/%s", path, entries[i]->d_name);
         bool fits = length > 0 && length < (int)sizeof inner;
-        bool folder = entries[i]->d_type == DT_DIR || entries[i]->d_type == DT_UNKNOWN;
-        bool wanted =
-            entries[i]->d_name[0] != '.' && (folder || is_segment_name(entries[i]->d_name));
-        if (rc == 0 && fits && wanted)
-            rc = walk(set, inner, depth + 1);
+        bool dir = entries[i]->d_type == DT_DIR || entries[i]->d_type == DT_UNKNOWN;
+        bool is_candidate =
+            entries[i]->d_name[0] != '.' && (dir || is_segment_name(entries[i]->d_name));
+        if (rc == 0 && fits && is_candidate)
+            rc = scan_path(list, inner, depth + 1);
         free(entries[i]);
     }
     free(entries);
@@ -161,39 +163,39 @@ walk(struct logset *set, const char *path, int depth)
 
 /** The folder part of a path, in bytes. */
 static size_t
-folder_of(const char *path)
+dir_length(const char *path)
 {
     const char *slash = strrchr(path, '/');
     return slash ? (size_t)(slash - path) : 0;
 }
 
 static bool
-is_same_folder(const struct logset *set, size_t a, size_t b)
+is_same_dir(const struct segment_list *list, size_t a, size_t b)
 {
-    const char *one = set->files[a].path, *other = set->files[b].path;
-    return folder_of(one) == folder_of(other) && strncmp(one, other, folder_of(one)) == 0;
+    const char *one = list->files[a].path, *other = list->files[b].path;
+    return dir_length(one) == dir_length(other) && strncmp(one, other, dir_length(one)) == 0;
 }
 
 int
-logset_init(struct logset *set, const char *path)
+segment_list_init(struct segment_list *list, const char *path)
 {
-    *set = (struct logset){0};
-    int rc = walk(set, path, 0);
+    *list = (struct segment_list){0};
+    int rc = scan_path(list, path, 0);
     if (rc < 0)
         return rc;
-    if (set->count == 0)
+    if (list->count == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
             "%s: no segment file (*.log) here: name a file, a partition's folder or busd's data",
             path);
     size_t kept = 0;
-    for (size_t first = 0, end; first < set->count; first = end) {
-        for (end = first + 1; end < set->count && is_same_folder(set, first, end);)
+    for (size_t first = 0, end; first < list->count; first = end) {
+        for (end = first + 1; end < list->count && is_same_dir(list, first, end);)
             end++;
-        size_t left = link_files(set->files + first, end - first);
-        memmove(set->files + kept, set->files + first, left * sizeof *set->files);
+        size_t left = link_files(list->files + first, end - first);
+        memmove(list->files + kept, list->files + first, left * sizeof *list->files);
         kept += left;
     }
-    set->count = kept;
+    list->count = kept;
     return 0;
 }
 
@@ -201,79 +203,79 @@ logset_init(struct logset *set, const char *path)
 
 /** Behind the last file of the folder of file number `i`. */
 static size_t
-folder_end(const struct logset *set, size_t i)
+dir_end(const struct segment_list *list, size_t i)
 {
     size_t end = i + 1;
-    while (end < set->count && is_same_folder(set, i, end))
+    while (end < list->count && is_same_dir(list, i, end))
         end++;
     return end;
 }
 
 bool
-logset_is_old(const struct logset *set, size_t i)
+segment_list_is_stale(const struct segment_list *list, size_t i)
 {
     struct stat status;
-    size_t end = folder_end(set, i);
+    size_t end = dir_end(list, i);
     bool old = false;
-    for (size_t k = i; set->found && !old && k < end && k < i + 2; k++)
-        old = stat(set->files[k].path, &status) < 0 || status.st_ino != set->files[k].inode;
+    for (size_t k = i; list->from_scan && !old && k < end && k < i + 2; k++)
+        old = stat(list->files[k].path, &status) < 0 || status.st_ino != list->files[k].inode;
     return old;
 }
 
 /** The files of the folder of `old`, from the one on that has its offsets now. */
 static int
-list_again(const struct logset_file *old, struct logset *fresh, size_t *from)
+list_again(const struct segment_entry *old, struct segment_list *new_list, size_t *from)
 {
-    char folder[PATH_MAX];
+    char dir[PATH_MAX];
     *from = 0;
-    snprintf(folder, sizeof folder, "%.*s", (int)folder_of(old->path), old->path);
-    int rc = logset_init(fresh, folder);
+    snprintf(dir, sizeof dir, "%.*s", (int)dir_length(old->path), old->path);
+    int rc = segment_list_init(new_list, dir);
     /* A topic may have been deleted: then nothing is left to be looked at. */
-    bool gone = access(folder, F_OK) < 0 || (fresh->found && fresh->count == 0);
+    bool deleted = access(dir, F_OK) < 0 || (new_list->from_scan && new_list->count == 0);
     if (rc < 0)
-        logset_fini(fresh);
-    if (rc < 0 && !gone)
+        segment_list_fini(new_list);
+    if (rc < 0 && !deleted)
         return rc;
-    while (
-        *from + 1 < fresh->count && (uint64_t)fresh->files[*from + 1].base <= (uint64_t)old->base)
+    while (*from + 1 < new_list->count &&
+           (uint64_t)new_list->files[*from + 1].base <= (uint64_t)old->base)
         ++*from;
     return 0;
 }
 
 int
-logset_renew(struct logset *set, size_t i)
+segment_list_refresh(struct segment_list *list, size_t i)
 {
-    MUST(i < set->count);
-    struct logset fresh;
-    size_t from, end = folder_end(set, i), behind = set->count - end;
-    int rc = list_again(&set->files[i], &fresh, &from);
+    MUST(i < list->count);
+    struct segment_list new_list;
+    size_t from, end = dir_end(list, i), trailing = list->count - end;
+    int rc = list_again(&list->files[i], &new_list, &from);
     if (rc < 0)
         return rc;
-    size_t more = fresh.count - from;
-    struct logset_file *files = calloc(i + more + behind + 1, sizeof *files);
+    size_t added = new_list.count - from;
+    struct segment_entry *files = calloc(i + added + trailing + 1, sizeof *files);
     if (!files) {
-        logset_fini(&fresh);
+        segment_list_fini(&new_list);
         return err_no_memory();
     }
-    memcpy(files, set->files, i * sizeof *files);
-    if (more > 0)
-        memcpy(files + i, fresh.files + from, more * sizeof *files);
-    memcpy(files + i + more, set->files + end, behind * sizeof *files);
+    memcpy(files, list->files, i * sizeof *files);
+    if (added > 0)
+        memcpy(files + i, new_list.files + from, added * sizeof *files);
+    memcpy(files + i + added, list->files + end, trailing * sizeof *files);
     for (size_t k = i; k < end; k++)
-        free(set->files[k].path);
-    free(set->files);
-    set->files = files;
-    set->count = set->capacity = i + more + behind;
-    fresh.count = from; /* the others are the set's now */
-    logset_fini(&fresh);
+        free(list->files[k].path);
+    free(list->files);
+    list->files = files;
+    list->count = list->capacity = i + added + trailing;
+    new_list.count = from; /* the others are the set's now */
+    segment_list_fini(&new_list);
     return 0;
 }
 
 void
-logset_fini(struct logset *set)
+segment_list_fini(struct segment_list *list)
 {
-    for (size_t i = 0; i < set->count; i++)
-        free(set->files[i].path);
-    free(set->files);
-    *set = (struct logset){0};
+    for (size_t i = 0; i < list->count; i++)
+        free(list->files[i].path);
+    free(list->files);
+    *list = (struct segment_list){0};
 }

@@ -10,7 +10,7 @@
 #include <sys/types.h>
 
 /** A segment file. */
-struct logset_file {
+struct segment_entry {
     char *path; /* owned */
     int64_t
         base; /* its first offset: by its name, of a spare by its first batch; -1: empty spare */
@@ -19,28 +19,28 @@ struct logset_file {
     ino_t inode;  /* of the file when it was found */
 };
 
-struct logset {
-    struct logset_file *files; /* owned; folder by folder, by base */
+struct segment_list {
+    struct segment_entry *files; /* owned; folder by folder, by base */
     size_t count, capacity;
-    bool found; /* in folders: busd may exchange and remove files there meanwhile */
+    bool from_scan; /* in folders: busd may exchange and remove files there meanwhile */
 };
 
 /**
  * Fills the set from `path`. Returns 0 or a failure naming what cannot be read; INVALID_ARGUMENT
  * when there is no segment file.
  */
-int logset_init(struct logset *set, const char *path);
+int segment_list_init(struct segment_list *list, const char *path);
 
 /** Whether busd has exchanged or removed file number `i` since, or the one behind it. */
-bool logset_is_old(const struct logset *set, size_t i);
+bool segment_list_is_stale(const struct segment_list *list, size_t i);
 
 /**
  * Puts in the place of file number `i`, and of those behind it in its folder, what is there now.
  * Returns 0 or NO_MEMORY.
  */
-int logset_renew(struct logset *set, size_t i);
+int segment_list_refresh(struct segment_list *list, size_t i);
 
 /** Releases it; also after a failure. */
-void logset_fini(struct logset *set);
+void segment_list_fini(struct segment_list *list);
 
 #endif

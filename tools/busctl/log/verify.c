@@ -10,78 +10,78 @@
 #include <unistd.h>
 
 /** How far the check of a segment has come. */
-struct state {
+struct segment_check {
     struct verify *verify;
-    struct logfile *file;
-    const struct logset_file *entry;
+    struct segment_file *file;
+    const struct segment_entry *entry;
     int64_t position;  /* bytes */
     int64_t offset;    /* expected there; -1: any */
     int64_t rewritten; /* below, compaction may have left offsets out */
-    bool sound;        /* no damage so far */
+    bool intact;       /* no damage so far */
 };
 
 void
-verify_tell(struct verify *verify, const struct verify_damage *damage)
+verify_report(struct verify *verify, const struct verify_corruption *corruption)
 {
-    verify->damages++;
+    verify->corruptions++;
     if (verify->quiet)
         return;
     progress_clear(&verify->progress);
-    ctl_fail(verify->ctl, "%s: position %lld, offset %lld: %s", damage->file,
-        (long long)damage->position, (long long)damage->offset, damage->problem);
+    ctl_fail(verify->ctl, "%s: position %lld, offset %lld: %s", corruption->file,
+        (long long)corruption->position, (long long)corruption->offset, corruption->problem);
     if (!verify->ctl->json)
         return;
     out_object(verify->ctl->out, NULL);
-    out_text(verify->ctl->out, "file", damage->file);
-    out_integer(verify->ctl->out, "position", damage->position);
-    out_integer(verify->ctl->out, "offset", damage->offset);
-    out_text(verify->ctl->out, "problem", damage->problem);
+    out_text(verify->ctl->out, "file", corruption->file);
+    out_integer(verify->ctl->out, "position", corruption->position);
+    out_integer(verify->ctl->out, "offset", corruption->offset);
+    out_text(verify->ctl->out, "problem", corruption->problem);
     out_end(verify->ctl->out);
 }
 
 static void
-tell(struct state *state, int64_t offset, const char *problem)
+report_problem(struct segment_check *check, int64_t offset, const char *problem)
 {
-    struct verify_damage damage = {.file = state->file->path,
-        .position = state->position,
+    struct verify_corruption corruption = {.file = check->file->path,
+        .position = check->position,
         .offset = offset,
         .problem = problem};
-    state->sound = false;
-    verify_tell(state->verify, &damage);
+    check->intact = false;
+    verify_report(check->verify, &corruption);
 }
 
 /** What compaction has noted beside the segment; tells once of each file that is damaged. */
 static void
-read_checkpoint(struct state *state)
+read_checkpoint(struct segment_check *check)
 {
-    struct cleanfile file;
-    int rc = cleanfile_read(state->file->path, &file);
-    state->rewritten = file.rewritten;
+    struct cleaner_checkpoint file;
+    int rc = cleaner_checkpoint_read(check->file->path, &file);
+    check->rewritten = file.rewritten;
     char path[PATH_MAX], problem[ERR_TEXT_BYTES_MAX + 80];
-    if (rc == 0 || !cleanfile_path(state->file->path, path) ||
-        strcmp(path, state->verify->checkpoint) == 0)
+    if (rc == 0 || !cleaner_checkpoint_path(check->file->path, path) ||
+        strcmp(path, check->verify->checkpoint) == 0)
         return;
-    snprintf(state->verify->checkpoint, PATH_MAX, "%s", path);
+    snprintf(check->verify->checkpoint, PATH_MAX, "%s", path);
     snprintf(problem, sizeof problem, "%s: where offsets may be missing is not known", bus_error());
-    struct verify_damage damage = {.file = path, .problem = problem};
-    verify_tell(state->verify, &damage);
+    struct verify_corruption corruption = {.file = path, .problem = problem};
+    verify_report(check->verify, &corruption);
 }
 
 /** Whether the offsets below `offset` may be missing; busd may be compacting at this moment. */
 static bool
-may_miss(struct state *state, int64_t offset)
+allows_gap(struct segment_check *check, int64_t offset)
 {
-    if (offset > state->rewritten)
-        read_checkpoint(state);
-    return state->verify->compacted || offset <= state->rewritten;
+    if (offset > check->rewritten)
+        read_checkpoint(check);
+    return check->verify->compacted || offset <= check->rewritten;
 }
 
 /** Whether an offset can be right at all: in this segment, not before what came. */
 static bool
-is_possible(const struct state *state, int64_t base)
+is_possible(const struct segment_check *check, int64_t base)
 {
-    int64_t next = state->entry->next;
-    return base >= state->offset && base - state->offset <= INT32_MAX && (next < 0 || base < next);
+    int64_t next = check->entry->next;
+    return base >= check->offset && base - check->offset <= INT32_MAX && (next < 0 || base < next);
 }
 
 /**
@@ -90,40 +90,40 @@ is_possible(const struct state *state, int64_t base)
  * as the one that is due. Returns the offset to go on from.
  */
 static int64_t
-check_offset(struct state *state, int64_t base)
+check_offset(struct segment_check *check, int64_t base)
 {
     char problem[160];
-    int64_t due = state->offset;
-    if (due < 0 || base == due)
+    int64_t expected = check->offset;
+    if (expected < 0 || base == expected)
         return base;
-    if (!is_possible(state, base)) {
+    if (!is_possible(check, base)) {
         snprintf(problem, sizeof problem, "the batch says offset %lld, which cannot stand here",
             (long long)base);
-        tell(state, due, problem);
-        return due;
+        report_problem(check, expected, problem);
+        return expected;
     }
-    if (!may_miss(state, base)) {
-        snprintf(problem, sizeof problem, "the offsets %lld to %lld are missing", (long long)due,
-            (long long)base - 1);
-        tell(state, due, problem);
+    if (!allows_gap(check, base)) {
+        snprintf(problem, sizeof problem, "the offsets %lld to %lld are missing",
+            (long long)expected, (long long)base - 1);
+        report_problem(check, expected, problem);
     }
     return base;
 }
 
 static void
-check_batch(struct state *state, const uint8_t *bytes, const struct batch_header *header)
+check_batch(struct segment_check *check, const uint8_t *bytes, const struct batch_header *header)
 {
-    struct verify *verify = state->verify;
-    int64_t base = check_offset(state, header->base_offset);
-    if (logfile_verify(state->file, bytes, header) < 0) {
-        tell(state, header->base_offset, bus_error());
+    struct verify *verify = check->verify;
+    int64_t base = check_offset(check, header->base_offset);
+    if (segment_file_verify(check->file, bytes, header) < 0) {
+        report_problem(check, header->base_offset, bus_error());
     } else {
         verify->batches++;
         verify->records += header->count;
         verify->bytes += (int64_t)batch_bytes(header);
     }
-    state->offset = base + header->last_offset_delta + 1;
-    state->position += (int64_t)batch_bytes(header);
+    check->offset = base + header->last_offset_delta + 1;
+    check->position += (int64_t)batch_bytes(header);
 }
 
 /**
@@ -132,96 +132,99 @@ check_batch(struct state *state, const uint8_t *bytes, const struct batch_header
  * due, with nothing readable behind them. Everything else is damage. False: the file ends here.
  */
 static bool
-pass_damage(struct state *state, const char *problem)
+skip_corruption(struct segment_check *check, const char *problem)
 {
-    int64_t next =
-        logfile_resume(state->file, state->position + 1, state->offset < 0 ? 0 : state->offset);
-    if (next < 0 && state->entry->next < 0 && state->sound) {
+    int64_t next = segment_file_resync(
+        check->file, check->position + 1, check->offset < 0 ? 0 : check->offset);
+    if (next < 0 && check->entry->next < 0 && check->intact) {
         uint8_t first[8] = {0};
-        ssize_t got = pread(state->file->fd, first, sizeof first, (off_t)state->position);
-        if (got == (ssize_t)sizeof first && bytes_get_i64(first) != state->offset)
+        ssize_t got = pread(check->file->fd, first, sizeof first, (off_t)check->position);
+        if (got == (ssize_t)sizeof first && bytes_get_i64(first) != check->offset)
             return false;
     }
-    tell(state, state->offset, problem);
+    report_problem(check, check->offset, problem);
     /* Where it goes on, offsets are missing for a reason that was told. */
-    state->offset = -1;
+    check->offset = -1;
     if (next < 0)
         return false;
-    state->position = next;
+    check->position = next;
     return true;
 }
 
 static bool
-check_rest(struct state *state)
+check_remainder(struct segment_check *check)
 {
-    int64_t at = logfile_nonzero(state->file, state->position);
-    if (at < 0 || (state->entry->next < 0 && logfile_resume(state->file, at, 0) < 0))
+    int64_t at = segment_file_find_nonzero(check->file, check->position);
+    if (at < 0 || (check->entry->next < 0 && segment_file_resync(check->file, at, 0) < 0))
         return false;
-    return pass_damage(state, "a batch header is zero, but the log goes on behind it");
+    return skip_corruption(check, "a batch header is zero, but the log goes on behind it");
 }
 
 static void
-check_end(struct state *state)
+check_end(struct segment_check *check)
 {
-    int64_t next = state->entry->next;
-    if (next < 0 || state->offset < 0 || state->offset == next || may_miss(state, next))
+    int64_t next = check->entry->next;
+    if (next < 0 || check->offset < 0 || check->offset == next || allows_gap(check, next))
         return;
     char problem[160];
     snprintf(problem, sizeof problem,
         "the segment ends here, but the next one begins at offset %lld", (long long)next);
-    tell(state, state->offset, problem);
+    report_problem(check, check->offset, problem);
 }
 
 /** Behind the end of a closed segment may lie what was never published. */
 static bool
-is_complete(const struct state *state)
+is_complete(const struct segment_check *check)
 {
-    return state->entry->next >= 0 && state->offset == state->entry->next;
+    return check->entry->next >= 0 && check->offset == check->entry->next;
 }
 
 static int
-check_batches(struct state *state)
+check_batches(struct segment_check *check)
 {
-    struct verify *verify = state->verify;
-    int64_t passed = verify->passed;
-    for (bool more = true; more && !is_complete(state);) {
+    struct verify *verify = check->verify;
+    int64_t bytes_scanned = verify->bytes_scanned;
+    for (bool more = true; more && !is_complete(check);) {
         const uint8_t *bytes;
         struct batch_header header;
-        int rc = logfile_batch(state->file, state->position, &bytes, &header);
-        if (rc == LOGFILE_BATCH)
-            check_batch(state, bytes, &header);
-        else if (rc == LOGFILE_END)
-            more = check_rest(state);
+        int rc = segment_file_read_batch(check->file, check->position, &bytes, &header);
+        if (rc == SEGMENT_FILE_BATCH)
+            check_batch(check, bytes, &header);
+        else if (rc == SEGMENT_FILE_END)
+            more = check_remainder(check);
         else if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
             char problem[ERR_TEXT_BYTES_MAX];
             snprintf(problem, sizeof problem, "%s", bus_error());
-            more = pass_damage(state, problem);
+            more = skip_corruption(check, problem);
         } else
             return rc;
-        verify->passed = passed + state->position;
-        progress_show(&verify->progress, verify->passed, verify->records);
+        verify->bytes_scanned = bytes_scanned + check->position;
+        progress_show(&verify->progress, verify->bytes_scanned, verify->records);
     }
-    verify->passed = passed + state->file->size;
+    verify->bytes_scanned = bytes_scanned + check->file->size;
     return 0;
 }
 
 int
-verify_segment(struct verify *verify, const struct logset_file *entry)
+verify_segment(struct verify *verify, const struct segment_entry *entry)
 {
-    struct logfile file;
-    int rc = logfile_open(&file, entry->path);
+    struct segment_file file;
+    int rc = segment_file_open(&file, entry->path);
     if (rc < 0)
         return rc;
-    struct state state = {
-        .verify = verify, .file = &file, .entry = entry, .offset = file.base_offset, .sound = true};
-    read_checkpoint(&state);
-    rc = check_batches(&state);
+    struct segment_check check = {.verify = verify,
+        .file = &file,
+        .entry = entry,
+        .offset = file.base_offset,
+        .intact = true};
+    read_checkpoint(&check);
+    rc = check_batches(&check);
     if (rc == 0) {
-        check_end(&state);
+        check_end(&check);
         verify->files++;
     }
-    if (rc == 0 && state.sound && file.base_offset >= 0)
-        rc = verify_indexes(verify, &file, state.position);
-    logfile_close(&file);
+    if (rc == 0 && check.intact && file.base_offset >= 0)
+        rc = verify_indexes(verify, &file, check.position);
+    segment_file_close(&file);
     return rc;
 }

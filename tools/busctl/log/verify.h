@@ -21,13 +21,13 @@ struct verify {
     int64_t batches;
     int64_t records;
     int64_t bytes;             /* of good batches */
-    int64_t passed;            /* bytes of the files that were looked at */
-    int64_t damages;           /* told */
+    int64_t bytes_scanned;     /* bytes of the files that were looked at */
+    int64_t corruptions;       /* told */
     char checkpoint[PATH_MAX]; /* the cleaner-checkpoint that was found damaged last */
 };
 
 /** Damage that was found. */
-struct verify_damage {
+struct verify_corruption {
     const char *file;
     int64_t position; /* bytes */
     int64_t offset;   /* of the record there, or that was expected there */
@@ -35,15 +35,15 @@ struct verify_damage {
 };
 
 /** Counts damage, and tells of it on stderr, with --json also on stdout. */
-void verify_tell(struct verify *verify, const struct verify_damage *damage);
+void verify_report(struct verify *verify, const struct verify_corruption *corruption);
 
 /** Checks one segment with its indexes. Returns 0 or a failure of reading. */
-int verify_segment(struct verify *verify, const struct logset_file *entry);
+int verify_segment(struct verify *verify, const struct segment_entry *entry);
 
 /**
  * Checks the .index and .timeindex beside an open segment whose good batches end at `end` bytes.
  * Missing ones are fine. Returns 0 or a failure of reading.
  */
-int verify_indexes(struct verify *verify, struct logfile *file, int64_t end);
+int verify_indexes(struct verify *verify, struct segment_file *file, int64_t end);
 
 #endif

@@ -3,7 +3,7 @@
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'C', "compacted", NULL,
         "offsets may be missing everywhere; for compacted segments outside of their folder, which "
         "tells",
@@ -25,40 +25,40 @@ enum { FILE_MOVED = 1 };
  * place since: FILE_MOVED. Otherwise a second look tells what it is.
  */
 static int
-verify_file(struct verify *verify, const struct logset *set, size_t i)
+verify_file(struct verify *verify, const struct segment_list *list, size_t i)
 {
     struct verify before = *verify;
     verify->quiet = true;
-    int rc = verify_segment(verify, &set->files[i]);
+    int rc = verify_segment(verify, &list->files[i]);
     verify->quiet = false;
-    if (rc == 0 && verify->damages == before.damages)
+    if (rc == 0 && verify->corruptions == before.corruptions)
         return 0;
     before.progress = verify->progress;
     *verify = before;
-    return logset_is_old(set, i) ? FILE_MOVED : verify_segment(verify, &set->files[i]);
+    return segment_list_is_stale(list, i) ? FILE_MOVED : verify_segment(verify, &list->files[i]);
 }
 
 /** An index says nothing by itself: it is checked with its segment. */
 static int
 verify_path(struct ctl *ctl, struct verify *verify, const char *path)
 {
-    struct logset set;
+    struct segment_list list;
     char segment[PATH_MAX];
     int code = CTL_OK;
-    if (indexfile_kind(path) != INDEXFILE_NONE && indexfile_sibling(path, ".log", segment))
+    if (index_file_kind(path) != INDEX_FILE_NONE && index_file_sibling(path, ".log", segment))
         path = segment;
-    if (logset_init(&set, path) < 0)
+    if (segment_list_init(&list, path) < 0)
         code = ctl_fail(ctl, "%s", bus_error());
-    for (size_t i = 0; i < set.count; i++)
-        verify->progress.total += set.files[i].size;
+    for (size_t i = 0; i < list.count; i++)
+        verify->progress.total += list.files[i].size;
     bool listed = true;
-    for (size_t i = 0; i < set.count && listed;) {
-        int rc = verify_file(verify, &set, i);
+    for (size_t i = 0; i < list.count && listed;) {
+        int rc = verify_file(verify, &list, i);
         if (rc == FILE_MOVED) {
-            rc = logset_renew(&set, i);
+            rc = segment_list_refresh(&list, i);
             listed = rc >= 0;
         } else {
-            verify->damages += rc < 0; /* one bad sector tells nothing of the files behind it */
+            verify->corruptions += rc < 0; /* one bad sector tells nothing of the files behind it */
             i++;
         }
         if (rc < 0) {
@@ -66,7 +66,7 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
             code = ctl_fail(ctl, "%s", bus_error());
         }
     }
-    logset_fini(&set);
+    segment_list_fini(&list);
     return code;
 }
 
@@ -79,7 +79,7 @@ print_summary(struct out *out, const struct verify *verify)
     out_integer(out, "batches", verify->batches);
     out_integer(out, "records", verify->records);
     out_integer(out, "bytes", verify->bytes);
-    out_integer(out, "damages", verify->damages);
+    out_integer(out, "damages", verify->corruptions);
     out_end(out);
 }
 
@@ -102,7 +102,7 @@ run(struct ctl *ctl, struct opts *opts)
     progress_clear(&verify.progress);
     if (code == CTL_OK || verify.files > 0)
         print_summary(ctl->out, &verify);
-    return verify.damages > 0 ? CTL_FAILED : code;
+    return verify.corruptions > 0 ? CTL_FAILED : code;
 }
 
 const struct command command_log_verify = {

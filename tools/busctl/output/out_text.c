@@ -8,7 +8,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { ROWS_HELD = 256 }; /* a table is written, and its widths are settled, after so many rows */
+enum {
+    ROWS_BUFFERED = 256
+}; /* a table is written, and its widths are settled, after so many rows */
 
 enum where { AT_TOP, IN_OBJECT, IN_LIST, IN_ROW };
 
@@ -17,8 +19,8 @@ struct out_text {
     enum where where;
     bool has_object; /* the list stands in an object */
     bool begun;      /* a row of that list was written */
-    struct grid fields;
-    struct grid table;
+    struct table fields;
+    struct table table;
     size_t column; /* of the row being filled */
 };
 
@@ -45,9 +47,9 @@ text_begin_list(struct out *out, const char *key)
     MUST(text->where == AT_TOP || text->where == IN_OBJECT);
     text->has_object = text->where == IN_OBJECT;
     if (text->has_object) {
-        grid_write_fields(&text->fields, out->to);
+        table_write_fields(&text->fields, out->to);
         fputc('\n', out->to);
-        grid_write_title(out->to, key, false);
+        table_write_title(out->to, key, false);
         fputc(':', out->to);
     }
     text->begun = false;
@@ -64,7 +66,7 @@ write_rows(struct out_text *text)
     if (text->has_object && !text->begun)
         fputc('\n', text->base.to);
     text->begun = true;
-    grid_write_table(&text->table, text->base.to);
+    table_write_table(&text->table, text->base.to);
 }
 
 static void
@@ -74,7 +76,7 @@ text_end(struct out *out)
     MUST(text->where != AT_TOP);
     if (text->where == IN_ROW) {
         MUST(text->column == text->table.columns);
-        if (text->table.count >= ROWS_HELD * text->table.columns)
+        if (text->table.count >= ROWS_BUFFERED * text->table.columns)
             write_rows(text);
         text->where = IN_LIST;
     } else if (text->where == IN_LIST) {
@@ -83,23 +85,23 @@ text_end(struct out *out)
             fputs(" none\n", out->to);
         text->where = text->has_object ? IN_OBJECT : AT_TOP;
     } else {
-        grid_write_fields(&text->fields, out->to);
+        table_write_fields(&text->fields, out->to);
         text->where = AT_TOP;
     }
 }
 
 /** Adds a field (takes `value`; NULL: memory was out). */
 static void
-text_put(struct out *out, const char *key, char *value, bool right)
+text_put(struct out *out, const char *key, char *value, bool right_aligned)
 {
     struct out_text *text = text_of(out);
     MUST(text->where == IN_OBJECT || text->where == IN_ROW);
-    struct grid *grid = text->where == IN_ROW ? &text->table : &text->fields;
-    size_t column = text->where == IN_ROW ? text->column++ : grid->columns;
-    MUST(column < GRID_COLUMNS_MAX && column <= grid->columns);
-    if (column == grid->columns)
-        grid->titles[grid->columns++] = key;
-    if (!value || !grid_add(grid, value, right))
+    struct table *table = text->where == IN_ROW ? &text->table : &text->fields;
+    size_t column = text->where == IN_ROW ? text->column++ : table->columns;
+    MUST(column < TABLE_COLUMNS_MAX && column <= table->columns);
+    if (column == table->columns)
+        table->titles[table->columns++] = key;
+    if (!value || !table_add(table, value, right_aligned))
         out->failed = true;
 }
 
@@ -172,8 +174,8 @@ static void
 text_free(struct out *out)
 {
     struct out_text *text = text_of(out);
-    grid_clear(&text->fields);
-    grid_clear(&text->table);
+    table_clear(&text->fields);
+    table_clear(&text->table);
     free(text);
 }
 

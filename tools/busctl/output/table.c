@@ -8,28 +8,29 @@
 #include <string.h>
 
 void
-grid_clear(struct grid *grid)
+table_clear(struct table *table)
 {
-    for (size_t i = 0; i < grid->count; i++)
-        free(grid->cells[i].text);
-    free(grid->cells);
-    grid->cells = NULL;
-    grid->count = grid->capacity = 0;
+    for (size_t i = 0; i < table->count; i++)
+        free(table->cells[i].text);
+    free(table->cells);
+    table->cells = NULL;
+    table->count = table->capacity = 0;
 }
 
 bool
-grid_add(struct grid *grid, char *text, bool right)
+table_add(struct table *table, char *text, bool right_aligned)
 {
-    if (!ARRAY_RESERVE(grid->cells, grid->capacity, grid->count + 1)) {
+    if (!ARRAY_RESERVE(table->cells, table->capacity, table->count + 1)) {
         free(text);
         return false;
     }
-    grid->cells[grid->count++] = (struct grid_cell){.text = text, .right = right};
+    table->cells[table->count++] =
+        (struct table_cell){.text = text, .right_aligned = right_aligned};
     return true;
 }
 
 void
-grid_write_title(FILE *to, const char *key, bool upper)
+table_write_title(FILE *to, const char *key, bool upper)
 {
     for (; *key; key++) {
         char c = *key == '_' ? ' ' : *key;
@@ -38,11 +39,11 @@ grid_write_title(FILE *to, const char *key, bool upper)
 }
 
 static void
-put_cell(FILE *to, const struct grid_cell *cell, size_t width, bool last)
+put_cell(FILE *to, const struct table_cell *cell, size_t width, bool last)
 {
     size_t own = text_columns(cell->text);
     int pad = own < width ? (int)(width - own) : 0;
-    if (cell->right)
+    if (cell->right_aligned)
         fprintf(to, "%*s%s", pad, "", cell->text);
     else
         fprintf(to, "%s%*s", cell->text, last ? 0 : pad, "");
@@ -51,61 +52,61 @@ put_cell(FILE *to, const struct grid_cell *cell, size_t width, bool last)
 }
 
 static void
-table_widths(struct grid *grid)
+update_widths(struct table *table)
 {
-    for (size_t i = 0; i < grid->columns; i++)
-        if (grid->widths[i] < strlen(grid->titles[i]))
-            grid->widths[i] = strlen(grid->titles[i]);
-    for (size_t i = 0; i < grid->count; i++) {
-        size_t *width = &grid->widths[i % grid->columns];
-        size_t own = text_columns(grid->cells[i].text);
+    for (size_t i = 0; i < table->columns; i++)
+        if (table->widths[i] < strlen(table->titles[i]))
+            table->widths[i] = strlen(table->titles[i]);
+    for (size_t i = 0; i < table->count; i++) {
+        size_t *width = &table->widths[i % table->columns];
+        size_t own = text_columns(table->cells[i].text);
         if (own > *width)
             *width = own;
     }
 }
 
 static void
-table_head(struct grid *grid, FILE *to)
+write_header(struct table *table, FILE *to)
 {
-    for (size_t i = 0; i < grid->columns; i++) {
-        bool last = i + 1 == grid->columns;
-        int pad = (int)(grid->widths[i] - strlen(grid->titles[i]));
-        bool right = grid->cells[i].right;
-        fprintf(to, "%*s", right ? pad : 0, "");
-        grid_write_title(to, grid->titles[i], true);
-        fprintf(to, "%*s%s", right || last ? 0 : pad, "", last ? "\n" : "  ");
+    for (size_t i = 0; i < table->columns; i++) {
+        bool last = i + 1 == table->columns;
+        int pad = (int)(table->widths[i] - strlen(table->titles[i]));
+        bool right_aligned = table->cells[i].right_aligned;
+        fprintf(to, "%*s", right_aligned ? pad : 0, "");
+        table_write_title(to, table->titles[i], true);
+        fprintf(to, "%*s%s", right_aligned || last ? 0 : pad, "", last ? "\n" : "  ");
     }
-    grid->headed = true;
+    table->header_written = true;
 }
 
 void
-grid_write_table(struct grid *grid, FILE *to)
+table_write_table(struct table *table, FILE *to)
 {
-    if (grid->count == 0)
+    if (table->count == 0)
         return;
-    table_widths(grid);
-    if (!grid->headed)
-        table_head(grid, to);
-    for (size_t i = 0; i < grid->count; i++) {
-        bool last = (i + 1) % grid->columns == 0;
-        put_cell(to, &grid->cells[i], grid->widths[i % grid->columns], last);
+    update_widths(table);
+    if (!table->header_written)
+        write_header(table, to);
+    for (size_t i = 0; i < table->count; i++) {
+        bool last = (i + 1) % table->columns == 0;
+        put_cell(to, &table->cells[i], table->widths[i % table->columns], last);
         if (last)
             fputc('\n', to);
     }
-    grid_clear(grid);
+    table_clear(table);
 }
 
 void
-grid_write_fields(struct grid *grid, FILE *to)
+table_write_fields(struct table *table, FILE *to)
 {
     size_t width = 0;
-    for (size_t i = 0; i < grid->count; i++)
-        if (strlen(grid->titles[i]) > width)
-            width = strlen(grid->titles[i]);
-    for (size_t i = 0; i < grid->count; i++) {
-        grid_write_title(to, grid->titles[i], false);
-        fprintf(to, ":%*s %s\n", (int)(width - strlen(grid->titles[i])), "", grid->cells[i].text);
+    for (size_t i = 0; i < table->count; i++)
+        if (strlen(table->titles[i]) > width)
+            width = strlen(table->titles[i]);
+    for (size_t i = 0; i < table->count; i++) {
+        table_write_title(to, table->titles[i], false);
+        fprintf(to, ":%*s %s\n", (int)(width - strlen(table->titles[i])), "", table->cells[i].text);
     }
-    grid_clear(grid);
-    grid->columns = 0;
+    table_clear(table);
+    table->columns = 0;
 }

@@ -8,36 +8,36 @@
 #include <stddef.h>
 #include <stdio.h>
 
-enum { GRID_COLUMNS_MAX = 24 };
+enum { TABLE_COLUMNS_MAX = 24 };
 
-struct grid_cell {
-    char *text; /* owned */
-    bool right; /* aligned */
+struct table_cell {
+    char *text;         /* owned */
+    bool right_aligned; /* aligned */
 };
 
 /** Fields of an object, or the rows of a table. All zeros: empty. */
-struct grid {
-    const char *titles[GRID_COLUMNS_MAX];
-    size_t widths[GRID_COLUMNS_MAX]; /* of what was written before */
+struct table {
+    const char *titles[TABLE_COLUMNS_MAX];
+    size_t widths[TABLE_COLUMNS_MAX]; /* of what was written before */
     size_t columns;
-    struct grid_cell *cells; /* owned; row by row */
-    size_t count, capacity;  /* of cells */
-    bool headed;             /* the line of titles was written */
+    struct table_cell *cells; /* owned; row by row */
+    size_t count, capacity;   /* of cells */
+    bool header_written;      /* the line of titles was written */
 };
 
 /** Removes the cells; titles and widths stay. */
-void grid_clear(struct grid *grid);
+void table_clear(struct table *table);
 
 /** Adds a cell; takes the text, also when memory is out (false). */
-bool grid_add(struct grid *grid, char *text, bool right);
+bool table_add(struct table *table, char *text, bool right_aligned);
 
 /** Writes a key as words, in capitals or not. */
-void grid_write_title(FILE *to, const char *key, bool upper);
+void table_write_title(FILE *to, const char *key, bool upper);
 
 /** Writes the rows as a table and removes them; the titles come the first time. */
-void grid_write_table(struct grid *grid, FILE *to);
+void table_write_table(struct table *table, FILE *to);
 
 /** Writes the cells one a line behind their titles, and empties the grid. */
-void grid_write_fields(struct grid *grid, FILE *to);
+void table_write_fields(struct table *table, FILE *to);
 
 #endif

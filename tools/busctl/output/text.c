@@ -10,7 +10,7 @@
 #include <time.h>
 
 /** The least code point that may be written with so many bytes. */
-static const uint32_t least_of_length[5] = {0, 0, 0x80, 0x800, 0x10000};
+static const uint32_t min_code_point[5] = {0, 0, 0x80, 0x800, 0x10000};
 
 size_t
 text_utf8_length(const uint8_t *bytes, size_t size)
@@ -26,7 +26,7 @@ text_utf8_length(const uint8_t *bytes, size_t size)
             return 0;
         point = point << 6 | (bytes[i] & 0x3f);
     }
-    if (point < least_of_length[length] || point > 0x10ffff || (point >= 0xd800 && point < 0xe000))
+    if (point < min_code_point[length] || point > 0x10ffff || (point >= 0xd800 && point < 0xe000))
         return 0;
     return length;
 }

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 enum {
-    RECORDS_AT_ONCE = 1000,
+    POLL_RECORDS_MAX = 1000,
     WAIT_MS = 1000, /* then the ends are looked at again */
 };
 
@@ -21,21 +21,21 @@ struct consume {
     struct bus_config *config; /* owned */
     const char *group;         /* NULL: it reads for itself */
     const char *start_text;
-    bool is_started;        /* -o was given */
-    bool resets;            /* auto.offset.reset was */
+    bool has_start;         /* -o was given */
+    bool has_reset_policy;  /* auto.offset.reset was */
     const char *partitions; /* NULL: all */
     const char *format_text;
     struct format format;
-    struct range range;
+    struct range_spec spec;
     int64_t count; /* records to print; -1: no limit */
     bool exit_at_end;
-    struct readings readings;
+    struct consume_ranges ranges;
     struct bus_consumer *consumer;
 };
 
 static const char reset_name[] = "auto.offset.reset";
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'G', "group", "GROUP",
         "read as a member of this group, which shares partitions out and commits what was printed",
         OPT_GROUP},
@@ -70,7 +70,7 @@ static const char *const examples[] = {
 };
 
 static int
-take_option(struct opts *opts, struct consume *consume, int key)
+parse_option(struct opts *opts, struct consume *consume, int key)
 {
     switch (key) {
     case 'G':
@@ -78,7 +78,7 @@ take_option(struct opts *opts, struct consume *consume, int key)
         return opts_config(opts, consume->config, "group.id", opts->value);
     case 'o':
         consume->start_text = opts->value;
-        consume->is_started = true;
+        consume->has_start = true;
         return CTL_OK;
     case 'p':
         consume->partitions = opts->value;
@@ -97,7 +97,7 @@ take_option(struct opts *opts, struct consume *consume, int key)
     case OPT_DURABLE:
         return opts_config(opts, consume->config, "isolation.level", "read_durable");
     default:
-        consume->resets |= strncmp(opts->value, reset_name, strlen(reset_name)) == 0;
+        consume->has_reset_policy |= strncmp(opts->value, reset_name, strlen(reset_name)) == 0;
         return opts_config_pair(opts, consume->config);
     }
 }
@@ -106,16 +106,16 @@ take_option(struct opts *opts, struct consume *consume, int key)
 static int
 check_group(const struct opts *opts, const struct consume *consume)
 {
-    enum start_kind from = consume->range.from.kind;
+    enum start_kind from = consume->spec.from.kind;
     if (!*consume->group)
         return ctl_usage(opts->ctl, "-G: a group has a name");
     if (consume->partitions)
         return ctl_usage(opts->ctl, "-p: a group shares the partitions out itself: leave out -p");
-    if (consume->range.has_end || (from != START_BEGINNING && from != START_END))
+    if (consume->spec.has_end || (from != START_BEGINNING && from != START_END))
         return ctl_usage(opts->ctl,
             "-o: a group goes on where it has committed: -o can be beginning or end, for where it "
             "has not; see also group reset");
-    if (!consume->is_started && consume->resets)
+    if (!consume->has_start && consume->has_reset_policy)
         return CTL_OK;
     return opts_config(
         opts, consume->config, reset_name, from == START_END ? "latest" : "earliest");
@@ -138,7 +138,7 @@ parse(struct opts *opts, struct consume *consume)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take_option(opts, consume, key);
+        code = parse_option(opts, consume, key);
     }
     if (code == CTL_OK)
         code = expect_topics(opts, consume->group != NULL);
@@ -147,26 +147,26 @@ parse(struct opts *opts, struct consume *consume)
     if (format_init(&consume->format, consume->format_text) < 0)
         return ctl_usage(opts->ctl, "-f: %s", bus_error());
     consume->format.for_terminal = isatty(STDOUT_FILENO);
-    if (range_parse(consume->start_text, clock_wall_ms(), &consume->range) < 0)
+    if (range_parse(consume->start_text, clock_wall_ms(), &consume->spec) < 0)
         return ctl_usage(opts->ctl, "-o: %s", bus_error());
     /* A range is what there is of it now. */
-    consume->exit_at_end |= consume->range.has_end;
+    consume->exit_at_end |= consume->spec.has_end;
     if (consume->group)
         return check_group(opts, consume);
     return opts_config(opts, consume->config, "auto.offset.reset",
-        consume->range.from.kind == START_OFFSET ? "none" : "earliest");
+        consume->spec.from.kind == START_OFFSET ? "none" : "earliest");
 }
 
 /** Prints what one poll gave; takes what was printed off the count. */
 static int
-print(struct ctl *ctl, struct consume *consume, const struct bus_record *records, int count)
+print_records(struct ctl *ctl, struct consume *consume, const struct bus_record *records, int count)
 {
-    struct reading *reading = NULL;
+    struct consume_range *range = NULL;
     if (consume->exit_at_end)
-        reading = readings_find(&consume->readings, records[0].partition);
+        range = consume_ranges_find(&consume->ranges, records[0].partition);
     for (int i = 0; i < count && consume->count != 0; i++) {
         /* What came after the start of this command does not count as the present end. */
-        if (reading && records[i].offset >= reading->end)
+        if (range && records[i].offset >= range->end)
             break;
         if (consume_print(ctl, &consume->format, &records[i]) != CTL_OK)
             return CTL_FAILED;
@@ -178,55 +178,55 @@ print(struct ctl *ctl, struct consume *consume, const struct bus_record *records
 
 /** Whether the work is over: interrupted, counted out, or at the end. */
 static bool
-is_over(struct consume *consume, struct reading *reading)
+is_finished(struct consume *consume, struct consume_range *range)
 {
     if (interrupted() || consume->count == 0)
         return true;
-    return consume->exit_at_end && readings_done(&consume->readings, reading, consume->consumer);
+    return consume->exit_at_end && consume_ranges_done(&consume->ranges, range, consume->consumer);
 }
 
 static int
-loop(struct ctl *ctl, struct consume *consume)
+consume_loop(struct ctl *ctl, struct consume *consume)
 {
-    static struct bus_record records[RECORDS_AT_ONCE];
-    bool over = is_over(consume, NULL);
-    while (!over) {
-        int got = bus_poll(consume->consumer, records, RECORDS_AT_ONCE, 0);
+    static struct bus_record records[POLL_RECORDS_MAX];
+    bool finished = is_finished(consume, NULL);
+    while (!finished) {
+        int got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, 0);
         if (got == 0) {
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
             /* A partition may end in batches that compaction has emptied. */
-            if (is_over(consume, NULL))
+            if (is_finished(consume, NULL))
                 return CTL_OK;
-            got = bus_poll(consume->consumer, records, RECORDS_AT_ONCE, WAIT_MS);
+            got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, WAIT_MS);
         }
         if (got < 0)
-            return ctl_fail_bus(ctl, got, consume->readings.topic);
-        if (got > 0 && print(ctl, consume, records, got) != CTL_OK)
+            return ctl_fail_bus(ctl, got, consume->ranges.topic);
+        if (got > 0 && print_records(ctl, consume, records, got) != CTL_OK)
             return CTL_FAILED;
-        struct reading *reading =
-            got > 0 ? readings_find(&consume->readings, records[0].partition) : NULL;
-        over = is_over(consume, reading) || (got == 0 && consume_reader_is_gone());
+        struct consume_range *range =
+            got > 0 ? consume_ranges_find(&consume->ranges, records[0].partition) : NULL;
+        finished = is_finished(consume, range) || (got == 0 && consume_stdout_is_closed());
     }
     return CTL_OK;
 }
 
 static int
-run_open(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
+run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
     /* Without -G nothing is changed, whatever group.id the settings have. */
     int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
     if (code == CTL_OK)
-        code = readings_init(ctl, bus, &consume->readings, consume->partitions, &consume->range);
+        code = consume_ranges_init(ctl, bus, &consume->ranges, consume->partitions, &consume->spec);
     if (code != CTL_OK)
         return code;
     int rc = bus_consumer_open(bus, consume->config, &consume->consumer);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
-    code = readings_assign(ctl, consume->consumer, &consume->readings);
+    code = consume_ranges_assign(ctl, consume->consumer, &consume->ranges);
     if (code == CTL_OK) {
         interrupt_catch(consume->consumer);
-        code = loop(ctl, consume);
+        code = consume_loop(ctl, consume);
         interrupt_release();
     }
     bus_consumer_close(&consume->consumer);
@@ -238,16 +238,16 @@ run_open(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus
 static int
 run_group(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
-    struct consume_group what = {.group = consume->group,
+    struct consume_group request = {.group = consume->group,
         .topics = opts_arguments(opts),
         .format = &consume->format,
         .count = consume->count,
         .exit_at_end = consume->exit_at_end,
         .commits = strcasecmp(bus_config_get(consume->config, "enable.auto.commit"), "true") == 0};
-    while (what.topics[what.topic_count])
-        what.topic_count++;
+    while (request.topics[request.topic_count])
+        request.topic_count++;
     int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
-    return code == CTL_OK ? consume_group(ctl, bus, consume->config, &what) : code;
+    return code == CTL_OK ? consume_group(ctl, bus, consume->config, &request) : code;
 }
 
 static int
@@ -264,12 +264,12 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code == CTL_OK) {
-        consume.readings.topic = opts_arguments(opts)[0];
+        consume.ranges.topic = opts_arguments(opts)[0];
         code = consume.group ? run_group(ctl, opts, &consume, bus)
-                             : run_open(ctl, opts, &consume, bus);
+                             : run_standalone(ctl, opts, &consume, bus);
         bus_close(&bus);
     }
-    readings_fini(&consume.readings);
+    consume_ranges_fini(&consume.ranges);
     format_fini(&consume.format);
     bus_config_free(&consume.config);
     return code < 0 ? opts->exit_code : code;

@@ -10,7 +10,7 @@
 #include "busctl/records/format.h"
 
 /** A partition being read. */
-struct reading {
+struct consume_range {
     int32_t partition;
     bool done;      /* everything below `end` was seen */
     bool outside;   /* it has nothing of the range asked for */
@@ -19,9 +19,9 @@ struct reading {
     int64_t end;    /* with -e or a range: where it stops */
 };
 
-struct readings {
-    const char *topic;    /* borrowed */
-    struct reading *rows; /* owned; rising partitions */
+struct consume_ranges {
+    const char *topic;           /* borrowed */
+    struct consume_range *items; /* owned; rising partitions */
     size_t count;
     size_t done;
 };
@@ -30,22 +30,23 @@ struct readings {
  * Fills the partitions: those of `list` ("0,2-5"; NULL: all of the topic), with their offsets for
  * `range`. Exit code after telling; readings_fini() in any case.
  */
-int readings_init(struct ctl *ctl, struct bus *bus, struct readings *readings, const char *list,
-    const struct range *range);
+int consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges,
+    const char *list, const struct range_spec *spec);
 
 /** Releases the rows. */
-void readings_fini(struct readings *readings);
+void consume_ranges_fini(struct consume_ranges *ranges);
 
 /** Assigns them to the consumer, and notes where they stop. Exit code after telling. */
-int readings_assign(struct ctl *ctl, struct bus_consumer *consumer, struct readings *readings);
+int consume_ranges_assign(
+    struct ctl *ctl, struct bus_consumer *consumer, struct consume_ranges *ranges);
 
 /** The row of a partition that bus_poll() gave; NULL: none of ours. */
-struct reading *readings_find(struct readings *readings, int32_t partition);
+struct consume_range *consume_ranges_find(struct consume_ranges *ranges, int32_t partition);
 
 /** Looks how far the consumer has come in a row, or in all (NULL), and pauses those that are done.
  * True: all are. */
-bool readings_done(
-    struct readings *readings, struct reading *reading, struct bus_consumer *consumer);
+bool consume_ranges_done(
+    struct consume_ranges *ranges, struct consume_range *range, struct bus_consumer *consumer);
 
 /* ---- consume_print.c ---- */
 
@@ -53,7 +54,7 @@ bool readings_done(
 int consume_print(struct ctl *ctl, const struct format *format, const struct bus_record *record);
 
 /** Whether nobody is left to read what we print; a pipe tells without being written to. */
-bool consume_reader_is_gone(void);
+bool consume_stdout_is_closed(void);
 
 /* ---- consume_group.c ---- */
 
@@ -69,7 +70,7 @@ struct consume_group {
 };
 
 /** Does it, with group.id and the other settings in `config`. Exit code after telling. */
-int consume_group(
-    struct ctl *ctl, struct bus *bus, struct bus_config *config, const struct consume_group *what);
+int consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
+    const struct consume_group *request);
 
 #endif

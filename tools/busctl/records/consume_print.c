@@ -46,7 +46,7 @@ consume_print(struct ctl *ctl, const struct format *format, const struct bus_rec
 }
 
 bool
-consume_reader_is_gone(void)
+consume_stdout_is_closed(void)
 {
     struct pollfd out = {.fd = STDOUT_FILENO};
     return poll(&out, 1, 0) == 1 && (out.revents & POLLERR);

@@ -11,7 +11,7 @@
 /** The offset in one partition that a place stands for, or BUS_OFFSET_BEGINNING or _END. What
  * counts from an end counts from that of `state`. */
 static int
-find_offset(struct bus *bus, const char *topic, int32_t partition, const struct start *start,
+find_offset(struct bus *bus, const char *topic, int32_t partition, const struct start_spec *start,
     const struct bus_partition_state *state, int64_t *offset)
 {
     int64_t length = state->end_offset - state->log_start_offset;
@@ -42,82 +42,82 @@ find_offset(struct bus *bus, const char *topic, int32_t partition, const struct 
 
 /** Offsets that were asked for: of a range a partition gives what it has. */
 static int
-fit_range(struct bus *bus, const char *topic, struct reading *reading)
+fit_range(struct bus *bus, const char *topic, struct consume_range *range)
 {
     struct bus_partition_state state;
-    int rc = bus_partition_state(bus, topic, reading->partition, &state);
+    int rc = bus_partition_state(bus, topic, range->partition, &state);
     if (rc < 0)
         return rc;
-    if (reading->offset < state.log_start_offset && reading->stop > state.log_start_offset)
-        reading->offset = state.log_start_offset;
-    reading->outside =
-        reading->offset < state.log_start_offset || reading->offset > state.end_offset;
+    if (range->offset < state.log_start_offset && range->stop > state.log_start_offset)
+        range->offset = state.log_start_offset;
+    range->outside = range->offset < state.log_start_offset || range->offset > state.end_offset;
     return 0;
 }
 
 static int
-find_range(struct bus *bus, const char *topic, const struct range *range, struct reading *reading)
+find_range(
+    struct bus *bus, const char *topic, const struct range_spec *spec, struct consume_range *range)
 {
     struct bus_partition_state before = {0};
-    reading->stop = INT64_MAX;
-    int rc = bus_partition_state(bus, topic, reading->partition, &before);
+    range->stop = INT64_MAX;
+    int rc = bus_partition_state(bus, topic, range->partition, &before);
     if (rc == 0)
-        rc = find_offset(bus, topic, reading->partition, &range->from, &before, &reading->offset);
+        rc = find_offset(bus, topic, range->partition, &spec->from, &before, &range->offset);
     /* No record is so young yet: what has been written since the question is. */
-    if (rc == 0 && range->from.kind == START_TIME && reading->offset == BUS_OFFSET_END &&
-        !range->has_end)
-        reading->offset = before.end_offset;
-    if (rc == 0 && range->has_end)
-        rc = find_offset(bus, topic, reading->partition, &range->to, &before, &reading->stop);
-    if (reading->stop == BUS_OFFSET_END)
-        reading->stop = INT64_MAX;
-    if (range->has_end && reading->offset == BUS_OFFSET_END)
-        reading->stop = 0;
-    if (rc == 0 && range->has_end && range->from.kind == START_OFFSET)
-        rc = fit_range(bus, topic, reading);
+    if (rc == 0 && spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END &&
+        !spec->has_end)
+        range->offset = before.end_offset;
+    if (rc == 0 && spec->has_end)
+        rc = find_offset(bus, topic, range->partition, &spec->to, &before, &range->stop);
+    if (range->stop == BUS_OFFSET_END)
+        range->stop = INT64_MAX;
+    if (spec->has_end && range->offset == BUS_OFFSET_END)
+        range->stop = 0;
+    if (rc == 0 && spec->has_end && spec->from.kind == START_OFFSET)
+        rc = fit_range(bus, topic, range);
     return rc;
 }
 
 /** Leaves out those that have nothing of the range; when it is all of them, bus_assign() tells.
  * They stop at 0, since what arrives before they are assigned is no part of the range either. */
 static void
-skip_outside(struct readings *readings)
+skip_outside(struct consume_ranges *ranges)
 {
     size_t outside = 0;
-    for (size_t i = 0; i < readings->count; i++)
-        outside += readings->rows[i].outside;
-    for (size_t i = 0; i < readings->count && outside < readings->count; i++) {
-        struct reading *reading = &readings->rows[i];
-        if (!reading->outside)
+    for (size_t i = 0; i < ranges->count; i++)
+        outside += ranges->items[i].outside;
+    for (size_t i = 0; i < ranges->count && outside < ranges->count; i++) {
+        struct consume_range *range = &ranges->items[i];
+        if (!range->outside)
             continue;
-        reading->offset = BUS_OFFSET_END;
-        reading->stop = 0;
+        range->offset = BUS_OFFSET_END;
+        range->stop = 0;
     }
 }
 
 static int
-fill(struct ctl *ctl, struct bus *bus, struct readings *readings, const bool *wanted,
-    int32_t partitions, const struct range *range)
+fill_ranges(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges, const bool *selected,
+    int32_t partitions, const struct range_spec *spec)
 {
-    readings->rows = calloc((size_t)partitions, sizeof *readings->rows);
-    if (!readings->rows)
+    ranges->items = calloc((size_t)partitions, sizeof *ranges->items);
+    if (!ranges->items)
         return ctl_no_memory(ctl);
     for (int32_t i = 0; i < partitions; i++) {
-        if (!wanted[i])
+        if (!selected[i])
             continue;
-        struct reading *reading = &readings->rows[readings->count++];
-        reading->partition = i;
-        int rc = find_range(bus, readings->topic, range, reading);
+        struct consume_range *range = &ranges->items[ranges->count++];
+        range->partition = i;
+        int rc = find_range(bus, ranges->topic, spec, range);
         if (rc < 0)
-            return ctl_fail_bus(ctl, rc, readings->topic);
+            return ctl_fail_bus(ctl, rc, ranges->topic);
     }
-    skip_outside(readings);
+    skip_outside(ranges);
     return CTL_OK;
 }
 
 /** A time to come is no mistake, but seldom what was meant. */
 static void
-note_future(const struct ctl *ctl, const struct start *from)
+warn_if_future(const struct ctl *ctl, const struct start_spec *from)
 {
     char time[TEXT_TIME_BYTES];
     if (from->kind != START_TIME || from->value <= clock_wall_ms())
@@ -127,85 +127,87 @@ note_future(const struct ctl *ctl, const struct start *from)
 }
 
 int
-readings_init(struct ctl *ctl, struct bus *bus, struct readings *readings, const char *list,
-    const struct range *range)
+consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges,
+    const char *list, const struct range_spec *spec)
 {
     struct bus_topics *topics;
-    int rc = bus_topics_fetch(bus, readings->topic, &topics);
+    int rc = bus_topics_fetch(bus, ranges->topic, &topics);
     if (rc < 0)
-        return ctl_fail_bus(ctl, rc, readings->topic);
+        return ctl_fail_bus(ctl, rc, ranges->topic);
     int32_t partitions = bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
-    bool *wanted = calloc((size_t)partitions, sizeof *wanted);
-    if (!wanted)
+    bool *selected = calloc((size_t)partitions, sizeof *selected);
+    if (!selected)
         return ctl_no_memory(ctl);
-    int code = places_parse_list(ctl, "-p ", list, wanted, partitions);
+    int code = partition_list_parse(ctl, "-p ", list, selected, partitions);
     if (code == CTL_OK)
-        note_future(ctl, &range->from);
+        warn_if_future(ctl, &spec->from);
     if (code == CTL_OK)
-        code = fill(ctl, bus, readings, wanted, partitions, range);
-    free(wanted);
+        code = fill_ranges(ctl, bus, ranges, selected, partitions, spec);
+    free(selected);
     return code;
 }
 
 void
-readings_fini(struct readings *readings)
+consume_ranges_fini(struct consume_ranges *ranges)
 {
-    free(readings->rows);
-    readings->rows = NULL;
-    readings->count = 0;
+    free(ranges->items);
+    ranges->items = NULL;
+    ranges->count = 0;
 }
 
 int
-readings_assign(struct ctl *ctl, struct bus_consumer *consumer, struct readings *readings)
+consume_ranges_assign(struct ctl *ctl, struct bus_consumer *consumer, struct consume_ranges *ranges)
 {
-    struct bus_assignment *assignments = calloc(readings->count, sizeof *assignments);
+    struct bus_assignment *assignments = calloc(ranges->count, sizeof *assignments);
     if (!assignments)
         return ctl_no_memory(ctl);
-    for (size_t i = 0; i < readings->count; i++)
-        assignments[i] = (struct bus_assignment){.topic = readings->topic,
-            .partition = readings->rows[i].partition,
-            .offset = readings->rows[i].offset};
-    int rc = bus_assign(consumer, assignments, readings->count);
+    for (size_t i = 0; i < ranges->count; i++)
+        assignments[i] = (struct bus_assignment){.topic = ranges->topic,
+            .partition = ranges->items[i].partition,
+            .offset = ranges->items[i].offset};
+    int rc = bus_assign(consumer, assignments, ranges->count);
     free(assignments);
-    for (size_t i = 0; i < readings->count && rc == 0; i++) {
-        struct reading *reading = &readings->rows[i];
-        rc = bus_end_offset(consumer, readings->topic, reading->partition, &reading->end);
-        if (reading->end > reading->stop)
-            reading->end = reading->stop;
+    for (size_t i = 0; i < ranges->count && rc == 0; i++) {
+        struct consume_range *range = &ranges->items[i];
+        rc = bus_end_offset(consumer, ranges->topic, range->partition, &range->end);
+        if (range->end > range->stop)
+            range->end = range->stop;
     }
-    return rc < 0 ? ctl_fail_bus(ctl, rc, readings->topic) : CTL_OK;
+    return rc < 0 ? ctl_fail_bus(ctl, rc, ranges->topic) : CTL_OK;
 }
 
-struct reading *
-readings_find(struct readings *readings, int32_t partition)
+struct consume_range *
+consume_ranges_find(struct consume_ranges *ranges, int32_t partition)
 {
-    for (size_t i = 0; i < readings->count; i++)
-        if (readings->rows[i].partition == partition)
-            return &readings->rows[i];
+    for (size_t i = 0; i < ranges->count; i++)
+        if (ranges->items[i].partition == partition)
+            return &ranges->items[i];
     return NULL;
 }
 
 static void
-look(struct readings *readings, struct reading *reading, struct bus_consumer *consumer)
+update_done(
+    struct consume_ranges *ranges, struct consume_range *range, struct bus_consumer *consumer)
 {
     int64_t position;
-    if (reading->done)
+    if (range->done)
         return;
-    if (bus_position(consumer, readings->topic, reading->partition, &position) < 0)
+    if (bus_position(consumer, ranges->topic, range->partition, &position) < 0)
         return;
-    reading->done = position >= reading->end;
-    readings->done += reading->done;
-    if (reading->done)
-        (void)bus_pause(consumer, readings->topic, reading->partition);
+    range->done = position >= range->end;
+    ranges->done += range->done;
+    if (range->done)
+        (void)bus_pause(consumer, ranges->topic, range->partition);
 }
 
 bool
-readings_done(struct readings *readings, struct reading *reading, struct bus_consumer *consumer)
+consume_ranges_done(
+    struct consume_ranges *ranges, struct consume_range *range, struct bus_consumer *consumer)
 {
-    if (reading)
-        look(readings, reading, consumer);
-    for (size_t i = 0; !reading && i < readings->count; i++)
-        look(readings, &readings->rows[i], consumer);
-    return readings->done == readings->count;
+    if (range)
+        update_done(ranges, range, consumer);
+    for (size_t i = 0; !range && i < ranges->count; i++)
+        update_done(ranges, &ranges->items[i], consumer);
+    return ranges->done == ranges->count;
 }

@@ -2,9 +2,9 @@
 #include "busctl/records/delivery_count.h"
 
 void
-deliveries_note(void *context, void *opaque, const struct bus_delivery *delivery)
+delivery_count_update(void *context, void *opaque, const struct bus_delivery *delivery)
 {
-    struct deliveries *deliveries = context;
+    struct delivery_count *deliveries = context;
     (void)opaque;
     /* Relaxed: a count and a wish to stop; bus_flush() orders what is read at the end. */
     if (delivery->error == 0)
@@ -14,13 +14,13 @@ deliveries_note(void *context, void *opaque, const struct bus_delivery *delivery
 }
 
 bool
-deliveries_failed(const struct deliveries *deliveries)
+delivery_count_failed(const struct delivery_count *deliveries)
 {
     return atomic_load_explicit(&deliveries->failed, memory_order_relaxed);
 }
 
 int64_t
-deliveries_count(const struct deliveries *deliveries)
+delivery_count_get(const struct delivery_count *deliveries)
 {
     return atomic_load_explicit(&deliveries->count, memory_order_relaxed);
 }

@@ -113,10 +113,10 @@ put_number(FILE *to, int64_t number)
 {
     char text[24];
     char *at = text + sizeof text;
-    uint64_t rest = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    uint64_t remaining = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
     do
-        *--at = (char)('0' + rest % 10);
-    while (rest /= 10);
+        *--at = (char)('0' + remaining % 10);
+    while (remaining /= 10);
     if (number < 0)
         *--at = '-';
     put(to, at, (size_t)(text + sizeof text - at));

@@ -74,7 +74,7 @@ input_next(struct input *input, char **record, size_t *size)
 
 /** Moves the unfinished record to the start, and doubles the buffer if that gives no room. */
 static int
-make_room(struct input *input)
+ensure_capacity(struct input *input)
 {
     memmove(input->buffer, input->buffer + input->at, input->used - input->at);
     input->used -= input->at;
@@ -98,7 +98,7 @@ make_room(struct input *input)
 int
 input_fill(struct input *input)
 {
-    int rc = make_room(input);
+    int rc = ensure_capacity(input);
     if (rc < 0)
         return rc;
     ssize_t got = read(input->fd, input->buffer + input->used, input->capacity - input->used);

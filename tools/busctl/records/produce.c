@@ -15,7 +15,7 @@
 
 enum { OPT_ACKS = OPT_LONG, OPT_COMPRESSION, OPT_LINGER, OPT_STRICT };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'k', "key-delimiter", "DELIM", "the key stands before the first DELIM of a record",
         OPT_NOTHING},
     {'D', "delimiter", "DELIM", "what separates records; default: \\n", OPT_NOTHING},
@@ -67,7 +67,7 @@ add_header(struct opts *opts, struct produce *produce)
 }
 
 static int
-delimiter(struct opts *opts, const char **text, size_t *size)
+parse_delimiter(struct opts *opts, const char **text, size_t *size)
 {
     /* The words of argv may be written to. */
     if (text_unescape((char *)opts->value, size) < 0)
@@ -79,13 +79,13 @@ delimiter(struct opts *opts, const char **text, size_t *size)
 }
 
 static int
-take_option(struct opts *opts, struct produce *produce, int key)
+parse_option(struct opts *opts, struct produce *produce, int key)
 {
     switch (key) {
     case 'k':
-        return delimiter(opts, &produce->key_delimiter, &produce->key_delimiter_size);
+        return parse_delimiter(opts, &produce->key_delimiter, &produce->key_delimiter_size);
     case 'D':
-        return delimiter(opts, &produce->separator, &produce->separator_size);
+        return parse_delimiter(opts, &produce->separator, &produce->separator_size);
     case 'H':
         return add_header(opts, produce);
     case 'p':
@@ -114,7 +114,7 @@ parse(struct opts *opts, struct produce *produce)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take_option(opts, produce, key);
+        code = parse_option(opts, produce, key);
     }
     return code != CTL_OK ? code : opts_expect(opts, 1, -1, "the name of a topic");
 }
@@ -123,10 +123,10 @@ parse(struct opts *opts, struct produce *produce)
 static int
 send_path(struct ctl *ctl, struct produce *produce, const char *path)
 {
-    bool standard = strcmp(path, "-") == 0;
+    bool is_stdin = strcmp(path, "-") == 0;
     struct stat status;
-    produce->path = standard ? "standard input" : path;
-    int fd = standard ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
+    produce->path = is_stdin ? "standard input" : path;
+    int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &status) < 0)
         return ctl_fail(ctl, "%s: %s: name a file that can be read", path, strerror(errno));
     int code;
@@ -142,7 +142,7 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
             code = ctl_fail(ctl, "interrupted: of %s the first %lld bytes were sent", path,
                 (long long)produce->bytes);
     }
-    if (!standard)
+    if (!is_stdin)
         close(fd);
     return code;
 }
@@ -154,7 +154,8 @@ send_all(struct ctl *ctl, struct produce *produce, char **paths)
     int code = CTL_OK;
     interrupt_catch(NULL);
     char *const *path = *paths ? paths : standard_input;
-    for (; *path && code == CTL_OK && !interrupted() && !deliveries_failed(&produce->deliveries);
+    for (;
+         *path && code == CTL_OK && !interrupted() && !delivery_count_failed(&produce->deliveries);
          path++)
         code = send_path(ctl, produce, *path);
     if (*path && code == CTL_OK && interrupted())
@@ -165,7 +166,7 @@ send_all(struct ctl *ctl, struct produce *produce, char **paths)
 }
 
 static int
-run_open(struct ctl *ctl, struct produce *produce, char **arguments)
+run_producer(struct ctl *ctl, struct produce *produce, char **arguments)
 {
     struct bus *bus;
     struct bus_producer *producer = NULL;
@@ -174,7 +175,7 @@ run_open(struct ctl *ctl, struct produce *produce, char **arguments)
         return code;
     int rc = bus_producer_open(bus, produce->config, &producer);
     if (rc == 0) {
-        bus_producer_on_delivery(producer, deliveries_note, &produce->deliveries);
+        bus_producer_on_delivery(producer, delivery_count_update, &produce->deliveries);
         rc = bus_producer_topic(producer, arguments[0], &produce->topic);
     }
     if (rc < 0) {
@@ -200,7 +201,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = parse(opts, &produce);
     if (code == CTL_OK)
-        code = run_open(ctl, &produce, opts_arguments(opts));
+        code = run_producer(ctl, &produce, opts_arguments(opts));
     release(&produce);
     return code < 0 ? opts->exit_code : code;
 }

@@ -29,7 +29,7 @@ struct produce {
     struct progress progress;
     int64_t records; /* taken by the producer */
     int64_t bytes;   /* read for them, of this file */
-    struct deliveries deliveries;
+    struct delivery_count deliveries;
     int64_t without_key;       /* records that lacked the delimiter */
     int64_t without_key_first; /* number of the first of them in its file, from 1 */
     const char *without_key_path;

@@ -41,7 +41,7 @@ send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
 
 /** Counts a record without the delimiter; with --strict it ends the run. */
 static int
-without_key(struct ctl *ctl, struct produce *produce, const struct run *run)
+handle_missing_key(struct ctl *ctl, struct produce *produce, const struct run *run)
 {
     int64_t number = run->first + run->count;
     if (produce->strict) {
@@ -77,7 +77,7 @@ collect(struct ctl *ctl, struct produce *produce, struct run *run, char *record,
             message->value = found + produce->key_delimiter_size;
             message->value_size = size - message->key_size - produce->key_delimiter_size;
         } else {
-            code = without_key(ctl, produce, run);
+            code = handle_missing_key(ctl, produce, run);
         }
     }
     if (produce->empty_is_null && message->value_size == 0)
@@ -92,7 +92,8 @@ static int
 send_and_fill(struct ctl *ctl, struct produce *produce, struct run *run)
 {
     int code = send_collected(ctl, produce, run);
-    if (code == CTL_OK && !deliveries_failed(&produce->deliveries) && input_fill(&run->input) < 0)
+    if (code == CTL_OK && !delivery_count_failed(&produce->deliveries) &&
+        input_fill(&run->input) < 0)
         code = ctl_fail(ctl, "%s: %s", produce->path, bus_error());
     return code;
 }
@@ -104,13 +105,13 @@ produce_file(struct ctl *ctl, struct produce *produce, int fd)
     int code = CTL_OK;
     if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0)
         return ctl_no_memory(ctl);
-    while (code == CTL_OK && !deliveries_failed(&produce->deliveries)) {
+    while (code == CTL_OK && !delivery_count_failed(&produce->deliveries)) {
         char *record;
         size_t size;
-        int outcome = input_next(&run.input, &record, &size);
-        if (outcome == INPUT_END || (outcome == INPUT_MORE && interrupted()))
+        int status = input_next(&run.input, &record, &size);
+        if (status == INPUT_END || (status == INPUT_MORE && interrupted()))
             break;
-        if (outcome == INPUT_MORE)
+        if (status == INPUT_MORE)
             code = send_and_fill(ctl, produce, &run);
         else
             code = collect(ctl, produce, &run, record, size);
@@ -118,14 +119,14 @@ produce_file(struct ctl *ctl, struct produce *produce, int fd)
             code = send_collected(ctl, produce, &run);
     }
     /* What stands before the record that ended the run is sent all the same. */
-    int rest =
-        deliveries_failed(&produce->deliveries) ? CTL_OK : send_collected(ctl, produce, &run);
+    int final_code =
+        delivery_count_failed(&produce->deliveries) ? CTL_OK : send_collected(ctl, produce, &run);
     input_fini(&run.input);
-    return code == CTL_OK ? rest : code;
+    return code == CTL_OK ? final_code : code;
 }
 
 static void
-tell_without_key(struct ctl *ctl, const struct produce *produce)
+report_without_key(struct ctl *ctl, const struct produce *produce)
 {
     if (produce->without_key == 0)
         return;
@@ -141,13 +142,13 @@ int
 produce_finish(struct ctl *ctl, struct produce *produce, int code)
 {
     int rc = bus_flush(produce->producer, -1);
-    long long delivered = deliveries_count(&produce->deliveries);
+    long long delivered = delivery_count_get(&produce->deliveries);
     if (rc < 0) {
         code = ctl_fail_bus(ctl, rc, NULL);
         ctl_note(ctl, "%lld of %lld records were sent", delivered, (long long)produce->records);
     }
     if (code == CTL_OK)
-        tell_without_key(ctl, produce);
+        report_without_key(ctl, produce);
     if (!ctl->json || ctl_out(ctl) != CTL_OK)
         return code;
     out_object(ctl->out, NULL);

@@ -26,7 +26,7 @@ enum {
     OPT_LINGER
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {OPT_INTO, "into", "TOPIC2", "where the records go: a topic with at least as many partitions",
         OPT_TOPIC},
     {OPT_FROM, "from", "TIME",
@@ -74,7 +74,7 @@ set_speed(const struct opts *opts, struct replay *replay)
 
 /** The options that say what to read and how. */
 static int
-take_own(struct opts *opts, struct replay *replay, int key)
+parse_replay_option(struct opts *opts, struct replay *replay, int key)
 {
     switch (key) {
     case OPT_INTO:
@@ -107,7 +107,7 @@ take_own(struct opts *opts, struct replay *replay, int key)
 }
 
 static int
-take_option(struct opts *opts, struct replay *replay, int key)
+parse_option(struct opts *opts, struct replay *replay, int key)
 {
     switch (key) {
     case OPT_ACKS:
@@ -115,18 +115,18 @@ take_option(struct opts *opts, struct replay *replay, int key)
     case OPT_COMPRESSION:
         return opts_config(opts, replay->config, "compression.type", opts->value);
     case OPT_LINGER:
-        replay->linger_given = true;
+        replay->has_linger = true;
         return opts_config(opts, replay->config, "linger.ms", opts->value);
     case 'X':
         return opts_config_pair(opts, replay->config);
     default:
-        return take_own(opts, replay, key);
+        return parse_replay_option(opts, replay, key);
     }
 }
 
 /** Reads --from or --to: a time, with or without '@', beginning or end. */
 static int
-parse_point(const struct opts *opts, const char *option, const char *text, struct start *start)
+parse_point(const struct opts *opts, const char *option, const char *text, struct start_spec *start)
 {
     size_t digits = strspn(text, "0123456789");
     if (strcmp(text, "beginning") == 0 || strcmp(text, "end") == 0)
@@ -144,22 +144,22 @@ static int
 parse_range(const struct opts *opts, struct replay *replay)
 {
     struct ctl *ctl = opts->ctl;
-    struct range *range = &replay->range;
+    struct range_spec *spec = &replay->spec;
     bool by_time = replay->from_text || replay->to_text;
     if (replay->range_text && by_time)
         return ctl_usage(ctl, "-o stands in place of --from and --to: leave out one or the other");
     if (replay->range_text) {
-        if (range_parse(replay->range_text, clock_wall_ms(), range) < 0)
+        if (range_parse(replay->range_text, clock_wall_ms(), spec) < 0)
             return ctl_usage(ctl, "-o: %s", bus_error());
         return CTL_OK;
     }
     int code = CTL_OK;
     if (replay->from_text)
-        code = parse_point(opts, "--from", replay->from_text, &range->from);
-    range->has_end = replay->to_text != NULL;
+        code = parse_point(opts, "--from", replay->from_text, &spec->from);
+    spec->has_end = replay->to_text != NULL;
     if (code == CTL_OK && replay->to_text)
-        code = parse_point(opts, "--to", replay->to_text, &range->to);
-    if (code == CTL_OK && range_settle(range, replay->from_text, replay->to_text) < 0)
+        code = parse_point(opts, "--to", replay->to_text, &spec->to);
+    if (code == CTL_OK && range_check_order(spec, replay->from_text, replay->to_text) < 0)
         code = ctl_usage(ctl, "%s", bus_error());
     return code;
 }
@@ -171,47 +171,47 @@ parse(struct opts *opts, struct replay *replay)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take_option(opts, replay, key);
+        code = parse_option(opts, replay, key);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 1, 1, "the name of a topic");
     if (code != CTL_OK)
         return code;
-    replay->sources.readings.topic = opts_arguments(opts)[0];
+    replay->sources.ranges.topic = opts_arguments(opts)[0];
     if (!replay->into)
         return ctl_usage(opts->ctl, "--into is missing: name the topic that the records go to");
-    if (strcmp(replay->into, replay->sources.readings.topic) == 0)
+    if (strcmp(replay->into, replay->sources.ranges.topic) == 0)
         return ctl_usage(opts->ctl,
             "%s cannot be replayed into itself: name another topic with --into", replay->into);
-    if (replay->speed == 0 && !replay->linger_given)
+    if (replay->speed == 0 && !replay->has_linger)
         code = opts_config(opts, replay->config, "linger.ms", LINGER_AT_MAX_TEXT);
     return code == CTL_OK ? parse_range(opts, replay) : code;
 }
 
 /** Creates the target with the partitions of the source and the settings that it was given. */
 static int
-create(struct ctl *ctl, struct bus *bus, const struct replay *replay, int32_t partitions)
+create_target(struct ctl *ctl, struct bus *bus, const struct replay *replay, int32_t partitions)
 {
-    const char *source = replay->sources.readings.topic;
+    const char *source = replay->sources.ranges.topic;
     struct bus_settings *settings;
     struct bus_setting_state state;
-    struct bus_setting *rows = NULL;
+    struct bus_setting *items = NULL;
     size_t count = 0, all = 0;
     int rc = bus_settings_fetch(bus, source, &settings);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, source);
     while (bus_settings_get(settings, all, &state) == 0)
         all++;
-    rows = calloc(all + 1, sizeof *rows);
-    for (size_t i = 0; rows && bus_settings_get(settings, i, &state) == 0; i++)
+    items = calloc(all + 1, sizeof *items);
+    for (size_t i = 0; items && bus_settings_get(settings, i, &state) == 0; i++)
         if (!state.is_default)
-            rows[count++] = (struct bus_setting){.name = state.name, .value = state.value};
-    rc = rows ? bus_topic_create(bus, replay->into, partitions, rows, count) : 0;
-    int code = rows ? CTL_OK : ctl_no_memory(ctl);
+            items[count++] = (struct bus_setting){.name = state.name, .value = state.value};
+    rc = items ? bus_topic_create(bus, replay->into, partitions, items, count) : 0;
+    int code = items ? CTL_OK : ctl_no_memory(ctl);
     /* Somebody else was quicker: as good. */
     if (rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
         code = ctl_fail_bus(ctl, rc, replay->into);
-    free(rows);
+    free(items);
     bus_settings_free(&settings);
     return code;
 }
@@ -237,61 +237,61 @@ partitions_of(struct ctl *ctl, struct bus *bus, const char *topic)
 static int
 prepare_target(struct ctl *ctl, struct bus *bus, const struct replay *replay)
 {
-    const struct readings *readings = &replay->sources.readings;
-    int32_t needed = readings->rows[readings->count - 1].partition + 1;
+    const struct consume_ranges *ranges = &replay->sources.ranges;
+    int32_t needed = ranges->items[ranges->count - 1].partition + 1;
     int32_t have = partitions_of(ctl, bus, replay->into);
     if (have < 0)
         return CTL_FAILED;
     if (have == 0 && !replay->create)
         return ctl_fail(ctl, "topic %s is not there: create it, or add --create", replay->into);
     if (have == 0) {
-        int32_t source = partitions_of(ctl, bus, readings->topic);
+        int32_t source = partitions_of(ctl, bus, ranges->topic);
         if (source > 0 && !replay->dry_run)
-            return create(ctl, bus, replay, source);
-        return source > 0 ? CTL_OK : ctl_fail(ctl, "topic %s was deleted", readings->topic);
+            return create_target(ctl, bus, replay, source);
+        return source > 0 ? CTL_OK : ctl_fail(ctl, "topic %s was deleted", ranges->topic);
     }
     if (have < needed)
         return ctl_fail(ctl,
             "%s has %d partition%s and partition %d of %s has no place there: 'topic alter -p %d "
             "%s' adds some, -p chooses which are replayed",
-            replay->into, have, have == 1 ? "" : "s", needed - 1, readings->topic, needed,
+            replay->into, have, have == 1 ? "" : "s", needed - 1, ranges->topic, needed,
             replay->into);
     return CTL_OK;
 }
 
 /** Where each partition goes on, for who replays the rest. */
 static void
-put_stops(struct out *out, const struct replay_sources *sources)
+put_resume_offsets(struct out *out, const struct replay_sources *sources)
 {
     out_list(out, "goes_on");
-    for (size_t i = 0; i < sources->readings.count; i++) {
+    for (size_t i = 0; i < sources->ranges.count; i++) {
         out_object(out, NULL);
-        out_integer(out, "partition", sources->rows[i].reading->partition);
-        out_integer(out, "offset", sources->rows[i].position);
+        out_integer(out, "partition", sources->items[i].range->partition);
+        out_integer(out, "offset", sources->items[i].position);
         out_end(out);
     }
     out_end(out);
 }
 
 static void
-put_summary(struct out *out, const struct replay *replay, bool done, bool cut)
+put_summary(struct out *out, const struct replay *replay, bool done, bool was_interrupted)
 {
-    bool spans = replay->first_ms >= 0;
+    bool has_timestamps = replay->first_ms >= 0;
     out_object(out, NULL);
-    out_text(out, "topic", replay->sources.readings.topic);
+    out_text(out, "topic", replay->sources.ranges.topic);
     out_text(out, "into", replay->into);
     out_integer(out, "records", replay->records);
     out_integer(out, "bytes", replay->bytes);
     out_time(out, "first", replay->first_ms);
     out_time(out, "last", replay->last_ms);
-    out_integer(out, "span_ms", spans ? replay->last_ms - replay->first_ms : 0);
+    out_integer(out, "span_ms", has_timestamps ? replay->last_ms - replay->first_ms : 0);
     if (replay->dry_run)
         out_integer(out, "takes_ms", pace_length_ms(&replay->pace, replay->last_ms));
     else
         out_integer(out, "took_ms", clock_mono_ms() - replay->began_ms);
     out_boolean(out, "done", done);
-    if (cut)
-        put_stops(out, &replay->sources);
+    if (was_interrupted)
+        put_resume_offsets(out, &replay->sources);
     out_end(out);
 }
 
@@ -303,17 +303,18 @@ finish(struct ctl *ctl, struct replay *replay, struct bus_producer *producer, in
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, NULL);
     if (!replay->dry_run)
-        replay->records = deliveries_count(&replay->deliveries);
-    bool cut = interrupted() && (replay->sources.cut || replay_sources_first(&replay->sources));
+        replay->records = delivery_count_get(&replay->deliveries);
+    bool was_interrupted = interrupted() && (replay->sources.was_interrupted ||
+                                                replay_sources_first(&replay->sources));
     long long records = replay->records;
-    if (cut && code == CTL_OK)
+    if (was_interrupted && code == CTL_OK)
         code = ctl_fail(ctl, "interrupted after %lld record%s of %s: what is behind was not %s",
-            records, records == 1 ? "" : "s", replay->sources.readings.topic,
+            records, records == 1 ? "" : "s", replay->sources.ranges.topic,
             replay->dry_run ? "counted" : "replayed");
     else if (code == CTL_OK && records == 0)
         ctl_note(ctl, "%s has no records in this range: nothing to replay",
-            replay->sources.readings.topic);
-    put_summary(ctl->out, replay, code == CTL_OK && !replay->dry_run, cut);
+            replay->sources.ranges.topic);
+    put_summary(ctl->out, replay, code == CTL_OK && !replay->dry_run, was_interrupted);
     return code;
 }
 
@@ -323,7 +324,7 @@ run_sending(struct ctl *ctl, struct replay *replay, struct bus *bus)
     struct bus_producer *producer = NULL;
     int rc = bus_producer_open(bus, replay->config, &producer);
     if (rc == 0) {
-        bus_producer_on_delivery(producer, deliveries_note, &replay->deliveries);
+        bus_producer_on_delivery(producer, delivery_count_update, &replay->deliveries);
         rc = bus_producer_topic(producer, replay->into, &replay->target);
     }
     int code = rc < 0 ? ctl_fail_bus(ctl, rc, replay->into) : CTL_OK;
@@ -334,10 +335,10 @@ run_sending(struct ctl *ctl, struct replay *replay, struct bus *bus)
 }
 
 static int
-run_open(struct ctl *ctl, struct replay *replay, struct bus *bus)
+run_connected(struct ctl *ctl, struct replay *replay, struct bus *bus)
 {
-    struct readings *readings = &replay->sources.readings;
-    int code = readings_init(ctl, bus, readings, replay->partitions, &replay->range);
+    struct consume_ranges *ranges = &replay->sources.ranges;
+    int code = consume_ranges_init(ctl, bus, ranges, replay->partitions, &replay->spec);
     if (code == CTL_OK)
         code = replay_sources_open(ctl, bus, &replay->sources);
     if (code == CTL_OK)
@@ -370,7 +371,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code == CTL_OK) {
-        code = run_open(ctl, &replay, bus);
+        code = run_connected(ctl, &replay, bus);
         replay_sources_close(&replay.sources);
         bus_close(&bus);
     }

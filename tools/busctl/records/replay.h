@@ -14,7 +14,7 @@
 /** One partition: a consumer of its own, so that its records stay valid while others are read. */
 struct replay_source {
     struct bus_consumer *consumer; /* owned */
-    struct reading *reading;       /* borrowed */
+    struct consume_range *range;   /* borrowed */
     struct bus_record *records;    /* owned: what the last poll gave */
     int count;
     int at;           /* the one that is next */
@@ -22,11 +22,11 @@ struct replay_source {
 };
 
 struct replay_sources {
-    struct readings readings;
-    struct replay_source *rows; /* owned; one for each reading */
+    struct consume_ranges ranges;
+    struct replay_source *items; /* owned; one for each reading */
     struct merge merge;
-    int records_at_once;
-    bool cut;               /* a signal came before the end of a partition */
+    int poll_records;
+    bool was_interrupted;   /* a signal came before the end of a partition */
     int64_t offsets;        /* from the starts to the ends, of all partitions */
     int64_t offsets_passed; /* of these */
 };
@@ -53,7 +53,7 @@ bool replay_sources_take(struct replay_sources *sources);
 /** As said there. Exit code after telling; CTL_OK also when a signal came, see interrupted(). */
 int replay_sources_refill(struct ctl *ctl, struct replay_sources *sources);
 
-enum { REPLAY_AT_ONCE = 1000 }; /* messages of one call of bus_send_many() */
+enum { REPLAY_SEND_MAX = 1000 }; /* messages of one call of bus_send_many() */
 
 struct replay {
     /* What was asked for. */
@@ -67,8 +67,8 @@ struct replay {
     bool keep_timestamps;
     bool create;
     bool dry_run;
-    bool linger_given;
-    struct range range;
+    bool has_linger;
+    struct range_spec spec;
 
     struct replay_sources sources;
     struct bus_topic *target; /* borrowed from the producer */
@@ -76,15 +76,15 @@ struct replay {
     /* What has been done. */
     struct pace pace;
     struct progress progress;
-    struct bus_message messages[REPLAY_AT_ONCE]; /* collected */
-    const struct bus_record *origins[REPLAY_AT_ONCE];
+    struct bus_message messages[REPLAY_SEND_MAX]; /* collected */
+    const struct bus_record *origins[REPLAY_SEND_MAX];
     int collected;
     int64_t records; /* handed to the producer, or counted by a dry run */
     int64_t bytes;   /* keys, values and headers of them */
     int64_t first_ms;
     int64_t last_ms; /* smallest and largest timestamp of them; -1: none */
     int64_t began_ms;
-    struct deliveries deliveries;
+    struct delivery_count deliveries;
 };
 
 /**

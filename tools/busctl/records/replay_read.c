@@ -5,29 +5,29 @@
 #include <stdlib.h>
 
 enum {
-    RECORDS_HELD = 32768, /* of all partitions together, about */
-    RECORDS_AT_ONCE = 1000,
-    RECORDS_AT_ONCE_MIN = 16,
+    RECORDS_BUFFERED = 32768, /* of all partitions together, about */
+    POLL_RECORDS_MAX = 1000,
+    POLL_RECORDS_MIN = 16,
     WAIT_MS = 200, /* then signals and the end are looked at again */
 };
 
 static int
-records_at_once(size_t partitions)
+poll_records(size_t partitions)
 {
-    size_t share = RECORDS_HELD / (partitions ? partitions : 1);
-    if (share > RECORDS_AT_ONCE)
-        return RECORDS_AT_ONCE;
-    return share < RECORDS_AT_ONCE_MIN ? RECORDS_AT_ONCE_MIN : (int)share;
+    size_t per_partition = RECORDS_BUFFERED / (partitions ? partitions : 1);
+    if (per_partition > POLL_RECORDS_MAX)
+        return POLL_RECORDS_MAX;
+    return per_partition < POLL_RECORDS_MIN ? POLL_RECORDS_MIN : (int)per_partition;
 }
 
 static int
 source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, size_t index)
 {
-    struct replay_source *source = &sources->rows[index];
-    struct readings one = {
-        .topic = sources->readings.topic, .rows = &sources->readings.rows[index], .count = 1};
-    source->reading = one.rows;
-    source->records = calloc((size_t)sources->records_at_once, sizeof *source->records);
+    struct replay_source *source = &sources->items[index];
+    struct consume_ranges one = {
+        .topic = sources->ranges.topic, .items = &sources->ranges.items[index], .count = 1};
+    source->range = one.items;
+    source->records = calloc((size_t)sources->poll_records, sizeof *source->records);
     struct bus_config *config = bus_config_new();
     if (!source->records || !config) {
         bus_config_free(&config);
@@ -40,24 +40,24 @@ source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, si
     bus_config_free(&config);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, one.topic);
-    int code = readings_assign(ctl, source->consumer, &one);
+    int code = consume_ranges_assign(ctl, source->consumer, &one);
     if (code != CTL_OK)
         return code;
-    rc = bus_position(source->consumer, one.topic, source->reading->partition, &source->position);
+    rc = bus_position(source->consumer, one.topic, source->range->partition, &source->position);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, one.topic);
-    if (source->reading->end > source->position)
-        sources->offsets += source->reading->end - source->position;
+    if (source->range->end > source->position)
+        sources->offsets += source->range->end - source->position;
     return CTL_OK;
 }
 
 int
 replay_sources_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources)
 {
-    size_t count = sources->readings.count;
-    sources->records_at_once = records_at_once(count);
-    sources->rows = calloc(count, sizeof *sources->rows);
-    if (!sources->rows || !merge_init(&sources->merge, count))
+    size_t count = sources->ranges.count;
+    sources->poll_records = poll_records(count);
+    sources->items = calloc(count, sizeof *sources->items);
+    if (!sources->items || !merge_init(&sources->merge, count))
         return ctl_no_memory(ctl);
     int code = CTL_OK;
     for (size_t i = 0; i < count && code == CTL_OK; i++)
@@ -68,43 +68,43 @@ replay_sources_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sou
 void
 replay_sources_close(struct replay_sources *sources)
 {
-    for (size_t i = 0; sources->rows && i < sources->readings.count; i++) {
-        bus_consumer_close(&sources->rows[i].consumer);
-        free(sources->rows[i].records);
+    for (size_t i = 0; sources->items && i < sources->ranges.count; i++) {
+        bus_consumer_close(&sources->items[i].consumer);
+        free(sources->items[i].records);
     }
-    free(sources->rows);
-    sources->rows = NULL;
+    free(sources->items);
+    sources->items = NULL;
     merge_fini(&sources->merge);
-    readings_fini(&sources->readings);
+    consume_ranges_fini(&sources->ranges);
 }
 
 static bool
 at_end(const struct replay_sources *sources, struct replay_source *source)
 {
     int64_t position;
-    const struct reading *reading = source->reading;
-    return bus_position(source->consumer, sources->readings.topic, reading->partition, &position) ==
+    const struct consume_range *range = source->range;
+    return bus_position(source->consumer, sources->ranges.topic, range->partition, &position) ==
                0 &&
-           position >= reading->end;
+           position >= range->end;
 }
 
 /** Polls until there are records below the end, the end, or a signal: then there are none. */
 static int
-fill(struct ctl *ctl, struct replay_sources *sources, struct replay_source *source)
+poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_source *source)
 {
     source->at = source->count = 0;
     while (!interrupted() && !at_end(sources, source)) {
-        int got = bus_poll(source->consumer, source->records, sources->records_at_once, WAIT_MS);
+        int got = bus_poll(source->consumer, source->records, sources->poll_records, WAIT_MS);
         if (got < 0)
-            return ctl_fail_bus(ctl, got, sources->readings.topic);
+            return ctl_fail_bus(ctl, got, sources->ranges.topic);
         /* What came after the start of this command is no part of the range. */
-        while (got > 0 && source->records[got - 1].offset >= source->reading->end)
+        while (got > 0 && source->records[got - 1].offset >= source->range->end)
             got--;
         source->count = got;
         if (got > 0)
             return CTL_OK;
     }
-    sources->cut |= !at_end(sources, source);
+    sources->was_interrupted |= !at_end(sources, source);
     return CTL_OK;
 }
 
@@ -112,9 +112,9 @@ int
 replay_sources_begin(struct ctl *ctl, struct replay_sources *sources)
 {
     int code = CTL_OK;
-    for (size_t i = 0; i < sources->readings.count && code == CTL_OK; i++) {
-        struct replay_source *source = &sources->rows[i];
-        code = fill(ctl, sources, source);
+    for (size_t i = 0; i < sources->ranges.count && code == CTL_OK; i++) {
+        struct replay_source *source = &sources->items[i];
+        code = poll_source(ctl, sources, source);
         if (source->count > 0)
             merge_add(&sources->merge, i, source->records[0].timestamp_ms);
     }
@@ -125,7 +125,7 @@ static struct replay_source *
 first_source(const struct replay_sources *sources)
 {
     const struct merge_head *head = merge_first(&sources->merge);
-    return head ? &sources->rows[head->sequence] : NULL;
+    return head ? &sources->items[head->sequence] : NULL;
 }
 
 const struct bus_record *
@@ -139,9 +139,9 @@ bool
 replay_sources_take(struct replay_sources *sources)
 {
     struct replay_source *source = first_source(sources);
-    int64_t behind = source->records[source->at].offset + 1;
-    sources->offsets_passed += behind - source->position;
-    source->position = behind;
+    int64_t next_offset = source->records[source->at].offset + 1;
+    sources->offsets_passed += next_offset - source->position;
+    source->position = next_offset;
     if (++source->at == source->count)
         return false;
     merge_next(&sources->merge, source->records[source->at].timestamp_ms);
@@ -152,7 +152,7 @@ int
 replay_sources_refill(struct ctl *ctl, struct replay_sources *sources)
 {
     struct replay_source *source = first_source(sources);
-    int code = fill(ctl, sources, source);
+    int code = poll_source(ctl, sources, source);
     if (source->count > 0)
         merge_next(&sources->merge, source->records[0].timestamp_ms);
     else

@@ -8,11 +8,13 @@
 #include <string.h>
 #include <time.h>
 
-#define NAP_NS INT64_C(200000000) /* then signals and the progress line are looked at again */
+#define SLEEP_MAX_NS INT64_C(200000000) /* then signals and the progress line are looked at again  \
+                                         */
 
 /** Tells that a record cannot be sent, which ends the replay. */
 static int
-refused(struct ctl *ctl, struct replay *replay, const struct bus_record *origin, const char *why)
+fail_record(
+    struct ctl *ctl, struct replay *replay, const struct bus_record *origin, const char *why)
 {
     progress_clear(&replay->progress);
     return ctl_fail(ctl, "%s-%d offset %lld: %s: the replay ends before this record", origin->topic,
@@ -23,20 +25,20 @@ refused(struct ctl *ctl, struct replay *replay, const struct bus_record *origin,
  */
 static int
 copy_header(struct ctl *ctl, struct replay *replay, const struct bus_record *record, int32_t index,
-    struct bus_header *to, char **names, size_t *room)
+    struct bus_header *to, char **names, size_t *capacity)
 {
     struct bus_record_header from;
     if (bus_record_header(record, index, &from) < 0)
-        return refused(ctl, replay, record, bus_error());
+        return fail_record(ctl, replay, record, bus_error());
     if (memchr(from.key, '\0', from.key_size))
-        return refused(ctl, replay, record, "a header has a NUL character in its name");
-    if (from.key_size >= *room)
-        return refused(ctl, replay, record, "its headers change while they are read");
+        return fail_record(ctl, replay, record, "a header has a NUL character in its name");
+    if (from.key_size >= *capacity)
+        return fail_record(ctl, replay, record, "its headers change while they are read");
     memcpy(*names, from.key, from.key_size);
     (*names)[from.key_size] = '\0';
     *to = (struct bus_header){*names, from.value, from.value_size};
     *names += from.key_size + 1;
-    *room -= from.key_size + 1;
+    *capacity -= from.key_size + 1;
     return CTL_OK;
 }
 
@@ -47,21 +49,21 @@ copy_headers(
 {
     size_t count = (size_t)record->header_count;
     /* A name and its NUL take no more room than in the record, where its length is before it. */
-    size_t room = record->headers_size + count;
-    struct bus_header *headers = malloc(count * sizeof *headers + room);
+    size_t capacity = record->headers_size + count;
+    struct bus_header *headers = malloc(count * sizeof *headers + capacity);
     if (!headers)
         return ctl_no_memory(ctl);
     char *names = (char *)(headers + count);
     int code = CTL_OK;
     for (size_t i = 0; i < count && code == CTL_OK; i++)
-        code = copy_header(ctl, replay, record, (int32_t)i, &headers[i], &names, &room);
+        code = copy_header(ctl, replay, record, (int32_t)i, &headers[i], &names, &capacity);
     to->headers = headers;
     to->header_count = count;
     return code;
 }
 
 static void
-forget_collected(struct replay *replay)
+clear_collected(struct replay *replay)
 {
     for (int i = 0; i < replay->collected; i++) {
         free((void *)replay->messages[i].headers);
@@ -93,13 +95,13 @@ send_collected(struct ctl *ctl, struct replay *replay)
     while (sent < replay->collected && code == CTL_OK) {
         int rc = bus_send_many(replay->target, replay->messages + sent, replay->collected - sent);
         if (rc < 0)
-            code = refused(ctl, replay, replay->origins[sent], bus_error());
+            code = fail_record(ctl, replay, replay->origins[sent], bus_error());
         else
             sent += rc;
     }
     for (int i = 0; i < sent; i++)
         count(replay, replay->origins[i]);
-    forget_collected(replay);
+    clear_collected(replay);
     return code;
 }
 
@@ -131,7 +133,7 @@ collect(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
 }
 
 static void
-show(struct replay *replay, int64_t wait_ns)
+show_progress(struct replay *replay, int64_t wait_ns)
 {
     char time[TEXT_TIME_BYTES], span[TEXT_SPAN_BYTES];
     const struct replay_sources *sources = &replay->sources;
@@ -154,10 +156,10 @@ wait_for(struct ctl *ctl, struct replay *replay, int64_t wait_ns)
     int code = send_collected(ctl, replay);
     if (code != CTL_OK)
         return code;
-    show(replay, wait_ns);
-    int64_t nap_ns = wait_ns < NAP_NS ? wait_ns : NAP_NS;
-    struct timespec nap = {.tv_nsec = (long)nap_ns};
-    nanosleep(&nap, NULL);
+    show_progress(replay, wait_ns);
+    int64_t sleep_ns = wait_ns < SLEEP_MAX_NS ? wait_ns : SLEEP_MAX_NS;
+    struct timespec duration = {.tv_nsec = (long)sleep_ns};
+    nanosleep(&duration, NULL);
     return CTL_OK;
 }
 
@@ -173,7 +175,7 @@ wait_ns(struct replay *replay, const struct bus_record *record)
 
 /** Takes the record that is next; it is sent with others, at the latest before the next poll. */
 static int
-take(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
+replay_record(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
 {
     int code = CTL_OK;
     if (replay->dry_run)
@@ -182,11 +184,11 @@ take(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
         code = collect(ctl, replay, record);
     if (code != CTL_OK)
         return code;
-    bool polled = replay_sources_take(&replay->sources);
-    if (!polled || replay->collected == REPLAY_AT_ONCE)
+    bool has_more = replay_sources_take(&replay->sources);
+    if (!has_more || replay->collected == REPLAY_SEND_MAX)
         code = send_collected(ctl, replay);
-    if (!polled && code == CTL_OK) {
-        show(replay, 0);
+    if (!has_more && code == CTL_OK) {
+        show_progress(replay, 0);
         code = replay_sources_refill(ctl, &replay->sources);
     }
     return code;
@@ -199,14 +201,16 @@ replay_run(struct ctl *ctl, struct replay *replay)
     replay->began_ms = clock_mono_ms();
     progress_init(&replay->progress, replay->dry_run ? "counted" : "replayed", 0);
     int code = replay_sources_begin(ctl, &replay->sources);
-    while (code == CTL_OK && !interrupted() && !deliveries_failed(&replay->deliveries) &&
+    while (code == CTL_OK && !interrupted() && !delivery_count_failed(&replay->deliveries) &&
            (record = replay_sources_first(&replay->sources))) {
-        int64_t still_ns = wait_ns(replay, record);
-        code = still_ns > 0 ? wait_for(ctl, replay, still_ns) : take(ctl, replay, record);
+        int64_t remaining_ns = wait_ns(replay, record);
+        code = remaining_ns > 0 ? wait_for(ctl, replay, remaining_ns)
+                                : replay_record(ctl, replay, record);
     }
     /* What stands before the record that ended it is sent all the same. */
-    int rest = deliveries_failed(&replay->deliveries) ? CTL_OK : send_collected(ctl, replay);
-    forget_collected(replay);
+    int final_code =
+        delivery_count_failed(&replay->deliveries) ? CTL_OK : send_collected(ctl, replay);
+    clear_collected(replay);
     progress_clear(&replay->progress);
-    return code == CTL_OK ? rest : code;
+    return code == CTL_OK ? final_code : code;
 }

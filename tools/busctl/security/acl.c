@@ -5,7 +5,7 @@
 #include <string.h>
 #include <strings.h>
 
-const struct opt_row acl_options[] = {
+const struct opt_def acl_options[] = {
     {'t', "topic", "NAME", "rules about a topic; '*': all, 'orders-*': names that begin so",
         OPT_TOPIC},
     {'g', "group", "NAME", "rules about a consumer group", OPT_GROUP},
@@ -71,7 +71,7 @@ resource_word(enum bus_acl_resource resource)
 
 /** A name that ends in a star is a prefix, a lone star is the name for all. */
 static int
-add_resource(struct opts *opts, struct acl_plan *plan, enum bus_acl_resource type, char *name)
+add_resource(struct opts *opts, struct acl_args *plan, enum bus_acl_resource type, char *name)
 {
     size_t n = strlen(name);
     if (n == 0)
@@ -88,7 +88,7 @@ add_resource(struct opts *opts, struct acl_plan *plan, enum bus_acl_resource typ
 }
 
 static int
-add_operation(struct opts *opts, struct acl_plan *plan, const char *word, size_t n)
+add_operation(struct opts *opts, struct acl_args *plan, const char *word, size_t n)
 {
     for (int i = 0; i < OPERATIONS; i++) {
         if (strlen(operations[i].word) != n || strncasecmp(operations[i].word, word, n) != 0)
@@ -102,7 +102,7 @@ add_operation(struct opts *opts, struct acl_plan *plan, const char *word, size_t
 }
 
 static int
-add_operations(struct opts *opts, struct acl_plan *plan)
+add_operations(struct opts *opts, struct acl_args *plan)
 {
     int code = CTL_OK;
     for (const char *at = opts->value; code == CTL_OK && *at;) {
@@ -114,7 +114,7 @@ add_operations(struct opts *opts, struct acl_plan *plan)
 }
 
 static int
-take(struct opts *opts, struct acl_plan *plan, int key)
+parse_option(struct opts *opts, struct acl_args *plan, int key)
 {
     static char cluster[] = BUS_ACL_CLUSTER_NAME;
     switch (key) {
@@ -139,22 +139,22 @@ take(struct opts *opts, struct acl_plan *plan, int key)
 }
 
 int
-acl_parse(struct opts *opts, struct acl_plan *plan)
+acl_parse(struct opts *opts, struct acl_args *plan)
 {
     int code = CTL_OK;
-    *plan = (struct acl_plan){.permission = BUS_ACL_ALLOW};
+    *plan = (struct acl_args){.permission = BUS_ACL_ALLOW};
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take(opts, plan, key);
+        code = parse_option(opts, plan, key);
     }
     return code;
 }
 
 bool
-acl_principal(const char *word, char *space, size_t bytes)
+acl_principal(const char *word, char *buffer, size_t bytes)
 {
-    int n = snprintf(space, bytes, "%s%s", strchr(word, ':') ? "" : "User:", word);
+    int n = snprintf(buffer, bytes, "%s%s", strchr(word, ':') ? "" : "User:", word);
     return n > 0 && (size_t)n < bytes;
 }
 

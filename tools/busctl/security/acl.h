@@ -16,7 +16,7 @@ struct acl_resource {
 };
 
 /** What the options say. */
-struct acl_plan {
+struct acl_args {
     struct acl_resource resources[ACL_RESOURCES_MAX];
     int resource_count;
     enum bus_acl_operation operations[ACL_OPERATIONS_MAX];
@@ -27,15 +27,15 @@ struct acl_plan {
 };
 
 /** Options that name resources, operations, host and permission. */
-extern const struct opt_row acl_options[];
+extern const struct opt_def acl_options[];
 
 /** Reads them. Returns CTL_OK, an exit code after telling, or -1 when opts->exit_code counts. */
-int acl_parse(struct opts *opts, struct acl_plan *plan);
+int acl_parse(struct opts *opts, struct acl_args *plan);
 
 /** Prints rules as a list. */
 void acl_print(struct out *out, const struct bus_acls *acls);
 
 /** "User:anna" for "anna" and for itself; in `space`. False when it does not fit. */
-bool acl_principal(const char *word, char *space, size_t bytes);
+bool acl_principal(const char *word, char *buffer, size_t bytes);
 
 #endif

@@ -12,7 +12,7 @@ static const char *const examples[] = {
 };
 
 static int
-add(struct ctl *ctl, struct bus *bus, const struct acl_plan *plan, const char *principal)
+add_acls(struct ctl *ctl, struct bus *bus, const struct acl_args *plan, const char *principal)
 {
     for (int i = 0; i < plan->resource_count; i++) {
         struct bus_acl acls[ACL_OPERATIONS_MAX];
@@ -28,17 +28,17 @@ add(struct ctl *ctl, struct bus *bus, const struct acl_plan *plan, const char *p
 }
 
 static int
-add_all(struct ctl *ctl, const struct acl_plan *plan, char **who)
+add_all(struct ctl *ctl, const struct acl_args *plan, char **users)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    for (; code == CTL_OK && *who; who++) {
+    for (; code == CTL_OK && *users; users++) {
         char principal[PRINCIPAL_BYTES];
-        code = acl_principal(*who, principal, sizeof principal)
-                   ? add(ctl, bus, plan, principal)
-                   : ctl_usage(ctl, "the name %.40s… is too long", *who);
+        code = acl_principal(*users, principal, sizeof principal)
+                   ? add_acls(ctl, bus, plan, principal)
+                   : ctl_usage(ctl, "the name %.40s… is too long", *users);
     }
     bus_close(&bus);
     return code;
@@ -47,7 +47,7 @@ add_all(struct ctl *ctl, const struct acl_plan *plan, char **who)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct acl_plan plan;
+    struct acl_args plan;
     int code = acl_parse(opts, &plan);
     if (code < 0)
         return opts->exit_code;

@@ -23,7 +23,7 @@ static const char *const remove_examples[] = {
 /** Which kind of rules: to remove what was added takes the same words, so that nobody loses a rule
  * that denies with one that allows. */
 static enum bus_acl_permission
-permission_of(const struct acl_plan *plan, bool removes)
+permission_of(const struct acl_args *plan, bool removes)
 {
     if (plan->permission == BUS_ACL_DENY)
         return BUS_ACL_DENY;
@@ -32,7 +32,7 @@ permission_of(const struct acl_plan *plan, bool removes)
 
 /** The rules that the command line means: nothing said matches everything. */
 static struct bus_acl
-filter_of(const struct acl_plan *plan, const char *principal, bool removes)
+filter_of(const struct acl_args *plan, const char *principal, bool removes)
 {
     struct bus_acl filter = {.resource = BUS_ACL_ANY_RESOURCE,
         .pattern = BUS_ACL_ANY_PATTERN,
@@ -51,7 +51,7 @@ filter_of(const struct acl_plan *plan, const char *principal, bool removes)
 }
 
 static int
-parse(struct opts *opts, bool removes, struct acl_plan *plan, char space[PRINCIPAL_BYTES],
+parse(struct opts *opts, bool removes, struct acl_args *plan, char buffer[PRINCIPAL_BYTES],
     struct bus_acl *filter)
 {
     int code = acl_parse(opts, plan);
@@ -61,10 +61,10 @@ parse(struct opts *opts, bool removes, struct acl_plan *plan, char space[PRINCIP
         code = ctl_usage(opts->ctl, "one resource and one operation at a time");
     if (code != CTL_OK)
         return code;
-    const char *who = opts_arguments(opts)[0];
-    if (who && !acl_principal(who, space, PRINCIPAL_BYTES))
-        return ctl_usage(opts->ctl, "the name %.40s… is too long", who);
-    *filter = filter_of(plan, who ? space : NULL, removes);
+    const char *user = opts_arguments(opts)[0];
+    if (user && !acl_principal(user, buffer, PRINCIPAL_BYTES))
+        return ctl_usage(opts->ctl, "the name %.40s… is too long", user);
+    *filter = filter_of(plan, user ? buffer : NULL, removes);
     return CTL_OK;
 }
 
@@ -81,12 +81,12 @@ print(struct ctl *ctl, struct bus_acls **acls)
 static int
 run_list(struct ctl *ctl, struct opts *opts)
 {
-    struct acl_plan plan;
+    struct acl_args plan;
     struct bus_acl filter;
     struct bus_acls *acls;
     struct bus *bus;
-    char space[PRINCIPAL_BYTES];
-    int code = parse(opts, false, &plan, space, &filter);
+    char buffer[PRINCIPAL_BYTES];
+    int code = parse(opts, false, &plan, buffer, &filter);
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
@@ -116,23 +116,23 @@ static bool
 confirmed(void)
 {
     fputs("Remove every access rule that matches", stderr);
-    return ctl_agrees();
+    return ctl_confirm();
 }
 
 static int
 run_remove(struct ctl *ctl, struct opts *opts)
 {
-    struct acl_plan plan;
+    struct acl_args plan;
     struct bus_acl filter;
     struct bus_acls *acls;
     struct bus *bus;
-    char space[PRINCIPAL_BYTES];
-    int code = parse(opts, true, &plan, space, &filter);
+    char buffer[PRINCIPAL_BYTES];
+    int code = parse(opts, true, &plan, buffer, &filter);
     if (code < 0)
         return opts->exit_code;
-    if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_watched())
+    if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
         code = ctl_usage(ctl, "say whose rules or which resource, or --yes to remove all");
-    if (code == CTL_OK && !plan.yes && ctl_is_watched() && !confirmed())
+    if (code == CTL_OK && !plan.yes && ctl_is_interactive() && !confirmed())
         return ctl_fail(ctl, "nothing was removed: answer y, or give --yes");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);

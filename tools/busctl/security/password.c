@@ -12,14 +12,14 @@
 #include <unistd.h>
 
 void
-password_forget(struct password *password)
+password_wipe(struct password *password)
 {
     OPENSSL_cleanse(password, sizeof *password);
 }
 
 /** Cuts the line's end off, and refuses what is none. */
 static int
-check(const struct ctl *ctl, struct password *password)
+check_password(const struct ctl *ctl, struct password *password)
 {
     password->bytes = strcspn(password->text, "\r\n");
     password->text[password->bytes] = '\0';
@@ -35,7 +35,7 @@ read_line(const struct ctl *ctl, FILE *from, struct password *password)
 {
     if (!fgets(password->text, sizeof password->text, from))
         password->text[0] = '\0';
-    return check(ctl, password);
+    return check_password(ctl, password);
 }
 
 static int
@@ -51,7 +51,7 @@ read_file(const struct ctl *ctl, const char *file, struct password *password)
 
 /** Asks at the terminal while signals wait, so that the echo is back whatever happens. */
 static int
-ask(const struct ctl *ctl, FILE *terminal, const char *prompt, struct password *password)
+prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct password *password)
 {
     struct termios shown, hidden;
     sigset_t all, before;
@@ -73,20 +73,20 @@ ask(const struct ctl *ctl, FILE *terminal, const char *prompt, struct password *
     fflush(terminal);
     if (!line || strchr(password->text, '\003'))
         return ctl_fail(ctl, "interrupted: nothing was changed");
-    return check(ctl, password);
+    return check_password(ctl, password);
 }
 
 static int
-ask_twice(const struct ctl *ctl, FILE *terminal, struct password *password)
+prompt_twice(const struct ctl *ctl, FILE *terminal, struct password *password)
 {
     struct password again;
-    int code = ask(ctl, terminal, "New password: ", password);
+    int code = prompt_once(ctl, terminal, "New password: ", password);
     if (code != CTL_OK)
         return code;
-    code = ask(ctl, terminal, "Once more: ", &again);
+    code = prompt_once(ctl, terminal, "Once more: ", &again);
     if (code == CTL_OK && strcmp(password->text, again.text) != 0)
         code = ctl_fail(ctl, "the two passwords differ: nothing was changed");
-    password_forget(&again);
+    password_wipe(&again);
     return code;
 }
 
@@ -101,7 +101,7 @@ password_read(const struct ctl *ctl, const char *file, struct password *password
     FILE *terminal = fopen("/dev/tty", "r+e");
     if (!terminal)
         return ctl_fail(ctl, "no terminal to ask at: give --password-file");
-    int code = ask_twice(ctl, terminal, password);
+    int code = prompt_twice(ctl, terminal, password);
     fclose(terminal);
     return code;
 }
@@ -112,7 +112,7 @@ password_salt(const struct ctl *ctl, const struct password *password, enum bus_m
 {
     const EVP_MD *hash = mechanism == BUS_SCRAM_SHA_256 ? EVP_sha256() : EVP_sha512();
     int n = mechanism == BUS_SCRAM_SHA_256 ? 32 : 64;
-    salted->told = (struct bus_password){
+    salted->credential = (struct bus_password){
         mechanism, iterations, salted->salt, sizeof salted->salt, salted->salted, (size_t)n};
     if (RAND_bytes(salted->salt, sizeof salted->salt) != 1 ||
         PKCS5_PBKDF2_HMAC(password->text, (int)password->bytes, salted->salt,

@@ -22,7 +22,7 @@ int password_read(const struct ctl *ctl, const char *file, struct password *pass
 
 /** A password as busd gets it. */
 struct password_salted {
-    struct bus_password told; /* points into this struct */
+    struct bus_password credential; /* points into this struct */
     uint8_t salt[PASSWORD_SALT_BYTES];
     uint8_t salted[PASSWORD_HASH_BYTES_MAX];
 };
@@ -32,6 +32,6 @@ int password_salt(const struct ctl *ctl, const struct password *password,
     enum bus_mechanism mechanism, int32_t iterations, struct password_salted *salted);
 
 /** Overwrites it. */
-void password_forget(struct password *password);
+void password_wipe(struct password *password);
 
 #endif

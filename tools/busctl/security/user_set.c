@@ -14,14 +14,14 @@ enum {
     ITERATIONS_MAX = 16384,
 };
 
-struct plan {
+struct user_args {
     const char *file;
     int64_t iterations;
     enum bus_mechanism mechanisms[MECHANISMS];
     int count;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'f', "password-file", "FILE", "the first line of FILE is the password; -: of standard input",
         OPT_FILE},
     {'m', "mechanism", "scram-sha-256|scram-sha-512", "for one mechanism only; default: both",
@@ -44,13 +44,13 @@ static const char *const passwd_examples[] = {
 };
 
 static int
-take_mechanism(const struct opts *opts, struct plan *plan)
+parse_mechanism(const struct opts *opts, struct user_args *args)
 {
-    plan->count = 1;
+    args->count = 1;
     if (strcasecmp(opts->value, "scram-sha-256") == 0)
-        plan->mechanisms[0] = BUS_SCRAM_SHA_256;
+        args->mechanisms[0] = BUS_SCRAM_SHA_256;
     else if (strcasecmp(opts->value, "scram-sha-512") == 0)
-        plan->mechanisms[0] = BUS_SCRAM_SHA_512;
+        args->mechanisms[0] = BUS_SCRAM_SHA_512;
     else
         return ctl_usage(
             opts->ctl, "there is no mechanism %s: scram-sha-256 and scram-sha-512", opts->value);
@@ -58,65 +58,65 @@ take_mechanism(const struct opts *opts, struct plan *plan)
 }
 
 static int
-parse(struct opts *opts, struct plan *plan)
+parse(struct opts *opts, struct user_args *args)
 {
     int code = CTL_OK;
-    *plan = (struct plan){.iterations = ITERATIONS,
+    *args = (struct user_args){.iterations = ITERATIONS,
         .mechanisms = {BUS_SCRAM_SHA_256, BUS_SCRAM_SHA_512},
         .count = MECHANISMS};
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == 'f')
-            plan->file = opts->value;
+            args->file = opts->value;
         else if (key == 'm')
-            code = take_mechanism(opts, plan);
+            code = parse_mechanism(opts, args);
         else
-            code = opts_number(opts, "-i", ITERATIONS_MIN, ITERATIONS_MAX, &plan->iterations);
+            code = opts_number(opts, "-i", ITERATIONS_MIN, ITERATIONS_MAX, &args->iterations);
     }
     return code == CTL_OK ? opts_expect(opts, 1, 1, "the name of a user") : code;
 }
 
 /** Whether the user has a password; an exit code after telling when that is not known. */
 static int
-look(struct ctl *ctl, struct bus *bus, const char *user, bool *exists)
+check_user_exists(struct ctl *ctl, struct bus *bus, const char *user, bool *exists)
 {
     struct bus_users *users;
-    struct bus_user row;
+    struct bus_user entry;
     int rc = bus_users_fetch(bus, user, &users);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, user);
-    *exists = bus_users_get(users, 0, &row) == 0;
+    *exists = bus_users_get(users, 0, &entry) == 0;
     bus_users_free(&users);
     return CTL_OK;
 }
 
 static int
-set(struct ctl *ctl, struct bus *bus, const char *user, const struct plan *plan)
+set_password(struct ctl *ctl, struct bus *bus, const char *user, const struct user_args *args)
 {
     struct password password;
     struct password_salted salted[MECHANISMS];
-    struct bus_password told[MECHANISMS];
-    int code = password_read(ctl, plan->file, &password);
-    for (int i = 0; code == CTL_OK && i < plan->count; i++) {
+    struct bus_password credentials[MECHANISMS];
+    int code = password_read(ctl, args->file, &password);
+    for (int i = 0; code == CTL_OK && i < args->count; i++) {
         code = password_salt(
-            ctl, &password, plan->mechanisms[i], (int32_t)plan->iterations, &salted[i]);
-        told[i] = salted[i].told;
+            ctl, &password, args->mechanisms[i], (int32_t)args->iterations, &salted[i]);
+        credentials[i] = salted[i].credential;
     }
-    password_forget(&password);
+    password_wipe(&password);
     if (code != CTL_OK)
         return code;
-    int rc = bus_user_set(bus, user, told, (size_t)plan->count);
+    int rc = bus_user_set(bus, user, credentials, (size_t)args->count);
     return rc < 0 ? ctl_fail_bus(ctl, rc, user) : CTL_OK;
 }
 
 static int
 set_user(struct ctl *ctl, struct opts *opts, bool is_new)
 {
-    struct plan plan;
+    struct user_args args;
     struct bus *bus;
     bool exists = false;
-    int code = parse(opts, &plan);
+    int code = parse(opts, &args);
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
@@ -124,14 +124,14 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
     if (code != CTL_OK)
         return code;
     const char *user = opts_arguments(opts)[0];
-    code = look(ctl, bus, user, &exists);
+    code = check_user_exists(ctl, bus, user, &exists);
     if (code == CTL_OK && exists && is_new)
         code = ctl_fail(ctl, "user %s exists already: %s user passwd gives it another password",
             user, ctl->program);
     if (code == CTL_OK && !exists && !is_new)
         code = ctl_fail(ctl, "there is no user %s: %s user add makes one", user, ctl->program);
     if (code == CTL_OK)
-        code = set(ctl, bus, user, &plan);
+        code = set_password(ctl, bus, user, &args);
     bus_close(&bus);
     return code;
 }

@@ -7,7 +7,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { NAP_MS = 100 }; /* then signals are looked at again */
+enum { SLEEP_MAX_MS = 100 }; /* then signals are looked at again */
 
 /** Waits for the next look. False: a signal came, or nobody reads us any more. */
 static bool
@@ -17,7 +17,7 @@ wait_until(int64_t until_ns)
     struct pollfd out = {.fd = STDOUT_FILENO};
     for (int64_t left_ns; (left_ns = until_ns - clock_mono_ns()) > 0 && !interrupted();) {
         int64_t left_ms = left_ns / 1000000 + 1;
-        if (poll(&out, 1, (int)(left_ms < NAP_MS ? left_ms : NAP_MS)) == 1 &&
+        if (poll(&out, 1, (int)(left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS)) == 1 &&
             (out.revents & POLLERR))
             return false;
     }
@@ -93,26 +93,26 @@ put_frame(struct out *out, const struct top_sample *sample, const struct top_vie
 }
 
 static void
-put_away(struct out *out, const struct top *top)
+put_unavailable(struct out *out, const struct top *top)
 {
     out_object(out, NULL);
     out_time(out, "time", clock_wall_ms());
     out_boolean(out, "away", true);
-    out_text(out, "reason", top->away);
+    out_text(out, "reason", top->error);
     out_end(out);
 }
 
 static int
-print(struct ctl *ctl, const struct top *top, bool first)
+print_frame(struct ctl *ctl, const struct top *top, bool first)
 {
     struct top_view view;
     if (!first && !ctl->json)
         fputc('\n', stdout);
-    if (top->away[0]) {
-        put_away(ctl->out, top);
+    if (top->error[0]) {
+        put_unavailable(ctl->out, top);
     } else {
-        bool made =
-            top_view_init(&view, &top->now->look, &top->before->look, top->sort, top->reversed);
+        bool made = top_view_init(
+            &view, &top->now->snapshot, &top->before->snapshot, top->sort, top->reversed);
         if (made)
             put_frame(ctl->out, top->now, &view);
         top_view_fini(&view);
@@ -145,9 +145,9 @@ top_batch(struct ctl *ctl, struct top *top)
         if (!wait_until(next_ns))
             break;
         top_update(top);
-        if (!top->before && !top->away[0])
+        if (!top->before && !top->error[0])
             continue;
-        code = print(ctl, top, first);
+        code = print_frame(ctl, top, first);
         first = false;
         top->count -= top->count > 0;
     }

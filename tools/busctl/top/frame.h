@@ -24,12 +24,12 @@ struct top_line {
 enum top_show { TOP_SHOW_BOTH, TOP_SHOW_TOPICS, TOP_SHOW_GROUPS, TOP_SHOW_COUNT };
 
 /** What a frame is made of, beside the view; everything is borrowed. */
-struct top_scene {
+struct top_frame_input {
     const struct top_view *view;
     const struct bus_status *status;
     int64_t disk_bytes; /* that are left; -1 unknown */
     int64_t time_ms;    /* of the figures, since 1970 */
-    const char *away;   /* why there are no newer figures; NULL: these are new */
+    const char *error;  /* why there are no newer figures; NULL: these are new */
     const char *help;   /* the last line */
     enum top_sort sort;
     enum top_show show;
@@ -45,7 +45,7 @@ struct top_frame {
 };
 
 /** Fills a frame; false when memory is out, top_frame_fini() in any case. */
-bool top_frame_init(struct top_frame *frame, const struct top_scene *scene);
+bool top_frame_init(struct top_frame *frame, const struct top_frame_input *input);
 
 /** Releases the lines. */
 void top_frame_fini(struct top_frame *frame);

@@ -13,30 +13,30 @@ static const char help[] =
     "q quit  sort: n name r records b bytes s size p parts l lag  g groups  arrows";
 
 /** Nothing was seen yet: busd went away right after the start. */
-static const struct top_sample nothing;
+static const struct top_sample empty_sample;
 
 /** Shows what is known. False: memory is out. */
 static bool
 draw(struct top *top)
 {
-    const struct top_sample *now = top->now ? top->now : &nothing;
-    bool rated = top->before && !top->away[0];
+    const struct top_sample *now = top->now ? top->now : &empty_sample;
+    bool has_rates = top->before && !top->error[0];
     struct top_view view;
     struct top_frame frame;
-    struct top_scene scene = {.view = &view,
+    struct top_frame_input input = {.view = &view,
         .status = &now->status,
         .disk_bytes = now->disk_bytes,
         .time_ms = now->time_ms,
-        .away = top->away[0] ? top->away : NULL,
+        .error = top->error[0] ? top->error : NULL,
         .help = help,
         .sort = top->sort,
         .show = top->show,
         .scroll = top->scroll};
-    top_screen_size(&scene.width, &scene.height);
+    top_screen_size(&input.width, &input.height);
     bool made = top_view_init(
-        &view, &now->look, rated ? &top->before->look : NULL, top->sort, top->reversed);
+        &view, &now->snapshot, has_rates ? &top->before->snapshot : NULL, top->sort, top->reversed);
     if (made) {
-        made = top_frame_init(&frame, &scene);
+        made = top_frame_init(&frame, &input);
         if (made)
             top_screen_draw(&frame);
         top->scroll = frame.scroll;
@@ -65,7 +65,7 @@ scroll_by(struct top *top, int rows)
 
 /** Does what a key that changes the order asks for; false when it is none. */
 static bool
-sort_key(struct top *top, int key)
+handle_sort_key(struct top *top, int key)
 {
     static const char letters[] = "nrbspl";
     static const enum top_sort sorts[] = {TOP_BY_NAME, TOP_BY_RECORDS_PER_S, TOP_BY_BYTES_PER_S,
@@ -78,14 +78,14 @@ sort_key(struct top *top, int key)
 
 /** Does what a key asks for; false when that is to end. */
 static bool
-take_key(struct top *top, int key, int64_t *next_ns)
+handle_key(struct top *top, int key, int64_t *next_ns)
 {
-    if (sort_key(top, key))
+    if (handle_sort_key(top, key))
         return true;
     switch (key) {
     case 'q':
     case 'Q':
-    case TOP_KEY_GONE:
+    case TOP_KEY_HANGUP:
         return false;
     case 'g':
         top->show = (top->show + 1) % TOP_SHOW_COUNT;
@@ -122,10 +122,10 @@ int
 top_interact(struct ctl *ctl, struct top *top)
 {
     int64_t delay_ns = (int64_t)(top->delay_s * 1e9), next_ns = 0;
-    bool goes_on = true, drawn = true;
+    bool running = true, drawn = true;
     if (top_screen_open() < 0)
         return ctl_fail(ctl, "%s", bus_error());
-    while (drawn && goes_on && !interrupted()) {
+    while (drawn && running && !interrupted()) {
         int64_t now_ns = clock_mono_ns();
         if (now_ns >= next_ns) {
             top_update(top);
@@ -133,7 +133,7 @@ top_interact(struct ctl *ctl, struct top *top)
         }
         drawn = draw(top);
         if (drawn)
-            goes_on = take_key(top, top_screen_key(next_ns), &next_ns);
+            running = handle_key(top, top_screen_key(next_ns), &next_ns);
     }
     top_screen_close();
     return drawn ? CTL_OK : ctl_no_memory(ctl);

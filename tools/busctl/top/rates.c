@@ -25,7 +25,7 @@ by_group_name(const void *name, const void *group)
 
 /** The same topic in the look before; NULL: it was not there, or another one of that name was. */
 static const struct top_topic *
-topic_before(const struct top_look *before, const struct top_topic *topic)
+topic_before(const struct top_snapshot *before, const struct top_topic *topic)
 {
     const struct top_topic *found = before->topic_count == 0
                                         ? NULL
@@ -36,7 +36,7 @@ topic_before(const struct top_look *before, const struct top_topic *topic)
 
 /** Records that came into a partition since it was `old`. */
 static int64_t
-new_records(const struct top_part *old, const struct top_part *now)
+new_records(const struct top_partition *old, const struct top_partition *now)
 {
     if (old->end < 0 || now->end < old->end)
         return 0;
@@ -48,7 +48,7 @@ new_records(const struct top_part *old, const struct top_part *now)
  * and the new records are taken for as long as those kept are on average.
  */
 static int64_t
-new_bytes(const struct top_part *old, const struct top_part *now)
+new_bytes(const struct top_partition *old, const struct top_partition *now)
 {
     if (old->bytes < 0 || now->bytes < 0)
         return 0;
@@ -59,17 +59,17 @@ new_bytes(const struct top_part *old, const struct top_part *now)
 }
 
 static double
-elapsed_s(const struct top_look *now, const struct top_look *before)
+elapsed_s(const struct top_snapshot *now, const struct top_snapshot *before)
 {
     return before && now->at_ns > before->at_ns ? (double)(now->at_ns - before->at_ns) / 1e9 : 0;
 }
 
 static void
-rate_topic(struct top_topic_row *row, const struct top_look *now, const struct top_topic *topic,
-    const struct top_look *before)
+rate_topic(struct top_topic_row *row, const struct top_snapshot *now, const struct top_topic *topic,
+    const struct top_snapshot *before)
 {
     /* What was not there before began empty. */
-    static const struct top_part nothing;
+    static const struct top_partition empty;
     double seconds = elapsed_s(now, before);
     row->records_per_s = row->bytes_per_s = TOP_UNKNOWN;
     if (seconds <= 0)
@@ -77,33 +77,34 @@ rate_topic(struct top_topic_row *row, const struct top_look *now, const struct t
     const struct top_topic *old = topic_before(before, topic);
     int64_t records = 0, bytes = 0;
     for (size_t i = 0; i < topic->partitions; i++) {
-        bool was = old && i < old->partitions;
-        const struct top_part *then = was ? &before->parts[old->first + i] : &nothing;
-        records += new_records(then, &now->parts[topic->first + i]);
-        bytes += new_bytes(then, &now->parts[topic->first + i]);
+        bool existed = old && i < old->partitions;
+        const struct top_partition *previous =
+            existed ? &before->partitions[old->first + i] : &empty;
+        records += new_records(previous, &now->partitions[topic->first + i]);
+        bytes += new_bytes(previous, &now->partitions[topic->first + i]);
     }
     row->records_per_s = (double)records / seconds;
     row->bytes_per_s = (double)bytes / seconds;
 }
 
 static void
-fill_topic(struct top_topic_row *row, const struct top_look *now, const struct top_topic *topic,
-    const struct top_look *before)
+fill_topic(struct top_topic_row *row, const struct top_snapshot *now, const struct top_topic *topic,
+    const struct top_snapshot *before)
 {
     *row = (struct top_topic_row){.name = topic->name, .partitions = topic->partitions};
     for (size_t i = 0; i < topic->partitions; i++) {
-        const struct top_part *part = &now->parts[topic->first + i];
-        if (part->end >= 0 && part->start >= 0)
-            row->records += part->end - part->start;
-        if (part->bytes >= 0)
-            row->bytes += part->bytes;
+        const struct top_partition *partition = &now->partitions[topic->first + i];
+        if (partition->end >= 0 && partition->start >= 0)
+            row->records += partition->end - partition->start;
+        if (partition->bytes >= 0)
+            row->bytes += partition->bytes;
     }
     rate_topic(row, now, topic, before);
 }
 
 static void
-fill_group(struct top_group_row *row, const struct top_look *now, const struct top_group *group,
-    const struct top_look *before)
+fill_group(struct top_group_row *row, const struct top_snapshot *now, const struct top_group *group,
+    const struct top_snapshot *before)
 {
     *row = (struct top_group_row){.name = group->name,
         .state = group->state,
@@ -188,21 +189,21 @@ by_group_key(const void *a, const void *b, void *context)
 /* ---- the view -------------------------------------------------------------------------------- */
 
 static void
-sum_up(struct top_view *view, bool rated)
+sum_up(struct top_view *view, bool has_rates)
 {
-    view->records_per_s = view->bytes_per_s = rated ? 0 : TOP_UNKNOWN;
+    view->records_per_s = view->bytes_per_s = has_rates ? 0 : TOP_UNKNOWN;
     for (size_t i = 0; i < view->topic_count; i++) {
         view->bytes += view->topics[i].bytes;
-        view->records_per_s += rated ? view->topics[i].records_per_s : 0;
-        view->bytes_per_s += rated ? view->topics[i].bytes_per_s : 0;
+        view->records_per_s += has_rates ? view->topics[i].records_per_s : 0;
+        view->bytes_per_s += has_rates ? view->topics[i].bytes_per_s : 0;
     }
     for (size_t i = 0; i < view->group_count; i++)
         view->lag += view->groups[i].lag > 0 ? view->groups[i].lag : 0;
 }
 
 bool
-top_view_init(struct top_view *view, const struct top_look *now, const struct top_look *before,
-    enum top_sort sort, bool reversed)
+top_view_init(struct top_view *view, const struct top_snapshot *now,
+    const struct top_snapshot *before, enum top_sort sort, bool reversed)
 {
     struct order order = {sort, reversed};
     *view = (struct top_view){0};

@@ -14,7 +14,7 @@ enum { TOP_ID_BYTES = 16 };
 #define TOP_UNKNOWN (-1.0) /* a rate that there is not yet */
 
 /** A partition as it was found; what is not known is -1. */
-struct top_part {
+struct top_partition {
     int64_t start; /* the oldest offset kept */
     int64_t end;   /* the next one to be written */
     int64_t bytes; /* of its records */
@@ -37,9 +37,9 @@ struct top_group {
 };
 
 /** What was found at one moment. Topics and groups are sorted by name. */
-struct top_look {
+struct top_snapshot {
     int64_t at_ns; /* monotonic */
-    struct top_part *parts;
+    struct top_partition *partitions;
     struct top_topic *topics;
     size_t topic_count;
     struct top_group *groups;
@@ -88,8 +88,8 @@ struct top_view {
  * Fills a view of `now`, with rates since `before` (NULL: they are unknown). It borrows the names
  * of `now`. Returns false when memory is out; top_view_fini() in any case.
  */
-bool top_view_init(struct top_view *view, const struct top_look *now, const struct top_look *before,
-    enum top_sort sort, bool reversed);
+bool top_view_init(struct top_view *view, const struct top_snapshot *now,
+    const struct top_snapshot *before, enum top_sort sort, bool reversed);
 
 /** Releases the rows. */
 void top_view_fini(struct top_view *view);

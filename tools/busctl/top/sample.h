@@ -9,7 +9,7 @@
 #include <bus/bus.h>
 
 struct top_sample {
-    struct top_look look;
+    struct top_snapshot snapshot;
     int64_t time_ms; /* since 1970, of `look` */
     struct bus_status status;
     int64_t disk_bytes; /* that are left */

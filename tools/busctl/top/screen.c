@@ -20,7 +20,7 @@ top_screen_open(void)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
             "TERM is not set, so the type of the terminal is not known: export TERM, or use -b");
     /* initscr() would end the process, newterm() would leak what it had made by then. */
-    if (top_screen_is_fit())
+    if (top_screen_is_supported())
         screen = newterm(NULL, stdout, stdin);
     if (!screen)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
@@ -114,5 +114,5 @@ top_screen_key(int64_t until_ns)
     if (got != ERR)
         return key_of(got);
     /* Readable, and nothing to read: its other end is closed. */
-    return rc > 0 ? TOP_KEY_GONE : TOP_KEY_NONE;
+    return rc > 0 ? TOP_KEY_HANGUP : TOP_KEY_NONE;
 }

@@ -16,11 +16,11 @@ enum top_key {
     TOP_KEY_PAGE_DOWN,
     TOP_KEY_HOME,
     TOP_KEY_END,
-    TOP_KEY_GONE, /* the terminal */
+    TOP_KEY_HANGUP, /* the terminal */
 };
 
 /** Whether the type of the terminal, TERM, is known here and can move its cursor. */
-bool top_screen_is_fit(void);
+bool top_screen_is_supported(void);
 
 /** Takes the terminal. Returns 0 or UNSUPPORTED_VERSION: the type of terminal is not known. */
 int top_screen_open(void);

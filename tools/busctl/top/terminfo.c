@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 bool
-top_screen_is_fit(void)
+top_screen_is_supported(void)
 {
     int found;
     if (setupterm(NULL, STDOUT_FILENO, &found) != OK)

@@ -15,7 +15,7 @@
 
 static const double delay_min_s = 0.1, delay_max_s = 3600;
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'d', "delay", "SECONDS", "the time between two looks, 0.1 to 3600; default: 1", OPT_NOTHING},
     {'s', "sort", "name|records|bytes|size|partitions|lag",
         "the order: by name, or the most records a second, bytes a second, bytes, partitions or "
@@ -45,7 +45,7 @@ static const char *const sorts[] = {
 };
 
 static int
-take_sort(const struct opts *opts, struct top *top)
+parse_sort(const struct opts *opts, struct top *top)
 {
     for (size_t i = 0; i < sizeof sorts / sizeof sorts[0]; i++)
         if (strcmp(opts->value, sorts[i]) == 0) {
@@ -57,7 +57,7 @@ take_sort(const struct opts *opts, struct top *top)
 }
 
 static int
-take_option(struct opts *opts, struct top *top, int key)
+parse_option(struct opts *opts, struct top *top, int key)
 {
     switch (key) {
     case 'd':
@@ -66,7 +66,7 @@ take_option(struct opts *opts, struct top *top, int key)
                 opts->ctl, "--delay %s: seconds from 0.1 to 3600 are wanted", opts->value);
         return CTL_OK;
     case 's':
-        return take_sort(opts, top);
+        return parse_sort(opts, top);
     case 'r':
         top->reversed = true;
         return CTL_OK;
@@ -85,7 +85,7 @@ parse(struct opts *opts, struct top *top)
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
-        code = take_option(opts, top, key);
+        code = parse_option(opts, top, key);
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 0, 0, "");
@@ -104,19 +104,19 @@ parse(struct opts *opts, struct top *top)
 void
 top_update(struct top *top)
 {
-    struct top_sample *fresh = NULL;
+    struct top_sample *sample = NULL;
     /* Calls would wait for it; the connection comes back by itself. */
     if (bus_connected(top->bus)) {
-        fresh = top_sample_take(top->bus);
-        snprintf(top->away, sizeof top->away, "%s", fresh ? "" : bus_error());
+        sample = top_sample_take(top->bus);
+        snprintf(top->error, sizeof top->error, "%s", sample ? "" : bus_error());
     } else {
-        snprintf(top->away, sizeof top->away, "nobody listens at its socket; trying again");
+        snprintf(top->error, sizeof top->error, "nobody listens at its socket; trying again");
     }
-    if (!fresh)
+    if (!sample)
         return;
     top_sample_free(&top->before);
     top->before = top->now;
-    top->now = fresh;
+    top->now = sample;
 }
 
 void
@@ -127,14 +127,14 @@ top_fini(struct top *top)
 }
 
 static int
-connect_impatiently(struct ctl *ctl, struct bus **bus)
+connect_with_short_timeout(struct ctl *ctl, struct bus **bus)
 {
     struct bus_config *config = bus_config_new();
     if (!config)
         return ctl_no_memory(ctl);
     bus_config_set(config, "request.timeout.ms", REQUEST_TIMEOUT_TEXT);
     bus_config_set(config, "reconnect.backoff.max.ms", RECONNECT_MAX_TEXT);
-    int code = ctl_connect_as(ctl, config, bus);
+    int code = ctl_connect_with(ctl, config, bus);
     bus_config_free(&config);
     return code;
 }
@@ -147,7 +147,7 @@ run(struct ctl *ctl, struct opts *opts)
     if (code == CTL_OK && top.batch)
         code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = connect_impatiently(ctl, &top.bus);
+        code = connect_with_short_timeout(ctl, &top.bus);
     if (code == CTL_OK) {
         interrupt_catch(NULL);
         code = top.batch ? top_batch(ctl, &top) : top_interact(ctl, &top);

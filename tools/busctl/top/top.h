@@ -19,7 +19,7 @@ struct top {
     struct bus *bus;           /* borrowed */
     struct top_sample *now;    /* owned: the last look that went well */
     struct top_sample *before; /* owned: the one before, that rates are measured from */
-    char away[256];            /* why the last look did not go well; "": it did */
+    char error[256];           /* why the last look did not go well; "": it did */
 
     /* On the screen. */
     enum top_show show;

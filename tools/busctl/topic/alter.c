@@ -3,7 +3,7 @@
 
 enum { PARTITIONS_MAX = 10000 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'p', "partitions", "N", "raise the number of partitions to N", OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
         "change a setting, see 'config list -s topic'; NAME alone: back to the default",
@@ -27,9 +27,9 @@ alter(struct ctl *ctl, const char *topic, const struct opt_settings *settings, i
         return code;
     int rc = 0;
     if (settings->count > 0)
-        rc = bus_topic_alter(bus, topic, settings->rows, settings->count);
+        rc = bus_topic_alter(bus, topic, settings->items, settings->count);
     if (rc == 0 && partitions > 0)
-        rc = bus_topic_grow(bus, topic, (int32_t)partitions);
+        rc = bus_topic_add_partitions(bus, topic, (int32_t)partitions);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, topic);
     bus_close(&bus);

@@ -8,21 +8,21 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { LOOK_EVERY_MS = 100 };
+enum { POLL_INTERVAL_MS = 100 };
 
 enum { OPT_NO_WAIT = OPT_LONG, OPT_STATUS };
 
-struct work {
+struct compact_job {
     const char *topic;
     int64_t partition; /* BUS_PARTITION_ANY: all */
     bool no_wait, status;
     struct bus *bus;
-    int64_t asked_ms; /* on the monotonic clock */
+    int64_t requested_ms; /* on the monotonic clock */
     struct bus_compactions *before;
     struct bus_compactions *now;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'p', "partition", "N", "only this partition; default: all", OPT_NOTHING},
     {OPT_NO_WAIT, "no-wait", NULL, "ask for it, and do not wait for the end", OPT_NOTHING},
     {OPT_STATUS, "status", NULL,
@@ -41,64 +41,64 @@ static const char *const examples[] = {
 
 /** Whether nothing is asked for or under way; shows on a terminal how far it has come. */
 static bool
-is_over(const struct work *work)
+is_finished(const struct compact_job *job)
 {
-    struct bus_compaction row;
+    struct bus_compaction state;
     int64_t done = 0, total = 0;
-    bool over = true;
-    for (size_t i = 0; bus_compactions_get(work->now, i, &row) == 0; i++) {
-        over = over && row.phase <= BUS_COMPACTION_IDLE;
-        done += row.bytes_done;
-        total += row.bytes_total;
+    bool finished = true;
+    for (size_t i = 0; bus_compactions_get(job->now, i, &state) == 0; i++) {
+        finished = finished && state.phase <= BUS_COMPACTION_IDLE;
+        done += state.bytes_done;
+        total += state.bytes_total;
     }
-    if (isatty(STDERR_FILENO) && over)
+    if (isatty(STDERR_FILENO) && finished)
         fputs("\r\033[K", stderr);
     else if (isatty(STDERR_FILENO) && total > 0)
         fprintf(stderr, "\r\033[Kcompacting, %.1f of %.1f MiB read", (double)done / 1048576,
             (double)total / 1048576);
-    return over;
+    return finished;
 }
 
 static int
-look(struct ctl *ctl, struct work *work)
+fetch_state(struct ctl *ctl, struct compact_job *job)
 {
-    bus_compactions_free(&work->now);
-    int rc = bus_compactions_fetch(work->bus, work->topic, (int32_t)work->partition, &work->now);
-    return rc < 0 ? ctl_fail_bus(ctl, rc, work->topic) : CTL_OK;
+    bus_compactions_free(&job->now);
+    int rc = bus_compactions_fetch(job->bus, job->topic, (int32_t)job->partition, &job->now);
+    return rc < 0 ? ctl_fail_bus(ctl, rc, job->topic) : CTL_OK;
 }
 
 /** busd forgets what it was asked for when it ends, so a new one is asked again. False: it is not
  * new, or *code tells why it was not asked. */
 static bool
-asked_anew(struct ctl *ctl, struct work *work, int *code)
+resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
 {
     struct bus_status status;
     int64_t now_ms = clock_mono_ms();
-    int rc = bus_status(work->bus, &status);
-    if (rc == 0 && now_ms - work->asked_ms <= status.uptime_ms)
+    int rc = bus_status(job->bus, &status);
+    if (rc == 0 && now_ms - job->requested_ms <= status.uptime_ms)
         return false;
-    work->asked_ms = now_ms;
+    job->requested_ms = now_ms;
     if (rc == 0) { /* it counts from the start, too */
-        bus_compactions_free(&work->before);
-        rc = bus_compactions_fetch(work->bus, work->topic, (int32_t)work->partition, &work->before);
+        bus_compactions_free(&job->before);
+        rc = bus_compactions_fetch(job->bus, job->topic, (int32_t)job->partition, &job->before);
     }
     if (rc == 0)
-        rc = bus_topic_compact(work->bus, work->topic, (int32_t)work->partition);
+        rc = bus_topic_compact(job->bus, job->topic, (int32_t)job->partition);
     if (rc < 0)
-        *code = ctl_fail_bus(ctl, rc, work->topic);
+        *code = ctl_fail_bus(ctl, rc, job->topic);
     return rc == 0;
 }
 
 static int
-wait_for_end(struct ctl *ctl, struct work *work)
+wait_for_end(struct ctl *ctl, struct compact_job *job)
 {
-    const struct timespec pause = {.tv_nsec = LOOK_EVERY_MS * 1000000};
-    int code = look(ctl, work);
-    while (code == CTL_OK && (!is_over(work) || asked_anew(ctl, work, &code))) {
+    const struct timespec pause = {.tv_nsec = POLL_INTERVAL_MS * 1000000};
+    int code = fetch_state(ctl, job);
+    while (code == CTL_OK && (!is_finished(job) || resubmit_after_restart(ctl, job, &code))) {
         nanosleep(&pause, NULL);
         if (interrupted())
-            return ctl_fail(ctl, "%s: interrupted; busd goes on with it", work->topic);
-        code = look(ctl, work);
+            return ctl_fail(ctl, "%s: interrupted; busd goes on with it", job->topic);
+        code = fetch_state(ctl, job);
     }
     return code;
 }
@@ -113,7 +113,7 @@ has_failed(const struct bus_compaction *before, const struct bus_compaction *now
 
 /** What came of it: a run that ended, well or not, or nothing that was to be done. */
 static const char *
-outcome(const struct bus_compaction *before, const struct bus_compaction *now)
+result_text(const struct bus_compaction *before, const struct bus_compaction *now)
 {
     if (now->phase > BUS_COMPACTION_IDLE)
         return "requested";
@@ -126,7 +126,7 @@ static int
 put_row(struct ctl *ctl, const char *topic, const struct bus_compaction *before,
     const struct bus_compaction *now)
 {
-    const char *result = outcome(before, now);
+    const char *result = result_text(before, now);
     bool ended = now->runs != before->runs && now->phase == BUS_COMPACTION_IDLE;
     out_object(ctl->out, NULL);
     out_integer(ctl->out, "partition", now->partition);
@@ -142,39 +142,39 @@ put_row(struct ctl *ctl, const char *topic, const struct bus_compaction *before,
 }
 
 static int
-put_rows(struct ctl *ctl, const struct work *work)
+put_rows(struct ctl *ctl, const struct compact_job *job)
 {
     struct bus_compaction before, now;
     int code = CTL_OK;
     out_list(ctl->out, NULL);
-    for (size_t i = 0; bus_compactions_get(work->now, i, &now) == 0 &&
-                       bus_compactions_get(work->before, i, &before) == 0;
+    for (size_t i = 0; bus_compactions_get(job->now, i, &now) == 0 &&
+                       bus_compactions_get(job->before, i, &before) == 0;
          i++)
-        if (put_row(ctl, work->topic, &before, &now) != CTL_OK)
+        if (put_row(ctl, job->topic, &before, &now) != CTL_OK)
             code = CTL_FAILED;
     out_end(ctl->out);
     return code;
 }
 
 static int
-compact(struct ctl *ctl, struct work *work)
+compact(struct ctl *ctl, struct compact_job *job)
 {
-    int32_t partition = (int32_t)work->partition;
-    int rc = bus_compactions_fetch(work->bus, work->topic, partition, &work->before);
+    int32_t partition = (int32_t)job->partition;
+    int rc = bus_compactions_fetch(job->bus, job->topic, partition, &job->before);
     if (rc == 0)
-        rc = bus_topic_compact(work->bus, work->topic, partition);
+        rc = bus_topic_compact(job->bus, job->topic, partition);
     if (rc == -BUS_ERR_POLICY_VIOLATION)
         return ctl_fail(ctl,
             "%s: 'topic alter -c cleanup.policy=compact %s' changes that; records without a key "
             "are removed then",
-            bus_error(), work->topic);
+            bus_error(), job->topic);
     if (rc < 0)
-        return ctl_fail_bus(ctl, rc, work->topic);
-    work->asked_ms = clock_mono_ms();
+        return ctl_fail_bus(ctl, rc, job->topic);
+    job->requested_ms = clock_mono_ms();
     interrupt_catch(NULL);
-    int code = work->no_wait ? look(ctl, work) : wait_for_end(ctl, work);
+    int code = job->no_wait ? fetch_state(ctl, job) : wait_for_end(ctl, job);
     interrupt_release();
-    return code == CTL_OK ? put_rows(ctl, work) : code;
+    return code == CTL_OK ? put_rows(ctl, job) : code;
 }
 
 /* ---- without starting anything --------------------------------------------------------------- */
@@ -183,81 +183,81 @@ static const char *
 phase_name(enum bus_compaction_phase phase)
 {
     static const char *const names[] = {[BUS_COMPACTION_IDLE] = "idle",
-        [BUS_COMPACTION_ASKED] = "requested",
+        [BUS_COMPACTION_REQUESTED] = "requested",
         [BUS_COMPACTION_READING] = "reading",
         [BUS_COMPACTION_REWRITING] = "rewriting"};
     return (size_t)phase < sizeof names / sizeof names[0] ? names[phase] : "unknown";
 }
 
 static void
-put_state(struct out *out, const char *topic, const struct bus_compaction *row)
+put_state(struct out *out, const char *topic, const struct bus_compaction *state)
 {
-    bool works = row->bytes_total > 0;
+    bool running = state->bytes_total > 0;
     out_object(out, NULL);
     out_text(out, "topic", topic);
-    out_integer(out, "partition", row->partition);
-    out_text(out, "state", phase_name(row->phase));
-    out_offset(out, "bytes_done", works ? row->bytes_done : -1);
-    out_offset(out, "bytes_total", works ? row->bytes_total : -1);
-    out_offset(out, "clean_offset", row->clean_offset);
-    out_time(out, "ended", row->ended_ms > 0 ? row->ended_ms : -1);
-    out_integer(out, "records_removed", row->records_removed);
-    out_integer(out, "bytes_before", row->bytes_before);
-    out_integer(out, "bytes_after", row->bytes_after);
-    out_text(out, "failure", row->failure);
+    out_integer(out, "partition", state->partition);
+    out_text(out, "state", phase_name(state->phase));
+    out_offset(out, "bytes_done", running ? state->bytes_done : -1);
+    out_offset(out, "bytes_total", running ? state->bytes_total : -1);
+    out_offset(out, "clean_offset", state->clean_offset);
+    out_time(out, "ended", state->ended_ms > 0 ? state->ended_ms : -1);
+    out_integer(out, "records_removed", state->records_removed);
+    out_integer(out, "bytes_before", state->bytes_before);
+    out_integer(out, "bytes_after", state->bytes_after);
+    out_text(out, "failure", state->failure);
     out_end(out);
 }
 
 static int
-put_topic(struct ctl *ctl, struct work *work, const char *topic)
+put_topic(struct ctl *ctl, struct compact_job *job, const char *topic)
 {
-    struct bus_compaction row;
-    work->topic = topic;
-    int code = look(ctl, work);
-    for (size_t i = 0; code == CTL_OK && bus_compactions_get(work->now, i, &row) == 0; i++)
-        put_state(ctl->out, topic, &row);
+    struct bus_compaction state;
+    job->topic = topic;
+    int code = fetch_state(ctl, job);
+    for (size_t i = 0; code == CTL_OK && bus_compactions_get(job->now, i, &state) == 0; i++)
+        put_state(ctl->out, topic, &state);
     return code;
 }
 
 /** Shows the topic if its policy has compaction. */
 static int
-put_compacted(struct ctl *ctl, struct work *work, const char *topic)
+put_compacted(struct ctl *ctl, struct compact_job *job, const char *topic)
 {
     struct bus_settings *settings;
-    struct bus_setting_state row;
+    struct bus_setting_state setting;
     bool compacted = false;
-    int rc = bus_settings_fetch(work->bus, topic, &settings);
+    int rc = bus_settings_fetch(job->bus, topic, &settings);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, topic);
-    for (size_t i = 0; bus_settings_get(settings, i, &row) == 0; i++)
-        if (strcmp(row.name, "cleanup.policy") == 0)
-            compacted = strstr(row.value, "compact") != NULL;
+    for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
+        if (strcmp(setting.name, "cleanup.policy") == 0)
+            compacted = strstr(setting.value, "compact") != NULL;
     bus_settings_free(&settings);
-    return compacted ? put_topic(ctl, work, topic) : CTL_OK;
+    return compacted ? put_topic(ctl, job, topic) : CTL_OK;
 }
 
 static int
-put_all(struct ctl *ctl, struct work *work)
+put_all(struct ctl *ctl, struct compact_job *job)
 {
     struct bus_topics *topics;
-    int code = CTL_OK, rc = bus_topics_fetch(work->bus, NULL, &topics);
+    int code = CTL_OK, rc = bus_topics_fetch(job->bus, NULL, &topics);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     for (size_t i = 0; i < bus_topics_count(topics); i++)
-        if (work->partition < bus_topics_partitions(topics, i) &&
-            put_compacted(ctl, work, bus_topics_name(topics, i)) != CTL_OK)
+        if (job->partition < bus_topics_partitions(topics, i) &&
+            put_compacted(ctl, job, bus_topics_name(topics, i)) != CTL_OK)
             code = CTL_FAILED;
     bus_topics_free(&topics);
     return code;
 }
 
 static int
-status(struct ctl *ctl, struct work *work, char **topics)
+status(struct ctl *ctl, struct compact_job *job, char **topics)
 {
     out_list(ctl->out, NULL);
-    int code = *topics ? CTL_OK : put_all(ctl, work);
+    int code = *topics ? CTL_OK : put_all(ctl, job);
     for (; *topics; topics++)
-        if (put_topic(ctl, work, *topics) != CTL_OK)
+        if (put_topic(ctl, job, *topics) != CTL_OK)
             code = CTL_FAILED;
     out_end(ctl->out);
     return code;
@@ -266,18 +266,18 @@ status(struct ctl *ctl, struct work *work, char **topics)
 /* ---- the command ----------------------------------------------------------------------------- */
 
 static int
-parse(struct opts *opts, struct work *work)
+parse(struct opts *opts, struct compact_job *job)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == 'p')
-            code = opts_number(opts, "-p", 0, INT32_MAX, &work->partition);
-        work->no_wait |= key == OPT_NO_WAIT;
-        work->status |= key == OPT_STATUS;
+            code = opts_number(opts, "-p", 0, INT32_MAX, &job->partition);
+        job->no_wait |= key == OPT_NO_WAIT;
+        job->status |= key == OPT_STATUS;
     }
-    if (code != CTL_OK || work->status)
+    if (code != CTL_OK || job->status)
         return code;
     return opts_expect(opts, 1, 1, "the name of a topic");
 }
@@ -285,19 +285,19 @@ parse(struct opts *opts, struct work *work)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct work work = {.partition = BUS_PARTITION_ANY};
-    int code = parse(opts, &work);
+    struct compact_job job = {.partition = BUS_PARTITION_ANY};
+    int code = parse(opts, &job);
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &work.bus);
+        code = ctl_connect(ctl, &job.bus);
     if (code == CTL_OK) {
         char **topics = opts_arguments(opts);
-        work.topic = topics[0];
-        code = work.status ? status(ctl, &work, topics) : compact(ctl, &work);
-        bus_compactions_free(&work.before);
-        bus_compactions_free(&work.now);
-        bus_close(&work.bus);
+        job.topic = topics[0];
+        code = job.status ? status(ctl, &job, topics) : compact(ctl, &job);
+        bus_compactions_free(&job.before);
+        bus_compactions_free(&job.now);
+        bus_close(&job.bus);
     }
     return code < 0 ? opts->exit_code : code;
 }

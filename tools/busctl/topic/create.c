@@ -3,12 +3,12 @@
 
 enum { PARTITIONS_MAX = 10000 };
 
-struct plan {
+struct create_args {
     struct opt_settings settings;
     int64_t partitions;
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'p', "partitions", "N", "how many partitions, 1 to 10000; default: busd's num.partitions",
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
@@ -25,22 +25,22 @@ static const char *const examples[] = {
 };
 
 static int
-parse(struct opts *opts, struct plan *plan)
+parse(struct opts *opts, struct create_args *args)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == 'p')
-            code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &plan->partitions);
+            code = opts_number(opts, "-p", 1, PARTITIONS_MAX, &args->partitions);
         else
-            code = opts_setting(opts, (char *)opts->value, false, &plan->settings);
+            code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
     return code != CTL_OK ? code : opts_expect(opts, 1, -1, "the name of a topic");
 }
 
 static int
-create(struct ctl *ctl, struct opts *opts, const struct plan *plan)
+create(struct ctl *ctl, struct opts *opts, const struct create_args *args)
 {
     struct bus *bus;
     int code = ctl_connect(ctl, &bus);
@@ -48,7 +48,7 @@ create(struct ctl *ctl, struct opts *opts, const struct plan *plan)
         return code;
     for (char **topic = opts_arguments(opts); *topic; topic++) {
         int rc = bus_topic_create(
-            bus, *topic, (int32_t)plan->partitions, plan->settings.rows, plan->settings.count);
+            bus, *topic, (int32_t)args->partitions, args->settings.items, args->settings.count);
         if (rc < 0)
             code = ctl_fail_bus(ctl, rc, *topic);
     }
@@ -59,11 +59,11 @@ create(struct ctl *ctl, struct opts *opts, const struct plan *plan)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct plan plan = {.partitions = -1};
-    int code = parse(opts, &plan);
+    struct create_args args = {.partitions = -1};
+    int code = parse(opts, &args);
     if (code == CTL_OK)
-        code = create(ctl, opts, &plan);
-    opts_settings_fini(&plan.settings);
+        code = create(ctl, opts, &args);
+    opts_settings_fini(&args.settings);
     return code < 0 ? opts->exit_code : code;
 }
 

@@ -3,7 +3,7 @@
 
 #include <string.h>
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'y', "yes", NULL, "do not ask", OPT_NOTHING},
     {0},
 };
@@ -16,7 +16,7 @@ static const char *const examples[] = {
 
 /** With this one all groups forget where they are: nobody loses that by a slip in a script. */
 static bool
-has_offsets(char **topics)
+includes_offsets_topic(char **topics)
 {
     while (*topics && strcmp(*topics, "__consumer_offsets") != 0)
         topics++;
@@ -49,11 +49,11 @@ run(struct ctl *ctl, struct opts *opts)
     int code = opts_expect(opts, 1, -1, "the name of a topic");
     if (code != CTL_OK)
         return code;
-    if (!yes && has_offsets(opts_arguments(opts)))
+    if (!yes && includes_offsets_topic(opts_arguments(opts)))
         return ctl_fail(ctl,
             "nothing was deleted: __consumer_offsets has the committed offsets of all groups; give "
             "--yes if they are to begin anew");
-    if (!yes && ctl_is_watched() &&
+    if (!yes && ctl_is_interactive() &&
         !ctl_confirm_names("Delete with all records:", opts_arguments(opts)))
         return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     return delete_all(ctl, opts_arguments(opts));

@@ -9,15 +9,15 @@
 
 enum { OPT_BEFORE = OPT_LONG };
 
-struct cut {
-    bool has_target, dry_run, yes;
-    struct target target;
+struct deletion {
+    bool has_spec, dry_run, yes;
+    struct offset_spec spec;
     struct bus *bus;
-    struct places places;
-    struct target_place *known; /* owned; of each of the places */
+    struct partition_list partitions;
+    struct partition_offsets *offsets; /* owned; of each of the places */
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {OPT_BEFORE, "before", "end|offset N|time T",
         "the first record that stays: times as in -1h, 14:00 or 2026-08-01T14:00:00Z", OPT_NOTHING},
     {'n', "dry-run", NULL, "only show what would go", OPT_NOTHING},
@@ -34,133 +34,136 @@ static const char *const examples[] = {
 
 /** Where place number `index` is to start. */
 static int64_t
-new_start(const struct cut *cut, size_t index)
+new_start(const struct deletion *deletion, size_t index)
 {
     int64_t offset;
-    target_resolve(&cut->target, &cut->known[index], &offset);
+    offset_spec_resolve(&deletion->spec, &deletion->offsets[index], &offset);
     return offset;
 }
 
 /** An offset that does not exist yet is a slip, and the end in its place would take everything. */
 static int
-check_ends(struct ctl *ctl, const struct cut *cut)
+check_ends(struct ctl *ctl, const struct deletion *deletion)
 {
-    for (size_t i = 0; cut->target.kind == TARGET_OFFSET && i < cut->places.count; i++)
-        if (cut->target.value > cut->known[i].log_end)
+    for (size_t i = 0; deletion->spec.kind == OFFSET_SPEC_OFFSET && i < deletion->partitions.count;
+         i++)
+        if (deletion->spec.value > deletion->offsets[i].log_end)
             return ctl_fail(ctl,
                 "nothing was deleted: %s-%d ends at offset %lld: name the partitions that are "
                 "meant, or write --before end",
-                cut->places.rows[i].topic, cut->places.rows[i].partition,
-                (long long)cut->known[i].log_end);
+                deletion->partitions.items[i].topic, deletion->partitions.items[i].partition,
+                (long long)deletion->offsets[i].log_end);
     return CTL_OK;
 }
 
 /** No record is before offset 0: asking for those shows what busd would refuse, and takes none. */
 static int
-check_topics(struct ctl *ctl, const struct cut *cut)
+check_topics(struct ctl *ctl, const struct deletion *deletion)
 {
-    const struct bus_place *rows = cut->places.rows;
-    for (size_t i = 0; i < cut->places.count; i++)
-        if ((i == 0 || strcmp(rows[i].topic, rows[i - 1].topic) != 0) &&
-            bus_records_delete(cut->bus, rows[i].topic, rows[i].partition, 0, NULL) < 0)
+    const struct bus_topic_partition *items = deletion->partitions.items;
+    for (size_t i = 0; i < deletion->partitions.count; i++)
+        if ((i == 0 || strcmp(items[i].topic, items[i - 1].topic) != 0) &&
+            bus_records_delete(deletion->bus, items[i].topic, items[i].partition, 0, NULL) < 0)
             return ctl_fail(ctl, "nothing was deleted: %s", bus_error());
     return CTL_OK;
 }
 
 /** Where nothing would go there is nothing to ask. */
 static bool
-confirmed(const struct cut *cut)
+confirmed(const struct deletion *deletion)
 {
     bool any = false;
-    for (size_t i = 0; i < cut->places.count; i++) {
-        long long from = cut->known[i].log_start, to = new_start(cut, i);
+    for (size_t i = 0; i < deletion->partitions.count; i++) {
+        long long from = deletion->offsets[i].log_start, to = new_start(deletion, i);
         if (to == from)
             continue;
-        fprintf(stderr, "%s-%d: offsets %lld to %lld%s\n", cut->places.rows[i].topic,
-            cut->places.rows[i].partition, from, to - 1,
-            to == cut->known[i].log_end ? ", all that it has" : "");
+        fprintf(stderr, "%s-%d: offsets %lld to %lld%s\n", deletion->partitions.items[i].topic,
+            deletion->partitions.items[i].partition, from, to - 1,
+            to == deletion->offsets[i].log_end ? ", all that it has" : "");
         any = true;
     }
     if (any)
         fputs("Delete these records", stderr);
-    return !any || ctl_agrees();
+    return !any || ctl_confirm();
 }
 
 static int
-cut_one(struct ctl *ctl, const struct cut *cut, size_t index)
+delete_from_partition(struct ctl *ctl, const struct deletion *deletion, size_t index)
 {
-    const struct bus_place *place = &cut->places.rows[index];
-    int64_t start = new_start(cut, index);
+    const struct bus_topic_partition *item = &deletion->partitions.items[index];
+    int64_t start = new_start(deletion, index);
     int rc = 0;
-    if (!cut->dry_run)
-        rc = bus_records_delete(cut->bus, place->topic, place->partition, start, &start);
+    if (!deletion->dry_run)
+        rc = bus_records_delete(deletion->bus, item->topic, item->partition, start, &start);
     out_object(ctl->out, NULL);
-    out_text(ctl->out, "topic", place->topic);
-    out_integer(ctl->out, "partition", place->partition);
-    out_offset(ctl->out, "old_start", cut->known[index].log_start);
+    out_text(ctl->out, "topic", item->topic);
+    out_integer(ctl->out, "partition", item->partition);
+    out_offset(ctl->out, "old_start", deletion->offsets[index].log_start);
     out_offset(ctl->out, "new_start", rc < 0 ? -1 : start);
-    out_offset(ctl->out, "end_offset", cut->known[index].log_end);
-    out_boolean(ctl->out, "done", !cut->dry_run && rc == 0);
+    out_offset(ctl->out, "end_offset", deletion->offsets[index].log_end);
+    out_boolean(ctl->out, "done", !deletion->dry_run && rc == 0);
     out_end(ctl->out);
     return rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : CTL_OK;
 }
 
 static int
-cut_all(struct ctl *ctl, struct cut *cut, char **topics)
+delete_records(struct ctl *ctl, struct deletion *deletion, char **topics)
 {
     int code = CTL_OK;
     for (; code == CTL_OK && *topics; topics++)
-        code = places_add(ctl, cut->bus, &cut->places, *topics);
+        code = partition_list_add(ctl, deletion->bus, &deletion->partitions, *topics);
     if (code == CTL_OK)
-        code = places_survey(ctl, cut->bus, &cut->places, &cut->target, &cut->known);
+        code = partition_list_fetch_offsets(
+            ctl, deletion->bus, &deletion->partitions, &deletion->spec, &deletion->offsets);
     if (code == CTL_OK)
-        code = check_ends(ctl, cut);
+        code = check_ends(ctl, deletion);
     if (code == CTL_OK)
-        code = check_topics(ctl, cut);
+        code = check_topics(ctl, deletion);
     if (code != CTL_OK)
         return code;
-    if (!cut->dry_run && !cut->yes && ctl_is_watched() && !confirmed(cut))
+    if (!deletion->dry_run && !deletion->yes && ctl_is_interactive() && !confirmed(deletion))
         return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
     out_list(ctl->out, NULL);
-    for (size_t i = 0; i < cut->places.count; i++)
-        if (cut_one(ctl, cut, i) != CTL_OK)
+    for (size_t i = 0; i < deletion->partitions.count; i++)
+        if (delete_from_partition(ctl, deletion, i) != CTL_OK)
             code = CTL_FAILED;
     out_end(ctl->out);
     return code;
 }
 
 static int
-take_target(struct opts *opts, struct cut *cut)
+parse_spec(struct opts *opts, struct deletion *deletion)
 {
     const char *word = opts->value;
-    const char *more = target_wants_more(word) ? opts_more(opts) : NULL;
+    const char *next_word = offset_spec_needs_value(word) ? opts_next_word(opts) : NULL;
     int64_t now_ms = clock_wall_ms();
-    int rc = target_parse(word, more, now_ms, &cut->target);
-    cut->has_target = true;
-    if (rc < 0 && (more || *word == '@'))
+    int rc = offset_spec_parse(word, next_word, now_ms, &deletion->spec);
+    deletion->has_spec = true;
+    if (rc < 0 && (next_word || *word == '@'))
         return ctl_usage(opts->ctl, "--before: %s", bus_error());
-    if (rc < 0 || cut->target.kind == TARGET_SHIFT || cut->target.kind == TARGET_BEGINNING)
+    if (rc < 0 || deletion->spec.kind == OFFSET_SPEC_SHIFT ||
+        deletion->spec.kind == OFFSET_SPEC_BEGINNING)
         return ctl_usage(opts->ctl, "--before %s: write end, offset N or time T", word);
-    if (cut->target.kind == TARGET_TIME && cut->target.value > now_ms)
+    if (deletion->spec.kind == OFFSET_SPEC_TIME && deletion->spec.value > now_ms)
         return ctl_usage(opts->ctl, "--before: that time is in the future: write end for all");
     return CTL_OK;
 }
 
 static int
-parse(struct opts *opts, struct cut *cut)
+parse(struct opts *opts, struct deletion *deletion)
 {
     int code = CTL_OK;
     for (int key; code == CTL_OK && (key = opts_next(opts)) != OPTS_END;) {
         if (key == OPTS_EXIT)
             return -1;
         if (key == OPT_BEFORE)
-            code = take_target(opts, cut);
-        cut->dry_run |= key == 'n';
-        cut->yes |= key == 'y';
+            code = parse_spec(opts, deletion);
+        deletion->dry_run |= key == 'n';
+        deletion->yes |= key == 'y';
     }
     if (code == CTL_OK)
         code = opts_expect(opts, 1, -1, "the name of a topic");
-    if (code == CTL_OK && !cut->has_target)
+    if (code == CTL_OK && !deletion->has_spec)
         return ctl_usage(opts->ctl, "--before is missing: say which record is the first to stay");
     return code;
 }
@@ -168,17 +171,17 @@ parse(struct opts *opts, struct cut *cut)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct cut cut = {0};
-    int code = parse(opts, &cut);
+    struct deletion deletion = {0};
+    int code = parse(opts, &deletion);
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
-        code = ctl_connect(ctl, &cut.bus);
+        code = ctl_connect(ctl, &deletion.bus);
     if (code == CTL_OK) {
-        code = cut_all(ctl, &cut, opts_arguments(opts));
-        places_fini(&cut.places);
-        free(cut.known);
-        bus_close(&cut.bus);
+        code = delete_records(ctl, &deletion, opts_arguments(opts));
+        partition_list_fini(&deletion.partitions);
+        free(deletion.offsets);
+        bus_close(&deletion.bus);
     }
     return code < 0 ? opts->exit_code : code;
 }

@@ -2,7 +2,7 @@
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'a', "all", NULL, "also the settings that have their defaults", OPT_NOTHING},
     {0},
 };

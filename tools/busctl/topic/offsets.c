@@ -6,16 +6,16 @@
 
 #include <stdlib.h>
 
-enum { KINDS = 4 }; /* of questions about a partition */
+enum { QUERY_KINDS = 4 }; /* of questions about a partition */
 
-struct look {
+struct offset_lookup {
     bool has_time;
     int64_t time_ms;
-    struct places places;
+    struct partition_list partitions;
     struct bus_offset_query *queries; /* owned; kind by kind, in each the places in order */
 };
 
-static const struct opt_row options[] = {
+static const struct opt_def options[] = {
     {'a', "at", "TIME",
         "also the first record at or after this time, as in 14:00, -1h or 2026-08-01T14:00:00Z",
         OPT_NOTHING},
@@ -29,17 +29,18 @@ static const char *const examples[] = {
 };
 
 static size_t
-kinds_of(const struct look *look)
+kinds_of(const struct offset_lookup *lookup)
 {
-    return look->has_time ? KINDS : KINDS - 1;
+    return lookup->has_time ? QUERY_KINDS : QUERY_KINDS - 1;
 }
 
 static int
-ask(struct ctl *ctl, struct bus *bus, struct look *look)
+query_offsets(struct ctl *ctl, struct bus *bus, struct offset_lookup *lookup)
 {
-    const int64_t times[KINDS] = {
-        BUS_OFFSET_BEGINNING, BUS_OFFSET_END, BUS_OFFSET_MAX_TIME, look->time_ms};
-    return places_ask(ctl, bus, &look->places, times, kinds_of(look), &look->queries);
+    const int64_t times[QUERY_KINDS] = {
+        BUS_OFFSET_BEGINNING, BUS_OFFSET_END, BUS_OFFSET_MAX_TIMESTAMP, lookup->time_ms};
+    return partition_list_query(
+        ctl, bus, &lookup->partitions, times, kinds_of(lookup), &lookup->queries);
 }
 
 /** No record, no time. */
@@ -53,12 +54,12 @@ put_time(struct out *out, const char *key, int64_t time_ms)
 }
 
 static int
-put_row(struct ctl *ctl, const struct look *look, size_t index)
+put_row(struct ctl *ctl, const struct offset_lookup *lookup, size_t index)
 {
-    const struct bus_offset_query *of[KINDS] = {0};
+    const struct bus_offset_query *of[QUERY_KINDS] = {0};
     int32_t error = 0;
-    for (size_t i = 0; i < kinds_of(look); i++) {
-        of[i] = &look->queries[i * look->places.count + index];
+    for (size_t i = 0; i < kinds_of(lookup); i++) {
+        of[i] = &lookup->queries[i * lookup->partitions.count + index];
         error = error ? error : of[i]->error;
     }
     out_object(ctl->out, NULL);
@@ -68,7 +69,7 @@ put_row(struct ctl *ctl, const struct look *look, size_t index)
     out_offset(ctl->out, "end_offset", of[1]->offset);
     out_offset(ctl->out, "newest_offset", of[2]->offset);
     put_time(ctl->out, "newest_time", of[2]->found_ms);
-    if (look->has_time) {
+    if (lookup->has_time) {
         out_offset(ctl->out, "at_offset", of[3]->offset);
         put_time(ctl->out, "at_time", of[3]->found_ms);
     }
@@ -79,18 +80,18 @@ put_row(struct ctl *ctl, const struct look *look, size_t index)
 }
 
 static int
-show(struct ctl *ctl, struct bus *bus, struct look *look, char **topics)
+show(struct ctl *ctl, struct bus *bus, struct offset_lookup *lookup, char **topics)
 {
     int code = CTL_OK;
     for (; code == CTL_OK && *topics; topics++)
-        code = places_add(ctl, bus, &look->places, *topics);
+        code = partition_list_add(ctl, bus, &lookup->partitions, *topics);
     if (code == CTL_OK)
-        code = ask(ctl, bus, look);
+        code = query_offsets(ctl, bus, lookup);
     if (code != CTL_OK)
         return code;
     out_list(ctl->out, NULL);
-    for (size_t i = 0; i < look->places.count; i++) {
-        int one = put_row(ctl, look, i);
+    for (size_t i = 0; i < lookup->partitions.count; i++) {
+        int one = put_row(ctl, lookup, i);
         code = code == CTL_OK ? one : code;
     }
     out_end(ctl->out);
@@ -98,16 +99,16 @@ show(struct ctl *ctl, struct bus *bus, struct look *look, char **topics)
 }
 
 static int
-parse(struct opts *opts, struct look *look)
+parse(struct opts *opts, struct offset_lookup *lookup)
 {
-    for (int key; (key = opts_next(opts)) != OPTS_END; look->has_time = true) {
+    for (int key; (key = opts_next(opts)) != OPTS_END; lookup->has_time = true) {
         if (key == OPTS_EXIT)
             return -1;
         const char *text = opts->value + (opts->value[0] == '@');
-        if (time_parse(text, clock_wall_ms(), &look->time_ms) < 0)
+        if (time_parse(text, clock_wall_ms(), &lookup->time_ms) < 0)
             return ctl_usage(opts->ctl, "--at: %s", bus_error());
         /* Nothing is older than the epoch, and what is below zero are no times for busd. */
-        look->time_ms = look->time_ms < 0 ? 0 : look->time_ms;
+        lookup->time_ms = lookup->time_ms < 0 ? 0 : lookup->time_ms;
     }
     return opts_expect(opts, 1, -1, "the name of a topic");
 }
@@ -115,17 +116,17 @@ parse(struct opts *opts, struct look *look)
 static int
 run(struct ctl *ctl, struct opts *opts)
 {
-    struct look look = {0};
+    struct offset_lookup lookup = {0};
     struct bus *bus;
-    int code = parse(opts, &look);
+    int code = parse(opts, &lookup);
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code == CTL_OK) {
-        code = show(ctl, bus, &look, opts_arguments(opts));
-        places_fini(&look.places);
-        free(look.queries);
+        code = show(ctl, bus, &lookup, opts_arguments(opts));
+        partition_list_fini(&lookup.partitions);
+        free(lookup.queries);
         bus_close(&bus);
     }
     return code < 0 ? opts->exit_code : code;
