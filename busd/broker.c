@@ -38,7 +38,7 @@ on_metadata_change(void *context, const struct metadata_delta *delta)
     }
 }
 
-/** While the offsets are being opened there are no groups yet. */
+/** The coordinator does not exist yet while the offsets are being opened. */
 static enum offsets_usage
 usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
 {

@@ -16,7 +16,7 @@ struct loop;
 /** What the broker uses. Everything is borrowed and must outlive the broker. */
 struct broker_options {
     struct api_deps api; /* broker_open() fills in the components that it creates */
-    struct loop *loop;   /* where news of other threads arrive; NULL: looked for by time */
+    struct loop *loop;   /* for wake-ups from other threads; NULL: poll */
     /** Requests task_queue_run(broker->tasks); see struct task_queue_options. Gets api.context. */
     void (*arm)(void *context, int64_t deadline_mono_ms);
     struct worker *flusher; /* flushes for acks=all */
@@ -25,11 +25,11 @@ struct broker_options {
 
 struct broker {
     struct task_queue *tasks; /* owned; parked requests and the work of all components */
-    struct watcher *watcher;  /* NULL without a loop */
+    struct watcher *watcher;  /* NULL without an event loop */
     struct log_cache cache;
-    struct producer_trackers *trackers; /* owned; what is known of idempotent producers */
-    struct offsets *offsets;            /* owned; committed offsets and groups as they are stored */
-    struct coordinator *coordinator;    /* owned; the groups */
+    struct producer_trackers *trackers; /* owned; idempotent producer state */
+    struct offsets *offsets;            /* owned; committed offsets and stored groups */
+    struct coordinator *coordinator;    /* owned; the group coordinator */
     struct api *api;                    /* owned */
     struct controller_listener listener;
 };

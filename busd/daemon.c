@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Start-up and shutdown of busd's components, its background threads, and signal handling.
+ */
 #include "config.h"
 
 #include "daemon.h"
@@ -32,16 +34,16 @@
 #include <unistd.h>
 
 enum {
-    MAINTENANCE_TICK_MS = 1000,    /* how often every log is looked after */
-    MAINTENANCE_RETRY_MS = 5,      /* how soon after a pass that left work */
-    WORKER_JOBS_MAX = 65536,       /* one per waiting flush of a partition, or per deleted topic */
-    AUTH_JOBS_MAX = 1000,          /* passwords to be compared; a few seconds' work */
-    FINAL_FLUSH_TIMEOUT_MS = 2000, /* how long the logs may take to be followed at the end */
-    DRAIN_TIMEOUT_MS = 1000,       /* how long answers may take to leave at the end */
-    IDLE_SCAN_STEP_MS = 50,        /* between two partitions that a sweep opens */
+    MAINTENANCE_TICK_MS = 1000,    /* interval between passes over all logs */
+    MAINTENANCE_RETRY_MS = 5,      /* delay after a pass that left work undone */
+    WORKER_JOBS_MAX = 65536,       /* one per pending partition flush or deleted topic */
+    AUTH_JOBS_MAX = 1000,          /* queued password checks; a few seconds of work */
+    FINAL_FLUSH_TIMEOUT_MS = 2000, /* time limit for indexing the logs at shutdown */
+    DRAIN_TIMEOUT_MS = 1000,       /* time limit for sending responses at shutdown */
+    IDLE_SCAN_STEP_MS = 50,        /* delay between two partitions of an idle scan */
 };
 
-enum { VALIDATOR_QUEUE_MAX = 64 }; /* batches that wait for the checker; each is held as a copy */
+enum { VALIDATOR_QUEUE_MAX = 64 }; /* each queued batch is a copy */
 
 struct daemon {
     struct config *config;
@@ -61,23 +63,23 @@ struct daemon {
     struct loop_timer *api_timer;
     struct loop_signal *on_term, *on_int, *on_hup;
     struct worker *flusher;
-    struct worker *deleter;     /* of the files of deleted topics, and of removed segments */
+    struct worker *deleter;     /* deletes the files of deleted topics and segments */
     struct worker *checker;     /* validates large produced batches */
-    struct worker *auth_worker; /* compares passwords */
-    /* Any thread of the store kicks it; null until it runs. Release and acquire: whoever sees the
-     * pointer sees the worker behind it. */
+    struct worker *auth_worker; /* verifies SASL/PLAIN passwords */
+    /* NULL until the thread runs; any thread that uses storage may wake it. Stored with release and
+     * loaded with acquire, so a thread that sees the pointer sees an initialized worker. */
     struct worker *_Atomic maintenance;
-    struct worker *_Atomic cleaner; /* the same */
+    struct worker *_Atomic cleaner; /* published like `maintenance` */
     struct clock_monitor policies;
     struct loop_timer *idle_scan_timer;
     struct idle_scan idle_scan;
-    int64_t last_full_pass_ms; /* keeper: the last look at every log */
-    bool flush_failed;         /* flusher: told already */
-    bool trash_failed;         /* remover: told already */
-    bool backup_failed;        /* keeper: told already */
+    int64_t last_full_pass_ms; /* maintenance thread: time of the last pass over all logs */
+    bool flush_failed;         /* flusher: the error was logged */
+    bool trash_failed;         /* deleter: the error was logged */
+    bool backup_failed;        /* maintenance thread: the error was logged */
 };
 
-/** Settings in force: those set at run time above file and flags. */
+/** Returns the effective broker settings: dynamic values override the file and the flags. */
 static const struct settings *
 effective_settings(const struct daemon *d)
 {
@@ -92,7 +94,7 @@ set_trace_level(const struct settings *settings)
     trace_open(levels[settings_int(settings, BROKER_LOG_LEVEL)]);
 }
 
-/* ---- limits, folders, loop ------------------------------------------------------------------ */
+/* ---- process limits, directories, event loop ------------------------------------------------- */
 
 static int
 start_process(struct daemon *d)
@@ -102,7 +104,7 @@ start_process(struct daemon *d)
     if (getrlimit(RLIMIT_NOFILE, &files) == 0 && files.rlim_cur < files.rlim_max) {
         files.rlim_cur = files.rlim_max;
         if (setrlimit(RLIMIT_NOFILE, &files) < 0)
-            trace(TRACE_WARNING, "raising the limit of open files: %s", strerror(errno));
+            trace(TRACE_WARNING, "cannot raise the open file limit: %s", strerror(errno));
     }
     signal(SIGPIPE, SIG_IGN);
     return 0;
@@ -131,7 +133,7 @@ stop_loop(struct daemon *d)
     loop_free(&d->loop);
 }
 
-/* ---- store and metadata --------------------------------------------------------------------- */
+/* ---- storage and metastore ------------------------------------------------------------------- */
 
 static int
 load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
@@ -175,7 +177,7 @@ drop_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t
     return metastore_checkpoints_save(d->metastore, &entry, 1);
 }
 
-/** A log wants to be looked after. Any thread. */
+/** Wakes the maintenance thread because a log needs it. Thread: any. */
 static void
 wake_maintenance(void *context)
 {
@@ -185,7 +187,7 @@ wake_maintenance(void *context)
         worker_wake(maintenance);
 }
 
-/** Somebody waits for a flush. The keeper, which lives shorter than the flusher. */
+/** Wakes the flusher for a pending flush. Thread: maintenance, which stops before the flusher. */
 static void
 wake_flusher(void *context)
 {
@@ -193,7 +195,10 @@ wake_flusher(void *context)
     worker_wake(d->flusher);
 }
 
-/** Segments wait to be freed. Keeper and loop, whose logs are closed before the remover ends. */
+/**
+ * Wakes the deleter to free removed segments. Thread: maintenance or event loop; their logs are
+ * closed before the deleter stops.
+ */
 static void
 wake_deleter(void *context)
 {
@@ -201,7 +206,7 @@ wake_deleter(void *context)
     worker_wake(d->deleter);
 }
 
-/** There is something to compact, or to let go. Any thread. */
+/** Wakes the cleaner to start or abandon a compaction. Thread: any. */
 static void
 wake_cleaner(void *context)
 {
@@ -233,11 +238,14 @@ start_storage(struct daemon *d)
     return rc;
 }
 
-/** Not when its thread ends: others, which end later, may be about to wake it. */
+/**
+ * Frees a worker. This is separate from stopping it, because threads that stop later may still try
+ * to wake it.
+ */
 static void
 free_worker(struct worker *_Atomic *slot)
 {
-    /* Relaxed: no other thread is left. */
+    /* Relaxed: all other threads have exited. */
     struct worker *worker = atomic_exchange_explicit(slot, NULL, memory_order_relaxed);
     worker_stop(&worker);
 }
@@ -270,9 +278,9 @@ stop_metastore(struct daemon *d)
     metastore_close(&d->metastore);
 }
 
-/* ---- the controller ------------------------------------------------------------------------- */
+/* ---- controller ------------------------------------------------------------------------------ */
 
-/** Takes settings that changed into use. */
+/** Applies changed broker settings to the running components. */
 static void
 apply_settings(struct daemon *d)
 {
@@ -293,15 +301,14 @@ on_metadata_changed(void *context, const struct metadata_delta *delta)
         apply_settings(context);
 }
 
-/** Makes this node part of the cluster, at the first start. */
+/** Registers this node in the cluster metadata on its first start. */
 static int
 register_node(struct daemon *d)
 {
     int32_t node = controller_node_id(&d->controller);
     if (settings_int(&d->config->settings, BROKER_NODE_ID) != node)
         trace(TRACE_WARNING,
-            "node.id=%" PRId64 " has no effect: this data folder belongs to node "
-            "%" PRId32,
+            "ignoring node.id=%" PRId64 ": this data directory belongs to node %" PRId32,
             settings_int(&d->config->settings, BROKER_NODE_ID), node);
     if (image_find_node(&d->controller.image, node))
         return 0;
@@ -310,8 +317,8 @@ register_node(struct daemon *d)
 }
 
 /**
- * Notes that the machine has started anew; see cluster_leader_epoch(). On a full disk busd begins
- * all the same, and the next start notes it.
+ * Records that the machine has rebooted; see image_leader_epoch(). If the disk is full, busd
+ * starts anyway and records the reboot on its next start.
  */
 static int
 record_boot(struct daemon *d)
@@ -323,8 +330,8 @@ record_boot(struct daemon *d)
     if (rc < 0 || memcmp(&node->boot, &record.id, sizeof record.id) == 0)
         return rc;
     if (controller_propose(&d->controller, &record) < 0)
-        trace(TRACE_WARNING, "clients are not told that the machine has started anew: %s",
-            err_text());
+        trace(TRACE_WARNING,
+            "cannot record the reboot, so clients will not see a new leader epoch: %s", err_text());
     return 0;
 }
 
@@ -352,9 +359,9 @@ stop_controller(struct daemon *d)
     controller_close(&d->controller);
 }
 
-/* ---- flusher and keeper --------------------------------------------------------------------- */
+/* ---- background threads ---------------------------------------------------------------------- */
 
-/** Tells a failure of something that is tried again and again, once until it works again. */
+/** Logs the error of a periodic task once, and again only after the task has succeeded. */
 static void
 log_error_once(bool *logged, int rc)
 {
@@ -425,7 +432,7 @@ start_deleter(struct daemon *d)
         .jobs_max = WORKER_JOBS_MAX};
     int rc = worker_start(&options, &d->deleter);
     if (rc == 0)
-        wake_deleter(d); /* for what the last busd has left */
+        wake_deleter(d); /* finish the deletions of the previous run */
     return rc;
 }
 
@@ -472,7 +479,7 @@ start_maintenance(struct daemon *d)
         .jobs_max = WORKER_JOBS_MAX};
     struct worker *maintenance;
     int rc = worker_start(&options, &maintenance);
-    /* Release: pairs with the loads in wake_keeper() and keep(). */
+    /* Release: pairs with the loads in wake_maintenance() and run_maintenance(). */
     if (rc == 0)
         atomic_store_explicit(&d->maintenance, maintenance, memory_order_release);
     return rc;
@@ -505,7 +512,7 @@ start_cleaner(struct daemon *d)
     int rc = worker_start(&options, &cleaner);
     if (rc < 0)
         return rc;
-    /* Release: pairs with wake_cleaner(). */
+    /* Release: pairs with the load in wake_cleaner(). */
     atomic_store_explicit(&d->cleaner, cleaner, memory_order_release);
     struct maintenance_config config = maintenance_config_from_settings(effective_settings(d));
     log_manager_configure(d->manager, &config);
@@ -520,7 +527,7 @@ stop_cleaner(struct daemon *d)
     worker_join(cleaner);
 }
 
-/* ---- partitions that nobody uses ------------------------------------------------------------ */
+/* ---- scan of idle partitions ----------------------------------------------------------------- */
 
 static void
 on_idle_scan(void *context)
@@ -548,7 +555,7 @@ stop_idle_scan(struct daemon *d)
     loop_timer_free(&d->idle_scan_timer);
 }
 
-/* ---- api and doors -------------------------------------------------------------------------- */
+/* ---- API and listeners ----------------------------------------------------------------------- */
 
 static void
 arm_api_timer(void *context, int64_t deadline_ms)
@@ -619,7 +626,7 @@ stop_api(struct daemon *d)
 {
     /* The logs are closed by the broker: what they hold has to be on stable storage before. */
     if (log_manager_final_flush(d->manager, FINAL_FLUSH_TIMEOUT_MS) < 0)
-        trace(TRACE_ERROR, "the last flush: %s", err_text());
+        trace(TRACE_ERROR, "final flush failed: %s", err_text());
     broker_close(&d->broker);
     loop_timer_free(&d->api_timer);
 }
@@ -647,7 +654,9 @@ start_listeners(struct daemon *d)
     return rc;
 }
 
-/** Lets requests end that wait for the flusher, and their answers leave. */
+/**
+ * Completes the requests that wait for a flush, sends their responses, then closes the listeners.
+ */
 static void
 stop_listeners(struct daemon *d)
 {
@@ -681,10 +690,11 @@ on_reload(void *context)
     struct daemon *d = context;
     systemd_notify_reloading();
     if (config_reload(d->config) < 0) {
-        trace(TRACE_ERROR, "the configuration stays as it is: %s", err_text());
+        trace(TRACE_ERROR, "cannot reload the configuration; keeping the current one: %s",
+            err_text());
     } else {
-        trace(TRACE_INFO, "read the configuration again: %s",
-            d->config->file[0] ? d->config->file : "no file, flags only");
+        trace(TRACE_INFO, "reloaded the configuration: %s",
+            d->config->file[0] ? d->config->file : "no file, command line only");
         user_cache_clear(&d->user_cache);
         struct metadata_delta delta = {
             .type = METADATA_BROKER_ALTER, .image = &d->controller.image};
@@ -716,14 +726,14 @@ start_signals(struct daemon *d)
     return rc;
 }
 
-/* ---- all together --------------------------------------------------------------------------- */
+/* ---- start-up and shutdown ------------------------------------------------------------------- */
 
 struct component {
     int (*start)(struct daemon *d);
-    void (*stop)(struct daemon *d); /* NULL: nothing to undo */
+    void (*stop)(struct daemon *d); /* NULL if there is nothing to undo */
 };
 
-/* Each part needs those above it, and undoes its own start when that fails half-way. */
+/* Each component depends on those before it, and cleans up after itself if its start fails. */
 static const struct component components[] = {
     {start_process, NULL},
     {start_directories, NULL},
@@ -756,15 +766,15 @@ announce_ready(const struct daemon *d)
         image->partition_total, metastore_identity(d->metastore)->cluster_id,
         controller_node_id(&d->controller));
     if (tcp_listener_addresses(d->tcp_listener)[0] != '\0')
-        trace(
-            TRACE_INFO, "Kafka clients are served at %s", tcp_listener_addresses(d->tcp_listener));
+        trace(TRACE_INFO, "listening for Kafka clients on %s",
+            tcp_listener_addresses(d->tcp_listener));
     systemd_notify("READY=1");
 }
 
 int
 daemon_run(struct config *config, int64_t start_ns)
 {
-    static struct daemon daemon; /* large, and there is one */
+    static struct daemon daemon; /* too large for the stack */
     struct daemon *d = &daemon;
     *d = (struct daemon){.config = config, .start_ns = start_ns};
     set_trace_level(&config->settings);

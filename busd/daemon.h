@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * busd put together: every part started in order, and stopped in the reverse order.
+ * The daemon: starts all components in order and stops them in reverse order.
  */
 #ifndef BUSD_DAEMON_H
 #define BUSD_DAEMON_H
@@ -7,9 +7,9 @@
 #include "config/config_file.h"
 
 /**
- * Runs until SIGTERM or SIGINT. Borrows `config`, which SIGHUP may change. `start_ns` is when the
- * process began (clock_mono_ns). 0 after a clean end, or the failure that kept it from starting.
- * Thread: main. Blocks.
+ * Runs busd until SIGTERM or SIGINT. Borrows `config`, which SIGHUP may modify. `start_ns` is the
+ * start time of the process, from clock_mono_ns(). Returns 0 after a clean shutdown, or the error
+ * that prevented start-up. Thread: main. Blocks.
  */
 int daemon_run(struct config *config, int64_t start_ns);
 

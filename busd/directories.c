@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Creation and permission checks of the data and socket directories.
+ */
 #include "directories.h"
 
 #include "base/err.h"
@@ -12,17 +14,17 @@
 
 enum { PATH_BYTES_MAX = 256 };
 
-/** Brings the name of a new folder to stable storage: without it all that is in it is lost. */
+/** Syncs the parent of a new directory. Otherwise a crash could lose it with all its contents. */
 static int
 sync_parent(const char *path)
 {
     char parent[PATH_BYTES_MAX + 4];
     snprintf(parent, sizeof parent, "%s/..", path);
     int fd = open(parent, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    /* A folder that may be written to and not be read cannot be flushed. */
+    /* A directory that is writable but not readable cannot be synced. */
     if (fd < 0)
-        return errno == EACCES ? 0 : err_sys(errno, "opening the folder above %s", path);
-    int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "flushing the folder above %s", path);
+        return errno == EACCES ? 0 : err_sys(errno, "cannot open the parent directory of %s", path);
+    int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "cannot sync the parent directory of %s", path);
     close(fd);
     return rc;
 }
@@ -36,12 +38,14 @@ make_dir(const char *path, mode_t mode)
         return 0;
     int error = errno;
     if (error == EACCES || error == EPERM || error == EROFS)
-        return err_hint(err_sys(error, "making the folder %s as uid %u", path, (unsigned)geteuid()),
-            "make it and give it to this user, or choose another one");
-    return err_hint(err_sys(error, "making the folder %s", path), "make it, or choose another");
+        return err_hint(
+            err_sys(error, "cannot create directory %s as uid %u", path, (unsigned)geteuid()),
+            "create it and make this user its owner, or choose another directory");
+    return err_hint(err_sys(error, "cannot create directory %s", path),
+        "create it or choose another directory");
 }
 
-/** Makes the folders above, as far as they are missing. */
+/** Creates the missing parent directories of `path`. */
 static int
 make_parents(const char *path)
 {
@@ -67,12 +71,12 @@ static int
 check_dir(const char *path, struct stat *st)
 {
     if (lstat(path, st) < 0)
-        return err_sys(errno, "looking at %s", path);
+        return err_sys(errno, "cannot stat %s", path);
     if (S_ISLNK(st->st_mode) && stat(path, st) < 0)
-        return err_sys(errno, "looking at %s", path);
+        return err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(st->st_mode))
-        return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "%s is no folder; move it away, or choose another", path);
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "%s is not a directory; move it or choose another path", path);
     return 0;
 }
 
@@ -86,27 +90,27 @@ directories_create_data(const char *path)
     if (rc == 0)
         rc = check_dir(path, &st);
     if (rc < 0)
-        return err_prefix(rc, "data folder");
+        return err_prefix(rc, "data directory");
     if (access(path, R_OK | W_OK | X_OK) == 0)
         return 0;
-    rc = err_sys(errno, "data folder %s belongs to uid %u and busd runs as uid %u", path,
+    rc = err_sys(errno, "data directory %s is owned by uid %u, but busd runs as uid %u", path,
         (unsigned)st.st_uid, (unsigned)geteuid());
     return err_hint(
-        rc, "run it as that user, give the folder to this one, or choose another with --data");
+        rc, "run busd as that user, change the owner, or choose another directory with --data");
 }
 
-/** Whether it is one of ours in a folder that everybody may write to. */
+/** Checks that a directory in a world-writable parent is owned by this user and private. */
 static int
 check_private(const char *path)
 {
     struct stat st;
     if (lstat(path, &st) < 0)
-        return err_sys(errno, "looking at %s", path);
+        return err_sys(errno, "cannot stat %s", path);
     if (S_ISDIR(st.st_mode) && st.st_uid == geteuid() && (st.st_mode & 077) == 0)
         return 0;
     return err_set(BUS_ERR_PERMISSION,
-        "socket folder %s has to be a folder of uid %u with mode 0700, because anybody may write "
-        "to /tmp; remove it, or choose another --socket",
+        "socket directory %s must be a directory owned by uid %u with mode 0700, because /tmp is "
+        "world-writable; remove it or choose another --socket",
         path, (unsigned)geteuid());
 }
 
@@ -124,7 +128,7 @@ directories_create_socket(const char *path)
     dir[n] = '\0';
     snprintf(private_dir, sizeof private_dir, "/tmp/shmbus-%u", (unsigned)geteuid());
     if (strcmp(dir, private_dir) != 0)
-        return err_prefix(make_dir(dir, 0755), "socket folder");
+        return err_prefix(make_dir(dir, 0755), "socket directory");
     int rc = make_dir(dir, 0700);
-    return rc < 0 ? err_prefix(rc, "socket folder") : check_private(dir);
+    return rc < 0 ? err_prefix(rc, "socket directory") : check_private(dir);
 }

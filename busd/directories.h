@@ -1,16 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The folders of the data and of the socket: made when missing, looked at before they are used.
+ * The data and socket directories: created if missing, and checked before use.
  */
 #ifndef BUSD_DIRECTORIES_H
 #define BUSD_DIRECTORIES_H
 
-/** Makes the data folder, mode 0700, with its parents, and checks that it can be written to. 0, or
- * PERMISSION and SYSTEM with the remedy in the text. Blocks: for the disk. */
+/**
+ * Creates the data directory with mode 0700, and its parents, and checks that it is writable.
+ * Returns 0, or PERMISSION or SYSTEM with a hint in the message. Blocks on disk I/O.
+ */
 int directories_create_data(const char *path);
 
 /**
- * Makes the folder that the socket at `path` lies in. One in /tmp has to belong to us and be
- * closed to others, or somebody else could put a socket in our place. 0 or a failure as above.
+ * Creates the directory that will contain the socket `path`. The default directory in /tmp must be
+ * owned by this user and closed to others, or another user could replace the socket. Returns 0,
+ * PERMISSION or SYSTEM.
  */
 int directories_create_socket(const char *path);
 

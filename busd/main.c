@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * busd, the daemon of shmbus. Exit codes: 0, 1 failure, 2 usage, 78 configuration (EX_CONFIG).
+ * busd, the shmbus daemon. Exit status: 0 success, 1 failure, 2 usage error, 78 configuration error
+ * (EX_CONFIG).
  */
 #include "config.h"
 
@@ -19,25 +20,25 @@ enum {
 
 static const char help[] =
     "Usage: busd [OPTION]...\n"
-    "The daemon of shmbus, an event log with a shared-memory data path. It stays in the\n"
-    "foreground, tells what it does on stderr, and needs no arguments.\n"
+    "The daemon of shmbus, an event log with a shared-memory data path. It runs in\n"
+    "the foreground, logs to stderr, and needs no arguments.\n"
     "\n"
-    "  --data FOLDER       where everything is kept\n"
-    "  --socket PATH       where local clients come in\n"
-    "  --config FILE       settings; else ~/.config/shmbus/busd.conf or\n"
-    "                      /etc/shmbus/busd.conf if there is one\n"
-    "  --set NAME=VALUE    a setting, above the file; may be given several times\n"
-    "  --check-config      check the settings and end\n"
-    "  --version           print the version and end\n"
-    "  --help              print this and end\n"
+    "  --data DIR          data directory\n"
+    "  --socket PATH       Unix socket for local clients\n"
+    "  --config FILE       configuration file (default: ~/.config/shmbus/busd.conf\n"
+    "                      or /etc/shmbus/busd.conf, if it exists)\n"
+    "  --set NAME=VALUE    override a setting of the file; may be repeated\n"
+    "  --check-config      validate the configuration and exit\n"
+    "  --version           print the version and exit\n"
+    "  --help              print this help and exit\n"
     "\n"
-    "SIGTERM ends it cleanly, SIGHUP has it read the configuration again. Exit codes: 0,\n"
-    "1 failure, 2 usage, 78 configuration.\n"
+    "SIGTERM shuts busd down cleanly; SIGHUP reloads the configuration.\n"
+    "Exit status: 0 success, 1 failure, 2 usage error, 78 configuration error.\n"
     "\n"
     "Examples:\n"
     "  busd\n"
     "  busd --data /srv/bus --socket /run/bus.sock --set log.retention.ms=30d\n"
-    "  " BUSCTL " config explain   all settings, with what they mean\n";
+    "  " BUSCTL " config explain   describe all settings\n";
 
 static int
 report_failure(int rc)
@@ -55,7 +56,7 @@ check_config(const struct config *config)
         rc = config_socket_path(&config->settings, socket);
     if (rc < 0)
         return report_failure(rc);
-    printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are good\n",
+    printf("configuration: %s\ndata: %s\nsocket: %s\nall settings are valid\n",
         config->file[0] ? config->file : "no file", data, socket);
     return EXIT_OK;
 }
@@ -84,7 +85,7 @@ int
 main(int argc, char **argv)
 {
     int64_t start_ns = clock_mono_ns();
-    /* Few threads that allocate little: one arena more than needed costs more than a wait. */
+    /* busd has few threads and they allocate little, so extra arenas cost more than contention. */
     mallopt(M_ARENA_MAX, 2);
     struct config_flags flags;
     enum config_command command = config_parse_flags(argc, argv, &flags);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The sd_notify(3) protocol, implemented without libsystemd.
+ */
 #include "sd_notify.h"
 
 #include "base/clock.h"
@@ -24,14 +26,14 @@ systemd_notify(const char *state)
         return;
     memcpy(address.sun_path, path, n);
     if (path[0] == '@')
-        address.sun_path[0] = '\0'; /* the abstract namespace */
+        address.sun_path[0] = '\0'; /* abstract namespace */
     int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd < 0)
         return;
     socklen_t bytes = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + n);
     if (sendto(fd, state, strlen(state), MSG_NOSIGNAL | MSG_DONTWAIT,
             (const struct sockaddr *)&address, bytes) < 0)
-        trace(TRACE_WARNING, "telling the service manager at %s: %s", path, strerror(errno));
+        trace(TRACE_WARNING, "cannot notify the service manager at %s: %s", path, strerror(errno));
     close(fd);
 }
 

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tells the service manager how busd is: the datagrams of sd_notify(3).
+ * Reports the state of busd to the service manager, using the sd_notify(3) protocol.
  */
 #ifndef BUSD_SD_NOTIFY_H
 #define BUSD_SD_NOTIFY_H
 
-/** Sends `state` ("READY=1") to $NOTIFY_SOCKET; without it nothing happens. Blocks: no. */
+/** Sends `state` (such as "READY=1") to $NOTIFY_SOCKET, if that is set. Does not block. */
 void systemd_notify(const char *state);
 
-/** RELOADING=1 with the time, as Type=notify-reload wants it. Blocks: no. */
+/** Sends RELOADING=1 with the timestamp that Type=notify-reload requires. Does not block. */
 void systemd_notify_reloading(void);
 
 #endif

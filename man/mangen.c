@@ -1,16 +1,18 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Generates the tables of the man pages from the definitions that the code uses.
+ */
 /*
- * mangen: fills the tables of a man page, so that a page never tells anything else than the code.
- * Runs at build time: mangen PAGE.in >PAGE. A line of the page that reads
+ * Runs at build time as: mangen PAGE.in >PAGE. It replaces each of these lines with mdoc list
+ * items:
  *
- *     @TABLE config@    becomes the rows of busd/config/broker.def,
- *     @TABLE topic@     those of busd/config/topic.def,
- *     @TABLE client@    those of libbus/client/client.def,
- *     @TABLE errors@    those of libbus/bus/errors.def,
- *     @TABLE requests@  Kafka's requests in libbus/protocol/kafka.messages,
+ *     @TABLE config@    the settings in busd/config/broker.def
+ *     @TABLE topic@     the settings in busd/config/topic.def
+ *     @TABLE client@    the settings in libbus/client/client.def
+ *     @TABLE errors@    the errors in libbus/bus/errors.def
+ *     @TABLE requests@  the Kafka requests in libbus/protocol/kafka.messages
  *
- * an item of a list (mdoc) each. A table of another name ends mangen with status 1. The
- * other marks of a page (@VERSION@, @BUSCTL@ …) are sed's, see SUBSTITUTE in Makefile.am.
+ * An unknown table name makes mangen exit with status 1. The other placeholders (@VERSION@,
+ * @BUSCTL@ …) are replaced by sed; see SUBSTITUTE in Makefile.am.
  */
 #include "protocol/apis.h"
 
@@ -23,14 +25,14 @@
 enum type { BOOL, DOUBLE, ENUM, INT, LIST, LONG, STRING };
 
 static const char *const type_words[] = {
-    "true or false", "a number", "a word", "an integer", "a list of words", "an integer", "a text"};
+    "true or false", "a number", "one of", "an integer", "a list", "an integer", "a string"};
 
 struct option {
     const char *name;
-    const char *default_value; /* the default */
-    const char *unit;          /* or the words allowed, between bars */
+    const char *default_value;
+    const char *unit; /* or the allowed values, separated by '|' */
     const char *text;
-    const char *remark; /* how the default or the moment of a change is told; may be "" */
+    const char *remark; /* a closing sentence about scope or restarts; may be "" */
     double min_real, max_real;
     int64_t min, max;
     enum type type;
@@ -40,7 +42,7 @@ enum { LINE_COLUMNS = 76 };
 
 static int column; /* of the output line */
 
-/* A letter of a word, with what roff takes for its own made plain. */
+/* Writes one character, escaping it if it is special to roff. */
 static void
 put_char(char c, bool starts_line)
 {
@@ -62,7 +64,7 @@ end_line(void)
     column = 0;
 }
 
-/* Text, broken into lines; a sentence begins on a line of its own, as mdoc wants it. */
+/* Writes word-wrapped text. Each sentence starts on a new line, as mdoc requires. */
 static void
 put_text(const char *text)
 {
@@ -83,7 +85,7 @@ put_text(const char *text)
     }
 }
 
-/* "a|b" as "a, b" at the end of `to`. */
+/* Appends "a|b" to `to` as "a, b". */
 static void
 add_words(char *to, size_t capacity, const char *words)
 {
@@ -106,14 +108,14 @@ add_integer_range(char *to, size_t capacity, const struct option *option)
         snprintf(to, capacity, " from %" PRIo64 " to %" PRIo64 ", octal", (uint64_t)option->min,
             (uint64_t)option->max);
     else if (option->max == INT64_MAX)
-        snprintf(to, capacity, " from %" PRId64 "%s%s", option->min, option->unit[0] ? ", in " : "",
-            option->unit);
+        snprintf(to, capacity, " of at least %" PRId64 "%s%s", option->min,
+            option->unit[0] ? ", in " : "", option->unit);
     else
         snprintf(to, capacity, " from %" PRId64 " to %" PRId64 "%s%s", option->min, option->max,
             option->unit[0] ? ", in " : "", option->unit);
 }
 
-/* What values there are: "an integer from 1 to 10, in bytes". */
+/* Describes the allowed values, as in "an integer from 1 to 10, in bytes". */
 static void
 describe_range(char *to, size_t capacity, const struct option *option)
 {
@@ -152,7 +154,7 @@ put_option(const struct option *option)
 static void
 put_config(void)
 {
-#define RESTART "A change takes effect at the next start."
+#define RESTART "A change takes effect after a restart."
 #define DYNAMIC ""
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
     put_option(&(const struct option){(name), (standard), (unit), (text), (when), (double)(min),   \
@@ -168,7 +170,7 @@ put_topic(void)
 {
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
     put_option(&(const struct option){(name), (standard), (unit), (text),                          \
-        "For all topics: " broker_name ".", (double)(min), (double)(max), (int64_t)(min),          \
+        "Server default property: " broker_name ".", (double)(min), (double)(max), (int64_t)(min), \
         (int64_t)(max), (type)});
 #include "config/topic.def"
 #undef X
@@ -177,9 +179,9 @@ put_topic(void)
 static void
 put_client(void)
 {
-#define SCOPE_CLIENT "For connections."
-#define SCOPE_PRODUCER "For producers."
-#define SCOPE_CONSUMER "For consumers."
+#define SCOPE_CLIENT "Applies to connections."
+#define SCOPE_PRODUCER "Applies to producers."
+#define SCOPE_CONSUMER "Applies to consumers."
 #define X(name, field, type, standard, min, max, unit, scope, choices, text)                       \
     put_option(&(const struct option){(name), (standard), choices[0] ? choices : (unit), (text),   \
         SCOPE_##scope, (double)(min), (double)(max), (int64_t)(min), (int64_t)(max), (type)});
@@ -192,7 +194,7 @@ put_error(int number, const char *name, bool retriable, const char *text)
 {
     char line[256];
     printf(".It Dv BUS_ERR_%s Pq %d\n", name, number);
-    snprintf(line, sizeof line, "%s%s.", text, retriable ? "; may succeed later" : "");
+    snprintf(line, sizeof line, "%s%s.", text, retriable ? "; retriable" : "");
     put_text(line);
     end_line();
 }
@@ -247,7 +249,7 @@ put_line(const char *line)
             return true;
         }
     }
-    fprintf(stderr, "mangen: no such table: %s", line);
+    fprintf(stderr, "mangen: unknown table: %s", line);
     return false;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The api as a whole: set up, told of changes, taken down.
+ * The API object: startup, reaction to metadata changes, and shutdown.
  */
 #include "api/api.h"
 #include "api/request/attachments.h"

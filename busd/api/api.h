@@ -10,28 +10,33 @@
 
 #include "api/request/session.h"
 
-/* ---- door and api --------------------------------------------------------------------------- */
+/* ---- interface to the network layer ---------------------------------------------------------- */
 
 /**
- * Handles one request frame, without its size prefix. The bytes are copied where they must outlive
- * the call. Returns an api_outcome, or a failure after which the door closes the connection
- * (malformed, unknown key or version): nothing was answered then.
+ * Handles one request frame, given without its size prefix. Bytes that must outlive the call are
+ * copied. Returns an api_status, or a negative error (malformed request, unknown API key or
+ * version); in that case there is no response and the caller closes the connection.
  */
 int api_dispatch(struct api *api, struct session *session, const uint8_t *frame, size_t n);
 
 /**
- * Whether a request with this key may be dispatched while others of its peer have no answer yet:
- * only Produce. All else finds done what was asked for before it, as with Kafka.
+ * Returns true if a request with this API key may be dispatched while earlier requests of its
+ * session are outstanding. Only Produce may; as in Kafka, any other request sees the effects of all
+ * earlier ones.
  */
 bool api_can_pipeline(int key);
 
-/** The peer's eventfd was readable: gives room to the logs that it has attached for writing. */
+/**
+ * Handles a kick on the session's eventfd: preallocates for the logs it has attached for writing.
+ */
 void api_kicked(struct api *api, struct session *session);
 
-/** Ends the parked requests, unanswered, and the attachments of a peer that is going away. */
+/**
+ * Cancels the parked requests of a closing session, without responses, and ends its attachments.
+ */
 void api_session_closed(struct api *api, struct session *session);
 
-/* ---- daemon and api ------------------------------------------------------------------------- */
+/* ---- interface to the daemon ----------------------------------------------------------------- */
 
 /** Creates an api without sessions. Returns 0 or -BUS_ERR_NO_MEMORY. */
 int api_new(const struct api_deps *deps, struct api **api);

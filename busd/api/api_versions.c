@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ApiVersions: what this door serves.
+ * ApiVersions: lists the APIs and versions that the client's listener supports.
  */
 #include "api/request/handlers.h"
 #include "base/err.h"
 
-/** Kafka's rule for names and versions of client software: a word, dots and dashes inside. */
+/**
+ * Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes
+ * allowed inside.
+ */
 static bool
 is_valid_software_name(const char *text)
 {

@@ -16,11 +16,11 @@ static int
 reject_unsupported(const struct api_request *r)
 {
     return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-        "request with API key %d, version %d is not served on this door", r->header.api_key,
+        "API key %d version %d is not supported on this listener", r->header.api_key,
         r->header.api_version);
 }
 
-/** Whether the request is one of those by which a client says who it is. */
+/** Returns true for the requests that a client needs in order to authenticate. */
 static bool
 is_allowed_before_auth(const struct api_request *r)
 {
@@ -39,8 +39,8 @@ make_response(struct api_request *r)
 }
 
 /**
- * Whoever asks for an ApiVersions newer than ours cannot know which to ask for: it is told in
- * version 0, the one layout that everybody reads, and asks again.
+ * Rejects an ApiVersions request that is newer than ours. The client cannot know our versions yet,
+ * so the response uses version 0, which every client can parse, and the client retries.
  */
 static int
 reject_newer_api_versions(struct api_request *r)
@@ -67,8 +67,8 @@ decode_body(struct api_request *r, const uint8_t *body, size_t n)
     r->message = arena_alloc(&r->arena, r->info->request->size);
     if (!r->message || make_response(r) < 0)
         return -BUS_ERR_NO_MEMORY;
-    /* Kafka passes over what follows, and librdkafka (seen with 2.12) needs it: when it asks for
-     * all topics, its array of none has three bytes too many (librdkafka's issue 5049). */
+    /* Ignore trailing bytes, as Kafka does. librdkafka (seen with 2.12) depends on that: its
+     * request for all topics has three extra bytes (librdkafka issue 5049). */
     size_t max = r->arena.limit;
     r->arena.limit = REQUEST_DECODED_BYTES_MAX;
     int rc =
@@ -89,10 +89,11 @@ handle_request(struct api_request *r, const uint8_t *frame, size_t n)
         return reject_unsupported(r);
     if (!r->session->authenticated && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
-            "%s before authentication: this listener wants SASL first", r->info->name);
+            "%s request before authentication: this listener requires SASL", r->info->name);
     if (sasl_is_expired(r) && !is_allowed_before_auth(r))
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "%s after connections.max.reauth.ms: the authentication was not renewed in time",
+            "%s request on an expired session: the client did not reauthenticate within "
+            "connections.max.reauth.ms",
             r->info->name);
     if (r->info->key == API_API_VERSIONS && r->header.api_version > r->info->max)
         return reject_newer_api_versions(r);

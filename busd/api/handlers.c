@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The table of request handlers, sorted by API key.
+ */
 #include "api/request/handlers.h"
 
 #include <stdlib.h>

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Command-line parsing, the configuration file (parsed by inih), default paths, and reloading.
+ */
 #include "config/config_file.h"
 
 #include "base/trace.h"
@@ -10,7 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/* ---- flags ---------------------------------------------------------------------------------- */
+/* ---- command line ---------------------------------------------------------------------------- */
 
 static bool
 add_set(struct config_flags *flags, const char *set)
@@ -20,7 +22,8 @@ add_set(struct config_flags *flags, const char *set)
         return false;
     }
     if (flags->set_count == CONFIG_SETS_MAX) {
-        fprintf(stderr, "busd: more than %d settings on the command line; use a file\n",
+        fprintf(stderr,
+            "busd: more than %d settings on the command line; use a configuration file\n",
             CONFIG_SETS_MAX);
         return false;
     }
@@ -49,18 +52,18 @@ static const struct option options[] = {
     {NULL, 0, NULL, 0},
 };
 
-/** An empty path is a variable that was not set in a script, and never what was meant. */
+/** Stores a path argument. An empty path is rejected: it usually comes from an unset variable. */
 static enum config_command
 parse_path_flag(const char *flag, const char **path)
 {
     *path = optarg;
     if (*optarg != '\0')
         return CONFIG_RUN;
-    fprintf(stderr, "busd: %s is empty: give a path, or leave it out\n", flag);
+    fprintf(stderr, "busd: %s is empty: specify a path or omit the option\n", flag);
     return CONFIG_USAGE;
 }
 
-/** CONFIG_RUN: go on with the next flag. */
+/** Handles one option. Returns CONFIG_RUN to continue with the next. */
 static enum config_command
 parse_flag(int flag, struct config_flags *flags)
 {
@@ -80,7 +83,7 @@ parse_flag(int flag, struct config_flags *flags)
     case FLAG_HELP:
         return CONFIG_HELP;
     default:
-        return CONFIG_USAGE; /* getopt_long() has told what is wrong */
+        return CONFIG_USAGE; /* getopt_long() has printed the error */
     }
 }
 
@@ -99,18 +102,18 @@ config_parse_flags(int argc, char **argv, struct config_flags *flags)
     }
     if (optind == argc)
         return command;
-    fprintf(stderr, "busd: \"%s\" means nothing here; see busd --help\n", argv[optind]);
+    fprintf(stderr, "busd: unexpected argument \"%s\"; see busd --help\n", argv[optind]);
     return CONFIG_USAGE;
 }
 
-/* ---- the file ------------------------------------------------------------------------------- */
+/* ---- configuration file ---------------------------------------------------------------------- */
 
 struct config_parser {
     FILE *stream;
     struct settings *settings;
-    int line;        /* of the file, from 1 */
-    int failed_line; /* 0: none yet */
-    int rc;          /* of the first line that failed */
+    int line;        /* current line number, starting at 1 */
+    int failed_line; /* first line with an error, or 0 */
+    int rc;          /* the error of that line */
     char reason[ERR_TEXT_BYTES_MAX];
     bool seen[BROKER_SETTINGS];
 };
@@ -125,7 +128,7 @@ record_failure(struct config_parser *parser, int rc)
     snprintf(parser->reason, sizeof parser->reason, "%s", err_text());
 }
 
-/** inih asks for lines here. A line that does not fit would be cut into two settings. */
+/** Reads a line for inih. Rejects overlong lines, which inih would split into two settings. */
 static char *
 read_line(char *line, int n, void *stream)
 {
@@ -138,11 +141,11 @@ read_line(char *line, int n, void *stream)
         return line;
     record_failure(
         parser, err_set(BUS_ERR_INVALID_CONFIG,
-                    "a line of more than %d bytes; long lists can go on in indented lines", n - 2));
+                    "line is longer than %d bytes; continue a long list on indented lines", n - 2));
     return NULL;
 }
 
-/** A name that comes again adds to a list; else one of the two would be lost without a word. */
+/** Handles a repeated name: appends to a list, and otherwise fails rather than drop a value. */
 static int
 apply_duplicate(struct settings *settings, unsigned id, const char *value)
 {
@@ -156,7 +159,7 @@ apply_line(struct config_parser *parser, const char *section, const char *name, 
 {
     if (section[0] != '\0' && strcmp(section, "busd") != 0)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "there is no section [%s]; settings stand in [busd] or before any section", section);
+            "unknown section [%s]; put settings in [busd] or before the first section", section);
     int id = settings_find(parser->settings->table, name);
     if (id < 0)
         return id;
@@ -166,7 +169,7 @@ apply_line(struct config_parser *parser, const char *section, const char *name, 
     return settings_set(parser->settings, (unsigned)id, value);
 }
 
-/** inih calls this for each setting; 0 makes it remember the line as wrong. */
+/** Handles one setting for inih. Returning 0 marks the line as invalid. */
 static int
 on_line(void *user, const char *section, const char *name, const char *value)
 {
@@ -190,7 +193,7 @@ config_read(FILE *stream, const char *path, struct settings *settings)
             BUS_ERR_INVALID_CONFIG, "%s:%d: expected NAME = VALUE or a comment", path, line);
     if (line < 0)
         return err_no_memory();
-    return ferror(stream) ? err_sys(errno, "reading %s", path) : 0;
+    return ferror(stream) ? err_sys(errno, "cannot read %s", path) : 0;
 }
 
 static int
@@ -198,14 +201,14 @@ read_file(const char *path, struct settings *settings)
 {
     FILE *stream = fopen(path, "re");
     if (!stream)
-        return err_hint(err_sys(errno, "opening the configuration %s", path),
-            "name a file that can be read, or leave out --config");
+        return err_hint(err_sys(errno, "cannot open configuration file %s", path),
+            "specify a readable file or omit --config");
     int rc = config_read(stream, path, settings);
     fclose(stream);
     return rc;
 }
 
-/* ---- places --------------------------------------------------------------------------------- */
+/* ---- paths ----------------------------------------------------------------------------------- */
 
 static int
 fail_path_too_long(const char *what)
@@ -220,7 +223,7 @@ format_path(char path[CONFIG_PATH_BYTES_MAX], const char *dir, const char *suffi
     return n > 0 && n < CONFIG_PATH_BYTES_MAX;
 }
 
-/** The value of a variable that holds an absolute path; else it does not count, as XDG says. */
+/** Returns an environment variable if it holds an absolute path, as XDG requires; else NULL. */
 static const char *
 getenv_dir(const char *variable)
 {
@@ -228,7 +231,7 @@ getenv_dir(const char *variable)
     return value && value[0] == '/' ? value : NULL;
 }
 
-/** A folder as it was named, so that others find it who were started elsewhere. */
+/** Makes `dir` absolute, so that processes with another working directory can use it. */
 static bool
 format_absolute(char path[CONFIG_PATH_BYTES_MAX], const char *dir)
 {
@@ -254,7 +257,7 @@ config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX
         fits = format_path(path, getenv_dir("HOME"), "/.local/state/shmbus");
     else
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "no place for the data: neither XDG_STATE_HOME nor HOME is set; use --data FOLDER");
+            "no default data directory: neither XDG_STATE_HOME nor HOME is set; use --data DIR");
     return fits ? 0 : fail_path_too_long("data.folder");
 }
 
@@ -277,7 +280,7 @@ config_socket_path(const struct settings *settings, char path[CONFIG_PATH_BYTES_
     return fits ? 0 : fail_path_too_long("socket.path");
 }
 
-/** Gives the first of the usual files that is there; "" when none is. */
+/** Stores the first default configuration file that exists in `path`, or "" if none does. */
 static void
 find_default_file(char path[CONFIG_PATH_BYTES_MAX])
 {
@@ -345,7 +348,7 @@ config_fini(struct config *config)
     settings_fini(&config->settings);
 }
 
-/** Takes over the rows that may change while busd runs. */
+/** Applies the changed dynamic settings, and logs changes that require a restart. */
 static int
 apply_dynamic(struct settings *settings, const struct settings *loaded)
 {
@@ -358,12 +361,13 @@ apply_dynamic(struct settings *settings, const struct settings *loaded)
             continue;
         if (settings->table->defs[i].when == SETTING_RESTART) {
             if (!same)
-                trace(TRACE_WARNING, "%s=%s takes effect at the next start of busd; now it is %s",
+                trace(TRACE_WARNING,
+                    "%s=%s takes effect when busd restarts; the current value is %s",
                     settings->table->defs[i].name, new, old);
             continue;
         }
         if (!same)
-            trace(TRACE_NOTICE, "%s=%s, before it was %s", settings->table->defs[i].name, new, old);
+            trace(TRACE_NOTICE, "%s=%s (was %s)", settings->table->defs[i].name, new, old);
         int rc = 0;
         if (settings_is_set(loaded, i))
             rc = settings_set(settings, i, new);

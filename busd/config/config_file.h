@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where busd's settings come from: a file and flags.
+ * Static configuration of busd: the configuration file and the command line.
  */
 #ifndef CONFIG_CONFIG_FILE_H
 #define CONFIG_CONFIG_FILE_H
@@ -10,55 +10,66 @@
 
 enum { CONFIG_SETS_MAX = 256, CONFIG_PATH_BYTES_MAX = 256 };
 
-/** What the command line said; kept, because SIGHUP reads the file anew under the same flags. */
+/** The parsed command line. It is kept because SIGHUP applies it again after rereading the file. */
 struct config_flags {
-    const char *file;   /* --config; NULL: the usual places; borrowed, like all below */
-    const char *data;   /* --data; NULL: not given */
-    const char *socket; /* --socket; NULL: not given */
-    const char *sets[CONFIG_SETS_MAX]; /* "name=value", in the order given */
+    const char *file;   /* --config, or NULL for the default paths; all strings are borrowed */
+    const char *data;   /* --data, or NULL */
+    const char *socket; /* --socket, or NULL */
+    const char *sets[CONFIG_SETS_MAX]; /* "name=value", in command-line order */
     int set_count;
 };
 
 struct config {
     struct config_flags flags;
-    struct settings settings;         /* in force by file and flags */
-    char file[CONFIG_PATH_BYTES_MAX]; /* that was read; "" none */
+    struct settings settings;         /* values from the file and the flags */
+    char file[CONFIG_PATH_BYTES_MAX]; /* the file that was read, or "" */
 };
 
-/** What the command line asks for. */
+/** The action that the command line selects. */
 enum config_command {
     CONFIG_RUN = 0,
     CONFIG_CHECK,   /* --check-config */
     CONFIG_VERSION, /* --version */
     CONFIG_HELP,    /* --help */
-    CONFIG_USAGE,   /* a mistake; told on stderr */
+    CONFIG_USAGE,   /* usage error, already printed on stderr */
 };
 
-/** Reads the flags; borrows the strings of `argv`. Tells mistakes on stderr. Thread: main. */
+/**
+ * Parses the command line into `flags`, which borrows the strings of `argv`. Prints usage errors on
+ * stderr. Thread: main.
+ */
 enum config_command config_parse_flags(int argc, char **argv, struct config_flags *flags);
 
 /**
- * Reads the file and puts the flags above it. 0; INVALID_CONFIG with file, line, setting and
- * remedy in the text; a failure to read the file. On success the caller ends with config_fini().
+ * Reads the configuration file, then applies the flags, which override it. Returns 0,
+ * INVALID_CONFIG (the message names the file, line and setting), or an I/O error. On success the
+ * caller must call config_fini().
  */
 int config_load(const struct config_flags *flags, struct config *config);
 
-/** Releases the settings. */
+/** Frees the settings of `config`. */
 void config_fini(struct config *config);
 
-/** Reads "name = value" lines into a layer of busd's settings. `path` is for texts. Borrows all. */
+/**
+ * Reads "name = value" lines from `stream` into a layer of broker settings. `path` is used only in
+ * error messages. Returns 0 or a negative error. Borrows all arguments.
+ */
 int config_read(FILE *stream, const char *path, struct settings *settings);
 
 /**
- * Reads file and flags again; what takes effect at once is taken over, what needs a restart is
- * told on the trace and stays. On failure nothing changes.
+ * Reloads the file and the flags. Dynamic settings are applied; a changed setting that requires a
+ * restart is logged and keeps its value. Returns 0 or a negative error; an invalid configuration
+ * changes nothing.
  */
 int config_reload(struct config *config);
 
-/** The data folder in force, with defaults. 0, or INVALID_CONFIG when none can be found. */
+/**
+ * Stores the effective data directory, or its default, in `path`. Returns 0, or INVALID_CONFIG if
+ * there is no default or the path is too long.
+ */
 int config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX]);
 
-/** The socket path in force, as config_data_folder(). */
+/** Stores the effective socket path, or its default, in `path`. Returns 0 or INVALID_CONFIG. */
 int config_socket_path(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX]);
 
 #endif

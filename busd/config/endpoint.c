@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parsing and formatting of listener endpoints.
+ */
 #include "config/endpoint.h"
 
 #include <stdio.h>
@@ -26,7 +28,7 @@ reject_endpoint(const char *text, size_t n, const char *reason)
         n > 100 ? 100 : (int)n, text, reason);
 }
 
-/** Takes the protocol off the front, if there is one. False: it is none that is known. */
+/** Consumes the protocol prefix, if there is one. Returns false if the protocol is unknown. */
 static bool
 parse_protocol(const char **text, size_t *n, struct endpoint *endpoint)
 {
@@ -47,7 +49,7 @@ parse_protocol(const char **text, size_t *n, struct endpoint *endpoint)
     return false;
 }
 
-/** Reads the port behind the last colon; the bytes before the colon, or -1. */
+/** Parses the port after the last colon. Returns the number of bytes before the colon, or -1. */
 static long
 parse_port(const char *text, size_t n, uint16_t *port)
 {
@@ -87,10 +89,10 @@ endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
     *endpoint = (struct endpoint){0};
     if (!parse_protocol(&address, &address_bytes, endpoint))
         return reject_endpoint(
-            text, n, "the protocol is none of PLAINTEXT, SASL_PLAINTEXT, SSL and SASL_SSL");
+            text, n, "the protocol must be PLAINTEXT, SASL_PLAINTEXT, SSL or SASL_SSL");
     long host_bytes = parse_port(address, address_bytes, &endpoint->port);
     if (host_bytes < 0)
-        return reject_endpoint(text, n, "there is no port from 0 to 65535 at its end");
+        return reject_endpoint(text, n, "the port is missing or not in the range 0 to 65535");
     bool bracketed = host_bytes >= 2 && address[0] == '[' && address[host_bytes - 1] == ']';
     if (bracketed) {
         address++;
@@ -98,7 +100,7 @@ endpoint_parse(const char *text, size_t n, struct endpoint *endpoint)
     }
     if (host_bytes > ENDPOINT_HOST_BYTES_MAX || !is_host(address, (size_t)host_bytes, bracketed))
         return reject_endpoint(
-            text, n, "the host is neither a name nor an address (IPv6 in brackets)");
+            text, n, "invalid host name or address (an IPv6 address needs brackets)");
     memcpy(endpoint->host, address, (size_t)host_bytes);
     return 0;
 }

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where busd listens for Kafka clients, as the settings say it: [PROTOCOL://]HOST:PORT. Rules only;
- * network/tcp_listener.c opens the sockets.
+ * Endpoints of the TCP listeners, written as [PROTOCOL://]HOST:PORT in the settings. This module
+ * only parses and formats them; network/tcp_listener.c opens the sockets.
  *
- * Thread: any. Nothing here blocks.
+ * Thread: any. No function blocks.
  */
 #ifndef CONFIG_ENDPOINT_H
 #define CONFIG_ENDPOINT_H
@@ -14,26 +14,32 @@
 #include <stdint.h>
 
 enum {
-    ENDPOINT_HOST_BYTES_MAX = 255, /* without the NUL */
+    ENDPOINT_HOST_BYTES_MAX = 255, /* excluding the NUL */
     ENDPOINT_TEXT_BYTES = ENDPOINT_HOST_BYTES_MAX + 32,
     LISTENERS_MAX = 16,
 };
 
-/** One word of `listeners` or `advertised.listeners`. */
+/** One entry of `listeners` or `advertised.listeners`. */
 struct endpoint {
-    char host[ENDPOINT_HOST_BYTES_MAX + 1]; /* without brackets; "" is every address */
-    uint16_t port;                          /* 0: one that is free */
+    char host[ENDPOINT_HOST_BYTES_MAX + 1]; /* without brackets; "" means all addresses */
+    uint16_t port;                          /* 0 means any free port */
     bool sasl;                              /* SASL_PLAINTEXT, SASL_SSL */
     bool tls;                               /* SSL, SASL_SSL */
 };
 
-/** Reads a word of `n` bytes. 0, or INVALID_CONFIG with the word and what is expected. */
+/**
+ * Parses an endpoint of `n` bytes. Returns 0, or INVALID_CONFIG with a message that shows the
+ * expected syntax.
+ */
 int endpoint_parse(const char *text, size_t n, struct endpoint *endpoint);
 
-/** Reads a list with commas of at most LISTENERS_MAX words. How many, or INVALID_CONFIG. */
+/**
+ * Parses a comma-separated list of at most LISTENERS_MAX endpoints. Returns their number, or
+ * INVALID_CONFIG.
+ */
 int endpoint_parse_list(const char *list, struct endpoint endpoints[LISTENERS_MAX]);
 
-/** The listener in full: "SASL_PLAINTEXT://[::1]:9092". */
+/** Formats an endpoint in full, for example "SASL_PLAINTEXT://[::1]:9092". */
 void endpoint_format(const struct endpoint *endpoint, char out[ENDPOINT_TEXT_BYTES]);
 
 #endif

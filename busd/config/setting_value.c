@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parsing, validation and formatting of setting values, by type and unit.
+ */
 #include "config/setting_value.h"
 
 #include "config/endpoint.h"
@@ -11,7 +13,7 @@
 #include <string.h>
 #include <strings.h>
 
-/** A word behind a number, and what it multiplies by. */
+/** A unit suffix of a number, and its multiplier. */
 struct suffix {
     const char *word;
     int64_t factor;
@@ -53,9 +55,9 @@ static const char *
 unit_hint(const struct setting_def *def)
 {
     if (strcmp(def->unit, "bytes") == 0)
-        return " bytes (64k, 1m, 1g are understood)";
+        return " bytes (suffixes are allowed: 64k, 1m, 1g)";
     if (strcmp(def->unit, "ms") == 0)
-        return " ms (10ms, 5s, 2m, 1h, 7d are understood)";
+        return " ms (suffixes are allowed: 10ms, 5s, 2m, 1h, 7d)";
     return "";
 }
 
@@ -77,7 +79,7 @@ parse_number(const struct setting_def *def, const char *text, int64_t *number)
     char *end;
     errno = 0;
     *number = strtoll(text, &end, strcmp(def->unit, "octal") == 0 ? 8 : 10);
-    /* strtoll() takes leading spaces and a plus; canonical text has neither. */
+    /* strtoll() accepts leading spaces and a plus sign; canonical text has neither. */
     if (errno != 0 || end == text || !strchr("-0123456789", text[0]))
         return reject_number(def, text);
     for (const struct suffix *at = unit_suffixes(def); at->word; at++) {
@@ -97,7 +99,7 @@ parse_real(const struct setting_def *def, const char *text, double *real)
     char *end;
     errno = 0;
     *real = strtod(text, &end);
-    /* NaN fails both comparisons, so they ask what must be true. */
+    /* The comparisons are negated so that NaN, which fails both, is rejected. */
     if (errno != 0 || end == text || *end != '\0' || !(*real >= def->min_real) ||
         !(*real <= def->max_real))
         return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number from %g to %g", def->name,
@@ -114,7 +116,7 @@ parse_bool(const struct setting_def *def, const char *text, int64_t *number)
     return 0;
 }
 
-/** The position of a word among those of the unit column; -1 when it is not there. */
+/** Returns the index of `word` among the '|'-separated `choices`, or -1. */
 static int64_t
 find_choice(const char *choices, const char *word, size_t n)
 {
@@ -144,13 +146,15 @@ parse_string(const struct setting_def *def, const char *text, char **string)
     size_t n = strlen(text);
     if ((int64_t)n < def->min || (int64_t)n > def->max)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s=%.40s%s: expected a text of %" PRId64 " to %" PRId64 " bytes, got %zu", def->name,
+            "%s=%.40s%s: expected a string of %" PRId64 " to %" PRId64 " bytes, got %zu", def->name,
             text, n > 40 ? "…" : "", def->min, def->max, n);
     *string = strdup(text);
     return *string ? 0 : err_no_memory();
 }
 
-/** Whether the word is `kind` ("user:") with a name behind it; copies the name. */
+/**
+ * If `item` is the prefix `kind` ("user:") followed by a name, copies the name and returns true.
+ */
 static bool
 parse_item(const char *item, size_t n, const char *kind, char name[ACCESS_NAME_BYTES_MAX + 1])
 {
@@ -187,7 +191,7 @@ topic_access_item_is_valid(const char *item, size_t n)
     return access_word_parse(item, n, name) != ACCESS_WORD_INVALID && !strpbrk(name, ":/ \t");
 }
 
-/** PARTITION:NODE, or * for all of them. */
+/** Returns true for PARTITION:NODE, or for *, which means all replicas. */
 static bool
 is_replica_item(const char *word, size_t n)
 {
@@ -209,7 +213,7 @@ item_is_allowed(const struct setting_def *def, const char *word, size_t n)
     return find_choice(def->unit, word, n) >= 0;
 }
 
-/** What the words of a list may be, for people. */
+/** Returns a description of the valid items of a list, for error messages. */
 static const char *
 allowed_items(const struct setting_def *def)
 {
@@ -222,7 +226,8 @@ static int
 reject_item(const struct setting_def *def, const char *word, size_t n)
 {
     if (strcmp(def->unit, "listener") == 0)
-        return err_prefix(-BUS_ERR_INVALID_CONFIG, "%s", def->name); /* the parser said why */
+        /* endpoint_parse() set the text. */
+        return err_prefix(-BUS_ERR_INVALID_CONFIG, "%s", def->name);
     return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%.*s\" is not one of %s", def->name,
         n > 100 ? 100 : (int)n, word, allowed_items(def));
 }
@@ -239,7 +244,7 @@ setting_list_has(const char *list, const char *word, size_t n)
     return false;
 }
 
-/** Appends a word to a list that has room for it, unless it is there already. */
+/** Appends an item unless it is a duplicate; `list` must be large enough. Returns 1 if added. */
 static int64_t
 list_add(char *list, const char *word, size_t n)
 {
@@ -271,7 +276,7 @@ parse_items(const struct setting_def *def, const char *text, char *list)
     }
     if (count < def->min || count > def->max)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s: expected %" PRId64 " to %" PRId64 " words, got %" PRId64, def->name, def->min,
+            "%s: expected %" PRId64 " to %" PRId64 " items, got %" PRId64, def->name, def->min,
             def->max, count);
     return 0;
 }
@@ -308,7 +313,7 @@ parse_any(const struct setting_def *def, const char *text, struct setting_value 
     case SETTING_LIST:
         return parse_list(def, text, &value->string);
     }
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s has no known type", def->name);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s has an unknown type", def->name);
 }
 
 int
@@ -316,7 +321,7 @@ setting_value_parse(const struct setting_def *def, const char *text, struct sett
 {
     *value = (struct setting_value){0};
     if (!text)
-        return err_set(BUS_ERR_INVALID_CONFIG, "%s: a value is missing", def->name);
+        return err_set(BUS_ERR_INVALID_CONFIG, "%s: missing value", def->name);
     if (strnlen(text, SETTING_TEXT_BYTES_MAX) == SETTING_TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is longer than %d bytes", def->name,
             SETTING_TEXT_BYTES_MAX - 1);
@@ -343,7 +348,7 @@ format_enum(const struct setting_def *def, int64_t number, char buffer[SETTING_F
     return buffer;
 }
 
-/** The fewest digits that give the same number back. */
+/** Formats `real` with the fewest digits that parse back to the same number. */
 static const char *
 format_real(double real, char buffer[SETTING_FORMAT_BYTES])
 {

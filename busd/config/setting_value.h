@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One value of a setting: parsed from text and written as text. Inside core/ only.
+ * The value of one setting: parsing and formatting. Internal to config/.
  */
 #ifndef CONFIG_SETTING_VALUE_H
 #define CONFIG_SETTING_VALUE_H
@@ -8,7 +8,7 @@
 
 struct setting_value {
     union {
-        int64_t number; /* BOOL, INT, LONG; ENUM: the position of the word */
+        int64_t number; /* BOOL, INT, LONG; for ENUM the index of the choice */
         double real;    /* DOUBLE */
         char *string;   /* STRING, LIST; owned */
     };
@@ -16,20 +16,21 @@ struct setting_value {
 };
 
 /**
- * Parses and checks `text` for a row. Gives `*value`, to be released by setting_value_fini().
- * 0, INVALID_CONFIG with name, value and range in the text, or NO_MEMORY. Pure.
+ * Parses `text` and validates it against `def`. The caller frees `*value` with
+ * setting_value_fini(). Returns 0, INVALID_CONFIG (the message gives the name, value and valid
+ * range) or NO_MEMORY. Pure.
  */
 int setting_value_parse(
     const struct setting_def *def, const char *text, struct setting_value *value);
 
-/** Releases a value; it is unset then. */
+/** Frees a value and marks it unset. */
 void setting_value_fini(const struct setting_def *def, struct setting_value *value);
 
-/** Canonical text: in `space`, or borrowed from the value or the row. Pure. */
+/** Returns the canonical text of a value, in `buffer` or borrowed from the value. Pure. */
 const char *setting_value_format(const struct setting_def *def, const struct setting_value *value,
     char buffer[SETTING_FORMAT_BYTES]);
 
-/** Whether a LIST, as canonical text, has the word of `n` bytes. Pure. */
+/** Returns true if a LIST in canonical form contains the `n`-byte item `word`. Pure. */
 bool setting_list_has(const char *list, const char *word, size_t n);
 
 enum { ACCESS_NAME_BYTES_MAX = 64 }; /* of a user or group name in an access list */
@@ -49,7 +50,7 @@ enum access_word {
 enum access_word access_word_parse(
     const char *word, size_t n, char name[ACCESS_NAME_BYTES_MAX + 1]);
 
-/** Whether a word of an access list is one: self, *, user:NAME, group:NAME. */
+/** Returns true for a valid item of an access list: self, *, user:NAME or group:NAME. */
 bool topic_access_item_is_valid(const char *item, size_t n);
 
 #endif

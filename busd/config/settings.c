@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The settings tables, and the lookup of values through their layers.
+ */
 #include "config/settings.h"
 
 #include "base/check.h"
@@ -102,7 +104,7 @@ settings_swap(struct settings *a, struct settings *b)
     b->values = values;
 }
 
-/** The name that was probably meant; NULL when none is near. */
+/** Returns the setting name closest to `name`, or NULL if none is close. */
 static const char *
 nearest_name(const struct setting_table *table, const char *name)
 {
@@ -124,7 +126,8 @@ settings_find(const struct setting_table *table, const char *name)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s has no setting \"%.100s\"; did you mean %s?",
             table->owner, name, suggestion);
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "%s has no setting \"%.100s\"; `" BUSCTL " config list` shows all", table->owner, name);
+        "%s has no setting \"%.100s\"; `" BUSCTL " config list` lists all settings", table->owner,
+        name);
 }
 
 int
@@ -209,17 +212,20 @@ settings_alter(struct settings *settings, unsigned id, enum setting_op op, const
     if (op == SETTING_OP_SET)
         return settings_set(settings, id, text);
     if (op != SETTING_OP_APPEND && op != SETTING_OP_SUBTRACT)
-        return err_set(BUS_ERR_INVALID_REQUEST, "%s: operation %d is unknown", def->name, (int)op);
+        return err_set(BUS_ERR_INVALID_REQUEST, "%s: unknown operation %d", def->name, (int)op);
     if (def->type != SETTING_LIST)
         return err_set(
-            BUS_ERR_INVALID_CONFIG, "%s is no list: words cannot be added or removed", def->name);
+            BUS_ERR_INVALID_CONFIG, "%s is not a list: cannot append or subtract items", def->name);
     if (!text || strlen(text) >= SETTING_TEXT_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s: the value is missing or too long", def->name);
     return op == SETTING_OP_APPEND ? append_items(settings, id, text)
                                    : subtract_items(settings, id, text);
 }
 
-/** Goes up until a layer has a value; `*row` follows into the parent's table. */
+/**
+ * Returns the value from the nearest layer that sets it, or NULL if the default applies. Updates
+ * `*settings` and `*id` to the last layer searched and the id in its table.
+ */
 static const struct setting_value *
 find_effective(const struct settings **settings, unsigned *id)
 {
@@ -309,7 +315,7 @@ settings_check_topic(const struct settings *settings)
     int64_t max = settings_int(settings, TOPIC_MAX_COMPACTION_LAG_MS);
     if (min > max)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "min.compaction.lag.ms=%lld is above max.compaction.lag.ms=%lld", (long long)min,
+            "min.compaction.lag.ms=%lld is greater than max.compaction.lag.ms=%lld", (long long)min,
             (long long)max);
     return 0;
 }

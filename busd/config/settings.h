@@ -1,16 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Settings: two tables (busd's and a topic's), one parser, one formatter, and layers of values.
+ * Settings: the broker and topic tables, and layers of values on top of them.
  *
- * The columns of topic.def and broker.def: the name; the name in C; the type; the default, as text;
- * min and max of a number, of the bytes of a STRING or of the count of a LIST; the unit: "bytes"
- * (64k, 1m, 1g are understood), "ms" (10ms, 5s, 2m, 1h, 7d), "octal", "access" (a list of who),
- * "replica" (a list of PARTITION:NODE), "listener" (see config/endpoint.h), or for ENUM and LIST
- * the words allowed, between bars.
+ * The columns of topic.def and broker.def are:
+ * - the name, the C name, the type, and the default as text;
+ * - the minimum and maximum of a number, of the length of a STRING, or of the item count of a LIST;
+ * - the unit: "bytes" (accepts 64k, 1m, 1g), "ms" (10ms, 5s, 2m, 1h, 7d), "octal", "access" (a list
+ *   of users and groups), "replica" (a list of PARTITION:NODE), "listener" (see config/endpoint.h),
+ *   or, for ENUM and LIST, the valid choices separated by '|'.
  *
- * A layer holds what was set in one place; what is not set comes from its parent, in the end from
- * the default:  topic -> busd, set at run time -> busd, set by file and flags -> default.
+ * A layer holds the values that were set in one place and inherits all others from its parent:
  *
- * Thread: the loop. Nothing here blocks.
+ *     topic -> broker, dynamic -> broker, static (file and flags) -> default
+ *
+ * Thread: event loop. No function blocks.
  */
 #ifndef CONFIG_SETTINGS_H
 #define CONFIG_SETTINGS_H
@@ -21,8 +23,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** The numbers are those of ConfigType in DescribeConfigs, but for ENUM, which is a STRING there.
- */
+/** The values match ConfigType in DescribeConfigs, except that ENUM is reported as STRING. */
 enum setting_type {
     SETTING_BOOL = 1,
     SETTING_STRING = 2,
@@ -33,12 +34,12 @@ enum setting_type {
     SETTING_ENUM = 102,
 };
 
-/** Where a value comes from; the numbers are those of ConfigSource in DescribeConfigs. */
+/** Where a value comes from. The values match ConfigSource in DescribeConfigs. */
 enum setting_source {
-    SETTING_FROM_TOPIC = 1,   /* the topic has its own */
-    SETTING_FROM_DYNAMIC = 2, /* busd, set at run time */
-    SETTING_FROM_STATIC = 4,  /* busd, set by file or flag */
-    SETTING_FROM_DEFAULT = 5, /* the table */
+    SETTING_FROM_TOPIC = 1,   /* set on the topic */
+    SETTING_FROM_DYNAMIC = 2, /* set on the broker at run time */
+    SETTING_FROM_STATIC = 4,  /* set by the configuration file or a flag */
+    SETTING_FROM_DEFAULT = 5, /* the default in the table */
 };
 
 /** When a changed value takes effect. */
@@ -49,9 +50,9 @@ enum setting_when {
 
 struct setting_def {
     const char *name;
-    const char *default_value; /* the default, canonical text */
-    const char *unit;          /* or the words allowed */
-    const char *description;   /* a sentence for people */
+    const char *default_value; /* in canonical form */
+    const char *unit;          /* the unit, or the valid choices */
+    const char *description;   /* help text for users */
     double min_real, max_real;
     int64_t min, max;
     enum setting_type type;
@@ -59,13 +60,13 @@ struct setting_def {
 };
 
 struct setting_table {
-    const char *owner; /* "topic", "busd": for error texts */
+    const char *owner; /* "topic" or "busd", for error messages */
     const struct setting_def *defs;
     unsigned count;
-    unsigned parent_first; /* row 0 here is this row of the parent, when that has another table */
+    unsigned parent_first; /* id of this table's first setting in the parent's table */
 };
 
-/** Rows of the table of topics: TOPIC_RETENTION_MS, … */
+/** Ids of the topic settings: TOPIC_RETENTION_MS, … */
 enum topic_setting {
 #define X(name, row, type, standard, min, max, unit, broker_name, text) TOPIC_##row,
 #include "config/topic.def"
@@ -73,7 +74,7 @@ enum topic_setting {
     TOPIC_SETTINGS
 };
 
-/** Rows of the table of busd: BROKER_NUM_PARTITIONS, …, then BROKER_TOPIC_RETENTION_MS, … */
+/** Ids of the broker settings: BROKER_NUM_PARTITIONS, …, then BROKER_TOPIC_RETENTION_MS, … */
 enum broker_setting {
 #define X(name, row, type, standard, min, max, unit, when, text) BROKER_##row,
 #include "config/broker.def"
@@ -84,7 +85,7 @@ enum broker_setting {
     BROKER_SETTINGS
 };
 
-/** Values of ENUM rows: the position of the word in the unit column. */
+/** Values of ENUM settings: the index of the choice in the unit column. */
 enum topic_timestamp_type {
     TOPIC_CREATE_TIME = 0,
     TOPIC_LOG_APPEND_TIME = 1,
@@ -98,84 +99,95 @@ enum topic_storage_type {
 extern const struct setting_table setting_table_topic;
 extern const struct setting_table setting_table_broker;
 
-enum { SETTING_TEXT_BYTES_MAX = 4096 }; /* the longest value, with its NUL */
+enum { SETTING_TEXT_BYTES_MAX = 4096 }; /* longest value, including the NUL */
 
 /** One layer of values. */
 struct settings {
     const struct setting_table *table; /* static */
-    const struct settings *parent;     /* borrowed; NULL: the defaults */
-    struct setting_value *values;      /* owned, one per row; NULL while nothing is set */
-    enum setting_source source;        /* of what is set here */
+    const struct settings *parent;     /* borrowed; NULL inherits the defaults */
+    struct setting_value *values;      /* owned, indexed by id; NULL until a value is set */
+    enum setting_source source;        /* source of the values in this layer */
 };
 
-/** An empty layer; allocates nothing. Borrows `parent`, which has to live longer. */
+/** Initializes an empty layer without allocating. `parent` is borrowed and must outlive it. */
 void settings_init(struct settings *settings, const struct setting_table *table,
     enum setting_source source, const struct settings *parent);
 
-/** Releases the values; the layer is empty then. */
+/** Frees the values, leaving the layer empty. */
 void settings_fini(struct settings *settings);
 
-/** Makes `to`, an initialised layer of the same table, equal to `from`. 0 or NO_MEMORY. */
+/**
+ * Copies the values of `from` to `to`, an initialized layer of the same table. Returns 0 or
+ * NO_MEMORY.
+ */
 int settings_copy(struct settings *to, const struct settings *from);
 
-/** Exchanges the values of two layers of one table. Cannot fail. */
+/** Swaps the values of two layers of the same table. Cannot fail. */
 void settings_swap(struct settings *a, struct settings *b);
 
-/** The row of a name, or -BUS_ERR_INVALID_CONFIG with the nearest name in the text. */
+/** Returns the id of a setting, or INVALID_CONFIG with a message that suggests a similar name. */
 int settings_find(const struct setting_table *table, const char *name);
 
-/** Parses, checks and stores. 0, INVALID_CONFIG (setting, value and range in the text), NO_MEMORY;
- * on failure the old value stays. */
+/**
+ * Parses, validates and stores a value. Returns 0, INVALID_CONFIG (the message gives the name,
+ * value and valid range) or NO_MEMORY. On failure the old value is kept.
+ */
 int settings_set(struct settings *settings, unsigned id, const char *text);
 
-/** settings_find() and settings_set(). */
+/** Sets a value by name. Returns an error of settings_find() or settings_set(), or 0. */
 int settings_set_named(struct settings *settings, const char *name, const char *text);
 
-/** What to do with a value; the numbers are those of IncrementalAlterConfigs. */
+/** An operation on a value. The values match those of IncrementalAlterConfigs. */
 enum setting_op {
     SETTING_OP_SET = 0,
-    SETTING_OP_DELETE = 1, /* back to the parent's */
+    SETTING_OP_DELETE = 1, /* revert to the inherited value */
     SETTING_OP_APPEND = 2, /* lists only */
     SETTING_OP_SUBTRACT = 3,
 };
 
-/** One change. Outcomes as settings_set(); `text` is not looked at for DELETE. */
+/**
+ * Applies one operation; DELETE ignores `text`. Returns what settings_set() returns, or
+ * INVALID_REQUEST for an unknown operation.
+ */
 int settings_alter(struct settings *settings, unsigned id, enum setting_op op, const char *text);
 
-/** Back to the parent's value. */
+/** Reverts a setting to the value inherited from the parent. */
 void settings_unset(struct settings *settings, unsigned id);
 
-/** Whether this layer itself has a value. */
+/** Returns true if the setting has a value in this layer itself. */
 bool settings_is_set(const struct settings *settings, unsigned id);
 
-/** Which layer the value in force comes from. */
+/** Returns the source of the effective value. */
 enum setting_source settings_source(const struct settings *settings, unsigned id);
 
-/** The value in force of a BOOL, INT, LONG or ENUM (its position) row. */
+/** Returns the effective value of a BOOL, INT or LONG setting, or the index of an ENUM choice. */
 int64_t settings_int(const struct settings *settings, unsigned id);
 
-/** The value in force of a BOOL row. */
+/** Returns the effective value of a BOOL setting. */
 bool settings_bool(const struct settings *settings, unsigned id);
 
-/** The value in force of a DOUBLE row. */
+/** Returns the effective value of a DOUBLE setting. */
 double settings_real(const struct settings *settings, unsigned id);
 
-/** The value in force of a STRING or LIST (words and commas) row; borrowed until it changes. */
+/**
+ * Returns the effective value of a STRING or LIST (comma-separated) setting. The string is valid
+ * until the setting changes.
+ */
 const char *settings_text(const struct settings *settings, unsigned id);
 
-/** Whether the LIST in force has the word. */
+/** Returns true if the effective value of a LIST setting contains `word`. */
 bool settings_list_has(const struct settings *settings, unsigned id, const char *word);
 
-enum { SETTING_FORMAT_BYTES = 48 }; /* room for any number */
+enum { SETTING_FORMAT_BYTES = 48 }; /* large enough for any number */
 
 /**
- * The value in force as canonical text, which settings_set() takes back: in `space`, or borrowed
- * from the layer until it changes.
+ * Returns the effective value in the canonical form that settings_set() accepts. The result is in
+ * `buffer`, or is borrowed from the layer and valid until the setting changes.
  */
 const char *settings_format(
     const struct settings *settings, unsigned id, char buffer[SETTING_FORMAT_BYTES]);
 
-/** Whether the values of a topic's layer fit together. 0 or INVALID_CONFIG. */
+/** Checks that the settings of a topic are mutually consistent. Returns 0 or INVALID_CONFIG. */
 int settings_check_topic(const struct settings *settings);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The single-node controller: connects the metadata image to the metastore.
+ */
 #include "controller/controller.h"
 
 #include "base/list.h"
@@ -14,8 +16,8 @@ load_entry(void *context, const struct metastore_entry *from)
 {
     struct image_entry entry = {.value = from->value, .value_bytes = from->value_bytes};
     if (from->key_bytes > sizeof entry.key)
-        return err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "a metadata row with a key of %zu bytes", from->key_bytes);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "metadata entry has an invalid key length of %zu bytes", from->key_bytes);
     memcpy(entry.key, from->key, from->key_bytes);
     entry.key_bytes = from->key_bytes;
     return image_load_entry(context, &entry);
@@ -56,7 +58,7 @@ controller_check(struct controller *controller, const struct metadata_record *re
     return rc;
 }
 
-/** Writes the command and the row that it changes; with a deletion, what is left to remove. */
+/** Commits the record and the entry it changes; for a topic deletion, also the pending deletion. */
 static int
 persist_record(struct controller *controller, const struct metadata_record *record,
     const struct metadata_delta *delta)
@@ -121,7 +123,7 @@ visit_deletion(void *context, const struct metastore_entry *entry)
     struct pending_deletion deletion;
     struct uuid id;
     if (entry->key_bytes != sizeof id)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the note of a removal is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt pending deletion entry");
     memcpy(&id, entry->key, sizeof id);
     int rc = pending_deletion_decode(&id, entry->value, entry->value_bytes, &deletion);
     return rc < 0 ? rc : visit->each(visit->context, &deletion);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where changes of the cluster's state are made: a command is checked, written to the metadata log
- * together with the state that it leads to, and then its effects are told. On a single node this
- * happens at once; with more nodes the same call goes through the metadata log of all.
+ * The controller makes all changes to the cluster metadata. It validates a record, writes it to the
+ * metadata log together with the resulting state, and notifies its listeners. On a single node this
+ * is synchronous; with several nodes the same call will go through the replicated metadata log.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef CONTROLLER_CONTROLLER_H
 #define CONTROLLER_CONTROLLER_H
@@ -12,7 +12,7 @@
 #include "metadata/pending_deletion.h"
 #include "metastore/metastore.h"
 
-/** Who is told of committed changes, on the loop, before controller_propose() returns. */
+/** A subscriber to committed changes. Called on the event loop, within controller_propose(). */
 struct controller_listener {
     void (*changed)(void *context, const struct metadata_delta *delta);
     void *context;
@@ -21,49 +21,53 @@ struct controller_listener {
 
 struct controller {
     struct metastore *metastore; /* borrowed */
-    struct metadata_image image; /* read freely; changed by controller_propose() only */
+    struct metadata_image image; /* modified only by controller_propose() */
     struct controller_listener *listeners;
 };
 
-/** Loads the state from `meta`. `fixed` as in cluster_init(). Borrows both. 0 or a failure. */
+/**
+ * Loads the image from `metastore`. For `static_settings` see image_init(). Borrows both. Returns 0
+ * or a negative error.
+ */
 int controller_open(struct controller *controller, struct metastore *metastore,
     const struct settings *static_settings);
 
-/** Releases the state. */
+/** Frees the image. */
 void controller_close(struct controller *controller);
 
-/** Adds a listener (borrowed until the close), called in the order of adding. */
+/** Adds a listener, borrowed until controller_close(). Listeners run in the order of addition. */
 void controller_listen(struct controller *controller, struct controller_listener *listener);
 
 /**
- * Checks a command, without effect: what CreateTopics and the like need for validate_only.
- * Outcomes as cluster_prepare().
+ * Validates a record without applying it, for requests with validate_only. Returns what
+ * image_prepare() returns.
  */
 int controller_check(struct controller *controller, const struct metadata_record *record);
 
 /**
- * Makes a change. 0: it is on stable storage, in the state, and the listeners have been told.
- * Otherwise nothing has changed; failures as cluster_prepare() and meta_commit(). Blocks: for the
- * disk.
+ * Applies a record. Returns 0 once it is durable, committed to the image, and the listeners have
+ * run. Otherwise returns an error of image_prepare() or metastore_commit(), and nothing has
+ * changed. Blocks on disk I/O.
  */
 int controller_propose(struct controller *controller, const struct metadata_record *record);
 
 /**
- * Calls `each` for every deleted topic whose files are not gone yet as far as is known; a failure
- * ends the walk and is returned. For the start: a deletion adds one, and controller_removed() ends
- * it.
+ * Calls `each` for every pending deletion, to resume them at start-up. Deleting a topic adds one
+ * and controller_finish_deletion() removes it. Stops at the first error and returns it.
  */
 int controller_each_deletion(struct controller *controller,
     int (*each)(void *context, const struct pending_deletion *deletion), void *context);
 
-/** The files of a deleted topic are gone, for good. 0 or a failure as meta_commit(). Thread: any.
- * Blocks: for the disk. */
+/**
+ * Records that the files of a deleted topic are durably deleted. Returns 0 or an error of
+ * metastore_commit(). Thread: any. Blocks on disk I/O.
+ */
 int controller_finish_deletion(struct controller *controller, const struct uuid *id);
 
-/** This node's id. */
+/** Returns the id of this node. */
 int32_t controller_node_id(const struct controller *controller);
 
-/** A fresh random topic id, never zero. 0 or a failure of the system. */
+/** Generates a random, nonzero id. Returns 0 or a system error. */
 int controller_new_id(struct uuid *id);
 
 #endif

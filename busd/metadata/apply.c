@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Commands: checked, prepared beside the state, committed.
+ * Applying metadata records: validate a record, prepare its delta without modifying the image, then
+ * commit the delta.
  */
 #include "base/check.h"
 #include "metadata/apply_security.h"
@@ -24,19 +25,19 @@ topic_check_name(const char *name)
     size_t n = name ? strlen(name) : 0;
     if (n == 0)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "a topic needs a name: give it 1 to %d letters, digits, '.', '_' or '-'",
+            "the topic name is empty: use 1 to %d letters, digits, '.', '_' or '-'",
             CLUSTER_TOPIC_NAME_MAX);
     if (n > CLUSTER_TOPIC_NAME_MAX)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "the topic name \"%.40s…\" has %zu bytes; at most %d are allowed", name, n,
+            "topic name \"%.40s…\" is %zu bytes long; at most %d are allowed", name, n,
             CLUSTER_TOPIC_NAME_MAX);
     if (strcmp(name, ".") == 0 || strcmp(name, "..") == 0)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "a topic cannot be called \"%s\": choose another name", name);
+            "a topic cannot be named \"%s\": choose another name", name);
     if (name[strspn(name, allowed)] != '\0')
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "the topic name \"%.100s\" has a character that is not allowed; allowed are letters, "
-            "digits, '.', '_' and '-'",
+            "topic name \"%.100s\" contains an invalid character; use only letters, digits, '.', "
+            "'_' and '-'",
             name);
     return 0;
 }
@@ -45,12 +46,12 @@ int
 topic_check_partition_count(int32_t count)
 {
     if (count < 1 || count > CLUSTER_PARTITIONS_MAX)
-        return err_set(BUS_ERR_INVALID_PARTITIONS, "%" PRId32 " partitions: a topic has 1 to %d",
-            count, CLUSTER_PARTITIONS_MAX);
+        return err_set(BUS_ERR_INVALID_PARTITIONS,
+            "invalid partition count %" PRId32 ": expected 1 to %d", count, CLUSTER_PARTITIONS_MAX);
     return 0;
 }
 
-/** Whether two names become one where '.' and '_' are the same, as in names of metrics. */
+/** Returns true if two names are equal when '.' and '_' are treated alike, as in metric names. */
 static bool
 names_collide(const char *a, const char *b)
 {
@@ -71,12 +72,12 @@ check_new_name(const struct metadata_image *image, const char *name)
         return rc;
     if (image_find_topic(image, name))
         return err_set(BUS_ERR_TOPIC_ALREADY_EXISTS,
-            "topic \"%s\" exists already: choose another name, or alter that one", name);
+            "topic \"%s\" already exists: choose another name, or alter the existing topic", name);
     for (size_t i = 0; i < image->topic_count && strpbrk(name, "._"); i++)
         if (names_collide(image->by_name[i]->name, name))
             return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-                "topic \"%.100s\" differs from \"%.100s\", which exists, only in '.' and '_': "
-                "choose another name",
+                "topic \"%.100s\" collides with existing topic \"%.100s\" (the names differ only "
+                "in '.' and '_'): choose another name",
                 name, image->by_name[i]->name);
     return 0;
 }
@@ -86,7 +87,8 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
 {
     if (replicas->count < 1 || replicas->count > CLUSTER_REPLICAS_MAX)
         return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
-            "%" PRId32 " replicas: a partition has 1 to %d", replicas->count, CLUSTER_REPLICAS_MAX);
+            "invalid replication factor %" PRId32 ": expected 1 to %d", replicas->count,
+            CLUSTER_REPLICAS_MAX);
     for (int32_t i = 0; i < replicas->count; i++) {
         if (!image_find_node(image, replicas->nodes[i]))
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
@@ -94,7 +96,7 @@ check_replicas(const struct metadata_image *image, const struct replica_assignme
         for (int32_t j = 0; j < i; j++)
             if (replicas->nodes[i] == replicas->nodes[j])
                 return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-                    "node %" PRId32 " is named twice for one partition", replicas->nodes[i]);
+                    "node %" PRId32 " is listed twice for one partition", replicas->nodes[i]);
     }
     return 0;
 }
@@ -106,8 +108,8 @@ check_partition_limit(const struct metadata_image *image, int32_t added)
     if (image->partition_total + added <= max)
         return 0;
     return err_set(BUS_ERR_POLICY_VIOLATION,
-        "%" PRId32 " more partitions: there are %" PRId64 " and partitions.max is %" PRId64, added,
-        image->partition_total, max);
+        "cannot add %" PRId32 " partitions: %" PRId64 " exist and partitions.max is %" PRId64,
+        added, image->partition_total, max);
 }
 
 static int
@@ -121,10 +123,10 @@ apply_setting_changes(
             return id;
         if (!is_create && settings->table == &setting_table_topic && id == TOPIC_STORAGE_TYPE)
             return err_set(BUS_ERR_INVALID_CONFIG,
-                "storage.type is fixed when the topic is created: make another topic");
+                "storage.type cannot be changed after a topic is created: create a new topic");
         if (settings->table->defs[id].when == SETTING_RESTART)
             return err_set(BUS_ERR_INVALID_CONFIG,
-                "%s takes effect at the start of busd only: set it in busd.conf and restart",
+                "%s cannot be changed while busd is running: set it in busd.conf and restart",
                 change->name);
         int rc = settings_alter(settings, (unsigned)id, change->op, change->value);
         if (rc < 0)
@@ -165,7 +167,8 @@ prepare_create(struct metadata_image *image, const struct metadata_record *recor
         return rc;
     if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
         image_find_topic_by_id(image, &record->id))
-        return err_set(BUS_ERR_INVALID_REQUEST, "the new topic's id is zero or taken");
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "the id of the new topic is zero or already in use");
     delta->next = topic_image_new(image, record->name, record->count);
     if (!delta->next)
         return err_no_memory();
@@ -182,7 +185,7 @@ find_topic(struct metadata_image *image, const struct metadata_record *record,
     return delta->topic ? 0 : err_set(BUS_ERR_UNKNOWN_TOPIC_ID, "no topic has this id");
 }
 
-/** What the topic will be, with room for `partition_count` partitions: as it is, to start with. */
+/** Sets delta->next to a copy of the topic that has `partition_count` partitions. */
 static int
 copy_topic(struct metadata_image *image, struct metadata_delta *delta, int32_t partition_count)
 {
@@ -210,8 +213,8 @@ prepare_add_partitions(struct metadata_image *image, const struct metadata_recor
     int32_t old = delta->topic->partition_count;
     if (record->count <= old)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
-            "topic \"%s\" has %" PRId32 " partitions; their number can only grow, not become "
-            "%" PRId32,
+            "topic \"%s\" has %" PRId32
+            " partitions; the count can only be increased, not set to %" PRId32,
             delta->topic->name, old, record->count);
     rc = check_replicas(image, &record->replicas);
     if (rc == 0)
@@ -254,9 +257,7 @@ prepare_node(struct metadata_image *image, const struct metadata_record *record,
     if (record->node < 0 || record->node > CLUSTER_NODE_ID_MAX || n > CLUSTER_HOST_BYTES_MAX ||
         record->count < 0 || record->count > UINT16_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "node %" PRId32 " cannot be registered: id, host "
-            "or port are out of range",
-            record->node);
+            "cannot register node %" PRId32 ": id, host or port is out of range", record->node);
     const struct node_info *old = image_find_node(image, record->node);
     if (old) {
         delta->node.boot = old->boot;
@@ -277,7 +278,8 @@ prepare_boot(const struct metadata_image *image, const struct metadata_record *r
     const struct node_info *old = image_find_node(image, record->node);
     if (!old || old->boots == CLUSTER_BOOTS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "node %" PRId32 " is not part of the cluster, or has started too often", record->node);
+            "node %" PRId32 " is not part of the cluster, or its reboot count is at the limit",
+            record->node);
     delta->node = *old;
     delta->node.boot = record->id;
     if (memcmp(&old->boot, &unknown, sizeof unknown) != 0 &&
@@ -292,8 +294,9 @@ prepare_producer_ids(struct metadata_image *image, const struct metadata_record 
 {
     if (record->count < 1 || record->count > CLUSTER_PRODUCER_BLOCK ||
         image->next_producer_id > INT64_MAX - record->count)
-        return err_set(BUS_ERR_INVALID_REQUEST, "a block of %" PRId32 " producer ids: 1 to %d",
-            record->count, CLUSTER_PRODUCER_BLOCK);
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "invalid producer id block size %" PRId32 ": expected 1 to %d", record->count,
+            CLUSTER_PRODUCER_BLOCK);
     delta->first_producer_id = image->next_producer_id;
     delta->producer_id_count = record->count;
     return 0;
@@ -329,7 +332,7 @@ prepare_record(struct metadata_image *image, const struct metadata_record *recor
     case METADATA_USER_REMOVE:
         return security_find_user(image, record, delta);
     }
-    return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata command %d", (int)record->type);
+    return err_set(BUS_ERR_INVALID_REQUEST, "unknown metadata record type %d", (int)record->type);
 }
 
 int

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The prepare and commit steps for ACL and SCRAM credential records.
+ */
 #include "metadata/apply_security.h"
 
 #include "base/check.h"
@@ -13,7 +15,7 @@ check_count_limit(
     int64_t max = settings_int(&image->settings, setting);
     if ((int64_t)count < max)
         return 0;
-    return err_set(BUS_ERR_POLICY_VIOLATION, "there are %zu %s already, as many as %s allows",
+    return err_set(BUS_ERR_POLICY_VIOLATION, "there are already %zu %s, the maximum that %s allows",
         count, what, setting_table_broker.defs[setting].name);
 }
 
@@ -30,10 +32,10 @@ security_prepare_acl(struct metadata_image *image, const struct metadata_record 
     if (rc < 0)
         return rc;
     if (acl_set_find(&image->acls, binding))
-        return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this rule is there already");
+        return err_set(BUS_ERR_DUPLICATE_RESOURCE, "this ACL already exists");
     if (memcmp(&record->id, &zero_id, sizeof zero_id) == 0 ||
         acl_set_find_by_id(&image->acls, &record->id))
-        return err_set(BUS_ERR_INVALID_REQUEST, "the new rule's id is zero or taken");
+        return err_set(BUS_ERR_INVALID_REQUEST, "the id of the new ACL is zero or already in use");
     rc = acl_set_reserve(&image->acls);
     if (rc < 0)
         return rc;
@@ -46,7 +48,7 @@ security_find_acl(struct metadata_image *image, const struct metadata_record *re
     struct metadata_delta *delta)
 {
     delta->acl = acl_set_find_by_id(&image->acls, &record->id);
-    return delta->acl ? 0 : err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no rule has this id");
+    return delta->acl ? 0 : err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no ACL has this id");
 }
 
 int
@@ -59,7 +61,7 @@ security_prepare_user(struct metadata_image *image, const struct metadata_record
     if (rc == 0)
         rc = scram_check(credential);
     if (rc == 0 && !user_set_find(&image->users, record->name, credential->mechanism))
-        rc = check_count_limit(image, BROKER_USERS_MAX, "credentials of users", image->users.count);
+        rc = check_count_limit(image, BROKER_USERS_MAX, "user credentials", image->users.count);
     if (rc == 0)
         rc = user_set_reserve(&image->users);
     if (rc < 0)
@@ -107,7 +109,7 @@ security_delta_fini(struct metadata_delta *delta)
 {
     bool adds = delta->type == METADATA_ACL_ADD || delta->type == METADATA_USER_SET;
     user_credential_free(&delta->replaced);
-    /* What was added belongs to the state now, what was removed no more. */
+    /* The delta owns an addition until the commit, and a removal after it. */
     if (adds != delta->committed) {
         acl_free(&delta->acl);
         user_credential_free(&delta->user);

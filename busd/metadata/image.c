@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The sorted topic and node arrays of the metadata image, and lookups in them.
+ */
 #include "metadata/image.h"
 
 #include "base/array.h"
@@ -72,7 +74,7 @@ compare_topic_id(const void *id, const void *item)
     return memcmp(id, &(*(struct topic_image *const *)item)->id, sizeof(struct uuid));
 }
 
-/** The place of the first topic whose name is not below `name`. */
+/** Returns the index of the first topic whose name is not less than `name`. */
 static size_t
 lower_bound_by_name(const struct metadata_image *image, const char *name)
 {

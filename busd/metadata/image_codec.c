@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The state as rows of bytes: one per topic, one per node, one each for settings and producer ids.
+ * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for the
+ * broker settings, and one for the next producer id.
  */
 #include "base/bytes.h"
 #include "base/check.h"
@@ -9,20 +10,20 @@
 
 #include <string.h>
 
-/** The first byte of a key; the numbers are on disk. */
+/** The first byte of a key. These values are stored on disk. */
 enum entry_kind {
-    ENTRY_TOPIC = 't',     /* then the id */
-    ENTRY_SETTINGS = 's',  /* busd's settings, set at run time */
-    ENTRY_NODE = 'n',      /* then the node id */
+    ENTRY_TOPIC = 't',     /* followed by the topic id */
+    ENTRY_SETTINGS = 's',  /* dynamic broker settings */
+    ENTRY_NODE = 'n',      /* followed by the node id */
     ENTRY_PRODUCERS = 'p', /* the next producer id */
-    ENTRY_ACL = 'a',       /* then the id */
-    ENTRY_BOOT = 'r',      /* then the node id; behind the nodes, since rows are loaded in order */
-    ENTRY_USER = 'u',      /* then the mechanism in a byte, and the name */
+    ENTRY_ACL = 'a',       /* followed by the ACL id */
+    ENTRY_BOOT = 'r',      /* followed by the node id; sorts, and so loads, after ENTRY_NODE */
+    ENTRY_USER = 'u',      /* followed by the mechanism (one byte) and the name */
 };
 
 enum { ENTRY_ARENA_BYTES_MAX = 1 << 20 };
 
-/* ---- writing -------------------------------------------------------------------------------- */
+/* ---- encoding -------------------------------------------------------------------------------- */
 
 static void
 put_settings(struct buf *out, const struct settings *settings)
@@ -152,7 +153,7 @@ image_encode_delta(const struct metadata_delta *delta, struct buf *out, struct i
     return 0;
 }
 
-/* ---- reading -------------------------------------------------------------------------------- */
+/* ---- decoding -------------------------------------------------------------------------------- */
 
 static int
 get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
@@ -167,7 +168,7 @@ get_settings(struct unpack *in, struct settings *settings, struct arena *arena)
             in->bad = true;
         else if (settings_set_named(settings, name, value) < 0)
             return err_set(BUS_ERR_DATA_VERSION,
-                "the stored setting %.64s=%.64s means nothing to this busd; start the one that "
+                "this busd does not support the stored setting %.64s=%.64s; start the version that "
                 "wrote it",
                 name, value);
     }
@@ -205,13 +206,13 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
 {
     struct uuid id;
     if (entry->key_bytes != 1 + sizeof id)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a topic's key has the wrong length");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the key of a topic entry has the wrong length");
     memcpy(&id, entry->key + 1, sizeof id);
     const char *name = unpack_string(in, arena);
     int32_t count = unpack_i32(in);
     if (in->bad || topic_check_name(name) < 0 || topic_check_partition_count(count) < 0 ||
         image_find_topic(image, name) || image_find_topic_by_id(image, &id))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a topic's row is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt topic entry");
     struct topic_image *topic = topic_image_new(image, name, count);
     if (!topic || image_reserve_topic(image) < 0) {
         topic_image_free(&topic);
@@ -222,7 +223,7 @@ load_topic(struct metadata_image *image, const struct image_entry *entry, struct
         get_partition(in, &topic->partitions[i]);
     int rc = get_settings(in, &topic->settings, arena);
     if (rc == 0 && (in->bad || in->at != in->end))
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of topic \"%s\" is damaged", name);
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for topic \"%s\"", name);
     if (rc < 0)
         topic_image_free(&topic);
     else
@@ -239,7 +240,7 @@ load_node(struct metadata_image *image, const struct image_entry *entry, struct 
     node.port = unpack_i32(in);
     if (in->bad || !host || strlen(host) > CLUSTER_HOST_BYTES_MAX || entry->key_bytes != 5 ||
         node.port < 0 || node.port > UINT16_MAX)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a node's row is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node entry");
     memcpy(node.host, host, strlen(host));
     node.id = bytes_get_i32(entry->key + 1);
     int rc = image_reserve_node(image);
@@ -256,7 +257,7 @@ load_boot(struct metadata_image *image, const struct image_entry *entry, struct 
     const struct node_info *old =
         entry->key_bytes == 5 ? image_find_node(image, bytes_get_i32(entry->key + 1)) : NULL;
     if (in->bad || !old || boots < 0 || boots > CLUSTER_BOOTS_MAX)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of a node's boots is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt node boot entry");
     struct node_info node = *old;
     memcpy(node.boot.b, boot, sizeof node.boot.b);
     node.boots = boots;
@@ -269,7 +270,7 @@ load_producer_ids(struct metadata_image *image, struct unpack *in)
 {
     int64_t next = unpack_i64(in);
     if (in->bad || next < 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the row of producer ids is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt producer id entry");
     image->next_producer_id = next;
     return 0;
 }
@@ -282,7 +283,7 @@ load_acl(struct metadata_image *image, const struct image_entry *entry, struct u
     struct uuid id;
     unpack_acl(in, &binding, arena);
     if (in->bad || entry->key_bytes != 1 + sizeof id || acl_set_find(&image->acls, &binding))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "an access rule's row is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt ACL entry");
     memcpy(&id, entry->key + 1, sizeof id);
     struct acl *acl = acl_set_reserve(&image->acls) == 0 ? acl_new(&id, &binding) : NULL;
     if (!acl)
@@ -299,7 +300,7 @@ load_user(struct metadata_image *image, const struct image_entry *entry, struct 
     unpack_credential(in, &credential);
     if (in->bad || entry->key_bytes < 3 || entry->key[1] != credential.mechanism ||
         memchr(entry->key + 2, 0, entry->key_bytes - 2))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a user's row is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt user entry");
     memcpy(name, entry->key + 2, entry->key_bytes - 2);
     struct user_credential *user =
         user_set_reserve(&image->users) == 0 ? user_credential_new(name, &credential) : NULL;
@@ -331,7 +332,7 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return load_user(image, entry, in);
     default:
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata of kind '%c' was written by a newer busd; start that one", entry->key[0]);
+            "metadata of kind '%c' was written by a newer busd; start that version", entry->key[0]);
     }
 }
 
@@ -340,15 +341,16 @@ image_load_entry(struct metadata_image *image, const struct image_entry *entry)
 {
     struct unpack in = {.at = entry->value, .end = entry->value + entry->value_bytes};
     if (entry->key_bytes == 0 || unpack_u8(&in) == 0 || in.bad)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a metadata row without content");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "empty metadata entry");
     if (entry->value[0] > PACK_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata of form %u was written by a newer busd; start that one", entry->value[0]);
+            "metadata of format version %u was written by a newer busd; start that version",
+            entry->value[0]);
     struct arena arena;
     arena_init(&arena, ENTRY_ARENA_BYTES_MAX);
     int rc = load_entry(image, entry, &in, &arena);
     arena_fini(&arena);
     if (rc == 0 && (in.bad || in.at != in.end))
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a metadata row is damaged");
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata entry");
     return rc;
 }

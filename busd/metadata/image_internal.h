@@ -1,33 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The sets inside the cluster state: topics by name and by id, nodes. Inside core/ only: others
- * change the state by commands.
+ * Mutation of the topic and node arrays of the image. Internal to metadata/: other modules change
+ * the image only through records.
  */
 #ifndef METADATA_IMAGE_INTERNAL_H
 #define METADATA_IMAGE_INTERNAL_H
 
 #include "metadata/image.h"
 
-/** A topic outside the sets, its id and partitions zeroed; NULL without memory. The name is
- * checked, the count positive. */
+/**
+ * Allocates a topic with a zeroed id and partitions, without adding it to the image. `name` must be
+ * valid and the count positive. Returns NULL if out of memory.
+ */
 struct topic_image *topic_image_new(
     const struct metadata_image *image, const char *name, int32_t partition_count);
 
-/** Frees a topic that is in no set; nulls the pointer. NULL inside is fine. */
+/** Frees `*topic`, which may be NULL and must not be in an image, and sets it to NULL. */
 void topic_image_free(struct topic_image **topic);
 
-/** Makes sure that the next add cannot fail. 0 or NO_MEMORY. */
+/** Reserves capacity so that the next image_add_topic() cannot fail. Returns 0 or NO_MEMORY. */
 int image_reserve_topic(struct metadata_image *image);
 
-/** Takes a topic into the sets; room was reserved. */
+/** Adds a topic and takes ownership. Capacity must be reserved. */
 void image_add_topic(struct metadata_image *image, struct topic_image *topic);
 
-/** Takes a topic out of the sets and gives it to the caller. */
+/** Removes a topic from the image. Ownership passes to the caller. */
 void image_remove_topic(struct metadata_image *image, struct topic_image *topic);
 
-/** Makes sure that the next set cannot fail. 0 or NO_MEMORY. */
+/** Reserves capacity so that the next image_set_node() cannot fail. Returns 0 or NO_MEMORY. */
 int image_reserve_node(struct metadata_image *image);
 
-/** Adds or replaces a node; room was reserved. */
+/** Adds or replaces a node. Capacity must be reserved for a new one. */
 void image_set_node(struct metadata_image *image, const struct node_info *node);
 
 #endif

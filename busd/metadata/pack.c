@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding and decoding of integers and strings.
+ */
 #include "metadata/pack.h"
 
 #include "base/bytes.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Integers and strings in the bytes of commands and rows: big-endian, strings with a 16-bit length
- * in front. Reading past the end sets `bad` and gives zeroes, so that a reader needs one check at
- * the end. Inside core/ only.
+ * Encoding primitives for metadata records and entries: big-endian integers, and strings with a
+ * 16-bit length prefix. Reading past the end sets `bad` and returns zeros, so a decoder needs only
+ * one check at the end. Internal to metadata/.
  */
 #ifndef METADATA_PACK_H
 #define METADATA_PACK_H
@@ -13,40 +13,42 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { PACK_FORMAT_VERSION = 1 }; /* the first byte of commands and rows */
+enum { PACK_FORMAT_VERSION = 1 }; /* first byte of every record and entry */
 
 /** Appends a byte. */
 void pack_u8(struct buf *out, unsigned value);
 
-/** Appends four bytes. */
+/** Appends a 32-bit integer. */
 void pack_i32(struct buf *out, int32_t value);
 
-/** Appends eight bytes. */
+/** Appends a 64-bit integer. */
 void pack_i64(struct buf *out, int64_t value);
 
-/** Appends length and bytes of a string of at most 65534 bytes; NULL is kept. */
+/** Appends a nullable string of at most 65534 bytes. */
 void pack_string(struct buf *out, const char *text);
 
-/** Where a reader is. Borrows the bytes. */
+/** The position of a decoder in borrowed input. */
 struct unpack {
     const uint8_t *at, *end;
-    bool bad; /* something was missing or malformed */
+    bool bad; /* the input was truncated or malformed */
 };
 
-/** A byte. */
+/** Reads a byte. */
 unsigned unpack_u8(struct unpack *in);
 
-/** Four bytes. */
+/** Reads a 32-bit integer. */
 int32_t unpack_i32(struct unpack *in);
 
-/** Eight bytes. */
+/** Reads a 64-bit integer. */
 int64_t unpack_i64(struct unpack *in);
 
-/** `n` bytes, borrowed; NULL when there are not so many. */
+/** Returns a pointer to the next `n` bytes of the input, or NULL if fewer remain. */
 const uint8_t *unpack_bytes(struct unpack *in, size_t n);
 
-/** A string, copied into the arena; NULL for a null, for damage (also: a NUL inside) and, with
- * `bad` set, without memory. */
+/**
+ * Reads a string and copies it into `arena`. Returns NULL for a null string. Sets `bad` and returns
+ * NULL if the string is truncated or contains a NUL, or if memory runs out.
+ */
 const char *unpack_string(struct unpack *in, struct arena *arena);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding and decoding of ACL bindings and SCRAM credentials.
+ */
 #include "metadata/pack_security.h"
 
 #include <string.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Rules and credentials in the bytes of commands and rows. Inside core/ only.
+ * Encoding of ACLs and SCRAM credentials in records and entries. Internal to metadata/.
  */
 #ifndef METADATA_PACK_SECURITY_H
 #define METADATA_PACK_SECURITY_H
@@ -8,16 +8,16 @@
 #include "security/acl.h"
 #include "security/credentials.h"
 
-/** Appends a rule that acl_check() has passed. */
+/** Appends a binding, which must have passed acl_check(). */
 void pack_acl(struct buf *out, const struct acl_binding *binding);
 
-/** A rule; its strings are the arena's. `bad` is set for what acl_check() does not pass. */
+/** Reads a binding, allocating its strings in `arena`. Sets `bad` if acl_check() rejects it. */
 void unpack_acl(struct unpack *in, struct acl_binding *binding, struct arena *arena);
 
-/** Appends a credential that scram_check() has passed. */
+/** Appends a credential, which must have passed scram_check(). */
 void pack_credential(struct buf *out, const struct scram_credential *credential);
 
-/** A credential. `bad` is set for what scram_check() does not pass. */
+/** Reads a credential. Sets `bad` if scram_check() rejects it. */
 void unpack_credential(struct unpack *in, struct scram_credential *credential);
 
 #endif

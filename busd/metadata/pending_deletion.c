@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding and decoding of pending deletions.
+ */
 #include "metadata/pending_deletion.h"
 
 #include "metadata/pack.h"
@@ -37,7 +39,8 @@ pending_deletion_decode(
     struct arena arena;
     *deletion = (struct pending_deletion){.id = *id};
     if (unpack_u8(&in) > PACK_FORMAT_VERSION)
-        return err_set(BUS_ERR_DATA_VERSION, "a removal was noted by a newer busd; start that one");
+        return err_set(BUS_ERR_DATA_VERSION,
+            "a pending deletion was written by a newer busd; start that version");
     arena_init(&arena, DELETION_ARENA_BYTES_MAX);
     const char *topic = unpack_string(&in, &arena);
     deletion->partition_count = unpack_i32(&in);
@@ -47,5 +50,5 @@ pending_deletion_decode(
     if (!bad)
         memcpy(deletion->topic, topic, strlen(topic));
     arena_fini(&arena);
-    return bad ? err_set(BUS_ERR_CORRUPT_MESSAGE, "the note of a removal is damaged") : 0;
+    return bad ? err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt pending deletion entry") : 0;
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding and decoding of metadata records.
+ */
 #include "metadata/record.h"
 
 #include "base/err.h"
@@ -42,7 +44,7 @@ put_settings(struct buf *out, const struct metadata_record *record)
     }
 }
 
-/** What only some commands have. */
+/** Appends the ACL or credential, for the record types that have one. */
 static void
 put_security(struct buf *out, const struct metadata_record *record)
 {
@@ -59,7 +61,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     if (record->setting_count > METADATA_SETTINGS_MAX || !strings_fit(record) ||
         replicas->count < 0 || replicas->count > CLUSTER_REPLICAS_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "too much for one metadata command: at most %d settings, %d replicas",
+            "metadata record is too large: at most %d settings and %d replicas are allowed",
             METADATA_SETTINGS_MAX, CLUSTER_REPLICAS_MAX);
     size_t before = out->length;
     pack_u8(out, PACK_FORMAT_VERSION);
@@ -76,7 +78,7 @@ metadata_record_encode(const struct metadata_record *record, struct buf *out)
     if (out->length - before <= METADATA_RECORD_BYTES_MAX)
         return 0;
     out->length = before;
-    return err_set(BUS_ERR_INVALID_REQUEST, "a metadata command of more than %d bytes",
+    return err_set(BUS_ERR_INVALID_REQUEST, "metadata record is larger than %d bytes",
         METADATA_RECORD_BYTES_MAX);
 }
 
@@ -143,7 +145,8 @@ metadata_record_decode(
     unsigned type = unpack_u8(&in);
     if (!in.bad && (version > PACK_FORMAT_VERSION || type > METADATA_TYPE_LAST))
         return err_set(BUS_ERR_DATA_VERSION,
-            "metadata command of form %u, type %u: written by a newer busd; start that one",
+            "metadata record with format version %u and type %u was written by a newer busd; start "
+            "that version",
             version, type);
     record->type = (enum metadata_record_type)type;
     record->name = unpack_string(&in, arena);
@@ -156,6 +159,6 @@ metadata_record_decode(
     get_settings(&in, record, arena);
     get_security(&in, record, arena);
     if (in.bad || in.at != in.end || version == 0 || type == 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "a damaged metadata command of %zu bytes", n);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt metadata record of %zu bytes", n);
     return 0;
 }

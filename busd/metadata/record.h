@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The commands that change the state of the cluster, and their form as bytes: a record of the
- * metadata log. Ids, counts and replicas are already decided when a command is made, so that every
- * node that applies it gets the same state.
+ * Metadata records: the entries of the metadata log, and their encoding. Ids, counts and replicas
+ * are decided before a record is created, so every node that applies it reaches the same state.
  */
 #ifndef METADATA_RECORD_H
 #define METADATA_RECORD_H
@@ -13,7 +12,7 @@
 #include "security/acl.h"
 #include "security/credentials.h"
 
-/** The numbers are on disk: they are never used for something else. */
+/** These values are stored on disk and must never be reused. */
 enum metadata_record_type {
     METADATA_TOPIC_CREATE = 1,
     METADATA_TOPIC_DELETE = 2,
@@ -31,53 +30,58 @@ enum metadata_record_type {
 };
 
 enum {
-    METADATA_RECORD_BYTES_MAX = 1 << 20, /* an encoded command */
-    METADATA_SETTINGS_MAX = 256,         /* changes of settings in one command */
-    CLUSTER_TOPIC_NAME_MAX = 249,        /* bytes, without the NUL */
-    CLUSTER_PARTITIONS_MAX = 10000,      /* of a topic */
-    CLUSTER_REPLICAS_MAX = 7,            /* of a partition */
-    CLUSTER_HOST_BYTES_MAX = 255,        /* of a node's name */
-    CLUSTER_NODE_ID_MAX = 1000000,       /* as node.id */
-    CLUSTER_BOOTS_MAX = 100000000,       /* of a machine; leader epochs grow by it */
-    CLUSTER_PRODUCER_BLOCK = 100000,     /* producer ids handed to a node at a time, at most */
+    METADATA_RECORD_BYTES_MAX = 1 << 20, /* size of an encoded record */
+    METADATA_SETTINGS_MAX = 256,         /* setting changes per record */
+    CLUSTER_TOPIC_NAME_MAX = 249,        /* bytes, excluding the NUL */
+    CLUSTER_PARTITIONS_MAX = 10000,      /* per topic */
+    CLUSTER_REPLICAS_MAX = 7,            /* per partition */
+    CLUSTER_HOST_BYTES_MAX = 255,        /* host name of a node */
+    CLUSTER_NODE_ID_MAX = 1000000,       /* same limit as node.id */
+    CLUSTER_BOOTS_MAX = 100000000,       /* reboots of a node; added to leader epochs */
+    CLUSTER_PRODUCER_BLOCK = 100000,     /* largest block of producer ids */
 };
 
-/** A change of one setting. */
+/** A change to one setting. */
 struct setting_change {
     const char *name;
     const char *value; /* NULL for SETTING_OP_DELETE */
     enum setting_op op;
 };
 
-/** The node ids that shall hold a partition, the preferred leader first. */
+/** The node ids assigned to a partition, preferred leader first. */
 struct replica_assignment {
     int32_t nodes[CLUSTER_REPLICAS_MAX];
     int32_t count; /* 1 … CLUSTER_REPLICAS_MAX */
 };
 
-/** One command; which members count depends on the type. Strings and arrays are borrowed. */
+/** A metadata record. Which members are valid depends on `type`. All pointers are borrowed. */
 struct metadata_record {
     enum metadata_record_type type;
-    const char *name; /* TOPIC_CREATE: the topic; NODE_REGISTER: the host, may be "";
-                         USER_*: the user */
-    struct uuid id;   /* TOPIC_*: of the topic; ACL_*: of the rule; NODE_BOOT: of the boot */
-    int32_t node;     /* NODE_*, BROKER_ALTER (-1: every node), PRODUCER_IDS */
-    int32_t count;    /* TOPIC_CREATE, TOPIC_GROW: partitions afterwards; NODE_REGISTER: port;
-                         PRODUCER_IDS: how many; USER_REMOVE: the mechanism */
-    struct replica_assignment replicas;    /* TOPIC_CREATE, TOPIC_GROW: of each new partition */
-    const struct setting_change *settings; /* TOPIC_CREATE (all of them SET), *_ALTER */
+    /* TOPIC_CREATE: the topic. NODE_REGISTER: the host, may be "". USER_*: the user. */
+    const char *name;
+    struct uuid id; /* TOPIC_*: topic id. ACL_*: ACL id. NODE_BOOT: boot id. */
+    int32_t node;   /* NODE_*, BROKER_ALTER (-1 for all nodes), PRODUCER_IDS */
+    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the resulting partition count. NODE_REGISTER: the port.
+     * PRODUCER_IDS: the block size. USER_REMOVE: the mechanism. */
+    int32_t count;
+    /* TOPIC_CREATE, TOPIC_ADD_PARTITIONS: the replicas of each new partition. */
+    struct replica_assignment replicas;
+    const struct setting_change *settings; /* TOPIC_CREATE (SET only), *_ALTER */
     size_t setting_count;
     const struct acl_binding *acl;             /* ACL_ADD */
     const struct scram_credential *credential; /* USER_SET */
 };
 
-/** Appends the bytes of a command. 0, NO_MEMORY, or INVALID_REQUEST past COMMAND_BYTES_MAX. */
+/**
+ * Appends the encoding of a record. Returns 0, NO_MEMORY, or INVALID_REQUEST if it exceeds a limit
+ * such as METADATA_RECORD_BYTES_MAX.
+ */
 int metadata_record_encode(const struct metadata_record *record, struct buf *out);
 
 /**
- * Reads a command back; strings and arrays are the arena's. Refuses what is not exactly one
- * command with CORRUPT_MESSAGE, and one of a newer busd with DATA_VERSION. Whether the command
- * makes sense is cluster_prepare()'s to say. Thread: any. Blocks: no.
+ * Decodes a record, allocating strings and arrays in `arena`. Returns 0, CORRUPT_MESSAGE unless the
+ * input is exactly one record, or DATA_VERSION if a newer busd wrote it. Semantic validation is
+ * left to image_prepare(). Thread: any. Does not block.
  */
 int metadata_record_decode(
     const uint8_t *bytes, size_t n, struct metadata_record *record, struct arena *arena);

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * meta/backup: the identity and the rows as lines of text, with a CRC at the end.
+ * meta/backup: a text copy of the identity and the state entries, ending with a CRC.
  *
  *     shmbus-metadata 1
- *     cluster <22 letters>
+ *     cluster <22 characters>
  *     instance <hex>
  *     node <number>
- *     row <key in hex> <value in hex>        as many as there are
+ *     row <key in hex> <value in hex>        one line per entry
  *     end <CRC-32C of all lines above, 8 hex digits>
  */
 #include "base/buf.h"
@@ -82,7 +82,7 @@ read_all(const char *path, struct buf *content)
 {
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0)
-        return errno == ENOENT ? BACKUP_NONE : err_sys(errno, "opening %s", path);
+        return errno == ENOENT ? BACKUP_NONE : err_sys(errno, "cannot open %s", path);
     struct stat st;
     int rc = 0;
     if (fstat(fd, &st) < 0 || st.st_size > BACKUP_BYTES_MAX)
@@ -96,7 +96,7 @@ read_all(const char *path, struct buf *content)
         if (n == 0)
             break;
         if (n < 0 && errno != EINTR)
-            rc = err_sys(errno, "reading %s", path);
+            rc = err_sys(errno, "cannot read %s", path);
         done += n > 0 ? (size_t)n : 0;
     }
     close(fd);
@@ -104,7 +104,7 @@ read_all(const char *path, struct buf *content)
     return rc;
 }
 
-/** Whether the copy says the same already, as it does at most starts. */
+/** Returns true if the backup already has this content, as is usual at start-up. */
 static bool
 backup_is_current(const struct metastore *metastore, const struct buf *content)
 {
@@ -123,7 +123,7 @@ metastore_backup(struct metastore *metastore)
 {
     pthread_mutex_lock(&metastore->backup_mutex);
     int rc = 0;
-    /* Acquire: pairs with the store in meta_commit(); what was committed before is in the rows. */
+    /* Acquire: pairs with the store in metastore_commit(), so the commit is visible here. */
     if (atomic_exchange_explicit(&metastore->backup_due, false, memory_order_acquire)) {
         struct buf content;
         buf_init(&content);
@@ -135,7 +135,7 @@ metastore_backup(struct metastore *metastore)
             atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
     }
     pthread_mutex_unlock(&metastore->backup_mutex);
-    return err_prefix(rc, "backup of the metadata");
+    return err_prefix(rc, "metadata backup");
 }
 
 /* ---- restoring ------------------------------------------------------------------------------ */
@@ -148,7 +148,7 @@ hex_digit(char c)
     return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-/** Turns hex at `*at` into bytes in place; returns how many there are, and moves `*at` behind. */
+/** Decodes the hex digits at `*at` in place and advances past them. Returns the byte count. */
 static size_t
 parse_hex(char **at)
 {
@@ -164,7 +164,7 @@ parse_hex(char **at)
 static int
 bad_line(const char *line)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the line \"%.40s\" makes no sense", line);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "invalid line \"%.40s\"", line);
 }
 
 static int
@@ -215,22 +215,22 @@ parse_line(struct metastore *metastore, MDB_txn *txn, char *line)
     return 0;
 }
 
-/** Checks the frame around the lines: first line and CRC. Gives the lines, NUL-terminated. */
+/** Verifies the header line and the CRC. Sets `*lines` to the NUL-terminated text between them. */
 static int
 check_frame(struct buf *content, char **lines)
 {
     static const char head[] = "shmbus-metadata ";
     char *text = (char *)content->data;
     if (content->length < sizeof head + END_LINE_BYTES || memcmp(text, head, sizeof head - 1) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "it is no backup of metadata");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "not a metadata backup");
     long version = strtol(text + sizeof head - 1, lines, 10);
     if (version > BACKUP_FORMAT_VERSION)
-        return err_set(BUS_ERR_DATA_VERSION, "it was written by a newer busd; start that one");
+        return err_set(BUS_ERR_DATA_VERSION, "written by a newer busd; start that version");
     char *end = text + content->length - END_LINE_BYTES;
     char expected[END_LINE_BYTES + 1];
     snprintf(expected, sizeof expected, "end %08" PRIx32 "\n", crc32c(text, (size_t)(end - text)));
     if (version < 1 || **lines != '\n' || memcmp(end, expected, END_LINE_BYTES) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "its checksum is wrong");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "checksum mismatch");
     ++*lines;
     *end = '\0';
     return 0;
@@ -264,14 +264,14 @@ backup_restore(struct metastore *metastore, MDB_txn *txn)
     if (rc == 0) {
         rc = err_prefix(restore(metastore, txn, &content), "%s", path);
         if (rc == 0)
-            trace(TRACE_WARNING, "%s/data.mdb was missing: the metadata was made again from %s",
+            trace(TRACE_WARNING, "%s/data.mdb was missing: restored the metadata from %s",
                 metastore->dir, path);
     }
     buf_fini(&content);
     return rc;
 }
 
-/** Whether there is a backup that can be restored, if need be by a newer busd. */
+/** Returns true if a backup exists that this or a newer busd can restore. */
 static bool
 backup_is_usable(const struct metastore *metastore)
 {
@@ -287,8 +287,10 @@ backup_is_usable(const struct metastore *metastore)
     return rc == 0 || rc == -BUS_ERR_DATA_VERSION;
 }
 
-/** What is wrong, without the folder in front. The remedy names it, and a second time a long one
- * would push the commands out of the text. */
+/**
+ * Strips the directory from the start of an error message. The hint names it again, and repeating a
+ * long path could push the suggested commands out of the message buffer.
+ */
 static const char *
 without_dir(const struct metastore *metastore, const char *reason)
 {
@@ -306,11 +308,11 @@ backup_hint(const struct metastore *metastore, int rc)
     const char *reason = without_dir(metastore, text);
     if (backup_is_usable(metastore))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s. Remedy: cd %s && mv data.mdb data.mdb.damaged, and start busd again: it makes the "
-            "metadata anew from the backup there",
+            "%s. Remedy: cd %s && mv data.mdb data.mdb.damaged, and start busd again: it restores "
+            "the metadata from the backup there",
             reason, metastore->dir);
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "%s. No good backup is left. Remedy: put back an older copy of meta, or cd %s && mkdir "
+        "%s. No usable backup exists. Remedy: restore an older copy of meta, or cd %s && mkdir "
         "lost && mv meta topics lost, and start busd again, without topics; " BUSCTL
         " log dump -r reads lost/topics",
         reason, metastore->data_dir);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The tables of what was worked out from logs.
+ * Cache tables: state that is derived from logs and can be rebuilt from them.
  */
 #include "base/check.h"
 #include "base/trace.h"
@@ -37,7 +37,7 @@ metastore_table_bytes(struct metastore *metastore, enum metastore_table table)
     rc = mdb_stat(txn, metastore->tables[table_of(table)], &stat);
     env_end_read(metastore, txn);
     if (rc != 0)
-        return env_error(metastore, rc, "looking at a table");
+        return env_error(metastore, rc, "cannot read table statistics");
     size_t pages = stat.ms_branch_pages + stat.ms_leaf_pages + stat.ms_overflow_pages;
     return (int64_t)(pages * stat.ms_psize);
 }
@@ -63,7 +63,7 @@ metastore_table_load(struct metastore *metastore, enum metastore_table table,
         buf_put(out, found.value, found.value_bytes);
     env_end_read(metastore, txn);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE)
-        trace(TRACE_WARNING, "%s; it is worked out from the log again", err_text());
+        trace(TRACE_WARNING, "%s; rebuilding the entry from the log", err_text());
     if (rc == -BUS_ERR_CORRUPT_MESSAGE || rc == ENV_NONE)
         return METASTORE_TABLE_NONE;
     return rc == ENV_FOUND && buf_failed(out) ? err_no_memory() : rc;
@@ -77,5 +77,5 @@ metastore_table_clear(struct metastore *metastore, enum metastore_table table)
     if (rc < 0)
         return rc;
     rc = mdb_drop(txn, metastore->tables[table_of(table)], 0);
-    return env_end(metastore, txn, rc == 0 ? 0 : env_error(metastore, rc, "clearing a table"));
+    return env_end(metastore, txn, rc == 0 ? 0 : env_error(metastore, rc, "cannot clear a table"));
 }

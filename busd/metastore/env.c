@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * LMDB transactions, error translation, checksummed entries, and the metadata log.
+ */
 #include "metastore/env.h"
 
 #include "base/bytes.h"
@@ -10,9 +12,9 @@
 #include <string.h>
 #include <sys/statvfs.h>
 
-enum { FULL_BYTES = 65536 }; /* with less, the disk counts as full */
+enum { FULL_BYTES = 65536 }; /* a disk with less free space counts as full */
 
-/* LMDB says EIO of a write that was cut short, as one is on a disk that has just become full. */
+/* LMDB reports a short write as EIO, even if the cause is that the disk has just filled up. */
 static int
 real_errno(const struct metastore *metastore, int errnum)
 {
@@ -32,19 +34,19 @@ env_error(const struct metastore *metastore, int rc, const char *what)
             metastore->dir, metastore->map_bytes);
     case MDB_VERSION_MISMATCH:
         return err_set(BUS_ERR_DATA_VERSION,
-            "%s: %s/data.mdb has another version of LMDB's format; start the busd that wrote it",
+            "%s: %s/data.mdb has an unsupported LMDB format version; start the busd that wrote it",
             what, metastore->dir);
     case MDB_CORRUPTED:
     case MDB_INVALID:
     case MDB_PAGE_NOTFOUND:
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s: %s/data.mdb is damaged (%s); stop busd, move the file away and start again: the "
-            "metadata comes back from %s/backup",
+            "%s: %s/data.mdb is corrupt (%s); stop busd, move the file away and restart to restore "
+            "the metadata from %s/backup",
             what, metastore->dir, mdb_strerror(rc), metastore->dir);
     case MDB_PANIC:
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "%s: an earlier write to %s/data.mdb failed, so nothing more is written to it before "
-            "it can be opened anew; see that its disk works, and make space there",
+            "%s: an earlier write to %s/data.mdb failed, and writes are disabled until the file "
+            "can be reopened; check that the disk works and has free space",
             what, metastore->dir);
     default:
         if (rc > 0)
@@ -54,7 +56,7 @@ env_error(const struct metastore *metastore, int rc, const char *what)
     }
 }
 
-/** MDB_PANIC also while there is no environment, after an attempt to open it anew has failed. */
+/** Returns an LMDB code. MDB_PANIC also means that the last attempt to reopen failed. */
 static int
 try_begin(struct metastore *metastore, bool write, MDB_txn **txn, uint64_t *reopen_count)
 {
@@ -78,7 +80,7 @@ env_begin(struct metastore *metastore, bool write, MDB_txn **txn)
             return reopened;
         rc = try_begin(metastore, write, txn, &reopen_count);
     }
-    return rc == 0 ? 0 : env_error(metastore, rc, "starting a transaction");
+    return rc == 0 ? 0 : env_error(metastore, rc, "cannot begin a transaction");
 }
 
 int
@@ -90,7 +92,7 @@ env_commit(struct metastore *metastore, MDB_txn *txn, int rc)
         return rc;
     }
     int committed = mdb_txn_commit(txn);
-    return committed == 0 ? rc : env_error(metastore, committed, "storing metadata");
+    return committed == 0 ? rc : env_error(metastore, committed, "cannot store metadata");
 }
 
 int
@@ -122,13 +124,14 @@ env_put(struct metastore *metastore, MDB_txn *txn, enum table table,
     if (entry->key_bytes == 0 || entry->key_bytes > METASTORE_KEY_BYTES_MAX ||
         entry->value_bytes > METASTORE_VALUE_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "a metadata row of %zu + %zu bytes: at most %d + %d", entry->key_bytes,
-            entry->value_bytes, METASTORE_KEY_BYTES_MAX, METASTORE_VALUE_BYTES_MAX);
+            "invalid metadata entry size: key %zu and value %zu bytes; the limits are %d and %d",
+            entry->key_bytes, entry->value_bytes, METASTORE_KEY_BYTES_MAX,
+            METASTORE_VALUE_BYTES_MAX);
     MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
     MDB_val value = {CRC_BYTES + entry->value_bytes, NULL};
     int rc = mdb_put(txn, metastore->tables[table], &key, &value, MDB_RESERVE);
     if (rc != 0)
-        return env_error(metastore, rc, "storing metadata");
+        return env_error(metastore, rc, "cannot store metadata");
     uint8_t *at = value.mv_data;
     bytes_put_u32(at, crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes));
     if (entry->value_bytes > 0)
@@ -142,7 +145,7 @@ env_remove(struct metastore *metastore, MDB_txn *txn, enum table table,
 {
     MDB_val key = {entry->key_bytes, (void *)(uintptr_t)entry->key};
     int rc = mdb_del(txn, metastore->tables[table], &key, NULL);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "removing metadata");
+    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot delete metadata");
 }
 
 int
@@ -158,8 +161,8 @@ env_decode_value(const struct metastore *metastore, const MDB_val *key, const MD
         bytes_get_u32(at) == crc_of(entry->key, entry->key_bytes, entry->value, entry->value_bytes))
         return 0;
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "a value in %s/data.mdb fails its checksum; stop busd, move the file away and start again: "
-        "the metadata comes back from %s/backup",
+        "checksum mismatch in %s/data.mdb; stop busd, move the file away and restart to restore "
+        "the metadata from %s/backup",
         metastore->dir, metastore->dir);
 }
 
@@ -172,12 +175,12 @@ env_get(struct metastore *metastore, MDB_txn *txn, enum table table, struct meta
     if (rc == MDB_NOTFOUND)
         return ENV_NONE;
     return rc == 0 ? env_decode_value(metastore, &key, &value, entry)
-                   : env_error(metastore, rc, "reading metadata");
+                   : env_error(metastore, rc, "cannot read metadata");
 }
 
 /* ---- the metadata log ----------------------------------------------------------------------- */
 
-/** The index at one end of the log; `*index` stays as it is when the log is empty. */
+/** Reads the index at one end of the log. Leaves `*index` unchanged if the log is empty. */
 static int
 log_end(struct metastore *metastore, MDB_cursor *cursor, MDB_cursor_op op, int64_t *index)
 {
@@ -187,10 +190,10 @@ log_end(struct metastore *metastore, MDB_cursor *cursor, MDB_cursor_op op, int64
     if (rc == MDB_NOTFOUND)
         return 0;
     if (rc != 0)
-        return env_error(metastore, rc, "reading the metadata log");
+        return env_error(metastore, rc, "cannot read the metadata log");
     rc = env_decode_value(metastore, &key, &value, &entry);
     if (rc == 0 && entry.key_bytes != LOG_KEY_BYTES)
-        rc = env_error(metastore, MDB_CORRUPTED, "reading the metadata log");
+        rc = env_error(metastore, MDB_CORRUPTED, "cannot read the metadata log");
     if (rc == 0)
         *index = bytes_get_i64(entry.key);
     return rc;
@@ -210,7 +213,7 @@ iterate_cursor(struct metastore *metastore, MDB_cursor *cursor,
         if (result < 0)
             return result;
     }
-    return rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "reading metadata");
+    return rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot read metadata");
 }
 
 int
@@ -227,7 +230,7 @@ env_each(struct metastore *metastore, enum table table,
         rc = iterate_cursor(metastore, cursor, each, context);
         mdb_cursor_close(cursor);
     } else {
-        rc = env_error(metastore, rc, "reading metadata");
+        rc = env_error(metastore, rc, "cannot read metadata");
     }
     env_end_read(metastore, txn);
     return rc;
@@ -241,14 +244,14 @@ env_log_range(struct metastore *metastore, MDB_txn *txn, int64_t *first, int64_t
     *last = -1;
     int rc = mdb_cursor_open(txn, metastore->tables[TABLE_LOG], &cursor);
     if (rc != 0)
-        return env_error(metastore, rc, "reading the metadata log");
+        return env_error(metastore, rc, "cannot read the metadata log");
     rc = log_end(metastore, cursor, MDB_FIRST, first);
     if (rc == 0)
         rc = log_end(metastore, cursor, MDB_LAST, last);
     mdb_cursor_close(cursor);
     if (rc == 0 && (*first < 0 || *last == INT64_MAX || *last < *first - 1 ||
                        *last - *first >= LOG_RECORDS_MAX))
-        rc = env_error(metastore, MDB_CORRUPTED, "reading the metadata log");
+        rc = env_error(metastore, MDB_CORRUPTED, "cannot read the metadata log");
     return rc;
 }
 

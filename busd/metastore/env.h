@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The LMDB environment as the files of meta/ see it: tables of values with a CRC in front. Inside
- * meta/ only.
+ * The LMDB environment: transactions, and tables whose values are prefixed with a CRC. Internal to
+ * metastore/.
  */
 #ifndef METASTORE_ENV_H
 #define METASTORE_ENV_H
@@ -14,21 +14,21 @@
 
 /** The tables of the environment. */
 enum table {
-    TABLE_IDENTITY,    /* "identity" -> struct meta_identity, packed */
-    TABLE_LOG,         /* index, 8 bytes -> command */
-    TABLE_STATE,       /* as meta_commit() gives them */
+    TABLE_IDENTITY,    /* "identity" -> packed struct metastore_identity */
+    TABLE_LOG,         /* 8-byte index -> metadata record */
+    TABLE_STATE,       /* the entries passed to metastore_commit() */
     TABLE_CHECKPOINTS, /* topic id, partition -> bytes */
-    TABLE_DELETIONS,   /* topic id -> what is left to be removed of a deleted topic */
-    TABLE_OFFSETS,     /* META_OFFSETS; those of enum meta_table follow in its order */
-    TABLE_PRODUCERS,   /* META_PRODUCERS */
+    TABLE_DELETIONS,   /* topic id -> pending deletion */
+    TABLE_OFFSETS,     /* first cache table; same order as enum metastore_table */
+    TABLE_PRODUCERS,   /* METASTORE_PRODUCERS */
     TABLES
 };
 
 enum {
-    LOG_RECORDS_MAX = 4096,       /* commands that stay in the log: the state is in the rows */
-    METASTORE_FORMAT_VERSION = 1, /* of the environment's content */
-    CRC_BYTES = 4,                /* in front of each value */
-    LOG_KEY_BYTES = 8,            /* big-endian: the order of keys is that of indexes */
+    LOG_RECORDS_MAX = 4096,       /* records kept in the log; TABLE_STATE has the full state */
+    METASTORE_FORMAT_VERSION = 1, /* version of the table contents */
+    CRC_BYTES = 4,                /* prefix of each value */
+    LOG_KEY_BYTES = 8,            /* big-endian, so that keys sort by index */
     DIR_BYTES_MAX = 240,
 };
 
@@ -37,94 +37,107 @@ struct metastore {
     MDB_dbi tables[TABLES];
     struct metastore_identity identity;
     char dir[DIR_BYTES_MAX + 1];
-    char data_dir[DIR_BYTES_MAX + 1]; /* the data folder, with a slash at its end */
+    char data_dir[DIR_BYTES_MAX + 1]; /* with a trailing slash */
     size_t map_bytes;
-    pthread_rwlock_t env_lock; /* transactions hold it shared, opening anew exclusively */
-    uint64_t reopen_count;     /* how often; by `gate` */
-    int64_t log_last; /* index of the last command that was committed; the loop's, or by `gate` */
-    _Atomic bool backup_due;      /* set at the start and by a commit; pairs with meta_backup() */
-    pthread_mutex_t backup_mutex; /* one backup at a time */
+    pthread_rwlock_t env_lock; /* held shared by transactions, exclusively to reopen */
+    uint64_t reopen_count;     /* protected by env_lock */
+    /* Index of the last committed record. Written by the event loop while it holds env_lock. */
+    int64_t log_last;
+    _Atomic bool backup_due;      /* set on open and commit; cleared by metastore_backup() */
+    pthread_mutex_t backup_mutex; /* serializes backups */
 };
 
-/** The failure for a return code of LMDB; `what` is what was tried. */
+/** Converts an LMDB return code to an error. `what` is the prefix of the message. */
 int env_error(const struct metastore *metastore, int rc, const char *what);
 
 /**
- * Starts a transaction; `write` waits for the one that another thread has open. After a write that
- * failed in the middle LMDB refuses its environment for good: then it is opened anew first.
+ * Begins a transaction and takes env_lock shared. A `write` transaction waits for any other writer.
+ * LMDB disables the environment after a write fails midway; in that case it is reopened first.
+ * Returns 0 or a negative error.
  */
 int env_begin(struct metastore *metastore, bool write, MDB_txn **txn);
 
-/** Ends a transaction: commits when rc >= 0, else drops it; returns rc or the failure. */
+/**
+ * Commits the transaction if rc >= 0 and aborts it otherwise, then releases env_lock. Returns `rc`,
+ * or the error of the commit.
+ */
 int env_end(struct metastore *metastore, MDB_txn *txn, int rc);
 
-/** The same for a writer that has something to note before `gate` is given back, which it does. */
+/** Ends a transaction like env_end(), but leaves env_lock for the caller to release. */
 int env_commit(struct metastore *metastore, MDB_txn *txn, int rc);
 
-/** Ends a transaction that has only read. */
+/** Ends a read-only transaction and releases env_lock. */
 void env_end_read(struct metastore *metastore, MDB_txn *txn);
 
 /**
- * Closes the environment and opens it anew, unless another thread has done so since it was opened
- * for the `seen`th time. What is in it must be what was committed. 0 or a failure; then the next
- * call tries again. No transaction of this thread is open.
+ * Closes and reopens the environment, unless another thread has done so since the caller read
+ * `reopen_count`. The file must contain exactly what was committed. The calling thread must have no
+ * open transaction. Returns 0 or a negative error; after an error, the next call tries again.
  */
 int env_reopen(struct metastore *metastore, uint64_t reopen_count);
 
-/** Puts a value with its CRC. */
+/** Stores an entry, prefixing the value with its CRC. Returns 0 or a negative error. */
 int env_put(struct metastore *metastore, MDB_txn *txn, enum table table,
     const struct metastore_entry *entry);
 
-/** Removes a key; an absent one is no failure. */
+/** Deletes a key. A missing key is not an error. Returns 0 or a negative error. */
 int env_remove(struct metastore *metastore, MDB_txn *txn, enum table table,
     const struct metastore_entry *entry);
 
-/** Outcomes of env_get(). */
+/** Results of env_get(). */
 enum env_status { ENV_FOUND = 0, ENV_NONE = 1 };
 
-/** Finds the value of row->key; it points into the map until the end of the transaction.
- * CORRUPT_MESSAGE when the CRC is wrong. */
+/**
+ * Looks up entry->key. The value points into the map and is valid until the transaction ends.
+ * Returns ENV_FOUND, ENV_NONE, or an error, which is CORRUPT_MESSAGE for a CRC mismatch.
+ */
 int env_get(
     struct metastore *metastore, MDB_txn *txn, enum table table, struct metastore_entry *entry);
 
-/** Checks and strips the CRC of a pair. 0 or CORRUPT_MESSAGE. */
+/** Verifies the CRC of a stored pair and fills `entry` without it. Returns 0 or CORRUPT_MESSAGE. */
 int env_decode_value(const struct metastore *metastore, const MDB_val *key, const MDB_val *value,
     struct metastore_entry *entry);
 
-/** Calls `each` for every row of a table, in the order of keys, in a transaction of its own; stops
- * at its first failure and returns it. The row is good during the call only. */
+/**
+ * Calls `each` for every entry of a table in key order, in a new transaction. The entry is valid
+ * only during the call. Stops at the first error and returns it.
+ */
 int env_each(struct metastore *metastore, enum table table,
     int (*each)(void *context, const struct metastore_entry *entry), void *context);
 
-/** The first and last index of the metadata log; 0 and -1 when it is empty. */
+/** Stores the first and last index of the metadata log, or 0 and -1 if it is empty. */
 int env_log_range(struct metastore *metastore, MDB_txn *txn, int64_t *first, int64_t *last);
 
-/** Appends a command and trims the log's old end. */
+/** Appends a record to the metadata log, and deletes the oldest one if the log is full. */
 int env_log_append(struct metastore *metastore, MDB_txn *txn, const struct metastore_change *change,
     int64_t *index);
 
-/** Writes the identity. */
+/** Stores the node identity. Returns 0 or a negative error. */
 int env_put_identity(struct metastore *metastore, MDB_txn *txn);
 
-/** Outcomes of file_check(). */
+/** Results of lmdb_verify(). */
 enum verify_status { VERIFY_OK = 0, VERIFY_NO_FILE = 1 };
 
 /**
- * Checks the whole structure of an LMDB file, so that LMDB never follows a damaged page: it trusts
- * its file and would crash. FILE_NONE when it is absent or empty; CORRUPT_MESSAGE, DATA_VERSION or
- * a failure to read otherwise. Blocks: for the disk.
+ * Verifies the entire structure of an LMDB file. LMDB trusts its file and would crash on a corrupt
+ * page. Returns VERIFY_OK, VERIFY_NO_FILE if the file is missing or empty, CORRUPT_MESSAGE,
+ * DATA_VERSION or an I/O error. Blocks on disk I/O.
  */
 int lmdb_verify(const char *path);
 
-/** Outcomes of backup_restore(). */
+/** Results of backup_restore(). */
 enum backup_status { BACKUP_RESTORED = 0, BACKUP_NONE = 1 };
 
-/** Fills an empty environment from the backup, as part of `txn`. CORRUPT_MESSAGE when that is
- * damaged too. */
+/**
+ * Restores an empty environment from the backup, within `txn`. Returns an enum backup_status or an
+ * error, which is CORRUPT_MESSAGE if the backup is corrupt too.
+ */
 int backup_restore(struct metastore *metastore, MDB_txn *txn);
 
-/** Appends to the text of a CORRUPT_MESSAGE what to do: start from the backup, if that is good, or
- * else without the metadata. Returns rc. Blocks: for the disk. */
+/**
+ * If `rc` is CORRUPT_MESSAGE, appends recovery instructions to the message: restore the backup if
+ * it is usable, or else start without metadata. Returns `rc`. Blocks on disk I/O.
+ */
 int backup_hint(const struct metastore *metastore, int rc);
 
 #endif

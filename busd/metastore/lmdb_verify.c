@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * LMDB follows every page number and every length in its file. This walks the file first, by
- * pread(), and refuses what LMDB could not survive. The layout is that of LMDB 0.9 on a 64-bit
- * little-endian machine, restricted to what meta/ uses: no duplicates, no fixed-size leaves.
+ * Structural verification of an LMDB file. LMDB trusts every page number and length in its file, so
+ * this code first traverses the file with pread() and rejects anything that could crash LMDB. It
+ * knows the layout of LMDB 0.9 on 64-bit little-endian machines, limited to the features that the
+ * metastore uses: no duplicate keys and no fixed-size leaves.
  */
 #include "metastore/env.h"
 
@@ -21,7 +22,7 @@ enum {
     PAGE_BYTES_MAX = 32768, /* LMDB uses the page size of the machine, up to this */
     PAGE_HEAD_BYTES = 16,
     NODE_HEAD_BYTES = 8,
-    DEPTH_MAX = 24, /* LMDB's cursors hold 32 */
+    DEPTH_MAX = 24, /* LMDB's cursor stack holds 32 */
     KEY_BYTES_MAX = 511,
 
     PAGE_BRANCH = 0x01,
@@ -30,7 +31,7 @@ enum {
     PAGE_LMDB_META = 0x08,
     NODE_BIG = 0x01,   /* the value is the number of an overflow page */
     NODE_TREE = 0x02,  /* the value is a struct tree */
-    FREE_FLAGS = 0x08, /* integer keys: of the tree of free pages, which has no other flag */
+    FREE_FLAGS = 0x08, /* integer keys: the only flag of the free-page tree */
 };
 
 #define LMDB_MAGIC UINT32_C(0xbeefc0de)
@@ -43,19 +44,19 @@ struct page_head {
     uint16_t flags;
     union {
         struct {
-            uint16_t lower, upper; /* where free space begins and ends */
+            uint16_t lower, upper; /* bounds of the free space */
         };
         uint32_t overflow_pages;
     };
 };
 
 struct tree {
-    uint32_t page_bytes; /* in the first tree of a meta page */
+    uint32_t page_bytes; /* valid in the first tree of a meta page */
     uint16_t flags;
     uint16_t depth;
     uint64_t branch_pages, leaf_pages, overflow_pages;
     uint64_t entries;
-    uint64_t root; /* NO_PAGE: empty */
+    uint64_t root; /* NO_PAGE if empty */
 };
 
 struct lmdb_meta_page {
@@ -76,8 +77,8 @@ struct verifier {
     const char *path;
     int fd;
     uint32_t page_bytes; /* from the first meta page */
-    uint64_t pages;      /* in use: the last page + 1 */
-    uint8_t *seen;       /* a bit per page: no page may be reached twice */
+    uint64_t pages;      /* number of the last page in use, plus 1 */
+    uint8_t *seen;       /* one bit per page; no page may be reached twice */
     uint64_t walked_branches, walked_leaves, walked_overflows, walked_entries;
     bool is_free_tree;
 };
@@ -85,7 +86,7 @@ struct verifier {
 static int
 fail_corrupt(const struct verifier *verifier, uint64_t page, const char *reason)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s is damaged: page %" PRIu64 ": %s", verifier->path,
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "%s is corrupt: page %" PRIu64 ": %s", verifier->path,
         page, reason);
 }
 
@@ -95,35 +96,35 @@ read_page(const struct verifier *verifier, uint64_t number, uint8_t page[PAGE_BY
     ssize_t got =
         pread(verifier->fd, page, verifier->page_bytes, (off_t)(number * verifier->page_bytes));
     if (got < 0)
-        return err_sys(errno, "reading %s", verifier->path);
+        return err_sys(errno, "cannot read %s", verifier->path);
     return got == (ssize_t)verifier->page_bytes ? 0 : fail_corrupt(verifier, number, "missing");
 }
 
-/** Notes that a page is in use; refuses one that is out of range or in use twice. */
+/** Marks a page as in use. Fails if it is out of range or already marked. */
 static int
 mark_page(struct verifier *verifier, uint64_t number)
 {
     if (number < 2 || number >= verifier->pages)
-        return fail_corrupt(verifier, number, "the number is out of range");
+        return fail_corrupt(verifier, number, "page number out of range");
     uint8_t bit = (uint8_t)(1u << (number % 8));
     if (verifier->seen[number / 8] & bit)
-        return fail_corrupt(verifier, number, "used twice");
+        return fail_corrupt(verifier, number, "referenced twice");
     verifier->seen[number / 8] |= bit;
     return 0;
 }
 
 static int check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees);
 
-/** The value of a leaf node of the tree of free pages: a count, then page numbers. */
+/** Checks a value of the free-page tree: a count followed by page numbers. */
 static int
 check_free_list(struct verifier *verifier, uint64_t page, const uint8_t *list, uint64_t n)
 {
     uint64_t count;
     if (n < sizeof count)
-        return fail_corrupt(verifier, page, "a list of free pages is cut");
+        return fail_corrupt(verifier, page, "truncated free-page list");
     memcpy(&count, list, sizeof count);
     if (count > n / sizeof count - 1)
-        return fail_corrupt(verifier, page, "a list of free pages is cut");
+        return fail_corrupt(verifier, page, "truncated free-page list");
     for (uint64_t i = 1; i <= count; i++) {
         uint64_t number;
         memcpy(&number, list + i * sizeof number, sizeof number);
@@ -134,12 +135,12 @@ check_free_list(struct verifier *verifier, uint64_t page, const uint8_t *list, u
     return 0;
 }
 
-/** Takes `count` consecutive pages from `first` on. */
+/** Marks `count` consecutive pages starting at `first`. */
 static int
 mark_pages(struct verifier *verifier, uint64_t first, uint64_t count)
 {
     if (count == 0 || count > verifier->pages)
-        return fail_corrupt(verifier, first, "a value of an impossible length");
+        return fail_corrupt(verifier, first, "invalid value length");
     for (uint64_t i = 0; i < count; i++) {
         int rc = mark_page(verifier, first + i);
         if (rc < 0)
@@ -162,7 +163,7 @@ check_big_free_list(struct verifier *verifier, uint64_t first, uint64_t n)
     return rc;
 }
 
-/** A value in pages of its own. */
+/** Checks a value that is stored in overflow pages. */
 static int
 check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
 {
@@ -176,30 +177,30 @@ check_overflow(struct verifier *verifier, uint64_t first, uint64_t n)
     struct page_head head;
     memcpy(&head, page, sizeof head);
     if (head.number != first || head.flags != PAGE_OVERFLOW || head.overflow_pages != count)
-        return fail_corrupt(verifier, first, "not the value that belongs here");
+        return fail_corrupt(verifier, first, "overflow page header does not match its entry");
     verifier->walked_overflows += count;
     return verifier->is_free_tree ? check_big_free_list(verifier, first, n) : 0;
 }
 
 struct node {
-    uint16_t low, high; /* of the value's length, or of the child's number */
-    uint16_t flags;     /* in a branch: the highest bits of the child's number */
+    uint16_t low, high; /* the value length, or the child page number */
+    uint16_t flags;     /* in a branch: the top bits of the child page number */
     uint16_t key_bytes;
 };
 
-/** A key; `at` NULL: there is none, so nothing is compared. */
+/** A key. If `at` is NULL, there is no key and comparisons with it are skipped. */
 struct key {
     const uint8_t *at;
     size_t n;
 };
 
-/** One page while its entries are looked at. */
+/** The state of one page while its entries are checked. */
 struct page_state {
     uint8_t page[PAGE_BYTES_MAX];
     struct page_head head;
-    uint8_t used[PAGE_BYTES_MAX / 16]; /* a bit for two bytes: entries may not overlap */
+    uint8_t used[PAGE_BYTES_MAX / 16]; /* one bit per two bytes, to detect overlap */
     size_t used_bytes;
-    struct key low, high; /* keys lie in low ≤ key < high */
+    struct key low, high; /* bounds: low <= key < high */
     int depth;
     bool sub_trees;
 };
@@ -207,7 +208,7 @@ struct page_state {
 static int check_page(struct verifier *verifier, uint64_t number, const struct page_state *parent,
     const struct key *low, const struct key *high);
 
-/** The order in which LMDB keeps keys. */
+/** Compares two keys in LMDB's order. */
 static int
 compare(const struct verifier *verifier, const struct key *a, const struct key *b)
 {
@@ -221,13 +222,13 @@ compare(const struct verifier *verifier, const struct key *a, const struct key *
     return order != 0 ? order : a->n < b->n ? -1 : a->n > b->n;
 }
 
-/** Takes the bytes of an entry; refuses those that pass the end or that another entry has. */
+/** Marks the bytes of an entry. Fails if they are out of bounds or overlap another entry. */
 static int
 mark_bytes(struct verifier *verifier, struct page_state *page_state, size_t at, size_t n)
 {
     n += n % 2;
     if (at < page_state->head.upper || at % 2 != 0 || n > verifier->page_bytes - at)
-        return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
+        return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
     for (size_t i = at / 2; i < (at + n) / 2; i++) {
         if (page_state->used[i / 8] & 1u << (i % 8))
             return fail_corrupt(verifier, page_state->head.number, "entries overlap");
@@ -237,7 +238,7 @@ mark_bytes(struct verifier *verifier, struct page_state *page_state, size_t at, 
     return 0;
 }
 
-/** Finds entry `i` and reads its header; -1 when that passes the end. */
+/** Locates entry `i` and reads its header. Returns -1 if the header is out of bounds. */
 static int
 read_node(const struct verifier *verifier, const struct page_state *page_state, size_t i,
     struct node *node, size_t *at)
@@ -252,7 +253,7 @@ read_node(const struct verifier *verifier, const struct page_state *page_state, 
     return 0;
 }
 
-/** The value of a leaf's entry: here, in pages of its own, or a tree. */
+/** Checks the value of a leaf entry, which is inline, in overflow pages, or a subtree. */
 static int
 check_value(struct verifier *verifier, const struct page_state *page_state, const struct node *node,
     size_t data)
@@ -271,12 +272,12 @@ check_value(struct verifier *verifier, const struct page_state *page_state, cons
         return check_tree(&sub, &tree, false);
     }
     if (node->flags != 0)
-        return fail_corrupt(verifier, page_state->head.number, "an entry of an unknown kind");
+        return fail_corrupt(verifier, page_state->head.number, "unknown entry type");
     return verifier->is_free_tree ? check_free_list(verifier, page_state->head.number, value, n)
                                   : 0;
 }
 
-/** The key of entry `i` has to follow `previous` and to lie within the page's bounds. */
+/** Checks that `key` has a valid size, sorts after `previous`, and is within the page's bounds. */
 static int
 check_order(struct verifier *verifier, const struct page_state *page_state, const struct key *key,
     const struct key *previous)
@@ -286,7 +287,7 @@ check_order(struct verifier *verifier, const struct page_state *page_state, cons
     if (!key_fits || (page_state->low.at && compare(verifier, key, &page_state->low) < 0) ||
         (page_state->high.at && compare(verifier, key, &page_state->high) >= 0) ||
         (previous->at && compare(verifier, key, previous) <= 0))
-        return fail_corrupt(verifier, page_state->head.number, "a key in the wrong place");
+        return fail_corrupt(verifier, page_state->head.number, "key is invalid or out of order");
     return 0;
 }
 
@@ -298,12 +299,11 @@ check_leaf(struct verifier *verifier, struct page_state *page_state, size_t coun
         struct node node;
         size_t at;
         if (read_node(verifier, page_state, i, &node, &at) < 0)
-            return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
+            return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
         uint64_t n = (uint64_t)node.high << 16 | node.low;
         size_t inside = node.flags & NODE_BIG ? sizeof(uint64_t) : n;
         if (n > INT32_MAX)
-            return fail_corrupt(
-                verifier, page_state->head.number, "a value of an impossible length");
+            return fail_corrupt(verifier, page_state->head.number, "invalid value length");
         int rc = mark_bytes(verifier, page_state, at, NODE_HEAD_BYTES + node.key_bytes + inside);
         struct key key = {page_state->page + at + NODE_HEAD_BYTES, node.key_bytes};
         if (rc == 0)
@@ -317,11 +317,11 @@ check_leaf(struct verifier *verifier, struct page_state *page_state, size_t coun
     return 0;
 }
 
-/** An entry of a branch leads to the keys from its own up to that of the next entry. */
+/** Checks a branch page. Each child holds the keys from its entry's key up to the next entry's. */
 static int
 check_branch(struct verifier *verifier, struct page_state *page_state, size_t count)
 {
-    struct key low = {0}; /* the first entry's key does not count */
+    struct key low = {0}; /* the key of the first entry is ignored */
     uint64_t child = 0;
     for (size_t i = 0; i <= count; i++) {
         struct node node = {0};
@@ -329,7 +329,7 @@ check_branch(struct verifier *verifier, struct page_state *page_state, size_t co
         size_t at = 0;
         int rc = 0;
         if (i < count && read_node(verifier, page_state, i, &node, &at) < 0)
-            return fail_corrupt(verifier, page_state->head.number, "an entry lies outside");
+            return fail_corrupt(verifier, page_state->head.number, "entry out of bounds");
         if (i < count)
             rc = mark_bytes(verifier, page_state, at, NODE_HEAD_BYTES + node.key_bytes);
         if (rc == 0 && i > 0 && i < count) {
@@ -351,12 +351,12 @@ static int
 check_head(struct verifier *verifier, const struct page_state *page_state, uint64_t number)
 {
     const struct page_head *head = &page_state->head;
-    /* All leaves lie at one depth: a page is a leaf exactly when the depth is used up. */
+    /* All leaves are at the same depth, so the remaining depth determines the page type. */
     if (head->number != number || head->flags != (page_state->depth == 1 ? PAGE_LEAF : PAGE_BRANCH))
-        return fail_corrupt(verifier, number, "not the page that belongs here");
+        return fail_corrupt(verifier, number, "unexpected page number or type");
     if (head->lower < PAGE_HEAD_BYTES || head->lower > head->upper ||
         head->upper > verifier->page_bytes || head->lower % 2 != 0)
-        return fail_corrupt(verifier, number, "the header makes no sense");
+        return fail_corrupt(verifier, number, "invalid page header");
     if (head->lower < PAGE_HEAD_BYTES + 2 * (head->flags == PAGE_LEAF ? 1 : 2))
         return fail_corrupt(verifier, number, "too few entries");
     return 0;
@@ -384,11 +384,11 @@ check_page_content(struct verifier *verifier, struct page_state *page_state, uin
         rc = check_branch(verifier, page_state, count);
     }
     if (rc == 0 && page_state->used_bytes != (size_t)verifier->page_bytes - page_state->head.upper)
-        return fail_corrupt(verifier, number, "space that no entry has");
+        return fail_corrupt(verifier, number, "space not accounted for by any entry");
     return rc;
 }
 
-/** The page `number` below the page `above`. */
+/** Checks page `number`, a child of `parent`, and its subtree. */
 static int
 check_page(struct verifier *verifier, uint64_t number, const struct page_state *parent,
     const struct key *low, const struct key *high)
@@ -412,9 +412,9 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
     verifier->walked_branches = verifier->walked_leaves = 0;
     verifier->walked_overflows = verifier->walked_entries = 0;
     if (tree->flags != (verifier->is_free_tree ? FREE_FLAGS : 0))
-        return fail_corrupt(verifier, tree->root, "the root of a tree of an unknown kind");
+        return fail_corrupt(verifier, tree->root, "unknown tree type");
     if (tree->depth > DEPTH_MAX || (tree->depth == 0) != (tree->root == NO_PAGE))
-        return fail_corrupt(verifier, tree->root, "a tree of an impossible depth");
+        return fail_corrupt(verifier, tree->root, "invalid tree depth");
     if (tree->depth > 0) {
         static const struct key none;
         struct page_state parent = {.depth = tree->depth + 1, .sub_trees = sub_trees};
@@ -426,11 +426,11 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
         verifier->walked_leaves != tree->leaf_pages ||
         verifier->walked_overflows != tree->overflow_pages ||
         verifier->walked_entries != tree->entries)
-        return fail_corrupt(verifier, tree->root, "a tree of another size than its header tells");
+        return fail_corrupt(verifier, tree->root, "tree size does not match its header");
     return 0;
 }
 
-/** Reads both meta pages and gives the one that counts, that of the last transaction. */
+/** Reads and checks both meta pages, and stores the one with the latest transaction. */
 static int
 read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
 {
@@ -443,10 +443,10 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
         memcpy(&both[i], page, sizeof both[i]);
         if (both[i].head.number != i || both[i].head.flags != PAGE_LMDB_META ||
             both[i].magic != LMDB_MAGIC)
-            return fail_corrupt(verifier, i, "not a meta page of LMDB");
+            return fail_corrupt(verifier, i, "not an LMDB meta page");
         if (both[i].version != LMDB_DATA_VERSION)
             return err_set(BUS_ERR_DATA_VERSION,
-                "%s has version %" PRIu32 " of LMDB's format, this busd reads %" PRIu32
+                "%s has LMDB format version %" PRIu32 ", but this busd reads version %" PRIu32
                 "; start the busd that wrote it",
                 verifier->path, both[i].version, LMDB_DATA_VERSION);
         uint32_t bytes = both[i].free_pages.page_bytes;
@@ -455,9 +455,9 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
             return fail_corrupt(verifier, i, "invalid page size");
         verifier->page_bytes = bytes;
     }
-    /* Transactions take turns with the two pages, and LMDB goes by the parity of the last one. */
+    /* Transactions alternate between the two pages, and LMDB selects one by the id's parity. */
     if (both[0].transaction % 2 != 0 || (both[1].transaction % 2 != 1 && both[1].transaction != 0))
-        return fail_corrupt(verifier, 0, "a transaction of the other meta page");
+        return fail_corrupt(verifier, 0, "transaction id belongs to the other meta page");
     *meta_page = both[both[0].transaction < both[1].transaction];
     return 0;
 }
@@ -471,7 +471,7 @@ check_content(struct verifier *verifier, off_t file_bytes)
         return rc;
     if (meta_page.last_page < 1 ||
         meta_page.last_page >= (uint64_t)file_bytes / verifier->page_bytes)
-        return fail_corrupt(verifier, meta_page.last_page, "the file was cut");
+        return fail_corrupt(verifier, meta_page.last_page, "the file is truncated");
     verifier->pages = meta_page.last_page + 1;
     verifier->seen = calloc(verifier->pages / 8 + 1, 1);
     if (!verifier->seen)
@@ -491,10 +491,10 @@ lmdb_verify(const char *path)
     struct stat st;
     verifier.fd = open(path, O_RDONLY | O_CLOEXEC);
     if (verifier.fd < 0)
-        return errno == ENOENT ? VERIFY_NO_FILE : err_sys(errno, "opening %s", path);
+        return errno == ENOENT ? VERIFY_NO_FILE : err_sys(errno, "cannot open %s", path);
     int rc = VERIFY_NO_FILE;
     if (fstat(verifier.fd, &st) < 0)
-        rc = err_sys(errno, "looking at %s", path);
+        rc = err_sys(errno, "cannot stat %s", path);
     else if (st.st_size > 0)
         rc = check_content(&verifier, st.st_size);
     close(verifier.fd);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Opening and closing the metastore, the node identity, commits, and checkpoints.
+ */
 #include "metastore/metastore.h"
 
 #include "base/bytes.h"
@@ -18,7 +20,7 @@
 #include <unistd.h>
 
 enum {
-    IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* form, node, instance, cluster */
+    IDENTITY_BYTES = 1 + 4 + 16 + METASTORE_CLUSTER_ID_BYTES, /* version, node, instance, cluster */
     CHECKPOINT_KEY_BYTES = 16 + 4,
     PATH_BYTES_MAX = 300,
 };
@@ -42,7 +44,7 @@ random_bytes(void *bytes, size_t n)
     return got == (ssize_t)n ? 0 : err_sys(errno, "getrandom");
 }
 
-/** base64url without padding; 16 bytes become 22 letters. */
+/** Encodes 16 bytes as 22 characters of base64url without padding. */
 static void
 format_cluster_id(const uint8_t id[16], char text[METASTORE_CLUSTER_ID_BYTES + 1])
 {
@@ -67,7 +69,7 @@ make_identity(struct metastore *metastore, int32_t node_id)
         rc = random_bytes(metastore->identity.instance_id, sizeof metastore->identity.instance_id);
     if (rc < 0)
         return rc;
-    cluster[0] &= 0x7f; /* the first letter is then never '-', which tools take for a flag */
+    cluster[0] &= 0x7f; /* never start with '-', which tools would parse as an option */
     format_cluster_id(cluster, metastore->identity.cluster_id);
     metastore->identity.node_id = node_id;
     return 0;
@@ -85,7 +87,7 @@ env_put_identity(struct metastore *metastore, MDB_txn *txn)
     return env_put(metastore, txn, TABLE_IDENTITY, &entry);
 }
 
-/** ENV_FOUND, ENV_NONE or a failure. */
+/** Reads the stored identity. Returns ENV_FOUND, ENV_NONE or a negative error. */
 static int
 get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identity *identity)
 {
@@ -96,11 +98,12 @@ get_identity(struct metastore *metastore, MDB_txn *txn, struct metastore_identit
     const uint8_t *bytes = entry.value;
     if (entry.value_bytes > 0 && bytes[0] > METASTORE_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
-            "%s was written by a newer busd (form %u, this one knows %d); start that one",
+            "%s was written by a newer busd (format version %u, this one supports %d); start that "
+            "version",
             metastore->dir, bytes[0], METASTORE_FORMAT_VERSION);
     if (entry.value_bytes != IDENTITY_BYTES)
         return err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the identity is damaged", metastore->dir);
+            BUS_ERR_CORRUPT_MESSAGE, "%s/data.mdb: the node identity is corrupt", metastore->dir);
     identity->node_id = bytes_get_i32(bytes + 1);
     memcpy(identity->instance_id, bytes + 5, 16);
     memcpy(identity->cluster_id, bytes + 21, METASTORE_CLUSTER_ID_BYTES);
@@ -121,7 +124,7 @@ open_tables(struct metastore *metastore, MDB_txn *txn, unsigned flags)
     for (int i = 0; i < TABLES; i++) {
         int rc = mdb_dbi_open(txn, table_names[i], flags, &metastore->tables[i]);
         if (rc != 0)
-            return env_error(metastore, rc, "opening metadata");
+            return env_error(metastore, rc, "cannot open the metadata");
     }
     return 0;
 }
@@ -137,7 +140,7 @@ open_env(struct metastore *metastore)
         rc = mdb_env_set_maxdbs(metastore->env, TABLES);
     if (rc == 0)
         rc = mdb_env_open(metastore->env, metastore->dir, MDB_NOTLS, 0600);
-    return rc == 0 ? 0 : env_error(metastore, rc, "opening metadata");
+    return rc == 0 ? 0 : env_error(metastore, rc, "cannot open the metadata");
 }
 
 static int
@@ -145,14 +148,16 @@ sync_dir(const char *path)
 {
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (fd < 0)
-        return err_sys(errno, "opening the folder %s", path);
-    int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "flushing the folder %s", path);
+        return err_sys(errno, "cannot open directory %s", path);
+    int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "cannot sync directory %s", path);
     close(fd);
     return rc;
 }
 
-/** Brings the names of a new environment to stable storage. LMDB flushes bytes only, and a file
- * without a name is lost with all that was committed to it. */
+/**
+ * Makes the directory entries of a new environment durable. LMDB syncs only file contents, so a
+ * crash could otherwise lose the file and everything committed to it.
+ */
 static int
 sync_directories(const struct metastore *metastore)
 {
@@ -160,8 +165,10 @@ sync_directories(const struct metastore *metastore)
     return rc < 0 ? rc : sync_dir(metastore->data_dir);
 }
 
-/** Logs beside metadata that begins anew are of topics that nobody knows any more: they would be
- * out of sight, and set aside by new topics of the same names. */
+/**
+ * Fails if topic logs exist although the metadata is new. Their topics would be unknown, so the
+ * logs would be inaccessible, and quarantined when a topic of the same name is created.
+ */
 static int
 check_no_logs(const struct metastore *metastore)
 {
@@ -169,19 +176,21 @@ check_no_logs(const struct metastore *metastore)
     snprintf(path, sizeof path, "%stopics", metastore->data_dir);
     DIR *topics = opendir(path);
     if (!topics)
-        return errno == ENOENT ? 0 : err_sys(errno, "opening the folder %s", path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", path);
     const struct dirent *entry = readdir(topics);
-    while (entry && !strchr(entry->d_name, '-')) /* as <topic>-<partition> has one */
+    while (entry && !strchr(entry->d_name, '-')) /* look for <topic>-<partition> */
         entry = readdir(topics);
     int rc = 0;
     if (entry)
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "there are logs of topics, but no metadata");
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "found topic logs but no metadata");
     closedir(topics);
     return backup_hint(metastore, rc);
 }
 
-/** What a new environment starts with: the backup of a lost one, or a new identity. Its names are
- * durable before that is committed, so an environment with an identity has them. */
+/**
+ * Initializes a new environment from the backup, or else with a new identity. The directories are
+ * synced before the commit, so an environment that has an identity is always durable.
+ */
 static int
 initialize_env(struct metastore *metastore, MDB_txn *txn, int32_t node_id)
 {
@@ -222,7 +231,7 @@ make_dir(const char *dir)
 {
     if (mkdir(dir, 0700) == 0 || errno == EEXIST)
         return 0;
-    return err_sys(errno, "making the folder %s", dir);
+    return err_sys(errno, "cannot create directory %s", dir);
 }
 
 static int
@@ -245,12 +254,14 @@ open_all(struct metastore *metastore, int32_t node_id)
     return rc < 0 ? rc : open_content(metastore, node_id);
 }
 
-/** Whether the environment is as it was left: LMDB could not tell whether its last write, which
- * failed, is in the file after all. */
+/**
+ * Checks that the reopened file holds exactly what was committed. A write that LMDB reported as
+ * failed may have reached the file nevertheless.
+ */
 static int
 check_unchanged(struct metastore *metastore, MDB_txn *txn)
 {
-    /* A copy: everybody reads the one in `meta` without a lock. */
+    /* Use a copy: other threads read the identity without a lock. */
     struct metastore_identity identity = metastore->identity;
     int64_t first, last;
     int rc = get_identity(metastore, txn, &identity);
@@ -261,8 +272,8 @@ check_unchanged(struct metastore *metastore, MDB_txn *txn)
     if (rc < 0 || same)
         return rc;
     return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-        "%s/data.mdb has a change that was told to have failed, or lacks one: restart busd, which "
-        "then goes on with what is in the file",
+        "%s/data.mdb contains a change that was reported as failed, or lacks a committed one: "
+        "restart busd to continue with the contents of the file",
         metastore->dir);
 }
 
@@ -272,7 +283,7 @@ reopen_env(struct metastore *metastore)
     int rc = check_file(metastore);
     if (rc == VERIFY_NO_FILE)
         rc = err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "%s/data.mdb is gone: restart busd, which makes it anew from %s/backup", metastore->dir,
+            "%s/data.mdb is missing: restart busd to restore it from %s/backup", metastore->dir,
             metastore->dir);
     if (rc == 0)
         rc = open_env(metastore);
@@ -281,13 +292,14 @@ reopen_env(struct metastore *metastore)
     MDB_txn *txn;
     rc = mdb_txn_begin(metastore->env, NULL, MDB_RDONLY, &txn);
     if (rc != 0)
-        return env_error(metastore, rc, "opening metadata");
+        return env_error(metastore, rc, "cannot open the metadata");
     rc = open_tables(metastore, txn, 0);
     if (rc == 0)
         rc = check_unchanged(metastore, txn);
-    /* The tables stay open after a commit only, also of a transaction that reads. */
+    /* Table handles stay open only after a commit, even in a read-only transaction. */
     int committed = mdb_txn_commit(txn);
-    return rc == 0 && committed != 0 ? env_error(metastore, committed, "opening metadata") : rc;
+    return rc == 0 && committed != 0 ? env_error(metastore, committed, "cannot open the metadata")
+                                     : rc;
 }
 
 int
@@ -304,8 +316,7 @@ env_reopen(struct metastore *metastore, uint64_t reopen_count)
             mdb_env_close(metastore->env);
             metastore->env = NULL;
         } else {
-            trace(TRACE_NOTICE, "%s/data.mdb was opened anew after a write that failed",
-                metastore->dir);
+            trace(TRACE_NOTICE, "reopened %s/data.mdb after a failed write", metastore->dir);
         }
         metastore->reopen_count++;
     }
@@ -313,7 +324,7 @@ env_reopen(struct metastore *metastore, uint64_t reopen_count)
     return rc;
 }
 
-/** The data folder is cut off the path: when `folder` is a link, "folder/.." is somewhere else. */
+/** Derives the data directory from the path, because "dir/.." is wrong if `dir` is a symlink. */
 static void
 set_dirs(struct metastore *metastore, const char *dir)
 {
@@ -347,8 +358,8 @@ metastore_open(const struct metastore_options *options, struct metastore **metas
         free(m);
         return rc;
     }
-    /* A busd that was killed may have committed what is not in the backup. Relaxed: nobody else has
-     * it yet. */
+    /* If the last run was killed, the backup may be stale. Relaxed: no other thread has the pointer
+     * yet. */
     atomic_store_explicit(&m->backup_due, true, memory_order_relaxed);
     *metastore = m;
     return 0;
@@ -368,7 +379,7 @@ metastore_close(struct metastore **metastore)
     *metastore = NULL;
 }
 
-/* ---- rows and log --------------------------------------------------------------------------- */
+/* ---- state entries and metadata log ---------------------------------------------------------- */
 
 static int
 put_entries(struct metastore *metastore, MDB_txn *txn, const struct metastore_change *change)
@@ -395,11 +406,11 @@ metastore_commit(struct metastore *metastore, const struct metastore_change *cha
     if (rc == 0 && change->deletion)
         rc = env_put(metastore, txn, TABLE_DELETIONS, change->deletion);
     rc = env_commit(metastore, txn, rc);
-    /* Before the gate opens: nobody compares `log_last` with the file before both have changed. */
+    /* Update log_last before unlocking, so that env_reopen() sees it agree with the file. */
     if (rc == 0)
         metastore->log_last = *index;
     pthread_rwlock_unlock(&metastore->env_lock);
-    /* Release: pairs with the exchange in meta_backup(), which then sees the commit. */
+    /* Release: pairs with the exchange in metastore_backup(), which then sees the commit. */
     if (rc == 0)
         atomic_store_explicit(&metastore->backup_due, true, memory_order_release);
     return rc;
@@ -439,8 +450,7 @@ metastore_log_read(struct metastore *metastore, int64_t index,
     if (rc == ENV_FOUND)
         rc = each(context, entry.value, entry.value_bytes);
     else if (rc == ENV_NONE)
-        rc =
-            err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the metadata log has no command %" PRId64, index);
+        rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "the metadata log has no record %" PRId64, index);
     env_end_read(metastore, txn);
     return rc;
 }
@@ -470,8 +480,7 @@ metastore_checkpoint_load(struct metastore *metastore, const uint8_t topic_id[16
         memcpy(bytes, entry.value, byte_count);
     } else if (rc == ENV_FOUND || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         trace(TRACE_WARNING,
-            "the checkpoint of partition %" PRId32 " is damaged; its log will be "
-            "scanned",
+            "the checkpoint of partition %" PRId32 " is corrupt; its log will be scanned",
             partition);
         rc = METASTORE_CHECKPOINT_NONE;
     } else if (rc == ENV_NONE) {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What is left to be removed of deleted topics.
+ * The table of pending deletions: deleted topics whose files may still exist.
  */
 #include "metastore/env.h"
 
@@ -14,7 +14,7 @@ metastore_each_deletion(struct metastore *metastore,
     return env_each(metastore, TABLE_DELETIONS, each, context);
 }
 
-/** Removes every checkpoint whose key begins with the id. */
+/** Deletes all checkpoints of a topic. */
 static int
 delete_checkpoints(
     struct metastore *metastore, MDB_txn *txn, const uint8_t topic_id[TOPIC_ID_BYTES])
@@ -23,17 +23,17 @@ delete_checkpoints(
     MDB_val key = {TOPIC_ID_BYTES, (void *)(uintptr_t)topic_id}, value;
     int rc = mdb_cursor_open(txn, metastore->tables[TABLE_CHECKPOINTS], &cursor);
     if (rc != 0)
-        return env_error(metastore, rc, "removing metadata");
+        return env_error(metastore, rc, "cannot delete metadata");
     rc = mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE);
     while (rc == 0 && key.mv_size > TOPIC_ID_BYTES &&
            memcmp(key.mv_data, topic_id, TOPIC_ID_BYTES) == 0) {
         rc = mdb_cursor_del(cursor, 0);
-        /* The cursor now stands on what was behind; GET_CURRENT fails at the end of a page. */
+        /* The cursor is now on the next entry, but MDB_GET_CURRENT fails at the end of a page. */
         if (rc == 0)
             rc = mdb_cursor_get(cursor, &key, &value, MDB_NEXT);
     }
     mdb_cursor_close(cursor);
-    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "removing metadata");
+    return rc == 0 || rc == MDB_NOTFOUND ? 0 : env_error(metastore, rc, "cannot delete metadata");
 }
 
 int

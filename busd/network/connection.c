@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One client: requests come in as frames, are handled one after the other, and are answered in
- * order.
+ * A client connection: reads request frames, dispatches them one at a time and sends the responses
+ * in request order.
  */
 #include "network/connection.h"
 
@@ -21,10 +21,10 @@
 #include <unistd.h>
 
 enum {
-    PRE_AUTH_FRAME_BYTES_MAX = 65536, /* a frame before authentication */
-    KEPT_BYTES_MAX = 2 << 20,  /* what a busy connection keeps of its buffer between requests */
-    ARRIVAL_BYTES_PER_MS = 16, /* a large request may take longer to arrive */
-    EVENTS_UNKNOWN = 1 << 16,  /* what the loop watches for is not known: a failure ends it */
+    PRE_AUTH_FRAME_BYTES_MAX = 65536, /* frame size limit before authentication */
+    KEPT_BYTES_MAX = 2 << 20,  /* read buffer that a busy connection keeps between requests */
+    ARRIVAL_BYTES_PER_MS = 16, /* minimum transfer rate; extends timeouts for large frames */
+    EVENTS_UNKNOWN = 1 << 16,  /* a poll error stops polling, so force an update */
 };
 
 static struct connection *
@@ -37,7 +37,7 @@ static void
 log_close_reason(struct connection *c, const char *why)
 {
     char line[ERR_TEXT_BYTES_MAX + 32];
-    snprintf(line, sizeof line, "connection cut: %s", why);
+    snprintf(line, sizeof line, "closing connection: %s", why);
     server_log(c->server, c->name, line);
     c->logged_close = true;
 }
@@ -50,7 +50,7 @@ connection_fail(struct connection *c, const char *why)
     c->broken = true;
 }
 
-/** What came makes no sense, so nothing more is read; what was answered before still leaves. */
+/** Stops reading after invalid input. Responses that are already queued are still sent. */
 static void
 reject_input(struct connection *c, const char *why)
 {
@@ -74,11 +74,11 @@ on_unmute(void *context)
 {
     struct connection *c = context;
     c->muted = false;
-    c->active_ms = clock_mono_ms(); /* its silence was our doing */
+    c->active_ms = clock_mono_ms(); /* time spent muted does not count as idle */
     connection_resume(c);
 }
 
-/** Handles no request for a while; those that come wait. Without memory for a timer it goes on. */
+/** Suspends request handling for `ms`. Does nothing if the timer cannot be allocated. */
 static void
 mute(struct connection *c, int64_t ms)
 {
@@ -129,7 +129,9 @@ connection_pipeline(struct session *session)
 
 /* ---- receiving ------------------------------------------------------------------------------ */
 
-/** Whether its requests wait because of a quota: its silence is our doing. */
+/**
+ * Returns true if a quota or the in-flight limit is delaying requests; the client is then not idle.
+ */
 static bool
 is_throttled(const struct connection *c)
 {
@@ -142,7 +144,7 @@ awaits_response(const struct connection *c)
     return c->parked || c->pipelined > 0;
 }
 
-/** Whether the next request has to wait for the answers that are due. */
+/** Returns true if the next request must wait until the pipelined ones have completed. */
 static bool
 must_await_pipeline(const struct connection *c)
 {
@@ -150,7 +152,7 @@ must_await_pipeline(const struct connection *c)
            !api_can_pipeline(frame_reader_peek_api_key(&c->reader));
 }
 
-/** Whether a request may be handled now. */
+/** Returns true if a request may be handled now. */
 static bool
 may_handle(const struct connection *c)
 {
@@ -170,7 +172,7 @@ has_capacity(struct connection *c)
     return !c->kind->has_capacity || c->kind->has_capacity(c);
 }
 
-/** Who has not said yet who it is has nothing to say that is long. */
+/** Sets the frame size limit. An unauthenticated client has no reason to send large frames. */
 static void
 set_frame_limit(struct connection *c)
 {
@@ -184,7 +186,7 @@ static void
 handle_frame(struct connection *c, const uint8_t *frame, size_t n)
 {
     c->frame_since_ms = -1;
-    c->parked = true; /* until the answer, which may come before the dispatch returns */
+    c->parked = true; /* cleared by the response, possibly during the dispatch */
     bool was_authenticated = c->session.authenticated;
     int rc = api_dispatch(c->server->options.api, &c->session, frame, n);
     if (c->session.authenticated != was_authenticated)
@@ -195,7 +197,7 @@ handle_frame(struct connection *c, const uint8_t *frame, size_t n)
     reject_input(c, err_text());
 }
 
-/** The reader's memory is the client's: what has become of it is charged, or given back. */
+/** Adjusts the connection's memory charge to the current capacity of its read buffer. */
 static int
 charge_reader(struct connection *c)
 {
@@ -208,29 +210,31 @@ charge_reader(struct connection *c)
     return 0;
 }
 
-/** A large request leaves a large buffer behind, which nobody needs while the client is silent. */
+/** Shrinks the read buffer to `kept` bytes, so that one large request does not pin memory. */
 static void
 trim_read_buffer(struct connection *c, size_t kept)
 {
     frame_reader_trim(&c->reader, kept);
     if (charge_reader(c) < 0)
-        connection_fail(c, err_text()); /* cannot be: it only shrinks */
+        connection_fail(c, err_text()); /* unreachable: the charge only shrinks */
 }
 
-/** What is wrong with a frame that cannot be one, in the words that help most. */
+/** Returns the most helpful explanation of an invalid frame. */
 static const char *
 describe_frame_error(const struct connection *c, int rc)
 {
     const uint8_t *first = c->reader.data + c->reader.start;
-    bool is_tls = first[0] == 22 && first[1] == 3; /* a handshake, version 3.x; RFC 8446, 5.1 */
+    /* Handshake record, version 3.x; RFC 8446, 5.1. */
+    bool is_tls = first[0] == 22 && first[1] == 3;
     if (is_tls)
-        return "it speaks TLS, which is for listeners with SSL:// or SASL_SSL://";
+        return "the client sent a TLS handshake to a plaintext listener; use an SSL:// or "
+               "SASL_SSL:// listener";
     (void)err_hint(rc, c->session.authenticated ? "the limit is set by socket.request.max.bytes"
-                                                : "it is not authenticated");
+                                                : "the client is not authenticated");
     return err_text();
 }
 
-/** Gives the next whole frame. */
+/** Returns true and the next frame if a complete one has arrived. */
 static bool
 next_frame(struct connection *c, const uint8_t **frame, size_t *n)
 {
@@ -242,7 +246,7 @@ next_frame(struct connection *c, const uint8_t **frame, size_t *n)
     return rc == FRAME_READY;
 }
 
-/** Handles what has arrived; others come in between when it takes long. */
+/** Handles buffered requests until the entity's time budget runs out. */
 static void
 handle_frames(struct connection *c)
 {
@@ -268,7 +272,7 @@ handle_frames(struct connection *c)
     trim_read_buffer(c, c->reader.retain_bytes);
 }
 
-/** Whether the other side is gone altogether, and not only done with asking. */
+/** Returns true if the client has closed both directions, not just its sending side. */
 static bool
 is_disconnected(const struct connection *c)
 {
@@ -290,14 +294,16 @@ receive(struct connection *c)
         frame_reader_filled(&c->reader, (size_t)n);
         c->active_ms = clock_mono_ms();
     } else if (n == 0) {
-        c->half_closed = true; /* it may still read: what it has asked for is answered */
+        c->half_closed = true; /* the client may still read its pending responses */
     } else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR) {
         c->broken = true;
     }
 }
 
-/** The other side is gone, or sends nothing more. Requests that it sent before count, also behind a
- * quota's pause, unless they would have to wait for somebody who is gone. */
+/**
+ * Handles a hang-up. Requests that the client sent earlier are still handled, even after a
+ * throttling delay, unless they would have to wait for the disconnected client.
+ */
 static void
 on_hang_up(struct connection *c)
 {
@@ -317,7 +323,7 @@ may_receive(const struct connection *c)
     return may_handle(c) && !c->half_closed && c->fd_wait_since_ms < 0;
 }
 
-/** Whether bytes wait in the stream that the socket tells nothing of any more. */
+/** Returns true if the stream has buffered input that polling the socket will not report. */
 static bool
 has_pending(const struct connection *c)
 {
@@ -329,7 +335,7 @@ poll_events(const struct connection *c)
 {
     unsigned what = 0;
     if (!c->hung_up)
-        what |= LOOP_BROKEN; /* that it left is noticed also while it waits */
+        what |= LOOP_BROKEN; /* detect a disconnect even while not reading */
     if (c->first || (c->stream.wants_write && may_receive(c)))
         what |= LOOP_WRITABLE;
     if (may_receive(c) && !c->resuming)
@@ -337,10 +343,12 @@ poll_events(const struct connection *c)
     return what;
 }
 
-/* ---- ending --------------------------------------------------------------------------------- */
+/* ---- closing --------------------------------------------------------------------------------- */
 
-/** Whether the last answers have arrived: to close earlier, with requests unread, could destroy
- * them on their way. */
+/**
+ * Returns true once the last responses were delivered or the linger time is up. Closing earlier
+ * with unread input resets the connection, which could discard them.
+ */
 static bool
 output_is_delivered(struct connection *c)
 {
@@ -353,7 +361,7 @@ output_is_delivered(struct connection *c)
     return now_ms - c->closing_since_ms >= LINGER_MS;
 }
 
-/** Whether there is nothing left to be done for the client. */
+/** Returns true if nothing remains to be done for the client. */
 static bool
 is_finished(struct connection *c)
 {
@@ -366,13 +374,13 @@ is_finished(struct connection *c)
                (c->fd_wait_since_ms < 0 || is_disconnected(c)));
 }
 
-/** A request whose length promised more than came. */
+/** Logs a request that ended before its declared length. */
 static void
 log_truncated_request(struct connection *c)
 {
     if (!c->logged_close && frame_reader_buffered(&c->reader) > 0 &&
         !frame_reader_ready(&c->reader))
-        server_log(c->server, c->name, "it has left in the middle of a request");
+        server_log(c->server, c->name, "client disconnected in the middle of a request");
 }
 
 void
@@ -405,12 +413,12 @@ on_ready(void *context, unsigned what)
 {
     struct connection *c = context;
     if (c->stream.handshaking && !server_may_handshake(c->server)) {
-        c->active_ms = clock_mono_ms(); /* its silence is our doing */
-        return;                         /* the loop comes again with it, after the others */
+        c->active_ms = clock_mono_ms(); /* our delay does not count as idle time */
+        return;                         /* the next loop iteration reports it again */
     }
     bool writes = (what & LOOP_WRITABLE) && c->stream.wants_write && may_receive(c);
     if ((what & LOOP_READABLE) || writes)
-        receive(c); /* also says that it left, behind its last request */
+        receive(c); /* also detects end of file after the last request */
     else if (what & LOOP_BROKEN)
         on_hang_up(c);
     if (what & LOOP_WRITABLE)
@@ -418,16 +426,16 @@ on_ready(void *context, unsigned what)
     connection_resume(c);
 }
 
-/* ---- time ----------------------------------------------------------------------------------- */
+/* ---- timeouts -------------------------------------------------------------------------------- */
 
-/** Whether it has not said who it is, where it has to. */
+/** Returns true if the client has yet to complete a required TLS handshake or authentication. */
 static bool
 is_unauthenticated(const struct connection *c)
 {
     return c->stream.handshaking || !c->session.authenticated;
 }
 
-/** Whether it is a stranger, and is silent or has had time enough. */
+/** Returns true if an unauthenticated client has been idle, or connected, for too long. */
 static bool
 auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, int64_t idle_ms)
 {
@@ -436,40 +444,41 @@ auth_timed_out(const struct connection *c, int64_t now_ms, int64_t silence_ms, i
            (now_ms - c->active_ms >= silence_ms || now_ms - c->opened_ms >= idle_ms);
 }
 
-/** Why the client is to be cut off now; NULL: it is not. */
+/** Returns the reason for closing the connection now, or NULL if no timeout has expired. */
 static const char *
 timeout_reason(const struct connection *c, int64_t now_ms)
 {
     const struct settings *settings = c->server->options.settings;
     int64_t send_ms = settings_int(settings, BROKER_RESPONSE_SEND_TIMEOUT_MS);
     bool stalled = c->stalled_since_ms >= 0 && now_ms - c->stalled_since_ms >= send_ms;
-    /* Drop by drop an answer would keep files for days that were removed long ago. */
+    /* A client that reads very slowly could keep deleted segment files open for days. */
     int64_t enough_ms = send_ms + c->full_sent / ARRIVAL_BYTES_PER_MS;
     bool too_slow = c->full_since_ms >= 0 && now_ms - c->full_since_ms >= enough_ms;
     bool fds_stalled = c->fd_wait_since_ms >= 0 && now_ms - c->fd_wait_since_ms >= send_ms;
     if (stalled || fds_stalled)
-        return "it has taken none of its answers for too long (response.send.timeout.ms)";
+        return "the client stopped reading responses (response.send.timeout.ms)";
     if (too_slow)
-        return "it takes its answers too slowly (response.send.timeout.ms)";
+        return "the client is reading responses too slowly (response.send.timeout.ms)";
     int64_t arrival_ms = settings_int(settings, BROKER_REQUEST_ARRIVAL_TIMEOUT_MS);
     int64_t idle_ms = settings_int(settings, BROKER_CONNECTIONS_MAX_IDLE_MS);
     if (auth_timed_out(c, now_ms, arrival_ms, idle_ms))
-        return "it did not say in time who it is (request.arrival.timeout.ms, or "
-               "connections.max.idle.ms in all)";
+        return "authentication timed out (request.arrival.timeout.ms, or connections.max.idle.ms "
+               "in total)";
     arrival_ms += (int64_t)frame_reader_buffered(&c->reader) / ARRIVAL_BYTES_PER_MS;
     bool waits = may_handle(c) && !connection_has_request(c);
     if (c->frame_since_ms >= 0 && waits && now_ms - c->frame_since_ms >= arrival_ms)
-        return "a request came too slowly (request.arrival.timeout.ms)";
+        return "timed out waiting for the rest of a request (request.arrival.timeout.ms)";
     if (!c->kind->may_idle && !awaits_response(c) && !is_throttled(c) &&
         now_ms - c->active_ms >= idle_ms)
-        return "it was silent for too long (connections.max.idle.ms)";
+        return "idle for too long (connections.max.idle.ms)";
     return NULL;
 }
 
 void
 connection_check_timeouts(struct connection *c, int64_t now_ms)
 {
-    /* The kernel tells of room when a third of the socket is free: a slow client is not idle. */
+    /* The kernel reports a socket as writable only when a third of its buffer is free. Try to send
+     * anyway, so that a slow client is not mistaken for a stalled one. */
     if (c->stalled_since_ms >= 0) {
         send_queue_flush(c);
         connection_resume_later(c);
@@ -517,7 +526,7 @@ unlink_connection(struct connection *c)
         DL_DELETE2(server->resume, c, resume_prev, resume_next);
 }
 
-/** The oldest stranger whose place a newcomer could have; NULL: there is none. */
+/** Returns the oldest unauthenticated connection whose closing would admit `incoming`, or NULL. */
 static struct connection *
 find_evictable(const struct connection *incoming)
 {
@@ -532,8 +541,11 @@ find_evictable(const struct connection *incoming)
     return oldest;
 }
 
-/** Whether the party of this key may have one more connection. Where all places are taken, one who
- * has not said who he is makes room: else silence would keep everybody out, without a password. */
+/**
+ * Charges one connection to the quota entity for `key`. At the limit, evicts an unauthenticated
+ * connection; otherwise an attacker without credentials could lock out all clients with idle
+ * connections.
+ */
 static int
 reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bool may_evict)
 {
@@ -549,8 +561,9 @@ reserve_connection(struct connection *c, const uint8_t key[ENTITY_KEY_BYTES], bo
         server_release_entity(c->server, c->entity);
         return rc;
     }
-    connection_fail(victim, "it has not said who it is, and another one needs its place");
-    connection_update(victim); /* the party may go with it */
+    connection_fail(victim,
+        "connection limit reached; evicting this unauthenticated client to admit a new one");
+    connection_update(victim); /* may free the quota entity too */
     return reserve_connection(c, key, false);
 }
 

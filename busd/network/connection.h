@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One client, whichever door it came through, and the hall it is in. Inside door/ only.
+ * Client connections, whichever listener accepted them, and the server that holds them. Internal to
+ * network/.
  */
 #ifndef NETWORK_CONNECTION_H
 #define NETWORK_CONNECTION_H
@@ -12,199 +13,218 @@
 #include "quota/resource_limit.h"
 
 enum {
-    OUTPUT_BYTES_HIGH = 1 << 20, /* with more waiting to be sent, no request is handled */
-    TIMEOUT_CHECK_MS = 1000,     /* between two looks at who has been silent for how long */
-    FD_POLL_MS = 2,          /* between two looks whether a client has taken its file descriptors */
-    TIME_BUDGET_MS = 10,     /* how long one party is served while others wait */
-    HANDSHAKE_BUDGET_MS = 5, /* how long the loop agrees on keys of TLS in one turn */
-    LINGER_MS = 2000,        /* how long a closed client may take to receive its last answers */
-    LOG_LINES_PER_SECOND = 10, /* lines a second about clients */
+    OUTPUT_BYTES_HIGH = 1 << 20, /* stop handling requests while more is unsent */
+    TIMEOUT_CHECK_MS = 1000,     /* interval between timeout checks */
+    FD_POLL_MS = 2,              /* interval between checks whether a client has received its fds */
+    TIME_BUDGET_MS = 10,         /* handler time per quota entity and loop iteration */
+    HANDSHAKE_BUDGET_MS = 5,     /* time for TLS handshakes per loop iteration */
+    LINGER_MS = 2000,            /* time allowed to deliver the last responses before closing */
+    LOG_LINES_PER_SECOND = 10,   /* rate limit of log lines about clients */
     ENTITY_KEY_BYTES = 16,
-    ENTITY_VALIDATIONS_MAX =
-        2, /* one is under way and one is next: others wait for no more of a party's */
+    ENTITY_VALIDATIONS_MAX = 2, /* Batches in the validator per entity: one running and one queued.
+                                   This bounds how long one entity can delay the others. */
 };
 
 struct connection;
 struct quota_entity;
 
-/** What differs between the doors. */
+/** The behaviour that differs between Unix and TCP connections. */
 struct connection_kind {
     unsigned listener_kind;  /* API_DOOR_* */
-    size_t bytes;            /* of its struct, which begins with a struct connection */
-    const char *entity_name; /* "the user": who has the connections, for error texts */
-    bool lingers;            /* closing it could destroy answers that are on their way */
-    bool may_idle;           /* a client that is silent for long has a reason */
-    bool is_remote;          /* all of them together leave a share to clients of other kinds */
-    /** Who it is: fills peer, name, and the key of the party. 0 or a failure. */
+    size_t bytes;            /* size of the struct that embeds the connection first */
+    const char *entity_name; /* names the quota entity in errors: "the user" */
+    bool lingers;            /* closing early could discard responses in transit */
+    bool may_idle;           /* exempt from the idle timeout */
+    bool is_remote;          /* may not use the capacity reserved for local clients */
+    /**
+     * Identifies the client: fills in the session, the name and the key of the quota entity.
+     * Returns 0 or a negative error.
+     */
     int (*identify)(struct connection *connection, uint8_t key[ENTITY_KEY_BYTES]);
-    /** Takes the limits of a party from the settings. */
+    /** Applies the settings to the limits of a quota entity. */
     void (*set_limits)(const struct settings *settings, struct quota_entity *entity);
-    /** Takes the limits of a connection from the settings; NULL: none of its own. */
+    /** Applies the settings to the connection limits specific to this kind; may be NULL. */
     void (*configure)(struct connection *connection);
-    /** Whether a request may be handled, beyond what counts for all; NULL: always. */
+    /** Returns true if the limits of this kind allow another request; NULL: always. */
     bool (*has_capacity)(struct connection *connection);
-    /** Ends what is not shared; NULL: nothing. */
+    /** Releases the state specific to this kind; may be NULL. */
     void (*fini)(struct connection *connection);
-    struct session_ops ops; /* with connection_answer() */
+    struct session_ops ops; /* built on connection_respond() */
 };
 
-/** Those whose connections count together: a user, or a machine. */
+/** The uid or IP address that connections are accounted to. */
 struct quota_entity {
     /* The hash key consists of these two members. */
     const struct connection_kind *kind;
     uint8_t key[ENTITY_KEY_BYTES];
-    struct resource_limit limits; /* its parent: one of the hall's */
+    struct resource_limit limits; /* its parent is one of the server's limits */
     UT_hash_handle hh;
-    struct connection *blocked; /* for one of its requests to be answered; turns.h */
-    bool logged_blocked;        /* the trace tells of that once */
-    int64_t iteration_ms;       /* the turn of the loop that spent_ms is of; share.h */
-    int64_t time_used_ms;       /* on its requests in that turn */
-    int deferred_count;         /* connections whose requests wait for time */
+    struct connection *blocked; /* FIFO of connections waiting for an in-flight slot */
+    bool logged_blocked;        /* the warning about that was logged */
+    int64_t iteration_ms;       /* loop iteration that time_used_ms refers to */
+    int64_t time_used_ms;       /* handler time used in that iteration */
+    int deferred_count;         /* connections deferred because the time budget ran out */
 };
 
-/** An answer on its way. */
+/** A response in the send queue. */
 struct send_entry {
     struct encoded_response response; /* owned */
-    size_t frame_sent;                /* bytes of the frame sent */
-    size_t region;                    /* the piece of a file that is next */
-    size_t region_sent;               /* bytes of it sent */
-    int64_t charged;                  /* bytes */
+    size_t frame_sent;                /* bytes of the frame already sent */
+    size_t region;                    /* index of the next file region */
+    size_t region_sent;               /* bytes of that region already sent */
+    int64_t charged;                  /* bytes charged to the connection */
     struct send_entry *prev, *next;
 };
 
 struct connection {
-    struct session session; /* first: the api gives it back */
+    struct session session; /* must be first: API callbacks cast it back */
     const struct connection_kind *kind;
     struct server *server;
     struct quota_entity *entity;
     struct connection *previous, *next;
-    struct connection *resume_prev, *resume_next;   /* in hall.resume */
-    struct connection *blocked_prev, *blocked_next; /* in party.waiting */
+    struct connection *resume_prev, *resume_next;   /* link in server.resume */
+    struct connection *blocked_prev, *blocked_next; /* link in quota_entity.blocked */
     struct loop_fd *watch;
-    struct loop_timer *unmute; /* NULL: it was never muted */
+    struct loop_timer *unmute; /* NULL until first muted */
     struct stream stream;
-    struct send_entry *first; /* answers to be sent, in order */
+    struct send_entry *first; /* send queue, in request order */
     struct frame_reader reader;
     struct resource_limit limits;
-    int64_t reader_charged;   /* bytes */
-    int64_t output_bytes;     /* waiting to be sent */
-    int64_t stalled_since_ms; /* when the last byte went out, or the queue began; -1 no queue */
-    int64_t full_since_ms;    /* when the socket first took no more of this queue; -1 not yet */
-    int64_t full_sent;        /* bytes, since then */
-    int64_t sent_fds;         /* charged: they are in the socket, as far as is known */
-    int64_t fd_wait_since_ms; /* no request is handled: it takes no file descriptors; -1 not so */
+    int64_t reader_charged;   /* bytes charged for the read buffer */
+    int64_t output_bytes;     /* bytes waiting to be sent */
+    int64_t stalled_since_ms; /* last send progress, or first enqueue; -1: queue empty */
+    int64_t full_since_ms;    /* when this queue first filled the socket; -1: not yet */
+    int64_t full_sent;        /* bytes sent since then */
+    int64_t sent_fds;         /* fds still charged because they may be in the socket */
+    int64_t fd_wait_since_ms; /* blocked on unreceived fds since then; -1: not blocked */
     int64_t opened_ms;
-    int64_t active_ms;        /* when its last bytes came, or its last answer left */
-    int64_t frame_since_ms;   /* since when a frame is incomplete; -1 none is */
-    int64_t closing_since_ms; /* when the last answer was sent; -1 not yet */
-    unsigned events;          /* what the loop watches for; enum loop_ready */
-    bool muted;               /* by a quota: no request is handled until `unmute` fires */
-    bool blocked;             /* in party.waiting: no request is handled until it is its turn */
-    bool has_slot;            /* a request of its is in flight, or may be the next */
-    int pipelined;            /* requests without an answer that let others pass; each has a turn */
-    bool parked;              /* the last one does not, and no other is handled before its answer */
-    bool busy;                /* inside handle_frames(): answers are sent at its end */
-    bool closing;             /* ends when the answers are sent */
-    bool half_closed;         /* all that it sent has been read; ends when all is answered */
-    bool hung_up;             /* it sends nothing more, or is gone */
-    bool broken;              /* ends as soon as control is back here */
-    bool logged_close;        /* the trace says why it ends */
-    bool resuming;            /* in hall.resume */
-    bool deferred;            /* counted in party.late */
+    int64_t active_ms;        /* time of the last bytes received or sent */
+    int64_t frame_since_ms;   /* arrival of an incomplete frame; -1: none */
+    int64_t closing_since_ms; /* when the last response was sent; -1: not yet */
+    unsigned events;          /* events being polled; enum loop_ready */
+    bool muted;               /* throttled: no request is handled until `unmute` fires */
+    bool blocked;             /* waiting for an in-flight slot in quota_entity.blocked */
+    bool has_slot;            /* holds an in-flight slot for its current or next request */
+    int pipelined;            /* pipelined requests awaiting a response; one slot each */
+    bool parked;              /* the last request must complete before the next starts */
+    bool busy;                /* inside handle_frames(), which sends responses at its end */
+    bool closing;             /* close once all responses are sent */
+    bool half_closed;         /* read end of file; close after the last response */
+    bool hung_up;             /* the client shut down its side or disconnected */
+    bool broken;              /* close at the next connection_update() */
+    bool logged_close;        /* the reason for closing was logged */
+    bool resuming;            /* queued in server.resume */
+    bool deferred;            /* counted in quota_entity.deferred_count */
     char name[80];
 };
 
 struct server {
     struct server_options options;
-    struct resource_limit limits;        /* of all connections */
-    struct resource_limit remote_limits; /* of those whose kind leaves room; its parent: quota */
+    struct resource_limit limits;        /* limits of all connections together */
+    struct resource_limit remote_limits; /* limits of all remote connections; child of the above */
     struct connection *connections;
-    struct connection *resume;       /* those with requests to go on with, in order */
+    struct connection *resume;       /* FIFO of connections to resume */
     struct quota_entity *entities;   /* hash table */
-    struct loop_async *resume_async; /* has resume looked at */
+    struct loop_async *resume_async; /* processes the resume queue */
     struct loop_timer *timeout_timer;
-    struct loop_timer *fd_poll_timer; /* has those that are held looked at */
+    struct loop_timer *fd_poll_timer; /* polls connections blocked on unreceived fds */
     int connection_count;
-    int spare_fd;                   /* closed for a moment to turn a client away when fds run out */
-    bool quiesced;                  /* no new requests */
-    struct log_limit log_limit;     /* lines about clients; a hostile one must not fill the trace */
-    int64_t handshake_iteration_ms; /* the turn of the loop that greeting_since_ms is of */
-    int64_t handshake_since_ms;     /* when the first client was greeted in it */
+    int spare_fd;                   /* closed briefly to reject a client when out of fds */
+    bool quiesced;                  /* no new requests are handled */
+    struct log_limit log_limit;     /* a hostile client must not flood the log */
+    int64_t handshake_iteration_ms; /* loop iteration that handshake_since_ms refers to */
+    int64_t handshake_since_ms;     /* start of the first handshake in that iteration */
 };
 
-/* ---- hall.c --------------------------------------------------------------------------------- */
+/* ---- server.c -------------------------------------------------------------------------------- */
 
-/** A line about a client, unless there were many in this second. */
+/** Logs a line about a client, unless the rate limit for this second is exhausted. */
 void server_log(struct server *server, const char *subject, const char *message);
 
-/** Whether there is time left in this turn of the loop to agree on keys with one more client: many
- * that come at once hold up nobody who is here. */
+/**
+ * Returns true if this loop iteration has time left for another TLS handshake. The budget keeps a
+ * burst of new clients from delaying established ones.
+ */
 bool server_may_handshake(struct server *server);
 
-/** accept() that copes with a lack of file descriptors, and tells what went wrong: a socket that
- * does not block, or -1. */
+/**
+ * Accepts a connection, coping with fd exhaustion and logging failures. Returns a non-blocking
+ * socket, or -1.
+ */
 int server_accept(struct server *server, int listening_fd);
 
-/** The party of this key, made if need be; NULL without memory. */
+/** Returns the quota entity for `key`, creating it if necessary; NULL if out of memory. */
 struct quota_entity *server_get_entity(
     struct server *server, const struct connection_kind *kind, const uint8_t key[ENTITY_KEY_BYTES]);
 
-/** Forgets a party without connections. */
+/** Frees a quota entity if it has no connections. */
 void server_release_entity(struct server *server, struct quota_entity *entity);
 
 /* ---- connection.c --------------------------------------------------------------------------- */
 
-/** A connection without anything, of the size that its kind has; NULL without memory. Takes `fd`,
- * also on failure. connection_open() or connection_drop() comes next. */
+/**
+ * Allocates a zeroed connection of the size its kind specifies. Takes ownership of `fd`, even on
+ * failure. Returns NULL if out of memory; otherwise call connection_open() next.
+ */
 struct connection *connection_new(
     struct server *server, const struct connection_kind *kind, int fd);
 
 /**
- * Starts to serve the client; on failure the connection is gone. 0, or LIMIT_REACHED, NO_MEMORY,
- * SYSTEM.
+ * Starts serving the client. Returns 0, or LIMIT_REACHED, NO_MEMORY or SYSTEM after freeing the
+ * connection.
  */
 int connection_open(struct connection *connection);
 
-/** Ends it, with everything that is charged to it. */
+/** Closes and frees the connection and releases everything charged to it. */
 void connection_free(struct connection *connection);
 
-/** Handles the requests that have arrived and sends what can be sent. May free the connection. */
+/** Handles the requests that have arrived and sends pending output. May free the connection. */
 void connection_resume(struct connection *connection);
 
-/** Whether a whole request is here that may be handled, as far as it is up to the connection. */
+/** Returns true if a complete request is buffered and the connection's state allows handling it. */
 bool connection_has_request(const struct connection *connection);
 
-/** Has that done by the loop: from where the connection may not end. */
+/**
+ * Schedules connection_resume() on the event loop, for callers that must not free the connection.
+ */
 void connection_resume_later(struct connection *connection);
 
-/** Watches for what the connection can do next, or frees it if that is nothing. */
+/** Updates the events to poll for, or frees the connection if it is finished. */
 void connection_update(struct connection *connection);
 
-/** Looks at what time does to it: cut off when it keeps others' goods. May free the connection. */
+/** Enforces the connection's timeouts and trims its buffer when idle. May free the connection. */
 void connection_check_timeouts(struct connection *connection, int64_t now_ms);
 
-/** api_peer_ops.answer: the api calls it inside its own work, so the connection cannot end here. */
+/**
+ * Implements session_ops.respond. The API calls it in the middle of its own work, so it never frees
+ * the connection.
+ */
 void connection_respond(struct session *session, struct encoded_response *response);
 
-/** api_peer_ops.pass: other requests are handled while this one waits. As connection_answer(). */
+/**
+ * Implements session_ops.pipeline: allows later requests to be handled while this one waits. Never
+ * frees the connection.
+ */
 void connection_pipeline(struct session *session);
 
-/** Takes the limits of the settings. */
+/** Applies the current settings to the connection's limits. */
 void connection_configure(struct connection *connection);
 
-/** It ends as soon as control is back with connection_settle(); `why` goes to the trace. */
+/** Logs `why` and marks the connection to be closed by the next connection_update(). */
 void connection_fail(struct connection *connection, const char *why);
 
-/* ---- output.c ------------------------------------------------------------------------------- */
+/* ---- send_queue.c ---------------------------------------------------------------------------- */
 
-/** Takes an answer in behind the others. 0, or LIMIT_REACHED, NO_MEMORY: it is still the caller's.
+/**
+ * Appends a response to the send queue, taking ownership. Returns 0, or LIMIT_REACHED or NO_MEMORY,
+ * in which case the caller still owns the response.
  */
 int send_queue_push(struct connection *connection, struct encoded_response *response);
 
-/** Sends what the stream takes, and no more than fits into a turn. */
+/** Sends as much as the stream accepts, up to the limit for one loop iteration. */
 void send_queue_flush(struct connection *connection);
 
-/** Drops the first answer, sent or not. */
+/** Removes and frees the first response, whether or not it was sent. */
 void send_queue_pop(struct connection *connection);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * File descriptor passing and its accounting.
+ */
 #include "network/fd_passing.h"
 
 #include "base/check.h"
@@ -32,8 +34,10 @@ fd_passing_count_sent(struct connection *c, int count)
     c->sent_fds += count;
 }
 
-/* What lies in a socket that nobody reads is open all the same: segments of deleted topics stay on
- * the disk, and the kernel counts it against busd. Only an empty queue tells that all was taken. */
+/*
+ * An fd in an unread socket is still open: it keeps deleted segments on disk, and the kernel counts
+ * it against busd. Only an empty socket queue proves that the client received them all.
+ */
 static void
 release_received_fds(struct connection *c)
 {
@@ -53,7 +57,7 @@ fd_passing_limit(const struct settings *settings)
 bool
 fd_passing_has_capacity(struct connection *c)
 {
-    /* An answer that was never sent before may be larger than a small limit. */
+    /* Assume the largest possible response, but no more than a small limit could ever allow. */
     int64_t max = fd_passing_limit(c->server->options.settings);
     int64_t next = API_FDS_MAX < max ? API_FDS_MAX : max;
     if (!resource_limit_allows(&c->limits, RESOURCE_FDS, next))

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * File descriptors that go with answers on a Unix socket, and how many are on their way. Inside
- * door/ only.
+ * File descriptor passing (SCM_RIGHTS) on Unix sockets, and accounting of the fds in transit.
+ * Internal to network/.
  */
 #ifndef NETWORK_FD_PASSING_H
 #define NETWORK_FD_PASSING_H
@@ -12,24 +12,26 @@
 struct connection;
 struct settings;
 
-/** Room for the control part of a message. */
+/** Buffer for the ancillary data of a message. */
 union fd_passing_buffer {
     struct cmsghdr align;
     char bytes[CMSG_SPACE(API_FDS_MAX * sizeof(int))];
 };
 
-/** Puts the fds of an answer into the control part of a message; `space` lives as long as it. */
+/** Attaches the fds of a response to `message`. `control` must live as long as the message. */
 void fd_passing_attach(struct msghdr *message, union fd_passing_buffer *control,
     const struct encoded_response *response);
 
-/** Fds of an answer have gone into the socket, where they count until the client takes them. */
+/** Records that `count` fds were sent. They stay charged until the client has received them. */
 void fd_passing_count_sent(struct connection *connection, int count);
 
-/** connection_kind.has_room: whether the next answer may have fds. Else the client has to take some
- * first. */
+/**
+ * Implements connection_kind.has_capacity: returns true if the next response may carry fds, and
+ * false if the client must first receive earlier ones.
+ */
 bool fd_passing_has_capacity(struct connection *connection);
 
-/** The most file descriptors that one connection may have under way. */
+/** Returns the maximum number of fds that one connection may have in transit. */
 int64_t fd_passing_limit(const struct settings *settings);
 
 #endif

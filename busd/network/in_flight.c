@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * In-flight slots and their wait queue.
+ */
 #include "network/in_flight.h"
 
 #include "base/check.h"
@@ -9,7 +11,8 @@ static void
 wait_for_slot(struct connection *c)
 {
     if (!c->entity->logged_blocked)
-        server_log(c->server, c->name, "its requests wait (max.in.flight.requests.per.user)");
+        server_log(c->server, c->name,
+            "delaying requests: too many are in flight (max.in.flight.requests.per.user)");
     c->entity->logged_blocked = true;
     DL_APPEND2(c->entity->blocked, c, blocked_prev, blocked_next);
     c->blocked = true;
@@ -35,8 +38,10 @@ in_flight_acquire(struct connection *c)
     return c->has_slot;
 }
 
-/** Who waits is given the turn before he is resumed: nobody comes in between. False: nobody does,
- * or there is none. */
+/**
+ * Grants a slot to the first waiting connection before resuming it, so that no other can take the
+ * slot in between. Returns false if no connection is waiting or no slot is free.
+ */
 static bool
 grant_next_slot(struct quota_entity *entity)
 {
@@ -45,7 +50,7 @@ grant_next_slot(struct quota_entity *entity)
         return false;
     DL_DELETE2(entity->blocked, next, blocked_prev, blocked_next);
     next->blocked = false;
-    next->active_ms = clock_mono_ms(); /* its silence was our doing */
+    next->active_ms = clock_mono_ms(); /* time spent blocked does not count as idle */
     take_slot(next);
     connection_resume_later(next);
     return true;

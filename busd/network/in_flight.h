@@ -1,29 +1,34 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Requests in flight: how many of one party may be unanswered at a time. Who has to wait for that
- * is served in the order of coming. Inside door/ only.
+ * In-flight slots: limit the number of outstanding requests per quota entity. Connections wait for
+ * a slot in FIFO order. Internal to network/.
  */
 #ifndef NETWORK_IN_FLIGHT_H
 #define NETWORK_IN_FLIGHT_H
 
 #include "network/connection.h"
 
-/** Takes a turn if a request has arrived, which serves for those that are answered at once and for
- * one that is not. False: there is none; the connection waits, and is resumed when it has one. */
+/**
+ * Acquires a slot if a request has arrived. One slot covers any number of requests that complete
+ * immediately, plus one that does not. Returns false if no slot is free; the connection is then
+ * resumed once it has been granted one.
+ */
 bool in_flight_acquire(struct connection *connection);
 
-/** Gives it back, if the connection has one: to the next that waits. */
+/** Releases the connection's slot, if it holds one, to the next waiting connection. */
 void in_flight_release(struct connection *connection);
 
-/** The request that has the turn lets others pass, and keeps it: they need one of their own. */
+/**
+ * Leaves the slot with the current request, which is now pipelined; later requests need their own.
+ */
 void in_flight_pipeline(struct connection *connection);
 
-/** The oldest of those that let others pass is answered. */
+/** Releases the slot of the oldest pipelined request. */
 void in_flight_release_pipelined(struct connection *connection);
 
-/** The limit has changed. */
+/** Grants slots to waiting connections after the limit has changed. */
 void in_flight_limit_changed(struct quota_entity *entity);
 
-/** The connection ends, and neither has nor wants one. */
+/** Releases all slots of a closing connection and removes it from the wait queue. */
 void in_flight_release_all(struct connection *connection);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The answers of a connection on their way: bytes of frames, file descriptors with them, and pieces
- * of segment files, which go from the file to the socket without coming by here.
+ * The send queue of a connection: frame bytes, the fds that accompany them, and regions of segment
+ * files, which go from the file to the socket without being copied.
  */
 #include "api/request/file_region.h"
 #include "base/check.h"
@@ -16,7 +16,7 @@
 
 enum {
     IOV_MAX_ONCE = 16,
-    SEND_CHUNK_BYTES = 1 << 20, /* of one connection while others wait, perhaps read from a disk */
+    SEND_CHUNK_BYTES = 1 << 20, /* per connection and loop iteration; may need disk reads */
 };
 
 static bool
@@ -33,7 +33,7 @@ is_sent(const struct send_entry *entry)
            entry->region == entry->response.region_count;
 }
 
-/** Bytes of the frame up to the next piece of a file. */
+/** Returns the number of unsent frame bytes before the next file region. */
 static size_t
 next_run_bytes(const struct send_entry *entry)
 {
@@ -99,7 +99,7 @@ send_queue_push(struct connection *c, struct encoded_response *response)
     return 0;
 }
 
-/** The first answer has been sent to its last byte. */
+/** Completes the first response after its last byte was sent. */
 static void
 finish_response(struct connection *c)
 {
@@ -109,7 +109,7 @@ finish_response(struct connection *c)
     send_queue_pop(c);
 }
 
-/** Counts bytes of frames as sent. */
+/** Advances the queue by `n` frame bytes that were sent. */
 static void
 advance_frames(struct connection *c, size_t n)
 {
@@ -128,7 +128,7 @@ advance_frames(struct connection *c, size_t n)
     }
 }
 
-/** Sends bytes of frames, up to the next piece of a file or the next answer that has fds. */
+/** Sends frame bytes, up to the next file region or the next response that carries fds. */
 static ssize_t
 send_frames(struct connection *c)
 {
@@ -177,16 +177,16 @@ send_region(struct connection *c)
     return n;
 }
 
-/** Whether more may be sent after a call that gave `n`. */
+/** Handles the result `n` of a send call. Returns true if sending may continue. */
 static bool
 check_send_result(struct connection *c, ssize_t n)
 {
     if (n > 0)
         return true;
     if (n == 0)
-        connection_fail(c, "a segment file has become shorter than its log");
+        connection_fail(c, "a segment file was truncated while it was being sent");
     else if (errno == EPIPE || errno == ECONNRESET)
-        c->broken = true; /* it left: nothing to tell */
+        c->broken = true; /* an ordinary disconnect is not logged */
     else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)
         connection_fail(c, strerror(errno));
     return n < 0 && errno == EINTR;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The server: accepting clients, quota entities, the resume queue and server-wide limits.
+ */
 #include "network/server.h"
 
 #include "base/clock.h"
@@ -20,12 +22,11 @@
 #include <unistd.h>
 
 enum {
-    SERVER_FDS_FACTOR =
-        16, /* all clients together may have so many times client.max.fds under way */
-    LOCAL_RESERVE_DIVISOR = 8, /* one part in so many is not for those who leave room */
+    SERVER_FDS_FACTOR = 16,    /* all clients together get this multiple of client.max.fds */
+    LOCAL_RESERVE_DIVISOR = 8, /* 1/8 of each limit is reserved for local clients */
 };
 
-/* ---- the trace ------------------------------------------------------------------------------ */
+/* ---- logging --------------------------------------------------------------------------------- */
 
 void
 server_log(struct server *server, const char *subject, const char *message)
@@ -33,18 +34,20 @@ server_log(struct server *server, const char *subject, const char *message)
     int64_t now = clock_mono_ms();
     int64_t suppressed = log_limit_advance(&server->log_limit, now);
     if (suppressed > 0)
-        trace(TRACE_NOTICE, "%d more such lines were left out", (int)suppressed);
+        trace(TRACE_NOTICE, "suppressed %d more messages about clients", (int)suppressed);
     if (log_limit_allow(&server->log_limit, now, LOG_LINES_PER_SECOND))
         trace(TRACE_NOTICE, "%s: %s", subject, message);
 }
 
 /* ---- accepting ------------------------------------------------------------------------------ */
 
-/** Without fds a client cannot even be turned away: the spare one serves for that. */
+/**
+ * Rejects a pending connection when out of fds. Even that needs an fd, so it uses the spare one.
+ */
 static void
 reject_without_fds(struct server *server, int listening_fd)
 {
-    server_log(server, "a client was turned away",
+    server_log(server, "connection rejected",
         "busd is out of file descriptors; raise LimitNOFILE or ulimit -n");
     if (server->spare_fd >= 0)
         close(server->spare_fd);
@@ -61,7 +64,7 @@ server_accept(struct server *server, int listening_fd)
     if (fd < 0 && (errno == EMFILE || errno == ENFILE))
         reject_without_fds(server, listening_fd);
     else if (fd < 0 && errno != EAGAIN && errno != EINTR && errno != ECONNABORTED)
-        server_log(server, "accepting a client", strerror(errno));
+        server_log(server, "cannot accept a connection", strerror(errno));
     return fd;
 }
 
@@ -76,7 +79,7 @@ server_may_handshake(struct server *server)
     return now_ms - server->handshake_since_ms < HANDSHAKE_BUDGET_MS;
 }
 
-/* ---- parties -------------------------------------------------------------------------------- */
+/* ---- quota entities -------------------------------------------------------------------------- */
 
 struct quota_entity *
 server_get_entity(
@@ -117,7 +120,7 @@ server_release_entity(struct server *server, struct quota_entity *entity)
     free(entity);
 }
 
-/* ---- what comes round ----------------------------------------------------------------------- */
+/* ---- event loop callbacks -------------------------------------------------------------------- */
 
 static void
 on_resume(void *context)
@@ -142,7 +145,7 @@ on_resume(void *context)
     }
 }
 
-/** Looks whether those that are held have taken their file descriptors. */
+/** Checks whether blocked clients have received their fds. */
 static void
 on_fd_poll(void *context)
 {
@@ -167,7 +170,10 @@ on_timeout_check(void *context)
 
 /* ---- open, close ---------------------------------------------------------------------------- */
 
-/** The kernel refuses to send more than a process may have open, unless it is root's. */
+/**
+ * Returns the limit on fds in transit to all clients. The kernel does not let an unprivileged
+ * process have more in transit than RLIMIT_NOFILE.
+ */
 static int64_t
 total_fd_limit(const struct settings *settings)
 {
@@ -178,7 +184,10 @@ total_fd_limit(const struct settings *settings)
     return (int64_t)(files.rlim_cur / 2);
 }
 
-/** An address costs nothing, so what counts for each of them keeps nobody from taking all. */
+/**
+ * Sets a server-wide limit and reserves part of it for local clients. IP addresses are cheap, so
+ * per-address limits alone cannot stop remote clients from using everything.
+ */
 static void
 set_total_limit(struct server *server, enum resource_kind kind, enum broker_setting setting)
 {
@@ -225,7 +234,7 @@ server_open(const struct server_options *options, struct server **server)
     s->options = *options;
     s->spare_fd = open("/dev/null", O_RDONLY | O_CLOEXEC);
     resource_limit_init(&s->limits, "busd", NULL);
-    resource_limit_init(&s->remote_limits, "everybody over TCP", &s->limits);
+    resource_limit_init(&s->remote_limits, "the TCP listener", &s->limits);
     server_configure(s);
     int rc = create_handles(s);
     if (rc < 0)

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What all doors share: the clients that came in, what they may have together, their turns, and the
- * lines about them in the trace. Doors are opened behind the hall and closed before it.
+ * The server: the state that all listeners share, namely the connections, their common limits,
+ * their scheduling and the rate limit on log lines about them. Open the server before the listeners
+ * and close it after them.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef NETWORK_SERVER_H
 #define NETWORK_SERVER_H
@@ -14,29 +15,29 @@ struct server;
 struct loop;
 struct settings;
 
-/** What the hall needs; all borrowed, and living longer than it. */
+/** The server's dependencies; all are borrowed and must outlive it. */
 struct server_options {
     struct loop *loop;
     struct api *api;
-    const struct settings *settings; /* busd's in force */
+    const struct settings *settings; /* effective broker settings */
 };
 
-/** A hall without clients. Gives `*hall`. 0 or a failure. */
+/** Creates a server without connections in `*server`. Returns 0 or a negative error. */
 int server_open(const struct server_options *options, struct server **server);
 
-/** Takes in no new requests; answers still go out. */
+/** Stops handling new requests; pending responses are still sent. */
 void server_quiesce(struct server *server);
 
-/** Whether answers wait for being sent, or for a flush only. */
+/** Returns true if any response is waiting to be sent, or is waiting only for a flush. */
 bool server_busy(const struct server *server);
 
-/** Ends the connections and frees. NULL inside is fine. */
+/** Closes all connections and frees the server. `*server` may be NULL. */
 void server_close(struct server **server);
 
-/** How many are connected. */
+/** Returns the number of open connections. */
 int server_connection_count(const struct server *server);
 
-/** Takes changed settings into use. */
+/** Applies changed settings. */
 void server_configure(struct server *server);
 
 #endif

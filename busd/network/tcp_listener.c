@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The TCP listener: binding endpoints, accepting connections and identifying clients.
+ */
 #include "network/tcp_listener.h"
 
 #include "base/err.h"
@@ -27,8 +29,8 @@ enum {
 struct tcp_endpoint {
     struct tcp_listener *listener;
     struct endpoint spec;
-    const struct endpoint *advertised; /* NULL: where the client has connected to */
-    struct address address;            /* bound to */
+    const struct endpoint *advertised; /* NULL: the address the client connected to */
+    struct address address;            /* bound address */
     struct loop_fd *watch;
     char name[ENDPOINT_TEXT_BYTES];
     int fd;
@@ -38,17 +40,17 @@ struct tcp_listener {
     struct server *server;
     struct tcp_endpoint endpoints[LISTENERS_MAX];
     struct endpoint advertised[LISTENERS_MAX];
-    struct tls *tls;            /* NULL: no listener has TLS */
-    int count;                  /* of those that are open */
-    bool logged_no_uid;         /* that nobody knows who local clients are */
-    char addresses[TEXT_BYTES]; /* where it listens */
+    struct tls *tls;            /* NULL if no endpoint uses TLS */
+    int count;                  /* endpoints in use */
+    bool logged_no_uid;         /* warned that local users are unidentifiable */
+    char addresses[TEXT_BYTES]; /* bound addresses, comma-separated */
 };
 
-/** A client at this door. */
+/** A TCP connection. */
 struct tcp_connection {
-    struct connection connection; /* first */
+    struct connection connection; /* must be first */
     const struct tcp_endpoint *endpoint;
-    struct listener_info info; /* peer.listener */
+    struct listener_info info; /* target of session.listener */
     struct tls_events events;
     char host[ADDRESS_TEXT_BYTES];
     char address[ADDRESS_TEXT_BYTES + 1];
@@ -56,14 +58,14 @@ struct tcp_connection {
 
 /* ---- TLS ------------------------------------------------------------------------------------ */
 
-/** Who has shown a certificate is whom that names, where nobody is asked for more. */
+/** Takes the principal from the client certificate, unless the listener also requires SASL. */
 static void
 on_tls_established(void *context, const char *subject)
 {
     struct tcp_connection *tcp = context;
     if (!subject || tcp->info.sasl)
         return;
-    tcp->connection.session.uid = (uid_t)-1; /* whom the kernel sees is not who it wants to be */
+    tcp->connection.session.uid = (uid_t)-1; /* the certificate overrides the local uid */
     snprintf(tcp->connection.session.principal, sizeof tcp->connection.session.principal, "User:%s",
         strlen(subject) < API_PRINCIPAL_BYTES - sizeof "User:" ? subject : "ANONYMOUS");
 }
@@ -88,9 +90,11 @@ end_tls(struct connection *c)
     tls_finish(&c->stream);
 }
 
-/* ---- what is special about clients over TCP ------------------------------------------------- */
+/* ---- identity and limits of TCP clients ------------------------------------------------------ */
 
-/** What the client is told of this node: what it can reach for sure, unless somebody knows better.
+/**
+ * Fills in the address that is advertised to this client. Unless advertised.listeners overrides it,
+ * that is the address the client connected to, which it can certainly reach.
  */
 static int
 fill_listener_info(struct tcp_connection *tcp)
@@ -113,21 +117,22 @@ fill_listener_info(struct tcp_connection *tcp)
     return 0;
 }
 
-/** Without the kernel's word all local clients are one and the same, which rules may not expect. */
+/** Warns once that all local clients share one principal, which ACLs may not anticipate. */
 static void
 warn_uid_unavailable(struct tcp_listener *listener)
 {
     if (!listener->logged_no_uid)
         trace(TRACE_WARNING,
-            "Kafka clients of this machine are User:ANONYMOUS, whoever they are: %s; a service "
-            "needs AF_NETLINK among its RestrictAddressFamilies",
+            "cannot identify local Kafka clients, treating them as User:ANONYMOUS: %s; under "
+            "systemd, add AF_NETLINK to RestrictAddressFamilies",
             err_text());
     listener->logged_no_uid = true;
 }
 
 /**
- * Whom the kernel vouches for is who he is on the Unix socket, unless he is to say it himself. Who
- * has sent requests and closed before we could see who he is might be somebody who may not.
+ * Gives a local client the same identity as on the Unix socket, unless it must use SASL. Rejects a
+ * client that sent requests and closed before it could be identified, because it could otherwise
+ * evade an ACL that denies its user.
  */
 static int
 identify_local_user(struct connection *c, struct tcp_listener *listener)
@@ -144,7 +149,7 @@ identify_local_user(struct connection *c, struct tcp_listener *listener)
         warn_uid_unavailable(listener);
     if (known == TCP_PEER_UID_CLOSED && (ioctl(c->stream.fd, SIOCINQ, &waiting) < 0 || waiting > 0))
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "%s has sent requests and closed: nobody can tell whose they are", c->name);
+            "%s sent requests and disconnected before its user could be identified", c->name);
     return 0;
 }
 
@@ -180,7 +185,7 @@ set_address_limits(const struct settings *settings, struct quota_entity *host)
         settings_int(settings, BROKER_MAX_CONNECTIONS_PER_IP), BROKER_MAX_CONNECTIONS_PER_IP);
     resource_limit_set(&host->limits, RESOURCE_VALIDATIONS, ENTITY_VALIDATIONS_MAX,
         BROKER_MAX_IN_FLIGHT_REQUESTS_PER_USER);
-    /* One host cannot take what all others need. */
+    /* One host must not be able to starve all others. */
     resource_limit_set(&host->limits, RESOURCE_BYTES,
         settings_int(settings, BROKER_CLIENTS_MAX_BYTES) / 2, BROKER_CLIENTS_MAX_BYTES);
 }
@@ -199,7 +204,7 @@ static const struct connection_kind kind = {
 
 /* ---- accepting ------------------------------------------------------------------------------ */
 
-/** Small answers leave at once; a client that is gone without a word is noticed in the end. */
+/** Sends small responses without delay, and eventually detects clients that have vanished. */
 static void
 set_socket_options(int fd)
 {
@@ -234,7 +239,7 @@ on_accept(void *context, unsigned what)
     (void)what;
     int fd = server_accept(server, endpoint->fd);
     if (fd >= 0 && add_connection(endpoint, fd) < 0)
-        server_log(server, "a client was turned away", err_text());
+        server_log(server, "connection rejected", err_text());
 }
 
 /* ---- listening ------------------------------------------------------------------------------ */
@@ -248,10 +253,8 @@ check_endpoint_security(const struct settings *settings, const struct tcp_endpoi
         settings_bool(settings, BROKER_ALLOW_ANONYMOUS_REMOTE))
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "listener %s would serve everybody on the network without authentication: use "
-        "SASL_PLAINTEXT:// or SASL_SSL:// or a loopback address, or set "
-        "allow.anonymous.remote=true if that is "
-        "what you want",
+        "listener %s would accept unauthenticated clients from the network: use SASL_PLAINTEXT://, "
+        "SASL_SSL:// or a loopback address, or set allow.anonymous.remote=true if this is intended",
         endpoint->name);
 }
 
@@ -273,7 +276,7 @@ open_socket(const struct address *address, bool all)
     return -1;
 }
 
-/** Every address, on a machine without IPv6. */
+/** Switches to the IPv4 wildcard address, for machines without IPv6. */
 static void
 use_v4(struct address *address)
 {
@@ -282,7 +285,7 @@ use_v4(struct address *address)
     address->bytes = sizeof address->v4;
 }
 
-/** Whether the machine has no IPv6 and nobody has asked for it. */
+/** Returns true if the bind failed only because a default endpoint needs IPv6 and there is none. */
 static bool
 is_optional_ipv6(const struct tcp_endpoint *endpoint, int why)
 {
@@ -292,18 +295,18 @@ is_optional_ipv6(const struct tcp_endpoint *endpoint, int why)
                SETTING_FROM_DEFAULT;
 }
 
-/** A listener that cannot be opened is no reason to leave local clients without their bus. */
+/** Logs a failed bind. It is not fatal, because local clients can still use the Unix socket. */
 static void
 warn_bind_failed(const struct tcp_endpoint *endpoint, int why)
 {
-    const char *hint = "set listeners to an address that this machine has, or to nothing";
+    const char *hint = "set listeners to an address of this machine, or leave it empty";
     if (why == EADDRINUSE)
-        hint = "somebody has the port: end that program, or set listeners to another port or, for "
-               "no Kafka clients, to nothing";
+        hint = "stop the program that uses the port, set listeners to another port, or leave it "
+               "empty to disable Kafka clients";
     else if (why == EACCES)
         hint = "set listeners to a port above 1023";
     trace(is_optional_ipv6(endpoint, why) ? TRACE_DEBUG : TRACE_WARNING,
-        "Kafka clients are not served at %s: %s; %s", endpoint->name, strerror(why), hint);
+        "cannot listen for Kafka clients on %s: %s; %s", endpoint->name, strerror(why), hint);
 }
 
 static int
@@ -364,7 +367,7 @@ add_endpoints(struct tcp_listener *listener)
         return -BUS_ERR_INVALID_CONFIG;
     if (advertised > count)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "advertised.listeners has %d words, and there are %d listeners", advertised, count);
+            "advertised.listeners has %d entries, but listeners has only %d", advertised, count);
     int rc = 0;
     for (int i = 0; i < count && rc == 0; i++)
         rc = add_endpoint(listener, &specs[i], advertised);
@@ -417,9 +420,10 @@ tcp_listener_reload(struct tcp_listener *listener)
         return;
     int rc = tls_reload(listener->tls, listener->server->options.settings);
     if (rc < 0)
-        trace(TRACE_ERROR, "the certificates stay as they are: %s", err_text());
+        trace(TRACE_ERROR, "cannot reload the TLS certificates, keeping the current ones: %s",
+            err_text());
     else
-        trace(TRACE_INFO, "read the certificates again");
+        trace(TRACE_INFO, "reloaded the TLS certificates");
 }
 
 const char *

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The Kafka door: TCP listeners for clients that speak Kafka's protocol, from this machine and,
- * when it is so configured, from others.
+ * The TCP listener: accepts Kafka clients from this machine and, if so configured, from others. It
+ * has one endpoint for each entry of the `listeners` setting.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef NETWORK_TCP_LISTENER_H
 #define NETWORK_TCP_LISTENER_H
@@ -12,23 +12,22 @@
 struct tcp_listener;
 
 /**
- * Listens where the settings `listeners` say, for connections in `hall`, which lives longer. An
- * address that cannot be had is told in the trace and left out. INVALID_CONFIG: a listener that
- * must not be opened as it is configured. Gives `*door`. Blocks: for the resolver, when a listener
- * has a name.
+ * Opens the configured endpoints and stores the listener in `*listener`. `server` must outlive it.
+ * An address that cannot be bound is logged and skipped. Returns 0, INVALID_CONFIG if an endpoint
+ * must not be opened as configured, or another negative error. Blocks: to resolve host names.
  */
 int tcp_listener_open(struct server *server, struct tcp_listener **listener);
 
-/** Reads the certificates again, for connections to come; what went wrong is told in the trace. */
+/** Reloads the TLS certificates for future connections. Logs failures. */
 void tcp_listener_reload(struct tcp_listener *listener);
 
-/** Takes in no new connections. */
+/** Stops accepting connections. */
 void tcp_listener_quiesce(struct tcp_listener *listener);
 
-/** Closes the listeners, frees; the connections are gone already. NULL inside is fine. */
+/** Closes and frees the listener, whose connections must be closed. `*listener` may be NULL. */
 void tcp_listener_close(struct tcp_listener **listener);
 
-/** Where it listens: "127.0.0.1:9092,[::1]:9092"; "" is nowhere. Borrowed. */
+/** Returns the bound addresses, such as "127.0.0.1:9092,[::1]:9092", or "" if none. Borrowed. */
 const char *tcp_listener_addresses(const struct tcp_listener *listener);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The per-entity time budget.
+ */
 #include "network/time_slice.h"
 
 #include "base/check.h"
@@ -40,7 +42,7 @@ time_slice_defer(struct connection *c)
 bool
 time_slice_begin(struct connection *c)
 {
-    /* Whoever is in the line may have sent more meanwhile: that is no reason to come first. */
+    /* New input on a connection that is already queued must not let it jump the queue. */
     bool is_first = c->deferred && !c->resuming;
     bool waits = time_slice_remaining_ms(c) <= 0 || (c->entity->deferred_count > 0 && !is_first);
     if (waits && connection_has_request(c)) {

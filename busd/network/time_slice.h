@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The time that requests of one party may take in a turn of the loop, however many connections it
- * has. Who comes too late for that is served in the next turns, in the order of coming. Inside
- * door/ only.
+ * The time budget: limits the handler time that one quota entity may use per loop iteration,
+ * however many connections it has. Connections that exceed it are deferred to later iterations, in
+ * FIFO order. Internal to network/.
  */
 #ifndef NETWORK_TIME_SLICE_H
 #define NETWORK_TIME_SLICE_H
@@ -11,23 +11,28 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/** How much of this turn is left to the party, ms; may be negative. */
+/** Returns the entity's remaining budget for this iteration, in milliseconds; may be negative. */
 int64_t time_slice_remaining_ms(const struct connection *connection);
 
-/** Counts time as used. */
+/** Charges `ms` to the budget of the connection's entity. */
 void time_slice_charge(const struct connection *connection, int64_t ms);
 
-/** Whether requests of the connection may be handled now. False: it stands in the line, and is
- * resumed when it is its turn. */
+/**
+ * Returns true if the connection's requests may be handled now. Otherwise defers the connection,
+ * which is resumed in order.
+ */
 bool time_slice_begin(struct connection *connection);
 
-/** It has more requests than there was time for: it goes to the end of the line. */
+/** Moves a connection that ran out of time to the end of the resume queue. */
 void time_slice_defer(struct connection *connection);
 
-/** Whether the connection, whose turn it is, has to keep its place: there is no time left. */
+/**
+ * Returns true if a connection at the head of the resume queue must stay there because its entity
+ * has no budget left.
+ */
 bool time_slice_stays_deferred(struct connection *connection);
 
-/** The connection ends, or wants nothing: nobody waits because of it. */
+/** Clears the deferred state of a connection that is closing or has nothing left to wait for. */
 void time_slice_clear_deferred(struct connection *connection);
 
 #endif

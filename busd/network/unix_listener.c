@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The Unix listener: binding the socket, accepting connections, and the kick eventfd.
+ */
 #include "network/unix_listener.h"
 
 #include "api/api.h"
@@ -20,7 +22,7 @@
 
 enum {
     BACKLOG = 128,
-    USER_FDS_FACTOR = 4, /* a user may have so many times client.max.fds under way */
+    USER_FDS_FACTOR = 4, /* each user gets this multiple of client.max.fds */
 };
 
 struct unix_listener {
@@ -30,11 +32,11 @@ struct unix_listener {
     int fd;
 };
 
-/** A client at this door. */
+/** A Unix socket connection. */
 struct unix_connection {
-    struct connection connection; /* first */
+    struct connection connection; /* must be first */
     struct loop_fd *kick_watch;
-    int kick_fd; /* -1: not made yet */
+    int kick_fd; /* -1 until first used */
 };
 
 /* ---- listening ------------------------------------------------------------------------------ */
@@ -46,60 +48,60 @@ make_address(const char *path, struct sockaddr_un *address)
     *address = (struct sockaddr_un){.sun_family = AF_UNIX};
     if (n == 0 || n >= sizeof address->sun_path)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "socket path %s: 1 to %zu bytes are possible; choose a shorter --socket", path,
+            "invalid socket path %s: must be 1 to %zu bytes long; choose a shorter --socket", path,
             sizeof address->sun_path - 1);
     memcpy(address->sun_path, path, n);
     return 0;
 }
 
-/** Whether somebody answers at the path. */
+/** Returns true if a process may be listening on the socket. */
 static bool
 is_alive(const struct sockaddr_un *address)
 {
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
         return true;
-    /* A full backlog (EAGAIN) is a sign of life as well. */
+    /* A full backlog (EAGAIN) also means that there is a listener. */
     bool alive = connect(fd, (const struct sockaddr *)address, sizeof *address) == 0 ||
                  (errno != ECONNREFUSED && errno != ENOENT);
     close(fd);
     return alive;
 }
 
-/** Removes what an ended busd left, and nothing else. */
+/** Removes a socket file left by an earlier busd, but never any other file. */
 static int
 remove_stale_socket(const struct sockaddr_un *address)
 {
     const char *path = address->sun_path;
     struct stat st;
     if (lstat(path, &st) < 0)
-        return errno == ENOENT ? 0 : err_sys(errno, "looking at the socket path %s", path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot stat socket path %s", path);
     if (!S_ISSOCK(st.st_mode))
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "%s exists and is no socket; move it away or choose another --socket", path);
+            "%s exists and is not a socket; move it or choose another --socket", path);
     if (is_alive(address))
-        return err_hint(err_sys(EADDRINUSE, "listening at %s", path),
-            "stop the busd that does it already, or choose another --socket");
+        return err_hint(err_sys(EADDRINUSE, "cannot listen on %s", path),
+            "stop the busd that is already using it, or choose another --socket");
     return unlink(path) == 0 || errno == ENOENT
                ? 0
-               : err_sys(errno, "removing the abandoned socket %s", path);
+               : err_sys(errno, "cannot remove stale socket %s", path);
 }
 
 static int
 bind_socket(int fd, const struct sockaddr_un *address, mode_t mode)
 {
-    /* The mode is right from the first: a client that comes back while busd starts must be let in,
-     * and nobody else ever. The folder may have a default ACL, which takes the place of the mask;
-     * so the mode is set as well. No other thread makes files at this time. */
+    /* Create the socket with its final mode, so that a reconnecting client is never refused and an
+     * unauthorized one is never admitted. A default ACL on the directory overrides the umask, hence
+     * the chmod() as well. No other thread creates files at this point. */
     mode_t before = umask(~mode & 0777);
     int rc = bind(fd, (const struct sockaddr *)address, sizeof *address);
     int why = errno;
     umask(before);
     if (rc < 0)
-        return err_hint(err_sys(why, "binding %s", address->sun_path),
-            "its folder has to exist and to be writable");
+        return err_hint(err_sys(why, "cannot bind to %s", address->sun_path),
+            "its directory must exist and be writable");
     if (chmod(address->sun_path, mode) < 0 || listen(fd, BACKLOG) < 0) {
-        rc = err_sys(errno, "listening at %s", address->sun_path);
+        rc = err_sys(errno, "cannot listen on %s", address->sun_path);
         unlink(address->sun_path);
         return rc;
     }
@@ -117,7 +119,7 @@ listen_at(const char *path, mode_t mode)
         return rc;
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
-        return err_sys(errno, "making a socket");
+        return err_sys(errno, "cannot create a socket");
     rc = bind_socket(fd, &address, mode);
     if (rc == 0)
         return fd;
@@ -127,8 +129,10 @@ listen_at(const char *path, mode_t mode)
 
 /* ---- kicks ---------------------------------------------------------------------------------- */
 
-/* The client has the same open file: it may have taken O_NONBLOCK away and the count as well, and a
- * plain read would wait for ever. */
+/*
+ * The client shares the open file description. It may have cleared O_NONBLOCK and drained the
+ * counter, in which case a plain read() would block forever.
+ */
 static void
 on_kick(void *context, unsigned what)
 {
@@ -147,7 +151,7 @@ on_kick(void *context, unsigned what)
         api_kicked(c->server->options.api, &c->session);
 }
 
-/** api_peer_ops.kick_fd. */
+/** Implements session_ops.kick_fd. */
 static int
 on_kick_fd(struct session *session)
 {
@@ -157,7 +161,7 @@ on_kick_fd(struct session *session)
         return local->kick_fd;
     int fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (fd < 0)
-        return err_sys(errno, "%s: eventfd", c->name);
+        return err_sys(errno, "%s: cannot create an eventfd", c->name);
     int rc = loop_fd_new(c->server->options.loop, fd, on_kick, local, &local->kick_watch);
     if (rc < 0) {
         close(fd);
@@ -168,7 +172,7 @@ on_kick_fd(struct session *session)
     return fd;
 }
 
-/* ---- what is special about local clients ---------------------------------------------------- */
+/* ---- identity and limits of local clients ---------------------------------------------------- */
 
 static int
 identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
@@ -179,7 +183,7 @@ identify_client(struct connection *c, uint8_t key[ENTITY_KEY_BYTES])
     snprintf(
         c->name, sizeof c->name, "uid %u, pid %d", (unsigned)c->session.uid, (int)c->session.pid);
     c->session.address = "";
-    c->session.authenticated = true; /* the kernel vouches for it */
+    c->session.authenticated = true; /* by the kernel */
     memcpy(key, &c->session.uid, sizeof c->session.uid);
     return 0;
 }
@@ -198,7 +202,7 @@ set_user_limits(const struct settings *settings, struct quota_entity *user)
         settings_int(settings, BROKER_MAX_CONNECTIONS_PER_USER), BROKER_MAX_CONNECTIONS_PER_USER);
     resource_limit_set(&user->limits, RESOURCE_FDS, USER_FDS_FACTOR * fd_passing_limit(settings),
         BROKER_CLIENT_MAX_FDS);
-    /* One user cannot take what all others need. busd's own and root's count as the system. */
+    /* One user must not be able to starve all others. busd's own user and root are exempt. */
     bool privileged = uid == geteuid() || uid == 0;
     int64_t bytes = settings_int(settings, BROKER_CLIENTS_MAX_BYTES);
     resource_limit_set(
@@ -223,7 +227,7 @@ fini_connection(struct connection *c)
         close(local->kick_fd);
 }
 
-/* A client that works in shared memory may say nothing for days. */
+/* A client that uses shared memory may send no request for days. */
 static const struct connection_kind kind = {
     .listener_kind = API_LISTENER_UNIX,
     .bytes = sizeof(struct unix_connection),
@@ -237,7 +241,7 @@ static const struct connection_kind kind = {
     .ops = {.respond = connection_respond, .pipeline = connection_pipeline, .kick_fd = on_kick_fd},
 };
 
-/* ---- the door ------------------------------------------------------------------------------- */
+/* ---- accepting ------------------------------------------------------------------------------- */
 
 static int
 add_connection(struct server *server, int fd)
@@ -256,7 +260,7 @@ on_accept(void *context, unsigned what)
     (void)what;
     int fd = server_accept(listener->server, listener->fd);
     if (fd >= 0 && add_connection(listener->server, fd) < 0)
-        server_log(listener->server, "a client was turned away", err_text());
+        server_log(listener->server, "connection rejected", err_text());
 }
 
 int

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The Unix door: a socket for local processes, whom the kernel vouches for, and who may get file
- * descriptors with their answers.
+ * The Unix listener: accepts local processes. The kernel identifies them, and their responses may
+ * carry file descriptors.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef NETWORK_UNIX_LISTENER_H
 #define NETWORK_UNIX_LISTENER_H
@@ -12,16 +12,16 @@
 struct unix_listener;
 
 /**
- * Listens at `path`, for connections in `hall`; both live longer. A socket file that nobody answers
- * at is replaced. Failures: SYSTEM with EADDRINUSE (somebody listens there), PERMISSION,
- * INVALID_ARGUMENT. Gives `*door`.
+ * Listens on `path` and stores the listener in `*listener`; `server` and `path` must outlive it. A
+ * stale socket file is replaced. Returns 0, SYSTEM with EADDRINUSE if another process is listening
+ * there, PERMISSION or INVALID_ARGUMENT.
  */
 int unix_listener_open(struct server *server, const char *path, struct unix_listener **listener);
 
-/** Takes in no new connections. */
+/** Stops accepting connections. */
 void unix_listener_quiesce(struct unix_listener *listener);
 
-/** Removes the socket file, frees. NULL inside is fine. */
+/** Removes the socket file and frees the listener. `*listener` may be NULL. */
 void unix_listener_close(struct unix_listener **listener);
 
 #endif

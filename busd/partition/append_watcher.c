@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The list of items changes on the loop, the thread sleeps on a copy of their words. A change bumps
- * the thread's own word, so that it takes a new copy; what was taken off the list is let go only by
- * the thread, when its copy no longer has it.
+ * The append watcher. The event loop changes the list of items, while the thread sleeps on a copy
+ * of their futex words. Each change bumps the thread's own word, so that it takes a new copy. Only
+ * the thread frees items, once its copy no longer refers to them.
  */
 #include "partition/append_watcher.h"
 #include "base/err.h"
@@ -15,33 +15,33 @@
 
 struct watch_item {
     struct watcher *watcher;
-    struct wait_set set; /* one entry: the words of the log */
+    struct wait_set set; /* one entry: the futex words of the log */
     struct log_watch *ref;
     uint32_t generation;
     struct task task; /* wakes `waiters` on the loop; the thread may use it until `ended` */
     struct wait_list *waiters;
     bool has_sequence; /* `sequence` is valid; both belong to the thread */
     uint32_t sequence; /* the log's wake word when the thread last woke `task` */
-    bool ended;        /* off the list as soon as the thread comes by */
+    bool ended;        /* the thread unlinks and frees it on its next pass */
     struct watch_item *prev, *next;
 };
 
 struct watcher {
     struct task_queue *tasks;
     pthread_t thread;
-    pthread_mutex_t lock;     /* guards what follows */
-    pthread_cond_t not_empty; /* there is an item, or an end */
+    pthread_mutex_t lock;     /* protects the fields below */
+    pthread_cond_t not_empty; /* signalled on a new item or a stop request */
     struct watch_item *items;
-    int count; /* that have not ended */
+    int count; /* items that have not ended */
     bool changed;
     bool stop;
-    _Atomic uint32_t wake_word; /* bumped with every change, to end a sleep */
+    _Atomic uint32_t wake_word; /* bumped on every change to wake the thread */
 
     /* For the thread only: the item of each entry of its wait set. */
     struct watch_item *watched[WAIT_WORDS_MAX + 1];
 };
 
-/* ---- the thread ----------------------------------------------------------------------------- */
+/* ---- watcher thread -------------------------------------------------------------------------- */
 
 static void
 free_item(struct watch_item *item)
@@ -50,7 +50,9 @@ free_item(struct watch_item *item)
     free(item);
 }
 
-/** Takes a new copy of the words; called with the lock held. */
+/**
+ * Copies the futex words of the items into `set` and frees ended items. The caller holds the lock.
+ */
 static void
 copy_words(struct watcher *w, struct wait_set *set)
 {
@@ -69,7 +71,7 @@ copy_words(struct watcher *w, struct wait_set *set)
     w->changed = false;
 }
 
-/** Waits until there is something to watch. False: the thread ends. */
+/** Waits until there is something to watch. Returns false if the thread must exit. */
 static bool
 wait_for_items(struct watcher *w, struct wait_set *set)
 {
@@ -94,7 +96,7 @@ static bool
 report_appends(struct watcher *w, const struct wait_set *set)
 {
     pthread_mutex_lock(&w->lock);
-    for (int i = 1; i < set->count; i++) { /* entry 0 is our own */
+    for (int i = 1; i < set->count; i++) { /* entry 0 is wake_word */
         struct watch_item *item = w->watched[i];
         if (item->ended || (item->has_sequence && item->sequence == set->entries[i].seen))
             continue;
@@ -115,14 +117,14 @@ run(void *context)
     wait_init(&set);
     while (wait_for_items(w, &set)) {
         wait_begin(&set);
-        /* Told now and not before wait_begin(): what came until then rang no bell. */
+        /* Notify only after wait_begin(), because appends before it did not wake this thread. */
         if (report_appends(w, &set))
             wait_sleep(&set, INT64_MAX);
     }
     return NULL;
 }
 
-/* ---- the loop ------------------------------------------------------------------------------- */
+/* ---- event loop ------------------------------------------------------------------------------ */
 
 int
 watcher_start(struct task_queue *tasks, struct watcher **watcher)
@@ -136,14 +138,14 @@ watcher_start(struct task_queue *tasks, struct watcher **watcher)
     int errnum = pthread_create(&w->thread, NULL, run, w);
     if (errnum != 0) {
         free(w);
-        return err_sys(errnum, "start of the watcher's thread");
+        return err_sys(errnum, "cannot start the append watcher thread");
     }
     pthread_setname_np(w->thread, "busd-watcher");
     *watcher = w;
     return 0;
 }
 
-/** Called with the lock held; releases it. */
+/** Tells the thread that the list has changed, and releases the lock, which the caller holds. */
 static void
 wake_thread_and_unlock(struct watcher *w)
 {
@@ -186,7 +188,8 @@ watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
     struct wait_list *waiters, struct watch_item **out)
 {
     if (watcher->count == WAIT_WORDS_MAX)
-        return err_set(BUS_ERR_LIMIT_REACHED, "%d partitions are watched", watcher->count);
+        return err_set(
+            BUS_ERR_LIMIT_REACHED, "cannot watch more than %d partitions", watcher->count);
     struct watch_item *item = calloc(1, sizeof *item);
     if (!item)
         return err_no_memory();

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A thread that sleeps on the wake words of logs for the requests that wait for records, because
- * direct producers append without telling busd.
+ * The append watcher: a thread that sleeps on the futex words of logs on behalf of parked requests,
+ * because direct producers append without notifying busd.
  */
 #ifndef PARTITION_APPEND_WATCHER_H
 #define PARTITION_APPEND_WATCHER_H
@@ -16,7 +16,7 @@ struct watcher;
 /** Starts the thread and returns it in `*watcher`. Returns 0 or a negative error code. */
 int watcher_start(struct task_queue *tasks, struct watcher **watcher);
 
-/** Ends the thread and frees; its items were freed. Blocks: briefly. */
+/** Joins the thread and frees the watcher. All items must have been freed. Blocks: briefly. */
 void watcher_stop(struct watcher **watcher);
 
 /**
@@ -28,10 +28,10 @@ void watcher_stop(struct watcher **watcher);
 int watch_item_new(struct watcher *watcher, struct log *log, uint32_t generation,
     struct wait_list *waiters, struct watch_item **item);
 
-/** The generation that the item watches. */
+/** Returns the shm generation that the item watches. */
 uint32_t watch_item_generation(const struct watch_item *item);
 
-/** Ends the watch; nulls the pointer, which may be NULL. Thread: the loop. Blocks: no. */
+/** Ends the watch and clears *item, which may already be NULL. Thread: event loop. Blocks: no. */
 void watch_item_free(struct watch_item **item);
 
 #endif

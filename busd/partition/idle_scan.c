@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Logs that nobody uses are not open, but their records grow old as well. So each partition with
- * something to remove or to close is opened now and then; the store does the rest.
+ * The idle scan. Unused logs are closed, but their records still expire. This scan periodically
+ * opens each partition that has segments to delete or roll; log maintenance does the rest.
  */
 #include "partition/idle_scan.h"
 
@@ -9,11 +9,9 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 
-enum {
-    PARTITIONS_PER_STEP = 64
-}; /* partitions looked at in one step; one of them is opened at most */
+enum { PARTITIONS_PER_STEP = 64 }; /* at most one of them is opened */
 
-/* Goes on to the next partition; NULL behind the last. */
+/* Advances to the next partition and returns its topic, or NULL after the last one. */
 static const struct topic_image *
 next_partition(const struct metadata_image *image, struct idle_scan *scan, int32_t *partition)
 {
@@ -26,7 +24,7 @@ next_partition(const struct metadata_image *image, struct idle_scan *scan, int32
     return topic;
 }
 
-/* Opens the log if it needs it. */
+/* Opens a closed log if it needs cleanup. Returns true if it tried to. */
 static bool
 open_if_due(struct log_cache *cache, const struct topic_image *topic, int32_t partition)
 {
@@ -35,7 +33,7 @@ open_if_due(struct log_cache *cache, const struct topic_image *topic, int32_t pa
         !log_cache_needs_cleanup(cache, topic, partition))
         return false;
     if (log_cache_get(cache, topic, partition, &log) < 0)
-        trace(TRACE_WARNING, "looking after %s", err_text());
+        trace(TRACE_WARNING, "cannot apply retention to %s", err_text());
     return true;
 }
 

@@ -12,15 +12,16 @@
 
 struct log_cache;
 
-/** Where a sweep is; zeroed at its start. */
+/** The position of an idle scan; zero it to start. */
 struct idle_scan {
     size_t topic;
     int32_t partition;
 };
 
 /**
- * One step of a sweep over all partitions: opens one that is closed and has something to retain or
- * to compact. Returns whether the sweep is not at its end yet. Blocks: for the disk, to open.
+ * Runs one step of a scan over all partitions, opening at most one closed log that is due for
+ * retention or compaction. Returns true if the scan has more to do. Blocks: for disk I/O when
+ * opening.
  */
 bool api_idle_scan(struct log_cache *cache, struct idle_scan *scan);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The cache of open logs: lookup, LRU eviction, configuration changes and flush scheduling.
+ */
 #include "partition/log_cache.h"
 #include "base/check.h"
 #include "base/clock.h"
@@ -40,7 +42,7 @@ log_cache_init(struct log_cache *cache)
     return 0;
 }
 
-/* ---- the table ------------------------------------------------------------------------------ */
+/* ---- hash table ------------------------------------------------------------------------------ */
 
 void
 partition_key(const uint8_t *topic_id, int32_t partition, uint8_t key[PARTITION_KEY_BYTES])
@@ -123,7 +125,7 @@ options_of(const struct log_cache *cache, const struct topic_image *topic, int32
         .segment_jitter_ms = settings_int(settings, TOPIC_SEGMENT_JITTER_MS),
     };
     options.cleanup = retention_config_of(settings);
-    /* What waits for compaction is closed in time for it. */
+    /* Roll segments early enough for them to be compacted within the maximum lag. */
     if (options.cleanup.compact && options.cleanup.max_lag_ms < options.segment_ms)
         options.segment_ms = options.cleanup.max_lag_ms;
     memcpy(options.topic_id, topic->id.b, STORAGE_ID_BYTES);
@@ -138,7 +140,7 @@ log_cache_needs_cleanup(
     return log_cleanup_is_due(cache->manager, &options);
 }
 
-enum { FLUSH_MS_MIN = 10 }; /* as of flush.interval.ms */
+enum { FLUSH_MS_MIN = 10 }; /* same minimum as flush.interval.ms */
 
 static void
 on_flush_timer(void *context)
@@ -150,8 +152,10 @@ on_flush_timer(void *context)
         log_cache_request_flush(log, bounds.end_offset);
 }
 
-/** Every flush.interval.ms all logs are flushed. One that wants it more often has a timer, since
- * appends in place tell nobody. */
+/**
+ * Sets up the log's flush timer. All logs are flushed every flush.interval.ms; a shorter flush.ms
+ * needs a timer, because direct appends do not notify busd.
+ */
 static void
 configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
 {
@@ -161,7 +165,7 @@ configure_flush_timer(struct cached_log *log, const struct topic_image *topic)
     if (!cache->loop || ms >= settings_int(&cache->image->settings, BROKER_FLUSH_INTERVAL_MS))
         return;
     if (loop_timer_new(cache->loop, on_flush_timer, log, &log->flush.timer) < 0) {
-        trace(TRACE_WARNING, "flush.ms of topic %s: %s", topic->name, err_text());
+        trace(TRACE_WARNING, "cannot enforce flush.ms for topic %s: %s", topic->name, err_text());
         return;
     }
     ms = ms < FLUSH_MS_MIN ? FLUSH_MS_MIN : ms;
@@ -178,7 +182,9 @@ close_log(struct cached_log *log)
     free(log);
 }
 
-/** Whether the disk has all that it is to have: nobody flushes a log that is closed. */
+/**
+ * Returns true if the log has nothing to flush. This matters because closed logs are not flushed.
+ */
 static bool
 is_flushed(const struct cached_log *log)
 {
@@ -187,7 +193,9 @@ is_flushed(const struct cached_log *log)
            bounds.durable_offset >= bounds.end_offset;
 }
 
-/** The log that was not used for longest, of those that nobody needs; NULL: all are needed. */
+/**
+ * Returns the least recently used unpinned log, preferring a flushed one; NULL if all are pinned.
+ */
 static struct cached_log *
 find_evictable(const struct log_cache *cache)
 {
@@ -293,7 +301,7 @@ log_cache_fini(struct log_cache *cache)
     cache->initialized = false;
 }
 
-/* ---- changes of the cluster ----------------------------------------------------------------- */
+/* ---- metadata changes ------------------------------------------------------------------------ */
 
 void
 log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
@@ -318,7 +326,7 @@ log_cache_is_live(const struct cached_log *log)
     return log->log && !log->deletion;
 }
 
-/** Leaves the files to the removal. */
+/** Hands the log and its files over to the topic deletion. */
 static void
 hand_over_to_deletion(struct cached_log *log)
 {
@@ -347,7 +355,7 @@ log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
 {
     struct pending_deletion pending = pending_deletion_from_topic(topic);
     struct topic_deletion *deletion = topic_deletion_new(&cache->deletions, &pending);
-    MUST(deletion); /* see removals_prepare() */
+    MUST(deletion); /* preallocated by topic_deletions_prepare() */
     for (int32_t i = 0; i < topic->partition_count; i++) {
         struct cached_log *log = log_cache_find(cache, topic->id.b, i);
         if (log)
@@ -359,18 +367,18 @@ log_cache_delete_topic(struct log_cache *cache, const struct topic_image *topic)
 
 /* ---- flushes -------------------------------------------------------------------------------- */
 
-enum { FLUSH_TIMEOUT_S = 60 }; /* a disk slower than this is asked again */
+enum { FLUSH_TIMEOUT_S = 60 }; /* a flush that times out is retried */
 
 static void
 run_flush(struct cached_log *log)
 {
     int64_t deadline = clock_mono_ns() + FLUSH_TIMEOUT_S * INT64_C(1000000000);
     if (log_flush(log->log, log->flush.offset, deadline) < 0)
-        trace(TRACE_ERROR, "flush of topic %s partition %d: %s", log_options(log->log)->topic,
+        trace(TRACE_ERROR, "cannot flush topic %s partition %d: %s", log_options(log->log)->topic,
             log->partition, err_text());
 }
 
-/** On the flusher's thread; the log is pinned by `running`. */
+/** Runs a flush. The log is pinned while flush.running is set. Thread: flusher. */
 static void
 flush_job(void *context)
 {
@@ -389,7 +397,7 @@ start_flush(struct cached_log *log)
     log->flush.offset = log->flush.target;
     log->flush.target = 0;
     if (worker_post(log->cache->flusher, flush_job, log) < 0) {
-        log->flush.target = log->flush.offset; /* whoever waits asks again at its next look */
+        log->flush.target = log->flush.offset; /* the waiting request retries when woken */
         return;
     }
     log->flush.running = true;

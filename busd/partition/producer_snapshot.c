@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The rows of producers in LMDB. A value has three numbers of 64 bits in front of the packed state:
- * the offset up to which it is right, how much of that was on stable storage, and when it was
- * saved.
+ * Producer state snapshots in LMDB. A value consists of three 64-bit numbers followed by the packed
+ * state: the offset up to which the state is valid, the offset up to which the log was durable, and
+ * the time of the save.
  */
 #include "partition/producer_tracker_internal.h"
 
@@ -17,8 +17,8 @@
 
 enum {
     HEADER_BYTES = 8 + 8 + 8,
-    LARGE_BYTES = 64 << 10, /* a row of some 500 producers */
-    SAVED_BYTES = 4 << 20,  /* in one transaction: LMDB needs room for the old rows and the new */
+    LARGE_BYTES = 64 << 10, /* a snapshot of about 500 producers */
+    SAVED_BYTES = 4 << 20,  /* per transaction: LMDB holds both old and new values */
 };
 
 static struct metastore *
@@ -29,8 +29,10 @@ meta_of(const struct producer_trackers *trackers)
 
 /* ---- loading -------------------------------------------------------------------------------- */
 
-/** The monotonic clock of then is that of now, or began anew with the machine: then less time
- * seems to have passed than did, and nobody is forgotten too early. */
+/**
+ * Returns the time of the save on the monotonic clock. If a reboot has reset the clock, less time
+ * appears to have passed than really did, so no producer expires early.
+ */
 static int64_t
 saved_ms(const struct producer_trackers *trackers, const uint8_t *head)
 {
@@ -53,7 +55,7 @@ tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracke
     }
     if (tracker->loaded) {
         tracker->saved_offset = bytes_get_i64(value.data);
-        /* Behind the durable end the log may have been lost and written anew: read it again. */
+        /* The log past the durable offset may have been lost and rewritten, so read it again. */
         tracker->next_offset = tracker->durable_offset = bytes_get_i64(value.data + 8);
         tracker->stored_bytes = value.length;
     }
@@ -63,16 +65,16 @@ tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracke
 
 /* ---- saving --------------------------------------------------------------------------------- */
 
-/** Rows to be written, which point into `bytes` at the end. */
+/** The entries of one save. finish_save() points them into `bytes`. */
 struct save_set {
-    struct buf bytes; /* keys and values, one behind the other */
+    struct buf bytes; /* keys and values, back to back */
     struct metastore_entry *entries;
     size_t count, capacity;
-    int64_t free_bytes; /* bytes by which all rows in LMDB may grow */
-    bool skipped;       /* some were left out */
+    int64_t free_bytes; /* how much the snapshots in LMDB may still grow */
+    bool skipped;       /* some snapshots were omitted for lack of space */
 };
 
-/** Appends key and value. 0 or NO_MEMORY. */
+/** Appends a tracker's key and value to `out`. Returns 0 or NO_MEMORY. */
 static int
 pack_snapshot(const struct producer_trackers *trackers, const struct producer_tracker *tracker,
     struct buf *out)
@@ -91,8 +93,10 @@ pack_snapshot(const struct producer_trackers *trackers, const struct producer_tr
     return producer_state_pack(&tracker->state, trackers_now_ms(trackers), out);
 }
 
-/** Adds the row that begins at `from` in the bytes. Large ones do not grow where they would take
- * the room of others: anybody can invent producers, and what is not here is read from the log. */
+/**
+ * Adds the entry that starts at byte `from`. Skips a large entry that would outgrow the space
+ * limit: any client can invent producer ids, and missing state can be rebuilt from the log.
+ */
 static int
 add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
 {
@@ -112,7 +116,7 @@ add_entry(struct producer_tracker *tracker, struct save_set *set, size_t from)
     return 0;
 }
 
-/** Adds the state as it is. Under `lock`. */
+/** Adds a snapshot of the current state. The caller holds `lock`. */
 static int
 add_snapshot(
     struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
@@ -128,8 +132,10 @@ add_snapshot(
     return rc;
 }
 
-/** Adds the row that was waiting for the log, if that has come so far, and has the present state
- * wait in its place. Under `lock`. */
+/**
+ * Adds the pending snapshot once the log is durable up to its offset, and makes the current state
+ * the new pending snapshot. The caller holds `lock`.
+ */
 static int
 add_durable_snapshot(
     struct producer_trackers *trackers, struct producer_tracker *tracker, struct save_set *set)
@@ -153,7 +159,10 @@ add_durable_snapshot(
     return rc;
 }
 
-/** The older rows may be worth nothing: what they were made of may be gone from the log. */
+/**
+ * Marks the trackers dirty after a failed save. Their older snapshots may be useless, because the
+ * records that followed them may have been deleted.
+ */
 static void
 mark_dirty_again(struct producer_trackers *trackers, const struct save_set *set)
 {
@@ -181,7 +190,7 @@ write_entries(struct producer_trackers *trackers, const struct save_set *set)
     return rc;
 }
 
-/** Begins to collect. Under `saves`. */
+/** Begins collecting entries. The caller holds `save_lock`. */
 static int
 begin_save(struct producer_trackers *trackers, struct save_set *set)
 {
@@ -195,12 +204,14 @@ warn_if_skipped(struct producer_trackers *trackers, const struct save_set *set)
 {
     if (set->skipped && !trackers->logged_full)
         trace(TRACE_WARNING,
-            "the states of producers fill a quarter of metadata.map.bytes: where very many have "
-            "written, the next start reads the log instead");
+            "producer state has filled its quarter of metadata.map.bytes: partitions with very "
+            "many producers will rebuild it from the log at the next start");
     trackers->logged_full |= set->skipped;
 }
 
-/** Writes the rows, unless collecting them has failed, and releases them. Under `saves`. */
+/**
+ * Writes the entries, unless `rc` reports an error, and frees them. The caller holds `save_lock`.
+ */
 static int
 finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
 {
@@ -220,7 +231,9 @@ finish_save(struct producer_trackers *trackers, struct save_set *set, int rc)
     return rc;
 }
 
-/** What was flushed since the last look need not be read again. */
+/**
+ * Updates a tracker's durable offset, so that flushed records are not read again after a restart.
+ */
 static void
 update_durable_offset(void *context, struct log *log)
 {
@@ -253,7 +266,7 @@ trackers_save(struct producer_trackers *trackers, bool last)
         if (tracker->dirty) {
             rc = tracker->unflushed && !last ? add_durable_snapshot(trackers, tracker, &set)
                                              : add_snapshot(trackers, tracker, &set);
-            tracker->unflushed = false; /* a log that is closed is not asked again */
+            tracker->unflushed = false; /* a closed log would never clear this */
         }
     pthread_mutex_unlock(&trackers->lock);
     rc = finish_save(trackers, &set, rc);
@@ -280,11 +293,12 @@ tracker_save(struct producer_trackers *trackers, struct log *log)
     rc = finish_save(trackers, &set, rc);
     pthread_mutex_unlock(&trackers->save_lock);
     if (rc == 0 && set.skipped)
-        rc = err_set(BUS_ERR_LIMIT_REACHED, "there is no room for so many producers in LMDB");
+        rc = err_set(BUS_ERR_LIMIT_REACHED,
+            "too many producers to fit in the metadata store (metadata.map.bytes)");
     return rc;
 }
 
-/* ---- the end of a topic --------------------------------------------------------------------- */
+/* ---- topic deletion -------------------------------------------------------------------------- */
 
 int
 trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic)

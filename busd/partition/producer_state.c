@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Idempotent producer state: duplicate detection, expiry and serialization.
+ */
 #include "partition/producer_state.h"
 
 #include "base/bytes.h"
@@ -12,8 +14,8 @@
 
 enum {
     FORMAT_VERSION = 1,
-    HEADER_BYTES = 1 + 4,           /* form, producers */
-    PRODUCER_BYTES = 8 + 2 + 8 + 1, /* id, epoch, silence, batches */
+    HEADER_BYTES = 1 + 4,           /* format version, producer count */
+    PRODUCER_BYTES = 8 + 2 + 8 + 1, /* id, epoch, idle time, batch count */
     BATCH_BYTES = 4 + 4 + 8 + 8,    /* sequence, delta, offset, time */
 };
 
@@ -24,12 +26,12 @@ struct recent_batch {
 
 struct producer {
     UT_hash_handle hh;              /* in producers.table */
-    struct producer *older, *newer; /* in the order of their last batches */
+    struct producer *older, *newer; /* list ordered by last batch */
     int64_t id;
-    int64_t last_write_ms; /* when it wrote last */
+    int64_t last_write_ms; /* time of its last batch */
     int16_t epoch;
-    int count; /* of `window`; 0: it is not in the order yet */
-    struct recent_batch window[PRODUCER_STATE_WINDOW]; /* the oldest first */
+    int count; /* entries in `window`; 0: not in the list yet */
+    struct recent_batch window[PRODUCER_STATE_WINDOW]; /* oldest first */
 };
 
 void
@@ -56,7 +58,7 @@ sequence_add(int32_t sequence, int32_t delta)
     return (int32_t)(((uint32_t)sequence + (uint32_t)delta) & INT32_MAX);
 }
 
-/* ---- the table ------------------------------------------------------------------------------ */
+/* ---- hash table and list --------------------------------------------------------------------- */
 
 static struct producer *
 find_producer(const struct producer_state *p, int64_t id)
@@ -86,7 +88,7 @@ older_than(const struct producer_state *p, const struct producer *producer)
     return producer == p->oldest ? NULL : producer->older;
 }
 
-/** Takes it out of the order. */
+/** Unlinks a producer from the ordered list. */
 static void
 list_remove(struct producer_state *p, struct producer *producer)
 {
@@ -101,8 +103,10 @@ wrote_after(const struct producer *producer, const struct producer *other)
     return last_batch(producer)->base_offset >= last_batch(other)->base_offset;
 }
 
-/** Puts it in where its last batch belongs: at the end, unless the log is read once more. Then that
- * is shortly behind the one before. */
+/**
+ * Inserts a producer by the offset of its last batch. That is normally the end of the list, but
+ * while the log is being reread it is shortly after the previous insertion.
+ */
 static void
 list_insert(struct producer_state *p, struct producer *producer)
 {
@@ -126,7 +130,7 @@ remove_producer(struct producer_state *p, struct producer *producer)
     free(producer);
 }
 
-/** The producer, made if need be: then the one that was silent for longest may have to go. */
+/** Finds or creates a producer, evicting the longest idle one at the limit. */
 static struct producer *
 get_producer(struct producer_state *p, int64_t id, int16_t epoch)
 {
@@ -152,7 +156,7 @@ get_producer(struct producer_state *p, int64_t id, int16_t epoch)
     return producer;
 }
 
-/* ---- the rules ------------------------------------------------------------------------------ */
+/* ---- sequence checks ------------------------------------------------------------------------- */
 
 static const struct recent_batch *
 find_duplicate(const struct producer *producer, const struct batch_metadata *batch)
@@ -166,7 +170,7 @@ find_duplicate(const struct producer *producer, const struct batch_metadata *bat
     return NULL;
 }
 
-/** The sequence that the producer's next batch has. */
+/** Returns the sequence number expected in the producer's next batch. */
 static int32_t
 next_sequence(const struct producer *producer)
 {
@@ -190,13 +194,13 @@ producer_state_check(const struct producer_state *state, const struct batch_meta
     }
     if (batch->epoch < producer->epoch)
         return err_set(BUS_ERR_INVALID_PRODUCER_EPOCH,
-            "producer %" PRId64 " has epoch %d here, the batch has %d", batch->producer_id,
-            producer->epoch, batch->epoch);
+            "producer %" PRId64 " is at epoch %d, but the batch has the older epoch %d",
+            batch->producer_id, producer->epoch, batch->epoch);
     int32_t expected = batch->epoch > producer->epoch ? 0 : next_sequence(producer);
     if (batch->first_sequence != expected)
         return err_set(BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER,
-            "the batch of producer %" PRId64 " in epoch %d begins with sequence %" PRId32
-            ", %" PRId32 " would follow",
+            "out-of-order sequence number from producer %" PRId64 " in epoch %d: got %" PRId32
+            ", expected %" PRId32,
             batch->producer_id, batch->epoch, batch->first_sequence, expected);
     return PRODUCER_STATE_NEW;
 }
@@ -219,8 +223,8 @@ producer_state_update(
     struct producer *producer = get_producer(state, batch->producer_id, batch->epoch);
     if (!producer)
         return -BUS_ERR_NO_MEMORY;
-    /* What is in the log of an older epoch has nothing to say any more; the log is read in its
-     * order, so what lies before the newest was taken in already. */
+    /* Ignore batches of an older epoch. The log is read in order, so a batch at or before the
+     * newest one has already been applied. */
     bool exists = producer->count > 0;
     if (exists &&
         (batch->epoch < producer->epoch || batch->base_offset <= last_batch(producer)->base_offset))
@@ -263,7 +267,7 @@ producer_state_expire(struct producer_state *state, int64_t now_ms, int64_t idle
     return before - state->count;
 }
 
-/* ---- whose log it is ------------------------------------------------------------------------ */
+/* ---- log divergence -------------------------------------------------------------------------- */
 
 bool
 producer_state_newest(const struct producer_state *state, struct batch_metadata *newest)
@@ -299,7 +303,7 @@ batch_metadata_equal(const struct batch_metadata *a, const struct batch_metadata
            a->base_offset == b->base_offset;
 }
 
-/* ---- as bytes ------------------------------------------------------------------------------- */
+/* ---- serialization --------------------------------------------------------------------------- */
 
 static void
 pack_producer(const struct producer *producer, int64_t now_ms, struct buf *out)
@@ -333,7 +337,7 @@ producer_state_pack(const struct producer_state *state, int64_t now_ms, struct b
     return buf_failed(out) ? err_no_memory() : 0;
 }
 
-/** Reads `count` batches. False: damaged. */
+/** Reads `count` batches. Returns false if they are corrupt. */
 static bool
 unpack_window(const uint8_t *at, int count, struct recent_batch *window)
 {
@@ -347,7 +351,7 @@ unpack_window(const uint8_t *at, int count, struct recent_batch *window)
     return true;
 }
 
-/** Reads one producer. False: damaged. */
+/** Reads one producer. Returns false if it is corrupt. */
 static bool
 unpack_producer(
     struct producer_state *p, const uint8_t **at, const uint8_t *end, int64_t now_ms, int *rc)
@@ -390,5 +394,5 @@ producer_state_unpack(struct producer_state *state, const uint8_t *bytes, size_t
     if (valid && rc == 0 && at == end)
         return 0;
     producer_state_fini(state);
-    return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "a state of producers is damaged");
+    return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "producer state snapshot is corrupt");
 }

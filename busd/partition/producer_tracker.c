@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Producer trackers: catching up with the log, detecting divergence after a power loss, and expiry.
+ */
 #include "partition/producer_tracker_internal.h"
 
 #include "base/bytes.h"
@@ -14,15 +16,15 @@
 #include <string.h>
 
 enum {
-    IDLE_MS = 600000,         /* a partition without traffic is left to LMDB then */
-    CATCH_UP_BYTES = 4 << 20, /* read in one turn of the loop */
-    CORRUPT_SKIP_MAX = 1000,  /* damaged offsets */
+    IDLE_MS = 600000,         /* then an unused tracker is evicted from memory */
+    CATCH_UP_BYTES = 4 << 20, /* read per loop iteration */
+    CORRUPT_SKIP_MAX = 1000,  /* corrupt offsets skipped per attempt */
 };
 
 static void
 set_time(_Atomic int64_t *at, int64_t ms)
 {
-    /* Relaxed: see producings_time(). */
+    /* Relaxed: see trackers_load_time(). */
     atomic_store_explicit(at, ms, memory_order_relaxed);
 }
 
@@ -38,7 +40,7 @@ trackers_configure(struct producer_trackers *trackers)
     pthread_mutex_unlock(&trackers->lock);
 }
 
-/* ---- the table ------------------------------------------------------------------------------ */
+/* ---- hash table ------------------------------------------------------------------------------ */
 
 void
 tracker_key(const struct log *log, uint8_t key[TRACKER_KEY_BYTES])
@@ -80,7 +82,7 @@ tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *
     if (trackers_load_time(&trackers->due_ms) >= 0)
         return;
     set_time(&trackers->due_ms, trackers_now_ms(trackers) + TRACKER_SAVE_MS);
-    /* The loop may not have looked for a deadline since, if this is another thread. */
+    /* This may be another thread, so wake the event loop to pick up the new deadline. */
     task_wake(&trackers->task);
 }
 
@@ -118,7 +120,7 @@ get_tracker(
     return 0;
 }
 
-/* ---- following the log ---------------------------------------------------------------------- */
+/* ---- catching up with the log ---------------------------------------------------------------- */
 
 static void
 reset_tracker(struct producer_tracker *tracker, int64_t next_offset)
@@ -142,8 +144,10 @@ batch_of(const struct batch_header *header)
     };
 }
 
-/** When a batch was written: what had been there at the last save is as old as that at least, and
- * may be of somebody who is forgotten since. */
+/**
+ * Estimates when a batch was written. One that predates the snapshot is at least as old as the
+ * snapshot, and its producer may have expired since.
+ */
 static int64_t
 estimate_write_ms(const struct producer_trackers *trackers, const struct producer_tracker *tracker,
     int64_t base_offset)
@@ -178,12 +182,12 @@ apply_batches(
         if (rc == BATCH_OK)
             rc = apply_batch(trackers, tracker, &header);
         else if (rc > 0)
-            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "a batch is cut short");
+            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "truncated batch");
     }
     return rc;
 }
 
-/** Reads on. 0 or a failure. */
+/** Reads and applies the next chunk of the log. Returns 0 or a negative error. */
 static int
 read_chunk(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
@@ -201,13 +205,13 @@ read_chunk(struct producer_trackers *trackers, struct producer_tracker *tracker,
     if (rc == 0)
         rc = apply_batches(trackers, tracker, &bytes);
     if (rc == 0 && slice.bytes == 0)
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "nothing can be read");
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "no readable batch before the log end offset");
     buf_fini(&bytes);
     log_slice_release(&slice);
     return rc;
 }
 
-/** Whether this batch is in the log: 1, 0, or a failure. */
+/** Returns 1 if the log contains this batch, 0 if it does not, or a negative error. */
 static int
 has_batch(struct log *log, const struct batch_metadata *batch)
 {
@@ -232,9 +236,11 @@ has_batch(struct log *log, const struct batch_metadata *batch)
     return rc;
 }
 
-/** The log has lost its end since, from `lost_offset` on at the latest, and others may have written
- * there: what is known of that does not count, and the log is read once more for what those had
- * written before who are forgotten now. */
+/**
+ * Handles a log that lost its tail, from `lost_offset` at the latest, and may have been rewritten
+ * since. Discards the state past that point and rereads the log, to recover the earlier batches of
+ * the affected producers.
+ */
 static void
 truncate_tracker(struct producer_trackers *trackers, struct producer_tracker *tracker,
     const struct log_bounds *bounds, int64_t lost_offset, bool just_loaded)
@@ -248,16 +254,16 @@ truncate_tracker(struct producer_trackers *trackers, struct producer_tracker *tr
     producer_state_truncate(&tracker->state, lost_offset);
     buf_clear(&tracker->pending);
     tracker->saved_offset = lost_offset;
-    /* Nobody knows when that was written: it counts as young. */
+    /* The age of those records is unknown, so treat them as recent. */
     if (!just_loaded)
         tracker->saved_ms = trackers_now_ms(trackers);
     tracker->next_offset = bounds->start_offset;
 }
 
 /**
- * A power loss may have taken the end of the log, and something else may have been written there
- * since. Then what was saved is of another history: the newest batch that it knows tells. Without
- * this a batch that is gone would be taken for a repetition, and acknowledged.
+ * Checks the state against the log. A power loss may have truncated the log, and other records may
+ * have been written there since; the newest batch in the snapshot reveals that. Without this check,
+ * the retry of a lost batch would be acknowledged as a duplicate.
  */
 static int
 reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *tracker,
@@ -275,7 +281,7 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     tracker->loaded = false;
     if (rc == 0)
         truncate_tracker(trackers, tracker, bounds, newest.base_offset, just_loaded);
-    /* What was written and removed before it was seen may be of any producer. */
+    /* Records that were deleted before we saw them could be from any producer. */
     else if (known_offset < bounds->start_offset)
         reset_tracker(tracker, bounds->start_offset);
     if (tracker->next_offset < bounds->start_offset)
@@ -283,7 +289,7 @@ reconcile_with_log(struct producer_trackers *trackers, struct producer_tracker *
     return 0;
 }
 
-/** Takes in what is new. 0 when all of it was, PRODUCING_LATER, or a failure. */
+/** Applies new batches. Returns 0 when up to date, TRACKER_CATCHING_UP or a negative error. */
 static int
 catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, struct log *log)
 {
@@ -308,7 +314,7 @@ catch_up(struct producer_trackers *trackers, struct producer_tracker *tracker, s
     return tracker->next_offset < bounds.end_offset ? TRACKER_CATCHING_UP : 0;
 }
 
-/** The state of a log, with all that is new in it. As producing_look(). */
+/** Looks up a log's tracker and brings it up to date. Returns like catch_up(). */
 static int
 get_current_tracker(
     struct producer_trackers *trackers, struct cached_log *log, struct producer_tracker **tracker)
@@ -352,7 +358,7 @@ trackers_record_append(struct producer_trackers *trackers, const struct cached_l
 {
     pthread_mutex_lock(&trackers->lock);
     struct producer_tracker *tracker = find_tracker(trackers, log->log);
-    /* Where a direct producer was faster the log is read, and what is not noted here comes then. */
+    /* If a direct producer appended in between, the next catch-up reads this batch from the log. */
     if (tracker && tracker->next_offset == batch->base_offset &&
         producer_state_update(&tracker->state, batch, trackers_now_ms(trackers)) == 0) {
         tracker->next_offset = batch->base_offset + batch->last_delta + 1;
@@ -361,7 +367,7 @@ trackers_record_append(struct producer_trackers *trackers, const struct cached_l
     pthread_mutex_unlock(&trackers->lock);
 }
 
-/* ---- what the keeper tells ------------------------------------------------------------------ */
+/* ---- callbacks from log maintenance ---------------------------------------------------------- */
 
 static int64_t
 on_scan_start(void *context, struct log *log)
@@ -370,8 +376,9 @@ on_scan_start(void *context, struct log *log)
     struct producer_tracker *tracker = NULL;
     struct log_bounds bounds;
     pthread_mutex_lock(&trackers->lock);
-    /* Fails for a topic that was deleted: log_end() comes before producings_delete(), so no entry
-     * is made for it. And nothing is noted in between that these bounds do not have. */
+    /* This fails for a deleted topic, because log_end() precedes trackers_delete_topic(), so no
+     * tracker is created for it. Holding the lock also keeps the tracker from advancing past these
+     * bounds. */
     int rc = log_bounds(log, &bounds);
     if (rc == 0)
         rc = get_tracker(trackers, log, &tracker);
@@ -393,7 +400,9 @@ on_batch_scanned(void *context, struct log *log, const struct scanned_range *sca
     if (tracker && scanned->from <= tracker->next_offset &&
         scanned->next_offset > tracker->next_offset) {
         if (scanned->batch && apply_batch(trackers, tracker, scanned->batch) < 0)
-            trace(TRACE_WARNING, "a producer is not remembered: %s", err_text());
+            trace(TRACE_WARNING,
+                "cannot record producer state; a retried batch may be appended twice: %s",
+                err_text());
         tracker->next_offset = scanned->next_offset;
         tracker_mark_dirty(trackers, tracker);
     }
@@ -406,9 +415,9 @@ on_save_requested(void *context, struct log *log)
     return tracker_save(context, log);
 }
 
-/* ---- upkeep --------------------------------------------------------------------------------- */
+/* ---- periodic work --------------------------------------------------------------------------- */
 
-/** Forgets producers and partitions that have been silent. */
+/** Expires idle producers and evicts idle trackers. */
 static void
 expire_idle(struct producer_trackers *trackers)
 {
@@ -426,7 +435,7 @@ expire_idle(struct producer_trackers *trackers)
     set_time(&trackers->check_ms, any ? now + trackers->expiration_check_ms : INT64_C(-1));
 }
 
-/** What fails is tried again. */
+/** Saves all changes. A failed save is logged once and retried later. */
 static void
 save_all(struct producer_trackers *trackers, bool last)
 {
@@ -436,17 +445,17 @@ save_all(struct producer_trackers *trackers, bool last)
     trackers->save_failed = rc < 0;
     pthread_mutex_unlock(&trackers->lock);
     if (should_log)
-        trace(TRACE_WARNING, "saving the states of producers: %s", err_text());
+        trace(TRACE_WARNING, "cannot save producer state: %s", err_text());
 }
 
-/** On the worker's thread. */
+/** Runs a periodic save. Thread: flusher. */
 static void
 save_job(void *context)
 {
     save_all(context, false);
 }
 
-/** Saves what has changed and forgets silent producers, when it is time. */
+/** Saves changes and expires idle producers, if either is due. */
 static void
 trackers_run(struct producer_trackers *trackers)
 {
@@ -490,11 +499,12 @@ trackers_delete_topic(struct producer_trackers *trackers, const struct topic_ima
     }
     pthread_mutex_unlock(&trackers->lock);
     if (trackers_delete_snapshots(trackers, topic) < 0)
-        trace(TRACE_WARNING, "the states of producers of topic %s stay in LMDB: %s", topic->name,
+        trace(TRACE_WARNING,
+            "cannot delete the producer state of topic %s from the metadata store: %s", topic->name,
             err_text());
 }
 
-/* ---- the whole ------------------------------------------------------------------------------ */
+/* ---- life cycle ------------------------------------------------------------------------------ */
 
 int
 trackers_new(const struct producer_tracker_options *options, struct producer_trackers **out)
@@ -517,7 +527,7 @@ trackers_new(const struct producer_tracker_options *options, struct producer_tra
     pthread_mutex_init(&trackers->save_lock, NULL);
     pthread_mutex_init(&trackers->lock, NULL);
     trackers_configure(trackers);
-    if (options->manager) /* else there are no logs: a test of the doors */
+    if (options->manager) /* network tests have no storage */
         log_manager_set_producer_ops(options->manager, &table);
     *out = trackers;
     return 0;

@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What is known of idempotent producers, partition by partition, for the batches that go through
- * busd. Direct producers append without asking: the keeper tells of their batches when it writes
- * indexes, at the latest before it removes them, and before a batch is judged, the headers of what
- * is new in the log are taken in. A snapshot in LMDB, saved every few seconds with the offset up to
- * which it is right, outlives restarts and the deletion of old segments.
+ * Producer trackers: keep each partition's idempotent producer state in step with its log, in order
+ * to check the batches that are produced via the broker (Kafka: ProducerStateManager).
  *
- * Thread: the loop.
+ * Direct producers append without asking busd. Log maintenance reports their batches when it
+ * indexes them, at the latest before it deletes them, and the tracker reads any new batch headers
+ * before each check. A snapshot is saved to LMDB every few seconds, with the offset up to which it
+ * is valid, so the state survives restarts and the deletion of old segments.
+ *
+ * Thread: event loop.
  */
 #ifndef PARTITION_PRODUCER_TRACKER_H
 #define PARTITION_PRODUCER_TRACKER_H
@@ -30,43 +32,49 @@ struct producer_tracker_options {
     struct worker *flusher; /* writes the snapshots */
 };
 
-/** Nothing known yet. Gives *producings. Before the first log is opened. 0 or NO_MEMORY. */
+/** Creates an empty set of trackers. Call it before opening any log. Returns 0 or NO_MEMORY. */
 int trackers_new(const struct producer_tracker_options *options, struct producer_trackers **out);
 
-/** Saves what has changed, while the logs are still open. NULL does nothing. Blocks: for the disk.
+/**
+ * Saves all changes; call it at shutdown while the logs are still open. `trackers` may be NULL.
+ * Blocks: for disk I/O.
  */
 void trackers_checkpoint(struct producer_trackers *trackers);
 
-/** Saves what is known and frees. After the last log was closed. Blocks: for the disk. */
+/**
+ * Saves all changes and frees the trackers, after the last log was closed. Blocks: for disk I/O.
+ */
 void trackers_free(struct producer_trackers **trackers_ptr);
 
-/** Outcomes of producing_judge(), beside those of producers_check(), and of producing_look(). */
+/** An additional result of trackers_check_batch() and trackers_inspect(). */
 enum { TRACKER_CATCHING_UP = 2 };
 
 /**
- * Judges a batch before it is appended, as producers_check() does. PRODUCING_LATER: the log has
- * too much that is new for one turn of the loop, ask again in a moment. Other failures as of
- * log_read(), or NO_MEMORY.
+ * Checks a batch before it is appended. Returns what producer_state_check() returns, an error of
+ * log_read(), NO_MEMORY, or TRACKER_CATCHING_UP if the log has more new data than one loop
+ * iteration can read; retry shortly in that case.
  */
 int trackers_check_batch(struct producer_trackers *trackers, struct cached_log *log,
     const struct batch_metadata *batch, struct batch_metadata *original);
 
-/** The batch that was judged last was appended at batch->base_offset. */
+/** Records that the batch checked last was appended at batch->base_offset. */
 void trackers_record_append(struct producer_trackers *trackers, const struct cached_log *log,
     const struct batch_metadata *batch);
 
 /**
- * Shows `look` what is known of the producers of a log, all that it holds taken in. Returns what it
- * returns, PRODUCING_LATER, or a failure as of producing_judge().
+ * Brings a log's producer state up to date and calls `inspect` on it. Returns the callback's
+ * result, TRACKER_CATCHING_UP, or an error as for trackers_check_batch().
  */
 int trackers_inspect(struct producer_trackers *trackers, struct cached_log *log,
     int (*inspect)(void *context, const struct producer_state *state), void *context);
 
-/** Takes changed settings into use. */
+/** Applies changed settings. */
 void trackers_configure(struct producer_trackers *trackers);
 
-/** A topic was deleted, and its logs know it: nothing is known of it any more. Blocks: for the
- * disk. */
+/**
+ * Discards the state of a deleted topic, whose logs must already have been ended. Blocks: for disk
+ * I/O.
+ */
 void trackers_delete_topic(struct producer_trackers *trackers, const struct topic_image *topic);
 
 #endif

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What producing.c, which follows the logs, and producing_save.c, which remembers, share.
+ * Definitions shared by producer_tracker.c, which reads the logs, and producer_snapshot.c, which
+ * persists the state.
  *
- * Locks, outer first: `saves`, `lock`. The keeper takes both under log->service; the functions of
- * storage/log/log.h that are called under them take log->mutex at most.
+ * Lock order, outermost first: `save_lock`, `lock`. Log maintenance takes both while holding
+ * log->maintenance_lock. The functions of storage/log/log.h that are called under them take at most
+ * log->mutex.
  */
 #ifndef PARTITION_PRODUCER_TRACKER_INTERNAL_H
 #define PARTITION_PRODUCER_TRACKER_INTERNAL_H
@@ -18,88 +20,91 @@
 
 enum {
     TRACKER_KEY_BYTES = STORAGE_ID_BYTES + 4,
-    TRACKER_SAVE_MS = 5000,  /* what a crash may leave to be read again */
-    TRACKER_MAP_DIVISOR = 4, /* of LMDB's file is for the rows: one in so many parts */
+    TRACKER_SAVE_MS = 5000,  /* bounds how much is reread after a crash */
+    TRACKER_MAP_DIVISOR = 4, /* snapshots may use a quarter of the LMDB map */
 };
 
-/** One partition. */
+/** The producer state of one partition. */
 struct producer_tracker {
     UT_hash_handle hh;              /* in producings.table */
-    uint8_t key[TRACKER_KEY_BYTES]; /* topic id, partition: also of the row in LMDB */
+    uint8_t key[TRACKER_KEY_BYTES]; /* topic id and partition; also the LMDB key */
     struct producer_state state;
-    int64_t next_offset;    /* all below was taken in */
-    int64_t durable_offset; /* at the last look at the log */
+    int64_t next_offset;    /* all batches below this were applied */
+    int64_t durable_offset; /* as last read from the log */
     int64_t used_ms;
     bool dirty;     /* since the last save */
-    bool unflushed; /* some of it, at the last look: not to be saved as it is */
+    bool unflushed; /* covers unflushed records, so it cannot be saved as is */
 
-    /* A row that will be right when all below its offset is on stable storage; empty: none waits.
-     */
+    /* A snapshot that becomes valid once the log is durable up to pending_offset; empty if none. */
     struct buf pending;
     int64_t pending_offset;
-    bool loaded;         /* from LMDB, and not compared with the log yet */
-    size_t stored_bytes; /* of its row in LMDB; 0: there is none */
+    bool loaded;         /* loaded from LMDB and not yet checked against the log */
+    size_t stored_bytes; /* size of the snapshot in LMDB; 0: none */
 
-    /* What was loaded; 0 and 0 when nothing was. */
-    int64_t saved_offset; /* all below had been taken in when it was saved */
-    int64_t saved_ms;     /* when that was, by the clock of now */
+    /* The snapshot that was loaded; both are 0 if there was none. */
+    int64_t saved_offset; /* it covers all batches below this */
+    int64_t saved_ms;     /* its save time, on the current monotonic clock */
 };
 
 struct producer_trackers {
     struct producer_tracker_options options;
     struct task task;               /* runs at due_ms and check_ms; woken when one of them is set */
-    pthread_mutex_t save_lock;      /* one at a time, so that no older one comes last */
-    pthread_mutex_t lock;           /* guards the rest */
+    pthread_mutex_t save_lock;      /* serializes saves, so that none overwrites a newer one */
+    pthread_mutex_t lock;           /* protects the fields below */
     struct producer_tracker *table; /* owned; hash table by key */
     int64_t expiration_ms, expiration_check_ms; /* producer.id.expiration[.check.interval].ms */
-    bool save_failed;                           /* told already */
-    int64_t max_bytes;                          /* that all rows may take in LMDB */
+    bool save_failed;                           /* and the failure was logged */
+    int64_t max_bytes;                          /* limit on all snapshots in LMDB */
     bool logged_full;
 
-    /* Changed under `lock`, and looked at without it, so that no request waits for the disk. */
-    _Atomic int64_t due_ms;   /* of the next save; -1 nothing has changed */
-    _Atomic int64_t check_ms; /* of the next look for silent ones; -1 there are none */
+    /* Written under `lock` but read without it, so that no request waits for disk I/O. */
+    _Atomic int64_t due_ms;   /* time of the next save; -1: nothing is dirty */
+    _Atomic int64_t check_ms; /* time of the next expiry check; -1: no trackers */
 };
 
-/** The clock that producers age by. */
+/** Returns the time on the clock that is used to expire producers. */
 static inline int64_t
 trackers_now_ms(const struct producer_trackers *trackers)
 {
     return clock_source_mono_ms(trackers->options.clock);
 }
 
-/** due_ms or check_ms. */
+/** Reads due_ms or check_ms. */
 static inline int64_t
 trackers_load_time(const _Atomic int64_t *at)
 {
-    /* Relaxed, like the stores: a time alone; who is too early or late comes back. */
+    /* Relaxed, like the stores: no other data depends on it, and a stale value only shifts a check.
+     */
     return atomic_load_explicit(at, memory_order_relaxed);
 }
 
-/** The key of a partition. */
+/** Stores the key of a log's partition. */
 void tracker_key(const struct log *log, uint8_t key[TRACKER_KEY_BYTES]);
 
-/** What is in memory of a partition, or NULL. Under `lock`. */
+/** Returns the in-memory tracker for a key, or NULL. The caller holds `lock`. */
 struct producer_tracker *trackers_find(
     struct producer_trackers *trackers, const uint8_t key[TRACKER_KEY_BYTES]);
 
-/** It is to be saved, soon. Under `lock`. */
+/** Marks a tracker dirty and schedules a save. The caller holds `lock`. */
 void tracker_mark_dirty(struct producer_trackers *trackers, struct producer_tracker *tracker);
 
-/** Fills a new one from LMDB; without a snapshot the log is read from its start. 0 or a failure. */
+/**
+ * Loads a new tracker from LMDB. Without a snapshot, the log will be read from its start. Returns 0
+ * or a negative error.
+ */
 int tracker_load(struct producer_trackers *trackers, struct producer_tracker *tracker);
 
 /**
- * Saves all that has changed, on stable storage. What the log has not flushed yet waits, unless it
- * is the `last` save: a power loss would leave a row that is ahead of its log, and all of the log
- * to be read. Any thread.
+ * Durably saves all dirty trackers. State that covers unflushed records is postponed unless this is
+ * the `last` save: after a power loss the snapshot would be ahead of its log, and the whole log
+ * would have to be reread. Returns 0 or a negative error. Thread: any.
  */
 int trackers_save(struct producer_trackers *trackers, bool last);
 
-/** Saves one partition as it is. */
+/** Saves the current state of one partition, flushed or not. Returns 0 or a negative error. */
 int tracker_save(struct producer_trackers *trackers, struct log *log);
 
-/** Removes the rows of a topic. 0 or a failure. */
+/** Deletes the snapshots of a topic. Returns 0 or a negative error. */
 int trackers_delete_snapshots(struct producer_trackers *trackers, const struct topic_image *topic);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Background deletion of topic files, with retries.
+ */
 #include "partition/topic_deletion.h"
 #include "base/err.h"
 #include "base/list.h"
@@ -18,17 +20,17 @@ enum { RETRY_MS = 1000 };
 struct topic_deletion {
     struct topic_deletions *deletions;
     struct pending_deletion pending;
-    struct log **logs; /* owned; by partition, NULL: it is not open */
-    int expected;      /* logs that will be given later */
-    bool running;      /* a job is out: `logs` are its own */
-    bool ended;        /* by the lock: the job is over, `rc` is its outcome */
-    bool logged;       /* a failure was traced */
+    struct log **logs; /* owned; indexed by partition, NULL if not open */
+    int expected;      /* logs still to be added */
+    bool running;      /* a job is pending and owns `logs` */
+    bool ended;        /* under the lock: the job finished with `rc` */
+    bool logged;       /* a failure was logged */
     int rc;
-    int64_t retry_ms; /* -1: not yet known, or no need */
+    int64_t retry_ms; /* time of the next attempt; -1: none scheduled */
     struct topic_deletion *prev, *next;
 };
 
-/* ---- the job: on the remover's thread ------------------------------------------------------- */
+/* ---- deleter thread -------------------------------------------------------------------------- */
 
 static int
 delete_partition(struct topic_deletion *deletion, int32_t partition)
@@ -52,12 +54,12 @@ delete_files(struct topic_deletion *deletion)
     for (int32_t i = 0; i < deletion->pending.partition_count; i++) {
         int failed = delete_partition(deletion, i);
         if (failed < 0)
-            rc = failed; /* the others go nevertheless: their space may be what is missing */
+            rc = failed; /* continue: deleting the others may free the space we need */
     }
     if (rc == 0)
         rc = controller_finish_deletion(deletion->deletions->controller, &deletion->pending.id);
     if (rc < 0 && !deletion->logged)
-        trace(TRACE_ERROR, "removing the deleted topic %s, which is tried again: %s",
+        trace(TRACE_ERROR, "cannot delete the files of topic %s, will retry: %s",
             deletion->pending.topic, err_text());
     deletion->logged = rc < 0;
     return rc;
@@ -76,7 +78,7 @@ deletion_job(void *context)
     task_wake(&deletions->task);
 }
 
-/* ---- the loop ------------------------------------------------------------------------------- */
+/* ---- event loop ------------------------------------------------------------------------------ */
 
 static struct topic_deletion *
 alloc_deletion(struct topic_deletions *deletions, const struct pending_deletion *pending)
@@ -179,7 +181,7 @@ topic_deletions_init(struct topic_deletions *deletions, struct task_queue *tasks
         return rc;
     pthread_mutex_init(&deletions->lock, NULL);
     if (controller_each_deletion(deletions->controller, resume_deletion, deletions) < 0)
-        trace(TRACE_ERROR, "files of deleted topics stay: %s", err_text());
+        trace(TRACE_ERROR, "cannot resume deleting the files of deleted topics: %s", err_text());
     for (struct topic_deletion *deletion = deletions->all; deletion; deletion = deletion->next)
         topic_deletion_start(deletion);
     return 0;
@@ -210,7 +212,7 @@ topic_deletions_contain(const struct topic_deletions *deletions, const char *top
     return false;
 }
 
-/** Takes the outcome of a job that has ended. True: the removal is done. */
+/** Collects the result of a finished job. Returns true if the deletion is complete. */
 static bool
 collect_result(struct topic_deletion *deletion, int64_t now_ms)
 {

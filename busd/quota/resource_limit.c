@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Accounting of resources against a chain of limits.
+ */
 #include "quota/resource_limit.h"
 
 #include "base/check.h"
@@ -7,11 +9,11 @@
 
 static const char *const kind_names[RESOURCE_KINDS] = {
     [RESOURCE_BYTES] = "bytes in flight",
-    [RESOURCE_FDS] = "file descriptors under way",
+    [RESOURCE_FDS] = "file descriptors in flight",
     [RESOURCE_ATTACHMENTS] = "attached partitions",
     [RESOURCE_CONNECTIONS] = "connections",
     [RESOURCE_REQUESTS] = "requests in flight",
-    [RESOURCE_VALIDATIONS] = "batches to be checked",
+    [RESOURCE_VALIDATIONS] = "batches awaiting validation",
 };
 
 void
@@ -30,7 +32,7 @@ resource_limit_set(struct resource_limit *limits, enum resource_kind kind, int64
     limits->setting[kind] = setting;
 }
 
-/* `used` may be above a limit that was lowered: no sum here that could overflow. */
+/* Avoids a sum, which could overflow. `used` may be above a limit that was lowered. */
 static bool
 exceeds(const struct resource_limit *limits, enum resource_kind kind, int64_t amount)
 {
@@ -55,7 +57,7 @@ resource_limit_charge(struct resource_limit *limits, enum resource_kind kind, in
     for (const struct resource_limit *at = limits; at; at = at->parent)
         if (exceeds(at, kind, amount))
             return err_set(BUS_ERR_LIMIT_REACHED,
-                "%s has %" PRId64 " of %" PRId64 " %s and wants %" PRId64
+                "%s: using %" PRId64 " of %" PRId64 " %s, cannot add %" PRId64
                 " more: the limit is set by %s",
                 at->owner, at->used[kind], at->limit[kind], kind_names[kind], amount,
                 setting_table_broker.defs[at->setting[kind]].name);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Token bucket arithmetic.
+ */
 #include "quota/token_bucket.h"
 
 #include "base/check.h"
@@ -13,7 +15,7 @@ token_bucket_take(
     int64_t now_us = now_ms * US_PER_MS;
     int64_t window_us = rate->window_ms * US_PER_MS;
     int64_t max_us = window_us + rate->wait_ms_max * US_PER_MS;
-    /* As a double, since no integer holds all products. */
+    /* Use a double, because the product can overflow 64 bits. */
     double cost_us = (double)tokens * (double)window_us / (double)rate->tokens;
     int64_t refill_us = bucket->full_us > now_us ? bucket->full_us - now_us : 0;
     refill_us = cost_us < (double)(max_us - refill_us) ? refill_us + (int64_t)cost_us : max_us;

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How fast somebody may use something: a token bucket, kept as the time when it is full again.
+ * A token bucket for rate limits, represented by the time at which it will be full again.
  *
- * Thread: the caller's. Nothing here blocks.
+ * Thread: the caller's. No function blocks.
  */
 #ifndef QUOTA_TOKEN_BUCKET_H
 #define QUOTA_TOKEN_BUCKET_H
@@ -9,26 +9,26 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/** What may be used: `tokens` > 0 in each `window_ms`, and all of them at once after a pause. */
+/** A rate of `tokens` (> 0) per `window_ms`. `tokens` is also the maximum burst. */
 struct token_rate {
     int64_t tokens;
     int64_t window_ms;
-    int64_t wait_ms_max; /* nobody waits longer: what is owed beyond that is forgiven */
+    int64_t wait_ms_max; /* maximum delay; debt beyond it is forgiven */
 };
 
-/** Zeroed: full. */
+/** A zeroed bucket is full. */
 struct token_bucket {
     int64_t full_us; /* CLOCK_MONOTONIC */
 };
 
 /**
- * Uses `tokens` >= 0, whether they are there or not. Returns for how many ms the user has to pause
- * to make up for it, 0 to wait_ms_max.
+ * Takes `tokens` (>= 0), going into debt if necessary. Returns how many milliseconds the user must
+ * pause to repay the debt, from 0 to wait_ms_max.
  */
 int64_t token_bucket_take(
     struct token_bucket *bucket, const struct token_rate *rate, int64_t tokens, int64_t now_ms);
 
-/** Whether it is as when zeroed, so that it can be forgotten. */
+/** Returns true if the bucket is full, in which case it can be discarded. */
 bool token_bucket_is_full(const struct token_bucket *bucket, int64_t now_ms);
 
 #endif

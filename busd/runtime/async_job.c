@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Asynchronous jobs: the handover between the event loop and a worker thread.
+ */
 #include "runtime/async_job.h"
 
 #include "runtime/task.h"
@@ -8,8 +10,8 @@
 
 enum progress {
     ASYNC_JOB_RUNNING,
-    ASYNC_JOB_DONE,      /* the worker has let go of it */
-    ASYNC_JOB_ABANDONED, /* the loop has: the worker frees it */
+    ASYNC_JOB_DONE,      /* released by the worker */
+    ASYNC_JOB_ABANDONED, /* released by the event loop; the worker frees it */
 };
 
 /* Guards `progress` of all jobs. It is held while a job wakes its task, so that the task cannot end
@@ -25,7 +27,7 @@ get_progress(const struct async_job *job)
     return progress;
 }
 
-/** The worker's thread. */
+/** Runs the job unless it was cancelled. Thread: worker. */
 static void
 run(void *context)
 {

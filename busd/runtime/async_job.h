@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Work that would hold up the loop, on another thread, for a request that may be gone before it is
- * done. Whoever has such work keeps an errand in front of what the work needs.
+ * Asynchronous jobs: run CPU-heavy work for a request on a worker thread, so that it does not block
+ * the event loop. The request may be cancelled while the job runs; whichever side finishes last
+ * frees the job. Embed struct async_job as the first member of the job's state.
  *
- * Thread: the loop, but for `run` and `free`.
+ * Thread: event loop, except for the `run` and `free` callbacks.
  */
 #ifndef RUNTIME_ASYNC_JOB_H
 #define RUNTIME_ASYNC_JOB_H
@@ -13,8 +14,8 @@ struct task;
 struct worker;
 
 struct async_job {
-    void (*run)(struct async_job *job);  /* on the worker's thread */
-    void (*free)(struct async_job *job); /* on the thread that lets go of it last */
+    void (*run)(struct async_job *job);  /* called on the worker thread */
+    void (*free)(struct async_job *job); /* called by the last thread to release the job */
 
     /* Private. */
     struct task *task; /* woken when the job is done */
@@ -22,15 +23,15 @@ struct async_job {
 };
 
 /**
- * Has it run by the worker; `task` is woken when it is done, unless errand_end() came first.
+ * Has it run by the worker; `task` is woken when it is done, unless async_job_release() came first.
  * Failures: QUEUE_FULL, NO_MEMORY; then it may be started again, or ended.
  */
 int async_job_start(struct async_job *job, struct task *task, struct worker *worker);
 
-/** Whether it is done: what `run` has left behind may be read then. */
+/** Returns true once the job has completed; the results of `run` may then be read. */
 bool async_job_is_done(const struct async_job *job);
 
-/** Forgets it, done or not. NULL is fine. */
+/** Releases the job, cancelling it if it has not completed. `job` may be NULL. */
 void async_job_release(struct async_job *job);
 
 #endif

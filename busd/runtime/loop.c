@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The event loop, implemented with libuv.
+ */
 #include "runtime/loop.h"
 
 #include "base/check.h"
@@ -10,8 +12,10 @@ struct loop {
     uv_loop_t uv;
 };
 
-/* Each handle starts with libuv's own, which points back by `data`: NULL once the owner has let go,
- * so that a callback that is still due is dropped. */
+/*
+ * Each handle begins with the libuv handle, whose `data` points back to it. Freeing the handle sets
+ * `data` to NULL, so that a callback that is still pending is dropped.
+ */
 struct loop_timer {
     uv_timer_t uv;
     void (*fire)(void *context);
@@ -52,7 +56,7 @@ loop_new(struct loop **loop)
     int rc = uv_loop_init(&l->uv);
     if (rc < 0) {
         free(l);
-        return uv_error(rc, "the event loop");
+        return uv_error(rc, "cannot create the event loop");
     }
     *loop = l;
     return 0;
@@ -63,7 +67,7 @@ loop_free(struct loop **loop)
 {
     if (!*loop)
         return;
-    /* Handles that were freed still wait for libuv to let go, which takes a turn or two. */
+    /* libuv needs an iteration or two to finish closing the handles that were freed. */
     for (int i = 0; i < 8 && uv_run(&(*loop)->uv, UV_RUN_NOWAIT) != 0; i++)
         continue;
     MUST(uv_loop_close(&(*loop)->uv) == 0);
@@ -101,7 +105,7 @@ on_closed(uv_handle_t *handle)
     free(handle);
 }
 
-/** Every handle of ours has libuv's at its start, so the one address frees both. */
+/** Closes and frees a handle. The libuv handle is its first member, so both share one address. */
 static void
 close_handle(uv_handle_t *handle)
 {
@@ -140,8 +144,8 @@ loop_timer_start(struct loop_timer *timer, int64_t after_ms, int64_t repeat_ms)
 {
     uint64_t after = after_ms > 0 ? (uint64_t)after_ms : 0;
     uint64_t repeat = repeat_ms > 0 ? (uint64_t)repeat_ms : 0;
-    /* libuv counts from the start of the turn, which may be some time ago; loop_now_ms() stays what
-     * it is until the next one. */
+    /* libuv measures from the start of the iteration, which may be a while ago. Compensate here
+     * instead of updating its clock, so that loop_now_ms() stays constant within an iteration. */
     uint64_t now = uv_hrtime() / 1000000, loop_now = uv_now(timer->uv.loop);
     uv_timer_start(&timer->uv, on_timer, after + (now > loop_now ? now - loop_now : 0), repeat);
 }
@@ -173,7 +177,7 @@ loop_fd_new(struct loop *loop, int fd, void (*ready)(void *context, unsigned wha
     int rc = uv_poll_init(&loop->uv, &w->uv, fd);
     if (rc < 0) {
         free(w);
-        return uv_error(rc, "watching a file descriptor");
+        return uv_error(rc, "cannot poll a file descriptor");
     }
     w->uv.data = w;
     w->ready = ready;
@@ -220,7 +224,7 @@ loop_fd_free(struct loop_fd **watch)
     *watch = NULL;
 }
 
-/* ---- posts and signals ---------------------------------------------------------------------- */
+/* ---- async handles and signals --------------------------------------------------------------- */
 
 static void
 on_async(uv_async_t *uv)
@@ -241,7 +245,7 @@ loop_async_new(
     int rc = uv_async_init(&loop->uv, &p->uv, on_async);
     if (rc < 0) {
         free(p);
-        return uv_error(rc, "a way into the event loop");
+        return uv_error(rc, "cannot create a wake-up handle for the event loop");
     }
     p->uv.data = p;
     p->run = run;
@@ -284,7 +288,7 @@ loop_signal_new(struct loop *loop, int number, void (*run)(void *context), void 
     int rc = uv_signal_init(&loop->uv, &w->uv);
     if (rc < 0) {
         free(w);
-        return uv_error(rc, "a signal");
+        return uv_error(rc, "cannot create a signal handle");
     }
     w->uv.data = w;
     w->run = run;
@@ -292,7 +296,7 @@ loop_signal_new(struct loop *loop, int number, void (*run)(void *context), void 
     rc = uv_signal_start(&w->uv, on_signal, number);
     if (rc < 0) {
         close_handle((uv_handle_t *)&w->uv);
-        return uv_error(rc, "watching a signal");
+        return uv_error(rc, "cannot install a signal handler");
     }
     *watch = w;
     return 0;

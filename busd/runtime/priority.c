@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Thread priorities, set with sched_setattr(2) and ioprio_set(2).
+ */
 #include "runtime/priority.h"
 
 #include "base/err.h"
@@ -12,7 +14,7 @@
 enum { IOPRIO_WHO_PROCESS = 1, IOPRIO_IDLE = 3 << 13 }; /* ioprio_set(2) */
 enum { BACKGROUND_SLICE_FACTOR = 3, NICE_MAX = 19 };
 
-/* struct sched_attr of sched_setattr(2), which glibc has only since 2.41. */
+/* struct sched_attr of sched_setattr(2); glibc declares it only since 2.41. */
 struct scheduling {
     uint32_t size, policy;
     uint64_t flags;
@@ -21,8 +23,10 @@ struct scheduling {
     uint64_t runtime_ns, deadline_ns, period_ns;
 };
 
-/* A thread with a shorter time slice may interrupt one with a longer. Older kernels say that the
- * slice is 0. */
+/*
+ * A thread with a shorter time slice may preempt one with a longer slice. Older kernels report a
+ * slice of 0.
+ */
 static void
 lengthen_time_slice(struct scheduling *attr)
 {
@@ -30,8 +34,11 @@ lengthen_time_slice(struct scheduling *attr)
         attr->runtime_ns *= BACKGROUND_SLICE_FACTOR;
 }
 
-/* Not SCHED_IDLE: the kernel takes a processor with such a thread for idle and sends it whoever
- * wakes up, also while it is in a system call, or taken away by the host of a virtual machine. */
+/*
+ * Avoid SCHED_IDLE: the kernel treats a CPU that runs such a thread as idle and places waking
+ * threads on it, even while the thread is in a system call or the hypervisor has descheduled the
+ * virtual CPU.
+ */
 static void
 set_lowest_priority(struct scheduling *attr)
 {
@@ -48,7 +55,7 @@ priority_lower(enum priority priority)
     if (priority == PRIORITY_NORMAL)
         return 0;
     if (syscall(SYS_sched_getattr, 0, &attr, sizeof attr, 0) < 0)
-        return err_sys(errno, "ask for the priority");
+        return err_sys(errno, "cannot read the thread priority");
     if (priority == PRIORITY_BACKGROUND && (attr.policy != SCHED_OTHER || attr.runtime_ns == 0))
         return 0;
     lengthen_time_slice(&attr);
@@ -57,6 +64,6 @@ priority_lower(enum priority priority)
     if (syscall(SYS_sched_setattr, 0, &attr, 0) < 0 ||
         (priority == PRIORITY_LOW &&
             syscall(SYS_ioprio_set, IOPRIO_WHO_PROCESS, 0, IOPRIO_IDLE) < 0))
-        return err_sys(errno, "lower the priority");
+        return err_sys(errno, "cannot lower the thread priority");
     return 0;
 }

@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How a thread that works in the background stands back. Each call is about the calling thread, and
- * needs no privilege.
+ * Scheduling priorities of background threads. They apply to the calling thread and need no
+ * privileges.
  */
 #ifndef RUNTIME_PRIORITY_H
 #define RUNTIME_PRIORITY_H
 
 enum priority {
     PRIORITY_NORMAL,
-    /* Its full share of the processor, so others may depend on it; but a thread that wakes up goes
-     * first. As PRIORITY_NORMAL before Linux 6.12. */
+    /* Keeps its full CPU share, so other threads may depend on it, but is preempted by any thread
+     * that wakes up. Equivalent to PRIORITY_NORMAL before Linux 6.12. */
     PRIORITY_BACKGROUND,
-    /* As that, but of the processor a share of 1.5 % against another thread, and of the disk what
-     * nobody else wants. */
+    /* Like PRIORITY_BACKGROUND, but gets only 1.5% of a contended CPU and only idle disk time. */
     PRIORITY_LOW,
 };
 
-/** Lowers the priority from that which busd was started with. 0 or a failure. Blocks: no. */
+/**
+ * Lowers the calling thread's priority, relative to the one busd was started with. Returns 0 or a
+ * negative error. Blocks: no.
+ */
 int priority_lower(enum priority priority);
 
 #endif

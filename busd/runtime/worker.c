@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Worker threads: a job queue and a tick, protected by one mutex.
+ */
 #include "runtime/worker.h"
 
 #include "base/check.h"
@@ -22,13 +24,13 @@ struct job {
 struct worker {
     struct worker_options options;
     pthread_t thread;
-    pthread_mutex_t mutex; /* guards all below */
-    pthread_cond_t work;   /* something to do for the thread */
-    pthread_cond_t idle;   /* a job has ended */
+    pthread_mutex_t mutex; /* protects all fields below */
+    pthread_cond_t work;   /* signalled when the thread has work */
+    pthread_cond_t idle;   /* signalled when a job completes */
     struct job *first;
-    size_t queued;              /* jobs in the list */
-    uint64_t posted, completed; /* jobs, since the start */
-    int64_t tick_at_ms;         /* CLOCK_MONOTONIC; INT64_MAX never */
+    size_t queued;              /* jobs in the queue */
+    uint64_t posted, completed; /* job counts since the start */
+    int64_t tick_at_ms;         /* CLOCK_MONOTONIC; INT64_MAX: never */
     bool stopping;
 };
 
@@ -40,7 +42,7 @@ next_tick(const struct worker *worker)
                : INT64_MAX;
 }
 
-/** Waits for a job, for the tick's time or for the end. Holds the mutex before and after. */
+/** Waits for a job, the next tick or a stop request. The caller holds the mutex. */
 static void
 wait_for_work(struct worker *worker)
 {
@@ -77,7 +79,10 @@ run_tick(struct worker *worker)
     pthread_mutex_lock(&worker->mutex);
 }
 
-/** Not before there is work: on a busy machine even the end of an idle thread takes long. */
+/**
+ * Lowers the thread's priority once there is work. Doing so earlier would delay shutdown: on a busy
+ * machine a low-priority thread is slow even to exit.
+ */
 static void
 lower_priority(struct worker *worker)
 {
@@ -103,7 +108,7 @@ run_worker(void *arg)
         } else if (worker->stopping) {
             break;
         }
-        /* Jobs do not keep the tick waiting for ever: it is looked at after each of them. */
+        /* Check the tick after every job, so that a stream of jobs cannot starve it. */
         if (!worker->stopping && worker->tick_at_ms <= clock_mono_ms()) {
             worker->tick_at_ms = next_tick(worker);
             run_tick(worker);
@@ -133,21 +138,21 @@ fini_locks(struct worker *worker)
     pthread_mutex_destroy(&worker->mutex);
 }
 
-/** Starts the thread with all signals blocked, so that they reach the loop's. */
+/** Starts the thread with signals blocked, so that they are delivered to the event loop thread. */
 static int
 start_thread(struct worker *worker)
 {
     pthread_attr_t attributes;
     sigset_t all, before;
     sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* shm/guard.h */
+    sigdelset(&all, SIGBUS); /* handled by shm/guard.h */
     pthread_attr_init(&attributes);
     pthread_attr_setstacksize(&attributes, STACK_BYTES);
     pthread_sigmask(SIG_SETMASK, &all, &before);
     int rc = pthread_create(&worker->thread, &attributes, run_worker, worker);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     pthread_attr_destroy(&attributes);
-    return rc == 0 ? 0 : err_sys(rc, "starting the thread %s", worker->options.name);
+    return rc == 0 ? 0 : err_sys(rc, "cannot start thread %s", worker->options.name);
 }
 
 int
@@ -235,8 +240,8 @@ worker_post(struct worker *worker, void (*run)(void *context), void *context)
     if (!full)
         return 0;
     free(job);
-    return err_set(BUS_ERR_QUEUE_FULL, "%zu jobs wait for the thread %s", worker->options.jobs_max,
-        worker->options.name);
+    return err_set(BUS_ERR_QUEUE_FULL, "job queue is full: %zu jobs are waiting for thread %s",
+        worker->options.jobs_max, worker->options.name);
 }
 
 void

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A thread with a queue of jobs and a tick: the flusher, the keeper.
+ * A worker thread with a job queue and a periodic tick, such as the flusher and log maintenance.
  */
 #ifndef RUNTIME_WORKER_H
 #define RUNTIME_WORKER_H
@@ -13,15 +13,15 @@
 struct worker;
 
 struct worker_options {
-    const char *name;            /* of the thread, 15 bytes at most */
-    int64_t tick_ms;             /* how often `tick` is called; 0: never */
-    void (*tick)(void *context); /* on the worker's thread; may be NULL */
+    const char *name;            /* thread name, at most 15 bytes */
+    int64_t tick_ms;             /* interval between ticks; 0: never */
+    void (*tick)(void *context); /* called on the worker thread; may be NULL */
     void *context;
-    size_t jobs_max; /* how many jobs may wait */
+    size_t jobs_max; /* capacity of the job queue */
     enum priority priority;
 };
 
-/** Starts the thread. Gives `*worker`. 0 or a failure. */
+/** Starts a worker thread and stores it in `*worker`. Returns 0 or a negative error. */
 int worker_start(const struct worker_options *options, struct worker **worker);
 
 /**
@@ -31,29 +31,34 @@ int worker_start(const struct worker_options *options, struct worker **worker);
  */
 struct worker *worker_inline(void);
 
-/** Has the tick called soon instead of at its time. Thread: any. Blocks: no. */
+/** Schedules the next tick to run as soon as possible. Thread: any. Blocks: no. */
 void worker_wake(struct worker *worker);
 
-/** Has the tick called in `after_ms` if it is not due before. Thread: any. Blocks: no. */
+/** Schedules the next tick in `after_ms`, unless it is due earlier. Thread: any. Blocks: no. */
 void worker_wake_in(struct worker *worker, int64_t after_ms);
 
-/** Another period of the tick from now on. Thread: any. Blocks: no. */
+/** Changes the tick interval, starting now. Thread: any. Blocks: no. */
 void worker_tick_every(struct worker *worker, int64_t tick_ms);
 
 /**
- * Queues `run(context)` for the worker's thread. 0, or QUEUE_FULL and NO_MEMORY, and then it will
- * not be called. Thread: any. Blocks: no.
+ * Queues `run(context)` for the worker thread. Returns 0, QUEUE_FULL or NO_MEMORY; after a failure
+ * `run` is not called. Thread: any. Blocks: no.
  */
 int worker_post(struct worker *worker, void (*run)(void *context), void *context);
 
-/** Waits until all jobs posted before have run. Thread: any but the worker's. Blocks. */
+/** Waits until all jobs posted so far have run. Thread: any except the worker. Blocks. */
 void worker_drain(struct worker *worker);
 
-/** Runs the jobs that are queued and ends the thread. Others may go on waking it, to no effect.
- * Thread: the one that will call worker_stop(). Blocks. */
+/**
+ * Runs the queued jobs and joins the thread. Waking the worker afterwards is allowed and has no
+ * effect. Thread: the one that will call worker_stop(). Blocks.
+ */
 void worker_join(struct worker *worker);
 
-/** worker_end(), unless that was done; frees, and nulls the pointer, which may be NULL. Blocks. */
+/**
+ * Joins the thread if necessary, frees the worker and clears `*worker`, which may already be NULL.
+ * Blocks.
+ */
 void worker_stop(struct worker **worker);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The set of rules, kept sorted.
+ * Validation of ACL bindings, and the sorted set that holds them.
  */
 #include "security/acl.h"
 
@@ -13,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* ---- one rule ------------------------------------------------------------------------------- */
+/* ---- bindings -------------------------------------------------------------------------------- */
 
 struct acl *
 acl_new(const struct uuid *id, const struct acl_binding *binding)
@@ -52,8 +52,8 @@ check_principal(const char *principal)
     if (!colon || colon == principal || colon[1] == '\0' ||
         strlen(principal) > ACL_PRINCIPAL_BYTES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "the principal \"%.60s\" is none: say User:NAME, or " ACL_WILDCARD_PRINCIPAL
-            " for everybody",
+            "invalid principal \"%.60s\": expected User:NAME, or " ACL_WILDCARD_PRINCIPAL
+            " for all users",
             principal ? principal : "");
     return 0;
 }
@@ -68,10 +68,10 @@ acl_check_host(const char *host)
         return 0;
     if (inet_pton(family, host, address) != 1)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "the host \"%.60s\" of a rule is no numeric address; * stands for all", host);
+            "invalid ACL host \"%.60s\": expected a numeric address, or * for all hosts", host);
     if (strcmp(inet_ntop(family, address, canonical, sizeof canonical), host) != 0)
-        return err_set(
-            BUS_ERR_INVALID_REQUEST, "write the host %.60s of a rule as %s", host, canonical);
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "ACL host %.60s is not in canonical form: write it as %s", host, canonical);
     return 0;
 }
 
@@ -79,19 +79,21 @@ int
 acl_check(const struct acl_binding *binding)
 {
     if (binding->resource < ACL_TOPIC || binding->resource > ACL_TRANSACTIONAL_ID)
-        return reject_acl("a rule is about a topic, a group, the cluster or a transactional id");
+        return reject_acl(
+            "the resource type of an ACL must be topic, group, cluster or transactional id");
     if (binding->pattern != ACL_LITERAL && binding->pattern != ACL_PREFIXED)
-        return reject_acl("the pattern of a rule is a literal name or a prefix");
+        return reject_acl("the pattern type of an ACL must be literal or prefixed");
     if (binding->operation < ACL_ALL || binding->operation > ACL_OPERATION_LAST)
-        return reject_acl("the operation of a rule is none that there is");
+        return reject_acl("invalid ACL operation");
     if (binding->permission != ACL_DENY && binding->permission != ACL_ALLOW)
-        return reject_acl("a rule allows or denies");
+        return reject_acl("the permission type of an ACL must be allow or deny");
     if (!binding->name || !*binding->name || strlen(binding->name) > ACL_NAME_BYTES_MAX)
-        return reject_acl("the name of the resource is empty or too long");
+        return reject_acl("the resource name is empty or too long");
     if (binding->resource == ACL_CLUSTER && strcmp(binding->name, ACL_CLUSTER_NAME) != 0)
-        return reject_acl("the cluster is called " ACL_CLUSTER_NAME " in rules");
+        return reject_acl(
+            "the name of the cluster resource must be " ACL_CLUSTER_NAME " in an ACL");
     if (!binding->host || !*binding->host || strlen(binding->host) > ACL_HOST_BYTES_MAX)
-        return reject_acl("the host of a rule is a numeric address, or * for all");
+        return reject_acl("the host of an ACL must be a numeric address, or * for all hosts");
     return check_principal(binding->principal);
 }
 
@@ -99,13 +101,13 @@ int
 acl_check_filter(const struct acl_binding *filter)
 {
     if (filter->resource < ACL_RESOURCE_ANY || filter->resource > ACL_TRANSACTIONAL_ID)
-        return reject_acl("the filter's type of resource is none that there is");
+        return reject_acl("invalid resource type in ACL filter");
     if (filter->pattern < ACL_PATTERN_ANY || filter->pattern > ACL_PREFIXED)
-        return reject_acl("the filter's type of pattern is none that there is");
+        return reject_acl("invalid pattern type in ACL filter");
     if (filter->operation < ACL_OPERATION_ANY || filter->operation > ACL_OPERATION_LAST)
-        return reject_acl("the filter's operation is none that there is");
+        return reject_acl("invalid operation in ACL filter");
     if (filter->permission < ACL_PERMISSION_ANY || filter->permission > ACL_ALLOW)
-        return reject_acl("the filter's permission is none that there is");
+        return reject_acl("invalid permission type in ACL filter");
     return 0;
 }
 
@@ -166,7 +168,7 @@ compare_text(const char *a, size_t n, const char *b, size_t m)
     return order ? order : (n > m) - (n < m);
 }
 
-/** By resource first: what is asked for lies together. */
+/** Compares by resource pattern, the primary sort key, so that the ACLs of one are adjacent. */
 static int
 compare_resource(const struct acl_binding *binding, const struct acl_resource_pattern *key)
 {
@@ -218,7 +220,7 @@ acl_set_search(const struct acl_set *set, const struct acl_resource_pattern *key
         upper ? follows_or_equals_resource : follows_resource);
 }
 
-/** The place of the first rule that is not below. */
+/** Returns the index of the first ACL that is not less than `binding`. */
 static size_t
 lower_bound(const struct acl_set *set, const struct acl_binding *binding)
 {

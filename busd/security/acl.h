@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Access control lists: rules of the form "User:anna may write to topics that begin with orders-",
- * kept sorted, and the decision that they lead to. The numbers are Kafka's, on the wire and on
- * disk; the decision is that of Kafka's StandardAuthorizer.
+ * Access control lists: a sorted set of bindings such as "User:anna may write to topics with the
+ * prefix orders-", and authorization against it. Enum values are Kafka's, on the wire and on disk.
+ * Decisions match those of Kafka's StandardAuthorizer.
  *
- * Thread: the loop. Nothing here blocks.
+ * Thread: event loop. No function blocks.
  */
 #ifndef SECURITY_ACL_H
 #define SECURITY_ACL_H
@@ -14,26 +14,26 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** What a rule is about. */
+/** The type of resource that an ACL applies to. */
 enum acl_resource {
-    ACL_RESOURCE_ANY = 1, /* in filters */
+    ACL_RESOURCE_ANY = 1, /* filters only */
     ACL_TOPIC = 2,
     ACL_GROUP = 3,
     ACL_CLUSTER = 4,
     ACL_TRANSACTIONAL_ID = 5,
 };
 
-/** How a rule names it. */
+/** How an ACL matches resource names. */
 enum acl_pattern {
-    ACL_PATTERN_ANY = 1,   /* in filters */
-    ACL_PATTERN_MATCH = 2, /* in filters: whatever concerns the name */
-    ACL_LITERAL = 3,       /* the name, or "*" for all */
-    ACL_PREFIXED = 4,      /* names that begin so */
+    ACL_PATTERN_ANY = 1,   /* filters only */
+    ACL_PATTERN_MATCH = 2, /* filters only: any pattern that matches the name */
+    ACL_LITERAL = 3,       /* the exact name, or "*" for all */
+    ACL_PREFIXED = 4,      /* names with this prefix */
 };
 
-/** What is done with it; also bit positions in AuthorizedOperations. */
+/** An operation on a resource. The values are also bit positions in AuthorizedOperations. */
 enum acl_operation {
-    ACL_OPERATION_ANY = 1, /* in filters */
+    ACL_OPERATION_ANY = 1, /* filters only */
     ACL_ALL = 2,
     ACL_READ = 3,
     ACL_WRITE = 4,
@@ -49,24 +49,27 @@ enum acl_operation {
 };
 
 enum acl_permission {
-    ACL_PERMISSION_ANY = 1, /* in filters */
+    ACL_PERMISSION_ANY = 1, /* filters only */
     ACL_DENY = 2,
     ACL_ALLOW = 3,
 };
 
 enum {
-    ACL_NAME_BYTES_MAX = 1024,     /* of a resource */
-    ACL_PRINCIPAL_BYTES_MAX = 300, /* "User:" and a name */
+    ACL_NAME_BYTES_MAX = 1024,     /* resource name */
+    ACL_PRINCIPAL_BYTES_MAX = 300, /* including "User:" */
     ACL_HOST_BYTES_MAX = 255,
 };
 
-/** The name of the one resource of type ACL_CLUSTER. */
+/** The name of the only resource of type ACL_CLUSTER. */
 #define ACL_CLUSTER_NAME "kafka-cluster"
 
-/** The principal of a rule that is about everybody. */
+/** The principal that matches every user. */
 #define ACL_WILDCARD_PRINCIPAL "User:*"
 
-/** A rule, or as a filter, in which NULL and the ANY values match everything. Strings borrowed. */
+/**
+ * An ACL binding, or a filter, in which NULL and the ANY values match everything. The strings are
+ * borrowed.
+ */
 struct acl_binding {
     enum acl_resource resource;
     enum acl_pattern pattern;
@@ -77,58 +80,58 @@ struct acl_binding {
     enum acl_permission permission;
 };
 
-/** A rule in the set; owns its strings. */
+/** A binding in the set. Owns its strings. */
 struct acl {
     struct uuid id;
     struct acl_binding binding;
 };
 
 struct acl_set {
-    struct acl **items; /* owned; sorted by all that the rule says, so there are no two alike */
+    struct acl **items; /* owned; sorted by all fields of the binding; no duplicates */
     size_t count;
     size_t capacity;
 };
 
-/** Releases every rule. */
+/** Frees the set and all its ACLs. */
 void acl_set_fini(struct acl_set *set);
 
-/** A copy of a rule on the heap, with an id; NULL without memory. */
+/** Allocates an ACL with a copy of `binding`. Returns NULL if out of memory. */
 struct acl *acl_new(const struct uuid *id, const struct acl_binding *binding);
 
-/** Frees it; nulls the pointer. NULL inside is fine. */
+/** Frees `*acl`, which may be NULL, and sets it to NULL. */
 void acl_free(struct acl **acl);
 
-/** Makes sure that the next add cannot fail. 0 or NO_MEMORY. */
+/** Reserves capacity so that the next acl_set_add() cannot fail. Returns 0 or NO_MEMORY. */
 int acl_set_reserve(struct acl_set *set);
 
-/** Takes a rule that has no twin in the set; room was reserved. */
+/** Adds `acl` and takes ownership. It must not be a duplicate, and capacity must be reserved. */
 void acl_set_add(struct acl_set *set, struct acl *acl);
 
-/** Takes a rule out of the set and gives it to the caller. */
+/** Removes `acl` from the set. Ownership passes to the caller. */
 void acl_set_remove(struct acl_set *set, struct acl *acl);
 
-/** The rule that says the same; NULL when there is none. Borrowed. */
+/** Returns the ACL with an equal binding (borrowed), or NULL. */
 struct acl *acl_set_find(const struct acl_set *set, const struct acl_binding *binding);
 
-/** The rule of an id; NULL when there is none. Borrowed. */
+/** Returns the ACL with this id (borrowed), or NULL. */
 struct acl *acl_set_find_by_id(const struct acl_set *set, const struct uuid *id);
 
-/** Whether a rule can be one: 0, or INVALID_REQUEST with what is wrong in the text. */
+/** Validates a binding. Returns 0, or INVALID_REQUEST with the reason in the message. */
 int acl_check(const struct acl_binding *binding);
 
 /**
- * Whether a new rule's host can be that of a client: 0, or INVALID_REQUEST. An address is written
- * as inet_ntop() does it; a rule with another spelling would never match, also where it denies.
+ * Validates the host of a new ACL. Returns 0 or INVALID_REQUEST. An address must be written as
+ * inet_ntop() formats it; any other spelling would never match, not even in a Deny ACL.
  */
 int acl_check_host(const char *host);
 
-/** The same for a filter. */
+/** Validates a filter. Returns 0 or INVALID_REQUEST. */
 int acl_check_filter(const struct acl_binding *filter);
 
-/** Whether a filter is about a rule. */
+/** Returns true if `filter` matches `binding`. */
 bool acl_matches(const struct acl_binding *filter, const struct acl_binding *binding);
 
-/** Somebody wants something. Strings borrowed. */
+/** An action to authorize. The strings are borrowed. */
 struct acl_action {
     const char *principal; /* "User:anna" */
     const char *host;      /* a numeric address */
@@ -137,32 +140,32 @@ struct acl_action {
     const char *name;
 };
 
-/** What the rules say to it. */
+/** The result of authorizing an action. */
 enum acl_result {
-    ACL_NO_MATCH, /* no rule is about the resource */
-    ACL_ALLOWED,  /* a rule allows it, none denies it */
-    ACL_DENIED,   /* a rule denies it, or there are rules about the resource and none allows it */
+    ACL_NO_MATCH, /* no ACL applies to the resource */
+    ACL_ALLOWED,  /* an ACL allows the action and none denies it */
+    ACL_DENIED,   /* an ACL denies it, or the resource has ACLs and none allows it */
 };
 
 /**
- * Asks all rules. Deny wins; Read, Write, Delete and Alter allow Describe as well, AlterConfigs
- * DescribeConfigs.
+ * Authorizes an action against all ACLs. Deny overrides Allow. Allowing Read, Write, Delete or
+ * Alter implies Describe; allowing AlterConfigs implies DescribeConfigs.
  */
 enum acl_result acl_authorize(const struct acl_set *set, const struct acl_action *action);
 
 /**
- * Whether some resource of the question's type (its name does not count) is allowed by a rule and
- * not denied by one that covers the whole of it.
+ * Returns true if the action is allowed on at least one resource of its type: some Allow ACL
+ * applies that no Deny ACL covers completely. The name in `action` is ignored.
  */
 bool acl_authorize_any(const struct acl_set *set, const struct acl_action *action);
 
-/** A few words for traces and errors: "Allow User:anna Write on topic orders-*". */
+/** Formats a binding for logs and errors: "Allow User:anna Write on topic orders-*". */
 void acl_format(const struct acl_binding *binding, char *text, size_t bytes);
 
-/** "Read"; "?" for a number that means nothing. Static. */
+/** Returns a static name such as "Read", or "?" for an unknown value. */
 const char *acl_operation_name(enum acl_operation operation);
 
-/** "topic"; "?" for a number that means nothing. Static. */
+/** Returns a static name such as "topic", or "?" for an unknown value. */
 const char *acl_resource_name(enum acl_resource resource);
 
 #endif

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where the rules about a resource lie in the set. Inside core/ only.
+ * Binary search of the ACL set by resource pattern. Internal to security/.
  */
 #ifndef SECURITY_ACL_INTERNAL_H
 #define SECURITY_ACL_INTERNAL_H
 
 #include "security/acl.h"
 
-/** All rules about one pattern. */
+/** A resource pattern, used as a search key. */
 struct acl_resource_pattern {
     enum acl_resource resource;
     enum acl_pattern pattern;
@@ -14,7 +14,7 @@ struct acl_resource_pattern {
     size_t name_bytes;
 };
 
-/** The index of the first rule there; with `behind`, of the first one behind the last. */
+/** Returns the index of the first ACL with the pattern `key`, or with `upper`, past the last. */
 size_t acl_set_search(
     const struct acl_set *set, const struct acl_resource_pattern *key, bool upper);
 

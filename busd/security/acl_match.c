@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the rules say: which of them are about a resource, and what follows.
+ * Authorization: finds the ACLs that apply to a resource and combines their permissions.
  */
 #include "security/acl_internal.h"
 
 #include <string.h>
 
-/** What the rules that were looked at have in them. */
+/** The combined effect of the ACLs evaluated so far. */
 struct match_result {
-    bool resource_has_acls; /* a rule about the resource, whoever it is for */
-    bool allowed;           /* what is asked for */
+    bool resource_has_acls; /* for any principal */
+    bool allowed;           /* an ACL allows the action */
     bool denied;
 };
 
@@ -25,7 +25,7 @@ matches_host(const struct acl_binding *binding, const struct acl_action *action)
     return strcmp(binding->host, "*") == 0 || strcmp(binding->host, action->host) == 0;
 }
 
-/** Whether to allow one operation allows the other. (To deny it denies nothing else.) */
+/** Returns true if allowing `allowed` also allows `requested`. A denial implies nothing. */
 static bool
 implies(enum acl_operation allowed, enum acl_operation requested)
 {
@@ -87,8 +87,9 @@ common_bytes(const char *a, const char *b)
 }
 
 /**
- * Prefixes, from the longest on. A prefix of the name that sorts before another pattern which is
- * none has to be a prefix of that pattern as well: so what they have in common is where to go on.
+ * Evaluates the prefixed ACLs, longest prefix first. If a pattern is not a prefix of the name,
+ * every prefix of the name that sorts before that pattern is also a prefix of it, so the search
+ * skips to their common prefix.
  */
 static void
 evaluate_prefixes(
@@ -129,7 +130,7 @@ acl_authorize(const struct acl_set *set, const struct acl_action *action)
     return found.resource_has_acls ? ACL_DENIED : ACL_NO_MATCH;
 }
 
-/** Whether a rule is about all that another one is about. */
+/** Returns true if `wide` matches every resource that `narrow` matches. */
 static bool
 covers(const struct acl_binding *wide, const struct acl_binding *narrow)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Base64 for SCRAM, which needs stricter decoding than OpenSSL provides.
+ */
 #include "security/base64.h"
 
 #include "base/err.h"
@@ -23,7 +25,7 @@ base64_encode(struct buf *out, const void *bytes, size_t n)
     }
 }
 
-/** The value of a letter; 64 for none. */
+/** Returns the value of a Base64 character, or 64 if it is invalid. */
 static unsigned
 decode_char(char c)
 {
@@ -31,7 +33,7 @@ decode_char(char c)
     return at ? (unsigned)(at - alphabet) : 64;
 }
 
-/** Four letters, the last `padding` of which are padding. */
+/** Decodes four characters, of which the last `padding` are '='. Returns false if invalid. */
 static bool
 decode_group(struct buf *out, const char *chars, unsigned padding)
 {
@@ -43,7 +45,7 @@ decode_group(struct buf *out, const char *chars, unsigned padding)
         group = group << 6 | value;
     }
     uint8_t bytes[3] = {(uint8_t)(group >> 16), (uint8_t)(group >> 8), (uint8_t)group};
-    /* Bits that belong to no byte are zero, or there would be two forms. */
+    /* Unused bits must be zero, or the encoding would not be unique. */
     if ((padding == 1 && bytes[2] != 0) || (padding == 2 && (bytes[1] | bytes[2]) != 0))
         return false;
     buf_put(out, bytes, 3 - padding);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The sorted set of SCRAM credentials, their validation, and key derivation.
+ */
 #include "security/credentials.h"
 
 #include "base/array.h"
@@ -74,7 +76,7 @@ compare_credential_key(const void *key, const void *item)
     return (order < 0) - (order > 0);
 }
 
-/** The place of the first row that is not below. */
+/** Returns the index of the first entry that is not less than (name, mechanism). */
 static size_t
 lower_bound(const struct user_set *set, const char *name, enum scram_mechanism mechanism)
 {
@@ -137,8 +139,8 @@ user_check_name(const char *name)
     size_t n = name ? strlen(name) : 0;
     if (n > 0 && n <= USER_NAME_BYTES_MAX)
         return 0;
-    return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL, "a user's name has 1 to %d bytes, this one %zu",
-        USER_NAME_BYTES_MAX, n);
+    return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
+        "a user name must be 1 to %d bytes long, got %zu", USER_NAME_BYTES_MAX, n);
 }
 
 int
@@ -146,16 +148,17 @@ scram_check(const struct scram_credential *credential)
 {
     if (credential->mechanism != SCRAM_SHA_256 && credential->mechanism != SCRAM_SHA_512)
         return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
-            "SCRAM mechanism %d: there are 1 (SCRAM-SHA-256) and 2 (SCRAM-SHA-512)",
+            "unknown SCRAM mechanism %d: expected 1 (SCRAM-SHA-256) or 2 (SCRAM-SHA-512)",
             (int)credential->mechanism);
     if (credential->iterations < SCRAM_ITERATIONS_MIN ||
         credential->iterations > SCRAM_ITERATIONS_MAX)
         return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
-            "%" PRId32 " iterations: %d to %d are possible", credential->iterations,
+            "invalid iteration count %" PRId32 ": expected %d to %d", credential->iterations,
             SCRAM_ITERATIONS_MIN, SCRAM_ITERATIONS_MAX);
     if (credential->salt_bytes == 0 || credential->salt_bytes > SCRAM_SALT_BYTES_MAX)
-        return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL, "a salt has 1 to %d bytes, this one %zu",
-            SCRAM_SALT_BYTES_MAX, credential->salt_bytes);
+        return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
+            "a salt must be 1 to %d bytes long, got %zu", SCRAM_SALT_BYTES_MAX,
+            credential->salt_bytes);
     return 0;
 }
 

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Users with SCRAM credentials: what a server keeps of a password, which is not enough to log in
- * with. The set is sorted by name and mechanism.
+ * SCRAM credentials of users, sorted by name and mechanism. A credential is enough to verify a
+ * password but not to log in.
  *
- * Thread: the loop. Nothing here blocks.
+ * Thread: event loop. No function blocks.
  */
 #ifndef SECURITY_CREDENTIALS_H
 #define SECURITY_CREDENTIALS_H
 
 #include "security/crypto.h"
 
-/** Numbers of Kafka's ScramMechanism, on the wire and on disk. */
+/** The values match Kafka's ScramMechanism, on the wire and on disk. */
 enum scram_mechanism {
     SCRAM_SHA_256 = 1,
     SCRAM_SHA_512 = 2,
@@ -18,9 +18,9 @@ enum scram_mechanism {
 enum {
     USER_NAME_BYTES_MAX = 255,
     SCRAM_SALT_BYTES_MAX = 255,
-    SCRAM_SALT_BYTES = 32, /* what busctl makes, and what unknown users seem to have */
+    SCRAM_SALT_BYTES = 32, /* busctl's default; also used for mock credentials */
     SCRAM_ITERATIONS_MIN = 4096,
-    SCRAM_ITERATIONS = 8192, /* the same */
+    SCRAM_ITERATIONS = 8192, /* busctl's default; also used for mock credentials */
     SCRAM_ITERATIONS_MAX = 16384,
 };
 
@@ -33,7 +33,7 @@ struct scram_credential {
     uint8_t server_key[CRYPTO_BYTES_MAX];
 };
 
-/** One credential of a user; who has two mechanisms is here twice. */
+/** One credential of a user. A user has one entry per mechanism. */
 struct user_credential {
     char name[USER_NAME_BYTES_MAX + 1];
     struct scram_credential credential;
@@ -45,44 +45,49 @@ struct user_set {
     size_t capacity;
 };
 
-/** "SCRAM-SHA-256"; static. */
+/** Returns the static name of a mechanism, such as "SCRAM-SHA-256". */
 const char *scram_name(enum scram_mechanism mechanism);
 
-/** The hash that a mechanism is built on. */
+/** Returns the hash function of a mechanism. */
 enum crypto_hash scram_hash(enum scram_mechanism mechanism);
 
-/** Releases every row, and wipes it. */
+/** Wipes and frees all entries. */
 void user_set_fini(struct user_set *set);
 
-/** Frees a row that is in no set, and wipes it; nulls the pointer. NULL inside is fine. */
+/** Wipes and frees `*entry`, which may be NULL and must not be in a set, and sets it to NULL. */
 void user_credential_free(struct user_credential **entry);
 
-/** A row on the heap; NULL without memory. The name is checked. */
+/** Allocates an entry. `name` must already be validated. Returns NULL if out of memory. */
 struct user_credential *user_credential_new(
     const char *name, const struct scram_credential *credential);
 
-/** Makes sure that the next put cannot fail. 0 or NO_MEMORY. */
+/** Reserves capacity so that the next user_set_put() cannot fail. Returns 0 or NO_MEMORY. */
 int user_set_reserve(struct user_set *set);
 
-/** Takes a row, and gives the one that it replaces; NULL: none. Room was reserved. */
+/**
+ * Inserts `entry` and takes ownership; capacity must be reserved. Returns the replaced entry, which
+ * the caller must free, or NULL.
+ */
 struct user_credential *user_set_put(struct user_set *set, struct user_credential *entry);
 
-/** Takes a row out of the set and gives it to the caller; NULL: there is none. */
+/** Removes an entry and returns it, or NULL if there is none. The caller must free it. */
 struct user_credential *user_set_remove(
     struct user_set *set, const char *name, enum scram_mechanism mechanism);
 
-/** The row of a user and a mechanism; NULL when there is none. Borrowed. */
+/** Returns the entry of a user and mechanism (borrowed), or NULL. */
 struct user_credential *user_set_find(
     const struct user_set *set, const char *name, enum scram_mechanism mechanism);
 
-/** Whether somebody can be called so: 0 or UNACCEPTABLE_CREDENTIAL. */
+/** Validates a user name. Returns 0 or UNACCEPTABLE_CREDENTIAL. */
 int user_check_name(const char *name);
 
-/** Whether a credential can be one: 0 or UNACCEPTABLE_CREDENTIAL. */
+/** Validates a credential. Returns 0, UNSUPPORTED_SASL_MECHANISM or UNACCEPTABLE_CREDENTIAL. */
 int scram_check(const struct scram_credential *credential);
 
-/** The two keys that a server keeps, from a salted password as long as the hash. 0, or a failure
- * of libcrypto. */
+/**
+ * Derives StoredKey and ServerKey from a salted password, which has the length of the hash. Returns
+ * 0 or a libcrypto error.
+ */
 int scram_derive_keys(struct scram_credential *credential, const uint8_t *salted);
 
 #endif

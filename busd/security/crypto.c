@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Wrappers for libcrypto.
+ */
 #include "security/crypto.h"
 
 #include "base/err.h"

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Hashes and randomness, as OpenSSL's libcrypto makes them: the one file that knows of it here.
+ * Hashes and random bytes: a thin wrapper that confines OpenSSL's libcrypto to one file.
  *
- * Thread: any. Blocks: no, but see crypto_salted().
+ * Thread: any. No function blocks, but crypto_pbkdf2() is slow.
  */
 #ifndef SECURITY_CRYPTO_H
 #define SECURITY_CRYPTO_H
@@ -15,19 +15,19 @@ enum crypto_hash {
     CRYPTO_SHA512,
 };
 
-enum { CRYPTO_BYTES_MAX = 64 }; /* of a hash */
+enum { CRYPTO_BYTES_MAX = 64 }; /* size of the largest digest */
 
-/** How many bytes a hash has: 32 or 64. */
+/** Returns the digest size in bytes: 32 or 64. */
 size_t crypto_bytes(enum crypto_hash hash);
 
-/** The hash of `n` bytes. 0, or a failure of the library. */
+/** Computes the digest of `n` bytes. Returns 0 or a libcrypto error. */
 int crypto_digest(enum crypto_hash hash, const void *data, size_t n, uint8_t out[CRYPTO_BYTES_MAX]);
 
-/** HMAC of `n` bytes. 0, or a failure of the library. */
+/** Computes the HMAC of `n` bytes. Returns 0 or a libcrypto error. */
 int crypto_hmac(enum crypto_hash hash, const void *key, size_t key_bytes, const void *data,
     size_t n, uint8_t out[CRYPTO_BYTES_MAX]);
 
-/** A password and how it is salted. Borrowed. */
+/** The input of PBKDF2. The pointers are borrowed. */
 struct crypto_password {
     const char *text;
     size_t bytes;
@@ -36,18 +36,20 @@ struct crypto_password {
     int32_t iterations;
 };
 
-/** PBKDF2 over HMAC, as long as the hash. Takes a millisecond per some 2000 iterations. 0, or a
- * failure of the library. */
+/**
+ * Computes PBKDF2-HMAC with an output of the digest size. Takes about 1 ms per 2000 iterations.
+ * Returns 0 or a libcrypto error.
+ */
 int crypto_pbkdf2(
     enum crypto_hash hash, const struct crypto_password *password, uint8_t out[CRYPTO_BYTES_MAX]);
 
-/** Whether two pieces are equal, in a time that does not tell where they differ. */
+/** Compares `n` bytes in constant time. Returns true if they are equal. */
 bool crypto_equal(const void *a, const void *b, size_t n);
 
-/** Random bytes. 0, or a failure of the library. */
+/** Generates `n` cryptographically secure random bytes. Returns 0 or a libcrypto error. */
 int crypto_random(void *bytes, size_t n);
 
-/** Overwrites a secret. */
+/** Overwrites a secret in a way that the compiler cannot optimize out. */
 void crypto_wipe(void *bytes, size_t n);
 
 #endif

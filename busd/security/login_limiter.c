@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A fixed-size table with one token bucket per source network.
+ */
 #include "security/login_limiter.h"
 
 #include <stddef.h>
@@ -9,7 +11,7 @@ failure_rate(int64_t per_minute)
     return (struct token_rate){per_minute, LOGIN_WINDOW_MS, LOGIN_WAIT_MS_MAX};
 }
 
-/** The row of a network, or the one that it may take. */
+/** Returns the slot of `network`, or the slot to evict for it. */
 static size_t
 find_slot(const struct login_limiter *limiter, uint64_t network)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The SASL state machine and the PLAIN mechanism (RFC 4616). SCRAM is in scram.c.
+ */
 #include "security/sasl.h"
 
 #include "base/check.h"
@@ -49,14 +51,14 @@ sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool 
     unsigned requested = sasl_mechanism_from_name(mechanism);
     if (sasl->state != SASL_IDLE)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
-            "a SaslHandshake in the middle of an exchange: finish it, or connect again");
+            "unexpected SaslHandshake during authentication: finish the exchange or reconnect");
     if ((requested & offered) == 0)
         return err_set(BUS_ERR_UNSUPPORTED_SASL_MECHANISM,
-            "the SASL mechanism %.40s is not offered here: choose one of those in the answer",
+            "SASL mechanism %.40s is not enabled: choose one of those listed in the response",
             mechanism ? mechanism : "(null)");
     if (sasl->authenticated && requested != sasl->used)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
-            "this connection was authenticated by %s and cannot be renewed by %s",
+            "this connection authenticated with %s and cannot reauthenticate with %s",
             sasl_name(sasl->used), sasl_name(requested));
     scram_fini(&sasl->scram);
     sasl->chosen = requested;
@@ -65,13 +67,13 @@ sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool 
     return 0;
 }
 
-/** It is `user`: who was somebody before must be the same one. */
+/** Completes authentication as `user`. A reauthentication must not change the user. */
 static int
 accept_user(struct sasl *sasl, const char *user)
 {
     if (sasl->authenticated && strcmp(sasl->user, user) != 0)
         return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "this connection belongs to User:%.80s and cannot become that of User:%.80s",
+            "cannot change the principal from User:%.80s to User:%.80s during reauthentication",
             sasl->user, user);
     memcpy(sasl->user, user, strlen(user) + 1);
     sasl->authenticated = true;
@@ -80,8 +82,7 @@ accept_user(struct sasl *sasl, const char *user)
     return SASL_DONE;
 }
 
-/* ---- PLAIN: "acts for" NUL "name" NUL "password" ------------------------------------------------
- */
+/* ---- PLAIN: authzid NUL user NUL password ---------------------------------------------------- */
 
 void
 sasl_password_free(struct sasl_password **password)
@@ -93,7 +94,7 @@ sasl_password_free(struct sasl_password **password)
     *password = NULL;
 }
 
-/** Takes what goes up to the next NUL. */
+/** Consumes a NUL-terminated name. Returns false if it is unterminated or too long. */
 static bool
 parse_name(const uint8_t **at, const uint8_t *end, char name[USER_NAME_BYTES_MAX + 1])
 {
@@ -113,16 +114,18 @@ parse_plain(const uint8_t *token, size_t n, struct sasl_password *password)
     bool valid = parse_name(&at, end, authzid) && parse_name(&at, end, password->user) &&
                  password->user[0] && at < end && !memchr(at, 0, (size_t)(end - at));
     if (!valid)
-        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a malformed PLAIN message");
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "malformed PLAIN message");
     if (authzid[0] && strcmp(authzid, password->user) != 0)
-        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "User:%.80s may not act for somebody else", password->user);
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
+            password->user);
     password->bytes = (size_t)(end - at);
     memcpy(password->text, at, password->bytes);
     return 0;
 }
 
-/** Who is unknown gets something to be compared with too, so that it takes as long. */
+/**
+ * Looks up the credential. An unknown user gets a mock, so that verification takes equally long.
+ */
 static int
 find_credential(const struct sasl_context *context, struct sasl_password *password)
 {
@@ -187,14 +190,13 @@ sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int 
         rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
             "Authentication failed: Invalid username or password");
     else
-        rc = err_set((enum bus_err) - rc, "a password could not be compared");
+        rc = err_set((enum bus_err) - rc, "cannot verify the password");
     if (rc < 0)
         sasl->state = SASL_FAILED;
     return rc;
 }
 
-/* ---- SCRAM --------------------------------------------------------------------------------------
- */
+/* ---- SCRAM ----------------------------------------------------------------------------------- */
 
 static int
 step_first(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n,
@@ -231,12 +233,13 @@ sasl_step(struct sasl *sasl, const struct sasl_context *context, const uint8_t *
 {
     int rc;
     if (n > SASL_TOKEN_BYTES_MAX)
-        rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a SASL token of %zu bytes: at most %d", n,
-            SASL_TOKEN_BYTES_MAX);
+        rc = err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
+            "SASL token of %zu bytes exceeds the limit of %d", n, SASL_TOKEN_BYTES_MAX);
     else if (sasl->state == SASL_CHALLENGED)
         rc = step_final(sasl, token, n, out);
     else if (sasl->state != SASL_CHOSEN)
-        rc = err_set(BUS_ERR_ILLEGAL_SASL_STATE, "a SASL token without a SaslHandshake before it");
+        rc = err_set(
+            BUS_ERR_ILLEGAL_SASL_STATE, "received a SASL token without a preceding SaslHandshake");
     else if (sasl->chosen == SASL_PLAIN)
         rc = step_plain(sasl, context, token, n);
     else

@@ -1,16 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who is at the other end of a connection: the exchange of SaslHandshake and SaslAuthenticate as a
- * state machine. It knows users and rules; frames, delays and the end of a connection are the
- * api's.
+ * SASL authentication: the SaslHandshake and SaslAuthenticate exchange as a state machine. Framing,
+ * delays and closing the connection are left to the API layer.
  *
- * Thread: the loop, but for sasl_compare(). Nothing else here takes long.
+ * Thread: event loop, except for sasl_verify_password(), the only slow function.
  */
 #ifndef SECURITY_SASL_H
 #define SECURITY_SASL_H
 
 #include "security/scram.h"
 
-/** Mechanisms; bits of what a listener offers. */
+/** Mechanisms, as bits in the set that a listener offers. */
 enum {
     SASL_SCRAM_SHA_256 = 1,
     SASL_SCRAM_SHA_512 = 2,
@@ -21,81 +20,85 @@ enum {
 enum { SASL_TOKEN_BYTES_MAX = SCRAM_MESSAGE_BYTES_MAX };
 
 enum sasl_state {
-    SASL_IDLE = 0,   /* a handshake comes next */
-    SASL_CHOSEN,     /* a token comes next: the first one */
-    SASL_CHALLENGED, /* a token comes next: the answer to ours */
-    SASL_VERIFYING,  /* sasl_compared() comes next */
-    SASL_FAILED,     /* it failed: the connection ends */
+    SASL_IDLE = 0,   /* expects a handshake */
+    SASL_CHOSEN,     /* expects the client's first token */
+    SASL_CHALLENGED, /* expects the response to the server's challenge */
+    SASL_VERIFYING,  /* expects sasl_finish_verify() */
+    SASL_FAILED,     /* the connection must be closed */
 };
 
-/** A password that came by PLAIN, and what it is compared with. */
+/** A password received through PLAIN, and the credential to verify it against. */
 struct sasl_password {
     char user[USER_NAME_BYTES_MAX + 1];
-    struct scram_credential credential; /* of the user, or made up */
-    bool known;                         /* there is such a user */
+    struct scram_credential credential; /* the user's, or a mock */
+    bool known;                         /* the user exists */
     size_t bytes;
     char text[SASL_TOKEN_BYTES_MAX];
 };
 
-/** The exchange on one connection. Zeroed at its start, ended by sasl_fini(). */
+/** The SASL state of one connection. Starts zeroed; free it with sasl_fini(). */
 struct sasl {
     enum sasl_state state;
-    bool authenticated; /* once: a second exchange renews it */
-    unsigned chosen;    /* the mechanism of the exchange that is under way */
-    unsigned used;      /* that of the one that succeeded */
-    bool raw;           /* tokens come as frames without a header (SaslHandshake 0) */
+    bool authenticated; /* if set, a further exchange is a reauthentication */
+    unsigned chosen;    /* mechanism of the exchange in progress */
+    unsigned used;      /* mechanism of the last successful exchange */
+    bool raw;           /* tokens are frames without a header (SaslHandshake v0) */
     struct scram scram;
-    struct sasl_password *password;     /* owned; what sasl_step() wants to have compared */
-    char user[USER_NAME_BYTES_MAX + 1]; /* who it is, once authenticated */
+    struct sasl_password *password;     /* owned; set when sasl_step() returns SASL_VERIFY */
+    char user[USER_NAME_BYTES_MAX + 1]; /* valid once authenticated */
 };
 
-/** What the machine looks at. Borrowed. */
+/** The inputs of a step. The pointers are borrowed. */
 struct sasl_context {
     const struct user_set *users;
-    const uint8_t *secret; /* as in scram_server */
-    const char *nonce;     /* as there, for this call */
+    const uint8_t *secret; /* see struct scram_server */
+    const char *nonce;     /* see struct scram_server; unique to this call */
 };
 
-/** Releases and wipes. */
+/** Wipes and frees the state. */
 void sasl_fini(struct sasl *sasl);
 
-/** "SCRAM-SHA-256"; NULL for what is not one bit of SASL_*. Static. */
+/** Returns a static name such as "SCRAM-SHA-256", or NULL unless exactly one SASL_* bit is set. */
 const char *sasl_name(unsigned mechanism);
 
-/** The bit of a name; 0 for none. */
+/** Returns the SASL_* bit of a mechanism name, or 0 if it is unknown. */
 unsigned sasl_mechanism_from_name(const char *name);
 
 /**
- * A handshake: the client wants this mechanism. 0, UNSUPPORTED_SASL_MECHANISM (it may ask for
- * another one), or ILLEGAL_SASL_STATE in the middle of an exchange.
+ * Handles a SaslHandshake for `mechanism`. Returns 0, UNSUPPORTED_SASL_MECHANISM (the client may
+ * try another one), or ILLEGAL_SASL_STATE if an exchange is in progress or a reauthentication
+ * changes the mechanism.
  */
 int sasl_handshake(struct sasl *sasl, unsigned offered, const char *mechanism, bool raw);
 
-/** Outcomes of sasl_step(). */
+/** Results of sasl_step(). */
 enum sasl_status {
-    SASL_DONE = 0,   /* `user` is who it says */
-    SASL_MORE = 1,   /* the client has to answer */
-    SASL_VERIFY = 2, /* take `password`, sasl_compare() it and tell by sasl_compared() */
+    SASL_DONE = 0,   /* `user` is authenticated */
+    SASL_MORE = 1,   /* the client must send another token */
+    SASL_VERIFY = 2, /* pass `password` to sasl_verify_password(), then call sasl_finish_verify() */
 };
 
 /**
- * A token of the client; appends ours. sasl_outcome, or SASL_AUTHENTICATION_FAILED with a text that
- * the client may see, ILLEGAL_SASL_STATE when no token is due, NO_MEMORY or a failure of libcrypto:
- * then the exchange is over.
+ * Processes a client token and appends the server's token to `out`. Returns an enum sasl_status or
+ * an error, which ends the exchange: SASL_AUTHENTICATION_FAILED (its message is safe to send to the
+ * client), ILLEGAL_SASL_STATE if no token is expected, NO_MEMORY, or a libcrypto error.
  */
 int sasl_step(struct sasl *sasl, const struct sasl_context *context, const uint8_t *token, size_t n,
     struct buf *out);
 
 /**
- * Compares a password, which takes milliseconds. 0, SASL_AUTHENTICATION_FAILED, or a failure of
- * libcrypto. Thread: any.
+ * Verifies a password, which takes several milliseconds. Returns 0, SASL_AUTHENTICATION_FAILED or a
+ * libcrypto error. Thread: any.
  */
 int sasl_verify_password(const struct sasl_password *password);
 
-/** Takes the outcome `rc` of sasl_compare(). Returns as sasl_step(), but never SASL_MORE. */
+/**
+ * Completes the exchange with the result `rc` of sasl_verify_password(). Returns SASL_DONE or an
+ * error, like sasl_step().
+ */
 int sasl_finish_verify(struct sasl *sasl, const struct sasl_password *password, int rc);
 
-/** Wipes and frees; nulls the pointer. NULL inside is fine. */
+/** Wipes and frees `*password`, which may be NULL, and sets it to NULL. */
 void sasl_password_free(struct sasl_password **password);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * SCRAM message parsing, mock credentials for unknown users, and proof verification.
+ */
 #include "security/scram.h"
 
 #include "base/bytes.h"
@@ -11,8 +13,8 @@
 
 enum {
     NONCE_BYTES_MAX = 512,
-    BASE = 36,         /* of the digits below */
-    NUMBER_BYTES = 17, /* of 130 bits */
+    BASE = 36,         /* radix of `digits` */
+    NUMBER_BYTES = 17, /* holds 130 bits */
 };
 
 static const char digits[] = "0123456789abcdefghijklmnopqrstuvwxyz";
@@ -32,17 +34,17 @@ scram_fini(struct scram *scram)
 static int
 fail_malformed(void)
 {
-    return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "a malformed SCRAM message");
+    return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "malformed SCRAM message");
 }
 
-/* ---- reading -------------------------------------------------------------------------------- */
+/* ---- parsing --------------------------------------------------------------------------------- */
 
-/** Where a reader is in a message. */
+/** The unparsed remainder of a message. */
 struct scram_parser {
     const char *at, *end;
 };
 
-/** Takes an attribute, "n=" and what goes up to the next comma; skips the comma. */
+/** Consumes the attribute "<letter>=value" and the comma after it, if any. */
 static bool
 parse_attribute(struct scram_parser *in, char letter, const char **value, size_t *n)
 {
@@ -56,7 +58,7 @@ parse_attribute(struct scram_parser *in, char letter, const char **value, size_t
     return true;
 }
 
-/** A name with "=2C" for a comma and "=3D" for an equals sign. */
+/** Decodes a user name, in which "=2C" stands for a comma and "=3D" for an equals sign. */
 static bool
 parse_name(const char *value, size_t n, char name[USER_NAME_BYTES_MAX + 1])
 {
@@ -89,7 +91,7 @@ is_nonce(const char *text, size_t n)
     return n > 0 && n <= NONCE_BYTES_MAX;
 }
 
-/** "n,," or "y,a=name,": no channel binding, and perhaps whom to act for, which is only oneself. */
+/** Consumes the GS2 header, "n,," or "y,a=name,": no channel binding, and an optional authzid. */
 static bool
 parse_gs2_header(struct scram_parser *in, char authzid[USER_NAME_BYTES_MAX + 1])
 {
@@ -122,8 +124,8 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
         !parse_attribute(&in, 'r', &nonce, &nonce_bytes) || !is_nonce(nonce, nonce_bytes))
         return fail_malformed();
     if (authzid[0] && strcmp(authzid, scram->user) != 0)
-        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED,
-            "User:%.80s may not act for somebody else", scram->user);
+        return err_set(BUS_ERR_SASL_AUTHENTICATION_FAILED, "User:%.80s may not act as another user",
+            scram->user);
     buf_put(&scram->binding, message, (size_t)(bare - (const char *)message));
     buf_put(&scram->nonce, nonce, nonce_bytes);
     scram->client_nonce_bytes = nonce_bytes;
@@ -135,8 +137,10 @@ scram_first(struct scram *scram, const uint8_t *message, size_t n)
 
 /* ---- the challenge -------------------------------------------------------------------------- */
 
-/** Somebody who has a credential of this kind, the same one for a number while users stay; NULL:
- * nobody has. */
+/**
+ * Picks an existing credential of this mechanism, or returns NULL if there is none. The choice is
+ * stable for a given `number` while the set of users is unchanged.
+ */
 static const struct scram_credential *
 find_template(const struct user_set *users, enum scram_mechanism mechanism, uint32_t number)
 {
@@ -150,7 +154,7 @@ find_template(const struct user_set *users, enum scram_mechanism mechanism, uint
     return NULL;
 }
 
-/** Kafka's own tools salt with letters and digits alone. */
+/** Returns true if the salt has only lowercase letters and digits, as from Kafka's tools. */
 static bool
 salt_is_base36(const struct scram_credential *credential)
 {
@@ -160,7 +164,7 @@ salt_is_base36(const struct scram_credential *credential)
     return true;
 }
 
-/** As Kafka does it: a number of 130 bits, to the base of 36. Returns how many digits. */
+/** Formats a 130-bit number in base 36, as Kafka does for salts. Returns the digit count. */
 static size_t
 put_base36(uint8_t number[NUMBER_BYTES], uint8_t *out)
 {
@@ -182,7 +186,7 @@ put_base36(uint8_t number[NUMBER_BYTES], uint8_t *out)
     return sizeof text - first;
 }
 
-/** Fills a salt from `bytes`, which are secret and change. */
+/** Derives the salt from the secret seed `bytes`, which is overwritten. */
 static int
 make_salt(const uint8_t *secret, uint8_t *bytes, struct scram_credential *credential)
 {
@@ -224,7 +228,7 @@ scram_mock_credential(enum scram_mechanism mechanism, const char *user,
     return rc;
 }
 
-/** "r=…,s=…,i=…" */
+/** Appends "r=…,s=…,i=…". */
 static int
 put_challenge(const struct scram *scram, struct buf *out)
 {
@@ -244,7 +248,7 @@ scram_challenge(struct scram *scram, const struct scram_credential *credential,
     const struct scram_server *server, struct buf *out)
 {
     scram->known = credential != NULL;
-    /* For those who are known as well: it has to take as long. */
+    /* Build a mock for known users too, so that timing does not reveal which users exist. */
     int rc = scram_mock_credential(scram->mechanism, scram->user, server, &scram->credential);
     if (rc < 0)
         return rc;
@@ -263,8 +267,9 @@ scram_challenge(struct scram *scram, const struct scram_credential *credential,
 /* ---- the proof ------------------------------------------------------------------------------ */
 
 /**
- * Whether the nonce is that of this exchange. librdkafka before 2.6.1 puts its own part in front
- * once more; Kafka's brokers took that for long, and what was fresh is in it all the same.
+ * Returns true if `nonce` belongs to this exchange. librdkafka before 2.6.1 prepends the client
+ * nonce a second time. Kafka long accepted that, and it is safe because the server nonce is still
+ * included.
  */
 static bool
 is_our_nonce(const struct scram *scram, const char *nonce, size_t n)
@@ -278,7 +283,7 @@ is_our_nonce(const struct scram *scram, const char *nonce, size_t n)
     return n == scram->nonce.length && memcmp(nonce, ours, n) == 0;
 }
 
-/** Whether the client repeats what it and we have said before. */
+/** Returns true if client-final repeats the GS2 header and the nonce of this exchange. */
 static bool
 check_binding_and_nonce(const struct scram *scram, struct scram_parser *in)
 {
@@ -294,7 +299,7 @@ check_binding_and_nonce(const struct scram *scram, struct scram_parser *in)
     return same && parse_attribute(in, 'r', &value, &n) && is_our_nonce(scram, value, n);
 }
 
-/** The proof is the last attribute: takes it, and gives what stands before its comma. */
+/** Decodes the proof, which is the last attribute. Sets `*before` to the length preceding it. */
 static bool
 parse_proof(const uint8_t *message, size_t n, struct buf *proof, size_t *before)
 {
@@ -308,7 +313,7 @@ parse_proof(const uint8_t *message, size_t n, struct buf *proof, size_t *before)
     return base64_decode(proof, text + at + 2, n - at - 2) == 0;
 }
 
-/** Whether the proof is one of who knows the key. */
+/** Verifies ClientProof against StoredKey. Returns 0 or a negative error. */
 static int
 check_proof(const struct scram *scram, const struct buf *proof)
 {

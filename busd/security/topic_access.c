@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Evaluation of the access.direct, access.write and access.read lists.
+ */
 #include "security/topic_access.h"
 
 #include "config/setting_value.h"

@@ -1,39 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who may do what with a topic: a rule over the access.* settings and the peer's credentials.
+ * Access to a topic, derived from its access.* settings and the client's credentials.
  */
 #ifndef SECURITY_TOPIC_ACCESS_H
 #define SECURITY_TOPIC_ACCESS_H
 
 #include "config/settings.h"
 
-/** What a peer may do; each includes the ones before, but MEDIATED may lack READ. */
+/** The rights of a client. `direct` implies the other two, which are independent of each other. */
 struct topic_access {
-    bool read;       /* map for reading, fetch */
+    bool read;       /* map for reading, or fetch */
     bool via_broker; /* append through busd */
     bool direct;     /* map for writing */
 };
 
-/** Who asks. */
+/** The identity of a client. */
 struct access_client {
     uint32_t uid;
-    const uint32_t *gids; /* borrowed; the peer's group first */
+    const uint32_t *gids; /* borrowed; primary group first */
     size_t gid_count;
-    const char *name; /* that it has proved to have otherwise than by its uid; NULL: none */
+    const char *name; /* name authenticated by other means than the uid, or NULL */
     bool is_self;     /* busd's own uid, root, or one of super.users */
 };
 
-/** Where the ids of names come from; busd asks the system, tests a table. */
+/** Resolves user and group names. busd queries the system; tests use a table. */
 struct user_resolver {
-    bool (*uid_of)(void *context, const char *name, uint32_t *uid); /* false: nobody */
+    bool (*uid_of)(void *context, const char *name, uint32_t *uid); /* false if unknown */
     bool (*gid_of)(void *context, const char *name, uint32_t *gid);
-    /* The other way round, into `bytes` bytes; NULL: nobody has a name. */
+    /* Stores the name of `uid` in a buffer of size `bytes`. If NULL, no user has a name. */
     bool (*name_of)(void *context, uint32_t uid, char *name, size_t bytes);
-    /* The groups of a user, his own first; how many. NULL: nobody is in a group. */
+    /* Stores the groups of a user, primary first, and returns their number. May be NULL. */
     int (*groups_of)(void *context, uint32_t uid, uint32_t *gids, int capacity);
     void *context;
 };
 
-/** What the peer may do with the topic that has these settings. Pure but for `names`. */
+/** Returns the client's rights on the topic with these settings. Pure except for `resolver`. */
 struct topic_access topic_access_get(const struct settings *topic,
     const struct access_client *client, const struct user_resolver *resolver);
 

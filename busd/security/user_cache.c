@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * struct user_resolver, implemented with getpwnam_r() and related functions.
+ */
 #include "security/user_cache.h"
 
 #include "base/clock.h"
@@ -10,7 +12,7 @@
 
 enum { ENTRY_BYTES_MAX = 65536 };
 
-/** Asks the system; a name of digits is an id. */
+/** Looks up a name in the system database. A numeric name is taken as the id itself. */
 static bool
 resolve_id(const char *name, bool is_group, uint32_t *id)
 {
@@ -73,7 +75,7 @@ gid_of(void *context, const char *name, uint32_t *gid)
     return resolve_cached(context, name, true, gid);
 }
 
-/** Once for a connection at most, so nothing is kept. */
+/** Looks up the name of a uid. Not cached, because it is called at most once per connection. */
 static bool
 name_of(void *context, uint32_t uid, char *name, size_t bytes)
 {
@@ -90,7 +92,7 @@ name_of(void *context, uint32_t uid, char *name, size_t bytes)
     return exists;
 }
 
-/** As name_of(): once for a connection. */
+/** Looks up the groups of a uid. Not cached, because it is called at most once per connection. */
 static int
 groups_of(void *context, uint32_t uid, uint32_t *gids, int capacity)
 {
@@ -101,7 +103,7 @@ groups_of(void *context, uint32_t uid, uint32_t *gids, int capacity)
     if (buffer && getpwuid_r(uid, &user, buffer, ENTRY_BYTES_MAX, &found) == 0 && found) {
         count = capacity;
         if (getgrouplist(user.pw_name, user.pw_gid, gids, &count) < 0)
-            count = capacity; /* there are more: the first ones count */
+            count = capacity; /* too many groups: use the first ones */
     }
     free(buffer);
     return count;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: creating, deleting and listing ACLs.
+ */
 #include "base/err.h"
 #include "client/bus.h"
 
@@ -6,8 +8,8 @@
 #include <stdlib.h>
 
 struct bus_acls {
-    struct conn_response *response; /* owned; of one of two requests */
-    bool removed;                   /* of DeleteAcls */
+    struct conn_response *response; /* owned; from DescribeAcls or DeleteAcls */
+    bool removed;                   /* the response is from DeleteAcls */
 };
 
 int
@@ -26,7 +28,7 @@ bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
             .permission_type = (int8_t)acls[i].permission};
     struct create_acls_request request = {items, (int32_t)count};
     struct conn_response *response;
-    /* What is there already is no failure, so it may be asked twice. */
+    /* Creating an existing ACL is not an error, so the request can be retried. */
     int rc = conn_call(bus->conn, API_CREATE_ACLS, &request, CONN_WAIT_RESTART | CONN_RETRY,
         bus_request_deadline_ns(bus), &response);
     free(items);
@@ -39,7 +41,7 @@ bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count)
     return rc;
 }
 
-/* The first rule that was not removed decides. */
+/* Returns the error of the first ACL that was not deleted, or 0. */
 static int
 check_removed(const struct delete_acls_response *response)
 {
@@ -157,5 +159,5 @@ bus_acls_get(const struct bus_acls *acls, size_t index, struct bus_acl *acl)
 {
     bool found = acls->removed ? get_removed(acls->response->message, index, acl)
                                : get_described(acls->response->message, index, acl);
-    return found ? 0 : err_set(BUS_ERR_INVALID_ARGUMENT, "there is no rule %zu", index);
+    return found ? 0 : err_set(BUS_ERR_INVALID_ARGUMENT, "ACL index %zu is out of range", index);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: starting log compaction and querying its progress.
+ */
 #include "base/err.h"
 #include "base/programs.h"
 #include "client/bus.h"
@@ -11,7 +13,7 @@ struct bus_compactions {
     struct conn_response *response; /* owned */
 };
 
-/* A start fails with a partition. Who only asks is told of those that are well, too. */
+/* A start fails if any partition fails. A status query still reports the healthy partitions. */
 static int
 check_partition(const char *topic, const struct compact_topic_response_partition *item, bool start)
 {
@@ -24,7 +26,7 @@ check_partition(const char *topic, const struct compact_topic_response_partition
         conn_server_error(item->error_code, NULL), "%.100s-%d", topic, item->partition);
 }
 
-/* The first partition that did not go well decides. */
+/* Returns the first error in the response, or 0. */
 static int
 check_response(const char *topic, const struct compact_topic_response *response, bool start)
 {
@@ -38,7 +40,7 @@ check_response(const char *topic, const struct compact_topic_response *response,
     return rc;
 }
 
-/* Gives the reply to the caller when all went well. */
+/* Sends CompactTopic. On success the caller owns the response. */
 static int
 send_request(struct bus *bus, const char *topic, int32_t partition, bool start,
     struct conn_response **response)
@@ -47,7 +49,7 @@ send_request(struct bus *bus, const char *topic, int32_t partition, bool start,
         .start = start,
         .partitions = &partition,
         .partitions_count = partition == BUS_PARTITION_ANY ? 0 : 1};
-    /* To ask twice is to ask once: what is compacted already is not done again. */
+    /* The request is idempotent: data that is already compacted is skipped. */
     int rc = conn_call(bus->conn, API_COMPACT_TOPIC, &request, CONN_WAIT_RESTART | CONN_RETRY,
         bus_request_deadline_ns(bus), response);
     if (rc < 0)
@@ -100,8 +102,8 @@ bus_compactions_get(
 {
     const struct compact_topic_response *response = compactions->response->message;
     if (index >= (size_t)response->partitions_count)
-        return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "there are %d partitions", response->partitions_count);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d partitions",
+            response->partitions_count);
     const struct compact_topic_response_partition *info = &response->partitions[index];
     if (info->error_code != 0) {
         *compaction = (struct bus_compaction){.partition = info->partition,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: topic and broker settings, and busd's status.
+ */
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
@@ -8,7 +10,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Kafka's numbers. */
+/* Values from the Kafka protocol. */
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4 };
 enum { OPERATION_SET = 0, OPERATION_DELETE = 1 };
 enum { SOURCE_TOPIC = 1, SOURCE_DEFAULT = 5 };
@@ -40,7 +42,8 @@ bus_topic_alter(
         return err_prefix(rc, "topic %.100s", topic);
     const struct incremental_alter_configs_response *body = response->message;
     if (body->responses_count != 1)
-        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer does not speak of it");
+        rc = err_set(
+            BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result for the topic");
     else
         rc = conn_server_error(body->responses[0].error_code, body->responses[0].error_message);
     conn_response_free(&response);
@@ -53,7 +56,7 @@ struct bus_settings {
     bool of_topic;
 };
 
-/* Takes the reply. */
+/* Takes ownership of the response. */
 static int
 settings_from_response(
     struct conn_response *response, const char *topic, struct bus_settings **settings)
@@ -62,7 +65,7 @@ settings_from_response(
     struct bus_settings *snapshot = calloc(1, sizeof *snapshot);
     int rc = snapshot ? 0 : err_no_memory();
     if (rc == 0 && body->results_count != 1)
-        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd did not tell its settings");
+        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd contains no settings");
     if (rc == 0)
         rc = conn_server_error(body->results[0].error_code, body->results[0].error_message);
     if (rc < 0) {
@@ -106,8 +109,8 @@ int
 bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_setting_state *state)
 {
     if (index >= (size_t)settings->result->configs_count)
-        return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "there are %d settings", settings->result->configs_count);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d settings",
+            settings->result->configs_count);
     const struct describe_configs_response_result_config *from = &settings->result->configs[index];
     *state = (struct bus_setting_state){.name = from->name,
         .value = from->value ? from->value : "",
@@ -118,7 +121,7 @@ bus_settings_get(const struct bus_settings *settings, size_t index, struct bus_s
     return 0;
 }
 
-/* Copies what fits, always terminated. */
+/* Copies a string, truncating if needed. The result is always NUL-terminated. */
 static void
 copy_text(char *to, size_t bytes, const char *from)
 {

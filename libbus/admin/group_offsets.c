@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What groups have committed, beside the ends of the partitions.
+ * Admin API: groups' committed offsets, with each partition's log offsets and lag.
  */
 #include "admin/group_request.h"
 #include "base/array.h"
@@ -11,7 +11,7 @@
 #include <string.h>
 
 struct bus_commits {
-    struct response_list responses; /* the strings of the rows are in them */
+    struct response_list responses; /* the items' strings point into these */
     struct bus_commit_state *items; /* owned */
     size_t count, capacity;
 };
@@ -23,7 +23,7 @@ compare_partitions(const char *topic, int32_t partition, const char *other, int3
     return order != 0 ? order : (partition > other_partition) - (partition < other_partition);
 }
 
-/* ---- what is committed ---------------------------------------------------------------------- */
+/* ---- committed offsets ----------------------------------------------------------------------- */
 
 static int16_t
 fetch_error(const void *message)
@@ -57,7 +57,7 @@ add_partition(struct bus_commits *commits, const char *group, const char *topic,
     return add_item(commits, &item);
 }
 
-/* A group that cannot be read has a row as well, which no partition has: one without a topic. */
+/* Adds the item for a group that cannot be read. An empty topic name marks it. */
 static int
 add_group_error(struct bus_commits *commits, const char *group, int16_t error)
 {
@@ -80,7 +80,7 @@ is_group_error(const struct bus_commit_state *item)
     return item->error != 0 && item->topic[0] == '\0';
 }
 
-/* The failure of the first group that was refused; 0: none was. */
+/* Returns the error of the first group that busd rejected, or 0. */
 static int
 first_group_error(const struct bus_commits *commits)
 {
@@ -141,7 +141,7 @@ fetch_chunk(struct bus *bus, const char *const *names, size_t count, int64_t dea
     return rc;
 }
 
-/* ---- the ends of the partitions ------------------------------------------------------------- */
+/* ---- log start and end offsets --------------------------------------------------------------- */
 
 static int
 by_query(const void *a, const void *b)
@@ -150,7 +150,7 @@ by_query(const void *a, const void *b)
     return compare_partitions(left->topic, left->partition, right->topic, right->partition);
 }
 
-/* Each partition once, in order; how many. */
+/* Lists the distinct partitions in sorted order. Returns their number. */
 static size_t
 list_partitions(const struct bus_commits *commits, struct bus_offset_query *queries)
 {
@@ -254,7 +254,8 @@ int
 bus_commits_get(const struct bus_commits *commits, size_t index, struct bus_commit_state *state)
 {
     if (index >= commits->count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %zu rows", commits->count);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu offsets", commits->count);
     *state = commits->items[index];
     return 0;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Setting and forgetting what a group has committed.
+ * Admin API: setting and deleting a group's committed offsets.
  */
 #include "admin/group_request.h"
 #include "base/err.h"
@@ -7,9 +7,9 @@
 #include <bus/groups.h>
 #include <stdlib.h>
 
-enum { NO_GENERATION = -1 }; /* what comes from no member */
+enum { NO_GENERATION = -1 }; /* marks a commit from a non-member */
 
-/* One request: as many changes as busd is asked to make at once. */
+/* The changes that are sent in one request. */
 struct chunk {
     struct bus *bus;
     const char *group;
@@ -26,7 +26,7 @@ fail_all(const struct chunk *chunk, int16_t wire)
     return 0;
 }
 
-/* The answer to change number `index`; false when it speaks of another one. */
+/* Records the result of change `index`. Returns false if it is for a different partition. */
 static bool
 record_result(const struct chunk *chunk, size_t index, int32_t partition, int16_t wire)
 {
@@ -58,7 +58,7 @@ parse_commit_response(const struct chunk *chunk, const struct offset_commit_resp
     return ok ? 0 : group_missing_result(chunk->group);
 }
 
-/* A topic for each change, so that answers come in the order of the changes. */
+/* Uses one topic entry per change, so that the results are in the order of the changes. */
 static int
 commit_chunk(const struct chunk *chunk)
 {
@@ -90,7 +90,7 @@ commit_chunk(const struct chunk *chunk)
     return rc;
 }
 
-/* ---- forgetting ----------------------------------------------------------------------------- */
+/* ---- deleting -------------------------------------------------------------------------------- */
 
 static int16_t
 delete_error(const void *message)
@@ -136,7 +136,7 @@ delete_chunk(const struct chunk *chunk)
     return rc;
 }
 
-/* ---- both ----------------------------------------------------------------------------------- */
+/* ---- common code ----------------------------------------------------------------------------- */
 
 static bool
 is_about_group(int32_t error)
@@ -145,13 +145,13 @@ is_about_group(int32_t error)
            error == BUS_ERR_INVALID_GROUP_ID || error == BUS_ERR_GROUP_AUTHORIZATION_FAILED;
 }
 
-/* Tells of the first change that was refused. */
+/* Returns the error of the first change that was rejected, or 0. */
 static int
 first_error(const char *group, struct bus_commit_change *changes, size_t count)
 {
     const struct bus_commit_change *first = NULL;
     for (size_t i = 0; i < count; i++) {
-        /* busd does not know the member that there is not: others are in the group. */
+        /* A non-member's commit gets UNKNOWN_MEMBER_ID if the group has members. */
         if (changes[i].error == BUS_ERR_UNKNOWN_MEMBER_ID)
             changes[i].error = BUS_ERR_NON_EMPTY_GROUP;
         if (!first && changes[i].error)

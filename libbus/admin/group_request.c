@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Retries and error messages for the admin calls on consumer groups.
+ */
 #include "admin/group_request.h"
 
 #include "base/array.h"
@@ -9,7 +11,7 @@
 #include <stdlib.h>
 #include <time.h>
 
-enum { LOADING_PAUSE_MS = 10 }; /* between two questions to a busd that is still loading */
+enum { LOADING_PAUSE_MS = 10 }; /* between requests while busd is loading */
 
 int
 response_list_add(struct response_list *responses, struct conn_response *response)
@@ -35,7 +37,7 @@ int
 groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flags,
     int16_t (*error_of)(const void *body), int64_t deadline_ns, struct conn_response **response)
 {
-    /* What is loading may be so for long, and the caller may have more to ask. */
+    /* Loading can take long. Use only half the time, since the caller may have more requests. */
     int64_t now_ns = clock_mono_ns();
     int64_t retry_until_ns = now_ns + (deadline_ns - now_ns) / 2;
     for (;;) {
@@ -56,19 +58,18 @@ group_error(const char *group, int16_t wire)
 {
     switch (wire) {
     case BUS_ERR_GROUP_ID_NOT_FOUND:
-        return err_set(
-            BUS_ERR_GROUP_ID_NOT_FOUND, "no group %s: " BUSCTL " group list shows all", group);
+        return err_set(BUS_ERR_GROUP_ID_NOT_FOUND,
+            "group %s does not exist: see " BUSCTL " group list", group);
     case BUS_ERR_NON_EMPTY_GROUP:
         return err_set(
             BUS_ERR_NON_EMPTY_GROUP, "group %s has members: stop them, then try again", group);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
         return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
-            "not allowed on group %s: it reads a topic whose access.read leaves you out, or an "
-            "access "
-            "rule does",
+            "not authorized for group %s: denied by an ACL, or by the access.read setting of a "
+            "topic that the group consumes",
             group);
     case BUS_ERR_INVALID_GROUP_ID:
-        return err_set(BUS_ERR_INVALID_GROUP_ID, "'%s' cannot be the name of a group", group);
+        return err_set(BUS_ERR_INVALID_GROUP_ID, "invalid group name '%s'", group);
     default:
         return err_prefix(conn_server_error(wire, NULL), "group %.200s", group);
     }
@@ -80,12 +81,12 @@ group_partition_error(const char *group, const char *topic, int32_t partition, i
     switch (wire) {
     case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION:
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "group %.100s: topic %s has no partition %d, or is not there: see " BUSCTL
+            "group %.100s: topic %s does not exist or has no partition %d: see " BUSCTL
             " topic list",
             group, topic, partition);
     case BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC:
         return err_set(BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC,
-            "group %s has members that read topic %s: stop them, then try again", group, topic);
+            "group %s has members subscribed to topic %s: stop them, then try again", group, topic);
     default:
         return err_prefix(
             conn_server_error(wire, NULL), "group %.100s, %.200s-%d", group, topic, partition);
@@ -95,6 +96,6 @@ group_partition_error(const char *group, const char *topic, int32_t partition, i
 int
 group_missing_result(const char *group)
 {
-    return err_set(
-        BUS_ERR_UNKNOWN_SERVER_ERROR, "group %s: busd's answer does not speak of it", group);
+    return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR,
+        "group %s: the response from busd has no result for the group", group);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the calls about consumer groups share. busd answers a large question in one message, so they
- * ask for a number of groups or partitions at a time.
+ * Helpers for the admin calls on consumer groups. busd returns each response as one message, so
+ * these calls limit the number of groups or partitions per request.
  */
 #ifndef ADMIN_GROUP_REQUEST_H
 #define ADMIN_GROUP_REQUEST_H
@@ -8,36 +8,38 @@
 #include "client/bus.h"
 
 enum {
-    GROUPS_PER_REQUEST = 200,     /* named in one request */
-    PARTITIONS_PER_REQUEST = 500, /* named in one request */
+    GROUPS_PER_REQUEST = 200,
+    PARTITIONS_PER_REQUEST = 500,
 };
 
-/** The answers that a snapshot refers to. All zeros: none. */
+/** The responses that a snapshot points into. Empty when zeroed. */
 struct response_list {
     struct conn_response **items; /* owned */
     size_t count, capacity;
 };
 
-/** Adds an answer; takes it, also when it fails with NO_MEMORY. */
+/** Adds a response. Takes ownership of it even on failure (NO_MEMORY). */
 int response_list_add(struct response_list *responses, struct conn_response *response);
 
-/** Releases them. */
+/** Frees all responses in the list. */
 void response_list_fini(struct response_list *responses);
 
 /**
- * Asks, and asks again while busd says that it is still loading what it knows of groups: `error_of`
- * finds the error code in the answer that tells so. Else as conn_call().
+ * Like conn_call(), but retries while busd is still loading the groups. `error_of` extracts the
+ * relevant error code from a response.
  */
 int groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flags,
     int16_t (*error_of)(const void *body), int64_t deadline_ns, struct conn_response **response);
 
-/** Turns an error code about a group into a failure that names it and the remedy; 0 stays 0. */
+/**
+ * Converts a group's error code into an error with the group's name and a hint. Returns 0 for 0.
+ */
 int group_error(const char *group, int16_t wire);
 
-/** The same about a partition that a group has committed for. */
+/** Like group_error(), for an error about one partition of the group's offsets. */
 int group_partition_error(const char *group, const char *topic, int32_t partition, int16_t wire);
 
-/** The failure for an answer that leaves out what was asked for. */
+/** Sets and returns the error for a response that omits the requested group. */
 int group_missing_result(const char *group);
 
 #endif

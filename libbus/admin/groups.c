@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Groups and their members.
+ * Admin API: listing, describing and deleting groups, and removing members.
  */
 #include "admin/group_request.h"
 #include "base/bytes.h"
@@ -13,24 +13,24 @@
 
 enum {
     ASSIGNMENT_VERSION_BYTES = 2,
-    ASSIGNMENTS_MEMORY_MAX = 64 << 20, /* what the assignments of one snapshot may take */
+    ASSIGNMENTS_MEMORY_MAX = 64 << 20, /* for all assignments in one snapshot */
 };
 
-/* What a member has, as the leader of the group has written it down: anything, that is. */
+/* A member's assignment. The group's leader wrote it, so it may be malformed. */
 struct member_assignment {
-    struct bus_topic_partition *partitions; /* in the arena; by topic and partition */
-    int32_t count;                          /* -1: not readable */
+    struct bus_topic_partition *partitions; /* in the arena; sorted */
+    int32_t count;                          /* -1: could not be decoded */
 };
 
 struct group {
     const char *name;
-    const struct describe_groups_response_group *description; /* NULL: nothing */
-    struct member_assignment *assignments;                    /* in the arena; of each member */
+    const struct describe_groups_response_group *description; /* NULL after an error */
+    struct member_assignment *assignments;                    /* in the arena; one per member */
     int16_t error;
 };
 
 struct bus_groups {
-    struct response_list responses; /* names and members point into them */
+    struct response_list responses; /* names and members point into these */
     struct arena arena;
     struct group *items; /* owned */
     size_t count;
@@ -113,7 +113,7 @@ describe_error(const void *message)
     return 0;
 }
 
-/* The answers come in the order of the questions; one that does not is no answer. */
+/* The results must be in the order of the request; anything else counts as missing. */
 static int
 parse_descriptions(struct bus_groups *groups, size_t first, size_t count,
     const struct describe_groups_response *response)
@@ -204,7 +204,7 @@ list_all(struct bus *bus, struct bus_groups *groups, int64_t deadline_ns)
 
 /* ---- one group ------------------------------------------------------------------------------ */
 
-/* The name is the caller's until busd has said it, too. */
+/* Borrows `name` only until the response provides a copy. */
 static int
 describe_one(struct bus *bus, const char *name, struct bus_groups *groups, int64_t deadline_ns)
 {
@@ -261,7 +261,7 @@ bus_groups_free(struct bus_groups **groups)
     free(old);
 }
 
-/* ---- looking -------------------------------------------------------------------------------- */
+/* ---- accessors ------------------------------------------------------------------------------- */
 
 size_t
 bus_groups_count(const struct bus_groups *groups)
@@ -273,7 +273,8 @@ int
 bus_groups_get(const struct bus_groups *groups, size_t index, struct bus_group_state *state)
 {
     if (index >= groups->count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %zu groups", groups->count);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu groups", groups->count);
     const struct group *group = &groups->items[index];
     const struct describe_groups_response_group *description = group->description;
     *state = (struct bus_group_state){.group = group->name,
@@ -298,7 +299,8 @@ bus_groups_member(
 {
     int32_t members = members_of(groups, group);
     if (index >= (size_t)members)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %d members", members);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d members", members);
     const struct describe_groups_response_group_member *from =
         &groups->items[group].description->members[index];
     *member = (struct bus_member_state){.member_id = from->member_id,
@@ -317,7 +319,8 @@ bus_groups_assigned(const struct bus_groups *groups, size_t group, size_t member
                                                      ? &groups->items[group].assignments[member]
                                                      : &(struct member_assignment){0};
     if (assignment->count < 0 || index >= (size_t)assignment->count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "the member has fewer partitions");
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "index out of range: the member has fewer partitions");
     *partition = assignment->partitions[index];
     return 0;
 }
@@ -355,7 +358,7 @@ bus_group_delete(struct bus *bus, const char *group)
     int rc = groups_call(bus, API_DELETE_GROUPS, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
         delete_error, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
-        return err_prefix(rc, "delete group %.200s", group);
+        return err_prefix(rc, "cannot delete group %.200s", group);
     const struct delete_groups_response *body = response->message;
     rc = body->results_count == 1 ? group_error(group, body->results[0].error_code)
                                   : group_missing_result(group);
@@ -363,8 +366,10 @@ bus_group_delete(struct bus *bus, const char *group)
     return rc;
 }
 
-/* Of the two meanings that the name may have, what the one says that fits: one that worked, else
- * one that is known. */
+/*
+ * The name is sent as both an instance id and a member id. Returns 0 if either succeeded, and
+ * otherwise prefers any error to UNKNOWN_MEMBER_ID.
+ */
 static int16_t
 removal_error(const void *message)
 {
@@ -387,12 +392,12 @@ bus_group_remove_member(struct bus *bus, const char *group, const char *member)
     int rc = groups_call(bus, API_LEAVE_GROUP, &request, CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT,
         removal_error, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
-        return err_prefix(rc, "remove a member of group %.200s", group);
+        return err_prefix(rc, "cannot remove a member of group %.200s", group);
     int16_t error = removal_error(response->message);
     conn_response_free(&response);
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID)
         return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
-            "group %.200s has no member %.300s: " BUSCTL " group describe --members shows all",
-            group, member);
+            "group %.200s has no member %.300s: see " BUSCTL " group describe --members", group,
+            member);
     return group_error(group, error);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Offsets of many partitions. A request names each partition once, so what is asked twice of one
- * goes into a second round.
+ * Admin API: ListOffsets for many partitions. A request may name each partition only once, so
+ * repeated queries for a partition go into later rounds.
  */
 #include "client/list_offsets.h"
 #include "admin/group_request.h"
@@ -43,7 +43,7 @@ by_round(const void *a, const void *b)
     return by_partition(a, b);
 }
 
-/* Sorts the questions so that the rounds follow each other, in each by topic. */
+/* Assigns each lookup to a round, then sorts by round, topic and partition. */
 static void
 assign_rounds(struct lookup *lookups, size_t count)
 {
@@ -54,7 +54,7 @@ assign_rounds(struct lookup *lookups, size_t count)
     qsort(lookups, count, sizeof *lookups, by_round);
 }
 
-/* How many of the questions fit into one request: all of one round. */
+/* Returns how many of the lookups fit into one request, which covers a single round. */
 static size_t
 chunk_length(const struct lookup *lookups, size_t count)
 {
@@ -88,7 +88,7 @@ parse_response(struct lookup *lookups, size_t count, const struct list_offsets_r
     if (ok && at == count)
         return 0;
     return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR,
-        "busd's answer does not speak of the partitions that it was asked about");
+        "the response from busd does not match the requested partitions");
 }
 
 static int
@@ -116,7 +116,7 @@ query_chunk(struct bus *bus, struct lookup *lookups, size_t count, int64_t deadl
     int rc = conn_call(bus->conn, API_LIST_OFFSETS, &request, CONN_WAIT_RESTART | CONN_RETRY,
         deadline_ns, &response);
     if (rc < 0)
-        return err_prefix(rc, "offsets of %zu partitions", count);
+        return err_prefix(rc, "cannot list the offsets of %zu partitions", count);
     rc = parse_response(lookups, count, response->message);
     conn_response_free(&response);
     return rc;
@@ -146,7 +146,7 @@ bus_offsets_find(struct bus *bus, struct bus_offset_query *queries, size_t count
 {
     for (size_t i = 0; i < count; i++)
         if (queries[i].timestamp_ms < BUS_OFFSET_MAX_TIMESTAMP)
-            return err_set(
-                BUS_ERR_INVALID_ARGUMENT, "%lld is not a time", (long long)queries[i].timestamp_ms);
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld",
+                (long long)queries[i].timestamp_ms);
     return list_offsets_many(bus, queries, count, bus_request_deadline_ns(bus));
 }

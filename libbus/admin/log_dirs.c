@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: partition sizes and disk space (DescribeLogDirs).
+ */
 #include "base/err.h"
 #include "client/bus.h"
 
@@ -32,7 +34,7 @@ add_topic(struct bus_sizes *sizes, const struct describe_log_dirs_response_resul
             .bytes = topic->partitions[i].partition_size};
 }
 
-/* busd has one data folder; one that it cannot read is a failure. */
+/* busd has a single data directory, so an error for it fails the call. */
 static int
 parse_response(struct bus_sizes *sizes)
 {
@@ -54,7 +56,8 @@ parse_response(struct bus_sizes *sizes)
 int
 bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes)
 {
-    struct describe_log_dirs_request request = {.topics_count = -1}; /* a list that is null: all */
+    /* A null list means all topics. */
+    struct describe_log_dirs_request request = {.topics_count = -1};
     *sizes = NULL;
     struct bus_sizes *snapshot = calloc(1, sizeof *snapshot);
     if (!snapshot)
@@ -68,7 +71,7 @@ bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes)
         *sizes = snapshot;
     else
         bus_sizes_free(&snapshot);
-    return err_prefix(rc, "sizes of partitions");
+    return err_prefix(rc, "cannot get partition sizes");
 }
 
 void
@@ -87,7 +90,8 @@ int
 bus_sizes_get(const struct bus_sizes *sizes, size_t index, struct bus_size *size)
 {
     if (index >= sizes->count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %zu partitions", sizes->count);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu partitions", sizes->count);
     *size = sizes->items[index];
     return 0;
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: creating, deleting and listing topics, and adding partitions.
+ */
 #include "base/err.h"
 #include "client/bus.h"
 #include "client/metadata.h"
@@ -18,11 +20,11 @@ timeout_of(const struct bus *bus)
 static int
 missing_result(const char *topic)
 {
-    return err_set(
-        BUS_ERR_UNKNOWN_SERVER_ERROR, "topic %s: busd's answer does not speak of it", topic);
+    return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR,
+        "topic %s: the response from busd has no result for the topic", topic);
 }
 
-/* An error of busd's about a topic, with its own words where it gave some. */
+/* Converts a topic's error code into an error, using busd's message if there is one. */
 static int
 topic_error(const char *topic, int16_t wire, const char *text)
 {
@@ -53,7 +55,7 @@ bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     free(configs);
     if (rc < 0)
-        return err_prefix(rc, "create topic %s", topic);
+        return err_prefix(rc, "cannot create topic %s", topic);
     const struct create_topics_response *body = response->message;
     rc = body->topics_count == 1
              ? topic_error(topic, body->topics[0].error_code, body->topics[0].error_message)
@@ -66,7 +68,7 @@ int
 bus_topic_delete(struct bus *bus, const char *topic)
 {
     struct delete_topics_request_topic requested = {.name = topic};
-    /* Versions up to 5 have the names, later ones the structs; the codec sends what fits. */
+    /* Versions up to 5 use topic_names and later ones use topics; the encoder picks one. */
     struct delete_topics_request request = {.topics = &requested,
         .topics_count = 1,
         .topic_names = &topic,
@@ -76,7 +78,7 @@ bus_topic_delete(struct bus *bus, const char *topic)
     int rc = conn_call(bus->conn, API_DELETE_TOPICS, &request,
         CONN_WAIT_RESTART | CONN_NOT_IDEMPOTENT, bus_request_deadline_ns(bus), &response);
     if (rc < 0)
-        return err_prefix(rc, "delete topic %s", topic);
+        return err_prefix(rc, "cannot delete topic %s", topic);
     const struct delete_topics_response *body = response->message;
     rc = body->responses_count == 1
              ? topic_error(topic, body->responses[0].error_code, body->responses[0].error_message)
@@ -118,7 +120,7 @@ by_name(const void *a, const void *b)
     return strcmp((*left)->name, (*right)->name);
 }
 
-/* Takes the reply. */
+/* Takes ownership of the response. */
 static int
 topics_from_response(struct conn_response *response, const char *topic, struct bus_topics **topics)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Admin API: users and their SCRAM credentials.
+ */
 #include "base/err.h"
 #include "client/bus.h"
 
@@ -11,12 +13,12 @@ struct bus_users {
     struct conn_response *response; /* owned */
 };
 
-/* The first user that was refused decides. */
+/* Sends the request. Returns the error of the first user that was rejected, or 0. */
 static int
 alter_credentials(struct bus *bus, const struct alter_user_scram_credentials_request *request)
 {
     struct conn_response *response;
-    /* Done twice it leads to the same; only a removal could be told to be in vain. */
+    /* Upserts are idempotent, but a repeated deletion could fail because the first succeeded. */
     unsigned flags =
         CONN_WAIT_RESTART | (request->deletions_count > 0 ? CONN_NOT_IDEMPOTENT : CONN_RETRY);
     int rc = conn_call(bus->conn, API_ALTER_USER_SCRAM_CREDENTIALS, request, flags,
@@ -36,7 +38,8 @@ bus_user_set(struct bus *bus, const char *user, const struct bus_password *passw
     struct alter_user_scram_credentials_request_upsertion items[MECHANISMS];
     if (count == 0 || count > MECHANISMS)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "%zu passwords for user %.100s: one or two mechanisms are possible", count, user);
+            "%zu passwords given for user %.100s: expected one or two, one per mechanism", count,
+            user);
     for (size_t i = 0; i < count; i++) {
         const struct bus_password *p = &passwords[i];
         if (p->salt_size > INT16_MAX || p->salted_size > INT16_MAX)
@@ -61,7 +64,7 @@ bus_user_remove(struct bus *bus, const char *user, enum bus_mechanism mechanism)
     return err_prefix(alter_credentials(bus, &request), "user %.100s", user);
 }
 
-/* One user that does not exist is an empty list. */
+/* A user that does not exist yields an empty list, not an error. */
 static int
 check_response(const struct describe_user_scram_credentials_response *response)
 {
@@ -118,5 +121,5 @@ bus_users_get(const struct bus_users *users, size_t index, struct bus_user *user
                 return 0;
             }
     }
-    return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %zu passwords of users", at);
+    return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %zu credentials", at);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A growable byte buffer whose capacity doubles as needed.
+ */
 #include "base/buf.h"
 
 #include "base/err.h"
@@ -35,7 +37,7 @@ buf_reserve(struct buf *buf, size_t extra)
 {
     if (buf->limit > 0 && extra > buf->limit - buf->length) {
         buf->failed = true;
-        return err_set(BUS_ERR_NO_MEMORY, "more than %zu bytes", buf->limit);
+        return err_set(BUS_ERR_NO_MEMORY, "buffer limit of %zu bytes exceeded", buf->limit);
     }
     if (buf->capacity - buf->length >= extra)
         return 0;

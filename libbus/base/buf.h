@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A byte buffer that grows. A failed allocation is remembered: further puts are ignored, and
- * buf_failed() tells at the end, so that an encoder needs one check.
+ * A growable byte buffer. Failure is sticky: after a failed allocation, further appends are
+ * ignored, so an encoder needs only one buf_failed() check at the end.
  */
 #ifndef BASE_BUF_H
 #define BASE_BUF_H
@@ -13,33 +13,35 @@ struct buf {
     uint8_t *data;   /* owned; NULL while capacity is 0 */
     size_t length;   /* bytes in use */
     size_t capacity; /* bytes allocated */
-    size_t limit;    /* `length` never passes it; 0: no limit. Set by who fills the buffer */
-    bool failed;     /* an allocation failed, or the limit was reached, since init or clear */
+    size_t limit;    /* maximum `length`, set by the caller; 0 for no limit */
+    bool failed;     /* an allocation failed or the limit was hit since init or clear */
 };
 
-/** An empty buffer; allocates nothing. */
+/** Initializes an empty buffer without allocating. */
 void buf_init(struct buf *buf);
 
-/** Releases the bytes; the buffer is as after init. */
+/** Frees the data and reinitializes the buffer. */
 void buf_fini(struct buf *buf);
 
 /** Empties the buffer and keeps its memory. */
 void buf_clear(struct buf *buf);
 
-/** Room for `more` bytes behind the end. Returns 0 or -BUS_ERR_NO_MEMORY. */
+/** Ensures capacity for `extra` more bytes. Returns 0 or -BUS_ERR_NO_MEMORY. */
 int buf_reserve(struct buf *buf, size_t extra);
 
 /** Appends a copy of `n` bytes. */
 void buf_put(struct buf *buf, const void *bytes, size_t n);
 
-/** Appends `n` zero bytes and returns where they start, NULL on failure; valid until the next put.
+/**
+ * Appends `n` zero bytes. Returns a pointer to them, valid until the next append, or NULL on
+ * failure.
  */
 uint8_t *buf_extend(struct buf *buf, size_t n);
 
 /** Appends formatted text, without a terminating NUL. */
 void buf_printf(struct buf *buf, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** Whether a put has failed. */
+/** Returns true if an append has failed. */
 bool buf_failed(const struct buf *buf);
 
 #endif

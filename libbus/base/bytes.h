@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Big-endian integers in byte strings, without any demand on alignment.
+ * Unaligned loads and stores of big-endian integers.
  */
 #ifndef BASE_BYTES_H
 #define BASE_BYTES_H

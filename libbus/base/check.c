@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reporting of a failed MUST().
+ */
 #include "base/check.h"
 
 #include <stdio.h>
@@ -10,7 +12,7 @@ _Noreturn void
 check_failed(const char *condition, const char *file, int line)
 {
     char text[256];
-    snprintf(text, sizeof text, "shmbus: %s:%d: invariant broken: %s\n", file, line, condition);
+    snprintf(text, sizeof text, "shmbus: %s:%d: assertion failed: %s\n", file, line, condition);
     ssize_t ignored = write(STDERR_FILENO, text, strlen(text));
     (void)ignored;
     abort();

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * MUST(): an invariant of our own code, checked in every build.
+ * MUST(): assertions for internal invariants, enabled in every build.
  */
 #ifndef BASE_CHECK_H
 #define BASE_CHECK_H
 
 /**
- * Stops the process with file and line when `x` is false. For what only a defect of ours can
- * make false; never for bytes that came from a peer, a file or shared memory.
+ * Reports the file and line and aborts if `x` is false. Use it only for conditions that nothing but
+ * a bug in this code can violate, never for data from a socket, a file or shared memory.
  */
 #define MUST(x) ((x) ? (void)0 : check_failed(#x, __FILE__, __LINE__))
 

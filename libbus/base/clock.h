@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Time. Timers use the monotonic clock, timestamps of records the wall clock.
+ * Clocks. Timers use the monotonic clock, and record timestamps use the wall clock.
  */
 #ifndef BASE_CLOCK_H
 #define BASE_CLOCK_H
@@ -7,7 +7,7 @@
 #include <stdint.h>
 #include <time.h>
 
-/** CLOCK_MONOTONIC in nanoseconds. Thread: any. Blocks: no (vDSO). */
+/** Returns CLOCK_MONOTONIC in nanoseconds. Thread: any. Blocks: no (vDSO). */
 static inline int64_t
 clock_mono_ns(void)
 {
@@ -16,14 +16,14 @@ clock_mono_ns(void)
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
 }
 
-/** CLOCK_MONOTONIC in milliseconds. */
+/** Returns CLOCK_MONOTONIC in milliseconds. */
 static inline int64_t
 clock_mono_ms(void)
 {
     return clock_mono_ns() / 1000000;
 }
 
-/** The wall clock in milliseconds since 1970 UTC, Kafka's unit for timestamps. */
+/** Returns the wall clock in milliseconds since the Unix epoch, Kafka's unit for timestamps. */
 static inline int64_t
 clock_wall_ms(void)
 {
@@ -32,7 +32,7 @@ clock_wall_ms(void)
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-/** The wall clock as of the last tick (1–4 ms old), in milliseconds; a few ns a call. */
+/** Returns the wall clock as of the last tick (1 to 4 ms ago), in milliseconds. Takes a few ns. */
 static inline int64_t
 clock_wall_coarse_ms(void)
 {

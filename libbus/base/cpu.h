@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Hints for the processor about words that it shares with others, and for the kernel about the
- * processor. No meaning depends on them.
+ * Performance hints for the CPU and the scheduler. Correctness never depends on them.
  */
 #ifndef BASE_CPU_H
 #define BASE_CPU_H
@@ -10,7 +9,7 @@
 #include <sched.h>
 #include <stdint.h>
 
-/** Between two looks at a word that another processor will write. */
+/** Pauses briefly inside a spin loop. */
 static inline void
 cpu_relax(void)
 {
@@ -21,12 +20,12 @@ cpu_relax(void)
 #endif
 }
 
-/** Starts to fetch the cache line at `at` for writing, without waiting for it. */
+/** Prefetches the cache line at `address` for writing. */
 static inline void
 cpu_prefetch_write(const void *address)
 {
 #if defined(__x86_64__)
-    /* The builtin makes this instruction only for processors that are named to the compiler. */
+    /* The builtin emits this instruction only if the compiler's target is known to have it. */
     __asm__ volatile("prefetchw %0" : : "m"(*(const char *)address));
 #else
     __builtin_prefetch(at, 1);
@@ -34,9 +33,9 @@ cpu_prefetch_write(const void *address)
 }
 
 /**
- * In the midst of long work: lets a thread that waits for this processor have it, which the kernel
- * otherwise does at the end of a time slice. Not after `until_ns`, of clock_mono_ns(): where many
- * want the processor, each time costs one of their slices.
+ * Yields the CPU during long work, so that a waiting thread need not wait for the end of the time
+ * slice. Does nothing after `until_ns` (see clock_mono_ns()), because on a contended CPU each yield
+ * costs a full time slice.
  */
 static inline void
 cpu_yield_until(int64_t until_ns)
@@ -48,9 +47,9 @@ cpu_yield_until(int64_t until_ns)
 enum { CPU_CONTENDED_NS = 2000000, CPU_CONTENDED_STEPS = 256 };
 
 /**
- * The same between the steps of work that may go on for minutes. When the processor did not come
- * back soon, somebody wants all of it, and it is kept for the next steps: *kept_steps, 0 at first,
- * counts them down.
+ * Yields the CPU between the steps of work that may run for minutes. If the yield was slow to
+ * return, the CPU is contended, and the next CPU_CONTENDED_STEPS calls do not yield. *skip_count
+ * counts them down and must initially be 0.
  */
 static inline void
 cpu_yield_adaptive(int *skip_count)

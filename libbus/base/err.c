@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The table of error codes and the thread-local error message.
+ */
 #include "base/err.h"
 
 #include "base/check.h"
@@ -45,7 +47,7 @@ const char *
 bus_err_text(int code)
 {
     const struct error_def *def = find_error_def(code);
-    return def ? def->text : "an unknown error";
+    return def ? def->text : "unknown error";
 }
 
 bool
@@ -102,15 +104,15 @@ err_from_errno(int errnum)
     }
 }
 
-/* What helps against what the system says; "" when that differs from case to case. */
+/* Returns a hint for `errnum`, or "" if there is no generally applicable one. */
 static const char *
 errno_hint(int errnum)
 {
     switch (err_from_errno(errnum)) {
     case BUS_ERR_DISK_FULL:
-        return ": make space there";
+        return ": free some disk space";
     case BUS_ERR_LIMIT_REACHED:
-        return ": raise ulimit -n, or LimitNOFILE of the service";
+        return ": raise ulimit -n, or LimitNOFILE for the service";
     default:
         return "";
     }
@@ -142,7 +144,7 @@ err_prefix(int rc, const char *format, ...)
     va_end(args);
     if (used < 0 || used >= ERR_TEXT_BYTES_MAX)
         return rc;
-    /* Said on another level already: once is enough. */
+    /* Do not repeat a prefix that a callee has already added. */
     bool has_prefix = strncmp(cause, thread_message, (size_t)used) == 0 &&
                       (cause[used] == ':' || cause[used] == ' ');
     if (has_prefix)

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Failures: a negative code for the program, one line of text for the person.
+ * Error reporting: a negative code for the program and a one-line message for the user.
  *
- * A function returns 0 or a positive outcome that its caller must handle, or a negative code after
- * having set this thread's text. Each level on the way up may put its own words in front:
+ * On success, a function returns 0 or a positive status that its caller must handle. On failure, it
+ * sets the thread-local message and returns a negative code. Each caller may prepend context:
  *
  *     return err_prefix(rc, "topic %s", name);      ->  "topic a: open x.log: No such file …"
  */
@@ -12,35 +12,39 @@
 #include <bus/errors.h>
 #include <stdint.h>
 
-enum { ERR_TEXT_BYTES_MAX = 512 }; /* including the final NUL; longer texts are cut */
+enum { ERR_TEXT_BYTES_MAX = 512 }; /* including the NUL; longer messages are truncated */
 
-/** Sets the text and returns -code. `code` is not BUS_ERR_NONE; no argument is err_text(). */
+/**
+ * Sets the message and returns -code. `code` must not be BUS_ERR_NONE, and no argument may be
+ * err_text().
+ */
 int err_set(enum bus_err code, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** As err_set() with the code that fits `errnum`, and with ": strerror" and, for a full disk or
- * used-up descriptors, what helps appended. */
+/**
+ * Sets the message and returns the negated code that corresponds to `errnum`. Appends strerror()
+ * and, for a full disk or exhausted file descriptors, a hint.
+ */
 int err_sys(int errnum, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** Puts "words: " in front of the text when rc < 0, unless it begins with these words already;
- * returns rc. */
+/** If rc < 0, prepends "prefix: " to the message unless it already has that prefix. Returns rc. */
 int err_prefix(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** Puts ": words" behind the text when rc < 0, for what helps; returns rc. */
+/** If rc < 0, appends ": hint" to the message, to suggest a fix. Returns rc. */
 int err_hint(int rc, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-/** As err_set(BUS_ERR_NO_MEMORY, …), for a failed allocation. */
+/** Reports a failed allocation and returns -BUS_ERR_NO_MEMORY. */
 int err_no_memory(void);
 
-/** This thread's text; never NULL. */
+/** Returns this thread's error message, which is never NULL. */
 const char *err_text(void);
 
-/** The code that err_sys() would return for `errnum`, positive. */
+/** Returns the positive error code that corresponds to `errnum`. */
 enum bus_err err_from_errno(int errnum);
 
-/** The error code of a message for a code of either sign: Kafka's -1 for the unknown error. */
+/** Converts a code of either sign to its wire form, in which UNKNOWN_SERVER_ERROR is -1. */
 int16_t err_to_wire(int rc);
 
-/** The negative code for an error code that came in a message; 0 for 0. */
+/** Converts an error code from the wire to a negative code, or to 0 for success. */
 int err_from_wire(int16_t wire);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The id of a topic as text.
+ * Formatting of topic ids.
  */
 #ifndef BASE_TOPIC_ID_H
 #define BASE_TOPIC_ID_H
@@ -9,7 +9,7 @@
 
 enum { TOPIC_ID_BYTES = 37 };
 
-/** Writes the 16 bytes as "01234567-89ab-cdef-0123-456789abcdef"; returns `text`. */
+/** Formats a 16-byte id as "01234567-89ab-cdef-0123-456789abcdef". Returns `text`. */
 static inline const char *
 topic_id_text(const uint8_t *id, char text[TOPIC_ID_BYTES])
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Logging to stderr, with one write(2) per line.
+ */
 #include "base/trace.h"
 
 #include <stdarg.h>
@@ -10,7 +12,7 @@
 
 enum { LINE_BYTES_MAX = 1024 };
 
-/* A filter that any thread reads; it publishes nothing else, so relaxed order is enough. */
+/* Any thread reads these. They publish no other data, so relaxed ordering is sufficient. */
 static _Atomic int level_max = -1;
 static _Atomic bool on_terminal;
 
@@ -35,7 +37,7 @@ put_prefix(char *line, enum trace_level level)
            snprintf(line + used, LINE_BYTES_MAX - used, ".%03ld ", now.tv_nsec / 1000000);
 }
 
-/** What strangers have put into a line must not look like a line of its own. */
+/** Replaces control characters, so that untrusted input cannot forge a log line. */
 static void
 replace_control_chars(char *text, int n)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The trace: one line per event worth telling. A library has no voice of its own, so without
- * trace_open() nothing is written; busd opens it on stderr.
+ * Logging, one line per event. Nothing is written until trace_open() is called, so the library is
+ * silent in applications. busd logs to stderr.
  */
 #ifndef BASE_TRACE_H
 #define BASE_TRACE_H
@@ -8,7 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/** The levels, with syslog's numbers: journald reads "<4>" at the start of a line. */
+/** Log levels. The values are syslog's, because journald parses a "<4>" prefix on each line. */
 enum trace_level {
     TRACE_ERROR = 3,
     TRACE_WARNING = 4,
@@ -18,12 +18,15 @@ enum trace_level {
 };
 
 /**
- * Sends the lines up to `level` to stderr; time stamps on a terminal, priority prefixes
- * otherwise. Thread: before others exist; the level may be set again at any time.
+ * Enables logging to stderr up to `level`. Lines begin with a timestamp on a terminal and with a
+ * priority prefix otherwise. Thread: call it before other threads exist; it may be called again at
+ * any time to change the level.
  */
 void trace_open(enum trace_level level);
 
-/** One line; control characters in it become '?'. Thread: any. Blocks: as write(2) on stderr does.
+/**
+ * Logs one line, replacing control characters with '?'. Thread: any. Blocks: like write(2) on
+ * stderr.
  */
 void trace(enum trace_level level, const char *format, ...) __attribute__((format(printf, 2, 3)));
 

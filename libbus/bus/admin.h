@@ -1,12 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: topics, their configuration, offsets. A call that takes a `struct bus` asks busd and
- * blocks at most `request.timeout.ms` (default 30 s); the others look into a snapshot and do not
- * block. All may run on any thread, several at once on one handle.
+ * libbus: administration of topics, settings and offsets.
  *
- * When busd is away a call waits as long as a restart takes (5 times `reconnect.backoff.max.ms`),
- * then fails with DAEMON_UNAVAILABLE. When busd goes away in the middle, the question is asked
- * again; what must not be done twice (create, delete, grow, and deleting records up to the end)
- * fails with NETWORK_EXCEPTION then, and nobody knows whether it was done.
+ * A function that takes a `struct bus` sends a request to busd and blocks for at most
+ * `request.timeout.ms` (default 30 s). The other functions read a snapshot and do not block. All
+ * may be called from any thread, including concurrently on one handle.
+ *
+ * If busd is unreachable, a call waits long enough to cover a restart (5 times
+ * `reconnect.backoff.max.ms`) and then fails with DAEMON_UNAVAILABLE. If the connection is lost
+ * during a call, the request is retried. The exceptions are requests that are not idempotent
+ * (creating or deleting a topic, adding partitions, and deleting records up to the end): these fail
+ * with NETWORK_EXCEPTION and may or may not have taken effect.
  */
 #ifndef BUS_ADMIN_H
 #define BUS_ADMIN_H
@@ -17,181 +20,199 @@
 extern "C" {
 #endif
 
-/** A topic setting to apply; `value` NULL means: back to the default. Borrowed. */
+/** A topic setting to apply. A NULL `value` restores the default. The strings are borrowed. */
 struct bus_setting {
     const char *name;
     const char *value;
 };
 
 /**
- * Creates a topic with `partitions` (1 … 10000, or -1 for busd's num.partitions) and settings.
- * Fails with TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS, INVALID_CONFIG.
+ * Creates a topic with the given settings. `partitions` is 1 to 10000, or -1 for busd's
+ * num.partitions. Fails with TOPIC_ALREADY_EXISTS, INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS or
+ * INVALID_CONFIG.
  */
 int bus_topic_create(struct bus *bus, const char *topic, int32_t partitions,
     const struct bus_setting *settings, size_t setting_count);
 
-/** Deletes a topic and its records; open readers end with UNKNOWN_TOPIC_OR_PARTITION. */
+/**
+ * Deletes a topic and its records. Consumers that are reading it fail with
+ * UNKNOWN_TOPIC_OR_PARTITION.
+ */
 int bus_topic_delete(struct bus *bus, const char *topic);
 
-/** Changes settings; all or none. */
+/** Changes a topic's settings atomically: either all changes are applied or none. */
 int bus_topic_alter(
     struct bus *bus, const char *topic, const struct bus_setting *settings, size_t setting_count);
 
-/** Raises the number of partitions to `partitions`; fails with INVALID_PARTITIONS otherwise. */
+/**
+ * Increases the number of partitions to a total of `partitions`. Fails with INVALID_PARTITIONS if
+ * that is not an increase.
+ */
 int bus_topic_add_partitions(struct bus *bus, const char *topic, int32_t partitions);
 
-/** The topics of the bus, a snapshot. */
+/** A snapshot of the list of topics. */
 struct bus_topics;
 
-/** Fetches all topics, sorted by name, or only `topic`. The caller frees the result. */
+/** Fetches `topic`, or all topics sorted by name if it is NULL. The caller frees the result. */
 int bus_topics_fetch(struct bus *bus, const char *topic, struct bus_topics **topics);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_topics_free(struct bus_topics **topics);
 
-/** How many. */
+/** Returns the number of topics in the snapshot. */
 size_t bus_topics_count(const struct bus_topics *topics);
 
-/** Name of topic number `index`, borrowed from the snapshot; NULL behind the last. */
+/** Returns the name of topic `index`, borrowed from the snapshot, or NULL if out of range. */
 const char *bus_topics_name(const struct bus_topics *topics, size_t index);
 
-/** Its id as 16 bytes, borrowed. */
+/** Returns the 16-byte id of topic `index`, borrowed from the snapshot. */
 const uint8_t *bus_topics_id(const struct bus_topics *topics, size_t index);
 
-/** Its number of partitions. */
+/** Returns the number of partitions of topic `index`. */
 int32_t bus_topics_partitions(const struct bus_topics *topics, size_t index);
 
 /**
- * What is known about a partition now; offsets are -1 while unknown, and the durable one also for
- * those who may not read the partition.
+ * The current state of a partition. An offset is -1 if it is unknown. `durable_offset` is also -1
+ * if the caller is not authorized to read the partition.
  */
 struct bus_partition_state {
-    int64_t log_start_offset; /* oldest record kept */
+    int64_t log_start_offset; /* oldest retained record */
     int64_t end_offset;       /* next offset to be written */
-    int64_t durable_offset;   /* every record below is on stable storage */
+    int64_t durable_offset;   /* all earlier records are on stable storage */
     int32_t leader;           /* node id */
     int32_t leader_epoch;
 };
 
-/** Reads the state of one partition. In C++ say `struct bus_partition_state`. */
+/** Fetches the state of one partition. In C++, write the type as `struct bus_partition_state`. */
 int bus_partition_state(
     struct bus *bus, const char *topic, int32_t partition, struct bus_partition_state *state);
 
-/** The settings of a topic, or of busd itself when `topic` is NULL: a snapshot. */
+/** A snapshot of the settings of a topic or of busd. */
 struct bus_settings;
 
-/** Fetches them in the order of the table. The caller frees the result. */
+/**
+ * Fetches the settings of `topic`, or of busd if it is NULL, in the order in which busd defines
+ * them. The caller frees the result.
+ */
 int bus_settings_fetch(struct bus *bus, const char *topic, struct bus_settings **settings);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_settings_free(struct bus_settings **settings);
 
-/** One setting of a snapshot; strings borrowed from it. */
+/** One setting in a snapshot. The strings are borrowed from the snapshot. */
 struct bus_setting_state {
     const char *name;
     const char *value;
-    const char *description; /* documentation */
+    const char *description;
     bool is_default;
     bool read_only;
 };
 
-/** Setting number `index`; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/** Reads setting `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
 int bus_settings_get(
     const struct bus_settings *settings, size_t index, struct bus_setting_state *state);
 
 /**
- * The first offset whose record's timestamp is at or after `timestamp_ms`; for BUS_OFFSET_BEGINNING
- * and BUS_OFFSET_END the ends; for BUS_OFFSET_MAX_TIME the record with the largest timestamp.
- * `*offset` is -1 when no record is that young, or there is none. `found_ms` may be NULL. For many
- * partitions see bus_offsets_find().
+ * Finds the offset of the first record whose timestamp is at or after `timestamp_ms`.
+ * BUS_OFFSET_BEGINNING and BUS_OFFSET_END select the log start offset and the end offset, and
+ * BUS_OFFSET_MAX_TIMESTAMP the record with the largest timestamp. Sets `*offset` to -1 if there is
+ * no such record. `found_ms` receives the record's timestamp and may be NULL. To query many
+ * partitions, use bus_offsets_find().
  */
 int bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t timestamp_ms,
     int64_t *offset, int64_t *found_ms);
 
 /**
- * Moves the start of a partition to `offset` (BUS_OFFSET_END: everything goes). Records below are
- * no longer served. `log_start_offset` may be NULL. Fails with OFFSET_OUT_OF_RANGE,
- * POLICY_VIOLATION (cleanup.policy lacks delete) and INVALID_TOPIC_EXCEPTION (a topic of the bus
- * itself).
+ * Advances the log start offset of a partition to `offset`, so that earlier records are no longer
+ * served. BUS_OFFSET_END deletes all records. `log_start_offset` receives the result and may be
+ * NULL. Fails with OFFSET_OUT_OF_RANGE, POLICY_VIOLATION (cleanup.policy does not include delete)
+ * or INVALID_TOPIC_EXCEPTION (an internal topic).
  */
 int bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
     int64_t *log_start_offset);
 
 /**
- * Has a partition of a compacted topic, or all (BUS_PARTITION_ANY), compacted soon, whatever its
- * dirty ratio. What was written before is compacted, as far as min.compaction.lag.ms permits; the
- * call does not wait for it. Fails with POLICY_VIOLATION when cleanup.policy lacks compact.
+ * Schedules compaction of one partition, or of all partitions (BUS_PARTITION_ANY), regardless of
+ * the dirty ratio, and returns without waiting for it. Records written before the call are
+ * compacted, subject to min.compaction.lag.ms. Fails with POLICY_VIOLATION if cleanup.policy does
+ * not include compact.
  */
 int bus_topic_compact(struct bus *bus, const char *topic, int32_t partition);
 
-/** What the compaction of a partition does at the moment. */
+/** The current phase of a partition's compaction. */
 enum bus_compaction_phase {
-    BUS_COMPACTION_UNKNOWN = -1, /* the partition is out of order: `failure` tells why */
+    BUS_COMPACTION_UNKNOWN = -1, /* the partition has failed; see `failure` */
     BUS_COMPACTION_IDLE = 0,
-    BUS_COMPACTION_REQUESTED = 1, /* it will begin soon */
-    BUS_COMPACTION_READING = 2,   /* looks for the newest record of each key */
-    BUS_COMPACTION_REWRITING = 3, /* leaves out the others */
+    BUS_COMPACTION_REQUESTED = 1, /* will start soon */
+    BUS_COMPACTION_READING = 2,   /* finding the latest record for each key */
+    BUS_COMPACTION_REWRITING = 3, /* removing superseded records */
 };
 
-/** Where the compaction of a partition stands. */
+/** The compaction status of a partition. */
 struct bus_compaction {
     int32_t partition;
     enum bus_compaction_phase phase;
-    int64_t clean_offset;    /* everything below was compacted; -1: unknown */
-    int64_t bytes_done;      /* of the run that is under way */
-    int64_t bytes_total;     /* which it has to read */
-    int64_t runs;            /* that ended well since busd opened the partition */
-    int64_t ended_ms;        /* when the last one ended, milliseconds since 1970; 0 none did */
-    int64_t bytes_before;    /* of the last one */
-    int64_t bytes_after;     /* of the last one */
-    int64_t records_removed; /* by the last one */
-    const char *failure;     /* why the last one failed, or which damaged segment it left as it
-                                is; NULL: all went well; borrowed */
+    int64_t clean_offset;    /* all earlier records are compacted; -1 if unknown */
+    int64_t bytes_done;      /* progress of the current run */
+    int64_t bytes_total;     /* bytes that the current run must read */
+    int64_t runs;            /* successful runs since busd opened the partition */
+    int64_t ended_ms;        /* timestamp of the end of the last run; 0 if none */
+    int64_t bytes_before;    /* size before the last run */
+    int64_t bytes_after;     /* size after the last run */
+    int64_t records_removed; /* by the last run */
+    /* Why the last run failed, or which corrupt segment it skipped; NULL if neither. Borrowed. */
+    const char *failure;
 };
 
-/** The compaction of the partitions of a topic, a snapshot. */
+/** A snapshot of the compaction status of a topic's partitions. */
 struct bus_compactions;
 
 /**
- * Fetches it for a partition, or for all (BUS_PARTITION_ANY). A partition that is out of order has
- * a row that says so. The caller frees the result.
+ * Fetches the compaction status of one partition, or of all partitions (BUS_PARTITION_ANY). A
+ * failed partition is reported as BUS_COMPACTION_UNKNOWN. The caller frees the result.
  */
 int bus_compactions_fetch(
     struct bus *bus, const char *topic, int32_t partition, struct bus_compactions **compactions);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_compactions_free(struct bus_compactions **compactions);
 
-/** Partition number `index` of a snapshot; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/** Reads entry `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
 int bus_compactions_get(
     const struct bus_compactions *compactions, size_t index, struct bus_compaction *compaction);
 
-/** What the logs of partitions occupy, a snapshot. */
+/** A snapshot of the log sizes of partitions. */
 struct bus_sizes;
 
-/** A partition of it; the name is borrowed from the snapshot. */
+/** The log size of one partition. The topic name is borrowed from the snapshot. */
 struct bus_size {
     const char *topic;
     int32_t partition;
-    int64_t bytes; /* of its records, without what is reserved ahead of them */
+    int64_t bytes; /* excluding preallocated space */
 };
 
 /**
- * Fetches the sizes of all partitions that the caller may see; what busd cannot open is left out.
- * The caller frees the result.
+ * Fetches the sizes of all partitions that the caller is authorized to describe. Partitions that
+ * busd cannot open are omitted. The caller frees the result.
  */
 int bus_sizes_fetch(struct bus *bus, struct bus_sizes **sizes);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_sizes_free(struct bus_sizes **sizes);
 
-/** Row number `index`, topic after topic; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/**
+ * Reads entry `index`. Entries are grouped by topic. Fails with INVALID_ARGUMENT if the index is
+ * out of range.
+ */
 int bus_sizes_get(const struct bus_sizes *sizes, size_t index, struct bus_size *size);
 
-/** The disk below the data folder: its size, and what busd may still fill of it; -1 unknown. */
+/**
+ * Reports the size of the file system that holds the data directory, and how much of it busd can
+ * still use. Either is -1 if unknown.
+ */
 void bus_sizes_disk(const struct bus_sizes *sizes, int64_t *total_bytes, int64_t *usable_bytes);
 
-/** How busd is. */
+/** The status of busd. */
 struct bus_status {
     char version[32];
     char data_dir[256];
@@ -201,11 +222,11 @@ struct bus_status {
     int32_t partitions;
     int32_t open_partitions;
     int32_t connections;
-    int64_t memory_bytes; /* busd's own, without the logs that it maps; -1 unknown */
-    char listeners[512];  /* where Kafka clients are served: "127.0.0.1:9092"; "" nowhere */
+    int64_t memory_bytes; /* busd's memory, excluding mapped logs; -1 if unknown */
+    char listeners[512];  /* Kafka listeners, such as "127.0.0.1:9092"; "" if none */
 };
 
-/** Asks busd. In C++ say `struct bus_status`, since the function has the same name. */
+/** Fetches the status of busd. In C++, write the type as `struct bus_status`. */
 int bus_status(struct bus *bus, struct bus_status *status);
 
 #ifdef __cplusplus

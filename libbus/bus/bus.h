@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: topics in shared memory, for C and C++.
+ * libbus: the C and C++ client library for shmbus, which keeps topics in shared memory.
  *
  *     struct bus *bus;
  *     if (bus_open(NULL, &bus) < 0)
@@ -14,15 +14,16 @@
  *     bus_producer_close(&producer, 5000);
  *     bus_close(&bus);
  *
- * Conventions of every function here:
- *  - It returns 0 or a count on success and a negated `enum bus_err` on failure; bus_error() then
- *    says in words what happened to which thing.
- *  - Sizes are bytes, times are milliseconds; a timestamp is milliseconds since 1970 UTC. A timeout
- *    of -1 waits without end, 0 does not wait.
- *  - Strings passed in are NUL-terminated and borrowed for the call. `close` and `free` take the
- *    address of the handle and set it to NULL; they accept a handle that is NULL.
- *  - "Thread: any" calls may run at once on the same handle. "Thread: owner" calls on one handle
- *    must not overlap; two handles are independent.
+ * Conventions:
+ * - Functions return 0 or a count on success and a negated `enum bus_err` on failure. "Fails with
+ *   X" means that the function returns -BUS_ERR_X. bus_error() then describes the failure.
+ * - Sizes are in bytes and durations in milliseconds. Timestamps are milliseconds since the Unix
+ *   epoch. A timeout of -1 waits indefinitely, and a timeout of 0 does not wait.
+ * - String arguments are NUL-terminated and are borrowed for the duration of the call.
+ * - The `close` and `free` functions take the address of a handle and set the handle to NULL. They
+ *   do nothing if it is already NULL.
+ * - "Thread: any" functions may be called concurrently on the same handle. "Thread: owner" calls on
+ *   one handle must not overlap. Different handles are independent.
  */
 #ifndef BUS_BUS_H
 #define BUS_BUS_H

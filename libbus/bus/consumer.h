@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: consuming in place.
+ * libbus: the zero-copy consumer.
  *
- * bus_poll() hands out records that point into the mapped log (or, for a compressed batch, into a
- * buffer of the consumer). Validity rule: topic, key, value and headers of a record are valid until
- * the next call of bus_poll(), bus_assign(), bus_unsubscribe(), a seek, or bus_consumer_close() on
- * the same consumer. They must not be written to.
+ * bus_poll() returns records that point into the mapped log or, for a compressed batch, into a
+ * buffer owned by the consumer. A record's topic, key, value and headers remain valid until the
+ * next call to bus_poll(), bus_assign(), bus_unsubscribe(), bus_seek(), bus_seek_time() or
+ * bus_consumer_close() on the same consumer. They must not be modified.
  *
- * Calls that name a partition fail with WRONG_STATE when it is not assigned (but for those about
- * committed offsets, unless a member commits them), and those that look at its log with
- * CORRUPT_MESSAGE when its control page is damaged: bus_poll() gets a new one.
+ * Functions that take a partition fail with WRONG_STATE if it is not assigned. Functions for
+ * committed offsets are exempt, except that a group member may commit only its own partitions.
+ * Functions that access a partition's log fail with CORRUPT_MESSAGE if its control page is corrupt;
+ * bus_poll() then obtains a new control page.
  *
- * Where a call waits for busd up to `request.timeout.ms`, it is up to `default.api.timeout.ms` if
- * the consumer has that.
+ * If `default.api.timeout.ms` is set, it replaces `request.timeout.ms` as the limit on every wait
+ * for busd that is described below.
  */
 #ifndef BUS_CONSUMER_H
 #define BUS_CONSUMER_H
@@ -22,18 +23,18 @@
 extern "C" {
 #endif
 
-/** A consumer; used by one thread at a time. */
+/** A consumer. Only one thread may use it at a time. */
 struct bus_consumer;
 
-/** A record as read. Its layout is part of the library's binary interface. */
+/** A consumed record. Its layout is part of the library's ABI. */
 struct bus_record {
     const char *topic; /* NUL-terminated */
     int32_t partition;
     int32_t header_count;
     int64_t offset;
-    int64_t timestamp_ms; /* milliseconds since 1970 UTC, -1 none */
-    const void *key;      /* NULL: no key */
-    const void *value;    /* NULL: a tombstone */
+    int64_t timestamp_ms; /* since the Unix epoch; -1 if none */
+    const void *key;      /* NULL if there is no key */
+    const void *value;    /* NULL for a tombstone */
     uint32_t key_size;
     uint32_t value_size;
     const void *headers; /* private: see bus_record_header() */
@@ -41,19 +42,22 @@ struct bus_record {
     uint32_t private_bits;
 };
 
-/** A header of a record read; borrowed under the validity rule. The key is NOT NUL-terminated. */
+/** A header of a consumed record, valid as long as the record. The key is NOT NUL-terminated. */
 struct bus_record_header {
     const char *key;
     size_t key_size;
-    const void *value; /* NULL: a null value */
+    const void *value; /* NULL for a null value */
     size_t value_size;
 };
 
-/** Header number `index`; -BUS_ERR_INVALID_ARGUMENT behind the last. Thread: any. Blocks: no. */
+/**
+ * Reads header `index` of a record. Fails with INVALID_ARGUMENT if the index is out of range.
+ * Thread: any. Blocks: no.
+ */
 int bus_record_header(
     const struct bus_record *record, int32_t index, struct bus_record_header *header);
 
-/** Where a consumer shall read. */
+/** A partition and a position in it. */
 struct bus_assignment {
     const char *topic; /* borrowed for the call */
     int32_t partition;
@@ -61,187 +65,212 @@ struct bus_assignment {
 };
 
 /**
- * Opens a consumer with nothing assigned. `config` may be NULL and is copied. Thread: any.
+ * Opens a consumer with no partitions assigned. `config` may be NULL and is copied. Thread: any.
  * Blocks: no.
  */
 int bus_consumer_open(
     struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer);
 
 /**
- * Closes it. With a `group.id` and `enable.auto.commit` its positions are committed first, and a
- * member leaves its group, see bus_unsubscribe(). Thread: owner. Blocks: only for what a group
- * needs, up to `request.timeout.ms`.
+ * Closes a consumer. With a `group.id` and `enable.auto.commit`, its positions are committed first.
+ * A group member leaves its group as in bus_unsubscribe(). Thread: owner. Blocks: only to commit
+ * and to leave the group, up to `request.timeout.ms`.
  */
 void bus_consumer_close(struct bus_consumer **consumer);
 
 /**
- * Replaces what is assigned; count 0 assigns nothing. Fails with UNKNOWN_TOPIC_OR_PARTITION,
- * TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file descriptors), LAYOUT_VERSION (busd and library
- * are of different versions) or DAEMON_UNAVAILABLE, and then changes nothing. An offset
- * outside the log is a failure, OFFSET_OUT_OF_RANGE, with auto.offset.reset=none; else the first
- * poll follows that setting. With a `group.id` and `enable.auto.commit` positions are committed as
- * those of a member are, as long as the group has none: by bus_poll(), and before the next
- * assignment or the end. Thread: owner. Blocks: up to `request.timeout.ms`, and as long again for
- * that commit.
+ * Replaces the consumer's assignment. A `count` of 0 clears it.
+ *
+ * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED (file
+ * descriptors), LAYOUT_VERSION (busd and the library are incompatible) or DAEMON_UNAVAILABLE, and
+ * then leaves the assignment unchanged. With auto.offset.reset=none, an offset outside the log
+ * fails with OFFSET_OUT_OF_RANGE; otherwise the first poll resets it.
+ *
+ * With a `group.id` and `enable.auto.commit`, positions are committed as they are for a group
+ * member, provided that the group has no members: in bus_poll(), before the next assignment, and on
+ * close.
+ *
+ * Thread: owner. Blocks: up to `request.timeout.ms`, and as long again for that commit.
  */
 int bus_assign(
     struct bus_consumer *consumer, const struct bus_assignment *assignments, size_t count);
 
 /**
- * Reads up to `max` records (1 … 100000) into `records`: of one partition and one batch at a call,
- * the partitions taken in turn. Waits up to `timeout_ms` when there are none: first spinning
- * (`spin.us`, adaptive), then asleep. Returns the count, 0 when the time ran out.
+ * Reads up to `max` records (1 to 100000) into `records`. Each call returns records from one batch
+ * of one partition, and partitions are served round-robin. If no records are available, waits up to
+ * `timeout_ms`, first spinning (adaptively, up to `spin.us`) and then sleeping. Returns the number
+ * of records, or 0 on timeout.
  *
- * An offset out of range follows `auto.offset.reset` (latest, earliest; with none the call fails
- * with OFFSET_OUT_OF_RANGE). Damaged data fails with CORRUPT_MESSAGE naming the partition and
- * offset; the consumer stays there, and a seek behind it goes on. What busd must help with while it
- * is away (the next segment, above all) is waited for, not reported. A topic that was deleted ends
- * with UNKNOWN_TOPIC_OR_PARTITION. Other partitions go on beside one that fails. Thread: owner.
- * Blocks: as said, and half a second longer for each partition at most when busd has to be asked (a
- * segment that is not mapped, a restart) and does not answer. Before a member gives up partitions
- * it commits their positions, and waits for the commits under way, up to `request.timeout.ms`.
+ * A failure in one partition does not affect the others:
+ * - A position that is out of range is reset according to `auto.offset.reset`. With `none`, the
+ *   call fails with OFFSET_OUT_OF_RANGE.
+ * - Corrupt data fails with CORRUPT_MESSAGE, and the message names the partition and offset. The
+ *   position does not advance; seek past the corrupt batch to continue.
+ * - A deleted topic fails with UNKNOWN_TOPIC_OR_PARTITION.
+ * - If a partition needs busd (typically for the next segment) and busd is unreachable, the
+ *   consumer waits and reports no error.
+ *
+ * Thread: owner. Blocks: up to `timeout_ms`, plus at most half a second per partition if busd is
+ * needed (for an unmapped segment, or after a restart) and does not respond. Before partitions are
+ * revoked, a group member commits their positions and waits up to `request.timeout.ms` for commits
+ * in flight.
  */
 int bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms);
 
 /**
- * Moves one assigned partition to `offset`, or to BUS_OFFSET_BEGINNING or _END. The next poll finds
- * the place with busd's index, or while busd is away in the segments that are mapped. Thread:
- * owner. Blocks: no; for BUS_OFFSET_END as bus_end_offset().
+ * Sets the position of an assigned partition to `offset`, BUS_OFFSET_BEGINNING or BUS_OFFSET_END.
+ * The next poll locates the offset through busd's index or, if busd is unreachable, in the mapped
+ * segments. Thread: owner. Blocks: no, except that BUS_OFFSET_END blocks like bus_end_offset().
  */
 int bus_seek(struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t offset);
 
 /**
- * Moves to the first record at or after the time; to the end if there is none. Thread: owner.
- * Blocks: asks busd, up to `request.timeout.ms`.
+ * Seeks to the first record whose timestamp is at or after `timestamp_ms`, or to the end if there
+ * is none. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_seek_time(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t timestamp_ms);
 
 /**
- * The offset of the next record that bus_poll() will give for the partition. Fails with
- * OFFSET_OUT_OF_RANGE when a member has none yet: the group has committed nothing, and
- * auto.offset.reset=none. Thread: owner. Blocks: no.
+ * Gets the offset of the next record that bus_poll() will return for the partition. Fails with
+ * OFFSET_OUT_OF_RANGE if a group member has no position yet, because the group has no committed
+ * offset and auto.offset.reset=none. Thread: owner. Blocks: no.
  */
 int bus_position(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
 /**
- * The end that the consumer may read to at this moment, by its isolation.level. Thread: owner.
- * Blocks: no, but half a second at most for busd when the log goes on with a control page that
- * bus_poll() has not come to yet.
+ * Gets the end offset that is currently visible at the consumer's isolation.level. Thread: owner.
+ * Blocks: only if the log continues on a control page that bus_poll() has not reached yet, and then
+ * for at most half a second.
  */
 int bus_end_offset(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
-/** Leaves a partition out of bus_poll() until resumed. Thread: owner. Blocks: no. */
+/** Excludes a partition from bus_poll() until bus_resume(). Thread: owner. Blocks: no. */
 int bus_pause(struct bus_consumer *consumer, const char *topic, int32_t partition);
 
-/** Takes a paused partition into bus_poll() again. Thread: owner. Blocks: no. */
+/** Resumes polling of a paused partition. Thread: owner. Blocks: no. */
 int bus_resume(struct bus_consumer *consumer, const char *topic, int32_t partition);
 
 /**
- * An fd for event loops: readable while records may wait, whether they were published or a seek, a
- * resume or an assignment has led to them. After it was readable call bus_poll() with timeout 0
- * until it returns 0, which arms it again; a member of a group is called in time to stay one.
- * Owned by the consumer. The first call starts a thread that sleeps on the partitions; it fails
- * with LIMIT_REACHED or SYSTEM when there can be no fd or no thread. Thread: owner. Blocks: no.
+ * Returns a file descriptor for use in an event loop. It is readable while records may be
+ * available, whether because of an append, a seek, a resume or an assignment. When it is readable,
+ * call bus_poll() with a timeout of 0 until it returns 0, which rearms the descriptor. For a group
+ * member, it also becomes readable often enough to keep the membership alive.
+ *
+ * The consumer owns the descriptor. The first call starts a thread that waits on the partitions,
+ * and fails with LIMIT_REACHED or SYSTEM if the descriptor or the thread cannot be created. Thread:
+ * owner. Blocks: no.
  */
 int bus_consumer_fd(struct bus_consumer *consumer);
 
 /**
- * Makes a bus_poll() that waits return at once with 0; when none waits, the next one that would.
- * Thread: any; async-signal-safe. Blocks: no.
+ * Makes a blocked bus_poll() return 0 immediately. If none is blocked, applies to the next call
+ * that would block. Thread: any; async-signal-safe. Blocks: no.
  */
 void bus_wakeup(struct bus_consumer *consumer);
 
-/** What happened to partitions of a group's member. */
+/** The kind of change to a group member's assignment. */
 enum bus_rebalance {
-    BUS_ASSIGNED, /* they are this consumer's now, at the offsets given; -1: it has to seek */
-    BUS_REVOKED,  /* they go to others; up to the offsets given they are this one's; -1: none */
-    BUS_LOST,     /* others may have them already: nothing can be committed any more */
+    BUS_ASSIGNED, /* assigned at the given offsets; at -1, the application must seek */
+    BUS_REVOKED,  /* being reassigned; consumed up to the given offsets (-1: none) */
+    BUS_LOST,     /* may already have a new owner; offsets can no longer be committed */
 };
 
 /**
- * Told about a rebalance. Runs inside of bus_poll() or bus_unsubscribe(); of the consumer's
- * functions it may call bus_commit_sync(), bus_commit_offsets(), bus_committed(), bus_position()
- * and, at BUS_ASSIGNED, the seeks. The assignments are borrowed for the call.
+ * Called on a rebalance, from within bus_poll() or bus_unsubscribe(). The only consumer functions
+ * that it may call are bus_commit_sync(), bus_commit_offsets(), bus_committed(), bus_position()
+ * and, for BUS_ASSIGNED, the seek functions. `assignments` is borrowed for the call.
  */
 typedef void bus_rebalance_callback(void *context, struct bus_consumer *consumer,
     enum bus_rebalance event, const struct bus_assignment *assignments, size_t count);
 
-/** Sets the callback, or NULL. Thread: owner. Blocks: no. */
+/** Sets the rebalance callback; NULL removes it. Thread: owner. Blocks: no. */
 void bus_on_rebalance(
     struct bus_consumer *consumer, bus_rebalance_callback *callback, void *context);
 
 /**
- * Reads these topics as a member of the group `group.id`, which shares the partitions out among its
- * members; or changes the subscription. The member has a connection and a thread of its own, which
- * tells busd that it lives; but it leaves the group when bus_poll() is not called for
- * `max.poll.interval.ms`, or a callback takes so long. Partitions come and go inside of bus_poll(),
- * and start where the group has committed, else by `auto.offset.reset`. When the group refuses the
- * member (INCONSISTENT_GROUP_PROTOCOL, INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED,
- * FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED), or one of its partitions cannot be opened,
- * bus_poll() fails with that. With `enable.auto.commit` positions are committed each
- * `auto.commit.interval.ms`, and before a partition is given up: records that bus_poll() gave count
- * as done when it is called again. Fails with INVALID_GROUP_ID without a group.id,
- * INVALID_ARGUMENT, INVALID_CONFIG (`heartbeat.interval.ms` against `session.timeout.ms`, an
- * unknown `partition.assignment.strategy`), WRONG_STATE after bus_assign(), or as bus_open().
- * Thread: owner. Blocks: for the connection, at most `socket.connection.setup.timeout.ms`.
+ * Subscribes to `topics` as a member of the group `group.id`, or changes the subscription. The
+ * group distributes the partitions among its members.
+ *
+ * The member has its own connection and a thread that sends heartbeats. It leaves the group if
+ * bus_poll() is not called for `max.poll.interval.ms`, or if a callback takes that long. Partitions
+ * are assigned and revoked within bus_poll(). They start at the group's committed offset or, if
+ * there is none, according to `auto.offset.reset`. bus_poll() fails if an assigned partition cannot
+ * be opened or if the group rejects the member (INCONSISTENT_GROUP_PROTOCOL,
+ * INVALID_SESSION_TIMEOUT, GROUP_MAX_SIZE_REACHED, FENCED_INSTANCE_ID, GROUP_AUTHORIZATION_FAILED).
+ *
+ * With `enable.auto.commit`, positions are committed every `auto.commit.interval.ms` and before a
+ * partition is revoked. Records returned by bus_poll() count as processed when it is next called.
+ *
+ * Fails with INVALID_GROUP_ID (no group.id), INVALID_ARGUMENT, INVALID_CONFIG
+ * (`heartbeat.interval.ms` is not below `session.timeout.ms`, or `partition.assignment.strategy` is
+ * unknown), WRONG_STATE (after bus_assign()), or any error of bus_open(). Thread: owner. Blocks: to
+ * connect, up to `socket.connection.setup.timeout.ms`.
  */
 int bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
 /**
- * Leaves the group and gives up all its partitions; with `enable.auto.commit` positions are
- * committed first. A member with a `group.instance.id` leaves only by its session timeout. Returns
- * 0, also when there was no subscription. Thread: owner. Blocks: up to `request.timeout.ms`.
+ * Revokes all partitions and leaves the group. With `enable.auto.commit`, positions are committed
+ * first. A static member (`group.instance.id`) stays in the group until its session times out.
+ * Returns 0, even if there was no subscription. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_unsubscribe(struct bus_consumer *consumer);
 
 /**
- * Commits for the group what bus_position() says of all partitions. Returns when it is on stable
- * storage. Fails with REBALANCE_IN_PROGRESS (poll, then commit again), ILLEGAL_GENERATION,
- * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost), or what busd refuses. Also
- * for assigned partitions, as long as the group has no members. Thread: owner. Blocks: up to
- * `request.timeout.ms`.
+ * Commits the current position (see bus_position()) of every partition for the group, and returns
+ * when the offsets are on stable storage. Also works after bus_assign(), provided that the group
+ * has no members.
+ *
+ * Fails with REBALANCE_IN_PROGRESS (poll, then commit again); with ILLEGAL_GENERATION,
+ * UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID (the partitions are lost); or with another error from
+ * busd. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_commit_sync(struct bus_consumer *consumer);
 
 /**
- * As bus_commit_sync(), for the offsets given: those of the records to be read next. A member can
- * commit for its own partitions only: else WRONG_STATE. Left out are partitions of deleted topics,
- * for which it fails with UNKNOWN_TOPIC_OR_PARTITION when the others are stored, and those that a
- * bus_rebalanced was given with -1. Thread: owner. Blocks: as there.
+ * Commits the given offsets, like bus_commit_sync(). Each offset is that of the next record to
+ * read. Fails with WRONG_STATE if a group member names a partition that it does not own.
+ *
+ * Partitions that were passed to the rebalance callback with offset -1 are skipped. So are
+ * partitions of deleted topics, in which case the call commits the others and then fails with
+ * UNKNOWN_TOPIC_OR_PARTITION. Thread: owner. Blocks: up to `request.timeout.ms`.
  */
 int bus_commit_offsets(
     struct bus_consumer *consumer, const struct bus_assignment *offsets, size_t count);
 
 /**
- * Told how a commit of bus_commit_async() ended: `rc` is 0 or a failure, which bus_error()
- * explains. Runs inside of bus_poll(), bus_unsubscribe() or bus_consumer_close(), in the order of
- * the calls; it may call what a bus_rebalanced may. The offsets, without those that were left out,
- * are borrowed for the call.
+ * Called when a bus_commit_async() completes. `rc` is 0 or a negated error code, which bus_error()
+ * describes. Callbacks run in commit order from within bus_poll(), bus_unsubscribe() or
+ * bus_consumer_close(), and may call the same functions as a bus_rebalance_callback. `offsets`
+ * excludes skipped partitions and is borrowed for the call.
  */
 typedef void bus_commit_callback(void *context, struct bus_consumer *consumer, int rc,
     const struct bus_assignment *offsets, size_t count);
 
 /**
- * As bus_commit_offsets(), or with `offsets` NULL as bus_commit_sync(), but returns when the
- * request is on its way; `done` (may be NULL) is told the end once. The offsets are copied. A
- * commit that fails is not repeated: the next one says the same and more. Fails with QUEUE_FULL
- * when 1000 are under way, DAEMON_UNAVAILABLE, or as bus_commit_offsets(); `done` is not called
- * then. Thread: owner. Blocks: no.
+ * Commits like bus_commit_offsets(), or like bus_commit_sync() if `offsets` is NULL, but returns as
+ * soon as the request is queued. The offsets are copied. `callback` may be NULL and is called once
+ * with the result. A failed commit is not retried, because the next commit supersedes it.
+ *
+ * Fails with QUEUE_FULL if 1000 commits are in flight, DAEMON_UNAVAILABLE, or any error of
+ * bus_commit_offsets(); the callback is not called in these cases. Thread: owner. Blocks: no.
  */
 int bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *offsets,
     size_t count, bus_commit_callback *callback, void *context);
 
-/** What the group has committed for a partition; -1: nothing. Thread: owner. Blocks: as there. */
+/**
+ * Fetches the group's committed offset for a partition, or -1 if there is none. Thread: owner.
+ * Blocks: up to `request.timeout.ms`.
+ */
 int bus_committed(
     struct bus_consumer *consumer, const char *topic, int32_t partition, int64_t *offset);
 
 /**
- * Who the consumer is in its group: the id that busd gave it (copied, at most `size` bytes with the
- * NUL; "" before it has one; `member_id` may be NULL with size 0), and as the result the generation
- * that its partitions are of, -1 when it has none. Thread: owner. Blocks: no.
+ * Returns the group generation of the consumer's current assignment, or -1 if it has none. Copies
+ * the member id into `member_id`, at most `size` bytes including the NUL. The id is "" until busd
+ * has assigned one. `member_id` may be NULL if `size` is 0. Thread: owner. Blocks: no.
  */
 int32_t bus_group_member(struct bus_consumer *consumer, char *member_id, size_t size);
 

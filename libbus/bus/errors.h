@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Error codes. Functions of libbus that can fail return 0 (or a count) on success and the negated
+ * libbus: error codes. Functions that can fail return 0 (or a count) on success and the negated
  * code on failure: `if (rc == -BUS_ERR_TOPIC_ALREADY_EXISTS)`.
  */
 #ifndef BUS_ERRORS_H
@@ -11,7 +11,7 @@
 extern "C" {
 #endif
 
-/** The codes of errors.def. Numbers below 1000 are Kafka's. */
+/** The error codes, defined in errors.def. Codes below 1000 are Kafka's. */
 enum bus_err {
 #define X(number, name, retriable, text) BUS_ERR_##name = (number),
 #include <bus/errors.def>
@@ -19,21 +19,27 @@ enum bus_err {
 };
 
 /**
- * The name of a code, as in "TOPIC_ALREADY_EXISTS". Takes the code with either sign; the result
- * is static and never NULL ("UNKNOWN" for a number without a row). Thread: any. Blocks: no.
+ * Returns the name of a code of either sign, such as "TOPIC_ALREADY_EXISTS", or "UNKNOWN" for an
+ * undefined code. The result is static and never NULL. Thread: any. Blocks: no.
  */
 const char *bus_err_name(int code);
 
-/** One sentence for a code, static, never NULL. Takes either sign. Thread: any. Blocks: no. */
+/**
+ * Returns a short description of a code of either sign. The result is static and never NULL.
+ * Thread: any. Blocks: no.
+ */
 const char *bus_err_text(int code);
 
-/** Whether the same call may succeed later, unchanged. Either sign. Thread: any. Blocks: no. */
+/**
+ * Returns true if a call that failed with this code (of either sign) may succeed when it is retried
+ * unchanged. Thread: any. Blocks: no.
+ */
 bool bus_err_retriable(int code);
 
 /**
- * What went wrong in the last failed call of this thread, in words that name the thing and the
- * remedy. Valid until the next call into libbus from this thread; "" when nothing failed yet.
- * Thread: each has its own. Blocks: no.
+ * Returns the error message of this thread's last failed call, or "" if no call has failed. The
+ * message says what failed and, where possible, how to fix it. It is valid until this thread next
+ * calls libbus. Thread: any; the message is thread-local. Blocks: no.
  */
 const char *bus_error(void);
 

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: consumer groups, seen from outside: who is in them, what they have committed, how far
- * they are behind; to delete them and to set their offsets. Offsets of many partitions at once.
+ * libbus: administration of consumer groups. Lists their members, committed offsets and lag,
+ * deletes groups, and sets their offsets. Also looks up offsets in many partitions at once.
  *
- * Threads, blocking, and what happens when busd is away, are as in <bus/admin.h>.
+ * See <bus/admin.h> for thread safety, blocking, and the behavior when busd is unreachable.
  */
 #ifndef BUS_GROUPS_H
 #define BUS_GROUPS_H
@@ -15,160 +15,171 @@ extern "C" {
 
 /* ---- groups and their members --------------------------------------------------------------- */
 
-/** Groups with their members, a snapshot. */
+/** A snapshot of groups and their members. */
 struct bus_groups;
 
 /**
- * Fetches all groups, sorted by name, or only `group`: then it fails with GROUP_ID_NOT_FOUND or
- * GROUP_AUTHORIZATION_FAILED (its members read what the caller may not read). The caller frees the
- * result.
+ * Fetches `group`, or all groups sorted by name if it is NULL. For a single group, fails with
+ * GROUP_ID_NOT_FOUND or GROUP_AUTHORIZATION_FAILED (its members consume topics that the caller may
+ * not read). The caller frees the result.
  */
 int bus_groups_fetch(struct bus *bus, const char *group, struct bus_groups **groups);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_groups_free(struct bus_groups **groups);
 
-/** How many groups. */
+/** Returns the number of groups in the snapshot. */
 size_t bus_groups_count(const struct bus_groups *groups);
 
-/** A group of a snapshot; strings borrowed from it, never NULL. */
+/** One group in a snapshot. The strings are borrowed from the snapshot and never NULL. */
 struct bus_group_state {
     const char *group;
     const char *state; /* "Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Dead" */
-    const char *protocol_type; /* "consumer"; "" when it has only ever had offsets */
+    const char *protocol_type; /* "consumer", or "" if the group has only ever stored offsets */
     const char *protocol;      /* the assignor in use; "" unless Stable */
-    int32_t members;           /* -1: see `error` */
-    int32_t error;             /* why its members are not told: an `enum bus_err`; 0 they are */
+    int32_t members;           /* -1 if `error` is set */
+    int32_t error;             /* 0, or the `enum bus_err` that hides the members */
 };
 
-/** Group number `index`; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/** Reads group `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
 int bus_groups_get(const struct bus_groups *groups, size_t index, struct bus_group_state *state);
 
-/** A member of a group; strings borrowed from the snapshot. */
+/** A member of a group. The strings are borrowed from the snapshot. */
 struct bus_member_state {
     const char *member_id;
-    const char *instance_id; /* of a static member, else NULL */
+    const char *instance_id; /* NULL unless it is a static member */
     const char *client_id;
     const char *host;
-    int32_t partitions; /* that it has; 0 during a rebalance; -1 not in Kafka's consumer protocol */
+    /* The number of assigned partitions: 0 during a rebalance, and -1 if the member does not use
+     * Kafka's consumer protocol. */
+    int32_t partitions;
 };
 
-/** Member number `index` of group number `group`; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/**
+ * Reads member `index` of the group at index `group`. Fails with INVALID_ARGUMENT if an index is
+ * out of range.
+ */
 int bus_groups_member(
     const struct bus_groups *groups, size_t group, size_t index, struct bus_member_state *member);
 
-/** A partition; the name is borrowed from where it came. */
+/** A partition of a topic. The name is borrowed. */
 struct bus_topic_partition {
     const char *topic;
     int32_t partition;
 };
 
-/** Partition number `index` of a member, by topic; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/**
+ * Reads partition `index` of a member's assignment, which is ordered by topic. Fails with
+ * INVALID_ARGUMENT if an index is out of range.
+ */
 int bus_groups_assigned(const struct bus_groups *groups, size_t group, size_t member, size_t index,
     struct bus_topic_partition *partition);
 
-/** The number of the member of group number `group` that has the partition; -1: nobody has. */
+/**
+ * Returns the index of the member that owns a partition in the group at index `group`, or -1 if no
+ * member owns it.
+ */
 int32_t bus_groups_owner(
     const struct bus_groups *groups, size_t group, const char *topic, int32_t partition);
 
 /**
- * Deletes a group and all that it has committed. Fails with NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND,
+ * Deletes a group and its committed offsets. Fails with NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND or
  * GROUP_AUTHORIZATION_FAILED.
  */
 int bus_group_delete(struct bus *bus, const char *group);
 
 /**
- * Sends a member out of its group, so that the others get its partitions at once and not when its
- * session ends: after a crash, or when a static member will not come back. One that still runs
- * joins again by itself. `member` is the instance id of a static member, or any member's id. Fails
- * with UNKNOWN_MEMBER_ID, GROUP_AUTHORIZATION_FAILED.
+ * Removes a member from its group, so that its partitions are reassigned without waiting for its
+ * session to time out. Use it after a crash, or for a static member that will not return. A member
+ * that is still running rejoins automatically. `member` is a member id, or the instance id of a
+ * static member. Fails with UNKNOWN_MEMBER_ID or GROUP_AUTHORIZATION_FAILED.
  */
 int bus_group_remove_member(struct bus *bus, const char *group, const char *member);
 
 /* ---- committed offsets ---------------------------------------------------------------------- */
 
-/** What groups have committed, a snapshot. */
+/** A snapshot of the committed offsets of groups. */
 struct bus_commits;
 
 /**
- * Fetches the committed offsets of groups together with the ends of their partitions. `groups` are
- * `count` names; an unknown one has no rows. Rows come group after group in the order asked for, in
- * each by topic and partition; partitions that the caller may not read are left out. The caller
- * frees the result.
+ * Fetches the committed offsets of `count` groups, together with the start and end offsets of their
+ * partitions. Entries are ordered by group as given, then by topic and partition. An unknown group
+ * has no entries, and partitions that the caller may not read are omitted. The caller frees the
+ * result.
  *
- * A group that cannot be read keeps nobody from the others: the call fails with the reason of the
- * first such group, but gives *commits all the same, where that group has one row with an empty
- * topic and its `error`. After any other failure *commits is NULL.
+ * If some groups cannot be read, the call fails with the error of the first such group but still
+ * sets *commits. Each such group then has one entry with an empty topic and its `error` set. After
+ * any other failure, *commits is NULL.
  */
 int bus_commits_fetch(
     struct bus *bus, const char *const *groups, size_t count, struct bus_commits **commits);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_commits_free(struct bus_commits **commits);
 
-/** How many rows. */
+/** Returns the number of entries in the snapshot. */
 size_t bus_commits_count(const struct bus_commits *commits);
 
-/** What a group has committed for a partition; strings borrowed, never NULL. */
+/** A group's committed offset for one partition. The strings are borrowed and never NULL. */
 struct bus_commit_state {
     const char *group;
     const char *topic;
-    const char *metadata;     /* what the member wrote beside it; a NUL byte as C0 80 */
-    int64_t offset;           /* committed: the next record to be read */
-    int64_t log_start_offset; /* -1: see `error` */
-    int64_t end_offset;       /* -1: see `error` */
-    int64_t lag;              /* end_offset - offset, at least 0; -1: see `error` */
+    const char *metadata;     /* committed with the offset; NUL is encoded as C0 80 */
+    int64_t offset;           /* the next record to read */
+    int64_t log_start_offset; /* -1 if `error` is set */
+    int64_t end_offset;       /* -1 if `error` is set */
+    int64_t lag;              /* end_offset - offset, at least 0; -1 if `error` is set */
     int32_t partition;
-    int32_t leader_epoch; /* when it was committed; -1 unknown */
-    int32_t error;        /* why the ends are not known: an `enum bus_err`; 0 they are */
+    int32_t leader_epoch; /* at the time of the commit; -1 if unknown */
+    int32_t error;        /* 0, or the `enum bus_err` that hides the log's offsets */
 };
 
-/** Row number `index`; -BUS_ERR_INVALID_ARGUMENT behind the last. */
+/** Reads entry `index`. Fails with INVALID_ARGUMENT if the index is out of range. */
 int bus_commits_get(
     const struct bus_commits *commits, size_t index, struct bus_commit_state *state);
 
-/** An offset to be set, and what came of it. */
+/** A change to a committed offset, and its result. */
 struct bus_commit_change {
     const char *topic;    /* borrowed for the call */
-    const char *metadata; /* NULL: none; borrowed for the call */
-    int64_t offset;       /* 0 and up */
+    const char *metadata; /* may be NULL; borrowed for the call */
+    int64_t offset;       /* not negative */
     int32_t partition;
-    int32_t error; /* set by the call: an `enum bus_err`, 0 it was done */
+    int32_t error; /* output: 0 on success, or an `enum bus_err` */
 };
 
 /**
- * Sets what a group has committed, as if a member had; makes the group if there is none. Only for a
- * group without members: members commit for themselves, and go on from where they are. Returns 0
- * when all was done, else the failure of the first one that was not, NON_EMPTY_GROUP when there are
- * members; `error` of each change tells which were done.
+ * Sets a group's committed offsets, and creates the group if it does not exist. The group must have
+ * no members, because they would ignore the change and overwrite it; otherwise fails with
+ * NON_EMPTY_GROUP. Returns 0 if every change succeeded, or else the error of the first one that
+ * failed. The `error` field of each change holds its result.
  */
 int bus_commits_set(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count);
 
 /**
- * Forgets what a group has committed for partitions; `metadata` and `offset` of the changes are
- * not looked at. Fails with GROUP_SUBSCRIBED_TO_TOPIC when members of the group read the topic,
- * GROUP_ID_NOT_FOUND, UNKNOWN_TOPIC_OR_PARTITION; returns as bus_commits_set().
+ * Deletes a group's committed offsets for the given partitions. The `metadata` and `offset` fields
+ * are ignored. Fails with GROUP_SUBSCRIBED_TO_TOPIC (members are consuming the topic),
+ * GROUP_ID_NOT_FOUND or UNKNOWN_TOPIC_OR_PARTITION. Reports results like bus_commits_set().
  */
 int bus_commits_delete(
     struct bus *bus, const char *group, struct bus_commit_change *changes, size_t count);
 
-/* ---- offsets of partitions ------------------------------------------------------------------ */
+/* ---- offset lookup --------------------------------------------------------------------------- */
 
-/** What to look for in a partition, and what was found. */
+/** An offset lookup in one partition, and its result. */
 struct bus_offset_query {
     const char *topic;    /* borrowed for the call */
-    int64_t timestamp_ms; /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END, BUS_OFFSET_MAX_TIME */
-    int64_t offset;       /* set: of the first record at or after the time; -1: there is none */
-    int64_t found_ms;     /* set: its timestamp, -1 none or not asked for by time */
+    int64_t timestamp_ms; /* or BUS_OFFSET_BEGINNING, _END or _MAX_TIMESTAMP */
+    int64_t offset;       /* output: first record at or after the time; -1 if none */
+    int64_t found_ms;     /* output: its timestamp; -1 if none or not queried by time */
     int32_t partition;
-    int32_t error; /* set: an `enum bus_err`, 0 it was found, or is not there */
+    int32_t error; /* output: an `enum bus_err`, or 0 even if no record matches */
 };
 
 /**
- * Looks for offsets in many partitions with few requests. Returns 0 when busd has answered, also
- * when it refused some: `error` of each query tells. Those of one partition are answered in their
- * order.
+ * Looks up offsets in many partitions with as few requests as possible. Returns 0 if busd
+ * responded, even if some queries failed; check the `error` field of each. Queries for the same
+ * partition are evaluated in order.
  */
 int bus_offsets_find(struct bus *bus, struct bus_offset_query *queries, size_t count);
 

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: producing.
+ * libbus: the producer.
  *
- * A record goes into the current batch of its partition; the batch is appended to the mapped log
- * when it reaches `batch.size`, when it is `linger.ms` old, or at bus_flush(). With linger.ms=0
- * (the default) a batch is appended as soon as the call that filled it returns. Where the process
- * may not map the partition for writing, the batch goes through busd's socket instead: slower, not
- * different.
+ * A record is added to the current batch of its partition. The batch is appended to the mapped log
+ * when it reaches `batch.size`, when it is `linger.ms` old, or on bus_flush(). With linger.ms=0
+ * (the default), it is appended by the end of the call that filled it. If the process may not map
+ * the partition for writing, the batch is sent through busd's socket, which is slower but has the
+ * same semantics.
  */
 #ifndef BUS_PRODUCER_H
 #define BUS_PRODUCER_H
@@ -16,52 +16,59 @@
 extern "C" {
 #endif
 
-/** A header of a record; `value` NULL is a null value. Borrowed for the call. */
+/** A record header, borrowed for the call. A NULL `value` is a null value. */
 struct bus_header {
     const char *key; /* NUL-terminated UTF-8 */
     const void *value;
     size_t value_size;
 };
 
-/** What became of a record. */
+/** The delivery report for a record. */
 struct bus_delivery {
     int error; /* 0, or a negated enum bus_err */
     int32_t partition;
-    int64_t offset; /* -1 after an error */
+    int64_t offset; /* -1 on error */
     int64_t timestamp_ms;
 };
 
-/** A record to send; everything is borrowed for the call and copied. */
+/** A record to send. All data is copied during the call. */
 struct bus_message {
-    int32_t partition;    /* or BUS_PARTITION_ANY: by the key, as Kafka's Java client does */
+    int32_t partition;    /* or BUS_PARTITION_ANY: hash the key like Kafka's Java client */
     int64_t timestamp_ms; /* or BUS_TIME_NOW */
-    const void *key;      /* NULL: no key */
+    const void *key;      /* NULL for no key */
     size_t key_size;
-    const void *value; /* NULL: a tombstone */
+    const void *value; /* NULL for a tombstone */
     size_t value_size;
     const struct bus_header *headers;
     size_t header_count;
-    void *opaque; /* handed to the delivery callback */
+    void *opaque; /* passed to the delivery callback */
 };
 
 /**
- * Told once for each record that bus_send_async() or bus_send_many() has taken, in the order of
- * each partition. Runs on the producer's own thread or inside a producer call of the application,
- * one at a time for a producer; it must not block, nor call the producer except bus_send_async(),
- * which does not wait in here: a full buffer is QUEUE_FULL at once. When the record has failed,
- * bus_error() says why.
+ * Called once for each record that bus_send_async() or bus_send_many() accepted, in order within
+ * each partition. If the record failed, bus_error() describes the failure.
+ *
+ * The callback runs on the producer's thread or within an application's call to the producer, never
+ * concurrently for one producer. It must not block. The only producer function that it may call is
+ * bus_send_async(), which then does not wait: it fails with QUEUE_FULL if the buffer is full.
  */
 typedef void bus_delivery_callback(
     void *context, void *opaque, const struct bus_delivery *delivery);
 
-/** Chooses a partition in [0, partitions) for a message without one. Thread: the caller's. */
+/**
+ * Returns a partition in [0, partitions) for a message that specifies none. Runs on the sending
+ * thread.
+ */
 typedef int32_t bus_partitioner(
     void *context, const char *topic, int32_t partitions, const void *key, size_t key_size);
 
-/** A producer; any thread may send through it. */
+/** A producer. Any number of threads may send through it. */
 struct bus_producer;
 
-/** A topic of a producer: resolve the name once, send many times. Lives as long as the producer. */
+/**
+ * A producer's handle for a topic, which avoids a name lookup on every send. It is valid until the
+ * producer is closed.
+ */
 struct bus_topic;
 
 /** Opens a producer. `config` may be NULL and is copied. Thread: any. Blocks: no. */
@@ -69,98 +76,110 @@ int bus_producer_open(
     struct bus *bus, const struct bus_config *config, struct bus_producer **producer);
 
 /**
- * Flushes for at most `timeout_ms`, then closes. Records not delivered by then are reported to the
- * callback with TIMED_OUT and the call returns -BUS_ERR_TIMED_OUT, or the error of bus_flush(); the
- * handle is gone in any case. What a callback sends meanwhile is reported too, or is refused with
- * WRONG_STATE. Thread: owner. Blocks: up to the timeout.
+ * Flushes for at most `timeout_ms`, then closes the producer. Records that are still undelivered
+ * are reported to the callback with TIMED_OUT, and the call fails with TIMED_OUT or with the error
+ * of bus_flush(). The handle is freed in any case. A record that a callback sends during the close
+ * is either reported too or rejected with WRONG_STATE. Thread: owner. Blocks: up to the timeout.
  */
 int bus_producer_close(struct bus_producer **producer, int timeout_ms);
 
-/** Sets the delivery callback, before the first send. Thread: owner. Blocks: no. */
+/** Sets the delivery callback. Call it before the first send. Thread: owner. Blocks: no. */
 void bus_producer_on_delivery(
     struct bus_producer *producer, bus_delivery_callback *callback, void *context);
 
-/** Sets the partitioner, before the first send; NULL is Kafka's. Thread: owner. Blocks: no. */
+/**
+ * Sets the partitioner; NULL selects Kafka's default. Call it before the first send. Thread: owner.
+ * Blocks: no.
+ */
 void bus_producer_set_partitioner(
     struct bus_producer *producer, bus_partitioner *partitioner, void *context);
 
 /**
- * Finds a topic. Fails with UNKNOWN_TOPIC_OR_PARTITION (or creates it, when busd has
- * auto.create.topics.enable), TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED, or DAEMON_UNAVAILABLE.
- * Attaches the partitions when there are 16 of them at most, so that all can be written while busd
- * is away; of a larger topic each is attached by its first record. The result is borrowed from the
- * producer. Thread: any. Blocks: up to `request.timeout.ms`.
+ * Looks up a topic, and creates it if busd has auto.create.topics.enable set. The handle is owned
+ * by the producer. If the topic has at most 16 partitions, all are attached now, so that they can
+ * be written while busd is unreachable. Otherwise each is attached on its first record.
+ *
+ * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, LIMIT_REACHED or
+ * DAEMON_UNAVAILABLE. Thread: any. Blocks: up to `request.timeout.ms`.
  */
 int bus_producer_topic(struct bus_producer *producer, const char *name, struct bus_topic **topic);
 
 /**
- * Its number of partitions, as last seen: while records are sent, busd is asked again every
- * `metadata.max.age.ms`. Thread: any. Blocks: no.
+ * Returns the last known number of partitions. It is refreshed every `metadata.max.age.ms` while
+ * records are being sent. Thread: any. Blocks: no.
  */
 int32_t bus_topic_partitions(const struct bus_topic *topic);
 
 /**
- * Puts a record on its way and returns; the delivery callback tells the end. Where the log has no
- * room records wait in the buffer (`buffer.memory`). When that has none: waits up to
- * `max.block.ms`, or with 0 fails at once, with QUEUE_FULL. Other failures: MESSAGE_TOO_LARGE,
- * INVALID_RECORD (no key on a compacted topic), INVALID_TIMESTAMP, INVALID_ARGUMENT,
- * UNKNOWN_TOPIC_OR_PARTITION (an explicit partition that is not there). The first record to a
- * partition attaches it, unless that is done: that asks busd, waits for it up to `max.block.ms` and
- * `request.timeout.ms`, and fails as busd does. A record that was taken fails later, through the
- * callback and bus_flush(), with DISK_FULL, PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (the flush of
- * acks=all failed), UNKNOWN_TOPIC_OR_PARTITION (deleted; later ones go to a topic of that name that
- * was created anew), REQUEST_TIMED_OUT, or with what busd refused. Thread: any. Blocks: as said.
+ * Queues a record and returns. The delivery callback reports the result.
+ *
+ * While the log has no preallocated space, records wait in the buffer (`buffer.memory`). If the
+ * buffer is full, the call waits up to `max.block.ms` (0: not at all) and then fails with
+ * QUEUE_FULL. It also fails with MESSAGE_TOO_LARGE, INVALID_RECORD (no key on a compacted topic),
+ * INVALID_TIMESTAMP, INVALID_ARGUMENT or UNKNOWN_TOPIC_OR_PARTITION (an explicit partition does not
+ * exist). If the partition is not attached yet, the call attaches it, which waits for busd up to
+ * `max.block.ms` and `request.timeout.ms` and may fail with an error from busd.
+ *
+ * An accepted record can still fail. The callback and bus_flush() then report DISK_FULL,
+ * PARTITION_OFFLINE, KAFKA_STORAGE_ERROR (the flush for acks=all failed),
+ * UNKNOWN_TOPIC_OR_PARTITION (the topic was deleted; if it is recreated, later records go to the
+ * new topic), REQUEST_TIMED_OUT, or another error from busd.
+ *
+ * Thread: any. Blocks: as described above.
  */
 int bus_send_async(struct bus_topic *topic, const struct bus_message *message);
 
 /**
- * Several records of one call, in order: one lock for all. Returns how many were taken; fewer than
- * `count` only when the next one fails, and negative when the first does. Fails as
- * bus_send_async() does. Thread: any. Blocks: for each record as there.
+ * Queues several records in order, like bus_send_async(), but takes the lock only once. Stops at
+ * the first record that fails. Returns the number of records accepted, or the error if the first
+ * record fails. Thread: any. Blocks: for each record, like bus_send_async().
  */
 int bus_send_many(struct bus_topic *topic, const struct bus_message *messages, int count);
 
 /**
- * Sends one record and waits until it is done as `acks` says. `delivery` may be NULL.
- * Fails with REQUEST_TIMED_OUT after `delivery.timeout.ms`: the record may or may not be in the
- * log. Thread: any. Blocks: yes.
+ * Sends one record and waits until it is acknowledged according to `acks`. `delivery` may be NULL.
+ * Fails with REQUEST_TIMED_OUT after `delivery.timeout.ms`, in which case the record may or may not
+ * be in the log. Thread: any. Blocks: yes.
  */
 int bus_send(
     struct bus_topic *topic, const struct bus_message *message, struct bus_delivery *delivery);
 
 /**
- * Appends what is waiting and returns when everything sent before this call is done, as `acks`
- * says, also when some of it has failed. Returns 0, -BUS_ERR_TIMED_OUT, or the first delivery error
- * since the last flush.
- * Thread: any. Blocks: up to the timeout.
+ * Appends all pending batches and waits until every record sent before this call has been
+ * acknowledged according to `acks` or has failed. Returns 0, -BUS_ERR_TIMED_OUT, or the first
+ * delivery error since the previous flush. Thread: any. Blocks: up to the timeout.
  */
 int bus_flush(struct bus_producer *producer, int timeout_ms);
 
-/** Room for one value in the log itself. */
+/** A loan: space in the log into which the application writes one value in place. */
 struct bus_loan {
-    void *value; /* `value_size` writable bytes, uninitialised */
+    void *value; /* `value_size` writable bytes, uninitialized */
     size_t value_size;
     void *owner; /* private */
 };
 
 /**
- * Lends room in the log for a record with this key and a value of exactly `value_size` bytes: fill
- * it in place, then commit or abort. The thread holds the partition's append lock until then: do
- * not call other bus functions of this producer meanwhile, nor send with others, and be done within
- * append.lock.timeout.ms (busd's setting, 100 ms), else busd takes the loan away. Without a
- * writable mapping the room is private memory and the commit sends it through the socket. Failures:
- * those of bus_send_async(). Thread: any; one loan a thread. Blocks: for the lock.
+ * Reserves space in the log for a record with this key and a value of exactly `value_size` bytes.
+ * Write the value in place, then call bus_loan_commit() or bus_loan_abort().
+ *
+ * Until then, the thread holds the partition's append lock. It must not call any other function of
+ * this producer or send through another producer. If it holds the lock for longer than busd's
+ * append.lock.timeout.ms (default 100 ms), busd revokes the loan. If the partition is not mapped
+ * for writing, the space is private memory, and the commit sends it through the socket.
+ *
+ * Fails like bus_send_async(). Thread: any; one loan per thread. Blocks: to acquire the lock.
  */
 int bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key_size,
     size_t value_size, struct bus_loan *loan);
 
 /**
- * Publishes the loan and waits as `acks` says. Fails with EVICTED when it was taken away: the
- * record is not in the log. Thread: the one that borrowed. Blocks: for acks=all, until the flush.
+ * Publishes the loaned record and waits for its acknowledgment according to `acks`. Fails with
+ * EVICTED if the loan was revoked, in which case the record is not in the log. Thread: the one that
+ * called bus_loan(). Blocks: with acks=all, until the record is flushed.
  */
 int bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery);
 
-/** Gives the room back unused. Thread: the one that borrowed. Blocks: no. */
+/** Cancels a loan without publishing it. Thread: the one that called bus_loan(). Blocks: no. */
 void bus_loan_abort(struct bus_loan *loan);
 
 #ifdef __cplusplus

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * libbus: users with passwords, and access rules. Users are for those who come over the network and
- * say who they are (SASL/SCRAM); rules are for everybody, on every door. Threads and blocking are
- * as in <bus/admin.h>. To do it takes an administrator, or a rule that allows Alter (to see it:
- * Describe) on the cluster.
+ * libbus: administration of SCRAM users and ACLs.
+ *
+ * Users are for network clients that authenticate with SASL/SCRAM. ACLs apply to all clients on
+ * every listener. The caller must be an administrator, or an ACL must allow it Alter (for changes)
+ * or Describe (for listing) on the cluster. See <bus/admin.h> for thread safety and blocking.
  */
 #ifndef BUS_SECURITY_H
 #define BUS_SECURITY_H
@@ -15,15 +16,16 @@ extern "C" {
 
 /* ---- users ---------------------------------------------------------------------------------- */
 
-/** How a user proves to have a password; numbers of Kafka. */
+/** A SCRAM mechanism. The values are Kafka's. */
 enum bus_mechanism {
     BUS_SCRAM_SHA_256 = 1,
     BUS_SCRAM_SHA_512 = 2,
 };
 
 /**
- * A password, salted by the caller: PBKDF2 with HMAC of the mechanism's hash, as long as the hash
- * (32 or 64 bytes). So the password itself goes nowhere. Borrowed.
+ * A SCRAM credential. The caller salts the password, so that the password itself is never sent.
+ * `salted` is the result of PBKDF2 with the HMAC of the mechanism's hash, and has the length of
+ * that hash (32 or 64 bytes). The pointers are borrowed.
  */
 struct bus_password {
     enum bus_mechanism mechanism;
@@ -34,57 +36,64 @@ struct bus_password {
     size_t salted_size;
 };
 
-/** Gives a user passwords, one for each mechanism; all or none. Replaces those of the same
- * mechanism. Fails with UNACCEPTABLE_CREDENTIAL. */
+/**
+ * Sets a user's credentials atomically, at most one per mechanism. Replaces existing credentials
+ * for the same mechanisms. Fails with UNACCEPTABLE_CREDENTIAL.
+ */
 int bus_user_set(
     struct bus *bus, const char *user, const struct bus_password *passwords, size_t count);
 
-/** Takes a user's password for a mechanism away. Fails with RESOURCE_NOT_FOUND. */
+/** Removes a user's credential for a mechanism. Fails with RESOURCE_NOT_FOUND. */
 int bus_user_remove(struct bus *bus, const char *user, enum bus_mechanism mechanism);
 
-/** The users that there are, a snapshot. */
+/** A snapshot of users and their credentials. */
 struct bus_users;
 
-/** One password of a user. */
+/** One credential of a user. */
 struct bus_user {
     const char *name; /* borrowed from the snapshot */
     enum bus_mechanism mechanism;
     int32_t iterations;
 };
 
-/** Fetches all users, or one (none in the snapshot: there is no such user). The caller frees it. */
+/**
+ * Fetches `user`, or all users if it is NULL. The snapshot is empty if the user does not exist. The
+ * caller frees the result.
+ */
 int bus_users_fetch(struct bus *bus, const char *user, struct bus_users **users);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_users_free(struct bus_users **users);
 
-/** Password number `index` of a snapshot, in the order of names; INVALID_ARGUMENT behind the last.
+/**
+ * Reads credential `index`. Entries are sorted by user name. Fails with INVALID_ARGUMENT if the
+ * index is out of range.
  */
 int bus_users_get(const struct bus_users *users, size_t index, struct bus_user *user);
 
-/* ---- access rules ---------------------------------------------------------------------------- */
+/* ---- ACLs ------------------------------------------------------------------------------------ */
 
-/** What a rule is about. */
+/** The type of resource that an ACL applies to. */
 enum bus_acl_resource {
-    BUS_ACL_ANY_RESOURCE = 1, /* in filters */
+    BUS_ACL_ANY_RESOURCE = 1, /* filters only */
     BUS_ACL_TOPIC = 2,
     BUS_ACL_GROUP = 3,
-    BUS_ACL_CLUSTER = 4, /* its name is BUS_ACL_CLUSTER_NAME */
+    BUS_ACL_CLUSTER = 4, /* the resource name is BUS_ACL_CLUSTER_NAME */
     BUS_ACL_TRANSACTIONAL_ID = 5,
 };
 
 #define BUS_ACL_CLUSTER_NAME "kafka-cluster"
 
-/** How a rule names it. */
+/** How an ACL's name is matched against resource names. */
 enum bus_acl_pattern {
-    BUS_ACL_ANY_PATTERN = 1, /* in filters */
-    BUS_ACL_MATCH = 2,       /* in filters: all rules that concern the name */
-    BUS_ACL_LITERAL = 3,     /* the name; "*" stands for all */
-    BUS_ACL_PREFIXED = 4,    /* names that begin so */
+    BUS_ACL_ANY_PATTERN = 1, /* filters only */
+    BUS_ACL_MATCH = 2,       /* filters only: every ACL that applies to the name */
+    BUS_ACL_LITERAL = 3,     /* the exact name; "*" matches all */
+    BUS_ACL_PREFIXED = 4,    /* names with this prefix */
 };
 
 enum bus_acl_operation {
-    BUS_ACL_ANY_OPERATION = 1, /* in filters */
+    BUS_ACL_ANY_OPERATION = 1, /* filters only */
     BUS_ACL_ALL = 2,
     BUS_ACL_READ = 3,
     BUS_ACL_WRITE = 4,
@@ -99,39 +108,41 @@ enum bus_acl_operation {
 };
 
 enum bus_acl_permission {
-    BUS_ACL_ANY_PERMISSION = 1, /* in filters */
+    BUS_ACL_ANY_PERMISSION = 1, /* filters only */
     BUS_ACL_DENY = 2,
     BUS_ACL_ALLOW = 3,
 };
 
-/** A rule; as a filter, NULL and the ANY values match everything. Strings borrowed. */
+/** An ACL binding. In a filter, NULL and the ANY values match all. The strings are borrowed. */
 struct bus_acl {
     enum bus_acl_resource resource;
     enum bus_acl_pattern pattern;
     const char *name;
-    const char *principal; /* "User:anna", "User:*" for everybody */
-    const char *host;      /* "*", or a numeric address; who is on the Unix socket: 127.0.0.1 */
+    const char *principal; /* "User:anna", or "User:*" for all users */
+    const char *host;      /* "*" or an IP address; Unix socket clients are 127.0.0.1 */
     enum bus_acl_operation operation;
     enum bus_acl_permission permission;
 };
 
-/** Adds rules; those that are there already stay. Fails at the first that is refused. */
+/** Adds ACLs. Those that already exist are unchanged. Fails with the first rejection. */
 int bus_acl_add(struct bus *bus, const struct bus_acl *acls, size_t count);
 
-/** Rules, a snapshot. */
+/** A snapshot of ACLs. */
 struct bus_acls;
 
-/** Removes the rules that match; they are in the snapshot, which the caller frees. */
+/** Removes the matching ACLs and returns them in *removed, which the caller frees. */
 int bus_acl_remove(struct bus *bus, const struct bus_acl *filter, struct bus_acls **removed);
 
-/** Fetches the rules that match. The caller frees the snapshot. */
+/** Fetches the ACLs that match a filter. The caller frees the result. */
 int bus_acls_fetch(struct bus *bus, const struct bus_acl *filter, struct bus_acls **acls);
 
-/** Frees a snapshot; its strings go with it. Thread: owner. */
+/** Frees a snapshot and its strings. Thread: owner. */
 void bus_acls_free(struct bus_acls **acls);
 
-/** Rule number `index` of a snapshot, sorted by what they are about; INVALID_ARGUMENT behind the
- * last. */
+/**
+ * Reads ACL `index`. Entries are sorted by resource. Fails with INVALID_ARGUMENT if the index is
+ * out of range.
+ */
 int bus_acls_get(const struct bus_acls *acls, size_t index, struct bus_acl *acl);
 
 #ifdef __cplusplus

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The client side of AttachPartition, OpenSegment and DetachPartition.
+ */
 #include "client/attachment.h"
 
 #include "base/clock.h"
@@ -12,10 +14,10 @@
 #include <unistd.h>
 
 enum {
-    SEGMENT_WAIT_MS = 500,  /* for a segment without which the caller cannot go on */
-    REPLACE_WAIT_MS = 5000, /* for a new control page; busd makes one within milliseconds */
+    SEGMENT_WAIT_MS = 500,  /* for a segment that the caller needs in order to continue */
+    REPLACE_WAIT_MS = 5000, /* for a new control page, which normally takes milliseconds */
     REPLACE_RETRY_MS = 5,
-    FD_CONTROL = 0, /* the order of the fds of AttachPartition */
+    FD_CONTROL = 0, /* order of the fds in the AttachPartition response */
     FD_DOORBELL = 1,
     FD_KICK = 2,
     FD_LOCK = 3,
@@ -46,11 +48,11 @@ struct segment_info {
     int64_t seq;
     int64_t base_offset;
     int64_t next_offset;
-    int64_t end;      /* bytes; -1: open */
+    int64_t end;      /* bytes; -1 for the active segment */
     int64_t capacity; /* bytes to map */
 };
 
-/* Maps a segment that busd sent. Takes the fd. */
+/* Maps a segment received from busd. Takes ownership of the fd. */
 static int
 map_segment(struct attachment *attachment, int fd, const struct segment_info *info,
     struct shm_segment **segment)
@@ -58,15 +60,15 @@ map_segment(struct attachment *attachment, int fd, const struct segment_info *in
     if (info->seq < -1 || info->seq == INT64_MAX || info->capacity < 1 ||
         info->capacity > SHM_SEGMENT_BYTES_MAX + 1 || info->end > info->capacity) {
         close(fd);
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd described a segment that cannot be");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "busd sent an invalid segment description");
     }
     int flags = fcntl(fd, F_GETFL);
     bool writable = attachment->access == ATTACH_WRITE && (flags & O_ACCMODE) == O_RDWR;
     if (attachment->access == ATTACH_WRITE && !writable && info->seq >= 0) {
-        /* A busd that was started meanwhile takes us for a reader until we attach again. */
+        /* A restarted busd treats this client as a reader until it reattaches. */
         close(fd);
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "%s-%d: busd gave a segment for reading only: it has to be attached again",
+            "%s-%d: busd sent a read-only segment: the partition must be reattached",
             attachment->topic, attachment->partition);
     }
     int rc = shm_segment_open(fd, (size_t)info->capacity, writable, segment);
@@ -106,7 +108,7 @@ segment_request(const struct attachment *attachment, int64_t seq, int64_t offset
         .layout_version = SHM_LAYOUT_VERSION};
 }
 
-/* The connection's thread leaves the answer here; the owner maps it when it looks. */
+/* Runs on the connection's thread. Stores the response for the attachment's owner to map. */
 static void
 on_prefetch_response(void *context, int rc, struct conn_response *response)
 {
@@ -114,7 +116,7 @@ on_prefetch_response(void *context, int rc, struct conn_response *response)
     if (rc < 0)
         atomic_store_explicit(&attachment->prefetch_failed, true, memory_order_release);
     else
-        /* Release: pairs with the exchange in take_arrived(). */
+        /* Release: pairs with the exchange in take_prefetched(). */
         atomic_store_explicit(&attachment->prefetch_response, response, memory_order_release);
 }
 
@@ -133,13 +135,13 @@ start_prefetch(struct attachment *attachment, int64_t seq)
     }
 }
 
-/* The segment that was asked for ahead, if it is there: 0, or -1 when there is none. */
+/* Takes the prefetched segment. Returns 0, or -1 if none has arrived. */
 static int
 take_prefetched(struct attachment *attachment, struct shm_segment **segment)
 {
     if (!attachment->prefetching)
         return -1;
-    /* Acquire: pairs with segment_arrived(). */
+    /* Acquire: pairs with on_prefetch_response(). */
     struct conn_response *response =
         atomic_exchange_explicit(&attachment->prefetch_response, NULL, memory_order_acquire);
     if (!response) {
@@ -181,7 +183,7 @@ request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
         attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
         return err_prefix(
-            rc, "a segment of %s-%d is needed", attachment->topic, attachment->partition);
+            rc, "cannot open a segment of %s-%d", attachment->topic, attachment->partition);
     rc = map_segment_from_response(attachment, response, segment);
     const struct open_segment_response *body = response->message;
     if (rc == 0 && position && body->position >= 0 && body->position <= body->capacity)
@@ -190,7 +192,7 @@ request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
     return rc;
 }
 
-/* Whether a failure says that busd cannot be asked now. */
+/* Returns true if the error means that busd is currently unreachable. */
 static bool
 is_unreachable(int rc)
 {
@@ -198,8 +200,10 @@ is_unreachable(int rc)
            rc == -BUS_ERR_REQUEST_TIMED_OUT;
 }
 
-/* The segment of an offset among those that are mapped, so that a seek works while busd is away.
- * Without its index the way goes from batch to batch. True: there it is, with a reference. */
+/*
+ * Looks for the offset in the mapped segments, so that a seek works without busd. There is no
+ * index, so the cursor will scan the segment. If found, returns true and a new reference.
+ */
 static bool
 find_mapped(struct attachment *attachment, int64_t offset, struct shm_segment **segment)
 {
@@ -224,7 +228,7 @@ open_segment_at_offset(
     return is_unreachable(rc) && find_mapped(attachment, offset, segment) ? 0 : rc;
 }
 
-/* What was asked for ahead and came late, when the log had rolled on to it or over it. */
+/* Keeps a prefetched segment that arrived after the log had already rolled to or past it. */
 static void
 keep_late_prefetch(struct shm_partition *view, struct shm_segment *segment)
 {
@@ -235,7 +239,9 @@ keep_late_prefetch(struct shm_partition *view, struct shm_segment *segment)
         shm_segment_unref(&segment);
 }
 
-/* shm_source.open: only a segment without which the caller cannot go on is waited for. */
+/*
+ * Implements shm_source.open. Waits only for a segment that the caller needs in order to continue.
+ */
 static int
 source_open(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
@@ -262,11 +268,11 @@ static void
 source_kick(void *context)
 {
     struct attachment *attachment = context;
-    /* A full counter is a kick as well; without busd nobody listens. */
+    /* Ignore errors: a full counter also wakes busd, and without busd there is no one to wake. */
     eventfd_write(attachment->kick_fd, 1);
 }
 
-/* What came in the place of eventfd and lock may block nobody. */
+/* Ensures that an fd from busd cannot block, even if it is not the expected kind of file. */
 static void
 make_nonblocking(int fd)
 {
@@ -300,8 +306,10 @@ add_segments(
     return 0;
 }
 
-/* A first attachment, or another generation: maps everything anew. What was mapped before stays
- * until all of the new is there: somebody may be playing with it. */
+/*
+ * Maps a new view, on the first attach or for a new shm generation. The old view is kept until the
+ * new one is complete, because the new page may have been tampered with.
+ */
 static int
 map_view(struct attachment *attachment, struct conn_response *response)
 {
@@ -315,8 +323,8 @@ map_view(struct attachment *attachment, struct conn_response *response)
     int rc = shm_partition_init(&new_view, fds, attachment->access == ATTACH_WRITE,
         body->topic_id.b, attachment->partition, source);
     if (rc == -BUS_ERR_LAYOUT_VERSION)
-        /* busd has the same, or it would have refused the request. */
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the layout version in the control page is damaged");
+        /* busd uses the same version, or it would have rejected the request. */
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the layout version in the control page is corrupt");
     if (rc == 0) {
         rc = add_segments(attachment, response, &new_view);
         if (rc < 0)
@@ -353,7 +361,7 @@ register_topic(struct attachment *attachment, const struct uuid *topic_id)
         return 0;
     if (attachment->registered && attachment->access == ATTACH_READ)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "topic %s was deleted and created anew: assign it again to read the new one",
+            "topic %s was deleted and recreated: assign it again to read the new topic",
             attachment->topic);
     int rc = attachment_ref_acquire(attachment->bus, topic_id, attachment->partition);
     if (rc < 0)
@@ -388,7 +396,7 @@ apply_attach_response(struct attachment *attachment, struct conn_response *respo
         attachment->lock_fd = conn_response_take_fd(response, FD_LOCK);
         close_fd(&old_lock);
     }
-    /* Generations are counted within a topic: one that was created anew begins with 1 again. */
+    /* Generations are numbered per topic, so a recreated topic starts at 1 again. */
     if (attachment->mapped && attachment->generation == (uint32_t)body->generation &&
         memcmp(&attachment->view_topic_id, &body->topic_id, sizeof body->topic_id) == 0)
         return ATTACH_DONE;
@@ -407,7 +415,8 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
         .layout_version = SHM_LAYOUT_VERSION};
     uint32_t epoch = conn_epoch(attachment->bus->conn);
     struct conn_response *response;
-    /* What is mapped serves on, so when busd dies in between, nobody waits for the next one. */
+    /* Existing mappings keep working, so retry after a lost connection only if the caller wants to
+     * wait. */
     if (flags & CONN_WAIT)
         flags |= CONN_RETRY;
     int rc = conn_call(
@@ -444,7 +453,7 @@ attachment_prefetch(struct attachment *attachment)
     struct shm_partition *view = &attachment->view;
     int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_relaxed);
     if (active < 0 || active == INT64_MAX)
-        return; /* damage, which the next look at the page tells */
+        return; /* corrupt; the next read of the page reports it */
     int64_t next = active + 1;
     const struct shm_segment *cached = view->segments[(uint64_t)next % SHM_SLOTS];
     struct shm_tail spare;

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One partition attached by this process: the view of its shared memory, the segments that busd
- * hands out, and what must happen when the generation ends or busd restarts.
+ * An attachment: one partition that this process has mapped. It holds the view of the shared
+ * memory, obtains segments from busd, and reattaches when the shm generation ends or busd restarts.
  *
- * An attachment belongs to one user (a lane of a producer, an assigned partition of a consumer),
- * who calls it from one thread at a time. It does not move in memory while it is open.
+ * An attachment has one owner, either a partition writer or a partition reader, which uses it from
+ * one thread at a time. It must stay at the same address while it is open.
  */
 #ifndef CLIENT_ATTACHMENT_H
 #define CLIENT_ATTACHMENT_H
@@ -13,50 +13,51 @@
 
 enum attach_access { ATTACH_READ = 1, ATTACH_WRITE = 2 };
 
-/** Outcomes. */
+/** Statuses of attachment_attach(). */
 enum attach_status {
-    ATTACH_DONE = 0,       /* the view is there; after a renewal: the same generation as before */
-    ATTACH_VIA_BROKER = 1, /* writing goes through Produce; there is no view */
-    ATTACH_CHANGED = 2, /* after a renewal: a new generation in the same view; cursors must seek */
+    ATTACH_DONE = 0,       /* the view is mapped; on a reattach, the shm generation is the same */
+    ATTACH_VIA_BROKER = 1, /* there is no view: write with Produce requests */
+    ATTACH_CHANGED = 2,    /* the view now maps a new shm generation: cursors must seek */
 };
 
 struct attachment {
     struct bus *bus;   /* borrowed */
-    const char *topic; /* borrowed: lives as long as the attachment */
+    const char *topic; /* borrowed; must outlive the attachment */
     int32_t partition;
     enum attach_access access;
     struct uuid topic_id;
     uint32_t generation;
-    uint32_t epoch;                        /* of the connection that knows about us */
-    const _Atomic uint32_t *current_epoch; /* of the connection that there is */
+    uint32_t epoch;                        /* connection epoch at the last attach */
+    const _Atomic uint32_t *current_epoch; /* the connection's current epoch */
     bool mapped;                           /* `view` is valid */
-    struct uuid view_topic_id;             /* that `view` and `generation` are of */
-    bool registered;                       /* topic_id is valid, and counted in the bus */
+    struct uuid view_topic_id;             /* the topic that `view` and `generation` belong to */
+    bool registered;                       /* topic_id is valid and an attachment_ref is held */
     struct shm_partition view;
-    int kick_fd;      /* eventfd that asks busd for room; -1 none */
-    int lock_fd;      /* tells busd, by its flock, that a writer lives; -1 none */
-    int64_t retry_ns; /* no renewal before this time, after one failed */
-    bool prefetching; /* a segment was asked for ahead; `call` is under way */
+    int kick_fd;      /* eventfd for requesting preallocation; -1 if none */
+    int lock_fd;      /* its flock shows busd that a writer is alive; -1 if none */
+    int64_t retry_ns; /* after a failure, do not retry before this time */
+    bool prefetching; /* an OpenSegment request is in flight */
     uint64_t prefetch_call;
-    _Atomic(struct conn_response *)
-        prefetch_response;        /* its answer, put here by the connection's thread */
-    _Atomic bool prefetch_failed; /* or it failed */
+    _Atomic(struct conn_response *) prefetch_response; /* set by the connection's thread */
+    _Atomic bool prefetch_failed;                      /* set instead if the request failed */
 };
 
-/** Nothing attached yet. `topic` is borrowed. */
+/** Initializes an attachment without attaching. `topic` is borrowed. */
 void attachment_init(struct attachment *attachment, struct bus *bus, const char *topic,
     int32_t partition, enum attach_access access);
 
 /**
- * Attaches, or attaches again: after the generation ended, after busd was restarted. `flags` are
- * those of conn_call(). Outcomes above; failures: UNKNOWN_TOPIC_OR_PARTITION (for a reader also
- * when the topic was deleted and created anew), TOPIC_AUTHORIZATION_FAILED, LAYOUT_VERSION,
- * LIMIT_REACHED, DAEMON_UNAVAILABLE, PARTITION_OFFLINE while a damaged control page is replaced,
- * for which CONN_WAIT waits some seconds; the old view is then kept. Blocks: until `deadline_ns`.
+ * Attaches the partition, or reattaches it after the shm generation has ended or busd has
+ * restarted. `flags` are those of conn_call(). Returns an enum attach_status.
+ *
+ * Fails with UNKNOWN_TOPIC_OR_PARTITION (for a reader, also if the topic was deleted and
+ * recreated), TOPIC_AUTHORIZATION_FAILED, LAYOUT_VERSION, LIMIT_REACHED, DAEMON_UNAVAILABLE, or
+ * PARTITION_OFFLINE while busd replaces a corrupt control page; CONN_WAIT waits a few seconds for
+ * that. On failure, the old view is kept. Blocks: until `deadline_ns`.
  */
 int attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns);
 
-/** Whether busd was restarted since, so that attach_renew() is due. Two loads. */
+/** Returns true if busd has been reconnected since the last attach, so a reattach is due. */
 static inline bool
 attachment_is_stale(const struct attachment *attachment)
 {
@@ -64,7 +65,10 @@ attachment_is_stale(const struct attachment *attachment)
            atomic_load_explicit(attachment->current_epoch, memory_order_relaxed);
 }
 
-/** Whether the generation is over: then a lock that does not move is the zombie's for ever. */
+/**
+ * Returns true if the shm generation has ended. An evicted writer may then hold the append lock
+ * forever.
+ */
 static inline bool
 attachment_is_fenced(const struct attachment *attachment)
 {
@@ -74,12 +78,13 @@ attachment_is_fenced(const struct attachment *attachment)
 }
 
 /**
- * If busd has a spare segment ready that the view lacks, asks for it without waiting, or takes in
- * the answer, so that the next roll works while busd is away. A few loads when there is nothing.
+ * Prefetches the spare segment without blocking, so that the next roll works even if busd is
+ * unreachable. Requests the spare if busd has one ready, or maps it once the response has arrived.
+ * Costs a few loads if there is nothing to do.
  */
 void attachment_prefetch(struct attachment *attachment);
 
-/** Detaches. The view's memory is gone. Also after attach_init() alone. Blocks: no. */
+/** Detaches and unmaps the view. Safe if the partition was never attached. Blocks: no. */
 void attachment_fini(struct attachment *attachment);
 
 #endif

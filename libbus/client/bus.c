@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Opening and closing a `struct bus`, locating busd's socket, and counting attachments.
+ */
 #include "client/bus.h"
 
 #include "base/check.h"
@@ -18,7 +20,7 @@ bus_version(void)
     return PACKAGE_VERSION;
 }
 
-/* A folder under /tmp that somebody else made could hold anybody's socket. */
+/* A directory in /tmp that another user created could contain an impostor's socket. */
 static bool
 is_trusted_dir(const char *dir)
 {
@@ -29,7 +31,7 @@ is_trusted_dir(const char *dir)
 
 enum { DIR_BYTES_MAX = 200 };
 
-/* The usual places, in the order in which they are tried; empty ones are left out. */
+/* The default socket paths that apply to this process, in the order in which they are tried. */
 struct socket_paths {
     char paths[3][SETTINGS_STRING_BYTES_MAX];
     int count;
@@ -61,7 +63,10 @@ default_socket_paths(struct socket_paths *candidates)
         add_candidate(candidates, "/run/shmbus");
 }
 
-/* Without a socket.path: the first usual place where something is; else the first, for the text. */
+/*
+ * If socket.path is unset, picks the first default path that exists. If none exists, picks the
+ * first one, so that the error message has a path to name.
+ */
 static void
 find_socket(char path[SETTINGS_STRING_BYTES_MAX])
 {

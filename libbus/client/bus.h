@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Inside of a `struct bus`: what its producers and consumers share.
+ * The internals of `struct bus`: the state that its producers and consumers share.
  */
 #ifndef CLIENT_BUS_H
 #define CLIENT_BUS_H
@@ -11,7 +11,7 @@
 #include <bus/client.h>
 #include <pthread.h>
 
-/* How many attachments this bus has of a partition: busd keeps one for all of them. */
+/* Counts this handle's attachments of one partition. busd tracks them as a single attachment. */
 struct attachment_ref {
     UT_hash_handle hh;
     struct bus_use_key {
@@ -28,13 +28,16 @@ struct bus {
     struct attachment_ref *attachment_refs; /* hash table */
 };
 
-/** CLOCK_MONOTONIC of now plus the request timeout of the bus. */
+/** Returns the CLOCK_MONOTONIC deadline for a request that starts now. */
 int64_t bus_request_deadline_ns(const struct bus *bus);
 
-/** Counts an attachment. Returns 0 or NO_MEMORY. Thread: any. */
+/** Counts a new attachment of a partition. Returns 0 or -BUS_ERR_NO_MEMORY. Thread: any. */
 int attachment_ref_acquire(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
-/** Ends one; true when it was the last and busd should be told. Thread: any. */
+/**
+ * Drops an attachment's count. Returns true if it was the last one, in which case the caller should
+ * notify busd. Thread: any.
+ */
 bool attachment_ref_release(struct bus *bus, const struct uuid *topic_id, int32_t partition);
 
 #endif

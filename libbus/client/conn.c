@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The caller's side of the connection: queueing requests and waiting for responses. The
+ * connection's thread is in conn_io.c.
+ */
 #include "client/conn.h"
 
 #include "base/clock.h"
@@ -14,7 +17,7 @@
 #include <unistd.h>
 
 enum {
-    RESTART_ATTEMPTS = 5, /* with the longest pause between them: for CONN_RESTART */
+    RESTART_ATTEMPTS = 5, /* CONN_WAIT_RESTART waits this many maximum backoffs */
 };
 
 void
@@ -80,17 +83,17 @@ conn_free(struct conn *conn)
     free(conn);
 }
 
-/* The thread takes no signals: they are the application's. */
+/* The thread blocks signals, so that they are delivered to the application's threads. */
 static int
 start_thread(struct conn *conn)
 {
     sigset_t all, old;
     sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* shm/guard.h */
+    sigdelset(&all, SIGBUS); /* see shm/guard.h */
     pthread_sigmask(SIG_SETMASK, &all, &old);
     int errnum = pthread_create(&conn->thread, NULL, conn_run, conn);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
-    return errnum == 0 ? 0 : err_sys(errnum, "start the thread of the connection");
+    return errnum == 0 ? 0 : err_sys(errnum, "start the connection thread");
 }
 
 int
@@ -107,7 +110,7 @@ conn_open(const struct settings *settings, struct conn **conn)
     init_sync(created);
     created->wake_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     created->stop_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    int rc = created->wake_fd < 0 || created->stop_fd < 0 ? err_sys(errno, "make an eventfd")
+    int rc = created->wake_fd < 0 || created->stop_fd < 0 ? err_sys(errno, "create an eventfd")
                                                           : conn_connect(created);
     if (rc == 0)
         rc = start_thread(created);
@@ -168,7 +171,7 @@ conn_path(const struct conn *conn)
 void
 conn_wake(struct conn *conn)
 {
-    eventfd_write(conn->wake_fd, 1); /* a full counter is as good a wake-up call */
+    eventfd_write(conn->wake_fd, 1); /* a full counter also wakes the thread */
 }
 
 static int
@@ -177,7 +180,7 @@ disconnected_error(const struct conn *conn)
     return err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
 }
 
-/* Encodes the request behind what waits already. Lock held. */
+/* Encodes a request at the end of the send buffer. The caller holds the lock. */
 static int
 enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *call)
 {
@@ -187,7 +190,8 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
     int16_t version = conn->versions.version[api - api_table];
     if (version < 0)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "busd at %s does not know %s as this libbus does: run the same version of both",
+            "busd at %s has no version of %s in common with this libbus: run the same release of "
+            "both",
             conn_path(conn), api->name);
     struct request_header header = {.api_key = api_key,
         .api_version = version,
@@ -199,7 +203,7 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
     request_header_encode(&conn->out, api, &header);
     int rc = wire_encode(api->request, version, request, &conn->out);
     if (rc < 0) {
-        /* The encoder took its own bytes back, the header is still there. */
+        /* The encoder removed its own output; remove the header too. */
         conn->out.length = start;
         conn->out.failed = false;
         return err_prefix(rc, "%s", api->name);
@@ -216,7 +220,9 @@ enqueue(struct conn *conn, int16_t api_key, const void *request, struct call *ca
     return 0;
 }
 
-/* Sends at once what the socket takes; the thread sends the rest. Lock held. */
+/*
+ * Sends what the socket accepts now and leaves the rest to the thread. The caller holds the lock.
+ */
 static void
 start_sending(struct conn *conn)
 {
@@ -281,7 +287,7 @@ conn_await(struct conn *conn, int64_t deadline_ns)
     return rc;
 }
 
-/* A thread that waits for its answer; the callback fills it under the connection's lock. */
+/* A thread that is waiting in conn_call(). The callback fills it in under the connection's lock. */
 struct waiter {
     pthread_mutex_t lock;
     pthread_cond_t completed;
@@ -337,10 +343,10 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
     int rc = conn_start(conn, api_key, request, complete_waiter, &waiter, &id);
     if (rc == 0) {
         wait_until(&waiter, deadline_ns);
-        /* After this nobody writes to the waiter any more. */
+        /* After this, the callback can no longer write to the waiter. */
         conn_cancel(conn, id);
         if (!waiter.done)
-            rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not answer %s in time",
+            rc = err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not respond to %s in time",
                 api_find(api_key)->name);
         else if (waiter.rc < 0)
             rc = err_set((enum bus_err) - waiter.rc, "%s", waiter.text);
@@ -352,14 +358,14 @@ call_once(struct conn *conn, int16_t api_key, const void *request, int64_t deadl
     return rc;
 }
 
-/* Only the caller can find out what has happened. */
+/* Adds to the error message that the outcome is unknown. Only the caller can determine it. */
 static int
 indeterminate_error(int rc)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     return err_set((enum bus_err) - rc,
-        "%.400s; whether it has acted is not known, so look before you repeat it", text);
+        "%.400s; the request may have taken effect, so check before retrying", text);
 }
 
 int

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Connecting to busd's socket, diagnosing failures, and the ApiVersions handshake.
+ */
 #include "client/conn_connect.h"
 
 #include "base/check.h"
@@ -20,11 +22,11 @@
 
 enum {
     HANDSHAKE_BYTES_MAX = 1 << 20,
-    HANDSHAKE_VERSION = 3, /* of ApiVersions: any busd knows it */
-    BACKLOG_RETRY_MS = 2,  /* between two tries while busd's queue of connections is full */
+    HANDSHAKE_VERSION = 3, /* an ApiVersions version that every busd supports */
+    BACKLOG_RETRY_MS = 2,  /* between attempts while busd's listen backlog is full */
 };
 
-/** The folder on the way to `path` that does not let us in: the innermost that can be seen. */
+/** Reports the directory that blocks access to `path`: the innermost one that can be stat()ed. */
 static int
 dir_permission_error(const char *path)
 {
@@ -35,8 +37,8 @@ dir_permission_error(const char *path)
         *slash = '\0';
         if (stat(dir, &status) == 0)
             return err_set(BUS_ERR_PERMISSION,
-                "no permission to connect to %s: the folder %s is closed by its owner (uid %u); "
-                "become that user, or start busd with another socket.path",
+                "no permission to connect to %s: directory %s (owner uid %u) is not accessible; "
+                "run as that user, or start busd with another socket.path",
                 path, dir, (unsigned)status.st_uid);
     }
     return err_set(BUS_ERR_PERMISSION,
@@ -53,17 +55,18 @@ permission_error(const char *path)
         return dir_permission_error(path);
     if (!(status.st_mode & S_IWGRP))
         return err_set(BUS_ERR_PERMISSION,
-            "no permission to connect to %s: only its owner (uid %u) has it; become that user, or "
-            "start busd with another socket.mode",
+            "no permission to connect to %s: only its owner (uid %u) has access; run as that user, "
+            "or start busd with another socket.mode",
             path, (unsigned)status.st_uid);
     getgrgid_r(status.st_gid, &group, names, sizeof names, &found);
     if (found)
         return err_set(BUS_ERR_PERMISSION,
-            "no permission to connect to %s: it takes membership in the group %s (usermod -aG %s "
-            "USER, then log in again)",
+            "no permission to connect to %s: membership in group %s is required (run usermod -aG "
+            "%s USER, then log in again)",
             path, found->gr_name, found->gr_name);
     return err_set(BUS_ERR_PERMISSION,
-        "no permission to connect to %s: ask to be let into the group that owns it", path);
+        "no permission to connect to %s: ask an administrator to add you to the group that owns it",
+        path);
 }
 
 static int
@@ -73,17 +76,17 @@ connect_error(const char *path, int errnum)
         return permission_error(path);
     if (errnum == EAGAIN)
         return err_set(BUS_ERR_TIMED_OUT,
-            "busd at %s takes no connections: it stands still, or has too much to do", path);
+            "busd at %s is not accepting connections: it is stalled or overloaded", path);
     if (errnum == ENOENT || errnum == ECONNREFUSED || errnum == ENOTDIR)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
-            "no busd listens at %s: start it with busd, or give socket.path", path);
+            "busd is not listening at %s: start busd, or set socket.path", path);
     if (errnum == EPROTOTYPE || errnum == ENOTSOCK)
-        return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
-            "%s is not a socket of busd: give another socket.path", path);
+        return err_set(
+            BUS_ERR_DAEMON_UNAVAILABLE, "%s is not a busd socket: check socket.path", path);
     return err_sys(errnum, "connect to %s", path);
 }
 
-/* A full queue of connections (EAGAIN) is the one failure that waiting cures. */
+/* Retries only on a full listen backlog (EAGAIN), the one failure that waiting can resolve. */
 static int
 connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
 {
@@ -105,12 +108,12 @@ conn_open_socket(const char *path, int64_t deadline_ns)
     size_t length = strlen(path);
     if (length >= sizeof address.sun_path)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "%s: longer than a socket's path may be (%zu characters): choose a shorter socket.path",
-            path, sizeof address.sun_path - 1);
+            "%s: socket path is longer than %zu characters: choose a shorter socket.path", path,
+            sizeof address.sun_path - 1);
     memcpy(address.sun_path, path, length + 1);
     int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0)
-        return err_sys(errno, "make a socket");
+        return err_sys(errno, "create a socket");
     int errnum = connect_until(fd, &address, deadline_ns);
     if (errnum == 0)
         return fd;
@@ -126,7 +129,7 @@ wait_for_socket(int fd, short events, int abort_fd, int64_t deadline_ns)
     for (;;) {
         int64_t left_ns = deadline_ns - clock_mono_ns();
         if (left_ns <= 0)
-            return err_set(BUS_ERR_TIMED_OUT, "busd accepts the connection but does not answer");
+            return err_set(BUS_ERR_TIMED_OUT, "busd accepted the connection but does not respond");
         int ready = poll(polled, 2, (int)(left_ns / 1000000) + 1);
         if (ready < 0 && errno != EINTR)
             return err_sys(errno, "wait for busd");
@@ -137,13 +140,15 @@ wait_for_socket(int fd, short events, int abort_fd, int64_t deadline_ns)
     }
 }
 
-/* Not DAEMON_UNAVAILABLE: whoever turns clients away is there, and may give others what a member of
- * a group has. */
+/*
+ * This is not DAEMON_UNAVAILABLE: a busd that rejects connections is running, and may reassign a
+ * group member's partitions.
+ */
 static int
 closed_error(void)
 {
     return err_set(BUS_ERR_NETWORK_EXCEPTION,
-        "busd closed the connection while it was made: its trace tells why");
+        "busd closed the connection during the handshake: see the busd log");
 }
 
 static int
@@ -169,7 +174,7 @@ receive_frame(int fd, struct frame_reader *reader, int abort_fd, int64_t deadlin
     for (;;) {
         int rc = frame_reader_next(reader, frame, bytes);
         if (rc != FRAME_INCOMPLETE)
-            return rc < 0 ? err_prefix(rc, "busd's greeting") : 0;
+            return rc < 0 ? err_prefix(rc, "handshake with busd") : 0;
         rc = wait_for_socket(fd, POLLIN, abort_fd, deadline_ns);
         if (rc < 0)
             return rc;
@@ -209,7 +214,7 @@ parse_api_versions(const uint8_t *frame, size_t bytes, struct negotiated_version
     int32_t correlation;
     int body = response_header_decode(api, HANDSHAKE_VERSION, frame, bytes, &correlation);
     if (body < 0)
-        return err_prefix(body, "busd's greeting");
+        return err_prefix(body, "handshake with busd");
     struct arena arena;
     arena_init(&arena, HANDSHAKE_BYTES_MAX);
     struct api_versions_response response;
@@ -217,12 +222,11 @@ parse_api_versions(const uint8_t *frame, size_t bytes, struct negotiated_version
         api->response, HANDSHAKE_VERSION, frame + body, bytes - (size_t)body, &response, &arena);
     if (rc == 0 && (correlation != 0 || response.error_code != 0))
         rc = err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "what listens here is no busd that this libbus understands (error %d)",
-            response.error_code);
+            "the server is not a busd that this libbus supports (error %d)", response.error_code);
     if (rc == 0)
         choose_versions(&response, versions);
     arena_fini(&arena);
-    return err_prefix(rc, "busd's greeting");
+    return err_prefix(rc, "handshake with busd");
 }
 
 int

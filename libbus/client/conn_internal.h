@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Inside of the connection: what conn.c (callers) and conn_io.c (the thread) share.
+ * The internals of the connection, shared by conn.c (callers) and conn_io.c (the thread).
  */
 #ifndef CLIENT_CONN_INTERNAL_H
 #define CLIENT_CONN_INTERNAL_H
@@ -12,15 +12,15 @@
 
 #include <pthread.h>
 
-/* A request whose answer is awaited; in the list from the moment its bytes are queued. */
+/* A request that awaits its response. It is on the list from the time its bytes are queued. */
 struct call {
     struct call *prev, *next;
     uint64_t id;
-    uint64_t stream_offset; /* its first byte, counted over the life of the connection */
+    uint64_t stream_offset; /* of its first byte, since the connection was established */
     int32_t correlation;
     int16_t version;
     const struct api_info *api;
-    conn_callback *callback; /* NULL: cancelled */
+    conn_callback *callback; /* NULL if cancelled */
     void *context;
 };
 
@@ -28,54 +28,57 @@ struct conn {
     struct settings settings;
     _Atomic uint32_t epoch;
     _Atomic bool connected;
-    _Atomic int64_t absent_ms; /* when nobody listened last, monotonic; 0 never */
+    _Atomic int64_t absent_ms; /* see conn_absent_ms() */
 
-    pthread_mutex_t lock;   /* all below but what is the thread's */
-    pthread_cond_t changed; /* a connection was made, or an attempt failed */
-    int fd;                 /* -1: not connected. Closed by the thread only */
-    int wake_fd;            /* eventfd: the thread shall look */
-    int stop_fd;            /* eventfd: the thread shall end, even while it dials */
+    pthread_mutex_t lock;   /* protects the fields below, except the thread's own */
+    pthread_cond_t changed; /* signaled when a connection attempt ends */
+    int fd;                 /* -1 if disconnected; closed only by the thread */
+    int wake_fd;            /* eventfd that wakes the thread */
+    int stop_fd;            /* eventfd that stops the thread, even during a handshake */
     bool stopping;
-    bool urgent; /* somebody waits for the connection */
+    bool urgent; /* a caller is waiting for the connection */
     struct buf out;
     size_t out_at;     /* bytes of `out` already sent */
-    uint64_t sent;     /* bytes sent since the connection was made */
-    struct call *head; /* calls in the order of the wire */
+    uint64_t sent;     /* bytes sent since the connection was established */
+    struct call *head; /* calls in wire order */
     uint64_t next_id;
     int32_t next_correlation;
     struct negotiated_versions versions;
-    int last_error; /* why there is no connection, and in words */
+    int last_error; /* why the connection is down */
     char last_error_text[ERR_TEXT_BYTES_MAX];
 
-    /* The thread's own. */
+    /* Private to the connection's thread. */
     pthread_t thread;
     struct frame_reader reader;
-    int fds[CONN_FDS_MAX]; /* arrived, not yet given to an answer */
+    int fds[CONN_FDS_MAX]; /* received but not yet assigned to a response */
     int fd_count;
-    bool fds_lost; /* the kernel could not deliver some: no free number */
+    bool fds_lost; /* the kernel dropped some because the fd limit was reached */
     int64_t backoff_ms;
     uint64_t random;
 };
 
-/** The thread of a connection; `arg` is the struct conn. */
+/** The main function of the connection's thread. `arg` is the struct conn. */
 void *conn_run(void *arg);
 
-/** Makes the thread look; under the lock or not. */
+/** Wakes the connection's thread. May be called with or without the lock. */
 void conn_wake(struct conn *conn);
 
-/** Sends what `out` holds as far as the socket takes it. Lock held. */
+/** Sends as much of `out` as the socket accepts. The caller holds the lock. */
 void conn_write(struct conn *conn);
 
-/** Dials and greets; on success sets fd, versions, epoch. Lock not held. Blocks: setup timeout. */
+/**
+ * Connects and negotiates versions, and on success sets `fd`, `versions` and `epoch`. The caller
+ * must not hold the lock. Blocks: up to the setup timeout.
+ */
 int conn_connect(struct conn *conn);
 
-/** Gives up the room of what was sent when that is much of `out`. Lock held. */
+/** Discards sent bytes once they make up most of `out`. The caller holds the lock. */
 void conn_compact(struct conn *conn);
 
-/** Ends every call in the list with a failure. Lock held. */
+/** Fails every outstanding call. The caller holds the lock. */
 void conn_fail_calls(struct conn *conn);
 
-/** Remembers the failure `rc`, with this thread's error text, as the reason for being down. */
+/** Records `rc` and this thread's error message as the reason why the connection is down. */
 void conn_record_error(struct conn *conn, int rc);
 
 #endif

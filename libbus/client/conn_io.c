@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The connection's thread: sends queued requests, dispatches responses and their file descriptors,
+ * and reconnects.
+ */
 #include "base/clock.h"
 #include "base/list.h"
 #include "client/conn_internal.h"
@@ -13,9 +16,9 @@
 #include <unistd.h>
 
 enum {
-    RESPONSE_MEMORY_MAX = 256 * 1024 * 1024, /* what one decoded answer may take */
-    OUT_RETAIN_BYTES = 1 << 20,              /* an empty send buffer gives back more than this */
-    OUT_BYTES_COMPACT = 1 << 16,             /* sent, before the rest is moved to the front */
+    RESPONSE_MEMORY_MAX = 256 * 1024 * 1024, /* for one decoded response */
+    OUT_RETAIN_BYTES = 1 << 20,              /* an empty send buffer above this size is freed */
+    OUT_BYTES_COMPACT = 1 << 16,             /* sent bytes that justify compacting the buffer */
 };
 
 void
@@ -62,7 +65,7 @@ conn_write(struct conn *conn)
         if (n < 0 && errno == EINTR)
             continue;
         if (n < 0)
-            return; /* full; or broken, which the thread finds out by reading */
+            return; /* full, or broken, which the thread detects when it reads */
         conn->out_at += (size_t)n;
         conn->sent += (uint64_t)n;
     }
@@ -97,8 +100,8 @@ conn_fail_calls(struct conn *conn)
         else if (call->stream_offset >= conn->sent)
             rc = err_set((enum bus_err) - conn->last_error, "%s", conn->last_error_text);
         else
-            rc = err_set(
-                BUS_ERR_NETWORK_EXCEPTION, "busd went away before it answered %s", call->api->name);
+            rc = err_set(BUS_ERR_NETWORK_EXCEPTION,
+                "lost the connection to busd before it responded to %s", call->api->name);
         if (call->callback)
             call->callback(call->context, rc, NULL);
         free(call);
@@ -106,7 +109,7 @@ conn_fail_calls(struct conn *conn)
     }
 }
 
-/* How many fds an answer brings: what its fields promise (see kafka.messages). */
+/* Returns the number of fds that should accompany a response (see kafka.messages). */
 static int
 expected_fd_count(const struct api_info *api, const void *message)
 {
@@ -121,7 +124,7 @@ expected_fd_count(const struct api_info *api, const void *message)
     return 0;
 }
 
-/* Moves the fds that belong to the answer from the connection to it. */
+/* Moves a response's fds from the connection to the response. */
 static int
 take_fds(struct conn *conn, const struct api_info *api, struct conn_response *response)
 {
@@ -134,8 +137,8 @@ take_fds(struct conn *conn, const struct api_info *api, struct conn_response *re
             "no file descriptors left for the partition: raise the limit (ulimit -n)");
     }
     if (expected > conn->fd_count)
-        return err_set(
-            BUS_ERR_NETWORK_EXCEPTION, "busd answered %s without its file descriptors", api->name);
+        return err_set(BUS_ERR_NETWORK_EXCEPTION,
+            "busd's %s response is missing its file descriptors", api->name);
     memcpy(response->fds, conn->fds, (size_t)expected * sizeof(int));
     response->fd_count = expected;
     conn->fd_count -= expected;
@@ -152,7 +155,7 @@ decode_response(
     if (body < 0)
         return body;
     if (correlation != call->correlation)
-        return err_set(BUS_ERR_INVALID_REQUEST, "an answer came out of order");
+        return err_set(BUS_ERR_INVALID_REQUEST, "response received out of order");
     struct conn_response *response = calloc(1, sizeof *response);
     if (!response)
         return err_no_memory();
@@ -171,7 +174,7 @@ decode_response(
     return rc;
 }
 
-/* Gives a frame to the call that waits longest. A failure ends the connection. */
+/* Completes the oldest outstanding call with this frame. An error closes the connection. */
 static int
 dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
 {
@@ -179,12 +182,12 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     struct call *call = conn->head;
     pthread_mutex_unlock(&conn->lock);
     if (!call)
-        return err_set(BUS_ERR_INVALID_REQUEST, "an answer came that nobody asked for");
-    /* Only this thread removes calls, and nobody changes these fields. */
+        return err_set(BUS_ERR_INVALID_REQUEST, "received a response with no request outstanding");
+    /* No lock is needed: only this thread removes calls, and these fields never change. */
     struct conn_response *response;
     int rc = decode_response(call, frame, bytes, &response);
     if (rc < 0)
-        return err_prefix(rc, "busd's answer to %s", call->api->name);
+        return err_prefix(rc, "busd's response to %s", call->api->name);
     rc = take_fds(conn, call->api, response);
     if (rc < 0)
         conn_response_free(&response);
@@ -197,7 +200,8 @@ dispatch_response(struct conn *conn, const uint8_t *frame, size_t bytes)
     pthread_mutex_unlock(&conn->lock);
     conn_response_free(&response);
     free(call);
-    /* Without its fds an answer is none, and who asks again shall not go round in circles. */
+    /* A response without its fds is unusable. Disconnect, so that a retrying caller does not spin.
+     */
     return rc == -BUS_ERR_NETWORK_EXCEPTION ? rc : 0;
 }
 
@@ -229,7 +233,7 @@ collect_fds(struct conn *conn, struct msghdr *message)
         conn->fds_lost = true;
 }
 
-/* Reads once and gives out the frames that are complete. */
+/* Reads from the socket once and dispatches all complete frames. */
 static int
 receive(struct conn *conn)
 {
@@ -251,7 +255,8 @@ receive(struct conn *conn)
         return 0;
     if (n <= 0)
         return err_set(BUS_ERR_DAEMON_UNAVAILABLE,
-            "busd at %s went away: it is reached again as soon as it runs", conn_path(conn));
+            "lost the connection to busd at %s: will reconnect when it is running again",
+            conn_path(conn));
     collect_fds(conn, &message);
     frame_reader_filled(&conn->reader, (size_t)n);
     const uint8_t *frame;
@@ -262,7 +267,7 @@ receive(struct conn *conn)
         if (rc < 0)
             return rc;
     }
-    /* The kernel ties fds to bytes: when all bytes are used, the rest belongs to nothing. */
+    /* The kernel attaches fds to bytes, so any fds left after all bytes are consumed are strays. */
     if (conn->reader.start == conn->reader.end) {
         close_fds(conn);
         conn->fds_lost = false;
@@ -284,14 +289,14 @@ disconnect(struct conn *conn, int rc)
     buf_clear(&conn->out);
     conn->out_at = 0;
     conn->next_correlation = 0;
-    conn->urgent = true; /* a restarted busd is there at once */
+    conn->urgent = true; /* a restarted busd is usually back immediately */
     pthread_mutex_unlock(&conn->lock);
     close_fds(conn);
     conn->fds_lost = false;
     frame_reader_fini(&conn->reader);
 }
 
-/* Between 75 % and 125 % of the pause, so that many clients do not come all at once. */
+/* Returns 75% to 125% of the backoff, so that clients do not all reconnect at once. */
 static int64_t
 jitter_ms(struct conn *conn, int64_t backoff_ms)
 {
@@ -305,10 +310,12 @@ static void
 drain_wake(struct conn *conn)
 {
     eventfd_t count;
-    eventfd_read(conn->wake_fd, &count); /* empty is fine */
+    eventfd_read(conn->wake_fd, &count); /* an empty counter is not an error */
 }
 
-/* The pause before the next try: doubled each time, cut to the shortest when somebody waits. */
+/*
+ * Waits before the next attempt. The backoff doubles, but a waiting caller cuts it to the minimum.
+ */
 static void
 wait_backoff(struct conn *conn)
 {
@@ -348,7 +355,7 @@ reconnect(struct conn *conn)
     int rc = conn_connect(conn);
     if (rc == 0)
         return;
-    /* Relaxed: a time alone. */
+    /* Relaxed: the timestamp publishes no other data. */
     if (rc == -BUS_ERR_DAEMON_UNAVAILABLE)
         atomic_store_explicit(&conn->absent_ms, clock_mono_ms(), memory_order_relaxed);
     pthread_mutex_lock(&conn->lock);
@@ -358,7 +365,7 @@ reconnect(struct conn *conn)
     pthread_mutex_unlock(&conn->lock);
 }
 
-/* Waits for the socket and for callers, and does what there is to do. */
+/* Runs one iteration of the I/O loop: waits for the socket or a wakeup, then sends and receives. */
 static void
 poll_once(struct conn *conn)
 {

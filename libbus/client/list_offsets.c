@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Requests about the offsets of one partition: ListOffsets, partition state and DeleteRecords.
+ */
 #include "client/list_offsets.h"
 
 #include "base/err.h"
@@ -9,14 +11,14 @@
 
 #include <bus/admin.h>
 
-enum { READ_DURABLE = 2 }; /* beside Kafka's levels: api/data/isolation.h */
+enum { READ_DURABLE = 2 }; /* busd's extension to Kafka's isolation levels */
 
 static int
 partition_error(const char *topic, int32_t partition, int16_t wire)
 {
     if (wire == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "topic %s has no partition %d, or is not there: see " BUSCTL " topic list", topic,
+            "topic %s does not exist or has no partition %d: see " BUSCTL " topic list", topic,
             partition);
     return err_prefix(conn_server_error(wire, NULL), "%s-%d", topic, partition);
 }
@@ -42,7 +44,7 @@ list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline
         return err_prefix(rc, "%s-%d", query->topic, query->partition);
     const struct list_offsets_response *body = response->message;
     if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
-        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: busd's answer does not speak of it",
+        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: missing from busd's response",
             query->topic, query->partition);
     } else {
         const struct list_offsets_response_topic_partition *entry = &body->topics[0].partitions[0];
@@ -60,7 +62,7 @@ bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t t
     int64_t *offset, int64_t *found_ms)
 {
     if (timestamp_ms < BUS_OFFSET_MAX_TIMESTAMP)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not a time", (long long)timestamp_ms);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld", (long long)timestamp_ms);
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     struct offset_result found;
@@ -73,7 +75,7 @@ bus_offset_find(struct bus *bus, const char *topic, int32_t partition, int64_t t
     return 0;
 }
 
-/* The offsets as the shared page has them. */
+/* Reads the offsets from the control page. */
 static int
 state_from_page(struct attachment *attachment, struct bus_partition_state *state)
 {
@@ -91,7 +93,7 @@ state_from_page(struct attachment *attachment, struct bus_partition_state *state
     return 0;
 }
 
-/* For those who may not map the partition: what busd tells everybody. */
+/* Gets the offsets with ListOffsets, for a caller that may not map the partition. */
 static int
 state_from_list_offsets(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
@@ -163,7 +165,10 @@ bus_partition_state(
     return rc;
 }
 
-/* busd's answer has a number and no words. A range is asked for, and left out if that fails. */
+/*
+ * The response has only an error code, so build a message. For an offset that is out of range, the
+ * message includes the valid range if that can be fetched.
+ */
 static int
 delete_records_error(struct bus *bus, const char *topic, int32_t partition, int64_t offset,
     int16_t wire, int64_t deadline_ns)
@@ -171,17 +176,17 @@ delete_records_error(struct bus *bus, const char *topic, int32_t partition, int6
     struct bus_partition_state state;
     if (wire == BUS_ERR_POLICY_VIOLATION)
         return err_set(BUS_ERR_POLICY_VIOLATION,
-            "%s-%d: records go by compaction alone there: the topic's cleanup.policy lacks delete",
+            "%s-%d: cannot delete records: the topic's cleanup.policy does not include delete",
             topic, partition);
     if (wire == BUS_ERR_INVALID_TOPIC_EXCEPTION)
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic %s belongs to busd: nobody else deletes records of it", topic);
+            "topic %s is internal to busd: clients cannot delete its records", topic);
     bool outside = wire == BUS_ERR_OFFSET_OUT_OF_RANGE;
     if (!outside || state_from_list_offsets(bus, topic, partition, deadline_ns, &state) < 0)
         return partition_error(topic, partition, wire);
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-        "%s-%d has the offsets %lld to %lld, not %lld: name one of these, or BUS_OFFSET_END "
-        "(-1) to delete all",
+        "%s-%d has offsets %lld to %lld, so %lld is out of range: use an offset in that range, or "
+        "BUS_OFFSET_END (-1) to delete all records",
         topic, partition, (long long)state.log_start_offset, (long long)state.end_offset,
         (long long)offset);
 }
@@ -198,7 +203,7 @@ bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_
         .topics_count = 1,
         .timeout_ms = (int32_t)bus->settings.request_timeout_ms};
     struct conn_response *response;
-    /* A second time it would also take what came in between. */
+    /* Retrying BUS_OFFSET_END would also delete the records appended in the meantime. */
     unsigned flags =
         CONN_WAIT_RESTART | (offset == BUS_OFFSET_END ? CONN_NOT_IDEMPOTENT : CONN_RETRY);
     int64_t deadline_ns = bus_request_deadline_ns(bus);
@@ -207,8 +212,8 @@ bus_records_delete(struct bus *bus, const char *topic, int32_t partition, int64_
         return err_prefix(rc, "%s-%d", topic, partition);
     const struct delete_records_response *body = response->message;
     if (body->topics_count != 1 || body->topics[0].partitions_count != 1) {
-        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: busd's answer does not speak of it",
-            topic, partition);
+        rc = err_set(
+            BUS_ERR_UNKNOWN_SERVER_ERROR, "%s-%d: missing from busd's response", topic, partition);
     } else {
         const struct delete_records_response_topic_partition *result =
             &body->topics[0].partitions[0];

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Offsets that busd looks up.
+ * Offset lookups with ListOffsets.
  */
 #ifndef CLIENT_LIST_OFFSETS_H
 #define CLIENT_LIST_OFFSETS_H
@@ -11,21 +11,24 @@
 struct offset_query {
     const char *topic;
     int32_t partition;
-    int64_t timestamp_ms; /* or -2 the beginning, -1 the end */
-    bool durable;         /* the end of what is on stable storage */
+    int64_t timestamp_ms; /* or BUS_OFFSET_BEGINNING, BUS_OFFSET_END */
+    bool durable;         /* use the durable offset as the end */
 };
 
 struct offset_result {
-    int64_t offset;       /* -1: no record is that young */
-    int64_t timestamp_ms; /* -1 where there is none */
-    int32_t leader_epoch; /* -1 unknown */
+    int64_t offset;       /* -1 if there is no record at or after the time */
+    int64_t timestamp_ms; /* -1 if none */
+    int32_t leader_epoch; /* -1 if unknown */
 };
 
-/** Asks ListOffsets. Fails with those of conn_call() and what busd refuses. Blocks: as there. */
+/**
+ * Looks up one offset. Fails with an error of conn_call() or from busd. Blocks: until
+ * `deadline_ns`.
+ */
 int list_offsets(struct bus *bus, const struct offset_query *query, int64_t deadline_ns,
     struct offset_result *found);
 
-/** As bus_offsets_find(), until a deadline. */
+/** Like bus_offsets_find(), with an explicit deadline. */
 int list_offsets_many(
     struct bus *bus, struct bus_offset_query *queries, size_t count, int64_t deadline_ns);
 

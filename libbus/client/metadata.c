@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Topic lookups, including the wait for a topic that is being created.
+ */
 #include "client/metadata.h"
 
 #include "base/clock.h"
@@ -7,13 +9,14 @@
 
 #include <time.h>
 
-enum { CREATION_POLL_MS = 10 }; /* between two looks at a topic that is being created */
+enum { CREATION_POLL_MS = 10 }; /* while a topic is being created */
 
 int
 metadata_unknown_topic_error(const char *name)
 {
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-        "no topic %s: create it with " BUSCTL " topic create %s, or see " BUSCTL " topic list",
+        "topic %s does not exist: create it with " BUSCTL " topic create %s, or see " BUSCTL
+        " topic list",
         name, name);
 }
 

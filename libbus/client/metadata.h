@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Looking up a topic.
+ * Topic lookups with Metadata requests.
  */
 #ifndef CLIENT_METADATA_H
 #define CLIENT_METADATA_H
@@ -12,17 +12,17 @@ struct metadata_topic {
 };
 
 /**
- * Asks busd for a topic, waiting for one that is being created. `create`: busd may create it, if
- * its settings permit. Fails with UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION,
- * TOPIC_AUTHORIZATION_FAILED or those of conn_call(). Thread: any. Blocks: until `deadline_ns`.
+ * Looks up a topic, and waits if it is still being created. With `create`, busd may create the
+ * topic if its settings allow that. Fails with UNKNOWN_TOPIC_OR_PARTITION, INVALID_TOPIC_EXCEPTION,
+ * TOPIC_AUTHORIZATION_FAILED or an error of conn_call(). Thread: any. Blocks: until `deadline_ns`.
  */
 int metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_ns,
     struct metadata_topic *topic);
 
-/** The failure for a topic that does not exist, with the remedy in its text. */
+/** Sets the error message for a topic that does not exist, with a hint, and returns the error. */
 int metadata_unknown_topic_error(const char *name);
 
-/** The number of partitions of a topic in a Metadata answer. */
+/** Returns the number of partitions of a topic in a Metadata response. */
 int32_t metadata_partition_count(const struct metadata_response_topic *topic);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parsing, validation and formatting of client settings, and the bus_config API.
+ */
 #include "client/settings.h"
 
 #include "base/check.h"
@@ -58,7 +60,7 @@ enum { SETTING_DEF_COUNT = sizeof setting_defs / sizeof setting_defs[0] };
 
 struct bus_config {
     struct settings settings;
-    char texts[SETTING_DEF_COUNT][SETTINGS_STRING_BYTES_MAX]; /* the values in force, row by row */
+    char texts[SETTING_DEF_COUNT][SETTINGS_STRING_BYTES_MAX]; /* the effective values as text */
 };
 
 static const struct setting_def *
@@ -81,12 +83,13 @@ reject_value(const struct setting_def *def, const char *value)
 {
     if (def->type == SETTING_TYPE_STRING)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "%s: longer than %" PRId64 " characters: give a shorter one", def->name, def->max);
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s: \"%s\" is not in %s%s%s", def->name, value,
-        def->range, *def->unit ? " " : "", def->unit);
+            "%s: the value is longer than %" PRId64 " characters: use a shorter one", def->name,
+            def->max);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s: invalid value \"%s\": expected %s%s%s", def->name,
+        value, def->range, *def->unit ? " " : "", def->unit);
 }
 
-/* What a suffix multiplies by; 0 when the unit knows no such suffix. */
+/* Returns the multiplier for a suffix, or 0 if the suffix is not valid for the unit. */
 static int64_t
 suffix_factor(const char *unit, const char *suffix)
 {
@@ -139,7 +142,7 @@ parse_bool(const struct setting_def *def, const char *value, bool *out)
     return 0;
 }
 
-/* The length of the choice at `at`; the list ends with a length of 0. */
+/* Returns the length of the choice at `at`, which is 0 at the end of the list. */
 static size_t
 choice_length(const char *at)
 {
@@ -182,13 +185,14 @@ parse(const struct setting_def *def, const char *value, struct settings *setting
     }
 }
 
-/* What one row alone cannot tell. */
+/* Performs the checks that a setting's definition cannot express. */
 static int
 validate_settings(const struct settings *settings)
 {
     if (!codec_available(settings->compression_type))
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "compression.type: this build of libbus has no %s; none and zstd are always there",
+            "compression.type: this build of libbus does not support %s; none and zstd are always "
+            "available",
             codec_name(settings->compression_type));
     enum assign_strategy strategies[ASSIGN_STRATEGIES];
     int rc = assign_parse(settings->partition_assignment_strategy, strategies);
@@ -212,7 +216,7 @@ choice_text(const struct setting_def *def, int number, char *text)
     snprintf(text, SETTINGS_STRING_BYTES_MAX, "%.*s", (int)choice_length(at), at);
 }
 
-/* Writes the value of a row in its one spelling. */
+/* Stores the canonical text form of a setting's value. */
 static void
 format_value(struct bus_config *config, const struct setting_def *def)
 {
@@ -293,7 +297,8 @@ bus_config_info(size_t index, struct bus_config_info *info)
 {
     static const char *const type_names[] = {"int", "bool", "enum", "string"};
     if (index >= SETTING_DEF_COUNT)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "there are %d settings", SETTING_DEF_COUNT);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "index out of range: there are %d settings",
+            SETTING_DEF_COUNT);
     const struct setting_def *from = &setting_defs[index];
     *info = (struct bus_config_info){.name = from->name,
         .type = type_names[from->type],

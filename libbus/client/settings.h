@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The settings of client.def as a struct: parsed, in range.
+ * The client settings of client.def as a struct of parsed and validated values.
  */
 #ifndef CLIENT_SETTINGS_H
 #define CLIENT_SETTINGS_H
@@ -9,9 +9,9 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum { SETTINGS_STRING_BYTES_MAX = 256 }; /* with the final NUL */
+enum { SETTINGS_STRING_BYTES_MAX = 256 }; /* including the NUL */
 
-/* The numbers of the choices. */
+/* Values of the ENUM settings, in the order of their choices in client.def. */
 enum { SETTING_ACKS_NONE = 0, SETTING_ACKS_LEADER = 1, SETTING_ACKS_ALL = 2 };
 enum {
     SETTING_IDEMPOTENCE_AUTO = 0,
@@ -28,14 +28,14 @@ enum { SETTING_CRCS_AUTO = 0, SETTING_CRCS_TRUE = 1, SETTING_CRCS_FALSE = 2 };
 #define SETTING_FIELD_ENUM(field) int field;
 #define SETTING_FIELD_STRING(field) char field[SETTINGS_STRING_BYTES_MAX];
 
-/** One member for each row; copied freely. */
+/** One member per setting. The struct may be copied by assignment. */
 struct settings {
 #define X(name, field, type, ...) SETTING_FIELD_##type(field)
 #include "client/client.def"
 #undef X
 };
 
-/** The settings of `config`, or the defaults when it is NULL. Thread: any. Blocks: no. */
+/** Copies the settings of `config`, or the defaults if it is NULL. Thread: any. Blocks: no. */
 void settings_from_config(const struct bus_config *config, struct settings *settings);
 
 #endif

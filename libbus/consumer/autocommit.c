@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Automatic offset commits (enable.auto.commit); see autocommit.h.
+ */
 #include "consumer/autocommit.h"
 
 #include "base/clock.h"
@@ -7,9 +9,12 @@
 
 #include <time.h>
 
-enum { RETRY_MS = 20 }; /* between two tries while the group is not ready for a commit */
+enum { RETRY_MS = 20 }; /* between attempts while the group cannot accept commits */
 
-/* In a group without members each offset expires by itself, also under a consumer that runs. */
+/*
+ * In a group without members each offset expires individually, even while a consumer is running, so
+ * a standalone consumer also recommits unchanged positions.
+ */
 static enum commit_scope
 autocommit_scope(const struct bus_consumer *consumer)
 {
@@ -30,7 +35,7 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
     if (now_ms >= consumer->next_commit_ms) {
         consumer->next_commit_ms = now_ms + consumer->settings.auto_commit_interval_ms;
         bool each_poll = consumer->settings.auto_commit_interval_ms == 0;
-        /* One that fails is made good by the next. */
+        /* If this commit fails, the next one supersedes it. */
         commit_positions_async(
             consumer, each_poll ? COMMIT_UNSENT : autocommit_scope(consumer), NULL, NULL);
     }
@@ -38,8 +43,10 @@ autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns
         *until_ns = consumer_commit_ns(consumer);
 }
 
-/* busd takes no commits between joining and the new shares, before it has read the offsets, and
- * when the disk is too slow for offsets.commit.timeout.ms. */
+/*
+ * Returns true for errors that clear by themselves: busd rejects commits between JoinGroup and
+ * SyncGroup, while it loads offsets, and when the disk exceeds offsets.commit.timeout.ms.
+ */
 static bool
 is_transient(int rc)
 {

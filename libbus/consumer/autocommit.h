@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * enable.auto.commit: the commits that a consumer with a group.id makes by itself, whether its
- * partitions come from the group or from bus_assign(). Without the two these calls do nothing.
+ * Automatic offset commits, for partitions assigned by the group or by bus_assign(). These
+ * functions commit nothing unless both enable.auto.commit and group.id are set.
  *
  * Thread: the consumer's owner.
  */
@@ -9,15 +9,15 @@
 
 #include "consumer/consumer.h"
 
-/** The first one is due auto.commit.interval.ms from now. Blocks: no. */
+/** Schedules the first commit for auto.commit.interval.ms from now. Blocks: no. */
 void autocommit_start(struct bus_consumer *consumer);
 
-/** Begins one if it is due, and lowers `until_ns` to when the next one is. Blocks: no. */
+/** Starts a commit if one is due, and lowers `until_ns` to the time of the next. Blocks: no. */
 void autocommit_poll(struct bus_consumer *consumer, int64_t now_ms, int64_t *until_ns);
 
 /**
- * Before these parts are given up. A failure is no reason to keep them, and is not told. Blocks:
- * until `deadline_ns`.
+ * Commits the readers' positions before they are released. Errors are ignored, since they are no
+ * reason to keep the partitions. Blocks: until `deadline_ns`.
  */
 void autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns);

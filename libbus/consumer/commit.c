@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Synchronous and asynchronous OffsetCommit requests; see commit.h.
+ */
 #include "consumer/commit.h"
 
 #include "base/check.h"
@@ -14,7 +16,7 @@
 
 enum { COMMIT_BYTES_MAX = 64 << 20 };
 
-/* A commit under way, or answered and not yet told. */
+/* An asynchronous commit that is in flight or waiting for its callback. */
 struct commit {
     struct commit *prev, *next;
     struct bus_consumer *consumer;
@@ -22,17 +24,17 @@ struct commit {
     int32_t generation;
     bus_commit_callback *done; /* may be NULL */
     void *context;
-    uint64_t seq;              /* of note_sent(); 0: nothing was */
-    int filter_error;          /* why an offset was, in words in `text`; or 0 */
-    _Atomic bool has_response; /* what follows is there */
-    int rc;                    /* without a reply: why, and in words */
+    uint64_t seq;              /* from record_sent(); 0: nothing was sent */
+    int filter_error;          /* why an offset was omitted (see `text`), or 0 */
+    _Atomic bool has_response; /* publishes the fields below */
+    int rc;                    /* the error if there is no response; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
     struct conn_response *response; /* owned */
     size_t count;
-    struct bus_assignment offsets[]; /* sorted; the topics' names lie behind it */
+    struct bus_assignment offsets[]; /* sorted; followed by the topic names */
 };
 
-/* A request and what it consists of. */
+/* An OffsetCommit request and the memory that it points to. */
 struct commit_request {
     struct offset_commit_request request;
     struct arena arena;
@@ -51,7 +53,7 @@ by_partition(const void *a, const void *b)
     return left->partition < right->partition ? -1 : left->partition > right->partition;
 }
 
-/* The list, sorted, by topics. */
+/* Groups the sorted offsets by topic. */
 static int
 fill_request(struct offset_commit_request *request, const struct bus_assignment *sorted,
     size_t count, struct arena *arena)
@@ -76,7 +78,7 @@ fill_request(struct offset_commit_request *request, const struct bus_assignment 
     return 0;
 }
 
-/* So that who goes on there finds out when the log has lost its end; see commit_find.c. */
+/* Adds leader epochs, so that the next consumer can detect truncation; see commit_fetch.c. */
 static void
 fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_request *request,
     const struct bus_assignment *sorted, size_t count)
@@ -85,14 +87,14 @@ fill_epochs(const struct bus_consumer *consumer, const struct offset_commit_requ
         const struct partition_reader *reader = consumer->readers[i];
         struct bus_assignment key = {reader->topic, reader->partition, 0};
         const struct bus_assignment *found = bsearch(&key, sorted, count, sizeof key, by_partition);
-        /* The partitions of all topics are one array. */
+        /* The partitions of all topics are in one array. */
         if (found)
             request->topics[0].partitions[found - sorted].committed_leader_epoch =
                 reader_leader_epoch(reader);
     }
 }
 
-/* Sorts the list and makes the request of it; draft_fini() in any case. */
+/* Sorts `list` and builds the request. Call commit_request_fini() even if this fails. */
 static int
 commit_request_init(struct commit_request *commit_req, const struct bus_consumer *consumer,
     struct bus_assignment *list, size_t count)
@@ -108,10 +110,10 @@ commit_request_init(struct commit_request *commit_req, const struct bus_consumer
         membership_identity(consumer->membership, commit_req->id,
             &commit_req->request.generation_id_or_member_epoch);
         commit_req->request.group_instance_id = *instance ? instance : NULL;
-        /* Without a generation it would pass for somebody from outside. */
+        /* Without a generation, busd would treat the commit as coming from a non-member. */
         if (commit_req->request.generation_id_or_member_epoch < 0)
             return err_set(BUS_ERR_UNKNOWN_MEMBER_ID,
-                "the consumer is not in group %s at this moment: go on with bus_poll()",
+                "the consumer is not currently a member of group %s: call bus_poll() to rejoin",
                 commit_req->request.group_id);
     }
     qsort(list, count, sizeof *list, by_partition);
@@ -135,9 +137,9 @@ check_group(const struct bus_consumer *consumer)
                : err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
 }
 
-/* ---- the answer ------------------------------------------------------------------------------ */
+/* ---- the response ---------------------------------------------------------------------------- */
 
-/* The first error of the answer. */
+/* Returns the first error code in the response, and the partition that it applies to. */
 static int16_t
 first_error(const struct offset_commit_response *response, const char **topic, int32_t *partition)
 {
@@ -152,7 +154,7 @@ first_error(const struct offset_commit_response *response, const char **topic, i
     return 0;
 }
 
-/* What the answer to a commit of `generation` says. */
+/* Converts the response to a commit made in `generation` into 0 or a negative error. */
 static int
 check_response(struct bus_consumer *consumer, int32_t generation,
     const struct offset_commit_response *response)
@@ -164,11 +166,14 @@ check_response(struct bus_consumer *consumer, int32_t generation,
         error = membership_on_commit_response(consumer->membership, generation, error);
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS)
         return err_set(BUS_ERR_REBALANCE_IN_PROGRESS,
-            "group %s is being rebalanced: go on with bus_poll(), then commit again", group);
+            "group %s is rebalancing: call bus_poll(), then commit again", group);
     return err_prefix(conn_server_error(error, NULL), "group %s, %s-%d", group, topic, partition);
 }
 
-/* What is stored of these parts is not known while a commit is under way. Gives it its number. */
+/*
+ * Marks the readers' committed offsets as unknown while the commit is in flight. Returns the
+ * commit's sequence number.
+ */
 static uint64_t
 record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, size_t count)
 {
@@ -186,8 +191,10 @@ record_sent(struct bus_consumer *consumer, const struct bus_assignment *sorted, 
     return seq;
 }
 
-/* Only the last commit of a part says what is stored, in whatever order answers are read; after a
- * failure nobody can say. */
+/*
+ * Only a reader's latest commit determines its committed offset, in whatever order responses are
+ * processed. After a failure the offset is unknown.
+ */
 static void
 record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
 {
@@ -200,7 +207,7 @@ record_result(struct bus_consumer *consumer, uint64_t seq, int rc)
     }
 }
 
-/* ---- with waiting ---------------------------------------------------------------------------- */
+/* ---- synchronous commits --------------------------------------------------------------------- */
 
 static int
 commit_list(struct bus_consumer *consumer, struct bus_assignment *list, size_t count,
@@ -293,7 +300,7 @@ bus_commit_offsets(
                : rc;
 }
 
-/* ---- without waiting ------------------------------------------------------------------------- */
+/* ---- asynchronous commits -------------------------------------------------------------------- */
 
 /* Runs on the connection's thread. */
 static void
@@ -304,9 +311,9 @@ on_response(void *context, int rc, struct conn_response *response)
     commit->response = response;
     if (rc < 0)
         memcpy(commit->text, err_text(), sizeof commit->text);
-    /* The commit may be gone as soon as it is seen to be answered. */
+    /* The application may free the commit as soon as it sees has_response. */
     struct bus_consumer *consumer = commit->consumer;
-    /* Release: pairs with the acquire of is_answered(). */
+    /* Release: pairs with the acquire in has_response(). */
     atomic_store_explicit(&commit->has_response, true, memory_order_release);
     wait_word_wake(&consumer->group_word);
 }
@@ -359,7 +366,7 @@ send_commit(struct commit *commit)
     return rc;
 }
 
-/* Takes the list for the call. With nothing to store it is answered at once. */
+/* Copies the offsets, then sends and queues the commit. An empty commit completes at once. */
 static int
 enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *filtered,
     bus_commit_callback *done, void *context)
@@ -367,8 +374,8 @@ enqueue_commit(struct bus_consumer *consumer, const struct filtered_offsets *fil
     size_t count = filtered->count;
     struct commit_queue *commits = &consumer->commits;
     if (commits->count >= COMMITS_IN_FLIGHT_MAX)
-        return err_set(
-            BUS_ERR_QUEUE_FULL, "%d commits are under way: go on with bus_poll()", commits->count);
+        return err_set(BUS_ERR_QUEUE_FULL,
+            "%d commits are already in flight: call bus_poll() to complete them", commits->count);
     struct commit *commit = commit_new(consumer, filtered->list, count);
     if (!commit)
         return -BUS_ERR_NO_MEMORY;
@@ -423,8 +430,10 @@ bus_commit_async(struct bus_consumer *consumer, const struct bus_assignment *off
     return rc;
 }
 
-/* The answer to a commit wakes the poll: after a failure the next automatic one would follow at
- * once where auto.commit.interval.ms is 0, and so on without end. */
+/*
+ * Backs off after a failed commit. The response wakes the poll, so with auto.commit.interval.ms=0
+ * the consumer would otherwise retry in a tight loop.
+ */
 static void
 delay_autocommit(struct bus_consumer *consumer)
 {
@@ -443,7 +452,7 @@ run_callback(const struct commit *commit, int rc)
         membership_poll_begin(consumer->membership);
 }
 
-/* Ends the first commit of the list. */
+/* Dequeues the oldest commit and runs its callback. */
 static void
 complete_first(struct bus_consumer *consumer)
 {
@@ -452,7 +461,7 @@ complete_first(struct bus_consumer *consumer)
     MUST(commits->count > 0 && has_response(commit));
     DL_DELETE(commits->first, commit);
     commits->count--;
-    /* The connection's thread may still be on its way out of on_answer(). */
+    /* Wait until the connection's thread has left on_response(). */
     conn_cancel(consumer->bus->conn, commit->call);
     int rc = commit->rc;
     if (rc < 0)
@@ -497,7 +506,8 @@ commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns)
             conn_cancel(consumer->bus->conn, first->call);
             if (!has_response(first))
                 on_response(first,
-                    err_set(BUS_ERR_REQUEST_TIMED_OUT, "busd did not answer the commit in time"),
+                    err_set(BUS_ERR_REQUEST_TIMED_OUT,
+                        "timed out waiting for busd to acknowledge the commit"),
                     NULL);
         }
     }

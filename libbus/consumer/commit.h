@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets of a group: storing, now or beside other work, and asking.
+ * Committing a group's offsets, synchronously or asynchronously, and fetching them.
  *
- * A commit that nobody waits for is a struct commit in the consumer's list, in the order of the
- * calls. The connection's thread notes its answer; the application's tells the callback.
+ * Each asynchronous commit is a struct commit in the consumer's queue, in call order. The
+ * connection's thread stores the response, and the application's thread runs the callback.
  */
 #ifndef CONSUMER_COMMIT_H
 #define CONSUMER_COMMIT_H
@@ -11,38 +11,44 @@
 
 enum { COMMITS_IN_FLIGHT_MAX = 1000 };
 
-/** Which positions. Storing one again keeps it from expiring. */
+/** Selects the positions to commit. Recommitting a position keeps it from expiring. */
 enum commit_scope {
     COMMIT_ALL,
-    COMMIT_UNSENT,  /* neither what is stored already nor what is on its way */
-    COMMIT_MOVED,   /* not what is stored already */
-    COMMIT_CURRENT, /* that too, where busd is there and the topic is sure to be the same */
+    COMMIT_UNSENT,  /* those neither committed nor in flight */
+    COMMIT_MOVED,   /* those that differ from the committed offset */
+    COMMIT_CURRENT, /* also unchanged ones, if busd is up and the topic is known to be the same */
 };
 
 /**
- * Commits positions of the parts. Returns 0 or as bus_commit_sync(). Thread: owner. Blocks: until
- * `deadline_ns`.
+ * Commits the readers' positions. Returns 0, or fails as bus_commit_sync() does. Thread: owner.
+ * Blocks: until `deadline_ns`.
  */
 int commit_positions(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, enum commit_scope scope, unsigned flags, int64_t deadline_ns);
 
 /**
- * As commit_parts() for all of the consumer's, but returns at once; `done` (may be NULL) is told
- * from commits_tell(). Fails with QUEUE_FULL when too many are under way. Thread: owner. Blocks:
- * no.
+ * Starts a commit of all the consumer's positions and returns at once. commit_queue_dispatch()
+ * later calls `done`, which may be NULL. Fails with QUEUE_FULL if too many commits are in flight.
+ * Thread: owner. Blocks: no.
  */
 int commit_positions_async(struct bus_consumer *consumer, enum commit_scope scope,
     bus_commit_callback *done, void *context);
 
-/** Tells the callbacks what has been answered; whether anything was. Thread: owner. Blocks: no. */
+/**
+ * Runs the callbacks of completed commits. Returns true if any commit completed. Thread: owner.
+ * Blocks: no.
+ */
 bool commit_queue_dispatch(struct bus_consumer *consumer);
 
-/** Waits until all are answered, or given up at the deadline, and tells. Thread: owner. Blocks. */
+/**
+ * Waits for all commits and runs their callbacks. Commits still in flight at the deadline fail.
+ * Thread: owner. Blocks: until `deadline_ns`.
+ */
 void commit_queue_drain(struct bus_consumer *consumer, int64_t deadline_ns);
 
 /**
- * The committed offsets of `count` partitions into `wanted[].offset`, -1 none. Fails with what busd
- * refuses. Thread: owner. Blocks: until `deadline_ns`.
+ * Fetches the committed offsets of `count` partitions into `offsets[].offset` (-1 if none). Fails
+ * with busd's error. Thread: owner. Blocks: until `deadline_ns`.
  */
 int commit_fetch(struct bus_consumer *consumer, struct bus_assignment *offsets, size_t count,
     int64_t deadline_ns);

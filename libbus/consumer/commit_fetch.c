@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Asking what a group has committed.
+ * Fetching a group's committed offsets, and correcting them after log truncation.
  */
 #include "base/err.h"
 #include "client/bus.h"
@@ -9,7 +9,7 @@
 
 enum { FETCH_BYTES_MAX = 64 << 20 };
 
-/* Runs of one topic after each other make one entry; a topic may have several, that is no harm. */
+/* Merges consecutive partitions of a topic into one entry. A topic may appear more than once. */
 static int
 fill_group(struct offset_fetch_request_group *group, const struct bus_assignment *offsets,
     size_t count, struct arena *arena)
@@ -33,10 +33,10 @@ static int
 unexpected_response(void)
 {
     return err_set(
-        BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer does not speak of what it was asked for");
+        BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd does not match the request");
 }
 
-/* The answer has the order of the request. */
+/* The response is in the same order as the request. */
 static int
 parse_offsets(const struct offset_fetch_response *response, struct bus_assignment *offsets,
     int32_t *epochs, size_t count)
@@ -56,7 +56,7 @@ parse_offsets(const struct offset_fetch_response *response, struct bus_assignmen
                 return unexpected_response();
             rc = err_prefix(conn_server_error(result->error_code, NULL), "%s-%d", offsets[at].topic,
                 offsets[at].partition);
-            /* Other clients commit -1 and -2 for "wherever auto.offset.reset says". */
+            /* Other clients commit -1 or -2 to mean "use auto.offset.reset". */
             offsets[at].offset = result->committed_offset < 0 ? -1 : result->committed_offset;
             epochs[at] = result->committed_offset < 0 ? -1 : result->committed_leader_epoch;
         }
@@ -78,12 +78,12 @@ fetch_offsets(struct bus_consumer *consumer, const struct offset_fetch_request *
     return rc;
 }
 
-/* ---- logs that have lost their ends ---------------------------------------------------------- */
+/* ---- truncated logs -------------------------------------------------------------------------- */
 
 /*
- * When a machine went down, records that were committed as read may be gone, and others take their
- * places: the group has not read those. Leader epochs rise with each start of a machine, so the end
- * of the older epoch is where it has to go on (KIP-320).
+ * A machine crash can lose records that the group had already committed as consumed, and new
+ * records then reuse their offsets. The leader epoch increases with each boot, so the group must
+ * resume at the end of the epoch in which it committed (KIP-320).
  */
 static int
 fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_assignment *offsets,
@@ -98,8 +98,8 @@ fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_as
     for (size_t i = 0; i < count; i++) {
         if (epochs[i] < 0)
             continue;
-        /* busd refuses an epoch that has passed: so the first question tells whether there is need
-         * for a second one. */
+        /* busd rejects a stale current_leader_epoch, so the first pass shows whether a second one
+         * is needed. */
         partitions[i] = (struct offset_for_leader_epoch_request_topic_partition){
             .partition = offsets[i].partition,
             .current_leader_epoch = first_pass ? epochs[i] : -1,
@@ -111,7 +111,7 @@ fill_epochs(struct offset_for_leader_epoch_request *request, const struct bus_as
     return 0;
 }
 
-/* Leaves the epochs of those that are to be asked about once more. */
+/* Applies the response. Keeps `epochs[i]` only for partitions that need the second pass. */
 static int
 parse_epoch_ends(const struct offset_for_leader_epoch_response *response,
     struct bus_assignment *offsets, int32_t *epochs, size_t count, bool first_pass)

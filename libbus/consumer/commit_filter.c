@@ -1,11 +1,16 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Validation of explicit commit offsets; see commit_filter.h.
+ */
 #include "consumer/commit_filter.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/* A member speaks for its own partitions only; nobody for those of a deleted topic, since a new one
- * of its name has other records. 1: it can be committed; 0: there is nothing to commit. */
+/*
+ * Returns 1 if the offset can be committed, 0 if there is nothing to commit, or a negative error. A
+ * member may commit only for its own partitions. Offsets of a deleted topic are never committed,
+ * because a new topic with that name has different records.
+ */
 static int
 check_offset(const struct bus_consumer *consumer, const struct bus_assignment *entry)
 {
@@ -17,7 +22,7 @@ check_offset(const struct bus_consumer *consumer, const struct bus_assignment *e
     if (rc == 0 && reader->lacks_position && entry->offset == -1)
         return 0;
     if (entry->offset < 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d: %lld is not an offset to commit",
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d: cannot commit invalid offset %lld",
             entry->topic, entry->partition, (long long)entry->offset);
     return rc < 0 && consumer->membership ? rc : 1;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The list of commits under way that is inside of a consumer: see commit.h.
+ * A consumer's queue of asynchronous commits; see commit.h.
  */
 #ifndef CONSUMER_COMMIT_QUEUE_H
 #define CONSUMER_COMMIT_QUEUE_H
@@ -8,11 +8,11 @@
 
 struct commit;
 
-/** All zero is empty. Only the owner's thread changes it. */
+/** Empty when zeroed. Only the owner's thread modifies it. */
 struct commit_queue {
-    struct commit *first; /* owned; in the order of the calls */
+    struct commit *first; /* owned; in call order */
     int count;
-    uint64_t last_seq; /* so many were sent, those that were waited for too */
+    uint64_t last_seq; /* number of commits sent, including synchronous ones */
 };
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The consumer's public calls: open, assign, seek, pause and poll.
+ */
 #include "consumer/consumer.h"
 
 #include "base/clock.h"
@@ -16,7 +18,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { END_WAIT_MS = 500 }; /* for busd, to tell the end of a log */
+enum { END_WAIT_MS = 500 }; /* for busd to report a log's end offset */
 
 int
 bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_consumer **consumer)
@@ -30,7 +32,7 @@ bus_consumer_open(struct bus *bus, const struct bus_config *config, struct bus_c
     new_consumer->isolation = new_consumer->settings.isolation_level == SETTING_READ_DURABLE
                                   ? CURSOR_DURABLE
                                   : CURSOR_UNCOMMITTED;
-    /* With one processor the producer cannot run while we spin. */
+    /* On a single CPU, the producer cannot run while we spin. */
     if (sysconf(_SC_NPROCESSORS_ONLN) < 2)
         new_consumer->settings.spin_us = 0;
     new_consumer->spin_ns = new_consumer->settings.spin_us * 1000;
@@ -66,7 +68,7 @@ bus_consumer_close(struct bus_consumer **consumer)
     if (!old)
         return;
     int64_t deadline_ns = consumer_deadline_ns(old);
-    /* Callbacks may use what the caller has in *consumer. */
+    /* Clear *consumer only afterwards, since callbacks may use the caller's pointer. */
     if (!old->membership)
         autocommit_final(old, old->readers, old->count, deadline_ns);
     else if (bus_unsubscribe(old) < 0)
@@ -84,12 +86,12 @@ static int
 check_assignments(const struct bus_assignment *assignments, size_t count)
 {
     if (count > CONSUMER_PARTITIONS_MAX)
-        return err_set(
-            BUS_ERR_LIMIT_REACHED, "a consumer has at most %d partitions", CONSUMER_PARTITIONS_MAX);
+        return err_set(BUS_ERR_LIMIT_REACHED, "a consumer can have at most %d partitions",
+            CONSUMER_PARTITIONS_MAX);
     for (size_t i = 0; i < count; i++) {
         const struct bus_assignment *assignment = &assignments[i];
         if (assignment->partition < 0 || assignment->offset < BUS_OFFSET_BEGINNING)
-            return err_set(BUS_ERR_INVALID_ARGUMENT, "%s-%d at offset %lld cannot be",
+            return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid assignment: %s-%d at offset %lld",
                 assignment->topic, assignment->partition, (long long)assignment->offset);
         for (size_t j = 0; j < i; j++)
             if (assignments[j].partition == assignment->partition &&
@@ -124,7 +126,7 @@ bus_assign(struct bus_consumer *consumer, const struct bus_assignment *assignmen
     int rc = check_assignments(assignments, count);
     if (rc == 0 && consumer->membership)
         rc = err_set(BUS_ERR_WRONG_STATE,
-            "the consumer has subscribed, so its group assigns: call bus_unsubscribe() first");
+            "cannot assign partitions while subscribed to a group: call bus_unsubscribe() first");
     if (rc < 0)
         return rc;
     struct partition_reader **readers = calloc(count + 1, sizeof *readers);
@@ -160,8 +162,10 @@ consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int
     return err_set(BUS_ERR_WRONG_STATE, "%s-%d is not assigned to this consumer", topic, partition);
 }
 
-/* The control page tells it, unless the log has got a new one, as it does when a writer was put
- * out: then busd is asked, since to attach that one would end what the last poll has given. */
+/*
+ * Reads the end offset from the control page. If the page is fenced (after an eviction, for
+ * example), queries busd instead: reattaching would invalidate the records of the last poll.
+ */
 static int
 find_end(const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end)
 {
@@ -201,13 +205,13 @@ bus_seek_time(
     struct partition_reader *reader;
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && timestamp_ms < 0)
-        rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not a time", (long long)timestamp_ms);
+        rc = err_set(BUS_ERR_INVALID_ARGUMENT, "invalid timestamp %lld", (long long)timestamp_ms);
     if (rc < 0)
         return rc;
     struct offset_query query = {
         .topic = topic, .partition = partition, .timestamp_ms = timestamp_ms};
     struct offset_result found;
-    int64_t end; /* before the question: what is written behind it is young enough */
+    int64_t end; /* read before the query: later records are recent enough */
     rc = find_end(reader, consumer, &end);
     if (rc == 0)
         rc = list_offsets(consumer->bus, &query, consumer_deadline_ns(consumer), &found);
@@ -223,7 +227,7 @@ bus_position(struct bus_consumer *consumer, const char *topic, int32_t partition
     int rc = consumer_find_reader(consumer, topic, partition, &reader);
     if (rc == 0 && reader->lacks_position)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "%s-%d has no position: the group has committed nothing, and auto.offset.reset=none",
+            "%s-%d has no position: the group has no committed offset and auto.offset.reset=none",
             topic, partition);
     if (rc == 0)
         *offset = reader->position;
@@ -272,7 +276,8 @@ bus_record_header(const struct bus_record *record, int32_t index, struct bus_rec
     struct record_header_cursor cursor = {0};
     struct record_header found;
     if (index < 0 || index >= record->header_count)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "the record has %d headers", record->header_count);
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "header index out of range: the record has %d headers", record->header_count);
     for (int32_t i = 0; i <= index; i++) {
         int rc = record_header_next(&encoded, &cursor, &found);
         if (rc <= 0)
@@ -301,7 +306,7 @@ consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, in
     return 0;
 }
 
-/* Without a look at the clock for a poll that does not wait. */
+/* Avoids reading the clock for a non-blocking poll. */
 static int64_t
 poll_deadline_ns(int timeout_ms)
 {
@@ -334,7 +339,7 @@ consumer_ack_notification(struct bus_consumer *consumer)
     fd_watcher_unlock(consumer);
 }
 
-/* The same as membership_poll() for partitions that were assigned. */
+/* The counterpart of membership_poll() for partitions assigned with bus_assign(). */
 static void
 poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
 {
@@ -343,13 +348,13 @@ poll_standalone(struct bus_consumer *consumer, int64_t *until_ns)
     autocommit_poll(consumer, clock_mono_ms(), until_ns);
 }
 
-/* What a group asks of a poll, before it reads. `until_ns` is lowered to when that is again. */
+/* Does the group work that precedes reading. Lowers `until_ns` to when more is due. */
 static int
 poll_group(struct bus_consumer *consumer, int64_t *until_ns)
 {
     int rc = 0;
-    commit_queue_dispatch(consumer); /* which may tell that the partitions are lost */
-    /* Once more after a callback, which may have taken so long that the member is out. */
+    commit_queue_dispatch(consumer); /* a response may reveal that the partitions are lost */
+    /* Repeat after a callback, which may have run long enough to lose the membership. */
     do {
         if (consumer->membership)
             rc = membership_poll(consumer->membership, until_ns);
@@ -359,7 +364,7 @@ poll_group(struct bus_consumer *consumer, int64_t *until_ns)
     return rc;
 }
 
-/* A member is told once that a topic is gone; then its group takes the partition away. */
+/* A member reports a deleted topic once; the group then revokes the partition. */
 static void
 check_topic_deleted(struct bus_consumer *consumer, int rc)
 {
@@ -367,8 +372,10 @@ check_topic_deleted(struct bus_consumer *consumer, int rc)
         membership_on_topic_deleted(consumer->membership);
 }
 
-/* The member's thread is about to find out what became of the partitions: nothing is read until
- * then. */
+/*
+ * Pauses while the membership thread finds out whether we still own the partitions. Nothing may be
+ * read until then.
+ */
 static void
 pause_briefly(void)
 {
@@ -376,7 +383,7 @@ pause_briefly(void)
     nanosleep(&pause, NULL);
 }
 
-/* As a poll that has found nothing. */
+/* Arms the watcher, as an empty poll does. */
 static void
 arm_fd(struct bus_consumer *consumer)
 {
@@ -409,7 +416,7 @@ poll_with_group(struct bus_consumer *consumer, struct bus_record *records, int m
     }
 }
 
-/* What bus_wakeup() asks for is done by a waiting poll that returns nothing. */
+/* A blocking poll that returns no records satisfies a pending bus_wakeup(). */
 static int
 consume_wakeup(struct bus_consumer *consumer, bool wait, int rc)
 {
@@ -422,14 +429,15 @@ int
 bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int timeout_ms)
 {
     if (max < 1 || max > CONSUMER_RECORDS_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "a poll for %d records: 1 to %d can be asked for",
-            max, CONSUMER_RECORDS_MAX);
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "cannot poll for %d records: the count must be between 1 and %d", max,
+            CONSUMER_RECORDS_MAX);
     if (max > consumer->settings.max_poll_records)
         max = (int)consumer->settings.max_poll_records;
     bool wait = timeout_ms != 0;
     int64_t deadline_ns = poll_deadline_ns(timeout_ms);
     struct membership *membership = consumer->membership;
-    /* Also when the last commit was answered, so that its call is acknowledged. */
+    /* A pending notification takes the slow path too, so that it is acknowledged. */
     if (!membership && !consumer->auto_commit && !consumer->commits.first &&
         !consumer_is_notified(consumer))
         return consume_wakeup(
@@ -445,7 +453,7 @@ bus_poll(struct bus_consumer *consumer, struct bus_record *records, int max, int
 void
 bus_wakeup(struct bus_consumer *consumer)
 {
-    int errnum = errno; /* of what a signal interrupted */
+    int errnum = errno; /* we may be in a signal handler */
     wait_word_wake(&consumer->wake);
     errno = errnum;
 }

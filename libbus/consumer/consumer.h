@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Inside of a consumer.
+ * Consumer internals.
  *
- * Each assigned partition is a *part*: an attachment for reading, a cursor over its batches and,
- * while a batch is being given out, an iterator over its records. A poll takes the parts in turn.
+ * Each assigned partition has a partition reader: a read-only attachment, a cursor over the batches
+ * and, while a batch is being returned, an iterator over its records. Polls visit the readers
+ * round-robin.
  */
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
@@ -17,7 +18,7 @@
 #include <pthread.h>
 
 enum {
-    CONSUMER_RECORDS_MAX = 100000, /* of one poll */
+    CONSUMER_RECORDS_MAX = 100000, /* per poll */
     CONSUMER_PARTITIONS_MAX = 10000,
 };
 
@@ -27,22 +28,22 @@ struct partition_reader {
     struct attachment attachment;
     struct cursor cursor;
     struct batch_iter iter;
-    bool in_batch; /* `iter` has records to give */
+    bool in_batch; /* `iter` has more records */
     bool paused;
-    bool corrupt;           /* `iter` met damage behind the records that it gave */
-    bool deleted;           /* busd has said so, and nothing was read since */
-    bool deletion_reported; /* of a member: the topic was deleted, which was told */
-    bool lacks_position;    /* of a member with auto.offset.reset=none: nothing was committed */
+    bool corrupt;           /* `iter` hit corruption after the records returned */
+    bool deleted;           /* reported by busd; cleared by the next read */
+    bool deletion_reported; /* members only: a poll returned the deletion */
+    bool lacks_position;    /* members only: no committed offset, and auto.offset.reset=none */
     char *topic;            /* owned */
     int32_t partition;
-    int64_t position;        /* the next offset to give */
-    int64_t committed;       /* what the group has stored; -1: not known */
-    int64_t sent;            /* what the last commit has of it, while that is under way; else -1 */
-    uint64_t commit_seq;     /* the number of that one */
-    int64_t batch_next;      /* behind the batch of `iter` */
-    int64_t live_from;       /* what lies here or behind was published while we watched */
-    int64_t retry_ns;        /* nothing to be had before this time; 0: look at once */
-    int64_t next_refresh_ns; /* part_follow() does not ask busd before this time */
+    int64_t position;        /* the next offset to return */
+    int64_t committed;       /* the group's committed offset; -1: unknown */
+    int64_t sent;            /* offset in the latest commit while in flight, or -1 */
+    uint64_t commit_seq;     /* sequence number of that commit */
+    int64_t batch_next;      /* end offset of the batch in `iter` */
+    int64_t live_from;       /* records from here on were appended after we attached */
+    int64_t retry_ns;        /* back off until this time; 0: no backoff */
+    int64_t next_refresh_ns; /* reader_refresh() backs off until this time */
     struct buf compressed;   /* a private copy of a compressed batch */
     struct buf decompressed; /* its records */
 };
@@ -51,36 +52,36 @@ struct bus_consumer {
     struct bus *bus;
     struct settings settings;
     enum cursor_isolation isolation;
-    struct partition_reader **readers; /* owned, each too */
+    struct partition_reader **readers; /* owned, as is each reader */
     size_t count;
-    size_t next_index;     /* the part that is next */
+    size_t next_index;     /* the reader to try next */
     int64_t spin_ns;       /* how long the next wait spins */
-    unsigned waits;        /* so far */
+    unsigned waits;        /* number of waits so far */
     _Atomic uint32_t wake; /* bumped by bus_wakeup() */
     uint32_t wake_seen;
 
     struct membership *membership; /* owned; NULL: not subscribed */
     struct commit_queue commits;
     bool auto_commit;            /* enable.auto.commit, with a group.id */
-    int64_t next_commit_ms;      /* of the next such commit */
-    _Atomic uint32_t group_word; /* bumped when the group, or a commit, wants the application */
+    int64_t next_commit_ms;      /* when the next automatic commit is due */
+    _Atomic uint32_t group_word; /* bumped when the group or a commit needs the application */
     uint32_t group_seen;
     bus_rebalance_callback *rebalanced;
     void *rebalanced_context;
 
-    /* bus_consumer_fd(): every call takes the lock once there is a watcher. */
+    /* For bus_consumer_fd(). Once the watcher thread exists, every call takes `lock`. */
     bool has_watcher;
     pthread_mutex_t lock;
     pthread_cond_t armed_cond;
     pthread_t watcher;
     int event_fd;
     bool armed;
-    int64_t alarm_ns; /* the fd is readable then, though there is nothing to read */
+    int64_t alarm_ns; /* when to make the fd readable even without records */
     bool stopping;
     _Atomic uint32_t watch_word; /* wakes the watcher */
 };
 
-/** Whether group_word has moved since the last consumer_heard_call(). */
+/** Returns true if group_word has changed since the last consumer_ack_notification(). */
 static inline bool
 consumer_is_notified(const struct bus_consumer *consumer)
 {
@@ -89,7 +90,7 @@ consumer_is_notified(const struct bus_consumer *consumer)
            consumer->group_seen;
 }
 
-/** Whether bus_wakeup() was called and no waiting poll has returned for it yet. */
+/** Returns true if bus_wakeup() was called and no blocking poll has returned for it yet. */
 static inline bool
 consumer_is_woken(const struct bus_consumer *consumer)
 {
@@ -97,92 +98,97 @@ consumer_is_woken(const struct bus_consumer *consumer)
     return atomic_load_explicit(&consumer->wake, memory_order_acquire) != consumer->wake_seen;
 }
 
-/** When a poll is wanted for an automatic commit; INT64_MAX: never. Thread: owner. */
+/** Returns when a poll is needed for an automatic commit, or INT64_MAX. Thread: owner. */
 static inline int64_t
 consumer_commit_ns(const struct bus_consumer *consumer)
 {
-    /* With an interval of 0 each poll commits, and none is made for it. */
+    /* With an interval of 0 every poll commits, so no timer is needed. */
     bool timed = consumer->auto_commit && consumer->settings.auto_commit_interval_ms > 0;
     return timed ? consumer->next_commit_ms * 1000000 : INT64_MAX;
 }
 
-/** The application looks now what it was called for. Thread: owner. */
+/** Acknowledges the notification in group_word, before handling it. Thread: owner. */
 void consumer_ack_notification(struct bus_consumer *consumer);
 
-/** When a call of the consumer that begins now gives up on busd. Thread: owner. Blocks: no. */
+/** Returns the deadline for a consumer call that starts now. Thread: owner. Blocks: no. */
 int64_t consumer_deadline_ns(const struct bus_consumer *consumer);
 
-/** The part of an assigned partition; WRONG_STATE when there is none. Thread: owner. */
+/** Finds the reader of a partition. Fails with WRONG_STATE if it is not assigned. Thread: owner. */
 int consumer_find_reader(const struct bus_consumer *consumer, const char *topic, int32_t partition,
     struct partition_reader **reader);
 
-/* ---- part.c: one partition ---- */
+/* ---- partition_reader.c ---------------------------------------------------------------------- */
 
-/** A part without anything open. NULL: NO_MEMORY. */
+/** Returns a new, unattached reader, or NULL if out of memory. */
 struct partition_reader *reader_new(struct bus *bus, const char *topic, int32_t partition);
 
-/** Closes and frees. Nulls the pointer. */
+/** Closes and frees the reader, and sets the pointer to NULL. */
 void reader_free(struct partition_reader **reader);
 
 /**
- * Attaches and goes to `offset` (or to an end). Failures: those of attach_renew(), and
- * OFFSET_OUT_OF_RANGE when `strict`. Blocks: until `deadline_ns`.
+ * Attaches and seeks to `offset`, which may be BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Fails as
+ * attachment_attach() does or, if `strict`, with OFFSET_OUT_OF_RANGE. Blocks: until `deadline_ns`.
  */
 int reader_open(struct partition_reader *reader, const struct bus_consumer *consumer,
     int64_t offset, bool strict, int64_t deadline_ns);
 
-/** Moves to an offset, an end included. Returns 0 or CORRUPT_MESSAGE (the page). */
+/**
+ * Seeks to an offset, BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Returns 0, INVALID_ARGUMENT, or
+ * CORRUPT_MESSAGE if the control page is corrupt.
+ */
 int reader_seek(
     struct partition_reader *reader, const struct bus_consumer *consumer, int64_t offset);
 
-/** The end that this consumer may read to. Returns 0 or CORRUPT_MESSAGE. */
+/** Gets the offset up to which this consumer may read. Returns 0 or CORRUPT_MESSAGE. */
 int reader_end_offset(
     const struct partition_reader *reader, const struct bus_consumer *consumer, int64_t *end);
 
-/** Up to `max` records of one batch: their number, 0 none now, or a failure. */
+/**
+ * Reads up to `max` records from one batch. Returns the count (0 if none is available) or a
+ * negative error.
+ */
 int reader_read(struct partition_reader *reader, const struct bus_consumer *consumer,
     struct bus_record *records, int max);
 
 /**
- * In the place of part_read() while it is paused: attaches again when that is due, so that a commit
- * knows whether the topic is the same. Returns 0; what fails is told once the part is read again.
+ * Reattaches a paused reader when needed, so that a commit knows whether the topic is still the
+ * same. Called instead of reader_read(). Returns 0; errors surface when reading resumes.
  */
 int reader_refresh(struct partition_reader *reader);
 
-/** The leader epoch of the log, for a commit; -1 not known. */
+/** Returns the log's leader epoch, for a commit, or -1 if it is unknown. */
 int32_t reader_leader_epoch(const struct partition_reader *reader);
 
-/** Whether its topic was deleted. */
+/** Returns true if the reader's topic was deleted. */
 bool reader_is_deleted(const struct partition_reader *reader);
 
-/** Whether the log may have got a new control page: this one does not tell its end any more. */
+/** Returns true if the control page is fenced, so that it may no longer show the log's end. */
 bool reader_is_fenced(const struct partition_reader *reader);
 
-/** Whether part_read() is worth a try at `now_ns`. */
+/** Returns true if reader_read() may make progress at `now_ns`. */
 bool reader_ready(const struct partition_reader *reader, int64_t now_ns);
 
-/* ---- consumer_wait.c ---- */
+/* ---- consumer_wait.c ------------------------------------------------------------------------- */
 
-/** Waits for records up to the deadline: as bus_poll(). */
+/** Waits for records until the deadline. Returns what bus_poll() returns. */
 int consumer_wait(
     struct bus_consumer *consumer, struct bus_record *records, int max, int64_t deadline_ns);
 
-/** One round over the parts without waiting: as bus_poll() with timeout 0. */
+/** Tries each reader at most once, without waiting. Returns what bus_poll() returns. */
 int consumer_read_next(struct bus_consumer *consumer, struct bus_record *records, int max);
 
-/** What there is time for when nothing is to be read: maps what a roll will need, without waiting.
- */
+/** Uses idle time to map the segments that a roll will need. Does not wait. */
 void consumer_prefetch(struct bus_consumer *consumer);
 
-/** Fills a wait set; false when it does not hold all the words, so that sleeps must be short. */
+/** Fills a wait set. Returns false if some words did not fit; sleeps must then be short. */
 bool consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set);
 
-/** Whether any part is worth a try; `next_ns` is when to look again anyway. */
+/** Returns true if a poll may make progress. Otherwise lowers `next_ns` to the next retry. */
 bool consumer_ready(const struct bus_consumer *consumer, int64_t now_ns, int64_t *next_ns);
 
-/* ---- consumer_watch.c ---- */
+/* ---- consumer_eventfd.c ---------------------------------------------------------------------- */
 
-/** Takes the lock that keeps the watcher out, when there is one. */
+/** Locks out the watcher thread, if there is one. */
 static inline void
 fd_watcher_lock(struct bus_consumer *consumer)
 {
@@ -190,7 +196,7 @@ fd_watcher_lock(struct bus_consumer *consumer)
         pthread_mutex_lock(&consumer->lock);
 }
 
-/** Gives it back. */
+/** Releases the lock taken by fd_watcher_lock(). */
 static inline void
 fd_watcher_unlock(struct bus_consumer *consumer)
 {
@@ -198,13 +204,13 @@ fd_watcher_unlock(struct bus_consumer *consumer)
         pthread_mutex_unlock(&consumer->lock);
 }
 
-/** Gives it back after a change of what there is to read: the watcher looks at once. */
+/** Releases the lock and wakes the watcher, because the readers or their positions changed. */
 void fd_watcher_unlock_and_wake(struct bus_consumer *consumer);
 
-/** A poll found nothing: the watcher shall say when that changes. Lock held. */
+/** Arms the watcher after an empty poll, so that it signals when records arrive. Lock held. */
 void fd_watcher_arm(struct bus_consumer *consumer);
 
-/** Ends the watcher, if there is one. */
+/** Stops the watcher thread, if there is one. */
 void fd_watcher_stop(struct bus_consumer *consumer);
 
 #endif

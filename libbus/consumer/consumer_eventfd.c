@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The fd for event loops: a thread sleeps on the partitions and makes an eventfd readable.
+ * bus_consumer_fd(): a watcher thread sleeps on the partitions and signals an eventfd.
  *
- * The watcher and the application never look at the parts at once: both hold consumer->lock, which
- * the watcher gives up to sleep. The addresses that it sleeps on may be unmapped meanwhile: the
- * kernel has noted what is behind them, and at worst the sleep fails and the watcher looks anew.
+ * The watcher and the application access the readers only under consumer->lock, which the watcher
+ * releases while it sleeps. The futex words may be unmapped meanwhile. That is safe: the kernel has
+ * already resolved the addresses, or else the sleep fails and the watcher checks again.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -25,7 +25,7 @@ fd_watcher_unlock_and_wake(struct bus_consumer *consumer)
     wait_word_wake(&consumer->watch_word);
 }
 
-/* For automatic commits; a member has its thread for that. */
+/* Sets the timer for automatic commits. For a member, the membership thread does this. */
 static void
 set_alarm(struct bus_consumer *consumer)
 {
@@ -39,7 +39,7 @@ fd_watcher_arm(struct bus_consumer *consumer)
     if (consumer->armed)
         return;
     eventfd_t count;
-    eventfd_read(consumer->event_fd, &count); /* it may not have been readable */
+    eventfd_read(consumer->event_fd, &count); /* EAGAIN is fine */
     consumer->armed = true;
     pthread_cond_signal(&consumer->armed_cond);
 }
@@ -48,7 +48,7 @@ static void
 raise_event(struct bus_consumer *consumer)
 {
     consumer->armed = false;
-    eventfd_write(consumer->event_fd, 1); /* a full counter is readable as well */
+    eventfd_write(consumer->event_fd, 1); /* on overflow it is readable anyway */
 }
 
 static void *
@@ -91,18 +91,18 @@ fd_watcher_start(struct bus_consumer *consumer)
     sigset_t all, old;
     consumer->event_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
     if (consumer->event_fd < 0)
-        return err_sys(errno, "make an eventfd");
+        return err_sys(errno, "create an eventfd");
     consumer->armed = true;
     set_alarm(consumer);
     sigfillset(&all);
-    sigdelset(&all, SIGBUS); /* shm/guard.h */
+    sigdelset(&all, SIGBUS); /* see shm/guard.h */
     pthread_sigmask(SIG_SETMASK, &all, &old);
     int errnum = pthread_create(&consumer->watcher, NULL, watcher_main, consumer);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
     if (errnum != 0) {
         close(consumer->event_fd);
         consumer->event_fd = -1;
-        return err_sys(errnum, "start the watcher of the consumer");
+        return err_sys(errnum, "start the consumer's watcher thread");
     }
     consumer->has_watcher = true;
     return 0;

@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Waiting for records: a spin whose length follows its success, then sleep.
+ * Waiting for records: an adaptive spin, then a futex sleep.
  */
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "consumer/consumer.h"
 
 enum {
-    SPIN_MIN_NS = 1000,        /* so that success can still be noticed */
-    SPIN_PROBE = 64,           /* every so many waits the whole of spin.us is tried again */
-    SPINS_PER_CLOCK_READ = 16, /* of the spin, between two looks at the clock */
-    SHORT_SLEEP_MS = 2,        /* where the wait set does not hold all partitions */
-    FALSE_ALARM_MS = 5,        /* rest of a partition that seems ready but gives nothing */
+    SPIN_MIN_NS = 1000, /* long enough that a spin can still succeed */
+    SPIN_PROBE = 64,    /* every Nth wait spins for the full spin.us */
+    SPINS_PER_CLOCK_READ = 16,
+    SHORT_SLEEP_MS = 2, /* when not all partitions fit in the wait set */
+    FALSE_ALARM_MS = 5, /* backoff for a reader that looks ready but is empty */
 };
 
-/* When the part is to be looked at again, if that is before `next_ns`. */
+/* Lowers `next_ns` to the reader's retry time, if it has one. */
 static void
 lower_to_retry(const struct partition_reader *reader, int64_t *next_ns)
 {
@@ -52,7 +52,10 @@ consumer_wait_set(const struct bus_consumer *consumer, struct wait_set *set)
     return complete;
 }
 
-/* Reads if anything is ready. What seems ready and gives nothing rests, or we would never sleep. */
+/*
+ * Reads if a reader is ready. One that looks ready but returns nothing backs off; otherwise we
+ * would never sleep.
+ */
 static int
 read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max, int64_t *next_ns)
 {
@@ -69,7 +72,7 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     return rc;
 }
 
-/* A cheap look without the clock. */
+/* A cheap readiness check that does not read the clock. */
 static bool
 any_ready(const struct bus_consumer *consumer)
 {
@@ -81,7 +84,7 @@ any_ready(const struct bus_consumer *consumer)
     return false;
 }
 
-/* Spins for a while. 1: something is ready; 0: not. */
+/* Spins for up to the current budget. Returns 1 if a reader became ready, else 0. */
 static int
 spin(struct bus_consumer *consumer, int64_t deadline_ns)
 {
@@ -120,8 +123,10 @@ consumer_prefetch(struct bus_consumer *consumer)
     }
 }
 
-/* A process may have been stopped while it waited: a member whose time is over reads nothing that
- * somebody else may have by now. */
+/*
+ * The process may have been suspended while it waited. A member that is past its deadline must not
+ * read, since its partitions may have been reassigned.
+ */
 static bool
 is_late(const struct bus_consumer *consumer, int64_t deadline_ns)
 {

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The membership thread: drives struct member by sending JoinGroup, SyncGroup, Heartbeat and
+ * LeaveGroup requests, and notifies the application when it has work to do.
+ */
 #include "consumer/membership.h"
 
 #include "base/clock.h"
@@ -11,21 +14,21 @@
 #include <string.h>
 
 enum {
-    RETRY_MS_MIN = 10,               /* whoever refuses at once is not asked all the time */
-    TIMEOUT_MS_MIN = 100,            /* for an answer, though everything is lost already */
-    LEAVE_TIMEOUT_MS = 2000,         /* for the answer to LeaveGroup */
-    RESPONSE_TIMEOUT_MS = 10000,     /* for any answer, beyond what busd may hold it back */
-    ASSIGNMENT_BYTES_MAX = 64 << 20, /* of one member's share */
+    RETRY_MS_MIN = 10,               /* avoids a busy loop when busd rejects at once */
+    TIMEOUT_MS_MIN = 100,            /* for a response, even if the lease has expired */
+    LEAVE_TIMEOUT_MS = 2000,         /* for the LeaveGroup response */
+    RESPONSE_TIMEOUT_MS = 10000,     /* in addition to the time that busd may park a request */
+    ASSIGNMENT_BYTES_MAX = 64 << 20, /* memory limit for one member's assignment */
 };
 
-/* The application shall look: in a bus_poll() that sleeps, or through the fd. */
+/* Wakes the application, in a sleeping bus_poll() or through the consumer's fd. */
 static void
 notify_application(struct membership *membership)
 {
     wait_word_wake(&membership->consumer->group_word);
 }
 
-/* What the application has to see in its next poll. Lock held. */
+/* Returns true if the application has something to handle in its next poll. Lock held. */
 static bool
 needs_application(const struct membership *membership)
 {
@@ -34,8 +37,10 @@ needs_application(const struct membership *membership)
            member->state == MEMBER_IDLE;
 }
 
-/* After what the application has done itself: its next poll begins with what comes of it, however
- * late the thread wakes up. Lock held. */
+/*
+ * Called after the application changed the state itself, so that its next poll sees the effect
+ * however late the membership thread wakes up. Lock held.
+ */
 static void
 notify_if_needed(struct membership *membership)
 {
@@ -50,7 +55,7 @@ static void
 on_response(void *context, int rc, struct conn_response *response)
 {
     struct membership *membership = context;
-    (void)rc; /* without a reply: broken */
+    (void)rc; /* a NULL response is all we need to know */
     pthread_mutex_lock(&membership->lock);
     membership->has_response = true;
     membership->response = response;
@@ -65,7 +70,7 @@ wait_until_ns(struct membership *membership, int64_t until_ns)
     pthread_cond_timedwait(&membership->changed, &membership->lock, &until);
 }
 
-/* What a failure to ask tells of the coordinator. */
+/* Records when busd was found not running (0: not known). Returns NULL. */
 static struct conn_response *
 record_coordinator_down(struct membership *membership, int64_t absent_ms)
 {
@@ -76,9 +81,9 @@ record_coordinator_down(struct membership *membership, int64_t absent_ms)
 }
 
 /*
- * Tells the application how long its partitions are surely its own. While busd holds a request back
- * it keeps the session, so the thread only has to show that it runs: a process that was stopped
- * cannot know what busd did meanwhile. Lock held.
+ * Publishes until when the application is certain to own its partitions. busd keeps the session
+ * alive while it has a request parked, so then the thread only has to prove that it is running: a
+ * suspended process cannot know what busd did meanwhile. Lock held.
  */
 static void
 publish_lease(struct membership *membership, int64_t now_ms)
@@ -92,7 +97,7 @@ publish_lease(struct membership *membership, int64_t now_ms)
     atomic_store_explicit(&membership->lease_ms, lease_ms, memory_order_relaxed);
 }
 
-/* Lock held. */
+/* Waits for the response, extending the lease meanwhile. Lock held. */
 static void
 await_response(struct membership *membership, int64_t until_ns)
 {
@@ -104,8 +109,8 @@ await_response(struct membership *membership, int64_t until_ns)
             membership->awake_ms = now_ms;
             publish_lease(membership, now_ms);
         } else {
-            /* After a long sleep the answer may be there, and is read in a moment; if it is not,
-             * busd still holds the request, and the session with it. */
+            /* We were suspended. If the response has arrived, it will be read shortly. If not, busd
+             * still has the request parked and the session is alive. */
             pause_ms = TIMEOUT_MS_MIN;
         }
         before_ms = now_ms;
@@ -134,16 +139,16 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
     membership->awake_ms = clock_mono_ms();
     await_response(membership, until_ns);
     pthread_mutex_unlock(&membership->lock);
-    /* After this nobody writes to the answer any more. */
+    /* Once this returns, the connection's thread no longer touches the response. */
     conn_cancel(membership->conn, call);
     if (!membership->has_response)
-        conn_close(&membership->conn); /* busd may still hold the request */
+        conn_close(&membership->conn); /* busd may still have the request parked */
     struct conn_response *response = membership->response;
     membership->response = NULL;
     return response;
 }
 
-/* For an answer that busd gives at once: no longer than until everything is lost anyway. */
+/* Returns the timeout for a heartbeat. There is no point in waiting beyond the lease. */
 static int64_t
 heartbeat_timeout_ms(struct membership *membership)
 {
@@ -161,7 +166,7 @@ instance_of(const struct membership *membership)
     return *id ? id : NULL;
 }
 
-/* What this member tells the others, one form for each strategy. */
+/* Encodes this member's subscription, once per strategy. */
 static int
 put_protocols(struct membership *membership, struct buf bufs[ASSIGN_STRATEGIES],
     struct join_group_request_protocol *protocols)
@@ -233,7 +238,7 @@ send_join(struct membership *membership)
         const struct join_group_response *body = response->message;
         int16_t error = record_join(membership, body);
         bool leads = error == 0 && strcmp(body->leader, body->member_id) == 0;
-        /* The session runs since the answer left, which was not before this thread last waited. */
+        /* The session restarted when busd sent the response, which was no earlier than awake_ms. */
         member_on_join_response(&membership->member, membership->awake_ms, error, body->member_id,
             body->generation_id, leads);
         conn_response_free(&membership->join_response);
@@ -398,7 +403,7 @@ send_request(struct membership *membership, enum member_request kind)
     }
 }
 
-/* INT64_MAX: until somebody has something to tell. Lock held. */
+/* Waits until `until_ms` (INT64_MAX: no limit) or a signal. Lock held. */
 static void
 wait_until_ms(struct membership *membership, int64_t until_ms)
 {
@@ -409,9 +414,9 @@ wait_until_ms(struct membership *membership, int64_t until_ms)
 }
 
 /*
- * An application that polls when the fd of the consumer says so has to hear in time that it must,
- * though there is nothing to read: to commit, to open what could not be opened, and to stay in the
- * group. Gives when that is.
+ * An application that polls only when the consumer's fd is readable must also be woken when there
+ * are no records: to commit, to retry partitions that could not be opened, and to stay in the
+ * group. Sends that reminder if it is due. Returns when to check again.
  */
 static int64_t
 remind_to_poll(struct membership *membership, int64_t polled_ms)
@@ -424,7 +429,7 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
     if (polled_ms == membership->reminded_ms)
         return INT64_MAX;
     int64_t now_ms = clock_mono_ms(), retry_ms = membership_retry_ms(membership);
-    if (polled_ms == INT64_MAX) /* it tries again by itself, but may end before that */
+    if (polled_ms == INT64_MAX) /* the poll retries by itself, but may return first */
         return retry_ms > now_ms && retry_ms < now_ms + wait_ms ? retry_ms : now_ms + wait_ms;
     int64_t due_ms = retry_ms < polled_ms + wait_ms ? retry_ms : polled_ms + wait_ms;
     if (now_ms < due_ms)
@@ -434,7 +439,7 @@ remind_to_poll(struct membership *membership, int64_t polled_ms)
     return INT64_MAX;
 }
 
-/* Does what is due, or waits for it. Lock held. */
+/* Sends the request that is due, or waits for one. Lock held. */
 static void
 run_once(struct membership *membership)
 {
@@ -545,7 +550,7 @@ membership_free(struct membership *membership)
     free(membership);
 }
 
-/* The consumer's own settings; socket and patience are the bus's. */
+/* Uses the consumer's settings, except for the socket and connection timeouts of the bus. */
 static int
 membership_init(struct membership *membership, struct bus_consumer *consumer)
 {
@@ -558,7 +563,7 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
     membership->settings.request_timeout_ms = bus->request_timeout_ms;
     membership->settings.connection_setup_timeout_ms = bus->connection_setup_timeout_ms;
     membership->settings.reconnect_backoff_ms = bus->reconnect_backoff_ms;
-    /* While nobody listens the session goes on, so that has to be seen again and again. */
+    /* The lease is extended only while we keep observing that busd is down, so retry often. */
     int64_t quarter_session_ms = membership->settings.session_timeout_ms / 4;
     membership->settings.reconnect_backoff_max_ms =
         bus->reconnect_backoff_max_ms < quarter_session_ms ? bus->reconnect_backoff_max_ms
@@ -581,8 +586,8 @@ membership_init(struct membership *membership, struct bus_consumer *consumer)
         return membership->strategy_count;
     if (membership->settings.heartbeat_interval_ms >= membership->settings.session_timeout_ms)
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "heartbeat.interval.ms=%lld is to be less than session.timeout.ms=%lld, a third of it "
-            "or so: the session would end between two heartbeats",
+            "heartbeat.interval.ms=%lld must be less than session.timeout.ms=%lld (typically a "
+            "third of it), or the session would expire between heartbeats",
             (long long)membership->settings.heartbeat_interval_ms,
             (long long)membership->settings.session_timeout_ms);
     int64_t retry_ms = membership->settings.retry_backoff_ms;
@@ -612,11 +617,11 @@ membership_start(struct bus_consumer *consumer, const char *const *topics, size_
     if (rc == 0) {
         sigset_t all, old;
         sigfillset(&all);
-        sigdelset(&all, SIGBUS); /* shm/guard.h */
+        sigdelset(&all, SIGBUS); /* see shm/guard.h */
         pthread_sigmask(SIG_SETMASK, &all, &old);
         int errnum = pthread_create(&membership->thread, NULL, membership_main, membership);
         pthread_sigmask(SIG_SETMASK, &old, NULL);
-        rc = errnum == 0 ? 0 : err_sys(errnum, "start the thread of the group member");
+        rc = errnum == 0 ? 0 : err_sys(errnum, "start the group membership thread");
     }
     if (rc < 0) {
         membership_free(membership);

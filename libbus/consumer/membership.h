@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The group member of a consumer: a connection of its own, since a join waits in busd for the
- * others, and a thread that sends what struct member says. The application's thread does its part
- * in bus_poll().
+ * A consumer's group membership. It has its own connection, because JoinGroup blocks in busd until
+ * the other members join, and its own thread, which sends the requests that struct member calls
+ * for. The application's thread does its part in bus_poll().
  *
- * `lock` protects all but what is said to be one thread's. Nobody calls conn_ functions under it.
+ * `lock` protects all fields except those marked as atomic or owned by one thread. Never call
+ * conn_*() functions while holding it.
  */
 #ifndef CONSUMER_MEMBERSHIP_H
 #define CONSUMER_MEMBERSHIP_H
@@ -12,144 +13,151 @@
 #include "group/assignor.h"
 #include "group/member.h"
 
-enum { PLAN_BYTES_MAX = 256 << 20 }; /* of all that the leader works with */
+enum { PLAN_BYTES_MAX = 256 << 20 }; /* memory limit for the leader's assignment work */
 
 struct membership {
     struct bus_consumer *consumer;
-    struct settings settings; /* of the bus, with those of the consumer */
+    struct settings settings; /* the consumer's, plus the bus's connection settings */
     enum assign_strategy strategies[ASSIGN_STRATEGIES];
     int strategy_count;
     pthread_mutex_t lock;
-    pthread_cond_t changed; /* for the thread */
+    pthread_cond_t changed; /* wakes the membership thread */
     struct member member;
     char **topics; /* owned: the subscription */
     size_t topic_count;
     struct arena assignment_arena;
-    struct assign_list assignment; /* what the last SyncGroup gave; in share_arena */
-    struct assign_list owned;      /* of it, what could be opened; in share_arena, too */
+    struct assign_list assignment; /* from the last SyncGroup; in assignment_arena */
+    struct assign_list owned;      /* the subset that was opened; in assignment_arena */
     int32_t assignment_generation; /* -1: none */
     bool stopping;
-    bool notified;                  /* the application was told that there is something for it */
-    bool has_response;              /* the request under way */
+    bool notified;                  /* the application was notified of pending work */
+    bool has_response;              /* the request in flight has completed */
     struct conn_response *response; /* owned */
 
-    /* Between the threads, without the lock; each value stands for itself. */
-    _Atomic int64_t polled_ms; /* when the last poll ended; INT64_MAX: the application is in one */
-    _Atomic int64_t lease_ms;  /* when the partitions may be somebody else's; see lend() */
+    /* Shared without the lock. Relaxed: none of these publishes other data. */
+    _Atomic int64_t polled_ms; /* end of the last poll; INT64_MAX: inside a poll */
+    _Atomic int64_t lease_ms;  /* when ownership expires; see publish_lease() */
     _Atomic int64_t retry_ms;  /* see membership_retry_ms() */
 
-    /* The thread's own. */
-    struct conn *conn;                   /* NULL: to be opened */
-    struct conn_response *join_response; /* owned: the answer that made this member the leader */
-    enum assign_strategy strategy;       /* of this generation */
+    /* Owned by the membership thread. */
+    struct conn *conn;                   /* NULL: must be reopened */
+    struct conn_response *join_response; /* owned: the response that made us the leader */
+    enum assign_strategy strategy;       /* chosen for this generation */
     bool skips_assignment;
-    int64_t awake_ms;    /* when it was seen to run while it waited for busd */
-    int64_t reminded_ms; /* the end of the poll after which the application was called to poll */
+    int64_t awake_ms;    /* when the thread last ran while waiting for busd */
+    int64_t reminded_ms; /* the polled_ms for which a reminder was sent */
     struct arena plan_arena;
-    struct sync_group_request_assignment *plan; /* by the leader; in plan_arena */
+    struct sync_group_request_assignment *plan; /* leader only; in plan_arena */
     int32_t plan_count;
-    const char **group_topics; /* by the leader: what the members subscribe to; in plan_arena */
+    const char **group_topics; /* leader only: all subscriptions; in plan_arena */
     size_t group_topic_count;
-    uint64_t topics_digest; /* of what was found of them */
+    uint64_t topics_digest; /* hash of their metadata */
 
-    /* The application's own. */
+    /* Owned by the application's thread. */
     pthread_t thread;
-    int failure;                /* the member is out for good: why; 0: it is not */
-    int32_t applied_generation; /* that the partitions are of; -1 none */
+    int failure;                /* fatal membership error, or 0 */
+    int32_t applied_generation; /* generation of the open partitions; -1: none */
 };
 
-/** Starts a member for the topics. Fails with INVALID_CONFIG or as conn_open(). Blocks: as that. */
+/**
+ * Starts a member subscribed to `topics`. Fails with INVALID_CONFIG or as conn_open() does. Blocks:
+ * while connecting.
+ */
 int membership_start(struct bus_consumer *consumer, const char *const *topics, size_t count);
 
 /** Replaces the subscription. Returns 0 or NO_MEMORY. Thread: owner. */
 int membership_subscribe(struct membership *membership, const char *const *topics, size_t count);
 
-/** When the next try is due at partitions that could not be opened; INT64_MAX: never. */
+/** Returns when to retry the partitions that could not be opened, or INT64_MAX. */
 static inline int64_t
 membership_retry_ms(const struct membership *membership)
 {
-    /* Relaxed: a time tells of nothing else. */
+    /* Relaxed: the time publishes no other data. */
     return atomic_load_explicit(&membership->retry_ms, memory_order_relaxed);
 }
 
-/** Sets that. */
+/** Sets the time that membership_retry_ms() returns. */
 static inline void
 membership_retry_at(struct membership *membership, int64_t at_ms)
 {
     atomic_store_explicit(&membership->retry_ms, at_ms, memory_order_relaxed);
 }
 
-/** Ends the thread, leaves the group, frees. Thread: owner. Blocks: for busd's answer, shortly. */
+/**
+ * Stops the thread, leaves the group and frees the membership. Thread: owner. Blocks: briefly, for
+ * the LeaveGroup response.
+ */
 void membership_stop(struct membership **membership);
 
-/** Whether others have, or may have, what this member had. Thread: any. */
+/** Returns true if the member's partitions may have been reassigned. Thread: any. */
 bool membership_is_lost(struct membership *membership);
 
-/** The id and generation for a commit. Thread: any. */
+/** Gets the member id and generation for a commit. Thread: any. */
 void membership_identity(
     struct membership *membership, char id[MEMBER_ID_BYTES_MAX], int32_t *generation);
 
 /**
- * Tells what a commit of `generation` was answered with. Returns that, or REBALANCE_IN_PROGRESS
- * when only the generation is behind, not the member. Thread: owner.
+ * Processes the error code of a commit made in `generation`. Returns that code, or
+ * REBALANCE_IN_PROGRESS if the generation is stale but the member is still in the group. Thread:
+ * owner.
  */
 int16_t membership_on_commit_response(
     struct membership *membership, int32_t generation, int16_t error);
 
 /**
- * Sends a request over the member's connection. Gives the reply, or NULL: broken, not answered for
- * `patience_ms`, or stopping; `was_sent` tells whether busd may have had it. Thread: the member's.
- * Blocks.
+ * Sends a request on the membership's connection and waits. Returns the response, or NULL on a
+ * disconnect, after `timeout_ms`, or when stopping. `was_sent` is set if busd may have received the
+ * request. Thread: membership. Blocks: up to `timeout_ms`.
  */
 struct conn_response *membership_request(struct membership *membership, int16_t api_key,
     const void *request, int64_t timeout_ms, bool *was_sent);
 
-/* ---- membership_poll.c ---- */
+/* ---- membership_poll.c ----------------------------------------------------------------------- */
 
-/** bus_poll() begins: its time does not count as one without a poll. Thread: owner. */
+/** Marks the start of bus_poll(), which stops the max.poll.interval.ms timer. Thread: owner. */
 void membership_poll_begin(struct membership *membership);
 
-/** It ends. Thread: owner. */
+/** Marks the end of bus_poll(), which restarts the max.poll.interval.ms timer. Thread: owner. */
 void membership_poll_end(struct membership *membership);
 
 /**
- * Before a callback, whose time is the application's: a poll that is going on ends as far as
- * max.poll.interval.ms is concerned. Returns whether one did, for which membership_enter() follows
+ * Restarts the max.poll.interval.ms timer before a callback, whose time counts as the
+ * application's. Returns true if a poll was in progress; then call membership_poll_begin() after
  * the callback. `membership` may be NULL. Thread: owner.
  */
 bool membership_poll_suspend(struct membership *membership);
 
 /**
- * The application's part of a rebalance, and automatic commits. Returns 0, 1 when nothing may be
- * read now, or why this member is not in the group; `until_ns` is lowered to when it wants to be
- * called again. Thread: owner. Blocks: asks busd when there is something to do.
+ * Performs the application's part of a rebalance, and automatic commits. Returns 0, 1 if nothing
+ * may be read now, or a negative error if the member is not in the group. Lowers `until_ns` to when
+ * it must be called again. Thread: owner. Blocks: for busd, if there is work to do.
  */
 int membership_poll(struct membership *membership, int64_t *until_ns);
 
-/** A partition said that its topic is no more: the group shall look. Thread: owner. */
+/** Makes the group recheck its topics after a reader found one deleted. Thread: owner. */
 void membership_on_topic_deleted(struct membership *membership);
 
-/* ---- membership_take.c ---- */
+/* ---- rebalance.c ----------------------------------------------------------------------------- */
 
 /**
- * Gives up all partitions: `what` is BUS_REVOKED (with enable.auto.commit positions are committed
- * first) or BUS_LOST. Returns 0 or NO_MEMORY, when nothing was done. Thread: owner.
+ * Releases all partitions. `what` is BUS_REVOKED (with enable.auto.commit, positions are committed
+ * first) or BUS_LOST. Returns 0, or NO_MEMORY without having changed anything. Thread: owner.
  */
 int membership_revoke_all(struct membership *membership, enum bus_rebalance what);
 
 /**
- * Makes the consumer's partitions those of the share: `gave_up` tells whether any went. What cannot
- * be opened is left out; `missing` tells so, and the failure is returned when it is none that
- * passes. Thread: owner. Blocks: asks busd, for half a second a partition at most.
+ * Opens and closes readers to match the assignment. Sets `revoked` if any partition was revoked.
+ * Partitions that cannot be opened are skipped and `missing` is set; the error is returned unless
+ * it is transient. Thread: owner. Blocks: for busd, up to 500 ms per partition.
  */
 int membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing);
 
-/* ---- membership_lead.c ---- */
+/* ---- membership_leader.c --------------------------------------------------------------------- */
 
-/** The leader's work between JoinGroup and SyncGroup. Blocks: for busd's metadata. */
+/** Computes the group's assignment, between JoinGroup and SyncGroup. Blocks: for metadata. */
 int membership_compute_assignment(struct membership *membership);
 
-/** Whether the topics are others than when membership_lead() looked, as far as busd tells. */
+/** Returns true if busd reports that the topics have changed since the assignment was computed. */
 bool membership_topics_changed(struct membership *membership);
 
 #endif

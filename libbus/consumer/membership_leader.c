@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The leader of a group: asks which partitions there are and works out who gets which.
+ * The group leader's work: fetch the subscribed topics' metadata and compute the assignment.
  */
 #include "base/err.h"
 #include "client/metadata.h"
@@ -13,8 +13,8 @@
 
 enum {
     METADATA_BYTES_MAX = 128 << 20,
-    SUBSCRIPTIONS_BYTES_MAX = PLAN_BYTES_MAX / 4, /* the rest is for what follows from them */
-    TOPICS_PER_REQUEST = 5000, /* busd refuses a request for far more topics than it has */
+    SUBSCRIPTIONS_BYTES_MAX = PLAN_BYTES_MAX / 4, /* leaves the rest for the assignor */
+    TOPICS_PER_REQUEST = 5000, /* busd rejects requests for far more topics than exist */
 };
 
 static int
@@ -23,7 +23,7 @@ by_name(const void *a, const void *b)
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-/* Every topic that any member wants, once each. */
+/* Collects the sorted union of all members' subscriptions. */
 static int
 all_topics(const struct assign_member *members, size_t count, struct arena *arena,
     const char ***topics, size_t *topic_count)
@@ -55,7 +55,7 @@ digest(uint64_t *hash, const void *bytes, size_t n)
         *hash = (*hash ^ *at++) * DIGEST_PRIME;
 }
 
-/* Asks for `count` of the wanted topics, from number `first` on. */
+/* Fetches the metadata of `count` of the group's topics, starting at index `first`. */
 static int
 fetch_topics(struct membership *membership, struct metadata_request_topic *requested, size_t first,
     size_t count, struct assign_topic *topics, uint64_t *hash)
@@ -88,7 +88,7 @@ fetch_topics(struct membership *membership, struct metadata_request_topic *reque
     return 0;
 }
 
-/* A topic that is not there, or not to be seen, has no partitions. */
+/* A topic that does not exist, or that we may not describe, counts as having no partitions. */
 static int
 count_partitions(struct membership *membership, struct arena *arena, struct assign_topic **topics,
     uint64_t *hash)
@@ -158,7 +158,7 @@ by_size(const void *a, const void *b)
     return (left->metadata.len > right->metadata.len) - (left->metadata.len < right->metadata.len);
 }
 
-/* The modest ones first, so that who wants more memory than there is takes none of theirs. */
+/* Decodes the subscriptions, smallest first, so that an oversized one cannot starve the others. */
 static int
 get_members(struct membership *membership, struct assign_member **members)
 {
@@ -178,7 +178,7 @@ get_members(struct membership *membership, struct assign_member **members)
         member->instance_id = joined->members[i].group_instance_id;
         int rc = assign_decode_subscription(
             membership->strategy, joined->members[i].metadata, arena, member);
-        /* Whoever cannot be understood gets nothing; the others go on. */
+        /* A member whose subscription cannot be decoded gets no partitions. */
         if (rc < 0)
             *member = (struct assign_member){.id = member->id, .instance_id = member->instance_id};
     }
@@ -201,7 +201,7 @@ membership_compute_assignment(struct membership *membership)
             members, count, arena, &membership->group_topics, &membership->group_topic_count);
     if (rc == 0)
         rc = count_partitions(membership, arena, &topics, &membership->topics_digest);
-    /* A static member that came back leads again, but all have their partitions already. */
+    /* A returning static member is the leader again, but the assignment already exists. */
     if (rc < 0 || membership->skips_assignment)
         return rc;
     rc = assign_solve(

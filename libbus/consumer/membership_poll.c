@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What bus_poll() does for the group: the application's part of a rebalance, automatic commits.
+ * The group work done in bus_poll(): the application's part of a rebalance, and automatic commits.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -10,7 +10,7 @@
 
 #include <stdio.h>
 
-enum { RETRY_MS = 1000 }; /* between two tries at a partition that cannot be opened */
+enum { RETRY_MS = 1000 }; /* between attempts to open a partition */
 
 void
 membership_poll_begin(struct membership *membership)
@@ -34,7 +34,7 @@ membership_poll_suspend(struct membership *membership)
     return true;
 }
 
-/* As many as there is room for. */
+/* Formats the subscribed topics, truncating the list to `size` bytes. */
 static const char *
 list_topics(const struct membership *membership, char *text, size_t size)
 {
@@ -54,36 +54,36 @@ rejection_error(const struct membership *membership, int rc)
     switch (-rc) {
     case BUS_ERR_INCONSISTENT_GROUP_PROTOCOL:
         return err_set(BUS_ERR_INCONSISTENT_GROUP_PROTOCOL,
-            "group %s: its members share no strategy with partition.assignment.strategy=%s: give "
-            "all of them one in common",
+            "group %s: the other members support none of partition.assignment.strategy=%s: "
+            "configure a strategy that all members have in common",
             group, settings->partition_assignment_strategy);
     case BUS_ERR_INVALID_SESSION_TIMEOUT:
         return err_set(BUS_ERR_INVALID_SESSION_TIMEOUT,
-            "group %s: session.timeout.ms=%lld is not within busd's group.min.session.timeout.ms "
-            "and group.max.session.timeout.ms: " BUSCTL " config list --busd shows them",
+            "group %s: session.timeout.ms=%lld must be between busd's group.min.session.timeout.ms "
+            "and group.max.session.timeout.ms: see " BUSCTL " config list --busd",
             group, (long long)settings->session_timeout_ms);
     case BUS_ERR_FENCED_INSTANCE_ID:
         return err_set(BUS_ERR_FENCED_INSTANCE_ID,
-            "group %s: another member with group.instance.id=%s has taken the place of this one: "
-            "give each a name of its own",
+            "group %s: another member with group.instance.id=%s has replaced this one: give each "
+            "member a unique id",
             group, settings->group_instance_id);
     case BUS_ERR_GROUP_MAX_SIZE_REACHED:
         return err_set(BUS_ERR_GROUP_MAX_SIZE_REACHED,
-            "group %s is full, or busd is: end a member, or raise what is reached of busd's "
-            "group.max.size, groups.max and groups.max.bytes",
+            "group %s is full, or busd has reached its group limits: stop a member, or raise "
+            "busd's group.max.size, groups.max or groups.max.bytes",
             group);
     case BUS_ERR_GROUP_AUTHORIZATION_FAILED:
         return err_set(BUS_ERR_GROUP_AUTHORIZATION_FAILED,
-            "group %s refused this member: it may not read the group, or not all that is read "
-            "there, as %s",
+            "group %s rejected this member: not authorized to read the group, or one of the topics "
+            "that it consumes, such as %s",
             group, list_topics(membership, topics, sizeof topics));
     default:
         return err_set(
-            (enum bus_err) - rc, "group %s refused this member: %s", group, bus_err_text(rc));
+            (enum bus_err) - rc, "group %s rejected this member: %s", group, bus_err_text(rc));
     }
 }
 
-/* `joins_again`: what went may be waited for by another member. */
+/* If `rejoin`, rejoins after revoking partitions, since another member may be waiting for them. */
 static int
 apply_assignment(struct membership *membership, bool rejoin)
 {
@@ -97,7 +97,7 @@ apply_assignment(struct membership *membership, bool rejoin)
     return rc;
 }
 
-/* Tries again what could not be opened, without telling again why. */
+/* Retries the partitions that could not be opened, without reporting the error again. */
 static void
 retry_missing(struct membership *membership, int64_t now_ms)
 {
@@ -111,7 +111,7 @@ retry_missing(struct membership *membership, int64_t now_ms)
         apply_assignment(membership, false);
 }
 
-/* What the member wants of the application now. */
+/* Updates the member for this poll and returns the action that the application must perform. */
 static enum member_action
 get_pending_action(struct membership *membership, int64_t now_ms)
 {
@@ -121,7 +121,7 @@ get_pending_action(struct membership *membership, int64_t now_ms)
     member_on_poll(member, now_ms, INT64_MAX);
     if (member->state != before)
         pthread_cond_signal(&membership->changed);
-    /* What is lost needs no lease, and the thread may be busy for long. */
+    /* Lost partitions need no lease, and the membership thread may be busy for a long time. */
     if (member->generation < 0)
         atomic_store_explicit(&membership->lease_ms, INT64_MAX, memory_order_relaxed);
     membership->notified = false;
@@ -131,8 +131,10 @@ get_pending_action(struct membership *membership, int64_t now_ms)
     return action;
 }
 
-/* What could not be given up for want of memory must not be read either: the next poll begins with
- * it. */
+/*
+ * If the lost partitions cannot be released for lack of memory, they must still not be read.
+ * Expiring the lease makes the next poll try again first.
+ */
 static int
 drop_lost_partitions(struct membership *membership)
 {
@@ -149,8 +151,8 @@ run_pending_action(struct membership *membership, int64_t now_ms)
     int rc = 0;
     if (action == MEMBER_ACTION_ASSIGN) {
         rc = apply_assignment(membership, true);
-        action = get_pending_action(
-            membership, now_ms); /* of an old subscription it is given up at once */
+        action =
+            get_pending_action(membership, now_ms); /* an outdated assignment is revoked at once */
     }
     if (rc == 0 && action == MEMBER_ACTION_REVOKE)
         rc = membership_revoke_all(membership, BUS_REVOKED);
@@ -176,7 +178,7 @@ membership_poll(struct membership *membership, int64_t *until_ns)
     if (expired || consumer_is_notified(consumer)) {
         consumer_ack_notification(consumer);
         rc = run_pending_action(membership, now_ms);
-        now_ms = clock_mono_ms(); /* callbacks take their time */
+        now_ms = clock_mono_ms(); /* callbacks may have taken a while */
     }
     if (rc == 0 && membership->failure < 0)
         rc = rejection_error(membership, membership->failure);

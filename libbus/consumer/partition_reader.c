@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Partition reader: returns records from one partition's mapped log, and handles reattaching,
+ * offset resets and corrupt batches.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "consumer/consumer.h"
@@ -8,9 +11,9 @@
 #include <string.h>
 
 enum {
-    BUSD_WAIT_MS = 500,     /* for busd's answer inside of a poll */
-    RETRY_MS = 20,          /* before the next look at a partition that busd must help with */
-    PAUSED_RETRY_MS = 1000, /* the same while it is paused */
+    BUSD_WAIT_MS = 500,     /* for a response, inside a poll */
+    RETRY_MS = 20,          /* backoff for a reader that needs busd */
+    PAUSED_RETRY_MS = 1000, /* backoff for a paused reader */
 };
 
 struct partition_reader *
@@ -58,7 +61,7 @@ int32_t
 reader_leader_epoch(const struct partition_reader *reader)
 {
     const struct shm_control *control = control_of(reader);
-    /* Relaxed: whoever reads on at the position is in this epoch or a later one. */
+    /* Relaxed: the next consumer of this position is in this epoch or a later one. */
     int32_t epoch =
         control ? atomic_load_explicit(&control->leader_epoch, memory_order_relaxed) : -1;
     return epoch < 0 ? -1 : epoch;
@@ -98,7 +101,7 @@ reader_end_offset(
         return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
     uint32_t flags = atomic_load_explicit(&control_of(reader)->flags, memory_order_relaxed);
     *end = tail.end_offset;
-    /* Acquire: pairs with the leader's release when the followers have the batch. */
+    /* Acquire: pairs with the leader's release once the followers have the batch. */
     int64_t high = atomic_load_explicit(&control_of(reader)->high_watermark, memory_order_acquire);
     if ((flags & SHM_FLAG_REPLICATED) && high < *end)
         *end = high;
@@ -131,7 +134,7 @@ reader_seek(struct partition_reader *reader, const struct bus_consumer *consumer
     else if (offset == BUS_OFFSET_END)
         offset = end;
     else if (offset < 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "%lld is not an offset", (long long)offset);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid offset %lld", (long long)offset);
     set_position(reader, offset);
     return 0;
 }
@@ -144,9 +147,10 @@ check_range(const struct partition_reader *reader)
     if (rc < 0 ||
         (reader->position >= log_start_offset(reader) && reader->position <= tail.end_offset))
         return rc;
-    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "%s-%d has the offsets %lld to %lld, not %lld",
-        reader->topic, reader->partition, (long long)log_start_offset(reader),
-        (long long)tail.end_offset, (long long)reader->position);
+    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+        "%s-%d has offsets %lld to %lld; offset %lld is out of range", reader->topic,
+        reader->partition, (long long)log_start_offset(reader), (long long)tail.end_offset,
+        (long long)reader->position);
 }
 
 int
@@ -166,7 +170,7 @@ reader_open(struct partition_reader *reader, const struct bus_consumer *consumer
     return rc == 0 && strict ? check_range(reader) : rc;
 }
 
-/* busd could not help now: the part rests a little. */
+/* Makes the reader back off briefly. Returns 0. */
 static int
 back_off(struct partition_reader *reader)
 {
@@ -174,7 +178,7 @@ back_off(struct partition_reader *reader)
     return 0;
 }
 
-/* Whether a failure may pass by itself, so that a poll need not tell of it. */
+/* Returns true if the error may clear by itself, so that a poll need not report it. */
 static bool
 is_transient(int rc)
 {
@@ -191,7 +195,7 @@ is_transient(int rc)
     }
 }
 
-/* A failure that the application must hear of; the part does not keep the others waiting. */
+/* Returns an error for the application, and backs off so that other readers are not starved. */
 static int
 report_error(struct partition_reader *reader, int rc)
 {
@@ -199,7 +203,10 @@ report_error(struct partition_reader *reader, int rc)
     return err_prefix(rc, "%s-%d", reader->topic, reader->partition);
 }
 
-/* The generation is over (`fenced`), or busd is a new process. 1: go on; 0: rest; or a failure. */
+/*
+ * Reattaches after the shm generation ended (`fenced`) or busd restarted. Returns 1 to continue, 0
+ * to back off, or a negative error.
+ */
 static int
 reattach(struct partition_reader *reader, bool fenced)
 {
@@ -216,8 +223,11 @@ reattach(struct partition_reader *reader, bool fenced)
     return rc < 0 && !is_transient(rc) ? rc : 0;
 }
 
-/* The position is outside the log. 1: reset by the policy, or the log goes on with another control
- * page; 0: a writer has scribbled on the bounds of the log, which busd sets right; or a failure. */
+/*
+ * Handles a position outside the log. Returns 1 if auto.offset.reset was applied or the log
+ * continues in a new control page; 0 if a writer overwrote the log's bounds, which busd will
+ * repair; or a negative error.
+ */
 static int
 reset_position(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
@@ -236,19 +246,19 @@ reset_position(struct partition_reader *reader, const struct bus_consumer *consu
     return rc < 0 ? report_error(reader, rc) : 1;
 }
 
-/* A batch that did not verify stays where it is: the next read comes back to it. */
+/* Reports a batch that failed validation. The position stays, so the next read hits it again. */
 static int
 report_corrupt_batch(struct partition_reader *reader, int64_t next_offset, int rc)
 {
     int64_t position = reader->position;
     if (rc != -BUS_ERR_NO_MEMORY)
-        err_prefix(rc, "damaged batch at offset %lld, go on behind it at %lld", (long long)position,
-            (long long)next_offset);
+        err_prefix(rc, "corrupt batch at offset %lld (seek to %lld to skip it)",
+            (long long)position, (long long)next_offset);
     set_position(reader, position);
     return report_error(reader, rc);
 }
 
-/* Starts on a batch. 1: it has records; 0: it has none for us; or a failure. */
+/* Starts reading a batch. Returns 1 if it has records, 0 if it is skipped, or a negative error. */
 static int
 begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer,
     const uint8_t *bytes, const struct batch_header *header)
@@ -263,7 +273,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
         return 0;
     }
     if (batch_codec(header) != 0) {
-        /* A co-writer must not change the bytes under the decompressor. */
+        /* Copy the batch, so that a writer cannot modify it during decompression. */
         buf_clear(&reader->compressed);
         buf_put(&reader->compressed, bytes, size);
         if (buf_failed(&reader->compressed))
@@ -273,7 +283,7 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
     if ((check == SETTING_CRCS_TRUE ||
             (check == SETTING_CRCS_AUTO && header->base_offset < reader->live_from)) &&
         !batch_crc_ok(bytes, size))
-        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "its checksum is wrong");
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "CRC mismatch");
     if (rc == 0)
         rc = batch_iter_init(&reader->iter, bytes, size, header, &reader->decompressed,
             (size_t)consumer->settings.max_unpacked_batch_bytes);
@@ -283,7 +293,9 @@ begin_batch(struct partition_reader *reader, const struct bus_consumer *consumer
     return 1;
 }
 
-/* Damaged data may be that of a generation that is over, where somebody scribbles. Keeps the text.
+/*
+ * Corrupt data may belong to an ended shm generation that an evicted writer is still writing to.
+ * Returns true if there is a newer one to read from; otherwise preserves the error text.
  */
 static bool
 try_next_generation(struct partition_reader *reader)
@@ -299,7 +311,7 @@ try_next_generation(struct partition_reader *reader)
     return false;
 }
 
-/* Finds the next batch. 1: there it is; 0: none now; or a failure. */
+/* Advances to the next batch. Returns 1 if there is one, 0 if not, or a negative error. */
 static int
 next_batch(struct partition_reader *reader, const struct bus_consumer *consumer)
 {
@@ -309,9 +321,9 @@ next_batch(struct partition_reader *reader, const struct bus_consumer *consumer)
         reader->retry_ns = 0;
     }
     if (__builtin_expect(reader->lacks_position, 0))
-        return report_error(
-            reader, err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-                        "the group has committed nothing, and auto.offset.reset=none: seek"));
+        return report_error(reader,
+            err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+                "the group has no committed offset and auto.offset.reset=none: seek to an offset"));
     if (__builtin_expect(attachment_is_stale(&reader->attachment), 0)) {
         int rc = reattach(reader, false);
         if (rc < 0)
@@ -358,7 +370,10 @@ export_record(
     to->private_bits = 0;
 }
 
-/* Records of the batch under way. Their number; 0: it was used up without one; or a failure. */
+/*
+ * Reads records from the current batch. Returns the count (0 if the batch is exhausted) or a
+ * negative error.
+ */
 static int
 take_records(struct partition_reader *reader, struct bus_record *records, int max)
 {
@@ -377,12 +392,12 @@ take_records(struct partition_reader *reader, struct bus_record *records, int ma
     if (taken > 0)
         reader->position = records[taken - 1].offset + 1;
     if (rc < 0 && taken > 0) {
-        reader->corrupt = true; /* what was good is given out first */
+        reader->corrupt = true; /* return the valid records first */
         return taken;
     }
     if (rc < 0)
         return report_corrupt_batch(reader, reader->batch_next, rc);
-    /* A batch that was just used up ends here, so that positions are right without another poll. */
+    /* Finish an exhausted batch now, so that the position is correct without another poll. */
     if (rc == 0 || reader->iter.remaining == 0) {
         reader->in_batch = false;
         if (reader->batch_next > reader->position)

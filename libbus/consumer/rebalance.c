@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Partitions come and go: inside of bus_poll(), with the callback of bus_on_rebalance().
+ * Assigning and revoking partitions inside bus_poll(), with the bus_on_rebalance() callback.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -10,9 +10,9 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { OPEN_WAIT_MS = 500 }; /* for busd, for one partition */
+enum { OPEN_WAIT_MS = 500 }; /* for busd, per partition */
 
-/* Partitions, and room for what the callback is told of them. */
+/* A list of readers, with preallocated space for the callback's arguments. */
 struct reader_list {
     struct partition_reader **items;
     struct bus_assignment *callback_args;
@@ -21,9 +21,9 @@ struct reader_list {
 
 struct assignment_change {
     struct reader_list kept, revoked, added;
-    int failure; /* the first that does not pass, and in words */
+    int failure; /* the first non-transient error; see `text` */
     char text[ERR_TEXT_BYTES_MAX];
-    bool missing; /* something could not be opened */
+    bool missing; /* some partition could not be opened */
 };
 
 static int
@@ -64,7 +64,7 @@ run_callback(struct bus_consumer *consumer, enum bus_rebalance what, const struc
         membership_poll_begin(consumer->membership);
 }
 
-/* Replaces the parts, whose array is taken; those given up are closed. */
+/* Replaces the consumer's readers, taking ownership of the array, and frees the revoked ones. */
 static void
 install_readers(
     struct bus_consumer *consumer, struct reader_list *list, const struct reader_list *revoked)
@@ -82,8 +82,8 @@ install_readers(
 }
 
 /*
- * Gives up partitions: says so, and waits for the commits that nobody has waited for yet. They
- * would come too late when this member has joined anew.
+ * Commits, runs the callback and waits for asynchronous commits, which busd would reject once this
+ * member has rejoined.
  */
 static void
 revoke_readers(struct membership *membership, const struct reader_list *list)
@@ -130,7 +130,7 @@ membership_revoke_all(struct membership *membership, enum bus_rebalance what)
     return rc;
 }
 
-/* A partition whose topic is gone may be there again under the same name. */
+/* A reader whose topic was deleted does not count: the topic may have been recreated. */
 static bool
 has_reader(const struct bus_consumer *consumer, const struct assign_partition *entry)
 {
@@ -139,7 +139,7 @@ has_reader(const struct bus_consumer *consumer, const struct assign_partition *e
            !reader->deletion_reported;
 }
 
-/* What busd cannot do just now. */
+/* Returns true if busd is only temporarily unable to serve the request. */
 static bool
 is_transient(int rc)
 {
@@ -155,7 +155,7 @@ open_deadline_ns(void)
     return clock_mono_ns() + OPEN_WAIT_MS * INT64_C(1000000);
 }
 
-/* Opens a partition where the group has stopped reading it. */
+/* Opens a partition at the group's committed offset. */
 static int
 open_reader(struct bus_consumer *consumer, const struct bus_assignment *entry,
     struct partition_reader **reader)
@@ -187,7 +187,7 @@ record_failure(struct assignment_change *change, int rc)
     memcpy(change->text, err_text(), sizeof change->text);
 }
 
-/* Opens what is new; what does not open is left out. */
+/* Opens the newly assigned partitions, skipping those that fail. */
 static void
 open_added(struct membership *membership, struct assignment_change *change)
 {
@@ -254,14 +254,17 @@ apply_change(struct membership *membership, struct assignment_change *change)
     run_callback(consumer, BUS_ASSIGNED, &change->added);
 }
 
-/* The leader is told of no others: it would wait until this member gives them up. */
+/*
+ * Records the partitions that are actually open. Claiming others would make the leader wait for
+ * this member to revoke them.
+ */
 static int
 record_owned(struct membership *membership)
 {
     const struct assign_list *assignment = &membership->assignment;
     struct assign_partition *items = membership->owned.items;
     size_t count = 0;
-    if (!items) /* once for each share */
+    if (!items) /* allocated once per assignment */
         items = arena_array(&membership->assignment_arena, assignment->count, sizeof *items);
     if (!items)
         return -BUS_ERR_NO_MEMORY;
@@ -272,7 +275,7 @@ record_owned(struct membership *membership)
     return 0;
 }
 
-/* While there is a share to be taken the member's thread does not touch it. */
+/* The membership thread does not touch the assignment while MEMBER_ACTION_ASSIGN is pending. */
 int
 membership_apply_assignment(struct membership *membership, bool *revoked, bool *missing)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The public calls for subscribing to topics as a group member.
+ */
 #include "base/err.h"
 #include "consumer/autocommit.h"
 #include "consumer/commit.h"
@@ -21,13 +23,14 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
     if (!*consumer->settings.group_id)
         return err_set(BUS_ERR_INVALID_GROUP_ID, "the consumer has no group: set group.id");
     if (count < 1 || count > TOPICS_MAX)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "a subscription to %zu topics: 1 to %d can be had",
-            count, TOPICS_MAX);
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "cannot subscribe to %zu topics: the count must be between 1 and %d", count,
+            TOPICS_MAX);
     if (consumer->membership)
         return membership_subscribe(consumer->membership, topics, count);
     if (consumer->count > 0)
-        return err_set(BUS_ERR_WRONG_STATE,
-            "partitions were assigned with bus_assign(): assign none before bus_subscribe()");
+        return err_set(BUS_ERR_WRONG_STATE, "partitions were assigned with bus_assign(): clear the "
+                                            "assignment before calling bus_subscribe()");
     autocommit_start(consumer);
     return membership_start(consumer, topics, count);
 }

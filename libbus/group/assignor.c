@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The assignors. All partitions of all topics have one row of numbers, in the order of topic and
- * partition; members are numbered in Kafka's order.
+ * The assignors. The partitions of all topics are numbered consecutively as slots, ordered by topic
+ * and partition. Members are numbered in Kafka's sort order.
  */
 #include "group/assignor.h"
 
@@ -14,25 +14,25 @@ enum { NONE = -1 };
 struct slot {
     int32_t topic;
     int32_t partition;
-    int32_t owner;          /* a member, or NOBODY */
-    int32_t next, previous; /* of the same owner; the youngest first */
-    int32_t claimant;       /* who had it; NOBODY: none, or two of one generation */
-    int32_t generation;     /* in which it was had */
+    int32_t owner;          /* a member, or NONE */
+    int32_t next, previous; /* the owner's list, newest first */
+    int32_t claimant;       /* previous owner; NONE if unclaimed or tied */
+    int32_t generation;     /* of the claim */
     bool is_claimed;
 };
 
 struct work {
-    struct assign_member **members; /* in order */
+    struct assign_member **members; /* sorted */
     int32_t member_count;
-    struct assign_topic *topics; /* those that are there, in order */
-    int32_t *starts;             /* the first slot of each */
+    struct assign_topic *topics; /* the existing topics, sorted */
+    int32_t *starts;             /* first slot of each topic */
     int32_t topic_count;
     struct slot *slots;
     int32_t slot_count;
     bool *subscribes; /* [member × topic] */
-    int32_t *load;    /* of each member */
-    int32_t *heads;   /* the first slot of each */
-    int32_t *ranks;   /* members, the least loaded first */
+    int32_t *load;    /* slots per member */
+    int32_t *heads;   /* head of each member's list */
+    int32_t *ranks;   /* members, least loaded first */
 };
 
 static const char *const names[ASSIGN_STRATEGIES] = {
@@ -69,8 +69,8 @@ assign_parse(const char *text, enum assign_strategy strategies[ASSIGN_STRATEGIES
             duplicate = duplicate || (int)strategies[i] == found;
         if (found < 0 || duplicate)
             return err_set(BUS_ERR_INVALID_CONFIG,
-                "partition.assignment.strategy: \"%s\" is not a list of range, roundrobin, sticky, "
-                "cooperative-sticky, each once, with commas between them",
+                "invalid partition.assignment.strategy \"%s\": expected a comma-separated list of "
+                "range, roundrobin, sticky or cooperative-sticky, without duplicates",
                 text);
         strategies[count++] = (enum assign_strategy)found;
         at += n;
@@ -88,7 +88,7 @@ assign_has(const struct assign_list *list, const char *topic, int32_t partition)
     return false;
 }
 
-/* Static members first, by instance; the others by id. */
+/* Orders static members first, by instance id, then dynamic members by member id. */
 static int
 by_member(const void *a, const void *b)
 {
@@ -237,7 +237,7 @@ assign_round_robin(struct work *work)
     }
 }
 
-/* The slot of something that member `m` says it had; NOBODY when that is not to be had. */
+/* Returns the slot of the `nth` partition that member `m` claims, or NONE if it does not exist. */
 static int32_t
 claimed_slot(const struct work *work, int32_t m, size_t nth)
 {
@@ -248,7 +248,7 @@ claimed_slot(const struct work *work, int32_t m, size_t nth)
     return work->starts[topic] + owned->partition;
 }
 
-/* Of two who say that they had a partition the younger generation is right. */
+/* If two members claim a partition, the newer generation wins. */
 static void
 record_claims(struct work *work)
 {
@@ -280,7 +280,7 @@ keep_claims(struct work *work)
     }
 }
 
-/* The member with the least that wants the topic. */
+/* Returns the least loaded member that subscribes to the topic. */
 static int32_t
 least_loaded(const struct work *work, int32_t topic)
 {
@@ -291,7 +291,7 @@ least_loaded(const struct work *work, int32_t topic)
     return best;
 }
 
-/* Topics that few can read come first: for the others there is more choice. */
+/* Assigns the unowned slots. Topics with few subscribers go first, as they leave less choice. */
 static void
 assign_remaining(struct work *work)
 {
@@ -320,7 +320,7 @@ by_load(const void *a, const void *b, void *context)
     return left < right ? -1 : left > right;
 }
 
-/* Moves one partition from a member to one that has at least two less; false: there is none. */
+/* Moves one partition to a member that has at least two fewer. Returns false if none can move. */
 static bool
 move_one(struct work *work, int32_t from, int32_t to)
 {
@@ -334,7 +334,7 @@ move_one(struct work *work, int32_t from, int32_t to)
     return false;
 }
 
-/* Moves one partition from the fullest member that can give to the emptiest that can take it. */
+/* Moves one partition from the most loaded member to the least loaded one that can take it. */
 static bool
 balance_step(struct work *work)
 {
@@ -364,7 +364,7 @@ assign_sticky(struct work *work)
     }
 }
 
-/* What another member still reads, or may read, is not given out in this generation. */
+/* Leaves unassigned in this generation any partition that another member may still be reading. */
 static void
 withhold_moved(struct work *work)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Kafka's consumer protocol: subscriptions and assignments as bytes.
+ * Kafka's consumer protocol: encoding and decoding of subscriptions and assignments.
  */
 #include "base/bytes.h"
 #include "base/err.h"
@@ -10,13 +10,13 @@
 #include <string.h>
 
 enum {
-    VERSION = 3, /* what we write, and the youngest that we know */
+    VERSION = 3, /* the version that we write, and the newest that we know */
     VERSION_BYTES = 2,
-    GENERATION_BYTES = 4, /* the whole of the user data of cooperative-sticky */
+    GENERATION_BYTES = 4, /* all of cooperative-sticky's user data */
     ARENA_BYTES_MAX = 64 << 20,
 };
 
-/* A topic and its partitions; the three messages have each a struct of their own for that. */
+/* A topic and its partitions. Each of the three messages has its own struct with this layout. */
 struct topic_partitions {
     const char *topic;
     int32_t *partitions;
@@ -28,7 +28,7 @@ _Static_assert(sizeof(struct topic_partitions) == sizeof(struct sticky_user_data
                        sizeof(struct consumer_protocol_subscription_owned_partition) &&
                    sizeof(struct topic_partitions) ==
                        sizeof(struct consumer_protocol_assignment_assigned_partition),
-    "the same shape");
+    "the structs must have the same layout");
 
 static int
 by_topic(const void *a, const void *b)
@@ -40,7 +40,7 @@ by_topic(const void *a, const void *b)
     return left->partition < right->partition ? -1 : left->partition > right->partition;
 }
 
-/* The list by topics. */
+/* Converts a partition list into one entry per topic. */
 static int
 group_by_topic(
     const struct assign_list *list, struct arena *arena, void **topics, int32_t *topic_count)
@@ -98,8 +98,8 @@ static int
 get_versioned(const struct schema *schema, struct bytes data, struct arena *arena, void *message)
 {
     if (data.len < VERSION_BYTES)
-        return err_set(BUS_ERR_INVALID_REQUEST, "a message of a group's member is cut off");
-    /* A later version goes on behind what we know, as Kafka's ConsumerProtocol promises. */
+        return err_set(BUS_ERR_INVALID_REQUEST, "truncated consumer protocol message");
+    /* Kafka's ConsumerProtocol guarantees that later versions only append fields. */
     int16_t version = bytes_get_i16(data.data);
     return wire_decode_prefix(schema, version < schema->max ? version : schema->max,
         data.data + VERSION_BYTES, (size_t)(data.len - VERSION_BYTES), message, arena);
@@ -159,7 +159,7 @@ assign_encode_subscription(enum assign_strategy strategy, const char *const *top
     return rc;
 }
 
-/* The user data of another sticky member; what cannot be read counts as nothing owned. */
+/* Decodes a sticky member's user data. Malformed data counts as owning nothing. */
 static int
 get_sticky(struct bytes user, struct arena *arena, struct assign_member *member)
 {
@@ -184,7 +184,7 @@ assign_decode_subscription(enum assign_strategy strategy, struct bytes data, str
 {
     struct consumer_protocol_subscription message;
     int rc = get_versioned(&consumer_protocol_subscription_schema, data, arena, &message);
-    /* kafka-go says version 1 and writes version 0. */
+    /* kafka-go declares version 1 but writes version 0. */
     if (rc == -BUS_ERR_INVALID_REQUEST && data.len >= VERSION_BYTES &&
         bytes_get_i16(data.data) == 1)
         rc = wire_decode(&consumer_protocol_subscription_schema, 0, data.data + VERSION_BYTES,

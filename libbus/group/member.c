@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The group member state machine; see member.h.
+ */
 #include "group/member.h"
 
 #include "base/err.h"
@@ -28,7 +30,7 @@ schedule_join(struct member *member, int64_t at_ms)
     member->next_ms = at_ms;
 }
 
-/* Others have, or will have, what this one had. */
+/* The member's partitions have been, or will be, reassigned. */
 static void
 lose_partitions(struct member *member)
 {
@@ -45,7 +47,7 @@ fail(struct member *member, int16_t error)
     member->failure = err_from_wire(error);
 }
 
-/* Requests that the coordinator holds back keep the session by themselves. */
+/* Returns true if the coordinator may have the request parked, which keeps the session alive. */
 static bool
 is_parked(const struct member *member)
 {
@@ -60,7 +62,7 @@ member_lease_ms(const struct member *member)
     return member->session_start_ms + member->config.session_ms;
 }
 
-/* The coordinator was not heard for so long that it may have given everything to others. */
+/* Rejoins if the session may have expired, since the partitions may have been reassigned. */
 static void
 check_session(struct member *member, int64_t now_ms)
 {
@@ -70,13 +72,13 @@ check_session(struct member *member, int64_t now_ms)
     schedule_join(member, now_ms);
 }
 
-/* A rebalance: an eager member first gives up what it has. */
+/* Starts a rebalance. An eager member first revokes its partitions. */
 static void
 rebalance(struct member *member, int64_t now_ms)
 {
     if (member->pending_action == MEMBER_ACTION_ASSIGN ||
         member->pending_action == MEMBER_ACTION_LOST) {
-        member->needs_rebalance = true; /* one thing after the other */
+        member->needs_rebalance = true; /* finish the pending action first */
         return;
     }
     if (!member->config.is_cooperative && member->owns_partitions) {
@@ -118,7 +120,7 @@ member_leave(struct member *member)
     return send_leave;
 }
 
-/* Heartbeats go on while the application works; in between requests speak for the member. */
+/* Heartbeats run while the application works. In other states, requests renew the session. */
 static bool
 sends_heartbeats(const struct member *member)
 {
@@ -137,7 +139,7 @@ due_request(struct member *member, int64_t now_ms)
 {
     switch (member->state) {
     case MEMBER_JOIN:
-        /* What was lost must be out of the application's hands before there is more. */
+        /* The application must drop lost partitions before it gets new ones. */
         return member->pending_action == MEMBER_ACTION_NONE ? MEMBER_SEND_JOIN
                                                             : MEMBER_SEND_NOTHING;
     case MEMBER_METADATA:
@@ -153,7 +155,7 @@ due_request(struct member *member, int64_t now_ms)
     }
 }
 
-/* The application did not poll for too long: somebody else shall have its partitions. */
+/* Leaves the group because max.poll.interval.ms expired, so that the partitions are reassigned. */
 static enum member_request
 on_poll_timeout(struct member *member)
 {
@@ -183,7 +185,7 @@ min_ms(int64_t a_ms, int64_t b_ms)
     return a_ms < b_ms ? a_ms : b_ms;
 }
 
-/* When member_next() has something to do or to see, if nothing comes in between. */
+/* Returns when member_next() must run again if no event occurs. */
 static int64_t
 wake_ms(const struct member *member, int64_t now_ms)
 {
@@ -233,11 +235,11 @@ member_on_poll(struct member *member, int64_t now_ms, int64_t polled_ms)
     }
 }
 
-/* What all answers of the coordinator have in common; true: `error` was dealt with here. */
+/* Handles the errors common to all coordinator responses. Returns true if `error` was handled. */
 static bool
 handle_common_error(struct member *member, int64_t now_ms, int16_t error)
 {
-    /* Whoever has this instance's place then is the process before this one. */
+    /* In that case the instance id is still registered to our predecessor process. */
     if (error == BUS_ERR_FENCED_INSTANCE_ID && member->id_state == MEMBER_ID_IN_DOUBT)
         error = BUS_ERR_UNKNOWN_MEMBER_ID;
     switch (error) {
@@ -296,7 +298,7 @@ member_on_join_response(struct member *member, int64_t now_ms, int16_t error, co
     member->next_ms = now_ms;
 }
 
-/* When the leader looks again. */
+/* Returns the time of the leader's next topic check. */
 static int64_t
 topic_check_due_ms(const struct member *member, int64_t now_ms)
 {
@@ -345,8 +347,8 @@ member_on_sync_response(struct member *member, int64_t now_ms, int16_t error)
     if (member->state != MEMBER_SYNC)
         return;
     if (error == BUS_ERR_REBALANCE_IN_PROGRESS) {
-        /* The time that it was held back does not count, and may be a dead leader's whole session.
-         * One that is refused at once renews nothing. */
+        /* Time spent parked does not count against the session; it can be as long as a dead
+         * leader's entire session. An immediate rejection renews nothing. */
         if (now_ms > member->sent_ms)
             member->session_start_ms += now_ms - member->sent_ms;
         schedule_join(member, now_ms);
@@ -368,8 +370,8 @@ member_on_commit_response(struct member *member, int64_t now_ms, int32_t generat
 {
     if (!sends_heartbeats(member) || error == BUS_ERR_NONE || generation != member->generation)
         return;
-    /* REBALANCE_IN_PROGRESS is said between a join and its sync only, and may be read much later: a
-     * rebalance because of it could bring the next one. Heartbeats tell of those that begin. */
+    /* Ignore REBALANCE_IN_PROGRESS. A commit gets it only between join and sync, and we may see it
+     * much later, so reacting could trigger another rebalance. Heartbeats report new rebalances. */
     if (error == BUS_ERR_UNKNOWN_MEMBER_ID || error == BUS_ERR_ILLEGAL_GENERATION ||
         error == BUS_ERR_FENCED_INSTANCE_ID)
         handle_common_error(member, now_ms, error);
@@ -409,8 +411,8 @@ member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms)
         member->id_state = MEMBER_ID_IN_DOUBT;
     member->in_flight = MEMBER_SEND_NOTHING;
     member->next_ms = now_ms + member->config.retry_ms;
-    /* A join may have been carried out: with the same id it is simply done again. A sync of a
-     * generation that has passed is told so. */
+    /* If a JoinGroup took effect, repeating it with the same id is harmless. A SyncGroup for a past
+     * generation is rejected. */
 }
 
 void

@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A member of a consumer group: a state machine without connection, clock or thread.
+ * A consumer group member, as a state machine with no connection, clock or thread.
  *
- * Events bring the time. Effects are what member_next() says shall be sent, and `duty`, what the
- * application's thread has to do before it goes on. One request is under way at a time.
+ * Events carry the current time. The outputs are the request that member_next() returns, and
+ * `pending_action`, which the application's thread must perform before it continues. At most one
+ * request is in flight.
  *
- *     OUT -- subscribe --> JOIN -> (METADATA, by the leader) -> SYNC -> STABLE
- *                           ^                                            |
- *                           +--- (eager: duty REVOKE first) <-- rebalance
+ *     OUT -- subscribe --> JOIN -> (METADATA, leader only) -> SYNC -> STABLE
+ *                           ^                                           |
+ *                           +---- (eager: REVOKE first) <---- rebalance +
  */
 #ifndef GROUP_MEMBER_H
 #define GROUP_MEMBER_H
@@ -14,39 +15,39 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-enum { MEMBER_ID_BYTES_MAX = 512 }; /* with the NUL: client.id or instance id, and a UUID */
+enum { MEMBER_ID_BYTES_MAX = 512 }; /* client.id or instance id, a UUID, and the NUL */
 
 enum member_state {
-    MEMBER_OUT,      /* not in the group, and does not want to be */
-    MEMBER_JOIN,     /* wants to join, or asks to */
-    MEMBER_METADATA, /* leads, and asks for the topics */
+    MEMBER_OUT,      /* not subscribed */
+    MEMBER_JOIN,     /* JoinGroup is due or in flight */
+    MEMBER_METADATA, /* the leader is fetching topic metadata */
     MEMBER_SYNC,
     MEMBER_STABLE,
-    MEMBER_REVOKE, /* a rebalance waits until the application has given up its partitions */
-    MEMBER_IDLE,   /* left, since the application did not poll */
-    MEMBER_FAILED, /* for good: see `failure` */
+    MEMBER_REVOKE, /* waiting for the application to revoke its partitions */
+    MEMBER_IDLE,   /* left because the application did not poll */
+    MEMBER_FAILED, /* permanently; see `failure` */
 };
 
-/** What shall be sent. */
+/** The request to send next. */
 enum member_request {
     MEMBER_SEND_NOTHING,
     MEMBER_SEND_JOIN,
     MEMBER_SEND_METADATA,
     MEMBER_SEND_SYNC,
     MEMBER_SEND_HEARTBEAT,
-    MEMBER_SEND_TOPIC_CHECK, /* the leader: whether the topics have changed */
+    MEMBER_SEND_TOPIC_CHECK, /* leader only: check whether the topics changed */
     MEMBER_SEND_LEAVE,
 };
 
-/** What the application's thread shall do in its next poll. */
+/** What the application's thread must do in its next poll. */
 enum member_action {
     MEMBER_ACTION_NONE,
-    MEMBER_ACTION_REVOKE, /* commit and give up everything, then member_revoked() */
-    MEMBER_ACTION_ASSIGN, /* an assignment came: then member_taken() */
-    MEMBER_ACTION_LOST,   /* everything is lost already: then member_lost() */
+    MEMBER_ACTION_REVOKE, /* commit and revoke all, then call member_on_revoked() */
+    MEMBER_ACTION_ASSIGN, /* apply the assignment, then call member_on_assigned() */
+    MEMBER_ACTION_LOST,   /* drop all partitions, then call member_on_lost() */
 };
 
-/** Whether busd knows the member's id after a restart: it is stored with the assignment. */
+/** Whether busd will know the member id after a restart. It is stored with the assignment. */
 enum member_id_state {
     MEMBER_ID_STORED,
     MEMBER_ID_PENDING,
@@ -55,110 +56,123 @@ enum member_id_state {
 
 struct member_config {
     int64_t session_ms, heartbeat_ms, poll_ms, retry_ms;
-    int64_t topic_check_ms; /* between two looks of a leader at the topics */
-    bool is_cooperative;    /* partitions are kept over a rebalance */
-    bool is_static;         /* it has an instance id: it does not leave by itself */
+    int64_t topic_check_ms; /* interval between the leader's topic checks */
+    bool is_cooperative;    /* keeps its partitions during a rebalance */
+    bool is_static;         /* has an instance id, and never sends LeaveGroup */
 };
 
 struct member {
     struct member_config config;
     enum member_state state;
-    enum member_request in_flight; /* under way */
+    enum member_request in_flight;
     enum member_action pending_action;
     enum member_id_state id_state;
     char id[MEMBER_ID_BYTES_MAX]; /* "": none yet */
     int32_t generation;           /* -1: none */
     int failure;                  /* MEMBER_FAILED: a negated enum bus_err */
-    bool owns_partitions;         /* the application has, or may have, partitions */
-    bool needs_rebalance;         /* a rebalance is due when what is going on is done */
-    bool is_leader;               /* this generation */
-    bool topic_missing;           /* it leads, and a topic that is wanted is not there */
-    int64_t next_ms;              /* nothing is sent before */
-    int64_t next_heartbeat_ms;    /* of the next heartbeat */
-    int64_t next_topic_check_ms;  /* of the leader's next look */
-    int64_t polled_ms;            /* the last poll; INT64_MAX: the application is inside of one */
-    int64_t sent_ms;              /* what is under way */
-    int64_t session_start_ms;     /* the coordinator has known since that this member lives */
+    bool owns_partitions;         /* the application owns, or may own, partitions */
+    bool needs_rebalance;         /* rebalance once the current step is done */
+    bool is_leader;               /* in this generation */
+    bool topic_missing;           /* leader only: a subscribed topic does not exist */
+    int64_t next_ms;              /* send nothing before this time */
+    int64_t next_heartbeat_ms;
+    int64_t next_topic_check_ms; /* leader only */
+    int64_t polled_ms;           /* end of the last poll; INT64_MAX: inside a poll */
+    int64_t sent_ms;             /* when the request in flight was sent */
+    int64_t session_start_ms;    /* the coordinator last renewed the session no earlier than this */
 };
 
-/** A member that is out. */
+/** Initializes a member in state MEMBER_OUT. */
 void member_init(struct member *member, const struct member_config *config);
 
-/** The subscription was made or changed. */
+/** Handles a new or changed subscription. */
 void member_subscribe(struct member *member, int64_t now_ms);
 
-/** Out of the group; whether LeaveGroup has to be sent. The id is kept until the next subscribe. */
+/**
+ * Leaves the group. Returns true if LeaveGroup must be sent. The id is kept until the next
+ * subscription.
+ */
 bool member_leave(struct member *member);
 
 /**
- * What is to be sent now, which then is under way; with MEMBER_ASK_NOTHING `until_ms` is when to
- * ask again, INT64_MAX never.
+ * Returns the request to send now, and marks it as in flight. With MEMBER_SEND_NOTHING, `until_ms`
+ * is when to call again (INT64_MAX: only after an event).
  */
 enum member_request member_next(struct member *member, int64_t now_ms, int64_t *until_ms);
 
 /**
- * A poll of the application: `polled_ms` is when it ended, INT64_MAX when it is going on. After a
- * session time-out that nobody has noticed so far everything is lost here.
+ * Handles a poll by the application. `polled_ms` is when it ended, or INT64_MAX if it is in
+ * progress. If the session has expired unnoticed, the partitions are lost here.
  */
 void member_on_poll(struct member *member, int64_t now_ms, int64_t polled_ms);
 
-/** When everything is lost unless the coordinator is heard before; INT64_MAX: nothing to lose. */
+/**
+ * Returns when the partitions are lost unless the session is renewed, or INT64_MAX if there is
+ * nothing to lose.
+ */
 int64_t member_lease_ms(const struct member *member);
 
-/** JoinGroup was answered; `error` is Kafka's code. `leads`: the answer makes it the leader. */
+/** Handles a JoinGroup response. `error` is Kafka's error code. */
 void member_on_join_response(struct member *member, int64_t now_ms, int16_t error, const char *id,
     int32_t generation, bool is_leader);
 
-/** The leader knows the topics, or could not get them (`ok` false): it asks again, and when its
- * session has passed over that, it joins again. */
+/**
+ * Handles the leader's Metadata result. If not `ok`, the member retries, or rejoins if its session
+ * has expired meanwhile.
+ */
 void member_on_metadata(struct member *member, int64_t now_ms, bool ok);
 
-/** Whether a topic is missing, as the leader found out: then it looks more often. */
+/** Records whether the leader found a subscribed topic missing. If so, it checks more often. */
 void member_set_topic_missing(struct member *member, bool topic_missing);
 
-/** The leader has looked at the topics; `changed`: they are others than at the last assignment. */
+/** Handles a topic check. `changed` is true if the topics differ from the last assignment's. */
 void member_on_topic_check(struct member *member, int64_t now_ms, bool changed);
 
-/** The leader, if it is this one, shall look at the topics now. */
+/** Makes the member check the topics now, if it is the leader. */
 void member_check_topics_now(struct member *member, int64_t now_ms);
 
-/** SyncGroup was answered. */
+/** Handles a SyncGroup response. */
 void member_on_sync_response(struct member *member, int64_t now_ms, int16_t error);
 
-/** Heartbeat was answered. */
+/** Handles a Heartbeat response. */
 void member_on_heartbeat_response(struct member *member, int64_t now_ms, int16_t error);
 
-/** LeaveGroup was answered, or will not be. */
+/** Handles a LeaveGroup response, or the lack of one. */
 void member_on_leave_response(struct member *member);
 
 /**
- * The connection broke, or the request timed out: what was under way is not answered. `held_ms`:
- * until then the coordinator may have had it, as far as somebody was awake to see; -1: it never
- * had.
+ * Handles a disconnect or timeout of the request in flight. `held_ms` is the last time at which the
+ * coordinator may have had the request and this process was running, or -1 if the request was never
+ * sent.
  */
 void member_on_disconnect(struct member *member, int64_t now_ms, int64_t held_ms);
 
-/** There was no coordinator at that time: nobody has got this member's partitions until then, and
- * the next coordinator gives everybody a session. */
+/**
+ * Records that no coordinator was running at `down_ms`. The partitions cannot have been reassigned
+ * by then, and the next coordinator gives every member a new session.
+ */
 void member_on_coordinator_down(struct member *member, int64_t down_ms);
 
 /**
- * A commit of `generation` was answered, beside the request under way: as a heartbeat, but only its
- * failures, and only those that speak of the present generation.
+ * Handles the response to a commit made in `generation`, independently of the request in flight.
+ * Only membership errors for the current generation have an effect, the same as in a heartbeat.
  */
 void member_on_commit_response(
     struct member *member, int64_t now_ms, int32_t generation, int16_t error);
 
-/** MEMBER_DUTY_REVOKE is done: everything was given up. */
+/** Completes MEMBER_ACTION_REVOKE: all partitions were revoked. */
 void member_on_revoked(struct member *member, int64_t now_ms);
 
-/** MEMBER_DUTY_TAKE is done. `gave_up`: there is less than before, so it joins again. */
+/** Completes MEMBER_ACTION_ASSIGN. If partitions were `revoked`, the member rejoins. */
 void member_on_assigned(struct member *member, int64_t now_ms, bool revoked);
 
-/** The share shall be taken once more, with MEMBER_DUTY_TAKE; false: this is no time for that. */
+/**
+ * Requests MEMBER_ACTION_ASSIGN again for the same assignment. Returns false if the member is not
+ * stable or has an action pending.
+ */
 bool member_retry_assign(struct member *member);
 
-/** MEMBER_DUTY_LOSE is done. */
+/** Completes MEMBER_ACTION_LOST. */
 void member_on_lost(struct member *member);
 
 #endif

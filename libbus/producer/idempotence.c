@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Idempotence: a producer's id, the sequence numbers of its batches in each partition, and what an
- * answer says about them.
+ * Idempotent producer: the producer id, the per-partition sequence numbers, and the handling of
+ * responses that concern them.
  *
- * An append to the mapped log happens or does not, and the writer knows, unless the log was damaged
- * and repaired at that moment. A batch that went through the socket may be in the log although no
- * answer came. In both cases it keeps its sequence number and goes through busd again, which knows
- * it by that. When busd says that a batch is out of order, and no
- * earlier one of the lane is on its way, then neither it nor any behind it is in the log: they are
- * numbered anew in the next epoch. That is how a batch that failed for good is closed up; when it
- * was the last one on its way, the next epoch begins without asking.
+ * A direct append either happens or does not, and the writer knows which, unless the log was
+ * corrupt and under repair at that moment. A batch sent in a Produce request may be in the log even
+ * though no response arrived. In both indeterminate cases the batch keeps its sequence number and
+ * is resent via the broker, which recognizes a duplicate by that number.
+ *
+ * If busd reports a batch as out of order and no earlier batch of the writer is outstanding, then
+ * neither that batch nor any later one is in the log. They are resequenced in the next epoch, which
+ * closes the gap left by a batch that failed permanently. If the failed batch was the last one
+ * outstanding, the next epoch starts without waiting for such a response.
  */
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -16,8 +18,8 @@
 #include "record/batch_header.h"
 
 enum {
-    IN_FLIGHT_MAX = 5, /* batches of which busd recognises a repetition */
-    ID_WAIT_MS = 500,  /* for another id, while others wait for the lane */
+    IN_FLIGHT_MAX = 5, /* busd detects duplicates among this many batches */
+    ID_WAIT_MS = 500,  /* for a new producer id, with the writer lock held */
 };
 
 static bool
@@ -39,12 +41,12 @@ idempotence_init(struct bus_producer *producer)
     if (settings->enable_idempotence != SETTING_IDEMPOTENCE_TRUE || possible)
         return 0;
     return err_set(BUS_ERR_INVALID_CONFIG,
-        "enable.idempotence needs acks=all, max.in.flight.requests.per.connection of at most %d "
-        "and retries above 0",
+        "enable.idempotence requires acks=all, max.in.flight.requests.per.connection of at most "
+        "%d, and retries greater than 0",
         IN_FLIGHT_MAX);
 }
 
-/* Takes what busd gave, unless another lane was faster. */
+/* Stores the id that busd assigned, unless another writer already stored one. */
 static void
 publish_id(struct bus_producer *producer, int64_t id, enum idempotence_state state)
 {
@@ -52,39 +54,39 @@ publish_id(struct bus_producer *producer, int64_t id, enum idempotence_state sta
     if (atomic_load_explicit(&producer->idempotence, memory_order_relaxed) ==
         IDEMPOTENCE_NEEDS_ID) {
         producer->producer_id = id;
-        /* Release: pairs with the load in fetch(); the id is there. */
+        /* Release: pairs with the load in fetch_id(); publishes producer_id. */
         atomic_store_explicit(&producer->idempotence, state, memory_order_release);
     }
     pthread_mutex_unlock(&producer->lock);
 }
 
-/* Sees to an id for lanes that have none. */
+/* Requests a producer id from busd if the producer still needs one. */
 static int
 fetch_id(struct bus_producer *producer, unsigned flags, int64_t deadline_ns)
 {
-    /* Acquire: pairs with the store in settle(). */
+    /* Acquire: pairs with the store in publish_id(). */
     if (atomic_load_explicit(&producer->idempotence, memory_order_acquire) != IDEMPOTENCE_NEEDS_ID)
         return 0;
     struct init_producer_id_request request = {.producer_id = -1, .producer_epoch = -1};
     struct conn_response *response;
     int rc = conn_call(producer->bus->conn, API_INIT_PRODUCER_ID, &request, flags | CONN_RETRY,
         deadline_ns, &response);
-    /* A busd from before idempotence: what nobody has asked for is done without. */
+    /* This busd predates idempotence. Do without it unless the user explicitly enabled it. */
     if (rc == -BUS_ERR_UNSUPPORTED_VERSION &&
         producer->settings.enable_idempotence == SETTING_IDEMPOTENCE_AUTO) {
         publish_id(producer, -1, IDEMPOTENCE_OFF);
         return 0;
     }
     if (rc < 0)
-        return err_prefix(rc, "asking for a producer id");
+        return err_prefix(rc, "cannot get a producer id");
     const struct init_producer_id_response *body = response->message;
     rc = conn_server_error(body->error_code, NULL);
     if (rc == 0 && body->producer_id < 0)
-        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer has no id");
+        rc = err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd contains no id");
     if (rc == 0)
         publish_id(producer, body->producer_id, IDEMPOTENCE_HAS_ID);
     conn_response_free(&response);
-    return err_prefix(rc, "asking for a producer id");
+    return err_prefix(rc, "cannot get a producer id");
 }
 
 static bool
@@ -108,7 +110,7 @@ idempotence_acquire_id(struct partition_writer *writer, unsigned flags, int64_t 
     return 0;
 }
 
-/* ---- numbers -------------------------------------------------------------------------------- */
+/* ---- sequence numbers ------------------------------------------------------------------------ */
 
 void
 idempotence_stamp(struct partition_writer *writer)
@@ -134,11 +136,13 @@ idempotence_advance(struct partition_writer *writer, uint32_t records)
     writer->sequence = (int32_t)(((uint32_t)writer->sequence + records) & INT32_MAX);
 }
 
-/* ---- answers -------------------------------------------------------------------------------- */
+/* ---- responses ------------------------------------------------------------------------------- */
 
-/* A partition takes any number from a producer that it does not know (KIP-360). Were the second
- * batch on its way beside the first, it could come in alone, and the first would then be out of
- * order although the second is in the log. */
+/*
+ * A partition accepts any sequence number from an unknown producer (KIP-360). If the first two
+ * batches were in flight together, the second could be appended alone, and the retry of the first
+ * would then be out of order although the second is in the log.
+ */
 int64_t
 idempotence_in_flight_max(const struct partition_writer *writer)
 {
@@ -153,7 +157,7 @@ idempotence_batch_accepted(struct partition_writer *writer)
     writer->id_accepted = is_idempotent(writer);
 }
 
-/* Whether something of the lane that was sent before is still on its way. */
+/* Returns true if no earlier batch of the same writer is waiting or in flight. */
 static bool
 is_oldest_unsent(const struct producer_batch *batch)
 {
@@ -169,7 +173,7 @@ idempotence_may_retry(struct producer_batch *batch, int rc)
     if (!is_idempotent(batch->writer))
         return false;
     if (rc != -BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER) {
-        /* A log that is being repaired may have it. */
+        /* A log that is being repaired may contain the batch. */
         bool again = batch->indeterminate && rc == -BUS_ERR_PARTITION_OFFLINE;
         batch->indeterminate = true;
         return again;
@@ -184,19 +188,21 @@ idempotence_mark_indeterminate(struct producer_batch *batch)
 {
     struct partition_writer *writer = batch->writer;
     batch->indeterminate = is_idempotent(writer);
-    /* By a new number busd would not know it; if one is due, busd says so. */
+    /* busd would not recognize the batch under a new sequence number. If resequencing is needed,
+     * busd will report the batch as out of order. */
     writer->needs_resequence = writer->needs_resequence && !batch->indeterminate;
 }
 
 void
 idempotence_batch_failed(struct partition_writer *writer)
 {
-    /* Of what is on its way busd has to tell whether it is in the log: see above. */
+    /* If batches are outstanding, only busd knows whether they are in the log; see the top of this
+     * file. */
     if (is_idempotent(writer) && writer->unsent == 0)
         writer->needs_resequence = true;
 }
 
-/* An id has so many epochs; the next id has them all again. */
+/* Replaces a producer id whose epochs are exhausted. */
 static int
 change_id(struct partition_writer *writer)
 {
@@ -229,7 +235,7 @@ next_epoch(struct partition_writer *writer)
     return 0;
 }
 
-/* Gives a batch that waits the lane's next number. */
+/* Assigns the writer's next sequence number to a waiting batch. */
 static void
 assign_sequence(struct partition_writer *writer, struct producer_batch *batch)
 {

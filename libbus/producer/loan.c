@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Loans: the application writes the value into the log itself.
+ * Loans: the application writes a record's value directly into the log.
  */
 #include "base/clock.h"
 #include "producer/producer.h"
@@ -12,19 +12,21 @@
 
 enum {
     LOCK_WAIT_MS = 20, /* for the append lock, before the stall is reported */
-    SPACE_POLL_MS = 2, /* between two tries */
+    SPACE_POLL_MS = 2, /* between attempts */
     REATTACH_WAIT_MS = 500,
 };
 
-/* Outcome of try_room(). */
+/* Status returned by try_reserve(). */
 enum { RESERVE_RETRY = 1 };
 
-/* What lies behind bus_loan.owner. A direct loan holds the lane's lock and the append lock. */
+/*
+ * The state that bus_loan.owner points to. A direct loan holds the writer lock and the append lock.
+ */
 struct loan {
     struct partition_writer *writer;
     bool direct;
     bool has_null_key;
-    struct append_loan reservation; /* direct */
+    struct append_loan reservation; /* direct loans only */
     uint8_t *bytes;                 /* the batch: in the log, or owned */
     size_t size;
     int64_t timestamp_ms;
@@ -35,7 +37,7 @@ check_size(size_t key_size, size_t value_size)
 {
     if (key_size <= INT32_MAX / 2 && value_size <= INT32_MAX / 2)
         return 0;
-    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a loan of %zu bytes", value_size);
+    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a loan of %zu bytes is too large", value_size);
 }
 
 static void
@@ -45,7 +47,7 @@ sleep_before_retry(void)
     nanosleep(&pause, NULL);
 }
 
-/* Writes all but the value; gives where the value goes. */
+/* Writes everything except the value. Returns the position of the value in the batch. */
 static size_t
 write_frame(const struct loan *loan, const void *key, size_t key_size, size_t value_size)
 {
@@ -59,7 +61,7 @@ write_frame(const struct loan *loan, const void *key, size_t key_size, size_t va
     return batch_single_begin(loan->bytes, &single);
 }
 
-/* One try for room in the log. 0: there it is; ROOM_LATER: another may help; or a failure. */
+/* Tries once to reserve space in the log. Returns 0, RESERVE_RETRY or a negative error. */
 static int
 try_reserve(struct loan *loan)
 {
@@ -76,7 +78,8 @@ try_reserve(struct loan *loan)
         loan->bytes = loan->reservation.bytes;
         return 0;
     case APPEND_NO_SPACE:
-        err_set(BUS_ERR_DISK_FULL, "no room in the log: the disk is full, or busd is away");
+        err_set(BUS_ERR_DISK_FULL,
+            "no preallocated log space left: check that busd is running and its disk is not full");
         return RESERVE_RETRY;
     case APPEND_BUSY:
         writer_report_stall(writer);
@@ -92,17 +95,17 @@ try_reserve(struct loan *loan)
         break;
     }
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        writer->mode = WRITE_CLOSED; /* the next call finds the one that was created anew */
+        writer->mode = WRITE_CLOSED; /* so that the next call finds a recreated topic */
     return rc == 0 || !writer_error_is_final(rc) ? RESERVE_RETRY : rc;
 }
 
-/* Waits until nothing of this lane is left to send, so that the loan's record keeps its place. */
+/* Waits until the writer has no unsent batches, so that the loan does not overtake them. */
 static int
 await_queue(struct partition_writer *writer, int64_t deadline_ns)
 {
     while (writer->unsent > 0) {
         if (clock_mono_ns() >= deadline_ns)
-            return err_set(BUS_ERR_QUEUE_FULL, "earlier records still wait for the log");
+            return err_set(BUS_ERR_QUEUE_FULL, "earlier records are still waiting to be appended");
         pthread_mutex_unlock(&writer->lock);
         sleep_before_retry();
         pthread_mutex_lock(&writer->lock);
@@ -110,7 +113,7 @@ await_queue(struct partition_writer *writer, int64_t deadline_ns)
     return 0;
 }
 
-/* Room in the log, the lane's lock held before and after. */
+/* Reserves space in the log. The writer lock is held on entry and on return. */
 static int
 reserve_in_log(struct loan *loan)
 {
@@ -122,7 +125,7 @@ reserve_in_log(struct loan *loan)
         rc = await_queue(writer, deadline_ns);
         if (rc < 0)
             return rc;
-        writer_refresh(writer, producer_coarse_ns()); /* busd may be back */
+        writer_refresh(writer, producer_coarse_ns()); /* busd may have restarted */
         rc = writer->mode == WRITE_DIRECT ? try_reserve(loan) : 0;
         if (rc != RESERVE_RETRY || clock_mono_ns() >= deadline_ns)
             break;
@@ -143,13 +146,13 @@ choose_partition(struct bus_topic *topic, int32_t partition, const void *key, si
     return send_choose_partition(topic, &message);
 }
 
-/* Fills a loan that has its lane, locked. On success the lock stays with a direct loan. */
+/* Allocates the loan's space. The writer lock is held; a direct loan keeps it on success. */
 static int
 allocate_loan(struct loan *loan, const void *key, size_t key_size, size_t value_size)
 {
     struct partition_writer *writer = loan->writer;
-    writer_send(writer); /* what was sent before goes before */
-    /* The rule that would refuse it may have gone since. */
+    writer_send(writer); /* preserve the order of earlier records */
+    /* The topic may no longer be compacted. */
     if (!key && writer->needs_key)
         writer_invalidate_limits(writer);
     int failed = writer_update_limits(writer);
@@ -196,7 +199,7 @@ bus_loan(struct bus_topic *topic, int32_t partition, const void *key, size_t key
     return 0;
 }
 
-/* Publishes a direct loan and gives the lane back. */
+/* Publishes a direct loan and releases the writer lock. */
 static int
 commit_direct(struct loan *loan, struct bus_delivery *delivery)
 {
@@ -210,7 +213,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
         batch_stamp_log_append(loan->bytes, loan->size, loan->timestamp_ms);
     }
     int rc = shm_loan_commit(&writer->attachment.view, &loan->reservation, 1);
-    idempotence_advance(writer, 1); /* also on a failure: a repair of the log may find the batch */
+    idempotence_advance(writer, 1); /* even on failure: log recovery may find the batch */
     if (rc == 0)
         writer_appended(writer, offset + 1, producer_coarse_ns());
     bool flush = rc == 0 && writer_must_flush(writer);
@@ -223,7 +226,7 @@ commit_direct(struct loan *loan, struct bus_delivery *delivery)
     return err_prefix(rc, "%s-%d", writer->topic->name, writer->partition);
 }
 
-/* Sends private room through the queue of the lane, as a batch that is built already. */
+/* Queues a loan in private memory as a complete batch and waits for its delivery. */
 static int
 commit_via_broker(struct loan *loan, struct bus_delivery *delivery)
 {
@@ -258,7 +261,7 @@ bus_loan_commit(struct bus_loan *loan, struct bus_delivery *delivery)
     struct loan *state = loan->owner;
     *loan = (struct bus_loan){0};
     if (!state)
-        return err_set(BUS_ERR_WRONG_STATE, "this loan is over");
+        return err_set(BUS_ERR_WRONG_STATE, "the loan was already committed or aborted");
     struct bus_producer *producer = state->writer->topic->producer;
     struct bus_delivery result = {.partition = state->writer->partition, .offset = -1};
     int rc = state->direct ? commit_direct(state, &result) : commit_via_broker(state, &result);

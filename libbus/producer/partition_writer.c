@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Partition writer: attaches to a partition, collects records into a batch, and either appends the
+ * batch directly or queues it for the sender thread.
+ */
 #include "base/array.h"
 #include "base/clock.h"
 #include "producer/producer.h"
@@ -8,9 +11,9 @@
 
 enum {
     LOCK_WAIT_MS = 20,      /* for the append lock, before the stall is reported */
-    REATTACH_WAIT_MS = 500, /* for busd's answer, while others wait for the lane */
-    SPACE_WAIT_MS = 20,     /* for room, in the sending thread: busd reserves it in a few ms */
-    SPACE_POLL_US = 100,    /* between two looks for it */
+    REATTACH_WAIT_MS = 500, /* for a response, with the writer lock held */
+    SPACE_WAIT_MS = 20,     /* for preallocation, which takes busd a few ms */
+    SPACE_POLL_US = 100,    /* between checks for preallocated space */
     CONTEXTS_MIN = 64,
     HEADERS_ON_STACK = 16,
 };
@@ -72,7 +75,7 @@ writer_get(struct bus_topic *topic, int32_t partition)
     if (!writer) {
         writer = writer_new(topic, partition);
         atomic_store_explicit(&topic->writers[partition], writer, memory_order_release);
-        /* Release: pairs with the acquire in producer.c's for_each_lane(). */
+        /* Release: pairs with the acquire in for_each_writer() in producer.c. */
         if (writer && partition >= atomic_load_explicit(&topic->writers_end, memory_order_relaxed))
             atomic_store_explicit(&topic->writers_end, partition + 1, memory_order_release);
     }
@@ -104,7 +107,7 @@ writer_must_flush(const struct partition_writer *writer)
 static int
 open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    /* The builder may hold a batch: the next one follows the rules of this way. */
+    /* The builder may hold a batch already, so the broker's limits apply from the next one. */
     if (writer->mode != WRITE_VIA_BROKER)
         writer->max_request_stale = writer->limits_stale = true;
     writer->mode = WRITE_VIA_BROKER;
@@ -112,7 +115,7 @@ open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadlin
     int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
     if (rc < 0)
         writer->mode = WRITE_CLOSED;
-    writer->needs_key = false; /* busd looks at the keys itself */
+    writer->needs_key = false; /* busd validates the keys itself */
     return rc;
 }
 
@@ -120,7 +123,7 @@ static int
 open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     writer->mode = WRITE_DIRECT;
-    /* Attached while busd is there, so that a flush works when it is away. */
+    /* Attach now, while busd is running, so that a flush works when it is not. */
     int rc = writer_must_flush(writer) ? writer_flush_prepare(writer, flags, deadline_ns) : 0;
     if (rc >= 0 && !writer->has_builder)
         rc = writer_update_limits(writer);
@@ -129,7 +132,7 @@ open_direct(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     return rc;
 }
 
-/* Attaches; whoever flushes for the lane hears of a view that is another one, or is there again. */
+/* Attaches the writer. Bumps view_version if the view is new or changed, to notify flushes. */
 static int
 attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
@@ -137,10 +140,10 @@ attach_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
     bool first = !writer->attachment.mapped, known = writer->attachment.registered;
     int rc = attachment_attach(&writer->attachment, flags, deadline_ns);
     if (rc == ATTACH_CHANGED || (rc == ATTACH_DONE && first))
-        /* Release: pairs with the load in lane_flush.c. */
+        /* Release: pairs with the load in sync_view() in writer_flush.c. */
         atomic_fetch_add_explicit(&writer->view_version, 1, memory_order_release);
     if (known && memcmp(&before, &writer->attachment.topic_id, sizeof before) != 0)
-        writer->flush_end = 0; /* what was not flushed went with the topic */
+        writer->flush_end = 0; /* unflushed records were deleted with the topic */
     return rc;
 }
 
@@ -156,7 +159,8 @@ writer_open(struct partition_writer *writer, unsigned flags, int64_t deadline_ns
         return open_via_broker(writer, flags, deadline_ns);
     rc = attach_view(writer, flags, deadline_ns);
     if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
-        topic_refresh(writer->topic, clock_mono_ns()); /* it may have been made anew, with fewer */
+        /* It may have been recreated with fewer partitions. */
+        topic_refresh(writer->topic, clock_mono_ns());
     if (rc < 0)
         return rc;
     return rc == ATTACH_VIA_BROKER ? open_via_broker(writer, flags, deadline_ns)
@@ -172,7 +176,8 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
         return rc;
     }
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
-        (void)writer_flush_prepare(writer, 0, deadline_ns); /* else the next flush does it */
+        /* On failure, the next flush attaches. */
+        (void)writer_flush_prepare(writer, 0, deadline_ns);
     if (rc != ATTACH_VIA_BROKER)
         return 0;
     attachment_fini(&writer->attachment);
@@ -219,8 +224,10 @@ writer_report_stall(struct partition_writer *writer)
         writer->topic->producer->bus->conn, API_REPORT_STALL, &request, NULL, NULL, NULL);
 }
 
-/* The spare is mapped while busd is there to give it: a roll must not need busd. Nor must a flush
- * after the roll. */
+/*
+ * Maps the spare segment while busd is available, so that neither a roll nor a flush after the roll
+ * depends on busd.
+ */
 static void
 prefetch_segments(struct partition_writer *writer)
 {
@@ -257,7 +264,7 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
     return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
 }
 
-/* ---- records into the batch ----------------------------------------------------------------- */
+/* ---- adding records to the batch ------------------------------------------------------------- */
 
 static int
 grow_contexts(struct partition_writer *writer)
@@ -267,7 +274,7 @@ grow_contexts(struct partition_writer *writer)
                                                                             : -BUS_ERR_NO_MEMORY;
 }
 
-/* A header is a name and a value with lengths to the builder. */
+/* Converts the message's headers to the builder's format and appends the record. */
 static int
 append_with_headers(struct partition_writer *writer, const struct bus_message *message,
     struct builder_record *record)
@@ -275,7 +282,7 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
     struct builder_header stack_headers[HEADERS_ON_STACK], *headers = stack_headers;
     if (message->header_count > INT32_MAX)
         return err_set(
-            BUS_ERR_INVALID_ARGUMENT, "a record with %zu headers", message->header_count);
+            BUS_ERR_INVALID_ARGUMENT, "too many record headers: %zu", message->header_count);
     if (message->header_count > HEADERS_ON_STACK)
         headers = calloc(message->header_count, sizeof *headers);
     if (!headers)
@@ -285,7 +292,7 @@ append_with_headers(struct partition_writer *writer, const struct bus_message *m
         const struct bus_header *from = &message->headers[i];
         size_t key_size = from->key ? strlen(from->key) : 0;
         if (!from->key || key_size > INT32_MAX || from->value_size > INT32_MAX)
-            rc = err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key, or is too long", i);
+            rc = err_set(BUS_ERR_INVALID_ARGUMENT, "header %zu has no key or is too long", i);
         headers[i] = (struct builder_header){.key = from->key,
             .key_bytes = (int32_t)key_size,
             .value = from->value,
@@ -305,10 +312,10 @@ reject_record(const struct partition_writer *writer, const struct bus_message *m
 {
     if (!message->key && writer->needs_key)
         return writer_reject_null_key(writer);
-    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "a record of more than 2 GiB");
+    return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "the record is larger than 2 GiB");
 }
 
-/* The first record of a batch: when must it go? */
+/* Starts the linger.ms timer when a batch gets its first record. */
 static void
 begin_linger(struct partition_writer *writer)
 {
@@ -320,7 +327,7 @@ begin_linger(struct partition_writer *writer)
         sender_wake(writer, writer->linger_deadline_ns);
 }
 
-/* 0, BUILDER_FULL or a failure. */
+/* Returns 0, BUILDER_FULL or a negative error. */
 static inline int
 try_add_record(
     struct partition_writer *writer, const struct bus_message *message, int64_t timestamp_ms)
@@ -366,14 +373,16 @@ writer_add_record(
     if (rc != BUILDER_FULL && !violates_limits)
         return rc;
     writer_send(writer);
-    if (violates_limits) /* by rules that may have changed since */
+    if (violates_limits) /* the limits may have changed since we read them */
         writer_invalidate_limits(writer);
     return try_add_record(writer, message, timestamp_ms);
 }
 
-/* ---- batches on their way ------------------------------------------------------------------- */
+/* ---- sending batches ------------------------------------------------------------------------- */
 
-/* The records of the batch in the builder as a parcel; `told`: with their notes, for the callback.
+/*
+ * Creates a queue entry for the records in the builder. If `with_contexts`, the entry takes over
+ * their contexts for the delivery callback.
  */
 static struct producer_batch *
 batch_from_builder(struct partition_writer *writer, bool with_contexts)
@@ -401,7 +410,7 @@ batch_from_builder(struct partition_writer *writer, bool with_contexts)
     return batch;
 }
 
-/* The batch cannot be sent. Returns rc for the one who waits. */
+/* Fails the batch in the builder. Returns `rc`, which the caller reports if there is a waiter. */
 static int
 fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
 {
@@ -417,7 +426,7 @@ fail_batch(struct partition_writer *writer, int rc, struct send_waiter *waiter)
     return rc;
 }
 
-/* The batch is in the log: who must hear of it? */
+/* Reports a successful direct append to the waiter or the delivery callback, if any. */
 static int
 report_appended(struct partition_writer *writer, const struct append_result *result,
     struct send_waiter *waiter, struct bus_delivery *delivery)
@@ -447,7 +456,7 @@ report_appended(struct partition_writer *writer, const struct append_result *res
     return 0;
 }
 
-/* Hands the batch to the sender, after a first try that came to `tried`. */
+/* Queues the batch for the sender. `append_rc` is the result of the direct attempt, or 0. */
 static int
 queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int append_rc,
     struct send_waiter *waiter)
@@ -474,7 +483,7 @@ queue_batch(struct partition_writer *writer, const void *bytes, size_t size, int
     return WRITER_QUEUED;
 }
 
-/* The next records without key go elsewhere. */
+/* Moves the sticky partition on, so that the next records without a key go elsewhere. */
 static void
 move_sticky(struct partition_writer *writer)
 {
@@ -486,7 +495,7 @@ move_sticky(struct partition_writer *writer)
             (writer->partition + 1) % count, memory_order_relaxed, memory_order_relaxed);
 }
 
-/* Failures of a first try after which a second would end the same. */
+/* Returns true if retrying an append that failed with `rc` would fail the same way. */
 static bool
 is_permanent_error(int rc)
 {
@@ -502,8 +511,10 @@ is_permanent_error(int rc)
     }
 }
 
-/* A producer may be faster than busd reserves space. A short wait is cheaper than the way over the
- * sender, and slows down whom it should. */
+/*
+ * Appends, waiting briefly if the producer has outrun busd's preallocation. That is cheaper than a
+ * handover to the sender, and applies backpressure to the thread that causes the load.
+ */
 static int
 append_with_retry(
     struct partition_writer *writer, const struct append_batch *batch, struct append_result *result)
@@ -574,7 +585,7 @@ writer_abandon(struct partition_writer *writer)
     int rc = 0;
     writer->mode = WRITE_CLOSED;
     int timeout_rc =
-        err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before it was delivered",
+        err_set(BUS_ERR_TIMED_OUT, "%s-%d: the producer was closed before the record was delivered",
             writer->topic->name, writer->partition);
     for (struct producer_batch *batch = writer->queue; batch; batch = batch->next) {
         if (batch->state == BATCH_IN_FLIGHT)
@@ -582,7 +593,7 @@ writer_abandon(struct partition_writer *writer)
         if (batch->state != BATCH_DONE)
             producer_batch_complete(batch, rc = timeout_rc);
     }
-    /* What a callback has sent while we were closing. */
+    /* A callback may have sent more records during the close. */
     if (writer->has_builder && builder_count(&writer->builder) > 0) {
         rc = fail_batch(writer, timeout_rc, NULL);
         builder_reset(&writer->builder, &producer->builder_options);

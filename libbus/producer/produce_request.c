@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Batches that go through the socket.
+ * Sending batches via the broker, in Produce requests.
  */
 #include "base/check.h"
 #include "base/list.h"
@@ -9,10 +9,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { REQUEST_LIMIT_MIN = 65536 }; /* socket.request.max.bytes cannot be less */
+enum { REQUEST_LIMIT_MIN = 65536 }; /* minimum of socket.request.max.bytes */
 enum { RESOURCE_TOPIC = 2, RESOURCE_BROKER = 4, ACKS_ALL_ON_WIRE = -1, ACKS_LEADER_ON_WIRE = 1 };
 
-/* Runs on the connection's thread: leaves the answer to the sender. */
+/* Hands the response to the sender. Runs on the connection's thread. */
 static void
 on_response(void *context, int rc, struct conn_response *response)
 {
@@ -32,14 +32,14 @@ on_response(void *context, int rc, struct conn_response *response)
     pthread_mutex_unlock(&producer->lock);
 }
 
-/* Whether socket.request.max.bytes can be in the way of the batch. */
+/* Returns true if the batch could exceed socket.request.max.bytes. */
 static bool
 is_large(const struct producer_batch *batch)
 {
     return batch->size + REQUEST_OVERHEAD_BYTES > REQUEST_LIMIT_MIN;
 }
 
-/** busd would close the connection at a request that is too large, again and again. */
+/** Rejects a batch that exceeds the request limit: busd would disconnect on every attempt. */
 static int
 check_size(const struct producer_batch *batch)
 {
@@ -54,8 +54,9 @@ check_size(const struct producer_batch *batch)
         return 0;
     writer->limits_stale = true;
     return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-        "%s-%d: a batch of %zu bytes cannot go through busd, which takes requests of at most %zu "
-        "(socket.request.max.bytes): make the record smaller, raise that, or append in place",
+        "%s-%d: a batch of %zu bytes exceeds busd's request limit of %zu "
+        "(socket.request.max.bytes): make the record smaller, raise the limit, or use direct "
+        "appends",
         writer->topic->name, writer->partition, batch->size, max);
 }
 
@@ -70,7 +71,7 @@ produce_request_send(struct producer_batch *batch)
         .index = writer->partition, .records = {.data = batch->bytes, .len = (int32_t)batch->size}};
     struct produce_request_topic topic = {
         .name = writer->topic->name, .partition_data = &partition, .partition_data_count = 1};
-    /* Without acks as well busd has to answer: who appends in place knows the offset, too. */
+    /* Request a response even with acks=0, so that the offset is known, as for a direct append. */
     struct produce_request request = {
         .acks = settings->acks == SETTING_ACKS_ALL ? ACKS_ALL_ON_WIRE : ACKS_LEADER_ON_WIRE,
         .timeout_ms = (int32_t)settings->request_timeout_ms,
@@ -86,13 +87,14 @@ produce_request_send(struct producer_batch *batch)
     return rc;
 }
 
-/* The result of one record batch in busd's answer: 0 with `result` filled, or a failure. */
+/* Extracts the batch's result from the response. Returns 0 and fills `result`, or an error. */
 static int
 parse_response(const struct producer_batch *batch, struct append_result *result)
 {
     const struct produce_response *response = batch->response->message;
     if (response->responses_count != 1 || response->responses[0].partition_responses_count != 1)
-        return err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "busd's answer does not speak of the batch");
+        return err_set(
+            BUS_ERR_UNKNOWN_SERVER_ERROR, "the response from busd has no result for the batch");
     const struct produce_response_topic_partition *partition =
         &response->responses[0].partition_responses[0];
     result->base_offset = partition->base_offset;
@@ -143,7 +145,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     }
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
         batch->writer->limits_stale = true;
-    /* Perhaps busd has closed the connection at it, by a limit that is new. */
+    /* busd may have disconnected because the request limit was lowered. */
     if (rc == -BUS_ERR_NETWORK_EXCEPTION && is_large(batch))
         batch->writer->max_request_stale = batch->writer->limits_stale = true;
     batch->attempts++;
@@ -159,7 +161,7 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     producer_batch_set_state(batch, BATCH_WAITING);
 }
 
-/** The only setting that an answer holds for a resource; 0: none that can be a limit. */
+/** Returns the value of the only setting in `result`, or 0 if it is not a valid limit. */
 static uint32_t
 parse_limit(const struct describe_configs_response_result *result)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Opening, flushing and closing a producer.
+ */
 #include "producer/producer.h"
 
 #include "base/clock.h"
@@ -67,8 +69,7 @@ bus_producer_set_partitioner(
 
 /* ---- flush and close ------------------------------------------------------------------------ */
 
-/* Calls `visit` for every lane. Returns the first failure: one lane's trouble is not the others'.
- */
+/* Calls `visit` for every writer, even if some calls fail. Returns the first error. */
 static int
 for_each_writer(struct bus_producer *producer,
     int (*visit)(struct partition_writer *writer, int64_t deadline_ns), int64_t deadline_ns)
@@ -78,7 +79,7 @@ for_each_writer(struct bus_producer *producer,
     pthread_mutex_unlock(&producer->lock);
     char text[ERR_TEXT_BYTES_MAX];
     int first = 0;
-    /* Topics are added in front and never removed, so the rest of the list does not change. */
+    /* Topics are only ever prepended, so the rest of the list is stable without the lock. */
     for (; topic; topic = topic->next) {
         int32_t end = atomic_load_explicit(&topic->writers_end, memory_order_acquire);
         for (int32_t i = 0; i < end; i++) {
@@ -107,8 +108,8 @@ send_writer(struct partition_writer *writer, int64_t deadline_ns)
 static int
 flush_timed_out(const struct partition_writer *writer)
 {
-    return err_set(BUS_ERR_TIMED_OUT, "%s-%d: records are still on their way", writer->topic->name,
-        writer->partition);
+    return err_set(BUS_ERR_TIMED_OUT, "%s-%d: timed out waiting for records to be delivered",
+        writer->topic->name, writer->partition);
 }
 
 static int
@@ -126,7 +127,7 @@ await_batches(struct partition_writer *writer, uint64_t created, int64_t deadlin
     return done ? 0 : flush_timed_out(writer);
 }
 
-/* Waits for what the lane had sent when the flush came by. */
+/* Waits for the batches that the writer has sent so far, and flushes them if acks requires it. */
 static int
 await_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
@@ -142,12 +143,12 @@ await_writer(struct partition_writer *writer, int64_t deadline_ns)
     pthread_mutex_unlock(&writer->lock);
     rc = end > 0 ? writer_flush(writer, end, deadline_ns) : 0;
     if (rc != -BUS_ERR_TIMED_OUT) {
-        /* It is told once; and of another log, made anew, this end says nothing. */
+        /* Report the result only once. The offset would also be meaningless in a recreated log. */
         pthread_mutex_lock(&writer->lock);
         if (writer->flush_end == end)
             writer->flush_end = 0;
         pthread_mutex_unlock(&writer->lock);
-        if (rc < 0) /* another partition may be what this flush tells of */
+        if (rc < 0) /* this bus_flush() may return another partition's error */
             producer_record_error(writer->topic->producer, rc);
     }
     return rc;
@@ -174,12 +175,12 @@ bus_flush(struct bus_producer *producer, int timeout_ms)
         rc = producer->first_error;
         memcpy(description, producer->first_error_text, sizeof description);
     }
-    producer->first_error = 0; /* the same one, as a rule: it is told once */
+    producer->first_error = 0; /* usually the same error; report it only once */
     pthread_mutex_unlock(&producer->lock);
     return rc == 0 ? 0 : err_set((enum bus_err) - rc, "%s", description);
 }
 
-/* What is not done when the producer closes never will be. The sender has ended. */
+/* Fails the writer's incomplete batches on close. The sender has stopped. */
 static int
 abandon_writer(struct partition_writer *writer, int64_t deadline_ns)
 {
@@ -214,7 +215,7 @@ bus_producer_close(struct bus_producer **producer, int timeout_ms)
     int rc = bus_flush(old, timeout_ms);
     char description[ERR_TEXT_BYTES_MAX];
     memcpy(description, err_text(), sizeof description);
-    /* A callback may still send: that fails from here on. */
+    /* A callback may still send; from here on that fails. */
     atomic_store_explicit(&old->closing, true, memory_order_relaxed);
     sender_stop(old);
     int abandon_rc = for_each_writer(old, abandon_writer, 0);

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Producer batches: their states, their buffer.memory accounting, and the reporting of their
+ * results to waiting threads and the delivery callback.
+ */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
@@ -71,7 +74,7 @@ producer_batch_set_bytes(struct producer_batch *batch, uint8_t *bytes, size_t si
     producer_batch_charge(batch, size);
 }
 
-/* The memory of a batch comes back; those who wait for room hear of it. */
+/* Frees the batch's bytes and wakes threads that wait for buffer space. */
 static void
 drop_bytes(struct producer_batch *batch)
 {
@@ -210,13 +213,13 @@ producer_deliver(struct bus_producer *producer)
 {
     if (!producer->delivered)
         return;
-    /* What the callbacks do is not what the caller is told about. */
+    /* Preserve the caller's error text across the callbacks. */
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
     pthread_mutex_lock(&producer->lock);
     bool may_deliver = !producer->delivering;
     const struct producer_batch *last = producer->completed ? producer->completed->prev : NULL;
-    /* At last the closing thread tells all: nobody can send any more. */
+    /* The closing thread drains the whole list, since sends fail by then. */
     bool all = producer->stopping && !producer->sender_started;
     while (may_deliver && producer->completed && (last || all)) {
         struct producer_batch *batch = producer->completed;
@@ -234,7 +237,8 @@ producer_deliver(struct bus_producer *producer)
     }
     if (may_deliver)
         producer->delivering = false;
-    /* A callback that sends the next record each time would keep the caller for ever. */
+    /* Leave newer batches to the sender: a callback that always sends another record would
+     * otherwise keep the caller here forever. */
     struct partition_writer *left =
         may_deliver && producer->completed ? producer->completed->writer : NULL;
     pthread_mutex_unlock(&producer->lock);
@@ -244,7 +248,10 @@ producer_deliver(struct bus_producer *producer)
         err_set(BUS_ERR_UNKNOWN_SERVER_ERROR, "%s", text);
 }
 
-/* A callback that sends must not wait for what only its return can move. producer->lock held. */
+/*
+ * Returns true inside the delivery callback, where waiting for buffer space would deadlock.
+ * producer->lock held.
+ */
 static bool
 inside_callback(const struct bus_producer *producer)
 {
@@ -255,7 +262,7 @@ int
 producer_await_buffer(struct bus_producer *producer)
 {
     size_t limit = (size_t)producer->settings.buffer_memory;
-    producer_deliver(producer); /* what is done and not told yet takes up room as well */
+    producer_deliver(producer); /* completed but unreported batches use buffer space too */
     int64_t until_ns = clock_mono_ns() + producer->settings.max_block_ms * 1000000;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
     int errnum = 0;
@@ -268,7 +275,7 @@ producer_await_buffer(struct bus_producer *producer)
     if (atomic_load_explicit(&producer->queued_bytes, memory_order_relaxed) < limit)
         return 0;
     return err_set(BUS_ERR_QUEUE_FULL,
-        "%zu bytes of batches wait already (buffer.memory): busd is away, its disk is slow or "
-        "full, or it does not keep up",
+        "the producer buffer of %zu bytes is full (buffer.memory): busd is not running or not "
+        "keeping up, or its disk is slow or full",
         limit);
 }

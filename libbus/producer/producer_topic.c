@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The topics of a producer: found once, looked at again from time to time.
+ * A producer's topics: the initial lookup and periodic refresh of their partition counts.
  */
 #include "base/clock.h"
 #include "base/list.h"
@@ -10,8 +10,8 @@
 #include <string.h>
 
 enum {
-    LOOKUP_INTERVAL_MS = 1000, /* between two looks for a partition that a message names */
-    EAGER_ATTACH_MAX = 16      /* a topic with up to so many partitions is attached as a whole */
+    LOOKUP_INTERVAL_MS = 1000, /* between lookups of a missing partition */
+    EAGER_ATTACH_MAX = 16      /* topics with at most this many partitions are attached up front */
 };
 
 static struct bus_topic *
@@ -72,7 +72,7 @@ topic_new(struct bus_producer *producer, const char *name, int32_t partitions)
     return topic;
 }
 
-/* Adds the topic, unless another thread was faster. Takes `fresh`. */
+/* Adds the topic unless another thread already did. Takes ownership of `new_topic`. */
 static int
 add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus_topic **topic)
 {
@@ -90,12 +90,12 @@ add_topic(struct bus_producer *producer, struct bus_topic *new_topic, struct bus
         topic_free(new_topic);
     if (full)
         return err_set(
-            BUS_ERR_LIMIT_REACHED, "a producer has at most %d topics", PRODUCER_TOPICS_MAX);
+            BUS_ERR_LIMIT_REACHED, "a producer can use at most %d topics", PRODUCER_TOPICS_MAX);
     *topic = known;
     return 0;
 }
 
-/* How many partitions a producer makes of what busd says. */
+/* Limits the partition count reported by busd to what the producer supports. */
 static int32_t
 clamp_partitions(int32_t partitions)
 {
@@ -115,8 +115,10 @@ fetch_partition_count(
     return 0;
 }
 
-/* Attaches the partitions while busd is there, so that none of them needs it later. What fails
- * fails again, and is told, when somebody sends. */
+/*
+ * Attaches the partitions now, so that they stay writable if busd goes down. Errors are ignored
+ * here; they recur and are reported on the first send.
+ */
 static void
 attach_all(struct bus_topic *topic, int64_t deadline_ns)
 {
@@ -161,7 +163,7 @@ bus_topic_partitions(const struct bus_topic *topic)
     return atomic_load_explicit(&topic->partitions, memory_order_relaxed);
 }
 
-/* ---- later looks ---------------------------------------------------------------------------- */
+/* ---- refreshing the partition count ---------------------------------------------------------- */
 
 static void
 set_partitions(struct bus_topic *topic, int32_t partitions)
@@ -194,8 +196,8 @@ topic_find_partition(struct bus_topic *topic, int32_t partition)
     if (partition < count)
         return 0;
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-        "topic %s has no partition %d: it has %d of them, 0 to %d", topic->name, partition, count,
-        count - 1);
+        "topic %s has no partition %d: it has %d partitions, numbered 0 to %d", topic->name,
+        partition, count, count - 1);
 }
 
 /* Runs on the connection's thread. */
@@ -221,7 +223,7 @@ topic_refresh(struct bus_topic *topic, int64_t now_ns)
     struct metadata_request request = {.topics = &requested, .topics_count = 1};
     atomic_store_explicit(
         &topic->refresh_ns, next_refresh_ns(producer, now_ns), memory_order_relaxed);
-    /* Acquire: pairs with the store in refreshed(): the last call is over. */
+    /* Acquire: pairs with the store in on_metadata(), which ends the previous call. */
     if (atomic_exchange_explicit(&topic->refreshing, true, memory_order_acquire))
         return;
     int rc = conn_start(

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The sending calls: choose a partition, put the record into its lane's batch, send the batch.
+ * The send calls: choose a partition, add the record to its writer's batch, and send the batch.
  */
 #include "producer/send.h"
 #include "base/clock.h"
@@ -7,7 +7,7 @@
 #include "record/murmur2.h"
 
 enum {
-    USED_WRITERS_MAX = 64, /* lanes of one call whose batches are left open until its end */
+    USED_WRITERS_MAX = 64, /* writers whose batches one call keeps open until it returns */
 };
 
 /* ---- partitions ----------------------------------------------------------------------------- */
@@ -20,8 +20,8 @@ choose_by_callback(struct bus_topic *topic, const struct bus_message *message, i
         producer->partitioner_context, topic->name, count, message->key, message->key_size);
     if (chosen < 0 || chosen >= count)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "the partitioner chose %d, but topic %s has the partitions 0 to %d", chosen,
-            topic->name, count - 1);
+            "the partitioner returned %d, but topic %s has partitions 0 to %d", chosen, topic->name,
+            count - 1);
     return chosen;
 }
 
@@ -36,7 +36,7 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
         return rc < 0 ? rc : message->partition;
     }
     if (message->partition != BUS_PARTITION_ANY)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "%d is no partition", message->partition);
+        return err_set(BUS_ERR_INVALID_ARGUMENT, "invalid partition %d", message->partition);
     if (topic->producer->partitioner)
         return choose_by_callback(topic, message, count);
     if (message->key)
@@ -44,9 +44,9 @@ send_choose_partition(struct bus_topic *topic, const struct bus_message *message
     return atomic_load_explicit(&topic->sticky, memory_order_relaxed);
 }
 
-/* ---- lanes ---------------------------------------------------------------------------------- */
+/* ---- writers --------------------------------------------------------------------------------- */
 
-/* Attaches, within the time that a send may block; 0: not while busd is away. */
+/* Opens the writer within max.block.ms. If that is 0, does not wait for busd to come back. */
 static int
 open_writer(struct partition_writer *writer)
 {
@@ -93,18 +93,18 @@ send_timestamp(const struct bus_message *message, int64_t *now_ms, int64_t *time
     }
     if (message->timestamp_ms != BUS_TIME_NOW)
         return err_set(
-            BUS_ERR_INVALID_TIMESTAMP, "%lld is not a time", (long long)message->timestamp_ms);
+            BUS_ERR_INVALID_TIMESTAMP, "invalid timestamp %lld", (long long)message->timestamp_ms);
     if (*now_ms == 0)
         *now_ms = clock_wall_coarse_ms();
     *timestamp_ms = *now_ms;
     return 0;
 }
 
-/* ---- one call ------------------------------------------------------------------------------- */
+/* ---- asynchronous sends ---------------------------------------------------------------------- */
 
-/* The lanes that a call has put records into. */
+/* The writers that one bus_send_many() call has added records to. */
 struct used_writers {
-    struct partition_writer *held; /* locked; NULL none */
+    struct partition_writer *held; /* locked, or NULL */
     struct partition_writer *open[USED_WRITERS_MAX];
     int count;
 };
@@ -126,7 +126,7 @@ unlock_writer(struct used_writers *used, bool linger)
     pthread_mutex_unlock(&writer->lock);
 }
 
-/* The end of a call: without linger, every batch that it left open goes now. */
+/* Unlocks the last writer and, without linger, sends every batch that the call left open. */
 static void
 finish_call(struct used_writers *used, bool linger)
 {
@@ -217,7 +217,7 @@ bus_send_async(struct bus_topic *topic, const struct bus_message *message)
     return rc;
 }
 
-/* ---- waiting sends -------------------------------------------------------------------------- */
+/* ---- synchronous sends ----------------------------------------------------------------------- */
 
 int
 send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus_delivery *delivery)
@@ -256,7 +256,7 @@ bus_send(struct bus_topic *topic, const struct bus_message *message, struct bus_
     rc = send_lock_writer(topic, partition, &writer);
     if (rc < 0)
         return rc;
-    writer_send(writer); /* what was sent before goes before */
+    writer_send(writer); /* preserve the order of earlier records */
     slow.done = false;
     waiter = &slow;
     rc = writer_add_record(writer, message, timestamp_ms);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The thread that brings parcels to their end: retries appends, sends through the socket, flushes
- * for acks=all, and sends batches whose linger.ms is over.
+ * The sender thread completes queued batches: it retries appends, sends Produce requests, flushes
+ * for acks=all, and sends batches whose linger.ms has expired.
  */
 #include "base/clock.h"
 #include "base/list.h"
@@ -11,11 +11,11 @@
 #include <string.h>
 
 enum {
-    SPACE_POLL_MS = 2,           /* between two looks for room in the log */
-    STALL_PAUSE_MS = 10,         /* between two reports of a lock that does not move */
-    BUSD_WAIT_MS = 500,          /* for an answer of busd's, while others wait for the lane */
-    LOG_FULL_FALLBACK_MS = 1000, /* without room for so long, busd itself is asked to append */
-    FLUSH_SLICE_MS = 1000,       /* no lane keeps the others from the sender for longer */
+    SPACE_POLL_MS = 2,           /* between checks for preallocated space */
+    STALL_PAUSE_MS = 10,         /* between reports of a stalled append lock */
+    BUSD_WAIT_MS = 500,          /* for a response, with the writer lock held */
+    LOG_FULL_FALLBACK_MS = 1000, /* without space for this long, send via the broker */
+    FLUSH_SLICE_MS = 1000,       /* longest time that one writer's flush may occupy the sender */
     WRITERS_PER_PASS = 64,
 };
 
@@ -33,7 +33,7 @@ after_ms(int64_t now_ns, int64_t ms)
     return now_ns + ms * 1000000;
 }
 
-/* ---- one lane, its lock held ---------------------------------------------------------------- */
+/* ---- processing one writer, with its lock held ----------------------------------------------- */
 
 static const struct settings *
 settings(const struct partition_writer *writer)
@@ -41,22 +41,22 @@ settings(const struct partition_writer *writer)
     return &writer->topic->producer->settings;
 }
 
-/* Without numbers any earlier try may have put the batch into the log. */
+/* Without sequence numbers, any earlier attempt may have appended the batch. */
 static bool
 may_be_in_log(const struct producer_batch *batch)
 {
     return batch->indeterminate || (batch->attempts > 0 && batch->writer->producer_id < 0);
 }
 
-/* The text for a parcel that ran out of time: what stood in the way. */
+/* Sets and returns the error for an expired batch, naming what held it up. */
 static int
 timeout_error(const struct producer_batch *batch)
 {
     const struct partition_writer *writer = batch->writer;
     if (writer->log_full_since_ns && batch->state != BATCH_IN_FLIGHT && !may_be_in_log(batch))
         return err_set(BUS_ERR_DISK_FULL,
-            "%s-%d has no room: make space if the disk of busd is full, or start busd if it is "
-            "away",
+            "%s-%d: no preallocated log space left: check that busd is running and its disk is not "
+            "full",
             writer->topic->name, writer->partition);
     if (batch->error_text)
         return err_set(BUS_ERR_REQUEST_TIMED_OUT, "not delivered within delivery.timeout.ms: %s",
@@ -65,7 +65,7 @@ timeout_error(const struct producer_batch *batch)
         writer->topic->name, writer->partition);
 }
 
-/* Remembers why it did not work this time. Returns when to try again. */
+/* Saves the current error text in the batch. Returns the time of the next attempt. */
 static int64_t
 schedule_retry(struct producer_batch *batch, int64_t now_ns, int64_t pause_ms)
 {
@@ -75,7 +75,7 @@ schedule_retry(struct producer_batch *batch, int64_t now_ns, int64_t pause_ms)
     return batch->retry_ns;
 }
 
-/* The log has no room for the head of the queue. */
+/* Handles a lack of preallocated space for the head of the queue. Returns when to continue. */
 static int64_t
 handle_log_full(struct producer_batch *batch, int64_t now_ns)
 {
@@ -83,7 +83,7 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
     if (!writer->log_full_since_ns)
         writer->log_full_since_ns = now_ns;
     int64_t since_ns = now_ns - writer->log_full_since_ns;
-    /* busd knows whether the disk is full, and tells at once. */
+    /* busd knows whether the disk is full and responds at once. */
     if (since_ns > LOG_FULL_FALLBACK_MS * INT64_C(1000000) && idempotence_resequence(writer) &&
         produce_request_send(batch) == 0)
         return NEVER_NS;
@@ -94,7 +94,7 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
     return after_ms(now_ns, SPACE_POLL_MS);
 }
 
-/* Attaches again, or for the first time. Returns when to go on. */
+/* Attaches or reattaches the batch's writer. Returns when to continue. */
 static int64_t
 reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
 {
@@ -103,7 +103,8 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     int rc = writer->mode == WRITE_CLOSED ? writer_open(writer, CONN_WAIT, deadline_ns)
                                           : writer_reattach(writer, deadline_ns);
     if (rc == 0 && writer->mode == WRITE_DIRECT && attachment_is_fenced(&writer->attachment)) {
-        rc = err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not begun a new generation yet");
+        rc = err_set(
+            BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not started a new shm generation yet");
         return schedule_retry(batch, now_ns, settings(writer)->retry_backoff_ms);
     }
     if (rc == 0)
@@ -115,8 +116,10 @@ reattach_for_batch(struct producer_batch *batch, int64_t now_ns)
     return now_ns;
 }
 
-/* Sends the batch through the socket. Returns when to go on: never by itself when it is on its way,
- * later when busd is away, and now when it can never go. */
+/*
+ * Sends the batch in a Produce request. Returns when to continue: NEVER_NS if it is in flight, a
+ * retry time if busd is unavailable, or now if it failed permanently.
+ */
 static int64_t
 send_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
@@ -130,22 +133,24 @@ send_via_broker(struct producer_batch *batch, int64_t now_ns)
         char text[ERR_TEXT_BYTES_MAX];
         memcpy(text, err_text(), sizeof text);
         rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
-            "%.400s; an earlier try may have put the batch into the log", text);
+            "%.400s; an earlier attempt may have appended the batch", text);
     }
     producer_batch_complete(batch, rc);
     idempotence_batch_failed(writer);
     return now_ns;
 }
 
-/* The batch may be in the log already, which only busd can tell: it goes through the socket again,
- * also where this lane could append it. */
+/*
+ * Resends a batch that may already be in the log. Only busd can detect the duplicate, so the batch
+ * goes via the broker even if the writer is direct.
+ */
 static int64_t
 resend_via_broker(struct producer_batch *batch, int64_t now_ns)
 {
     return idempotence_resequence(batch->writer) ? send_via_broker(batch, now_ns) : NEVER_NS;
 }
 
-/* One try with the head of the queue. Returns when to go on: now, later, or never by itself. */
+/* Tries once to append the head of the queue. Returns when to continue: now, later or NEVER_NS. */
 static int64_t
 append_head(struct producer_batch *batch, int64_t now_ns)
 {
@@ -192,7 +197,7 @@ append_head(struct producer_batch *batch, int64_t now_ns)
     }
 }
 
-/* Fails what has been on its way for too long. */
+/* Fails the batches whose delivery.timeout.ms has expired. */
 static void
 expire_batches(struct partition_writer *writer, int64_t now_ns)
 {
@@ -208,16 +213,18 @@ expire_batches(struct partition_writer *writer, int64_t now_ns)
             if (responded)
                 continue;
         }
-        if (batch->state == BATCH_APPENDED) /* the flush has a deadline of its own */
+        if (batch->state == BATCH_APPENDED) /* the flush has its own deadline */
             continue;
         producer_batch_complete(batch, timeout_error(batch));
         idempotence_batch_failed(writer);
     }
 }
 
-/* Sends what may go through the socket now, from the `first` that is not done on. Returns when to
- * look again. What is done behind `first` counts as in flight: busd recognises a repetition among
- * its last few batches only. */
+/*
+ * Sends as many batches as allowed, starting at `first`, the oldest unsent one. Returns when to
+ * continue. Completed batches after `first` count as in flight, because busd detects duplicates
+ * only among the last few batches.
+ */
 static int64_t
 send_queue_via_broker(struct producer_batch *first, int64_t now_ns)
 {
@@ -247,13 +254,13 @@ first_unsent(struct producer_batch *batch)
     return batch;
 }
 
-/* Moves the queue on as far as it goes. Returns when to look again. */
+/* Advances the queue as far as possible. Returns when to continue. */
 static int64_t
 process_queue(struct partition_writer *writer, int64_t now_ns)
 {
     expire_batches(writer, now_ns);
-    /* What was sent stays in the queue until somebody takes it out: looking at all of that again
-     * for each batch would cost more than the batches when many have gathered. */
+    /* Sent batches stay queued until they are collected. Resume from the last position, since
+     * rescanning from the head for each batch would be quadratic. */
     struct producer_batch *batch = writer->queue;
     for (;;) {
         batch = first_unsent(batch);
@@ -284,10 +291,10 @@ check_linger(struct partition_writer *writer, int64_t now_ns)
     return NEVER_NS;
 }
 
-/* What waits for a flush; 0: nothing. */
+/* The appended batches that are waiting for a flush. */
 struct flush_target {
-    int64_t end;         /* offset behind the last record that waits */
-    int64_t deadline_ns; /* of the first */
+    int64_t end;         /* end offset of the last one; 0: none */
+    int64_t deadline_ns; /* earliest deadline */
 };
 
 static struct flush_target
@@ -303,7 +310,10 @@ find_flush_target(const struct partition_writer *writer)
     return target;
 }
 
-/* The flush up to `end` came to `rc`. What ran into the turn's end is flushed in the next one. */
+/*
+ * Applies the result `rc` of a flush up to `end`. If only the time slice expired, the batches stay
+ * queued for the next one.
+ */
 static void
 complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t now_ns)
 {
@@ -317,7 +327,7 @@ complete_flushed(struct partition_writer *writer, int64_t end, int rc, int64_t n
     }
 }
 
-/* Does what there is to do for a lane. Returns when to look again. */
+/* Does all pending work for a writer. Returns when to process it again. */
 static int64_t
 process_writer(struct partition_writer *writer)
 {
@@ -336,7 +346,7 @@ process_writer(struct partition_writer *writer)
     now_ns = clock_mono_ns();
     complete_flushed(writer, target.end, rc, now_ns);
     writer_collect_batches(writer);
-    /* Others may have appended while the disk worked. */
+    /* Other threads may have appended during the flush. */
     if (find_flush_target(writer).end != 0 || writer->unsent > 0)
         next_ns = now_ns;
     pthread_mutex_unlock(&writer->lock);
@@ -366,7 +376,7 @@ process_responses(struct bus_producer *producer)
     }
 }
 
-/* Takes lanes whose time has come out of the list. producer->lock held. */
+/* Removes the writers that are due from the work list. producer->lock held. */
 static int
 take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition_writer **writers,
     int64_t *next_ns)
@@ -389,7 +399,7 @@ take_due_writers(struct bus_producer *producer, int64_t now_ns, struct partition
     return count;
 }
 
-/* Sleeps until a lane's time comes or somebody wakes. producer->lock held. */
+/* Sleeps until `until_ns` or a wake-up. producer->lock held. */
 static void
 sleep_until(struct bus_producer *producer, int64_t until_ns)
 {
@@ -436,14 +446,14 @@ sender_start(struct bus_producer *producer)
     if (!producer->sender_started) {
         sigset_t all, old;
         sigfillset(&all);
-        sigdelset(&all, SIGBUS); /* shm/guard.h */
+        sigdelset(&all, SIGBUS); /* see shm/guard.h */
         pthread_sigmask(SIG_SETMASK, &all, &old);
         int errnum = pthread_create(&producer->sender, NULL, sender_main, producer);
         pthread_sigmask(SIG_SETMASK, &old, NULL);
         if (errnum == 0)
             producer->sender_started = true;
         else
-            rc = err_sys(errnum, "start the sender of the producer");
+            rc = err_sys(errnum, "start the producer's sender thread");
     }
     pthread_mutex_unlock(&producer->lock);
     return rc;

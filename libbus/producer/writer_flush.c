@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Waiting for stable storage. It has a view of its own, since a flush runs beside appends.
+ * Flushing a writer's direct appends to stable storage. Flushes use a separate view of the
+ * partition because they run concurrently with appends.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -13,13 +14,15 @@
 
 enum {
     REATTACH_WAIT_MS =
-        500, /* for busd's answer, while the old view would do; and between two tries */
-    SUCCESSOR_WAIT_MS = 5000, /* for a busd that is replacing the pages */
-    PAUSE_MS = 5,             /* between two tries while busd is away */
+        500, /* for a reattach while the old view still works; also between attempts */
+    SUCCESSOR_WAIT_MS = 5000, /* for busd to replace the control page */
+    PAUSE_MS = 5,             /* between attempts while busd is unavailable */
 };
 
-/* Attaches the flusher. Where nobody but busd may write any more, it is as a reader: busd flushes
- * by itself, and the page tells how far. */
+/*
+ * Attaches the flush view. If direct writes are no longer allowed, attaches as a reader: busd then
+ * flushes on its own, and the control page shows its progress.
+ */
 static int
 attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
@@ -36,10 +39,10 @@ attach_for_flush(struct partition_writer *writer, unsigned flags, int64_t deadli
     if (rc != -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         return rc;
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "the permission to write %s directly was taken away", writer->topic->name);
+        "permission to write directly to %s was revoked", writer->topic->name);
 }
 
-/* Gives up what a reader has, so that attach() tries to get a writer's view. */
+/* Drops a read-only attachment, so that attach_for_flush() tries for write access again. */
 static void
 reset_to_write_access(struct partition_writer *writer)
 {
@@ -51,7 +54,7 @@ reset_to_write_access(struct partition_writer *writer)
         ATTACH_WRITE);
 }
 
-/* Makes a restarted busd know the view, which serves on if that fails. */
+/* Reattaches after a busd restart. The old view stays in use if that fails. */
 static void
 reattach_if_stale(struct attachment *flusher)
 {
@@ -62,14 +65,16 @@ reattach_if_stale(struct attachment *flusher)
         flusher->retry_ns = clock_mono_ns() + REATTACH_WAIT_MS * INT64_C(1000000);
 }
 
-/* Brings the flusher's view to where the lane's is: offsets mean something else in the log of a
- * topic that was created anew, or that was cut at damage. What is mapped serves on as long as it is
- * of the same generation. */
+/*
+ * Moves the flush view to the writer's shm generation, because offsets mean something else in a log
+ * that was recreated or truncated after corruption. The current mapping stays in use as long as the
+ * generation is the same.
+ */
 static int
 sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
     struct attachment *flusher = &writer->flush_attachment;
-    /* Acquire: pairs with the release in lane.c's view(). */
+    /* Acquire: pairs with the release in attach_view() in partition_writer.c. */
     uint32_t version = atomic_load_explicit(&writer->view_version, memory_order_acquire);
     bool outdated = !flusher->mapped || writer->flush_view_version != version;
     if (!outdated) {
@@ -83,7 +88,10 @@ sync_view(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
     return rc < 0 ? rc : 0;
 }
 
-/* One look at what busd has flushed. Returns 0 or a failure, as NOT_LEADER_OR_FOLLOWER: not yet. */
+/*
+ * Checks whether busd has flushed up to `end`. Returns 0 if so, NOT_LEADER_OR_FOLLOWER if not yet,
+ * or another negative error.
+ */
 static int
 check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
@@ -95,14 +103,15 @@ check_durable(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         return 0;
     if (shm_partition_tail(view, &tail) == 0 && tail.end_offset < end)
         return err_set(
-            BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was cut before the records were flushed");
+            BUS_ERR_OFFSET_OUT_OF_RANGE, "the log was truncated before the records were flushed");
     if (state == SHM_STATE_OFFLINE)
-        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "it could not be flushed");
+        return err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "the log could not be flushed");
     int rc = state == SHM_STATE_OPEN ? 0 : attach_for_flush(writer, CONN_WAIT, deadline_ns);
-    return rc < 0 ? rc : err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not flushed it yet");
+    return rc < 0 ? rc
+                  : err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "busd has not flushed the records yet");
 }
 
-/* Whether both are views of the same pages; then a number means the same segment to them. */
+/* Returns true if both attachments map the same control page, so segment numbers agree. */
 static bool
 same_pages(const struct attachment *a, const struct attachment *b)
 {
@@ -110,8 +119,10 @@ same_pages(const struct attachment *a, const struct attachment *b)
            memcmp(&a->view_topic_id, &b->view_topic_id, sizeof a->view_topic_id) == 0;
 }
 
-/* The flusher gets the segments of the lane, which had to have them to write, and so needs busd for
- * none. Under both locks. */
+/*
+ * Gives the flush view the segments that the writer has mapped, so that a flush does not need busd.
+ * Both locks held.
+ */
 static void
 copy_segment_refs(struct partition_writer *writer)
 {
@@ -126,12 +137,15 @@ copy_segment_refs(struct partition_writer *writer)
     shm_partition_release_segments(to, INT64_MAX);
 }
 
-/* The generation had ended when its flush failed. The next one has the same segments, and a flush
- * there could succeed, since the kernel tells of a failure only once. */
+/*
+ * Takes the next shm generation offline after a flush failed in one that had already ended. The
+ * successor has the same segments, and a flush there could falsely succeed because the kernel
+ * reports a writeback error only once.
+ */
 static void
 mark_successor_offline(struct partition_writer *writer)
 {
-    /* However late it is for whoever waits. */
+    /* This must happen even if the caller's deadline has passed. */
     int64_t deadline_ns = clock_mono_ns() + SUCCESSOR_WAIT_MS * INT64_C(1000000);
     struct attachment *flusher = &writer->flush_attachment;
     const struct uuid topic = flusher->view_topic_id;
@@ -143,7 +157,7 @@ mark_successor_offline(struct partition_writer *writer)
     err_set(BUS_ERR_KAFKA_STORAGE_ERROR, "%s", text);
 }
 
-/* One look at the flush. Returns 0, -TIMED_OUT, or a failure. */
+/* Makes one flush attempt. Returns 0, -BUS_ERR_TIMED_OUT or another negative error. */
 static int
 flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 {
@@ -153,14 +167,14 @@ flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         return rc;
     if (flusher->access == ATTACH_READ)
         return check_durable(writer, end, deadline_ns);
-    /* A loan may have it for long: then the segments of the last time have to do. */
+    /* A loan may hold the lock for a long time; then use the segments that we already have. */
     if (pthread_mutex_trylock(&writer->lock) == 0) {
         copy_segment_refs(writer);
         pthread_mutex_unlock(&writer->lock);
     }
     rc = shm_flush(&flusher->view, end, deadline_ns);
     if (rc == FLUSH_TIMED_OUT)
-        return err_set(BUS_ERR_TIMED_OUT, "it was not flushed in time");
+        return err_set(BUS_ERR_TIMED_OUT, "the flush timed out");
     if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR && flusher->view.late_flush_failure)
         mark_successor_offline(writer);
     if (rc != FLUSH_FENCED && rc != -BUS_ERR_NOT_LEADER_OR_FOLLOWER &&
@@ -170,8 +184,10 @@ flush_once(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
     return rc < 0 ? rc : -BUS_ERR_NOT_LEADER_OR_FOLLOWER;
 }
 
-/* Whether another try may help: busd was away when a segment was needed, or the generation ended.
- * A failed flush itself is final. */
+/*
+ * Returns true if a retry may help: busd was unavailable when a segment was needed, or the shm
+ * generation ended. A failure of the flush itself is permanent.
+ */
 static bool
 should_retry_flush(int rc)
 {
@@ -195,7 +211,7 @@ flush_view(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
 int
 writer_flush_prepare(struct partition_writer *writer, unsigned flags, int64_t deadline_ns)
 {
-    /* Who has the lock is flushing, and so has a view. */
+    /* A thread that holds the lock is flushing, and so has already attached. */
     if (pthread_mutex_trylock(&writer->flush_lock) != 0)
         return 0;
     int rc = sync_view(writer, flags, deadline_ns);
@@ -219,7 +235,7 @@ writer_flush(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
     struct timespec until = {
         .tv_sec = deadline_ns / 1000000000, .tv_nsec = deadline_ns % 1000000000};
     if (pthread_mutex_clocklock(&writer->flush_lock, CLOCK_MONOTONIC, &until) != 0)
-        return err_set(BUS_ERR_TIMED_OUT, "%s-%d was not flushed in time", writer->topic->name,
+        return err_set(BUS_ERR_TIMED_OUT, "%s-%d: the flush timed out", writer->topic->name,
             writer->partition);
     int rc = flush_view(writer, end, deadline_ns);
     pthread_mutex_unlock(&writer->flush_lock);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a topic asks of its batches: how large they may be, and whether records need a key. busd may
- * change both while the producer runs.
+ * A topic's requirements for batches: the maximum size, and whether records need a key. Both can
+ * change while the producer runs.
  */
 #include "base/clock.h"
 #include "producer/producer.h"
@@ -8,11 +8,11 @@
 #include "record/codec.h"
 
 enum {
-    MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's, while busd does not tell */
-    REQUEST_WAIT_MS = 500,         /* for busd's answer, while others wait for the lane */
+    MAX_MESSAGE_DEFAULT = 1048588, /* Kafka's default; used until busd reports a value */
+    REQUEST_WAIT_MS = 500,         /* for a response, with the writer lock held */
 };
 
-/* A builder for batches that the topic takes. A compressed one may start out larger. */
+/* Creates a builder for batches of up to `max_batch` bytes, or more before compression. */
 static int
 init_builder(struct partition_writer *writer, uint32_t max_batch)
 {
@@ -41,9 +41,11 @@ init_builder(struct partition_writer *writer, uint32_t max_batch)
     return 0;
 }
 
-/* Asks for the limits and keeps what is known where busd does not tell. Fails only when busd is
- * away, which is to be asked again then: an answer that takes too long is not waited for before
- * every batch. */
+/*
+ * Fetches the limits, keeping known values that busd does not report. Fails only if busd is
+ * unavailable, in which case the fetch is retried. A timeout is not retried, so that a slow busd
+ * does not delay every batch.
+ */
 static int
 fetch_limits(struct partition_writer *writer, unsigned flags, int64_t deadline_ns,
     struct broker_limits *limits)
@@ -91,7 +93,7 @@ writer_is_compacted(const struct partition_writer *writer)
 int
 writer_reject_null_key(const struct partition_writer *writer)
 {
-    return err_set(BUS_ERR_INVALID_RECORD, "topic %s is compacted: every record of it needs a key",
+    return err_set(BUS_ERR_INVALID_RECORD, "topic %s is compacted: every record needs a key",
         writer->topic->name);
 }
 
@@ -104,7 +106,7 @@ read_mapped_limits(struct partition_writer *writer)
     return writer->has_builder && max == writer->max_batch ? 0 : init_builder(writer, max);
 }
 
-/* The rules that keep a lane from appending in place may have gone. */
+/* Periodically retries direct access, since the reason for denying it may no longer apply. */
 static void
 try_direct(struct partition_writer *writer)
 {
@@ -136,7 +138,7 @@ writer_invalidate_limits(struct partition_writer *writer)
     writer->limits_stale = true;
     if (writer->mode != WRITE_DIRECT)
         return;
-    /* The page of a generation that is over tells nothing new. */
+    /* The control page of an ended shm generation is no longer updated. */
     if (atomic_load_explicit(&writer->attachment.view.control->state, memory_order_relaxed) ==
         SHM_STATE_OPEN)
         writer_refresh(writer, producer_coarse_ns());

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Lookups in the generated API table.
+ */
 #include "protocol/apis.h"
 
 #include <stdlib.h>

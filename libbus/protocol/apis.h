@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The table of APIs: one row per request that busd serves, sorted by key.
+ * The API table: one entry for each request type that busd serves, sorted by key.
  */
 #ifndef PROTOCOL_APIS_H
 #define PROTOCOL_APIS_H
@@ -7,7 +7,7 @@
 #include "protocol/messages.h"
 #include "protocol/schema.h"
 
-/** The doors through which an API may be called; bits of api_info.doors. */
+/** The listeners on which an API is available. Bits of api_info.listeners. */
 enum {
     API_LISTENER_UNIX = 1,
     API_LISTENER_TCP = 2,
@@ -17,22 +17,22 @@ enum {
 struct api_info {
     int16_t key;
     const char *name;      /* "Metadata" */
-    int16_t min_announced; /* what ApiVersions tells; old clients look for exact versions */
-    int16_t min, max;      /* versions that are served */
-    int16_t flexible_from; /* SCHEMA_NEVER: none is flexible */
+    int16_t min_announced; /* advertised in ApiVersions; old clients check for exact versions */
+    int16_t min, max;      /* supported versions */
+    int16_t flexible_from; /* SCHEMA_NEVER if no version is flexible */
     const struct schema *request;
     const struct schema *response;
     unsigned listeners;
 };
 
-/** All rows, `api_table_count` of them, sorted by key. */
+/** All `api_table_count` entries, sorted by key. */
 extern const struct api_info api_table[];
 extern const size_t api_table_count;
 
-/** The row of a key; NULL when there is none. Thread: any. Blocks: no. */
+/** Returns the entry for an API key, or NULL if there is none. Thread: any. Blocks: no. */
 const struct api_info *api_find(int16_t key);
 
-/** Whether `version` of the API is served. Thread: any. Blocks: no. */
+/** Returns true if `version` of the API is supported. Thread: any. Blocks: no. */
 bool api_supports_version(const struct api_info *api, int16_t version);
 
 #endif

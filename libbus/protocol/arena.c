@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The arena: a bump allocator over a list of chunks.
+ */
 #include "protocol/arena.h"
 
 #include "base/check.h"
@@ -13,12 +15,12 @@
 enum {
     ALIGNMENT = _Alignof(max_align_t),
     CHUNK_BYTES_MIN = 4096,
-    CHUNK_BYTES_MAX = 256 * 1024, /* a larger piece gets a chunk of its own size */
+    CHUNK_BYTES_MAX = 256 * 1024, /* a larger allocation gets its own chunk */
 };
 
 struct arena_chunk {
-    struct arena_chunk *next; /* the older one */
-    size_t used;              /* bytes of `data` handed out */
+    struct arena_chunk *next; /* the next older chunk */
+    size_t used;              /* allocated bytes of `data` */
     size_t capacity;          /* bytes in `data` */
     _Alignas(max_align_t) uint8_t data[];
 };
@@ -68,7 +70,7 @@ arena_reset(struct arena *arena)
     arena->chunks = kept;
 }
 
-/* Chunks double, so that a large message needs few of them. */
+/* Chunk sizes double, so that a large message needs few chunks. */
 static struct arena_chunk *
 add_chunk(struct arena *arena, size_t n)
 {
@@ -98,7 +100,7 @@ arena_alloc(struct arena *arena, size_t n)
     size_t padded = n <= arena->limit ? (n + ALIGNMENT - 1) / ALIGNMENT * ALIGNMENT : SIZE_MAX;
     if (padded > arena->limit - arena->used) {
         err_set(
-            BUS_ERR_NO_MEMORY, "a message needs more than its %zu bytes of memory", arena->limit);
+            BUS_ERR_NO_MEMORY, "the message exceeds its memory limit of %zu bytes", arena->limit);
         return NULL;
     }
     struct arena_chunk *chunk = arena->chunks;

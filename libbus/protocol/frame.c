@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding and decoding of size prefixes and of request and response headers.
+ */
 #include "protocol/frame.h"
 
 #include "base/bytes.h"
@@ -31,8 +33,8 @@ frame_end(struct buf *out, size_t start, size_t gap_bytes)
     } else {
         size_t n = out->length - start - FRAME_PREFIX_BYTES;
         if (n > INT32_MAX || gap_bytes > INT32_MAX - n)
-            rc = err_set(
-                BUS_ERR_INVALID_REQUEST, "a frame of %zu and %zu bytes is too large", n, gap_bytes);
+            rc = err_set(BUS_ERR_INVALID_REQUEST,
+                "frame too large: %zu bytes plus %zu bytes of records", n, gap_bytes);
         else
             bytes_put_u32(out->data + start, (uint32_t)(n + gap_bytes));
     }
@@ -41,7 +43,7 @@ frame_end(struct buf *out, size_t start, size_t gap_bytes)
     return rc;
 }
 
-/* The bytes of a block of tagged fields, all of them skipped; 0 when it is malformed. */
+/* Skips a block of tagged fields. Returns its size, or 0 if it is malformed. */
 static size_t
 skip_tags(const uint8_t *p, size_t n)
 {
@@ -65,12 +67,12 @@ malformed(const char *reason)
     return err_set(BUS_ERR_INVALID_REQUEST, "%s", reason);
 }
 
-/* The client id: a string with a length of two bytes in every version. Returns its bytes. */
+/* Decodes the client id, which has a two-byte length in all versions. Returns the bytes used. */
 static int
 decode_client_id(const uint8_t *p, size_t n, const char **out, struct arena *arena)
 {
     if (n < CLIENT_ID_LENGTH_BYTES)
-        return malformed("request header: the client id is cut off");
+        return malformed("request header: the client id is truncated");
     int16_t length = bytes_get_i16(p);
     *out = NULL;
     if (length < 0)

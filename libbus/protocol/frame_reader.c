@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Splitting of a byte stream into size-prefixed frames.
+ */
 #include "protocol/frame.h"
 
 #include "base/bytes.h"
@@ -9,7 +11,7 @@
 #include <string.h>
 
 enum {
-    SPACE_BYTES_MIN = 4096, /* the least room worth a system call */
+    SPACE_BYTES_MIN = 4096, /* the smallest space worth a system call */
     RETAIN_BYTES = 64 * 1024,
 };
 
@@ -42,7 +44,7 @@ frame_reader_trim(struct frame_reader *reader, size_t retain_bytes)
         frame_reader_fini(reader);
 }
 
-/* Frames given out before may go now: the rest moves to the front. */
+/* Discards the frames already returned by moving the remaining bytes to the front. */
 static void
 compact(struct frame_reader *reader)
 {
@@ -106,8 +108,8 @@ frame_reader_next(struct frame_reader *reader, const uint8_t **frame, size_t *n)
     const uint8_t *p = reader->data + reader->start;
     uint32_t size = bytes_get_u32(p);
     if (size > reader->frame_bytes_max)
-        return err_set(BUS_ERR_INVALID_REQUEST, "a frame of %u bytes; at most %zu are accepted",
-            size, reader->frame_bytes_max);
+        return err_set(BUS_ERR_INVALID_REQUEST, "frame of %u bytes exceeds the limit of %zu", size,
+            reader->frame_bytes_max);
     *frame = p + FRAME_PREFIX_BYTES;
     *n = size;
     reader->start += FRAME_PREFIX_BYTES + size;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The shape of a message as data: which fields a struct has, in which versions each of them is on
- * the wire and where it lies in the C struct. gen.py makes the tables from kafka.messages.
+ * Message schemas: the fields of each struct, the versions in which they are on the wire, and their
+ * offsets in the C struct. gen.py generates the tables from kafka.messages.
  */
 #ifndef PROTOCOL_SCHEMA_H
 #define PROTOCOL_SCHEMA_H
@@ -9,18 +9,20 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** A topic id and the like. All zero: none. */
+/** A UUID, such as a topic id. All zeros means none. */
 struct uuid {
     uint8_t b[16];
 };
 
 /** A byte string. `len` -1 is null; {NULL, 0} is empty. */
 struct bytes {
-    const uint8_t *data; /* borrowed: after decode from the frame */
+    const uint8_t *data; /* borrowed; points into the frame after decoding */
     int32_t len;
 };
 
-/** What a field holds; in C bool, int8_t, …, double, struct uuid, const char *, struct bytes. */
+/**
+ * The type of a field. In C: bool, int8_t, ..., double, struct uuid, const char *, struct bytes.
+ */
 enum field_type {
     FIELD_BOOL,
     FIELD_I8,
@@ -32,36 +34,37 @@ enum field_type {
     FIELD_UUID,
     FIELD_STR,     /* NUL-terminated; NULL is null */
     FIELD_BYTES,   /* struct bytes */
-    FIELD_RECORDS, /* struct bytes; the codec can leave the payload out, see wire_encode_gaps() */
-    FIELD_STRUCT,  /* in an array by value, alone by pointer: NULL is null, or absent if tagged */
+    FIELD_RECORDS, /* struct bytes; see wire_encode_gaps() */
+    /* By value in an array, otherwise by pointer. NULL means null, or absent for a tagged field. */
+    FIELD_STRUCT,
 };
 
-/** No version, as the first of a range; also "never flexible". */
+/** As the start of a version range, makes the range empty. Also means "never flexible". */
 #define SCHEMA_NEVER INT16_MAX
 
 struct schema;
 
 struct field {
-    const char *name;            /* as in C, for error texts */
-    enum field_type type;        /* of the field, or of an element when `array` */
+    const char *name;            /* the C name, for error messages */
+    enum field_type type;        /* the element type if `array` is set */
     bool array;                  /* a pointer at `offset`, the count at `count_offset` */
-    bool holds_nul;              /* a string that may: see WIRE_NUL */
+    bool holds_nul;              /* the string may contain NUL bytes; see WIRE_NUL */
     int16_t first, last;         /* versions in which it is on the wire */
-    int16_t null_first;          /* versions in which it may be null; */
-    int16_t null_last;           /* SCHEMA_NEVER first: in none */
+    int16_t null_first;          /* first nullable version, or SCHEMA_NEVER */
+    int16_t null_last;           /* last nullable version */
     int16_t tag;                 /* -1: not tagged */
-    uint32_t offset;             /* of the member in the struct, bytes */
-    uint32_t count_offset;       /* of the int32_t element count, bytes */
-    const struct schema *schema; /* of FIELD_STRUCT, else NULL */
-    int64_t value;               /* default of integers and booleans */
+    uint32_t offset;             /* byte offset of the member in the struct */
+    uint32_t count_offset;       /* byte offset of the int32_t element count */
+    const struct schema *schema; /* for FIELD_STRUCT, else NULL */
+    int64_t value;               /* default for integers and booleans */
 };
 
 struct schema {
     const char *name; /* "MetadataRequest", "MetadataRequest topics" */
     const struct field *fields;
     uint32_t field_count;
-    uint32_t size;         /* sizeof the C struct, bytes */
-    int16_t min, max;      /* versions of the message that the codec knows */
+    uint32_t size;         /* sizeof the C struct */
+    int16_t min, max;      /* supported versions of the message */
     int16_t flexible_from; /* SCHEMA_NEVER: no version is flexible */
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Unsigned varints of the flexible versions: seven bits a byte, the lowest first.
+ * The unsigned varints of flexible versions: seven bits per byte, least significant first.
  */
 #ifndef PROTOCOL_UVARINT_H
 #define PROTOCOL_UVARINT_H
@@ -7,10 +7,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** The longest varint of 32 bits. */
+/** The maximum encoded size of a 32-bit value. */
 enum { UVARINT_BYTES_MAX = 5 };
 
-/** Writes `value` to `p`, which has room for UVARINT_BYTES_MAX. Returns the bytes used. */
+/** Writes `value` at `p`, which must hold UVARINT_BYTES_MAX bytes. Returns the bytes used. */
 static inline size_t
 uvarint_put(uint8_t *p, uint32_t value)
 {
@@ -21,7 +21,7 @@ uvarint_put(uint8_t *p, uint32_t value)
     return n;
 }
 
-/** Reads a varint from the `n` bytes at `p`. Returns the bytes used; 0 when there is none. */
+/** Reads a varint from the `n` bytes at `p`. Returns the bytes used, or 0 if it is invalid. */
 static inline size_t
 uvarint_get(const uint8_t *p, size_t n, uint32_t *value)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Initialization of message structs from their schemas.
+ */
 #include "protocol/wire.h"
 
 #include "protocol/wire_field.h"

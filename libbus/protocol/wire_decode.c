@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The table-driven message decoder. Its input is untrusted.
+ */
 #include "protocol/wire.h"
 
 #include "base/bytes.h"
@@ -32,7 +34,7 @@ malformed(const struct decoder *d, const char *name, const char *reason)
         BUS_ERR_INVALID_REQUEST, "%s %s at byte %zu", name, reason, (size_t)(d->p - d->start));
 }
 
-/* The next `n` bytes, or NULL when the message is shorter. */
+/* Consumes and returns the next `n` bytes, or returns NULL if fewer remain. */
 static const uint8_t *
 consume(struct decoder *d, size_t n)
 {
@@ -48,15 +50,15 @@ read_varint(struct decoder *d, const char *name, uint32_t *value)
 {
     size_t used = uvarint_get(d->p, remaining(d), value);
     if (used == 0)
-        return malformed(d, name, "has no valid varint");
+        return malformed(d, name, "has an invalid varint");
     d->p += used;
     return 0;
 }
 
 /*
- * The length of a string or the count of an array; -1 for null. `bytes` is its size in versions
- * that are not flexible. What it counts takes a byte each at least, so no length that is accepted
- * is larger than the rest of the message.
+ * Reads a string length or array count, which is -1 for null. `bytes` is its encoded size in
+ * non-flexible versions. Every element takes at least one byte, so a length that exceeds the rest
+ * of the message is rejected.
  */
 static int
 read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t *length)
@@ -71,7 +73,7 @@ read_length(struct decoder *d, const struct field *field, size_t bytes, int32_t 
     } else {
         const uint8_t *p = consume(d, bytes);
         if (!p)
-            return malformed(d, field->name, "is cut off");
+            return malformed(d, field->name, "is truncated");
         n = bytes == sizeof(int16_t) ? bytes_get_i16(p) : bytes_get_i32(p);
     }
     if (n < -1 || (n >= 0 && (uint64_t)n > remaining(d)) || n > INT32_MAX)
@@ -113,7 +115,7 @@ decode_string(struct decoder *d, const struct field *field, const char **out)
     else if (field->holds_nul)
         *out = copy_with_nul(d->arena, p, (size_t)length);
     else
-        return malformed(d, field->name, "has a NUL byte before");
+        return malformed(d, field->name, "contains a NUL byte, ending");
     return *out ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
@@ -146,7 +148,7 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
     size_t n = sizes[field->type];
     const uint8_t *p = consume(d, n);
     if (!p)
-        return malformed(d, field->name, "is cut off");
+        return malformed(d, field->name, "is truncated");
     if (field->type == FIELD_BOOL) {
         *(bool *)out = *p != 0;
     } else if (n == sizeof(uint16_t)) {
@@ -164,14 +166,14 @@ decode_fixed(struct decoder *d, const struct field *field, void *out)
     return 0;
 }
 
-/* A struct that is no element: a byte tells whether it is null, unless a tag has told. */
+/* Decodes a struct that is not an array element. Unless it is tagged, a byte marks it null. */
 static int
 decode_pointer(struct decoder *d, const struct field *field, void *member)
 {
     if (field->tag < 0) {
         const uint8_t *p = consume(d, 1);
         if (!p)
-            return malformed(d, field->name, "is cut off");
+            return malformed(d, field->name, "is truncated");
         if ((int8_t)*p < 0)
             return 0;
     }
@@ -245,7 +247,7 @@ find_tag(const struct decoder *d, const struct schema *schema, uint32_t tag)
     return NULL;
 }
 
-/* One tagged field: read when it is known, else skipped. */
+/* Decodes one tagged field, or skips it if the tag is unknown. */
 static int
 decode_tag(struct decoder *d, const struct schema *schema, int64_t *previous, void *out)
 {
@@ -256,7 +258,7 @@ decode_tag(struct decoder *d, const struct schema *schema, int64_t *previous, vo
     if (rc < 0)
         return rc;
     if ((int64_t)tag <= *previous)
-        return malformed(d, "tag", "does not ascend");
+        return malformed(d, "tag", "is not in ascending order");
     if (size > remaining(d))
         return malformed(d, "tagged field", "is longer than the message");
     *previous = tag;
@@ -269,7 +271,7 @@ decode_tag(struct decoder *d, const struct schema *schema, int64_t *previous, vo
     d->end = d->p + size;
     rc = decode_field(d, field, out);
     if (rc == 0 && d->p != d->end)
-        rc = malformed(d, field->name, "ends before its tagged field");
+        rc = malformed(d, field->name, "is shorter than its tagged field");
     d->end = end;
     return rc;
 }
@@ -304,12 +306,12 @@ static int
 decode(const struct schema *schema, struct decoder *d, bool whole, void *out)
 {
     if (d->version < schema->min || d->version > schema->max)
-        return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: versions %d to %d are known",
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: only versions %d to %d are supported",
             schema->name, d->version, schema->min, schema->max);
     d->flexible = schema_flexible(schema, d->version);
     int rc = decode_struct(d, schema, out);
     if (rc == 0 && whole && d->p != d->end)
-        rc = malformed(d, "message", "goes on after its last field");
+        rc = malformed(d, "message", "has trailing bytes");
     return err_prefix(rc, "%s v%d", schema->name, d->version);
 }
 
@@ -319,7 +321,7 @@ make_decoder(int16_t version, const uint8_t *p, size_t n, struct arena *arena)
     return (struct decoder){
         .start = p,
         .p = p,
-        .end = n > 0 ? p + n : p, /* p may be NULL then */
+        .end = n > 0 ? p + n : p, /* p may be NULL if n is 0 */
         .version = version,
         .arena = arena,
     };

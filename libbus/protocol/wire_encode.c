@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The table-driven message encoder.
+ */
 #include "protocol/wire.h"
 
 #include "base/array.h"
@@ -11,7 +13,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* A failure is remembered in `rc` (or in the buffer), so the walk itself needs no checks. */
+/* A failure is recorded in `rc` or in the buffer, so the traversal needs no error checks. */
 struct encoder {
     struct buf *out;
     struct wire_gaps *gaps; /* NULL: RECORDS are copied */
@@ -29,7 +31,7 @@ put_varint(struct encoder *e, uint32_t value)
     buf_put(e->out, bytes, uvarint_put(bytes, value));
 }
 
-/* A length or count; negative is null. `bytes` as in the decoder. */
+/* Writes a length or count; negative means null. `bytes` is its size in non-flexible versions. */
 static void
 put_length(struct encoder *e, const struct field *field, size_t bytes, int32_t length)
 {
@@ -71,8 +73,9 @@ encode_string(struct encoder *e, const struct field *field, const char *text)
 {
     size_t n = !text ? 0 : field->holds_nul ? wire_text_bytes(text) : strlen(text);
     if (n > WIRE_STRING_BYTES_MAX) {
-        e->rc = err_set(BUS_ERR_INVALID_REQUEST, "%s has %zu bytes; a string has at most %d",
-            field->name, n, WIRE_STRING_BYTES_MAX);
+        e->rc =
+            err_set(BUS_ERR_INVALID_REQUEST, "%s has %zu bytes, but a string may have at most %d",
+                field->name, n, WIRE_STRING_BYTES_MAX);
         return;
     }
     put_length(e, field, sizeof(int16_t), text ? (int32_t)n : -1);
@@ -216,7 +219,7 @@ integer_value(const struct field *field, const void *member)
     }
 }
 
-/* Whether a tagged field holds its default and so stays away. */
+/* Returns true if a tagged field has its default value and is therefore omitted. */
 static bool
 is_default(const struct field *field, const void *in)
 {
@@ -244,7 +247,7 @@ is_default(const struct field *field, const void *in)
     }
 }
 
-/* Tag, size, payload; the size is known, and put in front, when the payload is there. */
+/* Writes the tag, size and payload. The size is inserted once the payload has been encoded. */
 static void
 encode_tag(struct encoder *e, const struct field *field, const void *in)
 {
@@ -303,7 +306,7 @@ wire_encode_gaps(const struct schema *schema, int16_t version, const void *in, s
     struct wire_gaps *gaps)
 {
     if (version < schema->min || version > schema->max)
-        return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: versions %d to %d are known",
+        return err_set(BUS_ERR_UNSUPPORTED_VERSION, "%s v%d: only versions %d to %d are supported",
             schema->name, version, schema->min, schema->max);
     struct encoder e = {
         .out = out,
@@ -315,7 +318,7 @@ wire_encode_gaps(const struct schema *schema, int16_t version, const void *in, s
     struct wire_gaps before = gaps ? *gaps : (struct wire_gaps){0};
     encode_struct(&e, schema, in);
     if (e.rc == 0 && buf_failed(out))
-        e.rc = -BUS_ERR_NO_MEMORY; /* the buffer has told why */
+        e.rc = -BUS_ERR_NO_MEMORY; /* the buffer has set the error message */
     if (e.rc == 0)
         return 0;
     out->length = length;

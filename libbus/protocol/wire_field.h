@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What decoder and encoder both ask about a field. For wire*.c only.
+ * Field helpers shared by the decoder and the encoder. Private to wire*.c.
  */
 #ifndef PROTOCOL_WIRE_FIELD_H
 #define PROTOCOL_WIRE_FIELD_H
@@ -8,17 +8,17 @@
 
 #include <string.h>
 
-/** The bytes of one element of the field in C, or of the struct that a pointer points to. */
+/** Returns the C size of one element of the field, or of the struct that it points to. */
 size_t field_size(const struct field *field);
 
-/** Whether the field is on the wire in `version`. */
+/** Returns true if the field is on the wire in `version`. */
 static inline bool
 field_present(const struct field *field, int16_t version)
 {
     return version >= field->first && version <= field->last;
 }
 
-/** Whether the field may be null in `version`. */
+/** Returns true if the field may be null in `version`. */
 static inline bool
 field_nullable(const struct field *field, int16_t version)
 {
@@ -26,8 +26,8 @@ field_nullable(const struct field *field, int16_t version)
 }
 
 /**
- * What a member that points to a struct or to elements holds. The codec does not know the type of
- * the pointer, so it copies the bytes.
+ * Loads a member that points to a struct or an array. The codec does not know the pointer's type,
+ * so it uses memcpy().
  */
 static inline void *
 member_pointer(const void *member)
@@ -37,14 +37,14 @@ member_pointer(const void *member)
     return pointer;
 }
 
-/** Sets such a member. */
+/** Stores a member that points to a struct or an array. */
 static inline void
 member_set_pointer(void *member, const void *pointer)
 {
     memcpy(member, &pointer, sizeof pointer);
 }
 
-/** Whether `version` of the message is flexible. */
+/** Returns true if `version` of the message is flexible. */
 static inline bool
 schema_flexible(const struct schema *schema, int16_t version)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Validation of record batches.
+ */
 #include "record/batch.h"
 
 #include "base/err.h"
@@ -10,20 +12,21 @@ reject_record(int32_t index, const char *reason)
     return err_set(BUS_ERR_INVALID_RECORD, "record %d: %s", index, reason);
 }
 
-/* The rules of BATCH_VERIFY_PRODUCE that the header alone tells. */
+/* Checks the BATCH_VERIFY_PRODUCE rules that depend only on the header. */
 static int
 check_produce(const struct batch_header *h)
 {
     if (h->base_offset != 0)
-        return err_set(BUS_ERR_INVALID_RECORD, "batch: base offset is %lld, and a producer sends 0",
-            (long long)h->base_offset);
+        return err_set(BUS_ERR_INVALID_RECORD,
+            "batch: base offset is %lld, but a producer must send 0", (long long)h->base_offset);
     if (h->attributes & BATCH_ATTR_CONTROL)
         return err_set(BUS_ERR_INVALID_RECORD, "batch: a client may not write control batches");
     if (h->count == 0 || h->count != (int64_t)h->last_offset_delta + 1)
-        return err_set(BUS_ERR_INVALID_RECORD, "batch: %d records with %lld offsets", h->count,
+        return err_set(BUS_ERR_INVALID_RECORD,
+            "batch: record count %d does not match offset count %lld", h->count,
             (long long)h->last_offset_delta + 1);
     if (h->producer_id >= 0 && h->base_sequence < 0)
-        return err_set(BUS_ERR_INVALID_RECORD, "batch: producer id %lld comes without a sequence",
+        return err_set(BUS_ERR_INVALID_RECORD, "batch: producer id %lld has no sequence number",
             (long long)h->producer_id);
     return 0;
 }
@@ -39,7 +42,7 @@ check_headers(const struct record *record, int32_t index)
     return err_prefix(rc, "record %d", index);
 }
 
-/* `largest` NULL: no timestamp may be above the header's; else it follows them. */
+/* If `max_seen` is NULL, checks the timestamp against the header. Otherwise tracks the maximum. */
 static int
 check_timestamp(const struct record *record, int32_t index, const struct batch_header *h,
     unsigned flags, int64_t *max_seen)
@@ -50,7 +53,7 @@ check_timestamp(const struct record *record, int32_t index, const struct batch_h
         return 0;
     return err_set(
         flags & BATCH_VERIFY_PRODUCE ? BUS_ERR_INVALID_TIMESTAMP : BUS_ERR_CORRUPT_MESSAGE,
-        "record %d: timestamp %lld is above the batch's largest, %lld", index,
+        "record %d: timestamp %lld exceeds the batch's maximum timestamp %lld", index,
         (long long)record->timestamp, (long long)h->max_timestamp);
 }
 
@@ -58,10 +61,10 @@ static int
 check_record(const struct record *record, int32_t index, const struct batch_header *h,
     unsigned flags, int64_t *max_seen)
 {
-    /* A producer's batch has as many records as offsets and the iterator demands rising deltas up
-     * to the last, so they are contiguous. */
+    /* Contiguity needs no check: a producer's batch has as many records as offsets, and the
+     * iterator requires increasing deltas that do not exceed the last one. */
     if ((flags & BATCH_VERIFY_KEYS) && record->key_bytes < 0)
-        return reject_record(index, "has no key, and a compacted topic needs one");
+        return reject_record(index, "has no key, but a compacted topic requires one");
     int rc = check_timestamp(record, index, h, flags, max_seen);
     return rc < 0 || record->header_count == 0 ? rc : check_headers(record, index);
 }
@@ -80,7 +83,7 @@ check_records(
     return rc;
 }
 
-/* The bytes do not change here, so a decoder needs no copy of them. */
+/* The bytes cannot change here, so unlike batch_iter_init() this decompresses without a copy. */
 static int
 start_iteration(struct batch_iter *it, const uint8_t *p, size_t bytes, const struct batch_header *h,
     struct buf *scratch, size_t decompressed_max)

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Encoding, decoding and checksumming of RecordBatch v2 headers.
+ */
 #include "record/batch_header.h"
 
 #include "base/bytes.h"
@@ -31,18 +33,19 @@ check_fields(const struct batch_header *h)
 {
     if (h->magic != BATCH_MAGIC)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "batch: magic is %d, and only %d (RecordBatch v2) is known", h->magic, BATCH_MAGIC);
+            "batch: magic is %d, but only %d (RecordBatch v2) is supported", h->magic, BATCH_MAGIC);
     if (batch_codec(h) >= CODEC_COUNT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: codec %d is unknown", batch_codec(h));
     if (h->last_offset_delta < 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: last offset delta is %d, below 0",
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: last offset delta %d is negative",
             h->last_offset_delta);
     if (h->base_offset < 0 || h->base_offset >= INT64_MAX - h->last_offset_delta)
         return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: base offset %lld is out of range",
             (long long)h->base_offset);
     if (h->count < 0 || h->count > (int64_t)h->last_offset_delta + 1)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: %d records cannot have %lld offsets",
-            h->count, (long long)h->last_offset_delta + 1);
+        return err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "batch: record count %d is invalid for %lld offsets", h->count,
+            (long long)h->last_offset_delta + 1);
     return BATCH_OK;
 }
 
@@ -56,7 +59,7 @@ batch_header_read(const void *p, size_t avail, struct batch_header *h)
     if (length == 0)
         return BATCH_END;
     if (length < LENGTH_MIN)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: length is %d, less than a header (%d)",
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: length %d is smaller than a header (%d)",
             length, LENGTH_MIN);
     if (avail < BATCH_HEADER_BYTES)
         return BATCH_SHORT;

@@ -1,10 +1,12 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The out-of-line parts of record iteration: setup, decompression, errors and headers.
+ */
 #include "record/batch_iter.h"
 
 #include "base/err.h"
 #include "record/codec.h"
 
-/* A decoder may read a byte twice, so it gets a copy that nobody else can write to. */
+/* A decompressor may read a byte twice, so give it a private copy of the input. */
 static int
 decompress(int codec, const uint8_t *compressed, size_t compressed_bytes, size_t limit_bytes,
     struct buf *scratch)
@@ -29,11 +31,11 @@ begin_records(struct batch_iter *it, const uint8_t *records, size_t records_byte
     if (batch_codec(h) == CODEC_NONE || h->count == 0)
         return 0;
     if (!scratch)
-        return err_set(BUS_ERR_UNSUPPORTED_CODEC, "batch: compressed with %s where it may not be",
+        return err_set(BUS_ERR_UNSUPPORTED_CODEC, "batch: unexpected %s compression",
             codec_name(batch_codec(h)));
     int rc = decompress(batch_codec(h), records, records_bytes, decompressed_max, scratch);
     if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
-        rc = -BUS_ERR_CORRUPT_MESSAGE; /* for a reader it is as good as damaged */
+        rc = -BUS_ERR_CORRUPT_MESSAGE; /* a reader treats this as corruption */
     if (rc < 0)
         return err_prefix(rc, "batch");
     it->at = scratch->data;
@@ -47,7 +49,7 @@ batch_iter_over(
 {
     *it = (struct batch_iter){
         .at = records,
-        .end = bytes > 0 ? records + bytes : records, /* NULL may not be added to */
+        .end = bytes > 0 ? records + bytes : records, /* no arithmetic on NULL */
         .base_offset = h->base_offset,
         .base_timestamp = h->base_timestamp,
         .append_timestamp = h->max_timestamp,
@@ -66,7 +68,7 @@ batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
     batch_iter_over(it, h, NULL, 0);
     int rc =
         bytes < BATCH_HEADER_BYTES
-            ? err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: %zu bytes are less than a header", bytes)
+            ? err_set(BUS_ERR_CORRUPT_MESSAGE, "batch: %zu bytes is too short for a header", bytes)
             : begin_records(it, (const uint8_t *)batch + BATCH_HEADER_BYTES,
                   bytes - BATCH_HEADER_BYTES, h, scratch, decompressed_max);
     if (rc < 0) {

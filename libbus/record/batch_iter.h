@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Walks over the records of a batch, in place when they are not compressed. The bytes may lie in
- * memory that a hostile process changes meanwhile: every length is read once and checked against
- * the end of the batch before it is used.
+ * Iteration over the records of a batch, in place if they are not compressed. A hostile process may
+ * modify the bytes concurrently, so every length is read once and checked against the end of the
+ * batch before use.
  */
 #ifndef RECORD_BATCH_ITER_H
 #define RECORD_BATCH_ITER_H
@@ -15,10 +15,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** One record; the pointers borrow the batch or the iterator's scratch. */
+/** One record. The pointers refer to the batch or to the iterator's scratch buffer. */
 struct record {
     int64_t offset;
-    int64_t timestamp; /* ms since 1970 */
+    int64_t timestamp; /* ms since the Unix epoch */
     const uint8_t *key;
     int32_t key_bytes; /* -1: null */
     const uint8_t *value;
@@ -33,36 +33,37 @@ struct batch_iter {
     const uint8_t *end;
     int64_t base_offset;
     int64_t base_timestamp;
-    int64_t append_timestamp; /* of every record, with log_append */
+    int64_t append_timestamp; /* applies to every record if log_append is set */
     int32_t count;            /* records in the batch */
-    int32_t remaining;        /* records not yet given */
-    int32_t previous_delta;   /* offset delta of the record given last; -1 before the first */
+    int32_t remaining;        /* records not yet returned */
+    int32_t previous_delta;   /* offset delta of the previous record; initially -1 */
     int32_t last_delta;
     bool log_append;
 };
 
 /**
- * Starts at the first record of the batch of `bytes` bytes at `batch`. `h` is from
- * batch_header_read(). Compressed records are decompressed into `scratch` (cleared first; must
- * outlive the iteration, caller owns it; NULL: compressed batches are refused), to
- * `decompressed_max` bytes at most. Returns 0, -BUS_ERR_CORRUPT_MESSAGE, -BUS_ERR_UNSUPPORTED_CODEC
- * or -BUS_ERR_NO_MEMORY. Thread: any, one at a time per iterator. Blocks: no.
+ * Starts iterating over the batch of `bytes` bytes at `batch`. `h` is from batch_header_read().
+ * Compressed records are decompressed into `scratch`, at most `decompressed_max` bytes. The caller
+ * owns `scratch`, which is cleared first and must outlive the iteration. If it is NULL, compressed
+ * batches are rejected.
+ *
+ * Returns 0, -BUS_ERR_CORRUPT_MESSAGE, -BUS_ERR_UNSUPPORTED_CODEC or -BUS_ERR_NO_MEMORY. Thread:
+ * one at a time per iterator. Blocks: no.
  */
 int batch_iter_init(struct batch_iter *it, const void *batch, size_t bytes,
     const struct batch_header *h, struct buf *scratch, size_t decompressed_max);
 
 /**
- * The same over records that are decompressed already, `bytes` of them. Borrows all. Thread: any.
- * Blocks: no.
+ * Starts iterating over `bytes` bytes of records that are already decompressed. The records are
+ * borrowed. Thread: any. Blocks: no.
  */
 void batch_iter_over(
     struct batch_iter *it, const struct batch_header *h, const uint8_t *records, size_t bytes);
 
-/** Ends the iteration and sets the text: the next record, or what follows the last, is malformed.
- */
+/** Ends the iteration and sets the error message for a malformed record or trailing bytes. */
 void batch_iter_corrupt(struct batch_iter *it);
 
-/** Reads the length at *p and the bytes that it announces; a negative length is null. */
+/** Reads a length-prefixed byte string at *p. A length of -1 means null. */
 static inline bool
 batch_iter_bytes(const uint8_t **p, const uint8_t *end, const uint8_t **out, int32_t *out_bytes)
 {
@@ -82,7 +83,7 @@ batch_iter_bytes(const uint8_t **p, const uint8_t *end, const uint8_t **out, int
     return true;
 }
 
-/** The header part of a record that ends at `end`: its count, and where the headers lie. */
+/** Reads the header count of a record that ends at `end`, and locates the headers. */
 static inline bool
 batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
 {
@@ -97,7 +98,7 @@ batch_iter_headers(const uint8_t *p, const uint8_t *end, struct record *out)
     return true;
 }
 
-/** Decodes the record at it->at. False: it is malformed. */
+/** Decodes the record at it->at. Returns false if it is malformed. */
 static inline bool
 batch_iter_decode(struct batch_iter *it, struct record *out)
 {
@@ -106,7 +107,7 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
     if (!varint_get_i32(&p, it->end, &length) || length < 1 || length > it->end - p)
         return false;
     const uint8_t *end = p + length;
-    p++; /* record attributes: no bit has a meaning */
+    p++; /* record attributes (unused) */
     int64_t timestamp_delta;
     int32_t offset_delta;
     if (!varint_get_i64(&p, end, &timestamp_delta) || !varint_get_i32(&p, end, &offset_delta) ||
@@ -116,7 +117,7 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
         !batch_iter_headers(p, end, out))
         return false;
     out->offset = it->base_offset + offset_delta;
-    /* Any delta may stand in the bytes, so the sum wraps as Java's does. */
+    /* The delta is untrusted, so let the sum wrap, as it does in Java. */
     out->timestamp = it->log_append
                          ? it->append_timestamp
                          : (int64_t)((uint64_t)it->base_timestamp + (uint64_t)timestamp_delta);
@@ -126,8 +127,8 @@ batch_iter_decode(struct batch_iter *it, struct record *out)
 }
 
 /**
- * Gives the next record in *out. Returns 1, 0 behind the last, or -BUS_ERR_CORRUPT_MESSAGE. Offsets
- * rise strictly and stay within the batch, whatever the bytes are. Thread: as for the iterator.
+ * Reads the next record into *out. Returns 1, 0 at the end, or -BUS_ERR_CORRUPT_MESSAGE. For any
+ * input, offsets strictly increase and stay within the batch. Thread: one at a time per iterator.
  */
 static inline int
 batch_iter_next(struct batch_iter *it, struct record *out)
@@ -144,7 +145,7 @@ batch_iter_next(struct batch_iter *it, struct record *out)
     return -BUS_ERR_CORRUPT_MESSAGE;
 }
 
-/** One header of a record; the pointers borrow what the record borrows. */
+/** One header of a record. The pointers are valid as long as the record's. */
 struct record_header {
     const uint8_t *key;
     int32_t key_bytes;
@@ -152,15 +153,15 @@ struct record_header {
     int32_t value_bytes; /* -1: null */
 };
 
-/** Where record_header_next() is; zeroed at the start. */
+/** The position of record_header_next(). Initialize it to zero. */
 struct record_header_cursor {
-    size_t at;     /* bytes */
-    int32_t index; /* headers */
+    size_t at;     /* byte offset */
+    int32_t index; /* headers returned so far */
 };
 
 /**
- * Gives the next header of the record in *out. Returns 1, 0 behind the last, or
- * -BUS_ERR_CORRUPT_MESSAGE. Thread: any. Blocks: no.
+ * Reads the record's next header into *out. Returns 1, 0 at the end, or -BUS_ERR_CORRUPT_MESSAGE.
+ * Thread: any. Blocks: no.
  */
 int record_header_next(
     const struct record *record, struct record_header_cursor *cursor, struct record_header *out);

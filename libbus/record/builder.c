@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The batch builder: memory management, the slow append path, and compression.
+ */
 #include "record/builder.h"
 
 #include "base/check.h"
@@ -17,7 +19,7 @@ builder_clear(struct batch_builder *b)
     b->max_timestamp = 0;
 }
 
-/* Makes the memory `bytes` large, header included; the records stay. */
+/* Resizes the buffer to `bytes`, including the header, and preserves the records. */
 static int
 builder_resize(struct batch_builder *b, size_t bytes)
 {
@@ -39,8 +41,8 @@ builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_bytes)
     if (capacity_bytes < BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX ||
         capacity_bytes > max_bytes || max_bytes > INT32_MAX)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "batch size: %zu bytes must lie between %d and the largest message, %zu, and that"
-            " below 2 GiB",
+            "batch size %zu must be between %d and the maximum message size %zu, which must be "
+            "below 2 GiB",
             capacity_bytes, BATCH_HEADER_BYTES + BUILDER_RECORD_OVERHEAD_MAX, max_bytes);
     b->data = malloc(capacity_bytes);
     if (!b->data)
@@ -64,8 +66,7 @@ builder_fini(struct batch_builder *b)
 void
 builder_reset(struct batch_builder *b, const struct builder_options *options)
 {
-    /* A single large record does not make the builder large for ever. Not to be able to shrink is
-     * no failure. */
+    /* Shrink again after an oversized record. A failure to shrink is harmless. */
     if (b->limit > b->data + b->capacity_bytes) {
         uint8_t *data = realloc(b->data, b->capacity_bytes);
         if (data)
@@ -90,19 +91,20 @@ clamp_null(int32_t bytes)
     return bytes > 0 ? (size_t)bytes : 0;
 }
 
-/* Encoded size of a key or value with its length. */
+/* Returns the encoded size of a key or value, including its length. */
 static size_t
 field_bytes(int32_t bytes)
 {
     return varint_size_i32(bytes < 0 ? -1 : bytes) + clamp_null(bytes);
 }
 
-/* Encoded size of the headers with their count. */
+/* Computes the encoded size of the headers, including their count. */
 static int
 headers_measure(const struct builder_record *r, size_t *bytes)
 {
     if (r->header_count < 0)
-        return err_set(BUS_ERR_INVALID_ARGUMENT, "record: %d headers", r->header_count);
+        return err_set(
+            BUS_ERR_INVALID_ARGUMENT, "record: invalid header count %d", r->header_count);
     *bytes = varint_size_i32(r->header_count);
     for (int32_t i = 0; i < r->header_count; i++) {
         if (r->headers[i].key_bytes < 0)
@@ -112,7 +114,7 @@ headers_measure(const struct builder_record *r, size_t *bytes)
     return 0;
 }
 
-/* Encoded size of the record, 0 when no length field can hold it. */
+/* Returns the encoded size of the record, or 0 if it overflows the length field. */
 static size_t
 record_measure(const struct batch_builder *b, const struct builder_record *r, size_t headers_bytes)
 {
@@ -142,14 +144,14 @@ put_headers(uint8_t *p, const struct builder_record *r)
     return p;
 }
 
-/* Room for a record of `bytes`: in the capacity, or beyond it for the first. */
+/* Ensures space for a record of `bytes`. Only the first record may exceed the capacity. */
 static int
 builder_reserve(struct batch_builder *b, size_t bytes)
 {
     if (bytes == 0 || bytes > b->max_bytes - BATCH_HEADER_BYTES)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "the record makes a batch of more than %zu bytes: raise max.message.bytes of the "
-            "topic, or make the record smaller",
+            "the record needs a batch of more than %zu bytes: raise the topic's max.message.bytes, "
+            "or make the record smaller",
             b->max_bytes);
     if (bytes <= (size_t)(b->limit - b->at))
         return BUILDER_OK;
@@ -173,7 +175,7 @@ builder_append_slow(struct batch_builder *b, const struct builder_record *r)
     return BUILDER_OK;
 }
 
-/* Header and CRC of a batch of `bytes` bytes at `p`, whose records are in place. */
+/* Writes the header and CRC of the batch at `p`, whose records are already in place. */
 static void
 builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
 {
@@ -195,7 +197,7 @@ builder_seal(const struct batch_builder *b, uint8_t *p, size_t bytes, int codec)
     batch_seal(p, bytes);
 }
 
-/* Fills `packed` with room for the header and the compressed records. */
+/* Fills `compressed` with space for the header, followed by the compressed records. */
 static int
 builder_compress(struct batch_builder *b)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Builds RecordBatch v2. Records are encoded behind a reserved header, so that an uncompressed
- * batch is finished without a copy.
+ * Building of RecordBatch v2. Records are encoded after space reserved for the header, so that
+ * finishing an uncompressed batch needs no copy.
  */
 #ifndef RECORD_BUILDER_H
 #define RECORD_BUILDER_H
@@ -15,12 +15,12 @@
 #include <string.h>
 
 enum {
-    /* A record without headers, without key and value: length 5, attributes 1, timestamp delta 10,
-     * offset delta 5, key and value length 5 each, header count 1. */
+    /* The maximum size of a record without headers, excluding key and value: length 5, attributes
+     * 1, timestamp delta 10, offset delta 5, key length 5, value length 5, header count 1. */
     BUILDER_RECORD_OVERHEAD_MAX = 32,
 };
 
-/** Outcomes of builder_append(). */
+/** Statuses of builder_append(). */
 enum {
     BUILDER_OK = 0,
     BUILDER_FULL = 1, /* not added: the batch is not empty and would exceed its capacity */
@@ -34,8 +34,8 @@ struct builder_header {
 };
 
 struct builder_record {
-    int64_t ts;        /* ms since 1970 */
-    const void *key;   /* borrowed, as the others */
+    int64_t ts;        /* ms since the Unix epoch */
+    const void *key;   /* borrowed, like the other pointers */
     int32_t key_bytes; /* -1: null */
     const void *value;
     int32_t value_bytes; /* -1: null */
@@ -52,7 +52,7 @@ struct builder_options {
     int32_t base_sequence;  /* -1: none */
 };
 
-/** The options of a plain batch: not compressed, CreateTime, no producer id. */
+/** Default options: no compression, CreateTime, no producer id. */
 #define BUILDER_OPTIONS_PLAIN                                                                      \
     (struct builder_options)                                                                       \
     {                                                                                              \
@@ -60,11 +60,11 @@ struct builder_options {
     }
 
 struct batch_builder {
-    uint8_t *data;         /* owned; the header's room comes first */
+    uint8_t *data;         /* owned; begins with space for the header */
     uint8_t *at;           /* where the next record goes */
-    uint8_t *limit;        /* data + capacity, or more while a larger single record is in */
-    size_t capacity_bytes; /* the target, header included */
-    size_t max_bytes;      /* what a single record may make of it */
+    uint8_t *limit;        /* data + capacity, or more for one oversized record */
+    size_t capacity_bytes; /* target size, including the header */
+    size_t max_bytes;      /* maximum size of a single-record batch */
     int32_t count;
     int64_t base_timestamp;
     int64_t max_timestamp;
@@ -73,41 +73,41 @@ struct batch_builder {
 };
 
 /**
- * An empty builder with BUILDER_OPTIONS_PLAIN. A batch has `capacity_bytes` at most, header
- * included, or up to `max_bytes` (≤ INT32_MAX) when it is a single record. Returns 0,
- * -BUS_ERR_INVALID_ARGUMENT or -BUS_ERR_NO_MEMORY (nothing to release then). Thread: one at a time
- * per builder, here and below. Blocks: no.
+ * Initializes an empty builder with BUILDER_OPTIONS_PLAIN. A batch is limited to `capacity_bytes`,
+ * including the header, or to `max_bytes` (at most INT32_MAX) if it has only one record. Returns 0,
+ * -BUS_ERR_INVALID_ARGUMENT or -BUS_ERR_NO_MEMORY; a failure leaves nothing to free. Thread: one at
+ * a time per builder, for all builder functions. Blocks: no.
  */
 int builder_init(struct batch_builder *b, size_t capacity_bytes, size_t max_bytes);
 
-/** Releases the memory. Also after a failed builder_init() and twice. */
+/** Frees the builder's memory. Safe after a failed builder_init(), and safe to call twice. */
 void builder_fini(struct batch_builder *b);
 
-/** Empties the builder for a new batch; what builder_finish() gave is no longer valid. */
+/** Starts a new, empty batch. Invalidates the result of builder_finish(). */
 void builder_reset(struct batch_builder *b, const struct builder_options *options);
 
-/** Sets producer id, epoch and first sequence of the batch; any time before builder_finish(). */
+/** Sets the producer id, epoch and base sequence. Call it any time before builder_finish(). */
 void builder_set_producer(
     struct batch_builder *b, int64_t producer_id, int16_t producer_epoch, int32_t base_sequence);
 
-/** Records in the batch. */
+/** Returns the number of records in the batch. */
 static inline int32_t
 builder_count(const struct batch_builder *b)
 {
     return b->count;
 }
 
-/** Bytes of the batch as it stands, header included, before compression. */
+/** Returns the current uncompressed size of the batch, including the header. */
 static inline size_t
 builder_bytes(const struct batch_builder *b)
 {
     return (size_t)(b->at - b->data);
 }
 
-/** builder_append() for records with headers and for the last ones of a batch. */
+/** The slow path of builder_append(): the first record, headers, or a nearly full batch. */
 int builder_append_slow(struct batch_builder *b, const struct builder_record *r);
 
-/** Encodes a record whose room was checked, all but its headers' count; returns the end. */
+/** Encodes a record up to its header count and returns the end. The caller checks the space. */
 static inline uint8_t *
 builder_encode(struct batch_builder *b, const struct builder_record *r, size_t headers_bytes)
 {
@@ -133,7 +133,7 @@ builder_encode(struct batch_builder *b, const struct builder_record *r, size_t h
     return p + value;
 }
 
-/** Notes a record of time `ts` that ends at `end`. */
+/** Accounts for a record with timestamp `ts` that ends at `end`. */
 static inline void
 builder_advance(struct batch_builder *b, uint8_t *end, int64_t ts)
 {
@@ -144,9 +144,10 @@ builder_advance(struct batch_builder *b, uint8_t *end, int64_t ts)
 }
 
 /**
- * Adds a record; its bytes are copied. BUILDER_OK, BUILDER_FULL (not added), or not added and
- * -BUS_ERR_MESSAGE_TOO_LARGE (would exceed max_bytes even alone), -BUS_ERR_INVALID_ARGUMENT (a
- * header without key or a negative count) or -BUS_ERR_NO_MEMORY.
+ * Copies a record into the batch. Returns BUILDER_OK, or leaves the batch unchanged and returns
+ * BUILDER_FULL, -BUS_ERR_MESSAGE_TOO_LARGE (the record alone exceeds max_bytes),
+ * -BUS_ERR_INVALID_ARGUMENT (a header has no key, or the header count is negative) or
+ * -BUS_ERR_NO_MEMORY.
  */
 static inline int
 builder_append(struct batch_builder *b, const struct builder_record *r)
@@ -165,19 +166,20 @@ builder_append(struct batch_builder *b, const struct builder_record *r)
 }
 
 /**
- * Compresses when asked to and when that makes it smaller, writes header and CRC. *batch and *bytes
- * are the batch with base offset 0 and leader epoch -1; borrowed until builder_reset(),
- * builder_append() or builder_fini(). May be called again. Returns 0, -BUS_ERR_WRONG_STATE when no
- * record was added, -BUS_ERR_UNSUPPORTED_CODEC or -BUS_ERR_NO_MEMORY.
+ * Compresses the records, if requested and if that makes them smaller, and writes the header and
+ * CRC. Sets *batch and *bytes to the batch, which has base offset 0 and leader epoch -1 and is
+ * valid until builder_reset(), builder_append() or builder_fini(). May be called repeatedly.
+ * Returns 0, -BUS_ERR_WRONG_STATE if the batch is empty, -BUS_ERR_UNSUPPORTED_CODEC or
+ * -BUS_ERR_NO_MEMORY.
  */
 int builder_finish(struct batch_builder *b, const void **batch, size_t *bytes);
 
-/** A batch of one record without headers that is written in place, its value by the caller. */
+/** A batch of one record without headers, built in place. The caller writes the value. */
 struct batch_single {
-    int64_t ts;          /* ms since 1970 */
+    int64_t ts;          /* ms since the Unix epoch */
     const void *key;     /* borrowed during batch_single_begin() */
     int32_t key_bytes;   /* -1: null */
-    int32_t value_bytes; /* fixed here; -1: null */
+    int32_t value_bytes; /* must be known in advance; -1: null */
     bool log_append;
     int64_t producer_id;    /* -1: none */
     int16_t producer_epoch; /* -1: none */
@@ -185,15 +187,15 @@ struct batch_single {
 };
 
 /**
- * Bytes of the whole batch for key and value of these sizes (-1: null). A batch of more than
- * INT32_MAX bytes cannot be begun.
+ * Returns the size of a single-record batch with these key and value sizes (-1 for null). Only a
+ * batch of at most INT32_MAX bytes may be passed to batch_single_begin().
  */
 size_t batch_single_bytes(int32_t key_bytes, int32_t value_bytes);
 
 /**
- * Writes everything but the value and the CRC at `dst`, which has batch_single_bytes() of room and
- * need not be aligned. Returns where the value goes, in bytes from `dst`. Base offset 0, leader
- * epoch -1: see batch_patch().
+ * Writes everything except the value and the CRC to `dst`, which must hold batch_single_bytes() and
+ * need not be aligned. Returns the byte offset of the value. The base offset is 0 and the leader
+ * epoch -1; see batch_patch().
  */
 size_t batch_single_begin(void *dst, const struct batch_single *single);
 

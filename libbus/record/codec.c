@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Dispatch to the compression codecs, and the helpers that they share.
+ */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
 #endif
@@ -10,12 +12,12 @@
 
 #include <pthread.h>
 
-/* What a decoder gets for a start; many batches fit. */
+/* The initial output space for a decoder, which is enough for many batches. */
 enum { OUTPUT_BYTES_MIN = 16 * 1024 };
 
 static const struct {
     const char *name;
-    const struct codec_impl *impl; /* NULL: this build lacks it, or there is nothing to do */
+    const struct codec_impl *impl; /* NULL for CODEC_NONE and for codecs not in this build */
 } codecs[CODEC_COUNT] = {
     [CODEC_NONE] = {"none", NULL},
 #ifdef HAVE_ZLIB
@@ -70,11 +72,11 @@ codec_level_check(int codec, int level)
         return 0;
     const struct codec_impl *impl = codecs[codec].impl;
     if (!impl || impl->level_min == impl->level_max)
-        return err_set(BUS_ERR_INVALID_CONFIG, "compression %s has no levels, so %d is none",
-            codec_name(codec), level);
+        return err_set(BUS_ERR_INVALID_CONFIG,
+            "compression type %s has no levels, so level %d is invalid", codec_name(codec), level);
     if (level < impl->level_min || level > impl->level_max)
-        return err_set(BUS_ERR_INVALID_CONFIG, "level %d of %s is outside %d to %d", level,
-            codec_name(codec), impl->level_min, impl->level_max);
+        return err_set(BUS_ERR_INVALID_CONFIG, "level %d is out of range for %s: expected %d to %d",
+            level, codec_name(codec), impl->level_min, impl->level_max);
     return 0;
 }
 
@@ -101,7 +103,7 @@ codec_compress(int codec, int level, const void *bytes, size_t n, struct buf *ou
     if (!codec_available(codec))
         return unsupported_error(codec);
     if (n > INT32_MAX)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "%s: %zu bytes are more than a batch can hold",
+        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "%s: %zu bytes is too large for a batch",
             codec_name(codec), n);
     const struct codec_impl *impl = codecs[codec].impl;
     size_t start = out->length;
@@ -117,7 +119,7 @@ codec_decompress(int codec, const void *bytes, size_t n, size_t limit_bytes, str
     if (!codec_available(codec))
         return unsupported_error(codec);
     if (n > INT32_MAX)
-        return codec_corrupt(codec_name(codec), "the input is longer than a batch");
+        return codec_corrupt(codec_name(codec), "the input is too large for a batch");
     if (limit_bytes > INT32_MAX)
         limit_bytes = INT32_MAX;
     const struct codec_impl *impl = codecs[codec].impl;
@@ -198,8 +200,8 @@ thread_key_create(void)
 void
 codec_thread_register_cleanup(void)
 {
-    /* Without a key (a process has 1024 of them) a thread that ends leaks its working memory,
-     * which is better than not to compress. */
+    /* If no key is available (a process has 1024), an exiting thread leaks its contexts. That is
+     * better than failing to compress. */
     pthread_once(&thread_key_once, thread_key_create);
     if (thread_key_exists && !pthread_getspecific(thread_key))
         pthread_setspecific(thread_key, &thread_key);

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Compression of the records of a batch, in the formats that Kafka clients use: gzip, snappy
- * (xerial framing written, raw read as well), LZ4 frame, zstd. zstd is always there, the others
- * when configure found their libraries.
+ * Compression of a batch's records, in the formats that Kafka clients use: gzip, snappy (written
+ * with xerial framing, read with or without it), LZ4 frame, and zstd. zstd is always available, and
+ * the others if configure found their libraries.
  *
- * The working memory of the libraries is kept per thread and released when the thread ends or by
- * codec_thread_fini().
+ * Compression contexts are cached per thread and freed on thread exit or by codec_thread_fini().
  */
 #ifndef RECORD_CODEC_H
 #define RECORD_CODEC_H
@@ -14,7 +13,7 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-/** The numbers are those of the batch attributes. */
+/** The values are those used in the batch attributes. */
 enum codec {
     CODEC_NONE = 0,
     CODEC_GZIP = 1,
@@ -25,34 +24,35 @@ enum codec {
 
 enum { CODEC_COUNT = 5 };
 
-/** Whether this build has the codec; false for numbers that name none. Thread: any. */
+/** Returns true if `codec` is valid and this build supports it. Thread: any. */
 bool codec_available(int codec);
 
-/** "none", "gzip", "snappy", "lz4", "zstd" or "unknown"; static. Thread: any. */
+/** Returns the static string "none", "gzip", "snappy", "lz4", "zstd" or "unknown". Thread: any. */
 const char *codec_name(int codec);
 
 /**
- * Checks a level: 0 (the codec's default) or one that the codec knows; CODEC_NONE and snappy know
- * none. Returns 0 or -BUS_ERR_INVALID_CONFIG with the range in the text. Thread: any.
+ * Validates a compression level. 0 selects the default and is the only level of CODEC_NONE and
+ * snappy. Returns 0, or -BUS_ERR_INVALID_CONFIG with the valid range in the message. Thread: any.
  */
 int codec_level_check(int codec, int level);
 
 /**
- * Appends `n` compressed bytes to `out`. `level` 0 is the codec's default; levels out of range
- * are clamped. CODEC_NONE copies. Returns 0, -BUS_ERR_UNSUPPORTED_CODEC or -BUS_ERR_NO_MEMORY;
- * `out` then has its old length. Borrows `bytes`. Thread: any, one at a time per `out`. Blocks: no.
+ * Compresses `n` bytes and appends the result to `out`. `level` 0 is the codec's default, and
+ * levels out of range are clamped. CODEC_NONE copies. Returns 0, -BUS_ERR_UNSUPPORTED_CODEC or
+ * -BUS_ERR_NO_MEMORY. On failure, the length of `out` is unchanged. Thread: one at a time per
+ * `out`. Blocks: no.
  */
 int codec_compress(int codec, int level, const void *bytes, size_t n, struct buf *out);
 
 /**
- * Appends the original of `n` compressed bytes to `out`, `limit_bytes` at most.
- * -BUS_ERR_MESSAGE_TOO_LARGE when it would be longer, -BUS_ERR_CORRUPT_MESSAGE when the input is
- * damaged, -BUS_ERR_UNSUPPORTED_CODEC, -BUS_ERR_NO_MEMORY; `out` then has its old length. Borrows
- * `bytes`, which may not change during the call. Thread: any, one at a time per `out`. Blocks: no.
+ * Decompresses `n` bytes and appends at most `limit_bytes` to `out`. The input must not change
+ * during the call. Returns 0, -BUS_ERR_MESSAGE_TOO_LARGE if the limit is exceeded,
+ * -BUS_ERR_CORRUPT_MESSAGE, -BUS_ERR_UNSUPPORTED_CODEC or -BUS_ERR_NO_MEMORY. On failure, the
+ * length of `out` is unchanged. Thread: one at a time per `out`. Blocks: no.
  */
 int codec_decompress(int codec, const void *bytes, size_t n, size_t limit_bytes, struct buf *out);
 
-/** Releases what this thread keeps; the next use allocates again. */
+/** Frees this thread's cached contexts. They are allocated again on the next use. */
 void codec_thread_fini(void);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The gzip codec, using zlib.
+ */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
 #endif
@@ -13,7 +15,7 @@
 #include <zlib.h>
 
 enum {
-    WINDOW_GZIP = 15 + 16, /* the largest window, gzip header and trailer */
+    WINDOW_GZIP = 15 + 16, /* the largest window, with gzip header and trailer */
     MEMORY_LEVEL = 8,      /* zlib's default */
 };
 
@@ -47,18 +49,18 @@ gzip_compress(int level, const void *bytes, size_t n, struct buf *out)
     size_t bound = deflateBound(&deflater, n);
     if (bound > UINT_MAX || buf_reserve(out, bound) < 0)
         return err_no_memory();
-    deflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not write there */
+    deflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not modify it */
     deflater.avail_in = (uInt)n;
     deflater.next_out = out->data + out->length;
     deflater.avail_out = (uInt)bound;
-    /* With room for the bound one call does it. */
+    /* With deflateBound() bytes of output space, one call is enough. */
     if (deflate(&deflater, Z_FINISH) != Z_STREAM_END)
         return err_no_memory();
     out->length += bound - deflater.avail_out;
     return 0;
 }
 
-/* One step of inflate into fresh room; 1 at the end of all members, 0 to go on. */
+/* Runs inflate() once on new output space. Returns 1 after the last gzip member, else 0. */
 static int
 inflate_step(struct codec_sink *sink)
 {
@@ -77,8 +79,8 @@ inflate_step(struct codec_sink *sink)
     if (status == Z_MEM_ERROR)
         return err_no_memory();
     if (status == Z_BUF_ERROR)
-        return codec_corrupt("gzip", "the stream is cut short");
-    return status == Z_OK ? 0 : codec_corrupt("gzip", "the stream is damaged");
+        return codec_corrupt("gzip", "the stream is truncated");
+    return status == Z_OK ? 0 : codec_corrupt("gzip", "the stream is corrupt");
 }
 
 static int
@@ -91,7 +93,7 @@ gzip_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out
     if (status != Z_OK)
         return err_no_memory();
     inflater_ready = true;
-    inflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not write there */
+    inflater.next_in = (Bytef *)(uintptr_t)bytes; /* zlib does not modify it */
     inflater.avail_in = (uInt)n;
     struct codec_sink sink = {out, out->length, limit_bytes};
     int rc;

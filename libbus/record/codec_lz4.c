@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The LZ4 codec, using the LZ4 frame format.
+ */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
 #endif
@@ -26,14 +28,14 @@ lz4_compress(int level, const void *bytes, size_t n, struct buf *out)
     if (buf_reserve(out, bound) < 0)
         return err_no_memory();
     size_t done = LZ4F_compressFrame(out->data + out->length, bound, bytes, n, &preferences);
-    /* With room for the bound only an allocation can fail. */
+    /* With `bound` bytes of output space, only an allocation can fail. */
     if (LZ4F_isError(done))
         return err_no_memory();
     out->length += done;
     return 0;
 }
 
-/* The library has no number for its errors outside its static interface, only a name. */
+/* liblz4 exposes error codes only in its static API, so compare the name. */
 static int
 lz4_failed(size_t code)
 {
@@ -67,7 +69,7 @@ decompress_stream(const uint8_t *at, size_t n, struct codec_sink *sink)
             break;
     } while (n > 0 || (hint > 0 && filled));
     if (hint > 0 || n > 0)
-        return codec_corrupt("lz4", "the frame is cut short");
+        return codec_corrupt("lz4", "the frame is truncated");
     return codec_sink_check(sink);
 }
 
@@ -75,7 +77,7 @@ static int
 lz4_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (n == 0)
-        return codec_corrupt("lz4", "nothing there");
+        return codec_corrupt("lz4", "the input is empty");
     codec_thread_register_cleanup();
     if (!decompressor && LZ4F_isError(LZ4F_createDecompressionContext(&decompressor, LZ4F_VERSION)))
         return err_no_memory();
@@ -93,7 +95,7 @@ lz4_thread_fini(void)
 
 const struct codec_impl codec_lz4 = {
     .level_min = 1,
-    .level_max = 17, /* Kafka's range; the library takes all above 12 as 12 */
+    .level_max = 17, /* Kafka's range; liblz4 treats levels above 12 as 12 */
     .compress = lz4_compress,
     .decompress = lz4_decompress,
     .thread_fini = lz4_thread_fini,

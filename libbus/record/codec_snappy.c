@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- *
- * The framing of snappy-java ("xerial"): an 8-byte mark, two 32-bit versions, then blocks, each
- * behind its 32-bit length. librdkafka sends one raw block instead.
+ * The snappy codec. It writes the framing of snappy-java ("xerial"): an 8-byte magic, two 32-bit
+ * versions, and then blocks, each preceded by its 32-bit length. It also reads a single raw block,
+ * which is what librdkafka sends.
  */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
@@ -19,7 +19,7 @@ enum {
     MAGIC_BYTES = 8,
     FRAME_HEADER_BYTES = 16,
     FRAME_VERSION = 1,
-    BLOCK_BYTES = 32 * 1024, /* before compression, snappy-java's default */
+    BLOCK_BYTES = 32 * 1024, /* uncompressed; snappy-java's default */
 };
 
 static const char magic[MAGIC_BYTES] = "\x82SNAPPY";
@@ -65,7 +65,7 @@ decompress_block(const char *bytes, size_t n, struct codec_sink *sink)
 {
     size_t size;
     if (snappy_uncompressed_length(bytes, n, &size) != SNAPPY_OK)
-        return codec_corrupt("snappy", "a block has no valid length");
+        return codec_corrupt("snappy", "a block has an invalid length");
     size_t done = sink->out->length - sink->start;
     if (size > sink->limit_bytes - done)
         return codec_too_large(sink->limit_bytes);
@@ -73,7 +73,7 @@ decompress_block(const char *bytes, size_t n, struct codec_sink *sink)
         return err_no_memory();
     char *to = (char *)sink->out->data + sink->out->length;
     if (snappy_uncompress(bytes, n, to, &size) != SNAPPY_OK)
-        return codec_corrupt("snappy", "a block is damaged");
+        return codec_corrupt("snappy", "a block is corrupt");
     sink->out->length += size;
     return 0;
 }
@@ -84,7 +84,7 @@ decompress_xerial(const uint8_t *at, size_t n, struct codec_sink *sink)
     while (n > 0) {
         uint32_t block;
         if (n < sizeof block || (block = bytes_get_u32(at)) > n - sizeof block)
-            return codec_corrupt("snappy", "a block is cut short");
+            return codec_corrupt("snappy", "a block is truncated");
         int rc = decompress_block((const char *)at + sizeof block, block, sink);
         if (rc < 0)
             return rc;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The zstd codec.
+ */
 #include "base/err.h"
 #include "record/codec_impl.h"
 
@@ -6,9 +8,9 @@
 #include <zstd.h>
 #include <zstd_errors.h>
 
-enum { CONTEXT_BYTES_MAX = 16 << 20 }; /* by a context between two batches */
+enum { CONTEXT_BYTES_MAX = 16 << 20 }; /* largest context to cache between batches */
 
-/* Making a context costs far more than a small batch does. */
+/* Creating a context costs far more than processing a small batch. */
 static _Thread_local ZSTD_CCtx *compressor;
 static _Thread_local ZSTD_DCtx *decompressor;
 
@@ -22,7 +24,7 @@ zstd_compress(int level, const void *bytes, size_t n, struct buf *out)
     if (!compressor || buf_reserve(out, bound) < 0)
         return err_no_memory();
     size_t done = ZSTD_compressCCtx(compressor, out->data + out->length, bound, bytes, n, level);
-    /* With room for the bound and valid parameters only an allocation can fail. */
+    /* With `bound` bytes of output space and valid parameters, only an allocation can fail. */
     if (ZSTD_isError(done))
         return err_no_memory();
     out->length += done;
@@ -37,7 +39,7 @@ zstd_failed(size_t code)
     return codec_corrupt("zstd", ZSTD_getErrorName(code));
 }
 
-/* A single frame that tells its size, as most writers make it: no intermediate window. */
+/* Decompresses a single frame of known size, the common case, without a window buffer. */
 static int
 decompress_known(const void *bytes, size_t n, size_t size, struct buf *out)
 {
@@ -50,7 +52,9 @@ decompress_known(const void *bytes, size_t n, size_t size, struct buf *out)
     return 0;
 }
 
-/* Frames without a size, as streaming writers make them (Kafka's Java client is one). */
+/*
+ * Decompresses frames of unknown size, as written by streaming encoders like Kafka's Java client.
+ */
 static int
 decompress_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
@@ -72,12 +76,11 @@ decompress_stream(const void *bytes, size_t n, size_t limit_bytes, struct buf *o
         filled = to.pos == available;
     } while (in.pos < n || (pending > 0 && filled));
     if (pending > 0)
-        return codec_corrupt("zstd", "the frame is cut short");
+        return codec_corrupt("zstd", "the frame is truncated");
     return codec_sink_check(&sink);
 }
 
-/* A frame tells how large a window it wants, up to 128 MiB: so much is not kept for the next one.
- */
+/* A frame can demand a window of up to 128 MiB. Do not cache a context that large. */
 static void
 drop_large_window(void)
 {
@@ -99,7 +102,7 @@ static int
 zstd_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (n == 0)
-        return codec_corrupt("zstd", "nothing there");
+        return codec_corrupt("zstd", "the input is empty");
     codec_thread_register_cleanup();
     if (!decompressor)
         decompressor = ZSTD_createDCtx();
@@ -125,7 +128,7 @@ zstd_thread_fini(void)
 }
 
 const struct codec_impl codec_zstd = {
-    .level_min = -50, /* libzstd goes further down, where it hardly compresses */
+    .level_min = -50, /* libzstd has lower levels, but they barely compress */
     .level_max = 22,
     .compress = zstd_compress,
     .decompress = zstd_decompress,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * CRC-32C using ISA-L and SSE 4.2 where available.
+ */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
 #endif
@@ -18,13 +20,15 @@
 #endif
 
 enum {
-    CHUNK_BYTES_MAX = 1 << 30, /* ISA-L counts bytes in an int */
+    CHUNK_BYTES_MAX = 1 << 30, /* ISA-L takes the length as an int */
     SHORT_BYTES_MAX = 256,
 };
 
 #if HAVE_CRC32_INSTRUCTION
-/* ISA-L's loads are so wide that they wait for the small stores which made a short batch just
- * before; eight bytes at a time get them forwarded. */
+/*
+ * ISA-L's wide loads stall on the small stores that have just built a short batch. Eight-byte loads
+ * benefit from store forwarding.
+ */
 __attribute__((target("sse4.2"))) static uint32_t
 extend_short(uint32_t crc, const unsigned char *p, size_t n)
 {
@@ -50,8 +54,8 @@ extend_short(uint32_t crc, const unsigned char *p, size_t n)
 uint32_t
 crc32c_extend(uint32_t crc, const void *p, size_t n)
 {
-    /* ISA-L leaves the inversion before and after to its caller, and wants a pointer to bytes
-     * that it does not write. */
+    /* ISA-L leaves the initial and final inversion to the caller. It takes a non-const pointer but
+     * does not write through it. */
     unsigned char *at = (unsigned char *)(uintptr_t)p;
     crc = ~crc;
 #if HAVE_CRC32_INSTRUCTION

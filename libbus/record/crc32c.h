@@ -7,15 +7,15 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** The checksum of `n` bytes; 0 for none. Thread: any. Blocks: no. */
+/** Returns the checksum of `n` bytes, which is 0 for empty input. Thread: any. Blocks: no. */
 uint32_t crc32c(const void *p, size_t n);
 
-/** The checksum of what `crc` covers followed by `n` more bytes. Thread: any. Blocks: no. */
+/** Returns the checksum `crc` extended by `n` more bytes. Thread: any. Blocks: no. */
 uint32_t crc32c_extend(uint32_t crc, const void *p, size_t n);
 
 /**
- * crc32c_extend() by table, on any machine: what stands in when ISA-L was not there at configure,
- * and what the tests compare with. Thread: any. Blocks: no.
+ * A portable, table-driven crc32c_extend(). It is the fallback when ISA-L is unavailable, and the
+ * reference in tests. Thread: any. Blocks: no.
  */
 uint32_t crc32c_extend_by_table(uint32_t crc, const void *p, size_t n);
 

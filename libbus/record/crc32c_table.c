@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Portable CRC-32C using the slicing-by-8 algorithm.
+ */
 #include "record/crc32c.h"
 
 #include <endian.h>
@@ -7,7 +9,7 @@
 
 enum { SLICES = 8 };
 
-static const uint32_t polynomial = 0x82f63b78; /* Castagnoli's, bits reversed */
+static const uint32_t polynomial = 0x82f63b78; /* Castagnoli, bit-reversed */
 
 /* table[s][b]: what byte b contributes when s more bytes follow it. */
 static uint32_t table[SLICES][256];
@@ -29,7 +31,7 @@ table_fill(void)
         }
 }
 
-/* Eight bytes at once: each has a table of its own, so the look-ups do not wait for each other. */
+/* Processes eight bytes. Each has its own table, so the lookups are independent. */
 static uint32_t
 step_8(uint32_t crc, const uint8_t *p)
 {

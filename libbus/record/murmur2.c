@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * MurmurHash2, compatible with Kafka's default partitioner.
+ */
 #include "record/murmur2.h"
 
 #include <endian.h>
@@ -8,7 +10,7 @@ enum { MULTIPLIER = 0x5bd1e995, SHIFT = 24 };
 
 static const uint32_t seed = 0x9747b28c;
 
-/* The last one to three bytes, as the low end of a little-endian word. */
+/* Loads up to four bytes as a zero-extended little-endian word. */
 static uint32_t
 tail_word(const uint8_t *p, size_t n)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The hash by which Kafka's Java client spreads keys over partitions.
+ * The hash with which Kafka's Java client maps keys to partitions.
  */
 #ifndef RECORD_MURMUR2_H
 #define RECORD_MURMUR2_H
@@ -7,10 +7,10 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** MurmurHash2, 32 bits, seed 0x9747b28c. Thread: any. Blocks: no. */
+/** Returns the 32-bit MurmurHash2 with seed 0x9747b28c. Thread: any. Blocks: no. */
 uint32_t murmur2(const void *bytes, size_t n);
 
-/** The partition of a key: 0 to `partitions` - 1. `partitions` is at least 1. */
+/** Returns the partition for a key, in [0, partitions). `partitions` must be at least 1. */
 static inline int32_t
 murmur2_partition(const void *key, size_t n, int32_t partitions)
 {

@@ -1,8 +1,12 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Single-record batches that are built in place, for loans.
+ */
 #include "record/builder.h"
 
-/* Encoded size of the record without its length field: attributes, timestamp delta 0, offset delta
- * 0 and header count 0 take a byte each. */
+/*
+ * Returns the encoded size of the record, excluding its length field. The attributes, timestamp
+ * delta, offset delta and header count are all 0 and take one byte each.
+ */
 static size_t
 single_length(int32_t key_bytes, int32_t value_bytes)
 {

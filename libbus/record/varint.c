@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The slow path of varint decoding.
+ */
 #include "record/varint.h"
 
 struct varint_read

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Variable-length integers: seven bits a byte, the lowest first, the top bit says that more follow.
- * Signed ones are zigzag encoded (0, -1, 1, -2 … become 0, 1, 2, 3 …).
+ * Variable-length integers: seven bits per byte, least significant first, with the top bit set if
+ * more bytes follow. Signed values are zigzag encoded (0, -1, 1, -2, ... become 0, 1, 2, 3, ...).
  */
 #ifndef RECORD_VARINT_H
 #define RECORD_VARINT_H
@@ -16,21 +16,21 @@ enum {
     VARINT_64_BYTES_MAX = 10,
 };
 
-/** The zigzag code of `v`. */
+/** Returns the zigzag encoding of `v`. */
 static inline uint32_t
 varint_zigzag_32(int32_t v)
 {
     return ((uint32_t)v << 1) ^ (0 - ((uint32_t)v >> 31));
 }
 
-/** The zigzag code of `v`. */
+/** Returns the zigzag encoding of `v`. */
 static inline uint64_t
 varint_zigzag_64(int64_t v)
 {
     return ((uint64_t)v << 1) ^ (0 - ((uint64_t)v >> 63));
 }
 
-/** Bytes that `v` takes, 1 to 10: a division of the bit length by seven, without a branch. */
+/** Returns the encoded size of `v`, 1 to 10. Divides the bit length by 7 without branching. */
 static inline size_t
 varint_size_u64(uint64_t v)
 {
@@ -38,28 +38,28 @@ varint_size_u64(uint64_t v)
     return (top * 9 + 73) >> 6;
 }
 
-/** Bytes that `v` takes, 1 to 5. */
+/** Returns the encoded size of `v`, 1 to 5. */
 static inline size_t
 varint_size_u32(uint32_t v)
 {
     return varint_size_u64(v);
 }
 
-/** Bytes that varint_put_i32() writes, 1 to 5. */
+/** Returns the number of bytes that varint_put_i32() writes, 1 to 5. */
 static inline size_t
 varint_size_i32(int32_t v)
 {
     return varint_size_u64(varint_zigzag_32(v));
 }
 
-/** Bytes that varint_put_i64() writes, 1 to 10. */
+/** Returns the number of bytes that varint_put_i64() writes, 1 to 10. */
 static inline size_t
 varint_size_i64(int64_t v)
 {
     return varint_size_u64(varint_zigzag_64(v));
 }
 
-/** Writes `v` at `p`, which has room for 10 bytes or varint_size_u64(); returns the end. */
+/** Writes `v` at `p`, which must hold varint_size_u64() bytes. Returns the end. */
 static inline uint8_t *
 varint_put_u64(uint8_t *p, uint64_t v)
 {
@@ -71,7 +71,7 @@ varint_put_u64(uint8_t *p, uint64_t v)
     return p;
 }
 
-/** Writes `v` at `p`, which has room for varint_size_u32(); returns the end. */
+/** Writes `v` at `p`, which must hold varint_size_u32() bytes. Returns the end. */
 static inline uint8_t *
 varint_put_u32(uint8_t *p, uint32_t v)
 {
@@ -87,33 +87,33 @@ varint_put_u32(uint8_t *p, uint32_t v)
     return varint_put_u64(p, v);
 }
 
-/** Writes `v` zigzag encoded at `p`, which has room for varint_size_i32(); returns the end. */
+/** Writes `v` zigzag encoded at `p`, which must hold varint_size_i32() bytes. Returns the end. */
 static inline uint8_t *
 varint_put_i32(uint8_t *p, int32_t v)
 {
     return varint_put_u32(p, varint_zigzag_32(v));
 }
 
-/** Writes `v` zigzag encoded at `p`, which has room for varint_size_i64(); returns the end. */
+/** Writes `v` zigzag encoded at `p`, which must hold varint_size_i64() bytes. Returns the end. */
 static inline uint8_t *
 varint_put_i64(uint8_t *p, int64_t v)
 {
     return varint_put_u64(p, varint_zigzag_64(v));
 }
 
-/** A number of any length that was read; travels in two registers. */
+/** The result of varint_read_long(), small enough to be returned in two registers. */
 struct varint_read {
-    const uint8_t *next; /* the byte behind it; NULL: `end` came first, or more than 64 bits */
+    const uint8_t *next; /* the following byte; NULL if truncated or over 64 bits */
     uint64_t value;
 };
 
-/** Reads a number of any length at `p`. For the numbers that are not short. */
+/** Reads a varint of any length at `p`. This is the slow path. */
 struct varint_read varint_read_long(const uint8_t *p, const uint8_t *end);
 
 /**
- * Reads an unsigned number at *p, moves *p behind it. False: `end` came first, or the number has
- * more than 64 bits; *p and *out are then undefined. A number that changes while it is read
- * comes out as some number.
+ * Reads an unsigned varint at *p and advances *p past it. Returns false, leaving *p and *out
+ * undefined, if it is truncated by `end` or exceeds 64 bits. If the bytes change during the read,
+ * the value is arbitrary.
  */
 static inline bool
 varint_get_u64(const uint8_t **p, const uint8_t *end, uint64_t *out)
@@ -127,15 +127,15 @@ varint_get_u64(const uint8_t **p, const uint8_t *end, uint64_t *out)
         *p = at + 1;
         return true;
     }
-    /* The addresses of the caller's variables are not passed on, or they would live in memory
-     * instead of registers on the fast path too. */
+    /* Do not pass on the addresses of the caller's variables. That would force them out of
+     * registers on the fast path too. */
     struct varint_read read = varint_read_long(at, end);
     *out = read.value;
     *p = read.next;
     return read.next != NULL;
 }
 
-/** As varint_get_u64() for up to 32 bits. */
+/** Like varint_get_u64(), for values of up to 32 bits. */
 static inline bool
 varint_get_u32(const uint8_t **p, const uint8_t *end, uint32_t *out)
 {
@@ -162,7 +162,7 @@ varint_get_u32(const uint8_t **p, const uint8_t *end, uint32_t *out)
     return read.next != NULL && read.value <= UINT32_MAX;
 }
 
-/** As varint_get_u32(), zigzag decoded. */
+/** Like varint_get_u32(), with zigzag decoding. */
 static inline bool
 varint_get_i32(const uint8_t **p, const uint8_t *end, int32_t *out)
 {
@@ -173,7 +173,7 @@ varint_get_i32(const uint8_t **p, const uint8_t *end, int32_t *out)
     return true;
 }
 
-/** As varint_get_u64(), zigzag decoded. */
+/** Like varint_get_u64(), with zigzag decoding. */
 static inline bool
 varint_get_i64(const uint8_t **p, const uint8_t *end, int64_t *out)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The append path: finding space under the append lock, rolling segments, publishing and fencing.
+ */
 #include "shm/append.h"
 
 #include "base/clock.h"
@@ -12,18 +14,18 @@
 #include <string.h>
 #include <sys/uio.h>
 
-enum { WRITE_BYTES_MIN = 32 * 1024 }; /* a batch from here on goes in by a system call */
+enum { WRITE_BYTES_MIN = 32 * 1024 }; /* batches of this size or more use pwritev() */
 
-/* Internal outcome: the active segment is not mapped; open it without the lock and come again. */
+/* Internal status: the active segment is not mapped. Map it outside the lock and retry. */
 enum { NEED_SEGMENT = 100 };
 
-/* Where the next batch goes. Valid while the lock is held. */
+/* Where the next batch goes. Valid while the append lock is held. */
 struct append_point {
     struct shm_slot *slot;
     struct shm_segment *segment;
     uint64_t published;
     int64_t seq;
-    int64_t base_offset; /* of the batch to come */
+    int64_t base_offset; /* of the next batch */
     uint32_t position;
     uint32_t limit;
 };
@@ -31,14 +33,14 @@ struct append_point {
 static int
 corrupt_page_error(void)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is damaged");
+    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is corrupt");
 }
 
 static int
 missing_page_error(void)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "a page of the segment is missing: its file was cut off, or the disk failed");
+        "a page of the segment is missing: the file was truncated, or the disk failed");
 }
 
 static int
@@ -52,7 +54,7 @@ check_state(const struct shm_control *control)
         return APPEND_FENCED;
     case SHM_STATE_OFFLINE:
         return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "the partition is offline: a flush failed or its data is damaged; see busd's log");
+            "the partition is offline because of a failed flush or corrupt data: see the busd log");
     case SHM_STATE_DELETED:
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     default:
@@ -60,7 +62,10 @@ check_state(const struct shm_control *control)
     }
 }
 
-/* A page that is no longer valid must not judge a batch. */
+/*
+ * Checks the size limits. If the page is no longer open, its limits are stale, so its state is
+ * reported instead.
+ */
 static int
 check_size(const struct shm_control *control, const struct append_batch *batch)
 {
@@ -73,16 +78,17 @@ check_size(const struct shm_control *control, const struct append_batch *batch)
         return rc;
     if (batch->size_bytes > max)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "the batch has %zu bytes, max.message.bytes of the topic is %u", batch->size_bytes,
+            "batch of %zu bytes exceeds the topic's max.message.bytes (%u)", batch->size_bytes,
             max);
     return err_set(BUS_ERR_RECORD_LIST_TOO_LARGE,
-        "the batch has %zu bytes, segment.bytes of the topic is %u", batch->size_bytes, segment);
+        "batch of %zu bytes exceeds the topic's segment.bytes (%u)", batch->size_bytes, segment);
 }
 
 static void
 request_prealloc(struct shm_partition *view, size_t needed_bytes)
 {
-    /* Relaxed: busd looks after the call, and who still finds no room asks again. */
+    /* Relaxed: busd reads it after the kick, and a writer that still finds no space repeats the
+     * request. */
     atomic_store_explicit(&view->control->prealloc_trigger,
         SHM_PREALLOC_REQUESTED | (uint32_t)needed_bytes, memory_order_relaxed);
     if (view->source.kick)
@@ -96,7 +102,10 @@ report_no_space(struct shm_partition *view, size_t bytes)
     return APPEND_NO_SPACE;
 }
 
-/* Makes the spare the active segment. Redone by the next owner if this one dies in between. */
+/*
+ * Makes the spare the active segment. If this thread dies midway, the next lock owner repeats the
+ * step.
+ */
 static int
 activate_spare(struct shm_partition *view, const struct shm_tail *sealed, size_t bytes)
 {
@@ -112,7 +121,7 @@ activate_spare(struct shm_partition *view, const struct shm_tail *sealed, size_t
     return 0;
 }
 
-/* Seals the active segment, if there is a spare to go on with. */
+/* Seals the active segment, provided that a spare is ready. */
 static int
 seal_active(struct shm_partition *view, const struct shm_tail *tail, size_t bytes)
 {
@@ -120,8 +129,9 @@ seal_active(struct shm_partition *view, const struct shm_tail *tail, size_t byte
     if (!tail->has_spare)
         return report_no_space(view, bytes);
     uint64_t seen = SHM_PUBLISHED(tail->position, (uint32_t)(tail->end_offset - tail->base_offset));
-    /* Release: as for a publish. A failure means that shm_fence() was faster, or damage. Acquire:
-     * the state that it set before the seal is seen by the next look. */
+    /* Release: as in publish(). A failure means that shm_fence() won the race or the page is
+     * corrupt. Acquire: pairs with seal_all(), so the next check sees the state set before the
+     * seal. */
     if (!atomic_compare_exchange_strong_explicit(&slot->published, &seen, seen | SHM_SEALED,
             memory_order_acq_rel, memory_order_acquire) &&
         !(seen & SHM_SEALED))
@@ -137,7 +147,10 @@ must_roll(const struct shm_control *control, const struct shm_tail *tail, size_t
                                      tail->end_offset - tail->base_offset > INT32_MAX / 2);
 }
 
-/* Finds room under the lock, rolling on the way. Each turn moves one step: seal, advance, done. */
+/*
+ * Finds space under the lock, rolling if necessary. Each iteration takes one step: seal the active
+ * segment, activate the spare, or finish.
+ */
 static int
 find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct append_point *point)
 {
@@ -186,13 +199,15 @@ find_space(struct shm_partition *view, size_t bytes, bool roll_only, struct appe
     return 0;
 }
 
-/* The common case under the lock: the active segment is open, mapped and has room. Every word is
- * read once; whatever is unusual about them is left to find_room(). */
+/*
+ * The fast path under the lock: the active segment is open, mapped and has space. Reads each word
+ * once and leaves anything unusual to find_space().
+ */
 static bool
 find_space_fast(struct shm_partition *view, size_t bytes, struct append_point *point)
 {
     struct shm_control *control = view->control;
-    /* Relaxed: the lock's acquire orders these after the last owner's stores. */
+    /* Relaxed: acquiring the lock ordered these loads after the previous owner's stores. */
     int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_relaxed);
     struct shm_slot *slot = &control->slots[(uint64_t)seq % SHM_SLOTS];
     struct shm_segment *segment = view->segments[(uint64_t)seq % SHM_SLOTS];
@@ -219,21 +234,22 @@ find_space_fast(struct shm_partition *view, size_t bytes, struct append_point *p
     return true;
 }
 
-/* Takes the lock and finds room. On 0 the lock is held; on anything else it is not. */
+/* Takes the append lock and finds space. The lock is held if and only if 0 is returned. */
 static int
 lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, int64_t deadline_ns,
     struct append_point *point)
 {
-    /* More turns than there are segments to map: somebody plays with the control page. */
+    /* Needing more attempts than there are slots means that the control page is being tampered
+     * with. */
     for (int attempt = 0; attempt < SHM_SLOTS; attempt++) {
         enum shm_lock_status lock = shm_lock(&view->control->append_lock, deadline_ns);
         if (lock == SHM_LOCK_TIMED_OUT)
             return APPEND_BUSY;
         if (lock == SHM_LOCK_NESTED)
             return err_set(BUS_ERR_WRONG_STATE,
-                "this thread has a loan open: commit or abort it before the next append");
-        /* A dead owner published nothing, or had published: in both cases nothing is half done but
-         * a roll, which find_room() finishes. */
+                "this thread has an open loan: commit or abort it before the next append");
+        /* A dead owner either published its batch or did not. Only a roll can be left half done,
+         * and find_space() completes it. */
         if (!roll_only && find_space_fast(view, bytes, point))
             return 0;
         int rc = find_space(view, bytes, roll_only, point);
@@ -250,14 +266,18 @@ lock_and_find_space(struct shm_partition *view, size_t bytes, bool roll_only, in
     return corrupt_page_error();
 }
 
-/* Moves the published end over the new batch. Seq_cst: the release makes the bytes visible to the
- * acquire in shm_slot_read(), and the total order with wait.c's flag makes sure that either we see
- * the sleeper or the sleeper sees the batch. */
+/*
+ * Advances the published end past the new batch.
+ *
+ * Seq_cst: the release pairs with the acquire in shm_slot_read() and makes the bytes visible. The
+ * total order with the doorbell flag in wait.c guarantees that either the writer sees the sleeping
+ * reader or the reader sees the batch.
+ */
 static int
 publish(const struct shm_partition *view, const struct append_point *point, size_t bytes,
     uint32_t offset_count)
 {
-    /* Where a page was missing the guard put one of our own, and the batch is nowhere else. */
+    /* The guard replaced a missing page with a private one, so the batch is not in the file. */
     if (point->segment->corrupt)
         return missing_page_error();
     uint64_t seen = point->published;
@@ -269,7 +289,7 @@ publish(const struct shm_partition *view, const struct append_point *point, size
     return seen & SHM_SEALED ? APPEND_FENCED : corrupt_page_error();
 }
 
-/* Maps the spare while busd is there to give it, so that a roll works when busd is away. */
+/* Maps the spare while busd is available to provide it, so that a roll works without busd. */
 static void
 map_spare(struct shm_partition *view, int64_t seq)
 {
@@ -279,7 +299,7 @@ map_spare(struct shm_partition *view, int64_t seq)
         (void)shm_partition_segment(view, seq, &segment);
 }
 
-/* Outside the lock: pages and room before they are needed. */
+/* Prefaults pages and requests preallocation before they are needed. Runs outside the lock. */
 static void
 prepare_ahead(
     struct shm_partition *view, const struct append_point *point, size_t bytes, bool mapped)
@@ -291,9 +311,12 @@ prepare_ahead(
         request_prealloc(view, 0);
 }
 
-/* A store into a mapped page needs a fault for each new page and one after each flush, and makes
- * the kernel write all of a large folio; pwrite() needs neither and makes it write the blocks that
- * changed. So a batch that will be flushed, and one that is worth a system call, goes that way. */
+/*
+ * Returns true if the batch should be written with pwrite() instead of through the mapping. A store
+ * into the mapping faults on each new page and again after each flush, and makes the kernel write
+ * back a whole large folio. pwrite() avoids the faults and dirties only the changed blocks. It is
+ * therefore used for batches that will be flushed or are large enough to justify a system call.
+ */
 static bool
 should_use_pwrite(const struct shm_control *control, const struct append_batch *batch,
     const struct append_point *point)
@@ -305,7 +328,7 @@ should_use_pwrite(const struct shm_control *control, const struct append_batch *
                (batch->flush && (flags & mask) == SHM_FLAG_FLUSH_ON_ACK));
 }
 
-/* Sets in the header at `head`, whose batch goes on at `rest`, what the log assigns. */
+/* Sets the fields that the log assigns in the header at `head`. The records are at `body`. */
 static void
 stamp_header(const struct shm_control *control, const struct append_batch *batch, uint8_t *head,
     const uint8_t *body, struct append_result *result)
@@ -324,27 +347,27 @@ copy_batch(const struct shm_control *control, const struct append_batch *batch,
     const struct append_point *point, struct append_result *result)
 {
     uint8_t *bytes = point->segment->bytes + point->position;
-    /* A reader at the tail has the line of the published end. It comes back while the bytes are
-     * copied; publish() would only ask for it when all of them are in the cache. */
+    /* A reader at the tail holds the cache line of the published end. Prefetching overlaps its
+     * transfer with the copy; otherwise publish() would request it only afterwards. */
     cpu_prefetch_write(point->slot);
     memcpy(bytes, batch->bytes, batch->size_bytes);
     stamp_header(control, batch, bytes, bytes + BATCH_HEADER_BYTES, result);
     return 0;
 }
 
-/* Room was reserved, so that a short write is a failure of the disk or of a limit. */
+/* The space is preallocated, so a short write means a disk failure or a resource limit. */
 static int
 write_batch(const struct shm_control *control, const struct append_batch *batch,
     const struct append_point *point, struct append_result *result)
 {
     uint8_t head[BATCH_HEADER_BYTES];
-    uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec knows no const */
+    uint8_t *body = (uint8_t *)(uintptr_t)batch->bytes + sizeof head; /* iovec is not const */
     memcpy(head, batch->bytes, sizeof head);
     stamp_header(control, batch, head, body, result);
     struct iovec parts[] = {{head, sizeof head}, {body, batch->size_bytes - sizeof head}};
     errno = ENOSPC;
     if (pwritev(point->segment->fd, parts, 2, point->position) != (ssize_t)batch->size_bytes)
-        return err_sys(errno, "write %zu bytes into a segment", batch->size_bytes);
+        return err_sys(errno, "write %zu bytes to a segment", batch->size_bytes);
     return 0;
 }
 
@@ -416,7 +439,7 @@ shm_loan_commit(struct shm_partition *view, struct append_loan *loan, uint32_t o
     shm_unlock(&view->control->append_lock);
     if (rc == APPEND_FENCED)
         return err_set(BUS_ERR_EVICTED,
-            "the loan was held longer than append.lock.timeout.ms and was taken away");
+            "the loan was revoked because it was held longer than append.lock.timeout.ms");
     if (rc != 0)
         return rc;
     shm_wake(view);
@@ -444,7 +467,7 @@ shm_roll(struct shm_partition *view, int64_t deadline_ns)
 static void
 seal_all(struct shm_control *control)
 {
-    /* Seq_cst: after this no compare-and-swap of publish() can succeed in any slot. */
+    /* Seq_cst: after this, the compare-and-swap in publish() fails in every slot. */
     for (int i = 0; i < SHM_SLOTS; i++)
         atomic_fetch_or_explicit(&control->slots[i].published, SHM_SEALED, memory_order_seq_cst);
     wait_word_wake(&control->wake_seq);
@@ -454,8 +477,9 @@ seal_all(struct shm_control *control)
 void
 shm_fence(struct shm_partition *view, enum shm_state state)
 {
-    /* Before the seals, so that whoever meets one finds out why. Seq_cst: pairs with the look in
-     * shm_slot_prepare(), and is the release for the acquire loads of `state`. */
+    /* Set the state before sealing, so that a thread that sees a seal also sees the reason.
+     * Seq_cst: pairs with the load in shm_slot_prepare(), and is the release for the acquire loads
+     * of `state`. */
     atomic_store_explicit(&view->control->state, (uint32_t)state, memory_order_seq_cst);
     seal_all(view->control);
 }

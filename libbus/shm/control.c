@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Creation and validation of the control and doorbell pages.
+ */
 #include "shm/control.h"
 
 #include "base/err.h"
@@ -11,20 +13,20 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* A page-sized object under `name`; *page is its mapping, for the caller to fill and unmap. */
+/* Creates a one-page object and returns its fd. The caller fills and unmaps *page. */
 static int
 object_create(const char *name, void **page)
 {
     int fd = shm_open(name, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
-        return err_sys(errno, "create the shared memory object %s", name);
+        return err_sys(errno, "create shared memory object %s", name);
     int rc = 0;
     if (fallocate(fd, 0, 0, SHM_PAGE_BYTES) < 0) {
-        rc = err_sys(errno, "reserve the shared memory object %s", name);
+        rc = err_sys(errno, "allocate shared memory object %s", name);
     } else {
         *page = mmap(NULL, SHM_PAGE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
         if (*page == MAP_FAILED)
-            rc = err_sys(errno, "map the shared memory object %s", name);
+            rc = err_sys(errno, "map shared memory object %s", name);
     }
     if (rc < 0) {
         shm_unlink(name);
@@ -34,7 +36,7 @@ object_create(const char *name, void **page)
     return fd;
 }
 
-/* The page has no readers yet: they get its fd only after this. So relaxed stores will do. */
+/* The page is not shared yet, so no memory ordering is needed. */
 static void
 control_init(struct shm_control *control, const struct shm_control_options *options)
 {
@@ -87,15 +89,15 @@ shm_object_open(const char *name, bool writable)
     if (fd < 0 && errno == ENOENT)
         return SHM_OBJECT_NONE;
     if (fd < 0)
-        return err_sys(errno, "open the shared memory object %s", name);
+        return err_sys(errno, "open shared memory object %s", name);
     struct stat status;
     int rc = 0;
-    /* Everybody may create a name there, and who owns the object may write to it. */
+    /* Any user can create an object with this name, and its owner can write to it. */
     if (fstat(fd, &status) < 0)
-        rc = err_sys(errno, "look at the shared memory object %s", name);
+        rc = err_sys(errno, "stat shared memory object %s", name);
     else if (status.st_uid != geteuid())
         rc = err_set(BUS_ERR_PERMISSION,
-            "the shared memory object %s belongs to another user (uid %lu): remove it", name,
+            "shared memory object %s belongs to another user (uid %lu): remove it", name,
             (unsigned long)status.st_uid);
     if (rc == 0)
         return fd;
@@ -107,7 +109,7 @@ int
 shm_object_unlink(const char *name)
 {
     if (shm_unlink(name) < 0 && errno != ENOENT)
-        return err_sys(errno, "remove the shared memory object %s", name);
+        return err_sys(errno, "remove shared memory object %s", name);
     return 0;
 }
 
@@ -115,16 +117,16 @@ int
 shm_control_check(const struct shm_control *control, const uint8_t *topic_id, int32_t partition)
 {
     if (control->magic != SHM_CONTROL_MAGIC)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page has no marker");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page has a bad magic number");
     if (control->layout != SHM_LAYOUT_VERSION)
         return err_set(BUS_ERR_LAYOUT_VERSION,
-            "busd lays out shared memory as version %u, this library as version %d: "
-            "update the older of the two",
+            "busd uses shared memory layout version %u, but this library uses version %d: upgrade "
+            "the older of the two",
             control->layout, SHM_LAYOUT_VERSION);
     if (topic_id && memcmp(control->topic_id, topic_id, SHM_ID_BYTES) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another topic");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to another topic");
     if (partition >= 0 && control->partition != partition)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another partition");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to another partition");
     return 0;
 }
 
@@ -156,7 +158,7 @@ shm_boot_id(uint8_t boot_id[SHM_ID_BYTES])
         digits++;
     }
     if (digits < 2 * SHM_ID_BYTES)
-        return err_set(BUS_ERR_SYSTEM, "%s does not hold a boot id", path);
+        return err_set(BUS_ERR_SYSTEM, "%s does not contain a boot id", path);
     return 0;
 }
 
@@ -165,7 +167,7 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
     uint32_t count, uint32_t limit)
 {
     struct shm_slot *slot = &control->slots[seq % SHM_SLOTS];
-    /* No one believes the other words before the number is right. The fence pairs with the one in
+    /* Readers ignore the other words while `seq` does not match. The fence pairs with the one in
      * shm_slot_read(). */
     atomic_store_explicit(&slot->seq, -1, memory_order_relaxed);
     atomic_thread_fence(memory_order_release);
@@ -174,8 +176,8 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
     atomic_store_explicit(&slot->limit, limit, memory_order_relaxed);
     /* Release: pairs with the acquire of `seq` in shm_slot_read(). */
     atomic_store_explicit(&slot->seq, seq, memory_order_release);
-    /* Seq_cst, as in shm_fence(), which a client may be at after a failed flush: either it still
-     * meets this slot and seals it, or its state is seen here. */
+    /* Seq_cst: pairs with shm_fence() and with shm_go_offline(), which a client may be running
+     * after a failed flush. Either that thread seals this slot, or this thread sees its state. */
     atomic_thread_fence(memory_order_seq_cst);
     if (atomic_load_explicit(&control->state, memory_order_seq_cst) != SHM_STATE_OPEN)
         atomic_fetch_or_explicit(&slot->published, SHM_SEALED, memory_order_seq_cst);

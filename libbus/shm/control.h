@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The two shared pages of a partition: control (writers map it read-write, readers read-only) and
- * bell (every client maps it read-write). This is a wire between processes: nothing in it may be
- * believed. Words are read once and checked, and there are no pointers.
+ * The two shared pages of a partition: the control page, which writers map read-write and readers
+ * read-only, and the doorbell page, which every client maps read-write.
  *
- * The control page lives as long as one *generation* of the partition. Evicting a stopped writer,
- * or finding the page damaged, starts a new generation with a new object.
+ * Other processes write these pages, so their contents are untrusted. Each word is read once and
+ * validated, and the pages contain no pointers.
+ *
+ * A control page lasts for one *shm generation* of the partition. When busd evicts a stopped writer
+ * or finds the page corrupt, it starts a new generation with a new shared-memory object.
  */
 #ifndef SHM_CONTROL_H
 #define SHM_CONTROL_H
@@ -21,24 +23,25 @@
 enum {
     SHM_LAYOUT_VERSION = 1,
     SHM_PAGE_BYTES = 4096,
-    SHM_SLOTS = 8,         /* segments that a control page knows: slot = seq % SHM_SLOTS */
+    SHM_SLOTS = 8,         /* segments tracked per page: slot = seq % SHM_SLOTS */
     SHM_ID_BYTES = 16,     /* topic id, boot id */
-    SHM_SLEEP_MAX_MS = 50, /* nobody sleeps longer without looking again */
+    SHM_SLEEP_MAX_MS = 50, /* longest sleep before rechecking */
 };
 
 #define SHM_SEGMENT_BYTES_MAX INT64_C(0x7fffffff) /* positions are 31 bits, as in Kafka's index */
 
-/* `ask_at`: behind every position, so that one writer asks for all; with the size of his batch, if
- * there is no room for it. */
+/*
+ * Set in `prealloc_trigger` once preallocation has been requested. It exceeds every position, so
+ * other writers do not repeat the request. The low bits hold the size of a batch that did not fit.
+ */
 #define SHM_PREALLOC_REQUESTED UINT32_C(0x80000000)
 
-/** `control.state`. Anything else is damage. */
+/** Values of `control.state`. Any other value means corruption. */
 enum shm_state {
-    SHM_STATE_OPEN = 1,   /* append and read */
-    SHM_STATE_FENCED = 2, /* this generation is over: attach again */
-    SHM_STATE_OFFLINE =
-        3, /* a flush failed or the log is damaged: reading only, see busd's trace */
-    SHM_STATE_DELETED = 4, /* the topic is gone */
+    SHM_STATE_OPEN = 1,    /* append and read */
+    SHM_STATE_FENCED = 2,  /* this shm generation has ended: reattach */
+    SHM_STATE_OFFLINE = 3, /* read-only: failed flush or corrupt log */
+    SHM_STATE_DELETED = 4, /* the topic was deleted */
 };
 
 /** Bits of `control.flags`. */
@@ -48,26 +51,26 @@ enum shm_flag {
     SHM_FLAG_MEMORY = 4,          /* storage.type=memory: nothing to flush */
     SHM_FLAG_FLUSH_ON_ACK = 8,    /* acks=all waits for the flush */
     SHM_FLAG_COMPACTED = 16,      /* every record needs a key */
-    SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may be missing: it is compacted, or was */
+    SHM_FLAG_OFFSET_GAPS = 32,    /* offsets may have gaps: the log is or was compacted */
 };
 
-/* `published`: one word says how far a segment may be read, and which offset comes next. */
-#define SHM_SEALED (UINT64_C(1) << 63) /* nothing will be published here again */
+/* `published` holds, in one word, a segment's readable size and its number of offsets. */
+#define SHM_SEALED (UINT64_C(1) << 63) /* nothing more can be published in this segment */
 #define SHM_PUBLISHED(position, count) ((uint64_t)(position) << 32 | (uint64_t)(count))
 #define SHM_PUBLISHED_POSITION(word) ((uint32_t)((word) >> 32) & UINT32_C(0x7fffffff))
 #define SHM_PUBLISHED_COUNT(word) ((uint32_t)(word))
 
-/** One segment as the writers see it; a cache line of its own. */
+/** The shared state of one segment. Each slot has its own cache line. */
 struct shm_slot {
-    _Atomic int64_t seq;         /* which segment is here; stored last (release); -1 none */
+    _Atomic int64_t seq;         /* segment number, or -1; stored last (release) */
     _Atomic int64_t base_offset; /* -1 while the segment is the spare */
-    _Atomic uint64_t published;  /* SHM_PUBLISHED() with SHM_SEALED; moved by compare-and-swap */
-    _Atomic uint32_t limit;      /* bytes reserved on disk: an append never passes it */
+    _Atomic uint64_t published;  /* SHM_PUBLISHED() and SHM_SEALED; updated by CAS */
+    _Atomic uint32_t limit;      /* preallocated bytes; appends never exceed it */
     uint8_t unused[36];
 };
 
 struct shm_control {
-    /* Identity: written before anybody else gets the object, never again. */
+    /* Identity: written before the object is shared, and constant after that. */
     uint64_t magic;
     uint32_t layout;
     int32_t partition;
@@ -76,34 +79,34 @@ struct shm_control {
     uint32_t generation;
     uint8_t unused0[12];
 
-    /* Rules: written by busd, read at each append. */
+    /* State and configuration: written by busd, read on every append. */
     _Atomic uint32_t state;             /* enum shm_state */
     _Atomic uint32_t flags;             /* enum shm_flag */
     _Atomic int32_t leader_epoch;       /* stamped into each batch */
-    _Atomic uint32_t max_message_bytes; /* largest batch */
-    _Atomic uint32_t segment_bytes;     /* roll when a batch would pass it */
+    _Atomic uint32_t max_message_bytes; /* maximum batch size */
+    _Atomic uint32_t segment_bytes;     /* roll when a batch would exceed it */
     uint8_t unused1[44];
 
     /* The append lock (lock.h). */
     _Atomic uint32_t append_lock;
     uint8_t unused2[60];
 
-    /* The segment being written: stored by whoever holds the append lock. */
+    /* The active segment. Written only by the holder of the append lock. */
     _Atomic int64_t active_seq;
     uint8_t unused3[56];
 
-    /* Sleepers for new records wait on this word. */
+    /* The futex on which readers wait for new records. */
     _Atomic uint32_t wake_seq;
     uint8_t unused4[60];
 
-    /* The flush (flush.h). */
-    _Atomic int64_t durable_offset; /* every offset below is on stable storage */
-    _Atomic uint32_t durable_seq;   /* those who wait for a flush sleep here */
+    /* Group commit (flush.h). */
+    _Atomic int64_t durable_offset; /* all earlier offsets are on stable storage */
+    _Atomic uint32_t durable_seq;   /* futex on which flush waiters sleep */
     _Atomic uint32_t flush_lock;
-    _Atomic uint32_t flush_seq; /* flushes that have begun, by whoever holds flush_lock */
+    _Atomic uint32_t flush_seq; /* number of flushes started; incremented under flush_lock */
     uint8_t unused5[4];
-    _Atomic int64_t flush_expected; /* the end that the log will have when all those whom the last
-                                       flush woke have appended again; a guess */
+    /* The estimated end offset once all writers woken by the last flush have appended again. */
+    _Atomic int64_t flush_expected;
     uint8_t unused8[32];
 
     /* Watermarks: written by busd. */
@@ -111,19 +114,23 @@ struct shm_control {
     _Atomic int64_t log_start_offset;
     uint8_t unused6[48];
 
-    /* What busd is asked to do; it looks after a kick. */
-    _Atomic uint32_t prealloc_trigger; /* whose batch ends behind this position asks for room */
+    /* Requests to busd, which reads them after a kick. */
+    _Atomic uint32_t prealloc_trigger; /* an append past this position kicks busd */
     uint8_t unused7[60];
 
     struct shm_slot slots[SHM_SLOTS];
 };
 
-/** Shared with everybody; the worst that scribbling here, or cutting the object off, does is a
- * needless wake-up call or a sleep of SHM_SLEEP_BOUND_MS. */
+/**
+ * The doorbell page, writable by every client. Overwriting or truncating it can at worst cause a
+ * spurious wakeup or a delay of SHM_SLEEP_MAX_MS.
+ */
 struct shm_doorbell {
-    uint64_t magic; /* for people who look at /dev/shm: no reader may make others refuse the page */
+    /* Identifies the object in /dev/shm. It is never checked, so that a reader cannot make other
+     * clients reject the page. */
+    uint64_t magic;
     uint8_t unused[56];
-    _Atomic uint32_t sleeping; /* 1: somebody may sleep on wake_seq */
+    _Atomic uint32_t sleeping; /* 1 if a reader may be sleeping on wake_seq */
 };
 
 static_assert(ATOMIC_INT_LOCK_FREE == 2 && ATOMIC_LLONG_LOCK_FREE == 2,
@@ -140,7 +147,7 @@ static_assert(offsetof(struct shm_control, slots) == 512, "layout of version 1")
 static_assert(sizeof(struct shm_control) <= SHM_PAGE_BYTES, "one page");
 static_assert(sizeof(struct shm_doorbell) <= SHM_PAGE_BYTES, "one page");
 
-/** What makes a control page. */
+/** The initial contents of a control page. */
 struct shm_control_options {
     uint8_t topic_id[SHM_ID_BYTES];
     uint8_t boot_id[SHM_ID_BYTES];
@@ -153,43 +160,46 @@ struct shm_control_options {
     int64_t log_start_offset;
     int64_t durable_offset;
     int64_t first_seq; /* sequence number of the first segment, normally 0 */
-    bool offline;      /* a flush has failed: it begins, and stays, OFFLINE */
+    bool offline;      /* a flush has failed: the page starts and stays OFFLINE */
 };
 
 /**
- * Creates the shared-memory object `name` ("/shmbus…") with a fresh control page, mode 0600.
- * Returns its fd, O_RDWR, which the caller owns, or a failure (BUS_ERR_SYSTEM with EEXIST when the
- * name is taken). The page has no segments yet: shm_slot_prepare() follows, before anybody gets it.
+ * Creates the shared-memory object `name` ("/shmbus…"), mode 0600, with a new control page. Returns
+ * an O_RDWR fd that the caller owns, or an error (BUS_ERR_SYSTEM for EEXIST). The page has no
+ * segments yet: call shm_slot_prepare() before sharing it.
  */
 int shm_control_create(const char *name, const struct shm_control_options *options);
 
-/** Creates the bell object `name`. Returns its fd or a failure. */
+/** Creates the doorbell object `name`. Returns its fd or an error. */
 int shm_doorbell_create(const char *name);
 
-/** What shm_object_open() returns when there is no object of the name. */
+/** Returned by shm_object_open() if the object does not exist. */
 enum { SHM_OBJECT_NONE = -2000 };
 
-/** Opens an object by name. Returns its fd, SHM_OBJECT_NONE, PERMISSION when it is another user's,
- * or a failure. Gives the fd. */
+/**
+ * Opens an object by name. Returns an fd that the caller owns, SHM_OBJECT_NONE, or an error
+ * (PERMISSION if another user owns the object).
+ */
 int shm_object_open(const char *name, bool writable);
 
-/** Removes a name; those who map the object keep it. An absent name is no failure. */
+/** Unlinks an object. Existing mappings remain valid. Succeeds if the name does not exist. */
 int shm_object_unlink(const char *name);
 
 /**
- * Checks a mapped control page for marker, layout, and identity. Returns 0, -BUS_ERR_LAYOUT_VERSION
- * or -BUS_ERR_CORRUPT_MESSAGE. `topic_id` may be NULL, `partition` -1: not compared.
+ * Checks the magic number, layout version and identity of a mapped control page. A NULL `topic_id`
+ * or a `partition` of -1 is not compared. Returns 0, -BUS_ERR_LAYOUT_VERSION or
+ * -BUS_ERR_CORRUPT_MESSAGE.
  */
 int shm_control_check(
     const struct shm_control *control, const uint8_t *topic_id, int32_t partition);
 
-/** Reads the kernel's boot id. Returns 0 or a failure. */
+/** Reads the kernel's boot id. Returns 0 or an error. */
 int shm_boot_id(uint8_t boot_id[SHM_ID_BYTES]);
 
 /**
- * busd: puts a reserved segment into its slot, as the spare (base_offset -1) or with its base. The
- * slot must not be in use by a segment that writers still need (seq - SHM_SLOTS is closed). In a
- * generation that is over the slot comes out sealed.
+ * Installs a preallocated segment in its slot, either as the spare (base_offset -1) or with its
+ * base offset. Only busd calls it. Writers must no longer need the slot's previous segment, so seq
+ * - SHM_SLOTS must be closed. If the shm generation has ended, the slot is sealed.
  */
 void shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset,
     uint32_t position, uint32_t count, uint32_t limit);

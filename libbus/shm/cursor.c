@@ -1,16 +1,18 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The read path: locating an offset, moving across segments, and validating batch headers.
+ */
 #include "shm/cursor.h"
 
 #include "base/err.h"
 
 enum {
-    REFRESHES_MAX = 64,       /* more than the segments that a reader can cross in one call */
-    LARGE_BATCH_BYTES = 4096, /* of a batch */
-    CACHE_LINE_BYTES = 64,    /* of the cache */
-    PREFETCH_LINES = 3,       /* a batch of one short record */
+    REFRESHES_MAX = 64, /* more segments than a reader can cross in one call */
+    LARGE_BATCH_BYTES = 4096,
+    CACHE_LINE_BYTES = 64,
+    PREFETCH_LINES = 3, /* enough for a batch with one short record */
 };
 
-/* Internal outcome of the steps below: go round again. */
+/* Internal status: cursor_next() should run another iteration. */
 enum { AGAIN = 100 };
 
 void
@@ -35,7 +37,7 @@ cursor_seek(struct cursor *cursor, int64_t offset)
     cursor->end_offset = cursor->required_offset = 0;
 }
 
-/* The offset that readers of this isolation stop at. */
+/* Returns the offset at which readers with this isolation level must stop. */
 static int64_t
 visible_end(const struct cursor *cursor)
 {
@@ -43,7 +45,7 @@ visible_end(const struct cursor *cursor)
     int64_t end = INT64_MAX;
     uint32_t flags = atomic_load_explicit(&control->flags, memory_order_relaxed);
     if (flags & SHM_FLAG_REPLICATED)
-        /* Acquire: pairs with the leader's release when the followers have the batch. */
+        /* Acquire: pairs with the leader's release store once the followers have the batch. */
         end = atomic_load_explicit(&control->high_watermark, memory_order_acquire);
     if (cursor->isolation == CURSOR_DURABLE && !(flags & SHM_FLAG_MEMORY)) {
         /* Acquire: pairs with flush.c's raise_durable(). */
@@ -57,11 +59,15 @@ visible_end(const struct cursor *cursor)
 static int
 out_of_range(const struct cursor *cursor, int64_t start, int64_t end)
 {
-    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE, "offset %lld is outside the log, %lld to %lld",
-        (long long)cursor->offset, (long long)start, (long long)end);
+    return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
+        "offset %lld is out of range: the log spans %lld to %lld", (long long)cursor->offset,
+        (long long)start, (long long)end);
 }
 
-/* Finds the segment of the offset: the active one without asking anybody when it can. */
+/*
+ * Finds the segment that contains the offset. The start and the end of the active segment are
+ * located without a lookup in the source.
+ */
 static int
 locate(struct cursor *cursor)
 {
@@ -91,7 +97,7 @@ locate(struct cursor *cursor)
     return AGAIN;
 }
 
-/* Behind the end of a segment: on to the next. */
+/* Moves from the end of a segment to the next one. */
 static int
 next_segment(struct cursor *cursor, int64_t next_offset)
 {
@@ -115,13 +121,16 @@ next_segment(struct cursor *cursor, int64_t next_offset)
 static bool
 generation_ended(const struct cursor *cursor)
 {
-    /* Acquire: pairs with the store in shm_fence(). A page that was scribbled on, or cut off and so
-     * zeroed, has a state that there is not. */
+    /* Acquire: pairs with the store in shm_fence(). A page that was overwritten, or truncated and
+     * therefore zeroed, has an invalid state. */
     uint32_t state = atomic_load_explicit(&cursor->view->control->state, memory_order_acquire);
     return state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE;
 }
 
-/* An end without a successor: more may come, or the generation is over, or a roll is half done. */
+/*
+ * Handles the end of a segment that has no successor. Either more data may arrive, or a roll is in
+ * progress, or the shm generation has ended.
+ */
 static int
 end_of_generation(const struct cursor *cursor)
 {
@@ -133,8 +142,10 @@ end_of_generation(const struct cursor *cursor)
     return CURSOR_FENCED;
 }
 
-/* Whatever was just published is in the cache of another processor. Its lines are asked for
- * together: reading them as they are needed would be one way there and back behind the other. */
+/*
+ * Newly published data is in another CPU's cache. Prefetch its lines together, because loading them
+ * on demand would serialize the round trips.
+ */
 static void
 prefetch(const struct shm_segment *segment, uint32_t position)
 {
@@ -142,8 +153,10 @@ prefetch(const struct shm_segment *segment, uint32_t position)
         __builtin_prefetch(segment->bytes + position + line * CACHE_LINE_BYTES);
 }
 
-/* There is time now for the pages of records to come. Not of large batches: the kernel gives those
- * large pages when they are written, but not where a reader was there first. */
+/*
+ * Uses idle time to prefault the pages of future records. Skipped for large batches: the kernel
+ * allocates large folios when they are written, but not if a reader touched the pages first.
+ */
 static void
 prefault_ahead(struct cursor *cursor, uint32_t limit)
 {
@@ -151,7 +164,7 @@ prefault_ahead(struct cursor *cursor, uint32_t limit)
         shm_segment_prefault(cursor->segment, cursor->position, limit);
 }
 
-/* Everything known was read: looks at the shared words for more. */
+/* Checks the control page for more data once everything known has been read. */
 static int
 refresh(struct cursor *cursor)
 {
@@ -167,7 +180,7 @@ refresh(struct cursor *cursor)
     }
     struct shm_tail tail;
     if (!shm_slot_read(cursor->view->control, segment->seq, &tail)) {
-        /* Its slot went to a newer segment: it is closed, and busd knows where it ends. */
+        /* The slot was reused, so the segment is closed and busd knows where it ends. */
         shm_segment_unref(&cursor->segment);
         return AGAIN;
     }
@@ -184,7 +197,7 @@ refresh(struct cursor *cursor)
         prefault_ahead(cursor, tail.limit);
         return end_of_generation(cursor);
     }
-    /* Acquire: pairs with append.c's advance(). */
+    /* Acquire: pairs with activate_spare() in append.c. */
     if (atomic_load_explicit(&cursor->view->control->active_seq, memory_order_acquire) >
         segment->seq)
         return next_segment(cursor, tail.end_offset);
@@ -195,7 +208,7 @@ static int
 corruption_error(struct cursor *cursor, const char *reason)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "damaged data at offset %lld (position %u of the segment): %s; seek behind it to go on",
+        "corrupt data at offset %lld (segment position %u): %s; seek past it to continue",
         (long long)cursor->offset, cursor->position, reason);
 }
 
@@ -207,15 +220,15 @@ is_compacted(const struct cursor *cursor)
     return (flags & (SHM_FLAG_COMPACTED | SHM_FLAG_OFFSET_GAPS)) != 0;
 }
 
-/* The batch at the position, if it is whole, plausible and visible. */
+/* Reads the batch at the current position, if it is complete, plausible and visible. */
 static int
 read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
 {
     struct shm_segment *segment = cursor->segment;
-    /* The next segment takes over, whatever an evicted writer may have left behind the end. */
+    /* Continue in the next segment, ignoring anything an evicted writer left past the end. */
     if (segment->next_offset >= 0 && cursor->offset >= segment->next_offset)
         return next_segment(cursor, segment->next_offset);
-    /* Retention, or DeleteRecords: the segment stays mapped, and would go on for ever. */
+    /* After retention or DeleteRecords the segment is still mapped, so check explicitly. */
     int64_t log_start =
         atomic_load_explicit(&cursor->view->control->log_start_offset, memory_order_relaxed);
     if (cursor->offset < log_start)
@@ -226,12 +239,12 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
     if (segment->corrupt)
         return corruption_error(cursor, "a page of the file is missing");
     if (rc != BATCH_OK)
-        return corruption_error(cursor, rc < 0 ? err_text() : "the batch is cut off");
-    /* No checksum covers the base offset. Only compaction leaves holes between batches. */
+        return corruption_error(cursor, rc < 0 ? err_text() : "the batch is truncated");
+    /* The CRC does not cover the base offset. Only compaction leaves gaps between batches. */
     int64_t next = batch_next_offset(header);
     bool gap = header->base_offset > cursor->offset && !is_compacted(cursor);
     if (next > cursor->end_offset || segment->base_offset > header->base_offset || gap)
-        return corruption_error(cursor, "its offset does not belong here");
+        return corruption_error(cursor, "the batch has an unexpected offset");
     cursor->required_offset = next;
     if (next > cursor->offset && next > visible_end(cursor))
         return CURSOR_EMPTY;
@@ -247,8 +260,8 @@ read_batch(struct cursor *cursor, const uint8_t **bytes, struct batch_header *he
 int
 cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *header)
 {
-    /* Reading moves the position on with every turn. Looking for more may go round in circles only
-     * when somebody plays with the control page. */
+    /* Each read advances the position, so only refreshes need a bound. They can loop forever only
+     * if the control page is being tampered with. */
     for (int refreshes = 0; refreshes < REFRESHES_MAX;) {
         int rc;
         if (cursor->segment && cursor->position < cursor->end) {
@@ -263,7 +276,7 @@ cursor_next(struct cursor *cursor, const uint8_t **bytes, struct batch_header *h
     return CURSOR_FENCED;
 }
 
-/* Whether the batch at the position may be given. */
+/* Returns true if the batch at the current position may be returned. */
 static bool
 is_visible(const struct cursor *cursor)
 {
@@ -287,7 +300,7 @@ cursor_ready(const struct cursor *cursor)
         return is_visible(cursor);
     if (generation_ended(cursor) || tail.position < cursor->position)
         return true;
-    /* Acquire: pairs with advance(). */
+    /* Acquire: pairs with activate_spare() in append.c. */
     return tail.sealed &&
            atomic_load_explicit(&control->active_seq, memory_order_acquire) > segment->seq;
 }

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Group commit among the writers of a partition. Flushes are numbered, and a waiter sleeps on the
+ * futex bit of the flush that will cover its records.
+ */
 #include "shm/flush.h"
 
 #include "base/clock.h"
@@ -16,10 +19,10 @@
 #include <unistd.h>
 
 enum {
-    WAIT_MAX_MS = 20,   /* a wait is cut, since the one who flushes may have died */
-    QUIET_NS = 30000,   /* who was woken and has not appended by then is not waited for */
-    GATHER_NS = 150000, /* nobody is waited for longer, whatever the page says */
-    BYPASS_MS = 2000,   /* a flush that takes longer is done again by those who wait */
+    WAIT_MAX_MS = 20,   /* bounds each wait, since the flushing thread may have died */
+    QUIET_NS = 30000,   /* stop gathering if nothing is appended for this long */
+    GATHER_NS = 150000, /* limit on gathering, whatever the control page contains */
+    BYPASS_MS = 2000,   /* after this long, waiters flush without the lock */
 };
 
 int64_t
@@ -34,8 +37,8 @@ raise_durable(struct shm_partition *view, int64_t offset)
 {
     _Atomic int64_t *durable = &view->control->durable_offset;
     int64_t seen = atomic_load_explicit(durable, memory_order_relaxed);
-    /* Seq_cst: the release pairs with shm_durable_offset(); the total order with wait.c's flag
-     * makes sure that shm_wake() sees a reader who sleeps until the offset moves. */
+    /* Seq_cst: the release pairs with shm_durable_offset(). The total order with the doorbell flag
+     * in wait.c guarantees that shm_wake() sees a reader that is waiting for this offset. */
     while (seen < offset && !atomic_compare_exchange_weak_explicit(durable, &seen, offset,
                                 memory_order_seq_cst, memory_order_relaxed)) {
     }
@@ -51,15 +54,15 @@ check_state(const struct shm_control *control)
     case SHM_STATE_DELETED:
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     case SHM_STATE_FENCED:
-    default: /* damage, which busd answers with a new generation */
+    default: /* corrupt; busd will start a new shm generation */
         return FLUSH_FENCED;
     case SHM_STATE_OFFLINE:
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "the partition is offline: a flush failed or its data is damaged; see busd's log");
+            "the partition is offline because of a failed flush or corrupt data: see the busd log");
     }
 }
 
-/* A failed flush is final: the kernel may have dropped the pages, and tells it only once. */
+/* A failed flush is final: the kernel may have dropped the pages, and reports it only once. */
 static int
 sync_failed(struct shm_partition *view)
 {
@@ -67,11 +70,14 @@ sync_failed(struct shm_partition *view)
     uint32_t state = shm_go_offline(view);
     view->late_flush_failure |=
         state != SHM_STATE_OPEN && state != SHM_STATE_OFFLINE && state != SHM_STATE_DELETED;
-    err_prefix(rc, "the partition goes offline, since a failed flush cannot be repeated");
+    err_prefix(rc, "taking the partition offline, because a failed flush cannot be retried");
     return -BUS_ERR_KAFKA_STORAGE_ERROR;
 }
 
-/* The oldest segment with a slot that is not flushed yet; *all: nothing older is without. */
+/*
+ * Returns the oldest unflushed segment that still has a slot. Sets *complete if no older segment is
+ * unflushed.
+ */
 static int64_t
 first_dirty_segment(
     const struct shm_partition *view, int64_t durable, const struct shm_tail *tail, bool *complete)
@@ -87,16 +93,18 @@ first_dirty_segment(
     return first;
 }
 
-/* The active segment by now. Acquire: pairs with append.c's advance(). */
+/* Returns the number of the active segment. Acquire: pairs with activate_spare() in append.c. */
 static int64_t
 active_segment_seq(const struct shm_partition *view)
 {
     return atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
 }
 
-/* Syncs the segments from the durable offset to the tail, the oldest first. Where the log rolled
- * away over more segments than there are slots, only busd knows the oldest: so all of the file
- * system is flushed, and after it the last segments, which also empties the cache of the disk. */
+/*
+ * Syncs the segments from the durable offset to the tail, oldest first. If more segments are
+ * unflushed than there are slots, only busd knows the oldest ones. In that case, syncs the whole
+ * file system first and then the remaining segments, which also flushes the disk's write cache.
+ */
 static int
 sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail *tail)
 {
@@ -105,7 +113,7 @@ sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail
          seq++) {
         struct shm_segment *segment;
         int rc = shm_partition_segment(view, seq, &segment);
-        /* Retention was faster than any flush: what is gone needs none. */
+        /* Retention has already deleted the segment, so it needs no flush. */
         if (rc == -BUS_ERR_RESOURCE_NOT_FOUND && seq < active_segment_seq(view))
             continue;
         if (rc < 0)
@@ -117,8 +125,10 @@ sync_segments(struct shm_partition *view, int64_t durable, const struct shm_tail
     return 0;
 }
 
-/* Those whom the last flush woke come back with their next batches at once, often. To let them join
- * this flush makes groups twice as large: else they would be the next, while these are on disk. */
+/*
+ * Briefly waits for the writers that the last flush woke, since they often append again at once.
+ * Including them doubles the group size; otherwise two groups would flush alternately.
+ */
 static void
 gather_writers(const struct shm_partition *view)
 {
@@ -138,16 +148,18 @@ gather_writers(const struct shm_partition *view)
     }
 }
 
-/* The bit of the futex on which those sleep whom this flush will serve. */
+/* Returns the futex bit on which the waiters for this flush sleep. */
 static uint32_t
 futex_bit(uint32_t flush_seq)
 {
     return UINT32_C(1) << flush_seq % 32;
 }
 
-/* One flush, up to the tail. The state is looked at behind it: what a source gave after the end of
- * the generation may be another segment, and what failed for somebody else may have succeeded here
- * only because the pages were gone. */
+/*
+ * Flushes up to the tail. The state is checked afterwards for two reasons: after the shm generation
+ * has ended, the source may have returned a different segment; and if another writer's flush
+ * failed, this one may have succeeded only because the dirty pages were dropped.
+ */
 static int
 flush_now(struct shm_partition *view, int64_t offset, struct shm_tail *tail)
 {
@@ -156,7 +168,7 @@ flush_now(struct shm_partition *view, int64_t offset, struct shm_tail *tail)
         return rc;
     if (tail->end_offset < offset)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "the log ends at offset %lld, before the records that are to be flushed, up to %lld",
+            "the log ends at offset %lld, so it cannot be flushed up to %lld",
             (long long)tail->end_offset, (long long)offset);
     rc = sync_segments(view, shm_durable_offset(view), tail);
     if (rc == 0)
@@ -166,8 +178,10 @@ flush_now(struct shm_partition *view, int64_t offset, struct shm_tail *tail)
     return rc;
 }
 
-/* Wakes those who slept until the end of flush number `turn`, and of those who came meanwhile one,
- * who will find the lock free and flush for them. Returns how many had been waiting. */
+/*
+ * Wakes all waiters for flush `flush_seq`, and one waiter for the next flush, which will find the
+ * lock free and perform it. Returns the number of waiters for this flush.
+ */
 static long
 wake_flush_waiters(struct shm_control *control, uint32_t flush_seq)
 {
@@ -180,7 +194,7 @@ wake_flush_waiters(struct shm_control *control, uint32_t flush_seq)
     return woken;
 }
 
-/* One flush under the lock. */
+/* Performs one flush. The caller holds the flush lock, and this function releases it. */
 static int
 flush_locked(struct shm_partition *view, int64_t offset)
 {
@@ -188,9 +202,9 @@ flush_locked(struct shm_partition *view, int64_t offset)
     struct shm_tail tail, later;
     gather_writers(view);
     int64_t before = shm_durable_offset(view);
-    /* Seq_cst: who read the number before it grew had appended before, and the look at the tail
-     * that follows sees that. Where a processor lets that look overtake, somebody sleeps for
-     * TURN_MS. */
+    /* Seq_cst: pairs with the load in shm_flush(). A waiter that read the old number had already
+     * appended, so the following read of the tail includes its records. If a CPU reorders that
+     * read, the waiter merely sleeps for WAIT_MAX_MS. */
     uint32_t flush_seq =
         atomic_fetch_add_explicit(&control->flush_seq, 1, memory_order_seq_cst) + 1;
     int rc = flush_now(view, offset, &tail);
@@ -203,7 +217,7 @@ flush_locked(struct shm_partition *view, int64_t offset)
     return rc;
 }
 
-/* One flush without the lock, beside one that takes too long. */
+/* Performs one flush without the lock, concurrently with one that is taking too long. */
 static int
 flush_unlocked(struct shm_partition *view, int64_t offset)
 {
@@ -226,11 +240,11 @@ sleep_until_flushed(
         futex_bit(flush_seq));
 }
 
-/* Whoever was woken to begin the next flush and does not begin it wakes another one. */
+/* A waiter that was woken to start the next flush but returns instead must wake another one. */
 static int
 pass_wakeup(struct shm_control *control, uint32_t flush_seq, int status)
 {
-    /* Relaxed: at worst somebody is woken in vain, or sleeps until the end of his TURN_MS. */
+    /* Relaxed: at worst, a waiter is woken spuriously or sleeps for WAIT_MAX_MS. */
     if (atomic_load_explicit(&control->flush_seq, memory_order_relaxed) == flush_seq - 1)
         syscall(SYS_futex, &control->durable_seq, FUTEX_WAKE_BITSET, 1, NULL, NULL,
             futex_bit(flush_seq));
@@ -244,11 +258,11 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
     if (atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY)
         return FLUSH_DONE;
     int64_t bypass_ns = clock_mono_ns() + BYPASS_MS * INT64_C(1000000);
-    uint32_t awaited_seq = 0; /* until the end of this flush; 0: not at all */
+    uint32_t awaited_seq = 0; /* the flush that this thread last slept for; 0 if none */
     for (;;) {
-        /* Acquire: pairs with wake_served(); noted before the look at the offset. */
+        /* Acquire: pairs with wake_flush_waiters(). Must be read before the durable offset. */
         uint32_t seen = atomic_load_explicit(&control->durable_seq, memory_order_acquire);
-        /* The next flush to begin takes in what we appended. Seq_cst: see flush_locked(). */
+        /* The next flush to start will cover our append. Seq_cst: see flush_locked(). */
         uint32_t flush_seq = atomic_load_explicit(&control->flush_seq, memory_order_seq_cst) + 1;
         if (shm_durable_offset(view) >= offset)
             return awaited_seq ? pass_wakeup(control, awaited_seq, FLUSH_DONE) : FLUSH_DONE;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The SIGBUS handler and its registry of mappings, which the handler reads without locking.
+ */
 #include "shm/guard.h"
 
 #include "base/err.h"
@@ -11,15 +13,17 @@
 #include <string.h>
 #include <sys/mman.h>
 
-/* A region is live while `start` is set. Writers hold the mutex; the handler reads without it, in
- * whatever thread the fault happened, so `start` is stored last and cleared first. */
+/*
+ * A region is in use while `start` is nonzero. Writers hold the mutex. The handler runs on the
+ * faulting thread without it, so `start` is stored last and cleared first.
+ */
 struct region {
     _Atomic uintptr_t start;
     _Atomic size_t bytes;
     _Atomic bool *_Atomic corrupt;
 };
 
-/* A copy of a region. */
+/* A snapshot of a region. */
 struct mapping {
     uintptr_t start;
     size_t bytes;
@@ -34,8 +38,11 @@ static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static struct sigaction previous;
 static bool installed;
 
-/* Copies a region, unless it is free or changes hands meanwhile. Acquire: pairs with the releases
- * in guard_add(); whoever read a later bytes or damaged here sees that the start is gone. */
+/*
+ * Copies a region. Returns false if it is free or is reused during the read. Acquire: pairs with
+ * the releases in guard_add(), so a thread that reads a newer `bytes` or `corrupt` also sees that
+ * `start` has changed.
+ */
 static bool
 region_read(struct region *region, struct mapping *mapping)
 {
@@ -50,7 +57,7 @@ static struct region *
 region_at(uintptr_t address, struct mapping *mapping)
 {
     for (int c = 0; c < CHUNKS_MAX; c++) {
-        /* Acquire: pairs with free_region(). */
+        /* Acquire: pairs with find_free_region(). */
         struct region *chunk = atomic_load_explicit(&chunks[c], memory_order_acquire);
         if (!chunk)
             return NULL;
@@ -69,7 +76,7 @@ forward_signal(int number, siginfo_t *info, void *context)
     if (previous.sa_handler == SIG_IGN && !is_fault)
         return;
     if (previous.sa_handler == SIG_DFL || previous.sa_handler == SIG_IGN) {
-        /* The default action happens when the faulting instruction runs again. */
+        /* The default action is taken when the faulting instruction is restarted. */
         signal(number, SIG_DFL);
         if (!is_fault)
             raise(number);
@@ -85,15 +92,15 @@ on_sigbus(int number, siginfo_t *info, void *context)
 {
     int saved_errno = errno;
     struct mapping mapping;
-    /* A signal that was sent has no address: there its sender wrote what he liked. */
+    /* si_addr is meaningless in a signal that a process sent, because the sender controls it. */
     if (info->si_code <= 0 || !region_at((uintptr_t)info->si_addr, &mapping)) {
         forward_signal(number, info, context);
         errno = saved_errno;
         return;
     }
-    /* Relaxed: the pages are zeros for everybody, whether this is seen or not. */
+    /* Relaxed: all threads read zeros, whether or not they see the flag yet. */
     atomic_store_explicit(mapping.corrupt, true, memory_order_relaxed);
-    /* The address is our own mapping, so the conversion gives back the pointer it came from. */
+    /* The address came from a pointer to this mapping, so the cast is safe. */
     void *zeros = mmap((void *)mapping.start, mapping.bytes, PROT_READ | PROT_WRITE,
         MAP_FIXED | MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
     if (zeros == MAP_FAILED)
@@ -120,7 +127,7 @@ install_handler(void)
     action.sa_sigaction = on_sigbus;
     sigemptyset(&action.sa_mask);
     sigaction(SIGBUS, &action, &previous);
-    /* The child of a fork must not find the mutex held by a thread that it does not have. */
+    /* A forked child must not inherit the mutex locked by a thread that does not exist there. */
     pthread_atfork(lock_regions, unlock_regions, unlock_regions);
     installed = true;
 }
@@ -136,7 +143,7 @@ find_free_region(void)
             if (memory == MAP_FAILED)
                 return NULL;
             chunk = memory;
-            /* Release: the handler sees zeroed regions behind the pointer. */
+            /* Release: pairs with region_at(), so that the handler sees zeroed regions. */
             atomic_store_explicit(&chunks[c], chunk, memory_order_release);
         }
         for (int i = 0; i < CHUNK_REGIONS; i++)

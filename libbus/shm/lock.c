@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A robust futex lock that keeps no pointers in shared memory. See lock.h for the protocol.
+ */
 #include "shm/lock.h"
 
 #include "base/clock.h"
@@ -14,12 +16,14 @@
 #include <unistd.h>
 
 enum {
-    SPINS_BEFORE_SLEEP = 200, /* about 5 µs: longer than the append of a full batch takes */
-    SLEEP_MS = 20,            /* a sleep is cut short, since a hostile holder need not wake us */
+    SPINS_BEFORE_SLEEP = 200, /* about 5 µs, longer than appending a full batch */
+    SLEEP_MS = 20,            /* bounds each sleep: a hostile holder may never wake us */
 };
 
-/* What this thread keeps for its locks: its id and its half of the kernel's robust list. `alone`
- * takes the place of the list where there is none. */
+/*
+ * Per-thread state: the thread id and the robust list head. `fallback_head` is used if the thread
+ * has no robust list.
+ */
 static _Thread_local struct {
     uint32_t tid;
     struct robust_list_head *head;
@@ -28,8 +32,10 @@ static _Thread_local struct {
 
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 
-/* Tells the kernel which word this thread is about to take, holds, or is about to release. The
- * kernel reads the field only when the thread is dead, so compiler order is all that is needed. */
+/*
+ * Records for the kernel which word this thread is acquiring, holding or releasing. The kernel
+ * reads the field only after the thread has died, so a compiler barrier is sufficient.
+ */
 static void
 set_pending(_Atomic uint32_t *word)
 {
@@ -50,8 +56,7 @@ clear_pending(void)
     *(void *volatile *)&self.head->list_op_pending = NULL;
 }
 
-/* The child of a fork is a thread with another id; a lock that its parent held is not the child's.
- */
+/* A forked child has a new thread id and does not own its parent's lock. */
 static void
 reset_after_fork(void)
 {
@@ -77,8 +82,10 @@ init_self(void)
     self.tid = (uint32_t)gettid();
 }
 
-/* Takes a word that is free or whose owner died; `waiters` is kept so that the unlock wakes. The
- * acquire pairs with the release in shm_unlock(). */
+/*
+ * Acquires a word that is free or whose owner died. Preserves FUTEX_WAITERS, so that the unlock
+ * wakes a waiter. Acquire: pairs with the release in shm_unlock().
+ */
 static bool
 try_acquire(_Atomic uint32_t *word, uint32_t seen, uint32_t waiters)
 {
@@ -131,8 +138,8 @@ lock_slow(_Atomic uint32_t *word, int64_t deadline_ns)
             !atomic_compare_exchange_strong_explicit(
                 word, &seen, seen | FUTEX_WAITERS, memory_order_relaxed, memory_order_relaxed))
             continue;
-        /* Others may sleep beside us, and the holder's unlock clears the mark: whoever slept takes
-         * the lock with the mark set. */
+        /* Other threads may also be sleeping, and an unlock clears FUTEX_WAITERS. A thread that has
+         * slept must therefore set the bit again when it acquires the lock. */
         waiters = FUTEX_WAITERS;
         sleep_on(word, seen | FUTEX_WAITERS, deadline_ns);
     }
@@ -173,11 +180,11 @@ void
 shm_unlock(_Atomic uint32_t *word)
 {
     uint32_t seen = self.tid;
-    /* Release: what was written under the lock is seen by the next owner's take(). */
+    /* Release: pairs with the next owner's try_acquire(). */
     bool released = atomic_compare_exchange_strong_explicit(
         word, &seen, 0, memory_order_release, memory_order_relaxed);
     if (!released && self.tid != 0 && (seen & FUTEX_TID_MASK) == self.tid) {
-        /* Release, as above. Only the waiters' bit can have been added meanwhile. */
+        /* Release, as above. Only FUTEX_WAITERS can have been set in the meantime. */
         seen = atomic_exchange_explicit(word, 0, memory_order_release);
         if (seen & FUTEX_WAITERS)
             syscall(SYS_futex, word, FUTEX_WAKE, 1, NULL, NULL, 0);

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Mapping of a partition's shared pages, the view's segment slots, and consistent reads of the
+ * tail.
+ */
 #include "shm/partition.h"
 
 #include "base/check.h"
@@ -11,22 +14,24 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* A control page that is too short is refused here; what is cut off later is the guard's business.
- * A bell may have been cut off by any reader, who must not keep others away: it is made whole. */
+/*
+ * Rejects a control page that is too short; the guard handles later truncation. A short doorbell is
+ * extended instead, because any reader can truncate it and must not be able to lock others out.
+ */
 static int
 page_check(int fd, bool is_doorbell, const char *what)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
-        return err_sys(errno, "look at the %s page", what);
+        return err_sys(errno, "stat the %s page", what);
     if (status.st_size >= SHM_PAGE_BYTES)
         return 0;
     if (!is_doorbell)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is cut off", what);
-    return ftruncate(fd, SHM_PAGE_BYTES) < 0 ? err_sys(errno, "make the %s page whole", what) : 0;
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the %s page is truncated", what);
+    return ftruncate(fd, SHM_PAGE_BYTES) < 0 ? err_sys(errno, "extend the %s page", what) : 0;
 }
 
-/* Maps one page of `fd` under the guard. */
+/* Maps one page of `fd` and registers it with the guard. */
 static int
 page_map(int fd, bool writable, const char *what, _Atomic bool *corrupt, void **page)
 {
@@ -87,7 +92,7 @@ shm_partition_fini(struct shm_partition *view)
     view->doorbell = NULL;
 }
 
-/* The guard knows where `damaged` of each page is. */
+/* Registers a page again, because the guard holds the address of its `corrupt` flag. */
 static int
 page_move(void *page, _Atomic bool *corrupt)
 {
@@ -125,8 +130,10 @@ shm_partition_add(struct shm_partition *view, struct shm_segment *segment)
     }
 }
 
-/* The durable offset from which on nobody has to flush the closed segment `seq`. When a newer one
- * has taken its slot it was closed long ago, and whoever flushes does without it. */
+/*
+ * Returns the durable offset at which the closed segment `seq` no longer needs flushing. If its
+ * successor's slot has been reused, the segment was closed long ago and a flush does not use it.
+ */
 static int64_t
 needed_until(const struct shm_control *control, int64_t seq)
 {
@@ -139,9 +146,9 @@ needed_until(const struct shm_control *control, int64_t seq)
 bool
 shm_partition_release_segments(struct shm_partition *view, int64_t below)
 {
-    /* Acquire: pairs with append.c's advance(); the slots know where the closed segments end. */
+    /* Acquire: pairs with activate_spare() in append.c, so the slots show where segments end. */
     int64_t active = atomic_load_explicit(&view->control->active_seq, memory_order_acquire);
-    /* Relaxed: nothing is read on the strength of it. */
+    /* Relaxed: no other read depends on this value. */
     int64_t durable = atomic_load_explicit(&view->control->durable_offset, memory_order_relaxed);
     if (below > active)
         below = active;
@@ -183,7 +190,8 @@ shm_partition_segment(struct shm_partition *view, int64_t seq, struct shm_segmen
         return rc;
     if (opened->seq != seq) {
         shm_segment_unref(&opened);
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "another segment came than the one asked for");
+        return err_set(
+            BUS_ERR_CORRUPT_MESSAGE, "received a different segment than the one requested");
     }
     shm_partition_add(view, opened);
     *segment = opened;
@@ -197,18 +205,18 @@ shm_slot_read(const struct shm_control *control, int64_t seq, struct shm_tail *t
     /* Acquire: pairs with the release in shm_slot_prepare(). */
     if (seq < 0 || atomic_load_explicit(&slot->seq, memory_order_acquire) != seq)
         return false;
-    /* Acquire: pairs with the publish in append.c; bytes below the position are complete. The limit
-     * is read behind it: it is never lowered below what is published. */
+    /* Acquire: pairs with publish() in append.c, so the bytes below the position are complete. The
+     * limit is read afterwards and is never lowered below the published position. */
     uint64_t published = atomic_load_explicit(&slot->published, memory_order_acquire);
     tail->seq = seq;
     tail->base_offset = atomic_load_explicit(&slot->base_offset, memory_order_relaxed);
     tail->limit = atomic_load_explicit(&slot->limit, memory_order_relaxed);
     tail->position = SHM_PUBLISHED_POSITION(published);
     tail->sealed = (published & SHM_SEALED) != 0;
-    /* Unsigned, since a base that makes no sense may wrap. */
+    /* Use unsigned arithmetic, because a corrupt base offset may overflow. */
     tail->end_offset = (int64_t)((uint64_t)tail->base_offset + SHM_PUBLISHED_COUNT(published));
-    /* Pairs with the fence in shm_slot_prepare(): who read a word of the next segment here sees
-     * that the number is gone. */
+    /* Pairs with the fence in shm_slot_prepare(): if any word above belonged to the slot's next
+     * segment, the following load sees that `seq` has changed. */
     atomic_thread_fence(memory_order_acquire);
     return atomic_load_explicit(&slot->seq, memory_order_relaxed) == seq;
 }
@@ -227,18 +235,19 @@ shm_partition_tail(const struct shm_partition *view, struct shm_tail *tail)
     const struct shm_control *control = view->control;
     *tail = (struct shm_tail){0};
     bool found = false;
-    /* A second look when the log rolled on between the two reads. */
+    /* Retry if the log rolled between the two reads. */
     for (int attempt = 0; attempt < SHM_SLOTS && !found; attempt++) {
-        /* Acquire: pairs with the release in append.c's advance(); the base offset is set. */
+        /* Acquire: pairs with activate_spare() in append.c, which has set the base offset. */
         int64_t seq = atomic_load_explicit(&control->active_seq, memory_order_acquire);
         found = shm_slot_read(control, seq, tail);
     }
-    /* Behind the slot: shm_fence() sets the state before it seals, so whoever saw its seal sees its
-     * state. Acquire: the spare is read behind both. */
+    /* Read the state after the slot: shm_fence() sets it before sealing, so a seal implies that the
+     * state is visible. Acquire: pairs with shm_fence() and orders the read of the spare after
+     * both. */
     uint32_t state = atomic_load_explicit(&control->state, memory_order_acquire);
     if (!found || !is_sane(tail) || state < SHM_STATE_OPEN || state > SHM_STATE_DELETED ||
         view->corrupt)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is damaged");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is corrupt");
     tail->state = (enum shm_state)state;
     struct shm_tail spare;
     tail->has_spare = shm_slot_read(control, tail->seq + 1, &spare);

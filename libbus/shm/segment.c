@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Mapping, reference counting and prefaulting of segment files.
+ */
 #include "shm/segment.h"
 
 #include "base/check.h"
@@ -14,7 +16,7 @@
 
 enum {
     PAGE_BYTES = 4096,
-    PREFAULT_BYTES_MAX = 1024 * 1024, /* half of it is brought in at once */
+    PREFAULT_BYTES_MAX = 1024 * 1024, /* the window is refilled when half is used */
 };
 
 #ifndef MADV_POPULATE_READ
@@ -46,7 +48,7 @@ map(struct shm_segment *segment)
     return rc;
 }
 
-/* Beyond RLIMIT_FSIZE pwrite() does not only fail: the kernel sends SIGXFSZ. */
+/* Beyond RLIMIT_FSIZE, pwrite() not only fails but also raises SIGXFSZ. */
 static bool
 fits_file_size_limit(size_t capacity)
 {
@@ -84,7 +86,7 @@ shm_segment_open(int fd, size_t capacity, bool writable, struct shm_segment **se
 struct shm_segment *
 shm_segment_ref(struct shm_segment *segment)
 {
-    /* Relaxed: whoever adds a reference has one already. */
+    /* Relaxed: the caller already holds a reference. */
     MUST(atomic_fetch_add_explicit(&segment->references, 1, memory_order_relaxed) > 0);
     return segment;
 }
@@ -96,7 +98,7 @@ shm_segment_unref(struct shm_segment **segment)
     *segment = NULL;
     if (!old)
         return;
-    /* Acq_rel: the last one to leave sees the end of everybody else's use. */
+    /* Acq_rel: the thread that drops the last reference sees all other threads' accesses. */
     int before = atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel);
     MUST(before > 0);
     if (before > 1)
@@ -107,7 +109,7 @@ shm_segment_unref(struct shm_segment **segment)
     free(old);
 }
 
-/* Brings in the pages of [from, until) that this process has not had. */
+/* Prefaults the pages of [from, until) that are not populated yet. */
 static void
 populate(struct shm_segment *segment, size_t from, size_t until)
 {
@@ -117,7 +119,7 @@ populate(struct shm_segment *segment, size_t from, size_t until)
         segment->populated = from & page_mask;
     if (until <= segment->populated)
         return;
-    /* Failing is harmless: the pages then come in one by one, at their first touch. */
+    /* A failure is harmless: the pages are then faulted in on first access. */
     madvise(segment->bytes + segment->populated, until - segment->populated,
         segment->writable ? MADV_POPULATE_WRITE : MADV_POPULATE_READ);
     segment->populated = until;

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Futex waits on one or more partitions. The doorbell flag lets a writer skip the wake-up system
+ * call when no reader is sleeping.
+ */
 #include "shm/wait.h"
 
 #include "base/clock.h"
@@ -15,13 +18,12 @@
 #define SYS_futex_waitv 449
 #endif
 
-enum { FALLBACK_POLL_MS = 2 }; /* where one call cannot watch all the words */
+enum { FALLBACK_POLL_MS = 2 }; /* used if futex_waitv is unavailable */
 
 void
 wait_word_wake(_Atomic uint32_t *word)
 {
-    /* Release: the sleeper that sees the new number (acquire in wait_begin() and in shm_flush())
-     * sees what was done. */
+    /* Release: pairs with the acquire loads in wait_begin() and shm_flush(). */
     atomic_fetch_add_explicit(word, 1, memory_order_release);
     syscall(SYS_futex, word, FUTEX_WAKE, INT_MAX, NULL, NULL, 0);
 }
@@ -29,8 +31,8 @@ wait_word_wake(_Atomic uint32_t *word)
 void
 shm_wake(struct shm_partition *view)
 {
-    /* Seq_cst: in one total order with publish() or raise_durable() before, and with the flag and
-     * the look of a sleeper. */
+    /* Seq_cst: totally ordered with the preceding publish() or raise_durable(), and with a reader's
+     * setting of the flag and its subsequent check. */
     if (atomic_load_explicit(&view->doorbell->sleeping, memory_order_seq_cst) == 0)
         return;
     atomic_store_explicit(&view->doorbell->sleeping, 0, memory_order_seq_cst);
@@ -69,15 +71,14 @@ void
 wait_begin(struct wait_set *set)
 {
     for (int i = 0; i < set->count; i++) {
-        /* Acquire: pairs with wait_word_wake(). Noted before the flag goes up, so that a wake-up
-         * after the flag changes the number. */
+        /* Acquire: pairs with wait_word_wake(). Read before setting the flag, so that any wakeup
+         * caused by the flag changes the value. */
         set->entries[i].seen = atomic_load_explicit(set->entries[i].word, memory_order_acquire);
-        /* Seq_cst: pairs with shm_wake(); the caller's look at the log follows in program order. */
+        /* Seq_cst: pairs with shm_wake(). The caller checks the log afterwards. */
         if (set->entries[i].sleeping)
             atomic_store_explicit(set->entries[i].sleeping, 1, memory_order_seq_cst);
     }
-    /* The caller's acquire loads are not seq_cst themselves: the fence puts them behind the flag.
-     */
+    /* The caller's loads are only acquire loads, so a fence must order them after the flag. */
     atomic_thread_fence(memory_order_seq_cst);
 }
 
@@ -123,8 +124,8 @@ wait_sleep(struct wait_set *set, int64_t deadline_ns)
         sleep_on_one(set, until_ns);
     } else if (sleep_on_all(set, until_ns) < 0 && errno != EAGAIN && errno != EINTR &&
                errno != ETIMEDOUT) {
-        /* A kernel before 5.16, or a sandbox that refuses what it does not know: the first word
-         * alone, in short turns. */
+        /* The kernel is older than 5.16, or a sandbox rejects futex_waitv. Wait on the first word
+         * only, with a short timeout. */
         bound_ns = now_ns + FALLBACK_POLL_MS * INT64_C(1000000);
         sleep_on_one(set, until_ns < bound_ns ? until_ns : bound_ns);
     }

@@ -1,25 +1,27 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Sleeping until a partition has news, and waking those who sleep.
+ * Waiting for new records in partitions, and waking the waiters.
  */
 #ifndef SHM_WAIT_H
 #define SHM_WAIT_H
 
 #include "shm/partition.h"
 
-enum { WAIT_WORDS_MAX = 127 }; /* futex_waitv takes 128; one is kept for the caller's own word */
+enum { WAIT_WORDS_MAX = 127 }; /* futex_waitv takes 128; one is reserved for a private word */
 
 /**
- * Wakes the sleepers of a view, if there are any. What they are woken for was stored with seq_cst,
- * or a sleeper may be missed (who then sleeps until his bound). Thread: any. Blocks: no.
+ * Wakes any readers that are sleeping on the partition. The change that they wait for must have
+ * been stored with seq_cst; otherwise a reader may be missed and sleep for SHM_SLEEP_MAX_MS.
+ * Thread: any. Blocks: no.
  */
 void shm_wake(struct shm_partition *view);
 
 /**
- * One thread's wait on several partitions:
+ * The futex words that one thread waits on. Checking after wait_begin() prevents lost wakeups:
  *
  *     for (;;) {
- *         wait_begin(&w);                 announces the sleep and notes the words
- *         if (any cursor is ready) break;  the check after the announcement closes the race
+ *         wait_begin(&w);
+ *         if (any cursor is ready)
+ *             break;
  *         wait_sleep(&w, deadline_ns);
  *     }
  */
@@ -32,25 +34,28 @@ struct wait_set {
     int count;
 };
 
-/** An empty set. */
+/** Initializes an empty set. */
 void wait_init(struct wait_set *set);
 
-/** Adds a partition; false when the set is full (its news then waits for SHM_SLEEP_BOUND_MS). */
+/**
+ * Adds a partition. Returns false if the set is full, in which case new records in that partition
+ * may go unnoticed for up to SHM_SLEEP_MAX_MS.
+ */
 bool wait_add(struct wait_set *set, const struct shm_partition *view);
 
-/** Adds a private word, for an interruption by another thread of this process. */
+/** Adds a private word, through which another thread of this process can interrupt the wait. */
 bool wait_add_word(struct wait_set *set, const _Atomic uint32_t *word);
 
-/** Announces the sleep on every partition and notes the words. */
+/** Sets the doorbell flag of every partition and records the current value of each word. */
 void wait_begin(struct wait_set *set);
 
 /**
- * Sleeps until a word moves, the deadline (CLOCK_MONOTONIC) or SHM_SLEEP_BOUND_MS, whichever is
- * first. Returns when there may be news; the caller looks again. Blocks: yes.
+ * Sleeps until a word changes, `deadline_ns` (CLOCK_MONOTONIC) passes, or SHM_SLEEP_MAX_MS elapses.
+ * Wakeups may be spurious, so the caller must check again. Blocks: yes.
  */
 void wait_sleep(struct wait_set *set, int64_t deadline_ns);
 
-/** Bumps a private word and wakes its sleepers. Thread: any. */
+/** Increments a futex word and wakes all of its waiters. Thread: any. */
 void wait_word_wake(_Atomic uint32_t *word);
 
 #endif

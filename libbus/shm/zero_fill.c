@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Zero-filling of preallocated space under the append lock.
+ */
 #include "shm/zero_fill.h"
 
 #include "base/err.h"
@@ -9,7 +11,7 @@
 
 enum { PAGE_BYTES = 4096, CHUNK_BYTES = 256 * 1024 };
 
-/* The kernel makes folios as large as the pieces. */
+/* The kernel sizes folios by the write, so write in large chunks. */
 static int
 write_zeros(int fd, size_t from, size_t until)
 {
@@ -18,7 +20,7 @@ write_zeros(int fd, size_t from, size_t until)
         size_t n = until - from < CHUNK_BYTES ? until - from : CHUNK_BYTES;
         ssize_t written = pwrite(fd, zeros, n, (off_t)from);
         if (written <= 0)
-            return err_sys(written < 0 ? errno : ENOSPC, "write zeros into a segment");
+            return err_sys(written < 0 ? errno : ENOSPC, "write zeros to a segment");
         from += (size_t)written;
     }
     return ZERO_FILL_DONE;
@@ -35,7 +37,7 @@ shm_zero_fill(struct shm_partition *view, const struct zero_fill_range *range, i
     if (rc == 0 && (tail.seq != range->seq || tail.sealed || range->until > tail.limit))
         rc = ZERO_FILL_SKIPPED;
     if (rc == 0) {
-        /* The rest of the page with the tail is there, and zero. */
+        /* The page that contains the tail already exists, and its remainder is zero. */
         size_t first_free_page = (tail.position + PAGE_BYTES - 1) & ~(size_t)(PAGE_BYTES - 1);
         rc = write_zeros(
             range->fd, range->from > first_free_page ? range->from : first_free_page, range->until);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The least that one-record appends to a log that is kept can take on this machine: a lock taken
- * and released, a batch with a checksum copied into a mapped file, its end published. No check, no
- * library, no second thread, no eviction. Three things are varied: whether somebody reads at the
- * tail, whether this process had the pages before, and whether there is a checksum at all.
+ * A lower bound for single-record appends to a persistent log on this machine: take a lock, copy a
+ * checksummed batch into a mapped file, publish its end and unlock. There is no validation,
+ * library, second thread or eviction. The variants differ in whether a reader follows the tail,
+ * whether the pages are prefaulted, and whether a checksum is computed.
  *
- *     bench_least [FOLDER]      FOLDER holds the file; default: the current folder; two CPUs
+ *     bench_baseline [DIR]      DIR holds the file (default: "."); needs two CPUs
  */
 #include "base/clock.h"
 #include "bench/lib/results.h"
@@ -22,10 +22,10 @@
 
 enum {
     FILE_BYTES = 512 << 20,
-    ZERO_CHUNK_BYTES = 1 << 20, /* of zeros, written ahead as busd does it */
-    STEP_BYTES = 512 * 1024,    /* pages brought in at once */
+    ZERO_CHUNK_BYTES = 1 << 20, /* zero-filled in advance, as busd does */
+    STEP_BYTES = 512 * 1024,    /* populated at a time */
     HEADER_BYTES = 61,          /* RecordBatch v2 */
-    CHECKED_FROM = 21,          /* what its checksum covers */
+    CHECKED_FROM = 21,          /* start of the checksummed bytes */
     RECORD_BYTES = 9 + 100,     /* lengths, deltas, value */
     BATCH_BYTES = HEADER_BYTES + RECORD_BYTES,
     BATCHES = FILE_BYTES / BATCH_BYTES,
@@ -58,10 +58,11 @@ make_file(const char *dir)
     char path[4096];
     snprintf(path, sizeof path, "%s/bench-least-XXXXXX", dir);
     int fd = mkstemp(path);
-    must(fd >= 0, "bench_least: make a file");
+    must(fd >= 0, "bench_baseline: cannot create the file");
     unlink(path);
     for (int64_t at = 0; at < FILE_BYTES; at += ZERO_CHUNK_BYTES)
-        must(pwrite(fd, zeros, sizeof zeros, at) == sizeof zeros, "bench_least: write the file");
+        must(pwrite(fd, zeros, sizeof zeros, at) == sizeof zeros,
+            "bench_baseline: cannot write the file");
     return fd;
 }
 
@@ -74,15 +75,15 @@ append(struct shared *shared, uint8_t *bytes, uint8_t *batch, int64_t i, bool su
         uint32_t crc = crc32c(batch + CHECKED_FROM, BATCH_BYTES - CHECKED_FROM);
         memcpy(batch + CHECKED_FROM - sizeof crc, &crc, sizeof crc);
     }
-    /* Acquire: as a lock that somebody else could have had. */
+    /* Acquire: pairs with the unlock below, as in a contended lock. */
     while (!atomic_compare_exchange_strong_explicit(
         &shared->lock, &unlocked, 1, memory_order_acquire, memory_order_relaxed))
         unlocked = 0;
     memcpy(at, batch, BATCH_BYTES);
     memcpy(at, &i, sizeof i);
-    /* Release: pairs with the acquire in follow(). */
+    /* Release: pairs with the acquire in read_tail(). */
     atomic_store_explicit(&shared->published, i + 1, memory_order_release);
-    /* Release: as any lock. */
+    /* Release: pairs with the acquire above. */
     atomic_store_explicit(&shared->lock, 0, memory_order_release);
 }
 
@@ -96,10 +97,10 @@ read_tail(struct shared *shared, const uint8_t *bytes)
         for (; at < end; at++)
             sum += bytes[at * BATCH_BYTES] + bytes[at * BATCH_BYTES + HEADER_BYTES];
     }
-    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+    __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
 }
 
-/* Appends a second. */
+/* Returns the appends per second. */
 static double
 run(int fd, const struct variant *variant)
 {
@@ -108,7 +109,7 @@ run(int fd, const struct variant *variant)
     uint8_t batch[BATCH_BYTES] = {0};
     pid_t child = variant->reader ? fork() : -1;
     uint8_t *bytes = mmap(NULL, FILE_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-    must(shared != MAP_FAILED && bytes != MAP_FAILED, "bench_least: mmap");
+    must(shared != MAP_FAILED && bytes != MAP_FAILED, "bench_baseline: mmap");
     pin_to_cpu(child == 0 ? 1 : 0);
     if (child == 0) {
         read_tail(shared, bytes);
@@ -116,7 +117,7 @@ run(int fd, const struct variant *variant)
     }
     int64_t populated = 0;
     if (variant->prefaulted)
-        must(madvise(bytes, FILE_BYTES, MADV_POPULATE_WRITE) == 0, "bench_least: madvise");
+        must(madvise(bytes, FILE_BYTES, MADV_POPULATE_WRITE) == 0, "bench_baseline: madvise");
     int64_t start = clock_mono_ns();
     for (int64_t i = 0; i < BATCHES; i++) {
         if (!variant->prefaulted && (i + 1) * BATCH_BYTES > populated && populated < FILE_BYTES) {
@@ -137,10 +138,10 @@ int
 main(int argc, char **argv)
 {
     static const struct variant variants[] = {
-        {"nobody reads", false, false, true},
-        {"a reader at the tail", true, false, true},
-        {"the same, pages had before", true, true, true},
-        {"the same, no checksum either", true, true, false},
+        {"no reader", false, false, true},
+        {"reader at the tail", true, false, true},
+        {"reader, prefaulted", true, true, true},
+        {"reader, prefaulted, no CRC", true, true, false},
     };
     setvbuf(stdout, NULL, _IOLBF, 0);
     int fd = make_file(argc > 1 ? argv[1] : ".");

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How fast the cleaner compacts: MB of log per second, on one core, and how much memory it takes.
+ * Measures the cleaner's speed in MB of log per second on one core, and its memory usage.
  *
- *   bench_clean [FOLDER [MIB [VALUE_BYTES [CODEC]]]]
+ *   bench_clean [DIR [MIB [VALUE_BYTES [CODEC]]]]
  *
- * Fills one partition with records of VALUE_BYTES (1024), half of which are superseded, compacts
- * it, and prints beside it what reading and writing the same bytes costs on the same disk. Keys are
- * drawn at random, so nearly every batch loses some records and has to be built anew.
+ * Fills one partition with records of VALUE_BYTES (default 1024), half of which are superseded, and
+ * compacts it. The baseline is reading and writing the same bytes on the same disk. Keys are
+ * random, so nearly every batch loses some records and must be rebuilt.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -38,7 +38,7 @@ static struct log_manager *manager;
 static struct log *opened;
 static struct log_checkpoint saved;
 static bool has_checkpoint;
-static bool *used; /* of each key */
+static bool *used; /* indexed by key */
 static int64_t superseded;
 
 static void
@@ -101,7 +101,7 @@ start(const char *dir)
         die("open");
 }
 
-/* Text that compresses a little. */
+/* Generates slightly compressible text. */
 static void
 fill(char *value, size_t bytes, uint64_t number)
 {
@@ -144,7 +144,7 @@ append_batch(struct batch_builder *builder, uint64_t first, uint64_t keys, size_
         die("append");
 }
 
-/* Returns the bytes in the log. */
+/* Fills the log and returns its size in bytes. */
 static int64_t
 fill_log(int64_t bytes, size_t value_bytes, int codec)
 {
@@ -155,7 +155,7 @@ fill_log(int64_t bytes, size_t value_bytes, int codec)
     if (builder_init(&builder, 4 << 20, 4 << 20) < 0)
         die("builder");
     uint64_t records = (uint64_t)bytes / value_bytes;
-    uint64_t keys = records * 63 / 100; /* then half of the draws meet a key again */
+    uint64_t keys = records * 63 / 100; /* so that half of the records repeat a key */
     used = calloc(keys, sizeof *used);
     if (!used)
         abort();
@@ -183,7 +183,7 @@ cpu_ns(void)
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec;
 }
 
-/* Memory of the process itself, without the pages of files that it maps. */
+/* Returns the process's anonymous memory, which excludes mapped files. */
 static long
 own_kib(void)
 {
@@ -221,7 +221,7 @@ compact(int64_t bytes, int64_t value_bytes)
         max_kib = now_kib > max_kib ? now_kib : max_kib;
     } while (status.runs == 0);
     if (status.records_dropped != superseded) {
-        fprintf(stderr, "bench_clean: %" PRId64 " records were removed, of %" PRId64 "\n",
+        fprintf(stderr, "bench_clean: removed %" PRId64 " records, expected %" PRId64 "\n",
             status.records_dropped, superseded);
         exit(1);
     }
@@ -229,12 +229,13 @@ compact(int64_t bytes, int64_t value_bytes)
            " records removed\n",
         (double)bytes * 1e3 / (double)wall, bytes / 1000000, status.bytes_after / 1000000,
         status.records_dropped);
-    printf("of values         %8.0f MB/s   unpacked\n", (double)value_bytes * 1e3 / (double)wall);
-    printf("of processor time %8.0f MB/s\n", (double)bytes * 1e3 / (double)cpu);
+    printf(
+        "values            %8.0f MB/s   uncompressed\n", (double)value_bytes * 1e3 / (double)wall);
+    printf("per CPU time      %8.0f MB/s\n", (double)bytes * 1e3 / (double)cpu);
     printf("memory            %8ld KiB more than before\n", max_kib - before_kib);
 }
 
-/* Writes and flushes as many bytes as were read twice and written once. */
+/* Measures the baseline: the same I/O as a compaction, which reads twice and writes once. */
 static void
 measure_baseline(int64_t bytes)
 {
@@ -251,7 +252,7 @@ measure_baseline(int64_t bytes)
         for (int64_t at = 0; at < bytes / 2; at += BASELINE_BLOCK_BYTES)
             if (pread(fd, block, sizeof block, at) < 0)
                 die("read");
-    printf("floor             %8.0f MB/s   the same reads and writes, with one flush\n",
+    printf("baseline          %8.0f MB/s   the same reads and writes, with one flush\n",
         (double)bytes * 1e3 / (double)(clock_mono_ns() - began_ns));
     close(fd);
 }
@@ -273,7 +274,7 @@ main(int argc, char **argv)
     size_t value_bytes = argc > 3 ? strtoul(argv[3], NULL, 10) : 1024;
     int codec = argc > 4 ? codec_from_name(argv[4]) : CODEC_NONE;
     if (mib < 1 || value_bytes < 1 || value_bytes > 60000 || codec < 0) {
-        fprintf(stderr, "usage: bench_clean [FOLDER [MIB [VALUE_BYTES [CODEC]]]]\n");
+        fprintf(stderr, "usage: bench_clean [DIR [MIB [VALUE_BYTES [CODEC]]]]\n");
         return 2;
     }
     start(dir);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The textbook's group commit, to measure `busctl bench durable` beside: processes append 1 KiB to
- * one file and wait until it is on stable storage. One of them flushes for all who wait; a mutex
- * and a condition in shared memory, and nothing else. What is lost here against the bare disk is
- * lost to switching between processes.
+ * A textbook group commit, for comparison with `busctl bench durable`. Processes append 1 KiB to
+ * one file and wait until it is on stable storage; one of them flushes on behalf of all waiters. It
+ * uses only a mutex and a condition variable in shared memory, so any loss relative to the bare
+ * disk is due to context switches.
  *
- *     bench_commit [FOLDER]        FOLDER holds the file; default: the current folder
+ *     bench_commit [DIR]        DIR holds the file (default: ".")
  */
 #include "base/clock.h"
 #include "bench/lib/results.h"
@@ -40,7 +40,7 @@ must(bool good, const char *what)
     exit(1);
 }
 
-/* The lock is held, but for the time of the flush. */
+/* Called with the lock held; releases it during the flush. */
 static void
 flush(struct commit *commit, int fd)
 {
@@ -88,7 +88,7 @@ commit_init(struct commit *commit)
     commit->stop_ms = clock_mono_ms() + RUN_MS;
 }
 
-/* Records a second. */
+/* Returns the records per second. */
 static double
 run(struct commit *commit, int fd, int processes)
 {
@@ -106,15 +106,15 @@ run(struct commit *commit, int fd, int processes)
     return (double)commit->records * 1000 / RUN_MS;
 }
 
-/* Blocks that are there and written, as the keeper of busd prepares them. */
+/* Creates a file whose blocks are allocated and written, as busd's log maintenance does. */
 static int
 make_file(const char *dir)
 {
     static const char zeros[1 << 20];
-    must(chdir(dir) == 0, "bench_commit: folder");
+    must(chdir(dir) == 0, "bench_commit: chdir");
     char name[] = "bench-commit-XXXXXX";
     int fd = mkstemp(name);
-    must(fd >= 0, "bench_commit: make a file");
+    must(fd >= 0, "bench_commit: cannot create the file");
     unlink(name);
     for (int at = 0; at < FILE_BYTES; at += (int)sizeof zeros)
         must(pwrite(fd, zeros, sizeof zeros, at) == sizeof zeros, "bench_commit: write");

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Measures how much the removal of default-size (1 GiB) segments delays clients. Every millisecond,
+ * a producer appends 64 KiB to another topic, and a client requests the end offset of the topic
+ * that is losing segments. Latency is measured from the scheduled time, so a stall counts against
+ * every operation that it delays. The phases are: idle, deletion of the oldest segments, and
+ * compaction of the others.
  *
- * Who waits while segments of the default size, 1 GiB, go. Every millisecond a producer appends
- * 64 KiB to another topic, and a client asks busd for the end of the one that loses segments. Times
- * count from when each was due, so a stall counts for all that it delays. First nothing happens,
- * then the oldest segments are deleted, then the others are compacted.
+ *     bench_deletion SOCKET
  *
- * bench_removal SOCKET
- *
- * Needs 10 GiB of disk.
+ * Needs 10 GiB of disk space.
  */
 #include "base/clock.h"
 
@@ -23,14 +23,14 @@ enum {
     SEGMENT_RECORDS = (1 << 30) / VALUE_BYTES,
     DELETED_SEGMENTS = 3,
     COMPACTED_SEGMENTS = 3,
-    KEY_RECORDS = 100, /* in a row have the same key: no compacted segment is empty */
+    KEY_RECORDS = 100, /* consecutive records per key, so no compacted segment is empty */
     PERIOD_NS = 1000000,
     SAMPLES = 10000,
 };
 
 static const char large[] = "removal-large", stream[] = "removal-stream";
 
-/** A client with a connection of its own. */
+/** A client with its own connection. */
 struct probe {
     void (*act)(struct probe *probe);
     struct bus *bus;
@@ -44,7 +44,7 @@ check(int rc, const char *what)
 {
     if (rc >= 0)
         return;
-    fprintf(stderr, "bench_removal: %s: %s\n", what, bus_error());
+    fprintf(stderr, "bench_deletion: %s: %s\n", what, bus_error());
     exit(1);
 }
 
@@ -93,7 +93,7 @@ query_end_offset(struct probe *probe)
     check(bus_offset_find(probe->bus, large, 0, BUS_OFFSET_END, &offset, &found_ms), "ask");
 }
 
-/** The pace of a probe. */
+/** Sleeps until `when_ns`, to pace a probe. */
 static void
 wait_until(int timer, int64_t when_ns)
 {
@@ -160,7 +160,7 @@ main(int argc, char **argv)
     const struct bus_setting compact = {"cleanup.policy", "compact"};
     int64_t start;
     if (argc != 2) {
-        fprintf(stderr, "usage: bench_removal SOCKET\n");
+        fprintf(stderr, "usage: bench_deletion SOCKET\n");
         return 2;
     }
     probe_open(&writer, argv[1]);

@@ -1,13 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Measures rebalances of a group with 4 partitions and one process per member. For each event (a
+ * member joins, leaves or is killed), prints the milliseconds until the partitions are evenly
+ * assigned, and how long a partition that kept its owner was left unassigned.
  *
- * How long a group takes from an event (a member joins, leaves or is killed) until its 4 partitions
- * are shared out evenly among those that live; and for how long of that a partition had no reader
- * although it stays with the one that had it. Milliseconds, a process for each member.
+ * Members notice a join at their next heartbeat, and a death after session.timeout.ms. The first
+ * join waits for busd's group.initial.rebalance.delay.ms.
  *
- * A join is noticed by the others with their next heartbeat, a death after session.timeout.ms; the
- * first join waits for group.initial.rebalance.delay.ms of busd.
- *
- * bench_groups SOCKET [SESSION_MS [HEARTBEAT_MS]]
+ *     bench_groups SOCKET [SESSION_MS [HEARTBEAT_MS]]
  */
 #include <bus/bus.h>
 
@@ -33,11 +32,11 @@ enum {
 };
 
 struct member_slot {
-    pid_t process; /* 0: nobody */
-    int previous;  /* partitions before the event, a bit each */
+    pid_t process; /* 0: unused */
+    int previous;  /* bit mask of its partitions before the event */
 };
 
-static _Atomic int *owned; /* of each seat, in shared memory */
+static _Atomic int *owned; /* partition mask per slot, in shared memory */
 static struct member_slot slots[MEMBERS];
 static const char *socket_path, *session_ms = "6000", *heartbeat_ms = "500";
 static const char topic[] = "bench-groups";
@@ -59,7 +58,7 @@ fail(const char *what)
     exit(1);
 }
 
-/* ---- a member -------------------------------------------------------------------------------- */
+/* ---- Member ---------------------------------------------------------------------------------- */
 
 static void
 on_term(int number)
@@ -117,7 +116,7 @@ run_member(_Atomic int *mine, const char *strategy)
     exit(0);
 }
 
-/* ---- the group ------------------------------------------------------------------------------- */
+/* ---- Group ----------------------------------------------------------------------------------- */
 
 static void
 join(int slot, const char *strategy)
@@ -166,7 +165,10 @@ assigned_mask(void)
     return all;
 }
 
-/* Looks on until all is shared out; prints how long that took, and how long what stays stood. */
+/*
+ * Waits until the group is balanced. Prints the duration and the longest pause of a partition that
+ * kept its owner.
+ */
 static void
 measure_rebalance(const char *event, int members, int64_t from_us)
 {
@@ -174,7 +176,8 @@ measure_rebalance(const char *event, int members, int64_t from_us)
     int64_t idle_us[PARTITIONS] = {0}, last_us = from_us, at_us = from_us;
     while (!is_balanced(members)) {
         if (at_us - from_us > TIMEOUT_S * INT64_C(1000000)) {
-            fprintf(stderr, "bench_groups: %s: no balance\n", event);
+            fprintf(
+                stderr, "bench_groups: %s: timed out waiting for a balanced assignment\n", event);
             exit(1);
         }
         ppoll(NULL, 0, &pause, NULL);
@@ -189,7 +192,7 @@ measure_rebalance(const char *event, int members, int64_t from_us)
         for (int p = 0; p < PARTITIONS; p++)
             if ((slots[i].previous & atomic_load(&owned[i]) & 1 << p) && idle_us[p] > paused_us)
                 paused_us = idle_us[p];
-    printf("  %-6s %d members  %8.1f ms   stayed without a reader %8.1f ms\n", event, members,
+    printf("  %-6s %d members  %8.1f ms   retained partitions paused %8.1f ms\n", event, members,
         (double)(at_us - from_us) / 1000, (double)paused_us / 1000);
     for (int i = 0; i < MEMBERS; i++)
         slots[i].previous = atomic_load(&owned[i]);

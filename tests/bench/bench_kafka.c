@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Measures the TCP listener with librdkafka clients, default batching and acks=1: produce and
+ * consume rates, and busd's CPU usage. The baselines are a bare loopback TCP connection, and the
+ * same producer with a broker that discards all records. It first measures the round trip of a
+ * hand-built one-record request with acks=1, against a TCP ping-pong of the same bytes.
  *
- * How fast the Kafka door is for clients with librdkafka, default batching, acks=1: records
- * produced and consumed, and how much of a CPU busd took. Beside it what a bare TCP connection over
- * loopback carries, and what the same producer reaches with a broker that throws the records away.
- * Before that the round trip of one record with acks=1, frame by frame, beside a TCP ping-pong with
- * the same bytes.
+ * The client runs on one CPU and the server on the others. librdkafka allocates each record in one
+ * thread and frees it in another, which takes three quarters of its time if their CPUs are far
+ * apart.
  *
- * The client has one CPU, whoever serves it the others: librdkafka allocates each record in one
- * thread and frees it in another, and where two CPUs are far from each other that takes three
- * quarters of its time.
+ *     bench_kafka PORT BUSD_PID [SECONDS [ACKS]]
  *
- * bench_kafka PORT BUSD_PID [SECONDS [ACKS]]; the topics bench-kafka-100, -1024 and -trip must
- * exist, with one partition and nothing in them.
+ * The topics bench-kafka-100, bench-kafka-1024 and bench-kafka-trip must exist, be empty and have
+ * one partition each.
  */
 #include "base/bytes.h"
 #include "bench/lib/kafka_sink.h"
@@ -34,10 +34,10 @@
 #include <unistd.h>
 
 enum {
-    PRODUCE_BATCH_RECORDS = 1000, /* records, to librdkafka */
-    STREAM_BYTES = 1 << 20,       /* of one write of the bare stream */
+    PRODUCE_BATCH_RECORDS = 1000, /* per call of librdkafka */
+    STREAM_BYTES = 1 << 20,       /* per write of the bare stream */
     TRIPS = 20000,
-    RESPONSE_BYTES = 64, /* an answer to Produce */
+    RESPONSE_BYTES = 64, /* size of a Produce response */
     FRAME_BYTES_MAX = 512,
     PAGE_BYTES = 4096,
     WARM_CHUNK_BYTES = 1 << 20,
@@ -48,13 +48,13 @@ struct broker {
     pid_t pid;
 };
 
-/* Half of it is for all that four producers write in so many seconds each. */
+/* Half of this covers what the four producers write per second of run time. */
 static const double WARM_BYTES_PER_S = 3e9;
 
 static struct broker busd;
 static double seconds = 3;
 static const char *acks = "1";
-static double bare_tcp; /* bytes a second over loopback, measured before each size */
+static double bare_tcp; /* loopback bytes per second, measured before each size */
 
 static double
 now_s(void)
@@ -71,7 +71,7 @@ fail(const char *what, const char *why)
     exit(1);
 }
 
-/** Seconds of CPU time that a broker has taken so far. */
+/** Returns the CPU time that a broker has used, in seconds. */
 static double
 cpu_s(const struct broker *broker)
 {
@@ -80,16 +80,16 @@ cpu_s(const struct broker *broker)
     snprintf(path, sizeof path, "/proc/%d/stat", (int)broker->pid);
     FILE *file = fopen(path, "r");
     if (!file || !fgets(line, sizeof line, file))
-        fail(path, "cannot be read; is this the process id of busd?");
+        fail(path, "cannot read the file; is this the pid of busd?");
     fclose(file);
     const char *at = strrchr(line, ')');
     if (!at ||
         sscanf(at + 2, "%*c %*d %*d %*d %*d %*d %*u %*u %*u %*u %*u %lu %lu", &user, &kernel) != 2)
-        fail(path, "has another layout than expected");
+        fail(path, "unexpected format");
     return (double)(user + kernel) / (double)sysconf(_SC_CLK_TCK);
 }
 
-/* ---- who runs where ------------------------------------------------------------------------- */
+/* ---- CPU placement --------------------------------------------------------------------------- */
 
 static cpu_set_t all_cpus, client_cpus, broker_cpus;
 
@@ -102,7 +102,7 @@ set_affinity(pid_t pid, const cpu_set_t *cpus)
     for (struct dirent *entry; threads && (entry = readdir(threads));) {
         pid_t thread = (pid_t)strtol(entry->d_name, NULL, 10);
         if (thread > 0 && sched_setaffinity(thread, sizeof *cpus, cpus) < 0)
-            fail("placing a thread", strerror(errno));
+            fail("cannot set the CPU affinity", strerror(errno));
     }
     if (threads)
         closedir(threads);
@@ -119,7 +119,7 @@ divide_cpus(void)
 {
     size_t last = CPU_SETSIZE - 1;
     if (sched_getaffinity(0, sizeof all_cpus, &all_cpus) < 0)
-        fail("the CPUs", strerror(errno));
+        fail("cannot get the CPU affinity", strerror(errno));
     while (!CPU_ISSET(last, &all_cpus))
         last--;
     CPU_SET(last, &client_cpus);
@@ -131,7 +131,7 @@ divide_cpus(void)
     atexit(release_busd);
 }
 
-/* ---- the floor: bare TCP -------------------------------------------------------------------- */
+/* ---- Baseline: bare TCP ---------------------------------------------------------------------- */
 
 static int
 connect_to(uint16_t to)
@@ -145,7 +145,7 @@ connect_to(uint16_t to)
     return fd;
 }
 
-/** A connection to a child that does `serve`; it ends when the connection is closed. */
+/** Forks a child that runs `serve` until the connection is closed, and connects to it. */
 static int
 connect_to_child(void (*serve)(int fd))
 {
@@ -184,7 +184,7 @@ serve_ping(int fd)
         send(fd, space, RESPONSE_BYTES, 0);
 }
 
-/** Bytes per second through a bare connection. */
+/** Returns the bytes per second of a bare connection. */
 static double
 stream_baseline(void)
 {
@@ -202,7 +202,7 @@ stream_baseline(void)
     return rate;
 }
 
-/* ---- throughput ----------------------------------------------------------------------------- */
+/* ---- Throughput ------------------------------------------------------------------------------ */
 
 static void
 set(rd_kafka_conf_t *conf, const char *name, const char *value)
@@ -231,7 +231,7 @@ new_client(rd_kafka_type_t type, const struct broker *broker)
     return client;
 }
 
-/** What came of one producer or consumer. */
+/** The result of one producer or consumer. */
 struct result {
     int64_t records;
     double records_per_s;
@@ -254,9 +254,9 @@ print_result(const char *what, size_t size, const struct result *f)
 }
 
 /**
- * Memory that the host must find first is slower than all that is measured here, so it has to find
- * it before, for the log and for the producer's queue. It takes back free memory within seconds,
- * but only in blocks of 2 MiB: so every second MiB is kept until the next time.
+ * Prefaults memory for the log and the producer's queue, because faults that the hypervisor must
+ * serve are slower than anything measured here. The hypervisor reclaims free memory within seconds,
+ * but only in blocks of 2 MiB, so every other MiB stays mapped until the next call.
  */
 static void
 warm(void)
@@ -267,7 +267,7 @@ warm(void)
         munmap(area, bytes);
     area = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     if (area == MAP_FAILED)
-        fail("memory", "there is too little for so many seconds");
+        fail("memory", "not enough for a run of this length");
     madvise(area, bytes, MADV_NOHUGEPAGE);
     for (size_t at = 0; at < bytes; at += PAGE_BYTES)
         area[at] = 1;
@@ -275,7 +275,10 @@ warm(void)
         madvise(area + at, WARM_CHUNK_BYTES, MADV_DONTNEED);
 }
 
-/** `flags` 0: librdkafka borrows the values, as from rdkafka_performance; or it is to copy them. */
+/**
+ * Runs one producer. With `flags` 0, librdkafka borrows the values, as in rdkafka_performance;
+ * otherwise it copies them.
+ */
 static struct result
 produce(const struct broker *broker, const char *name, size_t size, int flags)
 {
@@ -295,7 +298,7 @@ produce(const struct broker *broker, const char *name, size_t size, int flags)
             rd_kafka_poll(client, 1);
     }
     if (rd_kafka_flush(client, 60000) != RD_KAFKA_RESP_ERR_NO_ERROR)
-        fail("flushing", "records are left");
+        fail("flushing", "some records were not delivered");
     struct result result = make_result(count, now_s() - start_s, cpu_s(broker) - before_s);
     free(value);
     rd_kafka_topic_destroy(topic);
@@ -318,7 +321,7 @@ consume(const char *name, int64_t count)
     int64_t early = 0, got = 0;
     if (rd_kafka_consume_start(topic, 0, RD_KAFKA_OFFSET_BEGINNING) < 0)
         fail("consuming", rd_kafka_err2str(rd_kafka_last_error()));
-    /* As rdkafka_performance does: half a second goes by in the client before it asks. */
+    /* Like rdkafka_performance, start at the first record: the client idles for 0.5 s before it. */
     while (early == 0)
         rd_kafka_consume_callback(topic, 0, 1000, count_one, &early);
     double start_s = now_s(), before_s = cpu_s(&busd);
@@ -331,21 +334,21 @@ consume(const char *name, int64_t count)
     return result;
 }
 
-/** Produces into a sink and then into busd; gives how many records busd has of it. */
+/** Produces to a sink and then to busd. Returns the number of records written to busd. */
 static int64_t
 produce_to_sink_and_busd(const char *what, const char *name, size_t size, int flags)
 {
     struct broker sink;
     sink.pid = kafka_sink_start(name, &sink.port);
     if (sink.pid < 0)
-        fail("the sink", strerror(errno));
+        fail("cannot start the sink", strerror(errno));
     set_affinity(sink.pid, &broker_cpus);
     struct result discarded = produce(&sink, name, size, flags);
     kill(sink.pid, SIGKILL);
     waitpid(sink.pid, NULL, 0);
     struct result written = produce(&busd, name, size, flags);
     print_result(what, size, &written);
-    printf("  %.2f of the same into a sink (%.1f MB/s, %.2f cores)\n",
+    printf("  %.2f of the rate into a sink (%.1f MB/s, %.2f cores)\n",
         written.records_per_s / discarded.records_per_s,
         discarded.records_per_s * (double)size / 1e6, discarded.broker_cores);
     return written.records;
@@ -356,14 +359,14 @@ throughput(const char *name, size_t size)
 {
     warm();
     bare_tcp = stream_baseline();
-    int64_t count = produce_to_sink_and_busd("produce lent  ", name, size, 0);
-    count += produce_to_sink_and_busd("produce copied", name, size, RD_KAFKA_MSG_F_COPY);
+    int64_t count = produce_to_sink_and_busd("produce nocopy", name, size, 0);
+    count += produce_to_sink_and_busd("produce copy  ", name, size, RD_KAFKA_MSG_F_COPY);
     struct result read = consume(name, count);
     print_result("consume       ", size, &read);
     putchar('\n');
 }
 
-/* ---- round trip ----------------------------------------------------------------------------- */
+/* ---- Round trip ------------------------------------------------------------------------------ */
 
 static int
 by_value(const void *a, const void *b)
@@ -389,7 +392,7 @@ put_i32(struct buf *out, int32_t value)
     buf_put(out, bytes, sizeof bytes);
 }
 
-/** A Produce 3 request with one record of 100 bytes. */
+/** Builds a Produce v3 request with one record of 100 bytes. */
 static void
 make_request(struct buf *out)
 {
@@ -403,7 +406,7 @@ make_request(struct buf *out)
     size_t bytes;
     if (builder_init(&builder, 4096, 4096) < 0 || builder_append(&builder, &record) != BUILDER_OK ||
         builder_finish(&builder, &batch, &bytes) < 0)
-        fail("a batch", "cannot be built");
+        fail("round trip", "cannot build the batch");
     buf_put(out, head, sizeof head);
     put_text(out, "bench");
     buf_put(out, wants_one_ack, sizeof wants_one_ack);
@@ -418,7 +421,7 @@ make_request(struct buf *out)
     builder_fini(&builder);
 }
 
-/** The times of TRIPS round trips, sorted, in microseconds. Answers come in one piece. */
+/** Measures TRIPS round trips, in sorted microseconds. Assumes that a response takes one read. */
 static void
 measure_trips(int fd, const struct buf *request, double took_us[TRIPS])
 {
@@ -427,7 +430,7 @@ measure_trips(int fd, const struct buf *request, double took_us[TRIPS])
         double start_s = now_s();
         if (send(fd, request->data, request->length, 0) != (ssize_t)request->length ||
             recv(fd, response, sizeof response, 0) <= 0)
-            fail("a round trip", "the connection ended");
+            fail("round trip", "the connection was closed");
         took_us[i] = (now_s() - start_s) * 1e6;
     }
     qsort(took_us, TRIPS, sizeof *took_us, by_value);

@@ -1,32 +1,32 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Measures how continuous retention and compaction affect the latency of an unrelated local stream.
+ * A producer sends a 100-byte record every 100 us to a sleeping consumer. Meanwhile, load
+ * generators write 1 KiB records at a fixed rate to two other topics. In the "alone" phases these
+ * topics keep everything; in the "beside" phases one is compacted and the other trimmed by
+ * retention, repeatedly.
  *
- * What retention and compaction at full tilt cost a local stream beside them: a producer that sends
- * a record of 100 bytes every 100 us, a consumer that sleeps for it, and of each record how long it
- * took. All the while feeders write 1 KiB records at a fixed rate into two other topics. Alone,
- * these topics keep all; then one is compacted and the other one is cut short, again and again.
+ *     bench_maintenance [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p PERIOD_US]
+ *                       [-c pinned|apart] [-k KEYS] [-f DATA] SOCKET
  *
- * bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p PERIOD_US] [-c pinned|apart]
- *              [-k KEYS] [-f DATA] SOCKET
+ * A round consists of the phases alone, beside, beside, alone, of SECONDS (2) each. There are 15
+ * rounds by default and at least 10. With two CPUs, the p99 of one phase is dominated by whatever
+ * else was running, so the result is the geometric mean over all rounds with its 95% confidence
+ * interval. The same ratio of alone to alone is the control, which would be 1 on a perfectly stable
+ * machine. Run busd with --set log.retention.check.interval.ms=100 --set log.cleaner.backoff.ms=0.
  *
- * A round measures alone, beside, beside, alone, for SECONDS (2) each; there are 15, 10 at least.
- * On a machine with two CPUs the p99 of one phase is what else ran just then, so a pair says
- * little: the result is the geometric mean over all rounds, with its 95 % interval, and the same of
- * alone against alone, which would be 1 on a machine that never changes. Let busd look often:
- * --set log.retention.check.interval.ms=100 --set log.cleaner.backoff.ms=0.
+ * Records in flight while the host stalled a CPU (stall_detector.h) say nothing about this machine,
+ * but the load itself may cause such stalls. The result is therefore reported three times: for all
+ * records, excluding those in long stalls, and excluding those in any stall.
  *
- * Records that were on their way while the host stopped a CPU (witness.h) say nothing of this
- * machine, but a host may stop it because of what it does. So the result is told three times: of
- * all records, without those in long stops, and without those in any.
+ * Each compaction rewrites the latest record of all KEYS (5000); with 100000, the cleaner is almost
+ * never idle.
  *
- * Each compaction rewrites the last record of all KEYS (5000): with 100000 the cleaner hardly
- * rests.
+ * -f measures the baseline: busd does no maintenance, and the benchmark itself unlinks old segments
+ * in busd's data directory DATA. That is the minimum work for retention or compaction.
  *
- * -f measures the floor: busd does no upkeep, and the bench itself unlinks old segments in busd's
- * folder DATA. No retention or compaction can do less.
- *
- * Producer and consumer run where the kernel puts them, as programs do. "pinned" gives each a CPU
- * that it cannot leave: then it waits for whoever has that one, though the other may be idle.
- * "apart" keeps CPU 0 for the two, and the feeders on CPU 1; start busd with taskset -c 1 for that.
+ * By default, the kernel places the producer and consumer. "pinned" binds each to one CPU, where it
+ * may have to wait although the other CPU is idle. "apart" reserves CPU 0 for both and puts the
+ * load generators on CPU 1; start busd with taskset -c 1 for that.
  */
 #include "bench/lib/stall_detector.h"
 
@@ -52,19 +52,19 @@ enum {
     VALUE_BYTES = 100,
     LOAD_BYTES = 1024,
     LOAD_RECORDS = 32,
-    SAMPLES_MIN = 1000, /* a view that leaves fewer of a phase leaves out its round */
+    SAMPLES_MIN = 1000, /* a filter that leaves fewer in a phase drops the round */
     SAMPLES_MAX = 1 << 20,
     ROUNDS_MIN = 10,
     ROUNDS_MAX = 999,
     SETTLE_NS = 500000000,
-    SETTLED_RUNS = 2, /* compactions, until what was written alone is worked off */
+    SETTLED_RUNS = 2, /* compactions needed to clear the backlog of an alone phase */
     POLL_NS = 20000000,
-    TIMEOUT_S = 30,             /* with busd's cleaner */
-    CATCH_UP_NS_MAX = 10000000, /* the stream makes up for no more */
+    TIMEOUT_S = 30,             /* for busd's cleaner */
+    CATCH_UP_NS_MAX = 10000000, /* the stream catches up by at most this much */
     WARM_BYTES = 1 << 20,
     WARM_CHUNKS = 3000,
-    BASELINE_INTERVAL_NS = 100000000, /* between two looks */
-    BASELINE_SEGMENTS = 9,            /* stay: more than busd and the feeders may have open */
+    BASELINE_INTERVAL_NS = 100000000, /* between scans for old segments */
+    BASELINE_SEGMENTS = 9,            /* kept; more than busd and the producers can have open */
 };
 
 static const char stream[] = "beside-stream";
@@ -77,19 +77,19 @@ static const char *const load_topics[] = {"beside-compact", "beside-delete"};
 
 static struct {
     int rounds, seconds, megabytes, period_us, keys;
-    const char *baseline_dir; /* busd's data folder, or NULL */
+    const char *baseline_dir; /* busd's data directory, or NULL */
 } options = {.rounds = 15, .seconds = 2, .megabytes = 20, .period_us = 100, .keys = 5000};
 
-/* Which records count. */
+/* Selects the records that count, by the longest stall that they overlap. */
 static const struct sample_filter {
     const char *name;
     int64_t stall_ns_max;
-} filters[] = {{"all records", INT64_MAX}, {"no stops above 20 ms", 20000000}, {"no stops", 0}};
+} filters[] = {{"all records", INT64_MAX}, {"no stalls over 20 ms", 20000000}, {"no stalls", 0}};
 enum { FILTERS = sizeof filters / sizeof filters[0] };
 
 struct shared {
     _Atomic bool stopping;
-    _Atomic bool measuring; /* samples count */
+    _Atomic bool measuring; /* samples are being recorded */
     _Atomic bool ready;
     _Atomic int count;
     int64_t sent_ns[SAMPLES_MAX];
@@ -113,11 +113,11 @@ now_ns(void)
 static void
 fail(const char *what)
 {
-    fprintf(stderr, "bench_beside: %s: %s\n", what, bus_error());
+    fprintf(stderr, "bench_maintenance: %s: %s\n", what, bus_error());
     exit(1);
 }
 
-/** The pace of the streams: waits for a timer, one a process. */
+/** Sleeps until `when_ns`, using one timer per process. */
 static void
 wait_until(int64_t when_ns)
 {
@@ -172,7 +172,7 @@ open_producer(struct bus *bus, const char *name, struct bus_topic **topic)
     return producer;
 }
 
-/* ---- the processes -------------------------------------------------------------------------- */
+/* ---- Processes ------------------------------------------------------------------------------- */
 
 static void
 consume(struct shared *shared, const char *socket)
@@ -260,7 +260,7 @@ produce_load(struct shared *shared, const char *socket, const char *name)
     bus_close(&bus);
 }
 
-/* ---- measuring ------------------------------------------------------------------------------ */
+/* ---- Measurement ----------------------------------------------------------------------------- */
 
 static int
 by_value(const void *a, const void *b)
@@ -284,7 +284,7 @@ evaluate(
     }
     for (int v = 0; v < FILTERS; v++) {
         if (v == 0 && kept[v] < SAMPLES_MIN) {
-            fprintf(stderr, "bench_beside: only %d records came\n", kept[v]);
+            fprintf(stderr, "bench_maintenance: received only %d records\n", kept[v]);
             exit(1);
         }
         qsort(kept_ns[v], (size_t)kept[v], sizeof kept_ns[v][0], by_value);
@@ -303,7 +303,7 @@ unlink_old(void)
         snprintf(
             pattern, sizeof pattern, "%s/topics/%s-0/0*.log", options.baseline_dir, load_topics[t]);
         if (glob(pattern, 0, NULL, &found) != 0) {
-            fprintf(stderr, "bench_beside: there is no %s\n", pattern);
+            fprintf(stderr, "bench_maintenance: no files match %s\n", pattern);
             exit(1);
         }
         for (size_t i = 0; i + BASELINE_SEGMENTS < found.gl_pathc; i++)
@@ -323,10 +323,12 @@ run_phase(int64_t ns, bool beside)
     wait_until(until_ns);
 }
 
-/* Beside upkeep the feeders get the pages that it has freed. Alone they would get pages that the
- * host has to find first, and upkeep would seem to make the stream faster. So memory is touched and
- * freed but for a page here and there: such pieces are too small to be given back to the host, and
- * the kernel hands them out first. */
+/*
+ * During maintenance, the load generators reuse the pages that it frees. Without it they would get
+ * pages that the host must first back, and maintenance would appear to speed up the stream. So
+ * touch memory and free all but an occasional page: the fragments are too small to be returned to
+ * the host, and the kernel allocates them first.
+ */
 static void
 warm_memory(void)
 {
@@ -355,7 +357,7 @@ measure(struct shared *shared, const struct stall_detector *detector, bool besid
     return results;
 }
 
-/** Upkeep at full tilt, or none. */
+/** Turns continuous retention and compaction on or off. */
 static void
 set_maintenance(struct bus *bus, bool on)
 {
@@ -367,7 +369,7 @@ set_maintenance(struct bus *bus, bool on)
         fail("alter");
 }
 
-/** What compaction has done so far. */
+/** Returns the number of completed compactions. */
 static int64_t
 compactions(struct bus *bus)
 {
@@ -381,8 +383,10 @@ compactions(struct bus *bus)
     return one.runs;
 }
 
-/** Turns upkeep on or off, and has it work off what was written alone: at its pace the cleaner
- * would do nothing but read that for a whole phase. */
+/**
+ * Turns maintenance on or off. When turning it on, waits for the backlog to be compacted; otherwise
+ * the throttled cleaner would spend the whole phase just reading it.
+ */
 static void
 switch_maintenance(struct bus *bus, bool on)
 {
@@ -393,7 +397,8 @@ switch_maintenance(struct bus *bus, bool on)
     int64_t deadline_ns = now_ns() + TIMEOUT_S * INT64_C(1000000000);
     while (on && compactions(bus) < until) {
         if (now_ns() > deadline_ns) {
-            fprintf(stderr, "bench_beside: busd does not compact: see its trace and settings\n");
+            fprintf(
+                stderr, "bench_maintenance: busd is not compacting: check its log and settings\n");
             exit(1);
         }
         wait_until(now_ns() + POLL_NS);
@@ -405,19 +410,22 @@ report(const char *name, const struct results *results)
 {
     printf("%s  p99", name);
     for (int v = 0; v < FILTERS; v++)
-        printf(" %8.1f us (%4d left out)", results->p99_us[v], results->excluded[v]);
-    printf("; the host took %" PRId64 " ms\n", results->stolen_ms);
+        printf(" %8.1f us (%4d excluded)", results->p99_us[v], results->excluded[v]);
+    printf("; steal time %" PRId64 " ms\n", results->stolen_ms);
     fflush(stdout);
 }
 
-/** Two-sided, 95 %: the first terms of Abramowitz and Stegun 26.7.5; 2.26 for 9 degrees. */
+/**
+ * Returns the two-sided 95% quantile, from the first terms of Abramowitz and Stegun 26.7.5. It is
+ * 2.26 for 9 degrees of freedom.
+ */
 static double
 student_t(double degrees)
 {
     return 1.960 + 2.372 / degrees + 2.823 / (degrees * degrees);
 }
 
-/** The geometric mean of ratios whose logarithms these are, and where it is at 95 %. */
+/** Prints the geometric mean and 95% confidence interval of ratios, given their logarithms. */
 static void
 report_ratio(const char *name, const double *logs, int count)
 {
@@ -461,7 +469,7 @@ compare(struct shared *shared, struct bus *bus)
     static const bool order[] = {false, true, true, false};
     static struct results rounds[ROUNDS_MAX][4];
     struct stall_detector *detector = stall_detector_start(2);
-    /* What this process does in a phase is to be in nobody's way. */
+    /* Keep this process's own work from disturbing the measurement. */
     sched_setscheduler(0, SCHED_IDLE, &(struct sched_param){0});
     for (int i = 0; i < options.rounds; i++)
         for (int k = 0; k < 4; k++) {
@@ -472,7 +480,7 @@ compare(struct shared *shared, struct bus *bus)
         }
     int aligned, stalls = stall_detector_count(detector, &aligned);
     stall_detector_stop(&detector);
-    printf("%d stops of a CPU, %d of them in step with a quota\n", stalls, aligned);
+    printf("%d CPU stalls, %d of them aligned with a CPU quota period\n", stalls, aligned);
     for (int v = 0; v < FILTERS; v++)
         report_filter(rounds, v);
 }
@@ -535,8 +543,8 @@ int
 main(int argc, char **argv)
 {
     if (!parse(argc, argv)) {
-        fprintf(stderr, "usage: bench_beside [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] "
-                        "[-p PERIOD_US] [-c pinned|apart] [-k KEYS] [-f DATA] SOCKET\n");
+        fprintf(stderr, "usage: bench_maintenance [-r ROUNDS] [-s SECONDS] [-m MB_PER_SECOND] [-p "
+                        "PERIOD_US] [-c pinned|apart] [-k KEYS] [-f DATA] SOCKET\n");
         return 2;
     }
     const char *socket = argv[optind];

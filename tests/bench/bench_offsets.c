@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What committed offsets cost: a commit while few and while many are there, and a start with many,
- * whose groups have MEMBERS (1) members each that come back in their generation: after a clean
- * end, and after a sudden one while all groups commit each 5 s, as consumers do.
- * usage: bench_offsets FOLDER [GROUPS [PARTITIONS [MEMBERS]]], the folder on the disk in question
+ * Measures the cost of committed offsets: a commit with few and with many offsets stored, and
+ * startup with many groups, each restored with its generation and MEMBERS (1) members. Startup is
+ * measured after a clean shutdown, and after a crash while all groups commit every 5 s, as
+ * consumers do.
+ *
+ *     bench_offsets DIR [GROUPS [PARTITIONS [MEMBERS]]]      DIR is on the disk to measure
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -44,7 +46,7 @@ struct bench {
     struct log_cache cache;
     struct coordinator *coordinator;
     struct settings settings;
-    int64_t done; /* commits told to be safe */
+    int64_t done; /* commits reported as durable */
 };
 
 static void
@@ -56,7 +58,7 @@ must(int rc, const char *what)
     exit(1);
 }
 
-/* ---- a busd with nothing else --------------------------------------------------------------- */
+/* ---- A minimal busd -------------------------------------------------------------------------- */
 
 static int
 load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
@@ -161,10 +163,10 @@ stop(struct bench *b)
     log_manager_flush(b->manager);
     metastore_close(&b->metastore);
     log_manager_close(&b->manager);
-    printf("end: %.1f ms\n", (double)(clock_mono_ns() - from) / 1e6);
+    printf("shutdown: %.1f ms\n", (double)(clock_mono_ns() - from) / 1e6);
 }
 
-/* ---- commits -------------------------------------------------------------------------------- */
+/* ---- Commits --------------------------------------------------------------------------------- */
 
 static void
 count(void *context, int rc)
@@ -187,7 +189,9 @@ commit(struct bench *b, long group, int32_t partitions, int64_t offset)
     must(offsets_commit(b->offsets, &one, &waiter, NULL), "commit");
 }
 
-/** The group as its leader's assignment leaves it: `members` with 60 bytes each of what they tell.
+/**
+ * Stores a group as it is after assignment: `members` members with 60 bytes of subscription and
+ * assignment each.
  */
 static void
 store_members(struct bench *b, long group, int members)
@@ -217,7 +221,7 @@ store_members(struct bench *b, long group, int members)
     must(offsets_store_group(b->offsets, name, &value, &waiter, NULL), "group");
 }
 
-/** Nanoseconds for a commit of one partition, of many in a turn: the flush is shared. */
+/** Returns the nanoseconds per single-partition commit when many commits share one flush. */
 static double
 probe(struct bench *b, int64_t offset)
 {
@@ -228,7 +232,7 @@ probe(struct bench *b, int64_t offset)
     return (double)(clock_mono_ns() - from) / PROBES;
 }
 
-/** In a process of its own, which closes nothing. */
+/** Runs the commit load in a child process that exits without closing anything. */
 static void
 die_under_load(struct bench *b, long groups, int32_t partitions)
 {
@@ -237,7 +241,7 @@ die_under_load(struct bench *b, long groups, int32_t partitions)
     if (fork() != 0) {
         if (wait(&status) > 0 && status == 0)
             return;
-        fprintf(stderr, "bench_offsets: the load did not run to its end\n");
+        fprintf(stderr, "bench_offsets: the load process failed\n");
         exit(1);
     }
     start(b);
@@ -256,7 +260,7 @@ main(int argc, char **argv)
     static struct bench bench;
     struct bench *b = &bench;
     if (argc < 2 || argc > 5) {
-        fprintf(stderr, "usage: bench_offsets FOLDER [GROUPS [PARTITIONS [MEMBERS]]]\n");
+        fprintf(stderr, "usage: bench_offsets DIR [GROUPS [PARTITIONS [MEMBERS]]]\n");
         return 2;
     }
     long groups = argc > 2 ? strtol(argv[2], NULL, 10) : GROUPS;
@@ -293,7 +297,7 @@ main(int argc, char **argv)
     printf("offsets of the last group: %zu\n", offsets_count(b->offsets, "group-99"));
     stop(b);
     die_under_load(b, groups, partitions);
-    printf("after a sudden end under load, ");
+    printf("after a crash under load, ");
     start(b);
     stop(b);
     settings_fini(&b->settings);

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- *
- * What building and reading a batch costs, in nanoseconds a record: the median of several runs.
- * The floor beside it is a memcpy of the same bytes.
+ * Measures building and reading a batch, in nanoseconds per record (the median of several runs).
+ * The baseline is a memcpy() of the same bytes.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -16,7 +15,7 @@
 
 enum {
     RUNS = 15,
-    WORK_RECORDS = 400000, /* a run */
+    WORK_RECORDS = 400000, /* per run */
     BATCH_BYTES_MAX = 8 << 20,
     VALUE_BYTES_MAX = 1024,
 };
@@ -27,11 +26,11 @@ struct bench {
     struct buf scratch;
     const void *batch;
     size_t bytes;
-    int32_t records;     /* a batch */
-    int32_t value_bytes; /* a record */
+    int32_t records;     /* per batch */
+    int32_t value_bytes; /* per record */
     uint8_t value[VALUE_BYTES_MAX];
     uint8_t *copy;
-    uint64_t sink; /* keeps the compiler from leaving work out */
+    uint64_t sink; /* keeps the compiler from dropping the work */
 };
 
 static void
@@ -102,7 +101,7 @@ compare(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Nanoseconds a record, the median. */
+/* Returns the median nanoseconds per record. */
 static double
 measure(struct bench *bench, void (*work)(struct bench *))
 {
@@ -143,7 +142,7 @@ main(void)
         stop("start");
     for (size_t i = 0; i < sizeof bench.value; i++)
         bench.value[i] = (uint8_t)("0123456789abcdef"[(i * 7 + i / 5) % 16]);
-    printf("ns a record\n%5s %6s %-7s %8s %8s %8s %8s %8s\n", "value", "batch", "codec", "encode",
+    printf("ns per record\n%5s %6s %-7s %8s %8s %8s %8s %8s\n", "value", "batch", "codec", "encode",
         "iterate", "verify", "crc", "memcpy");
     static const int32_t sizes[] = {32, 100, 1024};
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {

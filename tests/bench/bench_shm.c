@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the shared-memory floor costs without busd and libbus: round trip through two logs between
- * two pinned processes beside the bare cache line, one-record appends, and batches one to one.
+ * Measures the shared-memory layer without busd or the client library: the round trip through two
+ * logs between two pinned processes (against a bare cache line), single-record appends, and batches
+ * from one writer to one reader.
  *
- *     bench_shm [FOLDER]        FOLDER holds the segments; default: the current folder
+ *     bench_shm [DIR]        DIR holds the segments (default: ".")
  */
 #include "base/clock.h"
 #include "base/cpu.h"
@@ -59,7 +60,7 @@ bench_baseline(void)
         ns[i - 1] = clock_mono_ns() - start;
     }
     waitpid(child, NULL, 0);
-    results_report("floor: cache line", ns, ROUNDS);
+    results_report("baseline: cache line", ns, ROUNDS);
 }
 
 static void
@@ -101,12 +102,12 @@ bench_round_trip(const char *dir)
     struct shm_fixture ping, pong;
     struct shm_fixture_options options = {
         .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
-    must(shm_fixture_init(&ping, &options), "make a partition");
-    must(shm_fixture_init(&pong, &options), "make a partition");
+    must(shm_fixture_init(&ping, &options), "create a partition");
+    must(shm_fixture_init(&pong, &options), "create a partition");
     struct shm_partition out, in;
     struct cursor cursor;
     struct batch_builder builder;
-    must(builder_init(&builder, 4096, 4096), "make a builder");
+    must(builder_init(&builder, 4096, 4096), "create a builder");
     pid_t child = fork();
     pin_to_cpu(child == 0 ? 1 : 0);
     must(shm_fixture_view(child == 0 ? &pong : &ping, true, &out), "attach");
@@ -138,11 +139,11 @@ bench_single(const char *dir, int size)
     struct shm_fixture fixture;
     struct shm_fixture_options options = {
         .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 1 << 20};
-    must(shm_fixture_init(&fixture, &options), "make a partition");
+    must(shm_fixture_init(&fixture, &options), "create a partition");
     struct shm_partition view;
     struct batch_builder builder;
     char value[1024] = {0};
-    must(builder_init(&builder, 4096, 4096), "make a builder");
+    must(builder_init(&builder, 4096, 4096), "create a builder");
     must(shm_fixture_view(&fixture, true, &view), "attach");
     int count = SEGMENT_BYTES / 2 / (size + 80);
     int64_t start = clock_mono_ns();
@@ -160,7 +161,7 @@ produce_batches(struct shm_fixture *fixture, int size, int batches)
     struct shm_partition view;
     struct batch_builder builder;
     char value[65536] = {0};
-    must(builder_init(&builder, 2 << 20, 2 << 20), "make a builder");
+    must(builder_init(&builder, 2 << 20, 2 << 20), "create a builder");
     must(shm_fixture_view(fixture, true, &view), "attach");
     struct builder_record record = {.ts = 1, .key_bytes = -1, .value = value};
     record.value_bytes = size;
@@ -184,7 +185,7 @@ bench_batches(const char *dir, int size)
     struct shm_fixture fixture;
     struct shm_fixture_options options = {
         .dir = dir, .segment_bytes = SEGMENT_BYTES, .max_message_bytes = 2 << 20};
-    must(shm_fixture_init(&fixture, &options), "make a partition");
+    must(shm_fixture_init(&fixture, &options), "create a partition");
     int batches = SEGMENT_BYTES / 1000 / (size + 10) - 1;
     pid_t child = fork();
     if (child == 0) {
@@ -212,7 +213,7 @@ bench_batches(const char *dir, int size)
 int
 main(int argc, char **argv)
 {
-    signal(SIGPIPE, SIG_IGN); /* the segments are removed, even if nobody reads the figures */
+    signal(SIGPIPE, SIG_IGN); /* so that the segments are removed even if stdout is closed */
     const char *dir = argc > 1 ? argv[1] : ".";
     setvbuf(stdout, NULL, _IOLBF, 0);
     bench_baseline();

@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Measures the wake-up latency of a sleeping consumer, from before the send to after the poll, in
+ * microseconds. The baseline is a bare futex between the same two processes. Each side has its own
+ * process and CPU, and each record is sent only once the consumer is asleep.
  *
- * How long a consumer that sleeps takes to get a record, from before the send to after the poll, in
- * microseconds; the floor beside it is a futex word with the same two processes. A process each for
- * both sides, on CPUs of their own; each record is sent when the other side sleeps.
- *
- * bench_wake SOCKET
+ *     bench_wake SOCKET
  */
 #include "bench/lib/results.h"
 
@@ -28,7 +27,7 @@ enum { ROUNDS = 500, RUNS = 5 };
 struct shared {
     _Atomic uint32_t word;
     _Atomic int64_t sent_ns;
-    _Atomic int waiter; /* the process, when it is ready */
+    _Atomic int waiter; /* its pid, once it is ready */
     int64_t took_ns[ROUNDS];
 };
 
@@ -56,7 +55,7 @@ by_value(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* ---- the floor ------------------------------------------------------------------------------ */
+/* ---- Baseline -------------------------------------------------------------------------------- */
 
 static void
 baseline_wait(struct shared *shared, const char *socket)
@@ -84,7 +83,7 @@ baseline_send(struct shared *shared, const char *socket)
     }
 }
 
-/* ---- through the log ------------------------------------------------------------------------ */
+/* ---- Through the log ------------------------------------------------------------------------- */
 
 static struct bus *
 connect_to_busd(const char *socket)
@@ -175,7 +174,7 @@ int
 main(int argc, char **argv)
 {
     if (argc != 2) {
-        fprintf(stderr, "usage: bench_wake SOCKET, of a busd that has a topic %s\n", topic);
+        fprintf(stderr, "usage: bench_wake SOCKET (busd must have the topic %s)\n", topic);
         return 2;
     }
     for (int i = 0; i < RUNS; i++) {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for record batches: parsing, verification, and a round trip through the builder.
+ */
 #include "base/buf.h"
 #include "base/check.h"
 #include "fuzz/target.h"
@@ -28,7 +30,9 @@ check_within(const struct batch_iter *it, const uint8_t *start, const uint8_t *p
         MUST(p >= start && n <= it->end - p);
 }
 
-/* Walks over everything: what comes out lies within the batch, offsets rise within its range. */
+/*
+ * Iterates over the batch. All fields must lie within it, and offsets must increase within range.
+ */
 static int32_t
 walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct buf *scratch)
 {
@@ -59,7 +63,7 @@ walk(const uint8_t *batch, size_t bytes, const struct batch_header *h, struct bu
     return rc < 0 ? -1 : count;
 }
 
-/* A batch that verifies can be walked to its end. */
+/* A batch that passes verification must be readable to its end. */
 static void
 check_batch(const uint8_t *batch, size_t bytes, unsigned flags)
 {
@@ -78,7 +82,7 @@ check_batch(const uint8_t *batch, size_t bytes, unsigned flags)
     buf_fini(&scratch);
 }
 
-/* The same bytes with a CRC that fits, so that the checks behind it are reached. */
+/* Repeats the checks with a corrected CRC, so that the code after the CRC check is reached. */
 static void
 check_sealed(const uint8_t *data, size_t size, unsigned flags)
 {
@@ -96,7 +100,7 @@ check_sealed(const uint8_t *data, size_t size, unsigned flags)
     free(copy);
 }
 
-/* The rest of the input, from which a builder's calls are made. */
+/* The unread input, from which records for the builder are generated. */
 struct input {
     const uint8_t *at;
     const uint8_t *end;
@@ -108,7 +112,7 @@ input_byte(struct input *input)
     return input->at < input->end ? *input->at++ : 0;
 }
 
-/* Up to `most` bytes, or null. */
+/* Returns up to `max` bytes, or NULL for a null field. */
 static const uint8_t *
 input_bytes(struct input *input, size_t max, int32_t *n)
 {
@@ -158,7 +162,7 @@ compare_headers(const struct record *record, const struct builder_record *r)
     MUST(record_header_next(record, &cursor, &header) == 0);
 }
 
-/* Reads the input once more and compares what the batch gives. */
+/* Regenerates the records from the input and compares them with the batch. */
 static void
 compare(struct input input, const void *batch, size_t bytes)
 {
@@ -183,7 +187,7 @@ compare(struct input input, const void *batch, size_t bytes)
     buf_fini(&scratch);
 }
 
-/* What a builder was given comes out again. */
+/* Records added to a builder must be read back unchanged. */
 static void
 round_trip(struct input input)
 {
@@ -213,7 +217,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     if (size == 0)
         return 0;
-    /* The first byte chooses; the batch is what follows. */
+    /* The first byte selects the check; the rest is the batch. */
     unsigned choice = data[0];
     if (choice & 4) {
         round_trip((struct input){data + 1, data + size});

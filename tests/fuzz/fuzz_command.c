@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for metadata records and stored metadata entries.
+ */
 #include "base/check.h"
 #include "fuzz/target.h"
 #include "lib/metadata_apply.h"
@@ -8,7 +10,7 @@
 
 enum { ARENA_BYTES = 1 << 20 };
 
-/** What is taken for a command has one form: encoded again it is the same bytes. */
+/** The encoding is canonical: re-encoding an accepted record must give the same bytes. */
 static void
 check_bytes(const struct metadata_record *record, const uint8_t *data, size_t size)
 {
@@ -19,7 +21,7 @@ check_bytes(const struct metadata_record *record, const uint8_t *data, size_t si
     buf_fini(&bytes);
 }
 
-/** Applies the command; the row that it leads to brings the same state about in `copy`. */
+/** Applies the record. The resulting entry must load into `copy`. */
 static void
 apply(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
@@ -51,7 +53,7 @@ init(struct metadata_image *image)
     metadata_delta_fini(&delta);
 }
 
-/** The bytes as a command, on a cluster with one topic and on one without. */
+/** Treats the input as a metadata record, applied to an image with a topic and one without. */
 static void
 try_record(const uint8_t *data, size_t size)
 {
@@ -75,7 +77,7 @@ try_record(const uint8_t *data, size_t size)
     arena_fini(&arena);
 }
 
-/** The bytes as a stored row: a key, and the rest is the value. */
+/** Treats the input as a stored entry: a key followed by the value. */
 static void
 try_entry(const uint8_t *data, size_t size)
 {

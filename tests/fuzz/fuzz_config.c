@@ -1,11 +1,13 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for busd's configuration file.
+ */
 #include "base/check.h"
 #include "config/config_file.h"
 #include "fuzz/target.h"
 
 #include <string.h>
 
-/** What was taken has a canonical text, which is taken back and stays as it is. */
+/** Each accepted value has a canonical text, which must parse back to the same text. */
 static void
 check_canonical(const struct settings *settings)
 {

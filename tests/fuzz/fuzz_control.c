@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A control page as a hostile writer may leave it, and a segment full of its bytes.
+ * Fuzz target for a control page and a segment that a hostile writer has modified.
  *
- * Input: one byte, how many patches follow; each patch is the number of an 8-byte word of the page
- * and its new value; the rest lies at the start of the segment.
+ * Input: one byte with the number of patches; the patches, each the index of an 8-byte word of the
+ * page and its new value; then the contents of the start of the segment.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -22,7 +22,7 @@ enum {
     PATCH_BYTES = 9,
     PAGE_WORDS = sizeof(struct shm_control) / 8,
     DEADLINE_NS = 1000000,
-    BATCHES_MAX = SEGMENT_BYTES, /* more than fit into what a cursor may see */
+    BATCHES_MAX = SEGMENT_BYTES, /* more than a cursor can possibly see */
 };
 
 static int segment_fd;
@@ -35,7 +35,7 @@ new_file(size_t bytes)
     return fd;
 }
 
-/* busd's part, which is not under attack: every segment is the same file. */
+/* Stands in for busd, which is trusted here. Every segment is the same file. */
 static int
 open_segment(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
@@ -104,7 +104,7 @@ deadline(void)
     return clock_mono_ns() + DEADLINE_NS;
 }
 
-/* Whatever a cursor gives lies in the mapping, its offsets rise, and it comes to an end. */
+/* A cursor must stay within the mapping, return increasing offsets, and terminate. */
 static void
 read_all(struct shm_partition *view, int64_t offset, enum cursor_isolation isolation)
 {

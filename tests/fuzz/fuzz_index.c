@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for the offset and time index files.
+ */
 #include "base/check.h"
 #include "fuzz/target.h"
 #include "storage/segment/index.h"
@@ -51,7 +53,7 @@ size_of(const char *path)
     return stat(path, &status) < 0 ? 0 : status.st_size;
 }
 
-/* Lookups stay inside the segment and on the right side of what is looked for. */
+/* Lookups must stay inside the segment and never overshoot the target. */
 static void
 check_lookups(const struct index *index, const struct index_files *files, int64_t offset)
 {
@@ -66,7 +68,7 @@ check_lookups(const struct index *index, const struct index_files *files, int64_
     MUST(time.offset == -1 || (time.offset >= BASE_OFFSET && time.offset < END_OFFSET));
 }
 
-/* Entries that follow what was kept are kept too. */
+/* Entries appended after the loaded ones must survive a reload. */
 static void
 append(const struct index *index, const struct index_files *files)
 {
@@ -98,7 +100,7 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     write_file(paths[1], data + half, size - half);
     MUST(index_load(&index, &files, END_OFFSET, END_POSITION) == 0);
     MUST(index.position == index.last.position && index.position < END_POSITION);
-    /* What was not good is gone. */
+    /* Invalid entries must have been truncated. */
     MUST(size_of(paths[0]) == (int64_t)index.entries * INDEX_ENTRY_BYTES);
     MUST(size_of(paths[1]) == (int64_t)index.time_entries * INDEX_TIME_ENTRY_BYTES);
     const int64_t offsets[] = {INT64_MIN, 0, BASE_OFFSET, index.last.offset, index.max_offset,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for the metastore's LMDB file.
+ */
 #include "base/check.h"
 #include "fuzz/target.h"
 #include "metastore/metastore.h"
@@ -38,7 +40,7 @@ make_dir(void)
     atexit(remove_all);
 }
 
-/** Writes the input as LMDB's file, rounded down to pages as a real one is. */
+/** Writes the input as the LMDB file, truncated to whole pages like a real one. */
 static void
 write_file(const uint8_t *data, size_t size)
 {
@@ -58,7 +60,7 @@ touch(void *context, const struct metastore_entry *entry)
     return 0;
 }
 
-/** Reads and writes everything that an accepted file leads to. */
+/** Reads and writes a file that passed validation. */
 static void
 use(struct metastore *metastore)
 {

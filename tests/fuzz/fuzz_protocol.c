@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Messages and frames as hostile input. The first byte says what the rest is: 0 a request and 1 a
- * response (then an index into the table of APIs and a version follow), 2 a stream of frames.
+ * Fuzz target for messages and frames. The first byte selects what follows: 0 a request and 1 a
+ * response (each preceded by an index into the API table and a version), or 2 a stream of frames.
  */
 #include "base/buf.h"
 #include "base/check.h"
@@ -18,7 +18,7 @@ enum {
     CHOICE_BYTES = 3, /* kind, API, version */
 };
 
-/* What was understood can be written, and is understood as the same again. */
+/* A decoded message must encode, and decode again to the same message. */
 static void
 check_round_trip(
     const struct schema *schema, int16_t version, const void *message, struct arena *arena)
@@ -35,7 +35,7 @@ check_round_trip(
         MUST(first.length == second.length);
         MUST(first.length == 0 || memcmp(first.data, second.data, first.length) == 0);
     } else {
-        MUST(arena->limit - arena->used < ARENA_BYTES_MAX / 2); /* the only excuse */
+        MUST(arena->limit - arena->used < ARENA_BYTES_MAX / 2); /* the only acceptable cause */
     }
     MUST(wire_encode_gaps(schema, version, message, &thin, &gaps) == 0);
     MUST(thin.length + gaps.bytes == first.length);
@@ -70,7 +70,7 @@ decode_request(const uint8_t *frame, size_t n)
     arena_fini(&arena);
 }
 
-/* The stream comes in pieces whose lengths depend on its bytes. */
+/* Feeds the stream in chunks whose lengths are derived from its bytes. */
 static void
 read_stream(const uint8_t *p, size_t n)
 {

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Requests that are well formed and mean anything, from several peers, into a whole api on a data
- * folder of its own. Each answer must be one message of the version asked for; and at the end a
- * sound client must still be served.
+ * Fuzz target for the request handlers: several sessions send well-formed but arbitrary requests to
+ * a complete API layer with its own data directory. Each response must be one valid message of the
+ * requested version, and a well-behaved client must still be served at the end.
  *
- * A request of the input: a byte that tells what is done to it and who sends it, one for the API,
- * one for the version, then what is in it (request_maker.h).
+ * Each request in the input is one byte that selects the sender and any mangling, one byte for the
+ * API, one for the version, and then the contents (see request_maker.h).
  */
 #include "api/security/sasl.h"
 #include "base/check.h"
@@ -25,18 +25,18 @@ enum {
     CORRELATION = 4711,
     STEP_MS = 700,
     STEPS_MAX = 100,
-    MANGLED = 32, /* of 256 requests so many are damaged on the way */
+    MANGLED = 32, /* requests out of 256 that are corrupted */
 };
 
 struct fuzzer {
     struct fuzz_fixture fixture;
     struct request_maker maker;
-    struct arena arena; /* of the request and of the answer */
+    struct arena arena; /* for the request and the response */
 };
 
-/* ---- answers -------------------------------------------------------------------------------- */
+/* ---- responses ------------------------------------------------------------------------------- */
 
-/** What an answer tells is used in later requests: they get further so. */
+/** Remembers ids from a response, so that later requests reach deeper code. */
 static void
 learn(struct fuzzer *f, int16_t key, const void *response)
 {
@@ -64,7 +64,7 @@ check_response(
     const uint8_t *bytes = fuzz_fixture_response(session, &n);
     if (!bytes)
         return NULL;
-    /* A newer ApiVersions is answered in version 0; requests here are of known versions. */
+    /* Only an unsupported ApiVersions gets a version 0 response, and we send none. */
     int at = response_header_decode(api, version, bytes, n, &correlation);
     MUST(at > 0 && correlation == CORRELATION);
     void *response = arena_alloc(&f->arena, api->response->size);
@@ -93,7 +93,7 @@ encode(struct fuzzer *f, const struct api_info *api, int16_t version, const void
     MUST(wire_encode(api->request, version, request, frame) == 0);
 }
 
-/** Bytes are changed, cut off or added: lengths lie then, above all. */
+/** Changes, removes or adds bytes, mainly to make length fields wrong. */
 static void
 mangle(struct request_maker *maker, struct buf *frame)
 {
@@ -108,8 +108,8 @@ mangle(struct request_maker *maker, struct buf *frame)
 }
 
 /**
- * Waits for the answer, second by second: what comes later than that is a busd that was stopped,
- * and counts for no session. Who waits for very long hangs up.
+ * Waits for the response, and disconnects if it takes very long. The clock advances in steps of
+ * under a second, because busd treats a larger jump as a pause that counts against no session.
  */
 static void
 await_response(struct fuzzer *f, struct fuzz_session *session)
@@ -121,7 +121,7 @@ await_response(struct fuzzer *f, struct fuzz_session *session)
     MUST(!session->session.requests);
 }
 
-/** Until it is known who it is, the guest mostly asks for what may be asked then. */
+/** Until it is authenticated, the guest mostly sends the requests allowed in that state. */
 static const struct api_info *
 choose_api(struct request_maker *maker, const struct session *session)
 {
@@ -144,7 +144,7 @@ dispatch(struct fuzzer *f, struct fuzz_session *session, const uint8_t *bytes, s
     return rc;
 }
 
-/** The one who sends next; nothing of its is under way. */
+/** Picks the next sender, and first finishes any request that it has in flight. */
 static struct fuzz_session *
 choose_sender(struct fuzzer *f, uint8_t how)
 {
@@ -164,7 +164,7 @@ send_one(struct fuzzer *f, struct buf *frame)
     uint8_t how = maker_byte(maker);
     struct fuzz_session *session = choose_sender(f, how);
     if (sasl_expects_raw_token(
-            &session->session)) { /* after a SaslHandshake 0 a frame is a token, no request */
+            &session->session)) { /* after SaslHandshake v0, frames are raw tokens */
         struct bytes token = maker_token(maker);
         dispatch(f, session, token.data, (size_t)token.len);
         return;
@@ -188,7 +188,7 @@ send_one(struct fuzzer *f, struct buf *frame)
         fuzz_fixture_advance(&f->fixture, STEP_MS);
 }
 
-/** Asks as a sound client; the answer. */
+/** Sends a valid request and returns the response. */
 static void *
 send_valid(struct fuzzer *f, int index, int16_t key, int16_t version, const void *request)
 {
@@ -230,7 +230,7 @@ static void
 create_user(struct fuzzer *f)
 {
     static const uint8_t salt[] = "salt";
-    static uint8_t salted[CRYPTO_BYTES_MAX]; /* made once: it takes longer than most inputs */
+    static uint8_t salted[CRYPTO_BYTES_MAX]; /* computed once: slower than most inputs */
     const struct crypto_password password = {"pencil", 6, salt, sizeof salt, SCRAM_ITERATIONS_MIN};
     if (salted[0] == 0)
         MUST(crypto_pbkdf2(CRYPTO_SHA256, &password, salted) == 0);
@@ -243,7 +243,7 @@ create_user(struct fuzzer *f)
     MUST(response && response->results_count == 1 && response->results[0].error_code == 0);
 }
 
-/** Whoever asks soundly is served, whatever the others have done. */
+/** A well-behaved client must be served, whatever the others have done. */
 static void
 check_still_serving(struct fuzzer *f)
 {

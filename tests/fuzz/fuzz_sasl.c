@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Fuzz target for the SASL exchange.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "fuzz/target.h"
@@ -6,8 +8,10 @@
 
 #include <string.h>
 
-/* The first byte says with which mechanism; then come tokens, each behind a byte that tells its
- * length. Nobody has a password here, so nobody is ever admitted. */
+/*
+ * The first byte selects the mechanism. Tokens follow, each preceded by a length byte. No user has
+ * a valid password here, so authentication must never succeed.
+ */
 
 static const uint8_t secret[SCRAM_SECRET_BYTES];
 

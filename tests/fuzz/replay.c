@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Corpus replay for builds without libFuzzer.
+ */
 #include "fuzz/target.h"
 
 #include <dirent.h>
@@ -7,10 +9,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/*
- * Stands in for libFuzzer in an ordinary build: feeds every file named, and every file of a folder
- * named, to the target once.
- */
+/* Passes each file on the command line, and each file in a directory on it, to the target once. */
 static int
 replay_file(const char *path)
 {
@@ -19,7 +18,7 @@ replay_file(const char *path)
         fprintf(stderr, "%s: %s\n", path, strerror(errno));
         return -1;
     }
-    /* Exactly as large as the input, so that a sanitizer sees the first byte beyond it. */
+    /* Allocate exactly the input's size, so that a sanitizer catches any overread. */
     uint8_t *bytes = NULL;
     size_t used = 0;
     uint8_t part[4096];

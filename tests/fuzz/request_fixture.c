@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The request fuzzer's fixture; see request_fixture.h.
+ */
 #include "fuzz/request_fixture.h"
 
 #include "api/request/file_region.h"
@@ -19,7 +21,7 @@
 
 enum { START_MS = 1000000, WALL_MS = 1700000000 };
 
-/* ---- what daemon and door give -------------------------------------------------------------- */
+/* ---- stubs for the daemon and the network layer ---------------------------------------------- */
 
 static int64_t
 mono_ms(void *context)
@@ -57,7 +59,7 @@ listeners(void *context)
 static const struct api_daemon_ops daemon_ops = {
     .connections = connections, .listeners = listeners};
 
-/* Puts the batches where they belong, as a door does on the way. */
+/* Copies the file regions into the frame, as sending the response would. */
 static void
 inline_file_regions(struct encoded_response *response)
 {
@@ -108,7 +110,7 @@ lookup_none(void *context, const char *name, uint32_t *id)
     return false;
 }
 
-/* Without checkpoints a log is scanned, which is right too. */
+/* Without a checkpoint the log is scanned, which is also correct. */
 static int
 load_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
     struct log_checkpoint *checkpoint)
@@ -138,7 +140,7 @@ drop_checkpoint(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t
     return 0;
 }
 
-/* ---- the world ------------------------------------------------------------------------------ */
+/* ---- the fixture ----------------------------------------------------------------------------- */
 
 static void
 init_session(struct fuzz_fixture *w, int index, uid_t uid, const char *name)

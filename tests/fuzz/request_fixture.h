@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A busd without doors and threads, in a folder of its own in memory, for the fuzzer of requests:
- * its clock stands until it is told to go on, its answers are kept to be looked at.
+ * A busd without listeners or threads, on a temporary in-memory directory, for the request fuzzer.
+ * Its clock advances only on request, and its responses are stored for inspection.
  */
 #ifndef FUZZ_REQUEST_FIXTURE_H
 #define FUZZ_REQUEST_FIXTURE_H
@@ -14,8 +14,8 @@
 #include "security/topic_access.h"
 
 enum {
-    FUZZ_SESSIONS = 4, /* busd's own user, a stranger, somebody at the Kafka door, and the guest */
-    FUZZ_GUEST = 3,    /* is at a listener with SASL and TLS, and has to say who it is */
+    FUZZ_SESSIONS = 4, /* busd's own user, another local user, a TCP client, and the guest */
+    FUZZ_GUEST = 3,    /* on a SASL_SSL listener; must authenticate */
     FUZZ_UID = 1000,
     FUZZ_OTHER_UID = 2000,
     FUZZ_NODE = 1,
@@ -23,9 +23,9 @@ enum {
 };
 
 struct fuzz_session {
-    struct session session; /* first: the ops find the rest by it */
+    struct session session; /* must be first: the callbacks cast from it */
     struct resource_limit limits;
-    struct encoded_response response; /* the last one */
+    struct encoded_response response; /* the latest one */
     int responses;                    /* since the request was sent */
     int kick_fd;
 };
@@ -44,20 +44,22 @@ struct fuzz_fixture {
     int64_t mono_ms, wall_ms;
 };
 
-/** Makes a world; aborts when that does not work. */
+/** Creates the fixture. Aborts on failure. */
 void fuzz_fixture_init(struct fuzz_fixture *w);
 
-/** Ends it and removes its folder. */
+/** Destroys the fixture and removes its directory. */
 void fuzz_fixture_fini(struct fuzz_fixture *w);
 
-/** Time passes, and the api looks at what is parked. */
+/** Advances the clock and lets the API layer check its parked requests. */
 void fuzz_fixture_advance(struct fuzz_fixture *w, int64_t ms);
 
-/** The guest's connection ends, and it comes again. */
+/** Disconnects and reconnects the guest. */
 void fuzz_fixture_reconnect_guest(struct fuzz_fixture *w);
 
-/** The bytes of the answer of a peer as a door would send them, without the size prefix; NULL when
- * none came or it is empty. Good until the next request of the peer. */
+/**
+ * Returns the session's response as it would be sent, without the size prefix, or NULL if there is
+ * none or it is empty. Valid until the session's next request.
+ */
 const uint8_t *fuzz_fixture_response(struct fuzz_session *session, size_t *n);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Schema-driven request generation; see request_maker.h.
+ */
 #include "fuzz/request_maker.h"
 
 #include "base/bytes.h"
@@ -14,7 +16,7 @@
 
 enum {
     DEPTH_MAX = 6,
-    ELEMENTS_MAX = 4, /* of an array, mostly */
+    ELEMENTS_MAX = 4, /* usual maximum length of an array */
     RAW_BYTES_MAX = 60,
     RECORDS_MAX = 5,
 };
@@ -42,7 +44,7 @@ raw_number(struct request_maker *maker)
     return (int64_t)value;
 }
 
-/** Mostly one that means something somewhere: small, a place, an edge, what was given before. */
+/** Returns a number that is usually meaningful: small, a boundary value, or a learned id. */
 static int64_t
 number(struct request_maker *maker)
 {
@@ -97,7 +99,7 @@ text(struct request_maker *maker)
     return copy ? copy : "";
 }
 
-/** What members say of themselves: a subscription to "t" in version 0. */
+/** Returns a version 0 subscription to topic "t". */
 static struct bytes
 subscription(void)
 {
@@ -134,7 +136,7 @@ build_batch(struct request_maker *maker, struct batch_builder *builder)
     }
 }
 
-/** Changes some of the bytes; mostly the checksum fits again. */
+/** Changes some bytes, and usually corrects the CRC afterwards. */
 static void
 corrupt_batch(struct request_maker *maker, uint8_t *batch, size_t n)
 {
@@ -172,11 +174,11 @@ records(struct request_maker *maker)
     return (struct bytes){copy, copy ? (int32_t)n : 0};
 }
 
-/* ---- sense ---------------------------------------------------------------------------------- */
+/* ---- plausible values ------------------------------------------------------------------------ */
 
 /**
- * What a field of a name is mostly: without it nobody would ever join a group or map a partition.
- * Its `text`, or a number from `low` to `high`.
+ * The usual value of a field, by name: either `text`, or a number from `low` to `high`. Without
+ * these, no input would ever join a group or attach a partition.
  */
 static const struct field_hint {
     const char *field;
@@ -224,7 +226,7 @@ static const struct field_hint {
     {"topic_name", "t", 0, 0},
 };
 
-/** Whether the field is given a sense this time; NULL: it has none, or is left to chance. */
+/** Returns the field's hint, or NULL if it has none or should be random this time. */
 static const struct field_hint *
 find_hint(struct request_maker *maker, const struct field *field)
 {
@@ -298,7 +300,7 @@ some_uuid(struct request_maker *maker)
     return id;
 }
 
-/** One value: of a field, or an element of an array. */
+/** Fills one value: a field, or an element of an array. */
 static void
 fill_value(struct request_maker *maker, const struct field *field, void *out)
 {

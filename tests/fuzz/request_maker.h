@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Makes requests out of fuzzed bytes: the schema says what a request has, the bytes say what is in
- * it. So nearly all of them get past the decoder, to where names and numbers have a meaning.
+ * Generates requests from fuzzer input: the schema gives the structure and the input gives the
+ * values. Nearly all requests therefore pass the decoder and reach the handlers.
  */
 #ifndef FUZZ_REQUEST_MAKER_H
 #define FUZZ_REQUEST_MAKER_H
@@ -13,30 +13,30 @@
 
 enum { MAKER_NAME_BYTES = 300 };
 
-/** The bytes that decide, and what earlier answers have taught. */
+/** The fuzzer input, and values learned from earlier responses. */
 struct request_maker {
-    const uint8_t *at, *end; /* borrowed; behind the end all bytes are 0 */
-    struct arena *arena;     /* of the request that is being made */
+    const uint8_t *at, *end; /* borrowed; bytes past the end read as 0 */
+    struct arena *arena;     /* for the request being generated */
     int16_t version;
     int depth;
-    struct uuid topic_id;             /* of a topic that exists */
-    char member_id[MAKER_NAME_BYTES]; /* that a group has given */
+    struct uuid topic_id;             /* of an existing topic */
+    char member_id[MAKER_NAME_BYTES]; /* assigned by a group */
     int32_t generation;               /* of that group */
-    int64_t producer_id;              /* that was given */
+    int64_t producer_id;              /* assigned by busd */
 };
 
-/** The next of the bytes. */
+/** Returns the next input byte. */
 uint8_t maker_byte(struct request_maker *maker);
 
-/** A number below `limit`, which is 1 to 256. */
+/** Returns a number below `limit`, which must be between 1 and 256. */
 unsigned maker_below(struct request_maker *maker, unsigned limit);
 
-/** What a client says to come in, by PLAIN or SCRAM; "anna" has the password "pencil". */
+/** Returns a PLAIN or SCRAM authentication token. User "anna" has the password "pencil". */
 struct bytes maker_token(struct request_maker *maker);
 
 /**
- * Fills the message at `out`, of this schema and maker->version. What it points to is the arena's
- * or static. Without memory the rest stays at its defaults.
+ * Fills the message at `out` according to `schema` and maker->version. Its pointers refer to the
+ * arena or to static data. If memory runs out, the remaining fields keep their defaults.
  */
 void maker_fill(struct request_maker *maker, const struct schema *schema, void *out);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A fake busd for client tests; see fake_busd.h.
+ */
 #include "lib/fake_busd.h"
 
 #include "base/bytes.h"
@@ -32,7 +34,7 @@ fake_send(int fd, const void *bytes, size_t size)
     }
 }
 
-/* The first byte carries the fds, as busd's door does it. */
+/* Attaches the fds to the first byte, as busd does. */
 static void
 send_with_fds(int fd, const struct buf *out, const int *fds, int fd_count)
 {
@@ -222,7 +224,7 @@ handle_produce(struct fake_busd *fake, const struct fake_request *request)
     }
     if (rc == APPEND_NO_SPACE) {
         rc = -BUS_ERR_DISK_FULL;
-        partition.error_message = "no room";
+        partition.error_message = "no preallocated log space";
     }
     partition.error_code = err_to_wire(rc);
     if (body->acks != 0)
@@ -250,7 +252,7 @@ handle_init_producer_id(const struct fake_busd *fake, const struct fake_request 
     fake_respond(request, &response, NULL, 0);
 }
 
-/* What has no meaning here is answered with nothing in it. */
+/* Responds to an unimplemented API with an empty message. */
 static void
 respond_empty(const struct fake_request *request)
 {
@@ -397,10 +399,10 @@ fake_busd_start(struct fake_busd *fake)
     if (fake->listen_fd < 0 ||
         bind(fake->listen_fd, (struct sockaddr *)&address, sizeof address) < 0 ||
         listen(fake->listen_fd, FAKE_CLIENTS_MAX) < 0 || pipe2(fake->stop_pipe, O_CLOEXEC) < 0)
-        return err_sys(errno, "listen at %s", fake->path);
+        return err_sys(errno, "listen on %s", fake->path);
     int errnum = pthread_create(&fake->thread, NULL, fake_main, fake);
     if (errnum != 0)
-        return err_sys(errnum, "start the fake");
+        return err_sys(errnum, "start the fake busd thread");
     fake->running = true;
     return 0;
 }
@@ -440,7 +442,7 @@ fake_busd_init_with(struct fake_busd *fake, const struct shm_fixture_options *op
         return rc;
     rc = shm_fixture_view(&fake->fixture, true, &fake->view);
     if (rc == 0 && !mkdtemp(fake->dir))
-        rc = err_sys(errno, "make a folder like %s", fake->dir);
+        rc = err_sys(errno, "create directory %s", fake->dir);
     snprintf(fake->path, sizeof fake->path, "%s/bus.sock", fake->dir);
     return rc < 0 ? rc : fake_busd_start(fake);
 }

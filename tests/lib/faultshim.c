@@ -1,38 +1,39 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * faultshim.so: external fault injection for system tests.
+ */
 /*
- * faultshim.so: trouble from outside, for system tests. Started with LD_PRELOAD, it stands before
- * the calls that reach disk, memory and sockets, and makes them fail, stop or die as told. The
- * programs under test know nothing of it.
+ * Loaded with LD_PRELOAD, the shim intercepts disk, memory and socket calls, and fails or delays
+ * them, or stops or kills the process. The programs under test are unaware of it.
  *
- *   SHMBUS_FAULT="RULE[;RULE…]"
+ *   SHMBUS_FAULT="RULE[;RULE...]"
  *
  *     RULE is  when:call[@path]:n:action
- *       when    before or after the call is made; after with an error: made, but reported as failed
- *       call    a name of the list CALLS below, or "any". Variants count as one: pwrite is pwrite,
- *               pwrite64, pwritev and pwritev64; pread is pread and pread64; rename is rename,
- *               renameat and renameat2; open is open and openat; write is write and writev; unlink
- *               is unlink and unlinkat.
- *       @path   only calls whose file has this in its path (either path of a rename; the name of
- *               a shared-memory object; for a descriptor what /proc/self/fd says, with "+dsync"
- *               behind it where O_DSYNC is set, as LMDB has it for its meta pages)
- *       n       the n-th call that matches, from 1 on; "n+" for the n-th and all that follow
- *       action  kill (SIGKILL itself), stop (SIGSTOP itself), delay:MS, hold (the call waits until
- *               the test removes the FILE of SHMBUS_FAULT_WHEN), or the name of an errno:
+ *       when    before or after the call. With "after" and an errno, the call takes effect but
+ *               reports failure.
+ *       call    a name from CALLS below, or "any". Variants count as one call: pwrite includes
+ *               pwrite64, pwritev and pwritev64; pread includes pread64; rename includes renameat
+ *               and renameat2; open includes openat; write includes writev; unlink includes
+ *               unlinkat.
+ *       @path   match only calls whose path contains this text. The path is either path of a
+ *               rename, the name of a shared-memory object or, for a descriptor, its link in
+ *               /proc/self/fd, plus "+dsync" if O_DSYNC is set (as for LMDB's meta pages).
+ *       n       the nth matching call, counting from 1; "n+" for the nth and all later ones
+ *       action  kill (raise SIGKILL), stop (raise SIGSTOP), delay:MS, hold (block until the test
+ *               removes the SHMBUS_FAULT_WHEN file), or an errno name:
  *               EIO ENOSPC EMFILE ENFILE ENOMEM EDQUOT EACCES EINTR EAGAIN
  *
- *     Each process counts for itself, and each rule for itself. A rule that cannot be read ends the
- *     process at its start with status 2: a fault that never strikes would pass every test.
+ *     Calls are counted per process and per rule. An invalid rule makes the process exit with
+ *     status 2 at startup, because a fault that never fires would let every test pass.
  *
- *   SHMBUS_FAULT_WHEN=FILE  calls count only while FILE exists; so a test lets a program start in
- *                           peace and then creates FILE.
- *   SHMBUS_FAULT_LOG=FILE   a line "pid when call n action path" is appended when a rule strikes.
- *   SHMBUS_WALL=FILE        the seconds by which CLOCK_REALTIME is wrong: 8 bytes of this machine's
- *                           order, which the test may overwrite at any time.
- *   SHMBUS_SHADOW=DIR       keeps in DIR what has been flushed (see shadow.h), from which
- *                           powerloss.py makes what a power loss would leave. Flushes are fsync,
- *                           fdatasync, msync(MS_SYNC), and writes through a descriptor with O_DSYNC
- *                           or O_SYNC (LMDB writes its meta pages so). sync() and syncfs() are not
- *                           seen.
+ *   SHMBUS_FAULT_WHEN=FILE  count calls only while FILE exists, so that a test can let a program
+ *                           start normally and then create FILE.
+ *   SHMBUS_FAULT_LOG=FILE   append a line "pid when call n action path" when a rule fires.
+ *   SHMBUS_WALL=FILE        add an offset in seconds to CLOCK_REALTIME. FILE holds 8 bytes in host
+ *                           byte order, which the test may overwrite at any time.
+ *   SHMBUS_SHADOW=DIR       copy all flushed data to DIR (see shadow.h), from which powerloss.py
+ *                           builds the state after a power loss. The flushes are fsync, fdatasync,
+ *                           msync(MS_SYNC), and writes with O_DSYNC or O_SYNC (which LMDB uses for
+ *                           its meta pages). sync() and syncfs() are not intercepted.
  */
 #include "lib/shadow.h"
 
@@ -106,14 +107,14 @@ static const struct {
 struct rule {
     bool after;
     enum call call;
-    char path[128]; /* "" for every path */
+    char path[128]; /* "" matches every path */
     unsigned long n;
     bool and_later;
     enum action action;
     char action_text[16];
     int error;
     long delay_ms;
-    _Atomic unsigned long count; /* calls that matched; a tally, it orders nothing */
+    _Atomic unsigned long count; /* matching calls; relaxed, it publishes nothing */
 };
 
 static struct rule rules[RULES_MAX];
@@ -121,14 +122,14 @@ static size_t rules_count;
 static const char *arm_path; /* SHMBUS_FAULT_WHEN, or NULL */
 static const char *log_path; /* SHMBUS_FAULT_LOG, or NULL */
 
-/* What a call is about: a descriptor, or up to two paths. */
+/* What a call operates on: a descriptor, or up to two paths. */
 struct subject {
-    int fd; /* -1: the paths say it */
+    int fd; /* -1: use the paths */
     const char *path;
     const char *other_path;
 };
 
-/* ---- reading the rules ----------------------------------------------------------------------- */
+/* ---- parsing the rules ----------------------------------------------------------------------- */
 
 static _Noreturn void
 reject_rule(const char *rule, const char *why)
@@ -179,7 +180,7 @@ parse_action(struct rule *rule, const char *text, const char *delay, const char 
     if (strcmp(text, "hold") == 0) {
         rule->action = ACTION_HOLD;
         if (!arm_path)
-            reject_rule(rule_text, "hold wants SHMBUS_FAULT_WHEN");
+            reject_rule(rule_text, "hold requires SHMBUS_FAULT_WHEN");
         return;
     }
     for (size_t i = 0; i < sizeof errors / sizeof errors[0]; i++) {
@@ -205,21 +206,22 @@ parse_rule(struct rule *rule, const char *rule_text)
     char *n = strsep(&rest, ":");
     char *action = strsep(&rest, ":");
     if (!action)
-        reject_rule(rule_text, "want when:call:n:action");
+        reject_rule(rule_text, "expected when:call:n:action");
     rule->after = strcmp(when, "after") == 0;
     if (!rule->after && strcmp(when, "before") != 0)
-        reject_rule(rule_text, "want before or after");
+        reject_rule(rule_text, "expected before or after");
     parse_call(rule, call, rule_text);
     char *end;
     rule->n = strtoul(n, &end, 10);
     rule->and_later = *end == '+';
     if (rule->n == 0 || (*end != '\0' && strcmp(end, "+") != 0))
-        reject_rule(rule_text, "want a count from 1 on, or one with a +");
+        reject_rule(rule_text, "expected a count of at least 1, optionally followed by +");
     parse_action(rule, action, rest, rule_text);
 }
 
-/* How wrong the wall clock is, seconds; NULL not at all. The test may write it meanwhile, so it is
- * volatile. */
+/*
+ * Seconds to add to the wall clock, or NULL. Volatile because the test may change it at any time.
+ */
 static const volatile int64_t *wall_offset;
 
 static void
@@ -269,7 +271,7 @@ read_environment(void)
     }
 }
 
-/* ---- striking -------------------------------------------------------------------------------- */
+/* ---- injecting faults ------------------------------------------------------------------------ */
 
 static bool
 exists(const char *path)
@@ -277,7 +279,7 @@ exists(const char *path)
     return syscall(SYS_faccessat, AT_FDCWD, path, 0 /* F_OK */) == 0;
 }
 
-/* Fills `text` with the path of the subject; "" when it has none. */
+/* Stores the subject's path in `text`, or "" if it has none. */
 static void
 name_subject(const struct subject *subject, char text[PATH_TEXT_BYTES_MAX])
 {
@@ -319,7 +321,7 @@ delay(long ms)
         continue;
 }
 
-/* Carries out the action; true when the call is to fail, with errno set. */
+/* Performs the rule's action. Returns true, with errno set, if the call must fail. */
 static bool
 run_action(const struct rule *rule)
 {
@@ -344,7 +346,7 @@ run_action(const struct rule *rule)
     return false;
 }
 
-/* Looks whether a rule strikes at this call; true when the call is to fail, with errno set. */
+/* Fires the rules that match this call. Returns true, with errno set, if the call must fail. */
 static bool
 inject_fault(bool after, enum call call, const struct subject *subject)
 {
@@ -375,9 +377,11 @@ inject_fault(bool after, enum call call, const struct subject *subject)
     return fails;
 }
 
-/* ---- the calls ------------------------------------------------------------------------------- */
+/* ---- intercepted calls ----------------------------------------------------------------------- */
 
-/* Makes the call unless a rule strikes before it, and lets a rule strike after it. */
+/*
+ * Applies the "before" rules, makes the call unless one failed it, then applies the "after" rules.
+ */
 #define INTERCEPT(type, call, on, made)                                                            \
     do {                                                                                           \
         const struct subject about = on;                                                           \
@@ -453,7 +457,7 @@ ftruncate64(int fd, off64_t size)
     return ftruncate(fd, size);
 }
 
-/* A write through a descriptor with O_DSYNC is a flush of what it wrote. */
+/* A write with O_DSYNC counts as a flush of the bytes written. */
 static ssize_t
 record_sync_write(int fd, off_t at, ssize_t n)
 {
@@ -507,7 +511,7 @@ pwrite64(int fd, const void *from, size_t n, off64_t at)
 ssize_t
 pwritev(int fd, const struct iovec *iov, int count, off_t at)
 {
-    /* The kernel takes the offset in two halves; on 64 bits the first holds all of it. */
+    /* The kernel takes the offset in two halves; on 64-bit systems the first holds all of it. */
     INTERCEPT(ssize_t, pwrite, FILE_OF(fd),
         record_sync_write(fd, at, syscall(SYS_pwritev, fd, iov, count, at, 0)));
 }

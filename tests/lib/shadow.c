@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The shadow copy of flushed data; see shadow.h.
+ */
 #include "lib/shadow.h"
 
 #include <dirent.h>
@@ -15,8 +17,8 @@
 #include <unistd.h>
 
 /*
- * Calls that the shim stands before are made as bare system calls here, so that the shadow never
- * meets a fault or itself.
+ * Calls that the shim intercepts are made as raw system calls here, so that the shadow code neither
+ * triggers a fault nor recurses.
  */
 enum { KEY_BYTES_MAX = 64, COPY_BYTES_MAX = 1 << 14 };
 
@@ -51,7 +53,7 @@ shadow_open(const char *dir)
     }
 }
 
-/* The name of an inode in the shadow; gives its type in `mode`. */
+/* Builds an inode's name in the shadow directory, and returns its type in `mode`. */
 static bool
 key_of(int dir, const char *name, int flags, char key[KEY_BYTES_MAX], mode_t *mode)
 {
@@ -65,7 +67,7 @@ key_of(int dir, const char *name, int flags, char key[KEY_BYTES_MAX], mode_t *mo
     return true;
 }
 
-/* The shadow of a file, locked against other processes that flush the same file; -1 with errno. */
+/* Opens a file's shadow, locked against other processes that flush the same file. */
 static int
 open_shadow(int fd, const char *key)
 {
@@ -91,14 +93,14 @@ open_shadow(int fd, const char *key)
 static void
 copy_through_memory(int from, int to, off_t at, off_t n)
 {
-    char bytes[COPY_BYTES_MAX]; /* small: threads of programs under test have small stacks */
+    char bytes[COPY_BYTES_MAX]; /* small, because the calling thread's stack may be */
     while (n > 0) {
         size_t part = n < COPY_BYTES_MAX ? (size_t)n : COPY_BYTES_MAX;
         ssize_t got = syscall(SYS_pread64, from, bytes, part, at);
         if (got == 0)
-            return; /* the file became shorter meanwhile */
+            return; /* the file was truncated meanwhile */
         if (got < 0 || syscall(SYS_pwrite64, to, bytes, got, at) != got)
-            die("copying what is flushed");
+            die("cannot copy the flushed data");
         at += got;
         n -= got;
     }
@@ -127,14 +129,14 @@ clear_range(int to, off_t at, off_t n)
         syscall(SYS_fallocate, to, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, at, n);
 }
 
-/* Copies the data of a range, and turns what is a hole there into a hole here. */
+/* Copies a range, preserving holes. */
 static void
 copy_sparse(int from, int to, off_t at, off_t end)
 {
     while (at < end) {
         off_t data = lseek(from, at, SEEK_DATA);
         if (data < 0 && errno != ENXIO) {
-            copy_range(from, to, at, end - at); /* a file system without holes */
+            copy_range(from, to, at, end - at); /* the file system does not support holes */
             return;
         }
         if (data < 0 || data > end)
@@ -150,7 +152,7 @@ copy_sparse(int from, int to, off_t at, off_t end)
     }
 }
 
-/* A description of its own, because seeking in the caller's would move its offset. */
+/* Opens a new file description, because seeking in the caller's would move its offset. */
 static int
 reopen(int fd)
 {
@@ -164,11 +166,11 @@ flush_bytes(int fd, const char *key, off_t at, off_t n)
 {
     int from = reopen(fd);
     if (from < 0)
-        die("opening what is flushed");
+        die("cannot open the flushed file");
     int to = open_shadow(from, key);
     struct stat st;
     if (fstat(from, &st) < 0)
-        die("looking at what is flushed");
+        die("cannot stat the flushed file");
     off_t end = n < 0 || at + n > st.st_size ? st.st_size : at + n;
     copy_sparse(from, to, at, end);
     close(to);
@@ -184,12 +186,12 @@ write_entries(FILE *to, DIR *dir)
         if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0)
             continue;
         if (!key_of(dirfd(dir), entry->d_name, AT_SYMLINK_NOFOLLOW, key, &mode))
-            continue; /* removed between readdir and here */
+            continue; /* removed since readdir() */
         fprintf(to, "%s %c %s\n", key, S_ISDIR(mode) ? 'd' : 'f', entry->d_name);
     }
 }
 
-/* Other processes may flush the same folder; the whole list goes into place at once. */
+/* Other processes may flush the same directory, so replace the listing atomically. */
 static void
 flush_entries(int fd, const char *key)
 {
@@ -202,7 +204,7 @@ flush_entries(int fd, const char *key)
     int file = open_raw(tmp_path, O_WRONLY | O_CREAT | O_TRUNC);
     FILE *to = file < 0 ? NULL : fdopen(file, "w");
     if (!dir || !to)
-        die("listing the folder that is flushed");
+        die("cannot list the flushed directory");
     write_entries(to, dir);
     closedir(dir);
     if (fclose(to) != 0 || syscall(SYS_renameat, AT_FDCWD, tmp_path, AT_FDCWD, path) < 0)
@@ -239,7 +241,7 @@ shadow_flush_range(int fd, off_t at, off_t n)
     errno = saved_errno;
 }
 
-/* A row of /proc/self/maps that overlaps the pages: flushes that part of its file. */
+/* If this line of /proc/self/maps overlaps the range, flushes that part of the mapped file. */
 static void
 flush_mapping(const char *line, uintptr_t from, uintptr_t to)
 {
@@ -257,7 +259,7 @@ flush_mapping(const char *line, uintptr_t from, uintptr_t to)
         return;
     int fd = open_raw(line + path_at, O_RDONLY);
     if (fd < 0)
-        return; /* removed: a power loss leaves nothing of it */
+        return; /* deleted, so it would not survive a power loss */
     shadow_flush_range(fd, (off_t)(offset + (low - first)), (off_t)(high - low));
     close(fd);
 }

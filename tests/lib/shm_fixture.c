@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A shared-memory partition without busd; see shm_fixture.h.
+ */
 #include "lib/shm_fixture.h"
 
 #include "base/err.h"
@@ -24,7 +26,7 @@ segment_create(struct shm_fixture *fixture, int64_t base_offset)
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
         return err_sys(errno, "create %s", path);
-    int rc = fallocate(fd, 0, 0, fixture->limit) < 0 ? err_sys(errno, "reserve %s", path) : 0;
+    int rc = fallocate(fd, 0, 0, fixture->limit) < 0 ? err_sys(errno, "preallocate %s", path) : 0;
     close(fd);
     if (rc < 0)
         unlink(path);
@@ -85,7 +87,7 @@ objects_create(struct shm_fixture *fixture, const struct shm_fixture_options *op
         .segment_bytes = options->segment_bytes,
     };
     memcpy(control.topic_id, options->topic_id, sizeof control.topic_id);
-    /* Left over from a killed process that had our id. */
+    /* A killed process with the same pid may have left these objects. */
     shm_object_unlink(fixture->control_name);
     shm_object_unlink(fixture->doorbell_name);
     int control_fd = shm_control_create(fixture->control_name, &control);
@@ -108,7 +110,7 @@ shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *
     snprintf(fixture->dir, sizeof fixture->dir, "%s/shmbus-test-XXXXXX",
         options->dir ? options->dir : "/dev/shm");
     if (!mkdtemp(fixture->dir))
-        return err_sys(errno, "make a folder like %s", fixture->dir);
+        return err_sys(errno, "create directory %s", fixture->dir);
     int number = ++count;
     snprintf(fixture->control_name, sizeof fixture->control_name, "/shmbus-test-%d-%d.ctl",
         (int)getpid(), number);
@@ -170,7 +172,7 @@ shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partitio
             close(fds.control);
         if (fds.doorbell >= 0)
             close(fds.doorbell);
-        return err_set(BUS_ERR_SYSTEM, "the fixture's objects cannot be opened");
+        return err_set(BUS_ERR_SYSTEM, "cannot open the fixture's shared-memory objects");
     }
     struct shm_source source = {source_open, source_kick, fixture};
     return shm_partition_init(view, fds, writable, NULL, -1, source);

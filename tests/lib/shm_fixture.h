@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A partition without busd, for tests of the shared-memory floor: two objects, a folder of segment
- * files, and a source that opens them by number.
+ * A partition without busd, for tests of the shared-memory layer: the control page and doorbell, a
+ * directory of segment files, and a source that opens them by sequence number.
  */
 #ifndef LIB_SHM_FIXTURE_H
 #define LIB_SHM_FIXTURE_H
@@ -14,18 +14,18 @@ struct shm_fixture {
     char control_name[64];
     char doorbell_name[64];
     uint32_t segment_bytes;
-    uint32_t limit; /* reserved at once for each segment */
+    uint32_t limit; /* bytes preallocated for each segment */
     struct shm_fixture_segment {
         int64_t base_offset; /* -1 while it is the spare */
         int64_t next_offset; /* -1 while it is being written */
         uint32_t end;
     } segments[FIXTURE_SEGMENTS_MAX];
-    int64_t segment_count; /* files made so far: seq 0 … segment_count - 1 */
+    int64_t segment_count; /* files created: seq 0 to segment_count - 1 */
     _Atomic int kicks;
 };
 
 struct shm_fixture_options {
-    const char *dir; /* parent; NULL: /dev/shm */
+    const char *dir; /* parent directory; NULL: /dev/shm */
     uint8_t topic_id[SHM_ID_BYTES];
     int32_t partition;
     uint32_t flags;
@@ -34,19 +34,22 @@ struct shm_fixture_options {
     uint32_t max_message_bytes;
 };
 
-/** Makes the objects and the first segment. Returns 0 or a failure. */
+/** Creates the shared-memory objects and the first segment. Returns 0 or a negative error. */
 int shm_fixture_init(struct shm_fixture *fixture, const struct shm_fixture_options *options);
 
-/** Removes everything. */
+/** Removes the fixture's files and shared-memory objects. */
 void shm_fixture_fini(struct shm_fixture *fixture);
 
-/** Makes the next segment and offers it as the spare through `view`. Returns 0 or a failure. */
+/**
+ * Creates the next segment and publishes it as the spare through `view`. Returns 0 or a negative
+ * error.
+ */
 int shm_fixture_spare(struct shm_fixture *fixture, struct shm_partition *view);
 
-/** Notes that `seq` is closed, as busd would tell a reader that comes late. */
+/** Records that segment `seq` is closed, so that a late reader gets its bounds as from busd. */
 void shm_fixture_close(struct shm_fixture *fixture, int64_t seq, const struct shm_tail *tail);
 
-/** A view of the partition. Returns 0 or a failure. */
+/** Maps the partition. Returns 0 or a negative error. */
 int shm_fixture_view(struct shm_fixture *fixture, bool writable, struct shm_partition *view);
 
 #endif

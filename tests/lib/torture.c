@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The torture harness: linker wrappers that inject faults, and the loop that runs a scenario.
+ */
 #include "lib/torture.h"
 
 #include "base/check.h"
@@ -21,14 +23,16 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { RUN_SECONDS_MAX = 60 }; /* a run that takes longer hangs */
+enum { RUN_SECONDS_MAX = 60 }; /* a longer run counts as a hang */
 
 enum kind { KIND_NONE, KIND_MEMORY, KIND_SYSTEM, KINDS };
 
 static const char *const kind_names[] = {"no fault", "allocation", "system call"};
 
-/* The fault of the present run. Threads of the scenario are started and joined inside the run, so
- * only the count is shared between them; it orders nothing else. */
+/*
+ * The fault of the current run. A scenario starts and joins its threads within the run, so only the
+ * counters are modified concurrently; they publish no other data.
+ */
 static bool running;
 static enum kind armed;
 static size_t fail_at;
@@ -37,7 +41,7 @@ static _Atomic size_t counts[KINDS];
 static _Atomic bool hit;
 static _Thread_local unsigned paused;
 
-static char state_text[160]; /* for the signal handler: what is running */
+static char state_text[160]; /* describes the run, for the signal handler */
 
 void
 torture_pause(void)
@@ -52,7 +56,7 @@ torture_resume(void)
     paused--;
 }
 
-/* Counts a call of that kind; true when it is the one to fail, with errno set. */
+/* Counts a call of the given kind. Returns true, with errno set, if it must fail. */
 static bool
 fault_now(enum kind kind)
 {
@@ -66,7 +70,7 @@ fault_now(enum kind kind)
     return true;
 }
 
-/* ---- the wrappers: "__wrap_x" and "__real_x" are the linker's names -------------------------- */
+/* ---- wrappers (the linker defines the names __wrap_x and __real_x) --------------------------- */
 
 #define SITE __builtin_return_address(0)
 
@@ -222,7 +226,7 @@ __wrap_mmap(void *at, size_t n, int prot, int flags, int fd, off_t from)
     if (fault_now(KIND_SYSTEM))
         return MAP_FAILED;
     void *mapped = __real_mmap(at, n, prot, flags, fd, from);
-    /* A mapping at a fixed place lies over one that was counted. */
+    /* A MAP_FIXED mapping replaces one that was already counted. */
     if (mapped != MAP_FAILED && !(flags & MAP_FIXED))
         live_mapped((ptrdiff_t)whole_pages(n));
     return mapped;
@@ -246,13 +250,13 @@ __wrap_pthread_create(
     return __real_pthread_create(thread, attr, start, arg);
 }
 
-/* ---- the runs -------------------------------------------------------------------------------- */
+/* ---- running a scenario ---------------------------------------------------------------------- */
 
 static void
 on_signal(int number)
 {
     static const char hangs[] = " hangs\n";
-    static const char dies[] = " dies of a signal\n";
+    static const char dies[] = " is killed by a signal\n";
     const char *end = number == SIGALRM ? hangs : dies;
     ssize_t ignored = __real_write(STDOUT_FILENO, "not ok - ", 9);
     ignored = __real_write(STDOUT_FILENO, state_text, strlen(state_text));
@@ -287,7 +291,7 @@ run_once(const char *name, torture_scenario *scenario, void *arg)
     return rc;
 }
 
-/* One run with the fault in place; false when it ended badly. */
+/* Runs the scenario once with the current fault. Returns false on a wrong result or a leak. */
 static bool
 run_checked(const char *name, torture_scenario *scenario, void *arg, const struct live *before,
     char why[TORTURE_WHY_BYTES_MAX])
@@ -300,13 +304,13 @@ run_checked(const char *name, torture_scenario *scenario, void *arg, const struc
         return false;
     }
     if (!live_same(before, difference, sizeof difference)) {
-        snprintf(why, TORTURE_WHY_BYTES_MAX, "%s leaves: %s", state_text, difference);
+        snprintf(why, TORTURE_WHY_BYTES_MAX, "%s leaks: %s", state_text, difference);
         return false;
     }
     return true;
 }
 
-/* Fails call 1, 2, … of the kind until a run meets no fault; gives the number of faults. */
+/* Fails the 1st, 2nd, ... call of the armed kind until a run hits no fault. Counts the faults. */
 static bool
 run_kind(const char *name, torture_scenario *scenario, void *arg, const struct live *before,
     char why[TORTURE_WHY_BYTES_MAX], size_t *faults)
@@ -331,7 +335,7 @@ torture_check(
         {KIND_MEMORY, ENOMEM}, {KIND_SYSTEM, EMFILE}, {KIND_SYSTEM, ENOSPC}, {KIND_SYSTEM, EIO}};
     struct live before;
     catch_signals();
-    /* The first run fills whatever is kept for ever; after it, nothing may grow. */
+    /* The first run makes all one-time allocations; after it, nothing may grow. */
     armed = KIND_NONE;
     int rc = run_once(name, scenario, arg);
     if (rc != 0) {

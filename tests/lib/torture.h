@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Torture: a scenario is run again and again, failing its first allocation, its second, and so on
- * until a run meets no fault; then the same with system calls. After every run, memory, files,
- * mappings and shared-memory objects must be where they were.
+ * Torture testing: a scenario runs repeatedly, with its first allocation failing, then its second,
+ * and so on until a run hits no fault. The same is then done for system calls. No run may leak
+ * memory, descriptors, mappings or shared-memory objects.
  *
- * The faults come from wrappers that the linker puts before the calls of our own objects (see
- * TORTURE_WRAPS in Makefile.am); calls that a library makes inside are not touched.
+ * The faults come from linker wrappers around the calls in our own object files (see TORTURE_WRAPS
+ * in tests/torture/local.mk). Calls made inside other libraries are not affected.
  */
 #ifndef LIB_TORTURE_H
 #define LIB_TORTURE_H
@@ -15,33 +15,33 @@
 enum { TORTURE_WHY_BYTES_MAX = 512 }; /* including the final NUL */
 
 /**
- * One thing to try, from its start to its end: whatever it opens it closes again. Returns 0 when it
- * went well, a negative code when it failed cleanly, a positive number when something was wrong (a
- * wrong result, lost data). It must go well when no fault is injected.
+ * A self-contained scenario that releases everything it acquires. Returns 0 on success, a negative
+ * code for a clean failure, or a positive number if it detected a bug (a wrong result, lost data).
+ * It must succeed when no fault is injected.
  */
 typedef int torture_scenario(void *arg);
 
 /**
- * Runs the scenario through all faults and writes "ok - name: …" or "not ok - name: …" to stdout.
- * Borrows `with` for the scenario. Thread: main; the scenario may start threads and must end them.
- * Blocks: as long as the scenario does, once per fault. Returns whether it held.
+ * Runs the scenario with every fault and prints "ok - name: ..." or "not ok - name: ...". Borrows
+ * `arg` for the scenario. Returns true if it passed. Thread: main; the scenario may start threads
+ * but must join them. Blocks: for one run per fault.
  */
 bool torture_run(const char *name, torture_scenario *scenario, void *arg);
 
 /**
- * As torture_run(), writing nothing to stdout: false with the reason in `why` when it did not hold;
- * true with the number of faults in `why`.
+ * Like torture_run(), but prints nothing. `why` receives the reason for a failure or, on success,
+ * the number of faults.
  */
 bool torture_check(
     const char *name, torture_scenario *scenario, void *arg, char why[TORTURE_WHY_BYTES_MAX]);
 
-/** From here on this thread's calls are neither counted nor failed, until torture_resume(). */
+/** Stops counting and failing this thread's calls until torture_resume(). */
 void torture_pause(void);
 
 /** Undoes one torture_pause() of this thread. */
 void torture_resume(void);
 
-/** Runs every row of scenarios.def whose name is in argv, or all; returns how many failed. */
+/** Runs the scenarios of scenarios.def named in argv, or all. Returns the number that failed. */
 int torture_run_all(int argc, char **argv);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Leak detection for the torture harness; see torture_live.h.
+ */
 #include "lib/torture_live.h"
 
 #include "base/check.h"
@@ -13,7 +15,7 @@
 #include <unistd.h>
 
 enum {
-    SLOTS = 1 << 17, /* of the table of blocks; half of them may be in use */
+    SLOTS = 1 << 17, /* of the block table, which is at most half full */
     SHM_NAMES_MAX = 256,
     SHM_NAME_BYTES_MAX = 128,
 };
@@ -21,7 +23,7 @@ enum {
 struct block {
     const void *at; /* NULL: the slot is free */
     const void *site;
-    size_t number; /* counts allocations, so that a new block is told from an old one */
+    size_t number; /* allocation sequence number */
 };
 
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
@@ -30,7 +32,7 @@ static size_t blocks;
 static size_t numbers;
 static char shm_names[SHM_NAMES_MAX][SHM_NAME_BYTES_MAX];
 static size_t shm_names_used;
-/* A sum that threads add to; nothing else hangs on it. */
+/* Relaxed: this sum publishes no other data. */
 static _Atomic ptrdiff_t mapped;
 /* The number of the last allocation before the baseline; only newer blocks are leaks. */
 static size_t number_of_baseline;
@@ -56,7 +58,9 @@ live_block_add(const void *block, const void *site)
     pthread_mutex_unlock(&mutex);
 }
 
-/* Moves later blocks of the same run into the hole, so that a search never stops too early. */
+/*
+ * Backward-shift deletion: moves later entries into the hole so that probing does not stop early.
+ */
 static void
 close_hole(size_t hole)
 {
@@ -106,7 +110,7 @@ live_shm_add(const char *name)
     pthread_mutex_unlock(&mutex);
 }
 
-/* Forgets the names whose objects are gone and counts the others. */
+/* Drops the names of deleted objects and returns the number that remain. */
 static size_t
 count_shm(void)
 {
@@ -221,7 +225,7 @@ live_same(const struct live *before, char *why, size_t size)
     char line[256] = "";
     size_t file_mappings = count_file_mappings(line, sizeof line);
     if (file_mappings != before->file_mappings) {
-        snprintf(why, size, "%zu mappings of files, %zu before; one of them: %s", file_mappings,
+        snprintf(why, size, "%zu file mappings, %zu before; one of them: %s", file_mappings,
             before->file_mappings, line);
         return false;
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * For builds with the thread sanitizer only: tells it of pthread_mutex_clocklock(), which the one
- * of gcc 12 does not know. Without this, the unlock looks like one without a lock.
+ * ThreadSanitizer builds only: annotates pthread_mutex_clocklock(), which gcc 12's runtime does not
+ * intercept. Otherwise it would report the unlock of an unlocked mutex.
  */
 #include <dlfcn.h>
 #include <pthread.h>

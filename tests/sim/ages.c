@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The world of ages: partitions whose segments grow, are closed, removed by retention and
- * compacted, under a wall clock that jumps back and forth by up to days while busd looks at it,
- * sleeps, or is away. The simulator knows the true time, the rules do not.
+ * The "ages" model: partitions whose segments grow, roll, and are deleted or compacted, while the
+ * wall clock jumps in both directions by up to several days and busd is running, suspended or
+ * stopped. The simulator knows the true time; the policies under test do not.
  *
- * What must hold: nothing is removed, compacted or forgotten before its time in true time, nothing
- * beyond the limit offset is touched, and once the clock is left alone everything that is due goes.
+ * Invariants: nothing is deleted or compacted too early in true time, nothing beyond the limit
+ * offset is touched, and once the clock is stable everything that is due is removed.
  */
 #include "sim/sim.h"
 #include "storage/cleaner/clock_jump.h"
@@ -17,19 +17,19 @@
 
 enum {
     LOGS = 4,
-    SEGMENTS = 64, /* of a log, that are closed */
+    SEGMENTS = 64, /* closed segments per log */
 };
 
 #define MINUTE_MS INT64_C(60000)
 #define HOUR_MS (60 * MINUTE_MS)
 #define DAY_MS (24 * HOUR_MS)
 
-/** A closed segment; times in truth count from the start of the world. */
+/** A closed segment. True times count from the start of the simulation. */
 struct segment {
     int64_t base_offset, next_offset, bytes;
-    int64_t first_timestamp, max_timestamp, closed_ms; /* as the wall clock had it */
+    int64_t first_timestamp, max_timestamp, closed_ms; /* wall clock */
     int64_t first_true_ms, newest_true_ms;
-    bool custom_timestamps; /* its producer gave it times of its own */
+    bool custom_timestamps; /* the producer set its own timestamps */
 };
 
 struct log_sim {
@@ -39,16 +39,16 @@ struct log_sim {
     int64_t retention_ms, retention_bytes, min_lag_ms, max_lag_ms, delete_retention_ms;
     double dirty_ratio;
     bool remove, compact;
-    int64_t horizon_ms, marked_true_ms; /* a deletion that was marked; -1 none */
+    int64_t horizon_ms, marked_true_ms; /* of a marked tombstone; -1 if none */
 };
 
 struct ages {
     struct sim *sim;
     bool faulty;
-    int64_t boot_ms; /* the clock that nobody sets; its differences are the truth */
+    int64_t boot_ms; /* never jumps; defines the true time */
     int64_t wall_ms;
-    int64_t jumped_ms; /* sum of all jumps, whatever their direction */
-    int64_t drift_ms;  /* of corrections too small to be seen as jumps */
+    int64_t jumped_ms; /* sum of the magnitudes of all jumps */
+    int64_t drift_ms;  /* sum of corrections too small to be detected */
     struct clock_history time;
     struct log_sim logs[LOGS];
 };
@@ -70,8 +70,9 @@ advance(struct ages *a, int64_t ms)
     a->sim->now_ms = a->boot_ms;
 }
 
-/** busd compares the clocks before it believes either: see past() in
- * busd/storage/manager/clock_monitor.c. */
+/**
+ * Checks for a clock jump before computing a cutoff, as busd/storage/manager/clock_monitor.c does.
+ */
 static int64_t
 cutoff_ms(struct ages *a, int64_t span_ms)
 {
@@ -79,7 +80,7 @@ cutoff_ms(struct ages *a, int64_t span_ms)
     return clock_history_cutoff(&a->time, a->wall_ms, span_ms);
 }
 
-/** How much younger than true something may seem, and how much older by small corrections. */
+/** Returns the error in ages that undetected clock corrections can cause. */
 static int64_t
 slack_ms(const struct ages *a)
 {
@@ -101,7 +102,7 @@ set_clock(struct ages *a)
             ms = -ms;
     }
     a->wall_ms += ms;
-    sim_trace(a->sim, "the clock is set by %" PRId64 " ms", ms);
+    sim_trace(a->sim, "the clock jumps by %" PRId64 " ms", ms);
 }
 
 /* ---- logs ----------------------------------------------------------------------------------- */
@@ -124,7 +125,7 @@ close_segment(struct ages *a, struct log_sim *log)
     s->max_timestamp = s->first_timestamp > a->wall_ms ? s->first_timestamp : a->wall_ms;
     s->closed_ms = a->wall_ms;
     s->newest_true_ms = a->boot_ms;
-    if (sim_chance(sim, 5)) /* from the future; as old as the file then */
+    if (sim_chance(sim, 5)) /* in the future: the file's age is used */
         s->max_timestamp += sim_between(sim, 2, 100000) * HOUR_MS;
     else if (sim_chance(sim, 3))
         s->max_timestamp = -1;
@@ -133,7 +134,7 @@ close_segment(struct ages *a, struct log_sim *log)
         s->first_timestamp = s->max_timestamp = a->wall_ms - sim_between(sim, 0, 10 * DAY_MS);
     }
     log->end_offset = s->next_offset;
-    /* What is not on stable storage is not touched. */
+    /* Data that is not durable must not be touched. */
     if (!a->faulty || sim_chance(sim, 80))
         log->limit_offset = log->end_offset;
 }
@@ -149,7 +150,7 @@ closed_bytes(const struct log_sim *log)
 
 /* ---- retention ------------------------------------------------------------------------------ */
 
-/** Why the first segment may go, at the earliest. */
+/** Returns true if the first segment may be deleted at the current true time. */
 static bool
 may_delete(const struct ages *a, const struct log_sim *log, int64_t total_bytes)
 {
@@ -190,11 +191,12 @@ retain(struct ages *a, struct log_sim *log)
             .closed_ms = log->segments[i].closed_ms};
     size_t deleted =
         retention_count_deletable(&config, segments, log->count, closed_bytes(log) + 1);
-    sim_must(a->sim, deleted <= log->count, "%zu of %zu segments go", deleted, log->count);
+    sim_must(a->sim, deleted <= log->count, "%zu of %zu segments are deleted", deleted, log->count);
     for (size_t i = 0; i < deleted && log->count > 0; i++) {
         const struct segment *s = &log->segments[0];
         sim_must(a->sim, may_delete(a, log, closed_bytes(log) + 1),
-            "offsets %" PRId64 "-%" PRId64 " go at an age of %" PRId64 " h, allowed are %" PRId64,
+            "offsets %" PRId64 "-%" PRId64 " are deleted at an age of %" PRId64
+            " h, but the retention is %" PRId64 " h",
             s->base_offset, s->next_offset, (a->boot_ms - s->newest_true_ms) / HOUR_MS,
             log->retention_ms / HOUR_MS);
         drop_first(log);
@@ -228,7 +230,7 @@ assess(struct ages *a, struct log_sim *log, bool requested)
     return result;
 }
 
-/** Whether more of the log up to `end_offset` is dirty than its ratio allows. */
+/** Returns true if the dirty ratio of the log up to `end_offset` exceeds the threshold. */
 static bool
 is_too_dirty(const struct log_sim *log, int64_t end_offset)
 {
@@ -258,8 +260,7 @@ check_result(const struct ages *a, const struct log_sim *log, const struct clean
     }
 }
 
-/** Deletions that are seen for the first time get a horizon; later ones whose horizon has passed
- * go. */
+/** Gives a new tombstone a delete horizon, or removes one whose horizon has passed. */
 static void
 process_tombstone(struct ages *a, struct log_sim *log)
 {
@@ -272,7 +273,8 @@ process_tombstone(struct ages *a, struct log_sim *log)
         log->marked_true_ms = a->boot_ms;
     } else if (log->horizon_ms <= passed_ms) {
         sim_must(a->sim, a->boot_ms - log->marked_true_ms + slack_ms(a) >= log->delete_retention_ms,
-            "a deletion goes %" PRId64 " ms after it was marked, allowed are %" PRId64,
+            "a tombstone is removed %" PRId64
+            " ms after it was marked, but the retention is %" PRId64 " ms",
             a->boot_ms - log->marked_true_ms, log->delete_retention_ms);
         log->horizon_ms = -1;
     }
@@ -288,7 +290,7 @@ compact(struct ages *a, struct log_sim *log, const struct cleanable_range *resul
     process_tombstone(a, log);
 }
 
-/** The most urgent log is compacted. Whether one was. */
+/** Compacts the most urgent log. Returns true if one was due. */
 static bool
 clean(struct ages *a)
 {
@@ -313,7 +315,7 @@ clean(struct ages *a)
     return worst != NULL;
 }
 
-/* ---- what happens --------------------------------------------------------------------------- */
+/* ---- steps ----------------------------------------------------------------------------------- */
 
 static void
 step(struct ages *a)
@@ -324,7 +326,7 @@ step(struct ages *a)
     case 0:
         set_clock(a);
         return;
-    case 1: /* busd is away, or the machine sleeps */
+    case 1: /* busd is stopped, or the machine is suspended */
         advance(a, sim_between(sim, 0, 5 * DAY_MS));
         return;
     case 2:
@@ -358,7 +360,7 @@ may_stay_dirty(const struct log_sim *log)
            (log->max_lag_ms == INT64_MAX && !is_too_dirty(log, log->end_offset));
 }
 
-/** The clock is left alone: what is old enough goes, and the cleaner comes to an end. */
+/** With a stable clock, all expired data must be deleted and compaction must terminate. */
 static void
 run_to_completion(struct ages *a)
 {
@@ -372,20 +374,20 @@ run_to_completion(struct ages *a)
     }
     int rounds = 0;
     while (!a->sim->failed && clean(a))
-        sim_must(a->sim, ++rounds <= LOGS * SEGMENTS, "the cleaner never comes to an end");
+        sim_must(a->sim, ++rounds <= LOGS * SEGMENTS, "compaction never terminates");
     for (int i = 0; i < LOGS; i++) {
         struct log_sim *log = &a->logs[i];
         sim_must(a->sim, !log->compact || may_stay_dirty(log),
-            "log %d is dirty from %" PRId64 " to %" PRId64 " for ever", i, log->clean_offset,
+            "log %d stays dirty from %" PRId64 " to %" PRId64 " forever", i, log->clean_offset,
             log->end_offset);
         retain(a, log);
         sim_must(a->sim, !log->remove || log->retention_ms < 0 || log->count == 0,
-            "log %d keeps %zu segments for ever", i, log->count);
+            "log %d keeps %zu segments forever", i, log->count);
         for (int64_t ms = 0; log->horizon_ms >= 0 && ms <= 2 * longest_ms; ms += DAY_MS) {
             advance(a, DAY_MS);
             process_tombstone(a, log);
         }
-        sim_must(a->sim, log->horizon_ms < 0, "a deletion of log %d stays for ever", i);
+        sim_must(a->sim, log->horizon_ms < 0, "a tombstone of log %d is never removed", i);
     }
 }
 
@@ -412,7 +414,7 @@ run(struct sim *sim)
 {
     struct ages *a = calloc(1, sizeof *a);
     if (!a) {
-        sim_must(sim, false, "no memory");
+        sim_must(sim, false, "out of memory");
         return;
     }
     a->sim = sim;
@@ -429,5 +431,5 @@ run(struct sim *sim)
 }
 
 const struct sim_model sim_ages = {"ages",
-    "nothing goes before its time whatever the clock does, and all goes that is due", 1000, 300,
+    "despite clock jumps, nothing is removed early and all expired data is removed", 1000, 300,
     run};

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A consumer of the world of groups: joins, gets its share, reads, commits.
+ * A consumer in the "groups" model: it joins, receives its assignment, reads and commits.
  */
 #include "sim/group_sim.h"
 
@@ -40,9 +40,9 @@ gs_client_kill(struct gs *gs, int client)
     gs_reconnect(gs, client);
 }
 
-/* ---- asking --------------------------------------------------------------------------------- */
+/* ---- requests -------------------------------------------------------------------------------- */
 
-/** Every member its partitions, in turn. */
+/** Assigns the partitions to the members round-robin. */
 static void
 assign_partitions(const struct gs_client *c, struct gs_message *message)
 {
@@ -67,7 +67,7 @@ send_request(struct gs *gs, int client, enum gs_kind kind)
     gs_send(gs, client, &message);
 }
 
-/** Reads on in what is its own. */
+/** Advances the positions in the client's partitions. */
 static void
 consume(struct gs *gs, struct gs_client *c)
 {
@@ -90,9 +90,9 @@ gs_client_act(struct gs *gs, int client)
     }
 }
 
-/* ---- answers -------------------------------------------------------------------------------- */
+/* ---- responses ------------------------------------------------------------------------------- */
 
-/** What is not a member any more owns nothing. */
+/** Resets a client that is no longer a member and so owns no partitions. */
 static void
 reset_membership(struct gs_client *c)
 {
@@ -101,7 +101,7 @@ reset_membership(struct gs_client *c)
     c->partitions = 0;
 }
 
-/** What an error means for whoever gets it, whatever it asked. */
+/** Handles an error response to any request. */
 static void
 handle_error(struct gs *gs, int client, enum bus_err error)
 {
@@ -124,7 +124,7 @@ handle_error(struct gs *gs, int client, enum bus_err error)
         wake_after(gs, client, RETRY_MS);
         return;
     default:
-        sim_must(gs->sim, false, "client %d: error %d is not to be expected", client, (int)error);
+        sim_must(gs->sim, false, "client %d: unexpected error %d", client, (int)error);
         return;
     }
     c->phase = GS_JOINING;
@@ -152,9 +152,9 @@ on_synced(struct gs *gs, int client, const struct gs_message *response)
 {
     struct gs_client *c = &gs->clients[client];
     sim_must(gs->sim, response->generation == c->generation,
-        "client %d asked for generation %d and was given %d", client, (int)c->generation,
+        "client %d synced for generation %d but received %d", client, (int)c->generation,
         (int)response->generation);
-    /* What it had of this generation already it goes on with; a position does not go back. */
+    /* Keep the positions of partitions already owned in this generation; they must not regress. */
     bool has_all = (response->partitions & ~c->partitions) == 0;
     c->partitions = has_all ? response->partitions : 0;
     c->assigned = response->partitions;
@@ -176,7 +176,7 @@ void
 gs_client_receive(struct gs *gs, int client, const struct gs_message *response)
 {
     struct gs_client *c = &gs->clients[client];
-    sim_trace(gs->sim, "client %d gets answer %d: error %d %s", client, (int)response->kind,
+    sim_trace(gs->sim, "client %d receives response %d: error %d %s", client, (int)response->kind,
         (int)response->error, response->id);
     if (response->kind == GS_JOIN &&
         (response->error == BUS_ERR_NONE || response->error == BUS_ERR_MEMBER_ID_REQUIRED))

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What must hold in the world of groups, worked out from what the coordinator was told and answered
- * and not from how it works.
+ * The invariants of the "groups" model. They are derived from the coordinator's requests and
+ * responses, independently of its implementation.
  */
 #include "sim/group_sim.h"
 
@@ -21,7 +21,7 @@ gs_heard(struct gs *gs, const char *id)
     gs->heard_ms[id_number(id)] = gs->sim->now_ms;
 }
 
-/* ---- sessions end in time ------------------------------------------------------------------- */
+/* ---- session expiry -------------------------------------------------------------------------- */
 
 static const struct group_member *
 find(const struct group *group, const char *id)
@@ -41,7 +41,7 @@ was_replaced(const struct group *group, const struct gs_seen *seen)
     return m != NULL;
 }
 
-/** Whether a sign of life of the member lies in the socket of a daemon that stood still. */
+/** Returns true if a heartbeat or commit of the member is waiting for a stalled coordinator. */
 static bool
 has_unread_heartbeat(const struct gs *gs, const struct gs_monitor *monitor, const char *id)
 {
@@ -57,7 +57,7 @@ has_unread_heartbeat(const struct gs *gs, const struct gs_monitor *monitor, cons
     return false;
 }
 
-/** Whether a member that is gone had to go. */
+/** Returns true if there was a valid reason to remove a member. */
 static bool
 removal_is_justified(const struct gs *gs, const struct gs_monitor *monitor,
     const struct group *group, const struct gs_seen *seen)
@@ -86,28 +86,29 @@ check_removed_members(struct gs *gs, int number, const struct group *group)
     for (int i = 0; i < monitor->member_count; i++) {
         const struct gs_seen *seen = &monitor->members[i];
         sim_must(gs->sim, find(group, seen->id) || removal_is_justified(gs, monitor, group, seen),
-            "member %s of group %s is gone %" PRId64 " ms after it was heard of, of %" PRId32
-            "; the group was %s for %" PRId64 " ms of %" PRId64 ", the member %s",
+            "member %s of group %s was removed %" PRId64
+            " ms after its last contact, with a session of %" PRId32
+            " ms; the group was %s for %" PRId64 " ms of %" PRId64 ", and the member was %s",
             seen->id, gs_group_name(number), gs->sim->now_ms - gs->heard_ms[id_number(seen->id)],
             seen->session_ms, group_state_name(monitor->state), gs->sim->now_ms - monitor->since_ms,
             monitor->timeout_ms, seen->parked ? "waiting" : "not waiting");
     }
 }
 
-/** Nobody is kept whose session is over. */
+/** Checks that no member remains after its session has expired. */
 static void
 check_kept_members(struct gs *gs, const struct group *group)
 {
     for (const struct group_member *m = group->first; m; m = m->next) {
         int64_t silent_ms = gs->sim->now_ms - gs->heard_ms[id_number(m->id)];
         sim_must(gs->sim, m->join || m->sync || silent_ms <= m->session_timeout_ms + gs->late_ms,
-            "member %s was silent for %" PRId64 " ms and is still there, its session being %" PRId32
+            "member %s was silent for %" PRId64 " ms but was not removed; its session is %" PRId32
             " ms",
             m->id, silent_ms, m->session_timeout_ms);
     }
 }
 
-/* ---- what is seen of a group ---------------------------------------------------------------- */
+/* ---- tracking a group ------------------------------------------------------------------------ */
 
 static void
 record_state(struct gs *gs, struct gs_monitor *monitor, const struct group *group)
@@ -120,7 +121,7 @@ record_state(struct gs *gs, struct gs_monitor *monitor, const struct group *grou
             timeout_ms = m->rebalance_timeout_ms;
     if (monitor->state == GROUP_EMPTY)
         timeout_ms = gs->groups.config.initial_delay_ms;
-    /* A static member belongs to a new generation without having joined: as if it had. */
+    /* A static member enters a new generation even without joining; treat that as contact. */
     for (const struct group_member *m = group->first; m; m = m->next)
         if (group->state == GROUP_COMPLETING)
             gs_heard(gs, m->id);
@@ -152,14 +153,15 @@ monitor_group(struct gs *gs, int number)
     const struct group *group = groups_find(&gs->groups, gs_group_name(number));
     check_removed_members(gs, number, group);
     if (!group) {
-        sim_must(gs->sim, monitor->generation == 0, "group %s of generation %" PRId32 " is gone",
-            gs_group_name(number), monitor->generation);
+        sim_must(gs->sim, monitor->generation == 0,
+            "group %s of generation %" PRId32 " disappeared", gs_group_name(number),
+            monitor->generation);
         monitor->state = GROUP_EMPTY;
         monitor->member_count = 0;
         return;
     }
     sim_must(gs->sim, group->generation >= monitor->generation,
-        "group %s goes back from generation %" PRId32 " to %" PRId32, group->id,
+        "group %s regressed from generation %" PRId32 " to %" PRId32, group->id,
         monitor->generation, group->generation);
     record_state(gs, monitor, group);
     check_kept_members(gs, group);
@@ -173,7 +175,7 @@ gs_monitor_all(struct gs *gs)
     for (int i = 0; i < GS_GROUPS && gs->up; i++)
         monitor_group(gs, i);
     sim_must(gs->sim, !gs->up || groups_deadline_ms(&gs->groups) > gs->sim->now_ms || !gs->in_tick,
-        "a timer of the past is left behind a tick");
+        "an expired timer remains after a tick");
 }
 
 void
@@ -183,7 +185,8 @@ gs_monitor_restart(struct gs *gs)
         struct gs_monitor *monitor = &gs->monitors[i];
         const struct group *group = groups_find(&gs->groups, gs_group_name(i));
         sim_must(gs->sim, (group ? group->generation : 0) >= monitor->synced,
-            "group %s is back in generation %" PRId32 ", and %" PRId32 " had been given out",
+            "group %s was restored in generation %" PRId32 ", but assignments of %" PRId32
+            " had been sent",
             gs_group_name(i), group ? group->generation : 0, monitor->synced);
         monitor->generation = group ? group->generation : 0;
         monitor->state = group ? group->state : GROUP_EMPTY;
@@ -200,9 +203,10 @@ gs_monitor_synced(struct gs *gs, int number, const char *owner, uint32_t partiti
     struct gs_monitor *monitor = &gs->monitors[number];
     const struct group *group = groups_find(&gs->groups, gs_group_name(number));
     int32_t generation = group->generation;
-    sim_must(gs->sim, group->state == GROUP_STABLE, "a share of a group that is not stable");
+    sim_must(gs->sim, group->state == GROUP_STABLE,
+        "an assignment was sent by a group that is not stable");
     sim_must(gs->sim, generation >= monitor->synced,
-        "group %s gives shares of generation %" PRId32 " behind those of %" PRId32, group->id,
+        "group %s sends assignments of generation %" PRId32 " after those of %" PRId32, group->id,
         generation, monitor->synced);
     monitor->synced = generation > monitor->synced ? generation : monitor->synced;
     for (int i = 0; i < GS_PARTITIONS && generation < GS_GENERATIONS; i++) {
@@ -222,7 +226,7 @@ gs_monitor_commit(struct gs *gs, const struct gs_save *save)
     for (int i = 0; i < GS_PARTITIONS; i++)
         sim_must(gs->sim,
             !(save->partitions >> i & 1) || save->offsets[i] >= gs->committed[save->group][i],
-            "client %d takes the offset of partition %d of group %s back from %" PRId64
+            "client %d moves the offset of partition %d of group %s back from %" PRId64
             " to %" PRId64,
             save->client, i, gs_group_name(save->group), gs->committed[save->group][i],
             save->offsets[i]);
@@ -232,11 +236,11 @@ void
 gs_monitor_image(struct gs *gs, const struct gs_save *save)
 {
     sim_must(gs->sim, save->image.generation >= gs->images[save->group].generation,
-        "what is saved of group %s goes back to generation %" PRId32, gs_group_name(save->group),
+        "the saved state of group %s regressed to generation %" PRId32, gs_group_name(save->group),
         save->image.generation);
 }
 
-/* ---- all is well in the end ----------------------------------------------------------------- */
+/* ---- recovery -------------------------------------------------------------------------------- */
 
 void
 gs_monitor_recovered(struct gs *gs)
@@ -257,7 +261,7 @@ gs_monitor_recovered(struct gs *gs)
     for (int i = 0; i < GS_GROUPS; i++) {
         const struct group *group = groups_find(&gs->groups, gs_group_name(i));
         sim_must(gs->sim, (group ? group->member_count : 0) == living[i],
-            "group %s has %d members, and %d clients live", gs_group_name(i),
+            "group %s has %d members, but %d clients are alive", gs_group_name(i),
             group ? group->member_count : 0, living[i]);
     }
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The world of consumer groups: events, network, coordinator, storage, mishaps.
+ * The "groups" model: events, network, coordinator, storage and faults.
  */
 #include "sim/group_sim.h"
 
@@ -9,8 +9,8 @@
 #include <string.h>
 
 enum {
-    RECOVERY_MS = 300000, /* longer than any session, then any rebalance, and one more */
-    CALM_MS = 120000,     /* after which nothing may have changed any more */
+    RECOVERY_MS = 300000, /* exceeds any session plus any rebalance, with a margin */
+    CALM_MS = 120000,     /* then the groups must stay stable for this long */
     INITIAL_DELAY_MS = 3000,
 };
 
@@ -71,7 +71,7 @@ connection_of(struct gs *gs, int number)
     return connection->open && connection->number == number ? connection : NULL;
 }
 
-/** How long a client waits for an answer; a rebalance takes its time. */
+/** Returns the client's request timeout, which for a join includes the rebalance timeout. */
 static int64_t
 timeout_ms(struct gs *gs, int client, enum gs_kind kind)
 {
@@ -108,7 +108,7 @@ send_response(struct gs *gs, int client, int64_t revision, const struct gs_messa
 
 static void arrive(struct gs *gs, const struct gs_event *event);
 
-/** What is on its way on a connection that is being closed arrives now, or never. */
+/** Delivers or drops the requests in flight on a connection that is being closed. */
 static void
 drain_connection(struct gs *gs, int number)
 {
@@ -156,7 +156,7 @@ disconnect(struct gs *gs, int number)
     connection->open = false;
 }
 
-/* ---- what the coordinator has done ---------------------------------------------------------- */
+/* ---- effects of the coordinator -------------------------------------------------------------- */
 
 static void
 copy(char to[GS_TEXT], const char *from)
@@ -172,7 +172,7 @@ list_members(struct gs_message *message, const struct group *group)
         copy(message->members[message->member_count++].id, m->id);
 }
 
-/** A parked request counts when it is answered; one that is answered at once if it was in order. */
+/** Records contact: always for a parked request, and for an immediate response if it was valid. */
 static void
 on_response(struct gs *gs, char parked_id[GS_TEXT], enum bus_err error)
 {
@@ -243,7 +243,7 @@ make_image(struct gs_image *image, const struct group *group)
     }
 }
 
-/** Records become durable in their order. */
+/** Queues a save. Saves become durable in order. */
 static struct gs_save *
 queue_save(struct gs *gs, int group)
 {
@@ -364,7 +364,7 @@ drop_events(struct gs *gs, enum gs_event_kind kind)
             gs->events[i--] = gs->events[--gs->event_count];
 }
 
-/** The process is gone: of what was on its way to the disk some may have arrived. */
+/** Kills the coordinator. Some prefix of the pending saves has become durable. */
 static void
 crash(struct gs *gs)
 {
@@ -395,9 +395,9 @@ boot(struct gs *gs)
 {
     if (gs->up)
         return;
-    sim_trace(gs->sim, "the coordinator is back");
+    sim_trace(gs->sim, "the coordinator restarts");
     start_coordinator(gs);
-    /* Nothing of what was sent to the dead process reaches this one. */
+    /* Nothing that was sent to the dead process reaches the new one. */
     drop_events(gs, GS_HANGUP);
     drop_events(gs, GS_REQUEST);
     memset(gs->connections, 0, sizeof gs->connections);
@@ -420,7 +420,7 @@ do_join(struct gs *gs, int client, struct gs_connection *connection, const struc
     const struct gs_client *c = &gs->clients[client];
     struct group_protocol protocols[2];
     char new_id[GS_TEXT];
-    sim_must(gs->sim, gs->ids < GS_IDS - 1, "the simulator has too few member ids");
+    sim_must(gs->sim, gs->ids < GS_IDS - 1, "the simulator ran out of member ids");
     snprintf(new_id, sizeof new_id, "m%d", ++gs->ids % GS_IDS);
     gs->added_ms[gs->ids % GS_IDS] = gs->heard_ms[gs->ids % GS_IDS] = gs->sim->now_ms;
     for (int i = 0; i < 2; i++)
@@ -527,7 +527,7 @@ arrive(struct gs *gs, const struct gs_event *event)
     gs_monitor_all(gs);
 }
 
-/* ---- mishaps -------------------------------------------------------------------------------- */
+/* ---- faults ---------------------------------------------------------------------------------- */
 
 static void
 inject_client_fault(struct gs *gs, int client)
@@ -543,9 +543,9 @@ inject_client_fault(struct gs *gs, int client)
         return;
     case 1:
         c->stopped_ms = gs->sim->now_ms + sim_between(gs->sim, 0, 2 * c->session_ms);
-        sim_trace(gs->sim, "client %d stands still until %" PRId64, client, c->stopped_ms);
+        sim_trace(gs->sim, "client %d is paused until %" PRId64, client, c->stopped_ms);
         return;
-    case 2: /* it is told to end; its next act is the last but one */
+    case 2: /* graceful shutdown: the next request is LeaveGroup */
         c->phase = c->phase == GS_RUNNING ? GS_LEAVING : c->phase;
         return;
     case 3:
@@ -573,13 +573,13 @@ inject_fault(struct gs *gs)
     } else if (gs->up && gs->stalled_ms <= sim->now_ms && sim_chance(sim, 5)) {
         gs->stalled_ms = sim->now_ms + sim_between(sim, 1, 40000);
         gs->late_ms += gs->stalled_ms - sim->now_ms + GROUP_GRACE_MS + GROUP_STALL_MS;
-        sim_trace(sim, "the coordinator stands still until %" PRId64, gs->stalled_ms);
+        sim_trace(sim, "the coordinator stalls until %" PRId64, gs->stalled_ms);
     } else {
         inject_client_fault(gs, (int)sim_pick(sim, GS_CLIENTS));
     }
 }
 
-/* ---- time goes on --------------------------------------------------------------------------- */
+/* ---- the event loop -------------------------------------------------------------------------- */
 
 static void
 dispatch_event(struct gs *gs, const struct gs_event *event)
@@ -620,7 +620,7 @@ dispatch_event(struct gs *gs, const struct gs_event *event)
     gs_monitor_all(gs);
 }
 
-/** Until when the event has to wait, because who it is for stands still or is away. */
+/** Returns the time until which an event is delayed because its recipient is paused. */
 static int64_t
 held_until_ms(const struct gs *gs, const struct gs_event *event)
 {
@@ -630,7 +630,9 @@ held_until_ms(const struct gs *gs, const struct gs_event *event)
     return daemon ? gs->stalled_ms : gs->clients[event->client].stopped_ms;
 }
 
-/** The next event, or the next timer of the coordinator, whichever is first; none after `end_ms`.
+/**
+ * Runs the next event or coordinator timer, whichever is first. Returns false if that is after
+ * `end_ms`.
  */
 static bool
 advance(struct gs *gs, int64_t end_ms)
@@ -679,7 +681,7 @@ stop_faults(struct gs *gs)
             gs->events[i].at_ms = gs->sim->now_ms;
 }
 
-/** The fates of clients, and which of them are the same static member started twice. */
+/** Configures the clients. Some share an instance id, like a static member started twice. */
 static void
 populate(struct gs *gs)
 {
@@ -704,7 +706,7 @@ run(struct sim *sim)
     struct gs *gs = calloc(1, sizeof *gs);
     struct gs_event *events = calloc(GS_EVENTS, sizeof *events);
     if (!gs || !events) {
-        sim_must(sim, false, "no memory");
+        sim_must(sim, false, "out of memory");
     } else {
         gs->sim = sim;
         gs->events = events;
@@ -728,5 +730,5 @@ run(struct sim *sim)
 }
 
 const struct sim_model sim_groups = {"groups",
-    "one owner of a partition, nothing goes back, sessions end in time, all end up stable", 4000,
+    "partitions have one owner, nothing regresses, sessions expire on time, groups stabilize", 4000,
     200, run};

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Runs the worlds: a bounded number of seeds each, and the seeds that are kept because they once
- * failed. See usage().
+ * Runs the models: a bounded number of seeds for each, then the regression seeds. See usage().
  */
 #include "sim/sim.h"
 
@@ -20,14 +19,14 @@ enum {
 };
 
 struct options {
-    const char *model; /* NULL: all */
-    uint64_t seed;     /* the first */
-    uint64_t seeds;    /* 0: as the world says */
-    int64_t steps;     /* 0: as the world says */
+    const char *model; /* NULL for all */
+    uint64_t seed;     /* the first seed */
+    uint64_t seeds;    /* 0 for the model's default */
+    int64_t steps;     /* 0 for the model's default */
     bool verbose;
 };
 
-/* ---- what worlds use ------------------------------------------------------------------------ */
+/* ---- services for the models ----------------------------------------------------------------- */
 
 uint32_t
 sim_pick(struct sim *sim, uint32_t below)
@@ -62,7 +61,8 @@ sim_must(struct sim *sim, bool holds, const char *format, ...)
     va_start(args, format);
     vprintf(format, args);
     va_end(args);
-    printf("\n#   again: tests/sim/sim --world %s --seed %" PRIu64 " --steps %" PRId64 " --loud\n",
+    printf("\n#   to reproduce: tests/sim/sim --model %s --seed %" PRIu64 " --steps %" PRId64
+           " --verbose\n",
         sim->model, sim->seed, sim->steps);
 }
 
@@ -81,7 +81,7 @@ sim_trace(const struct sim *sim, const char *format, ...)
 
 /* ---- running -------------------------------------------------------------------------------- */
 
-/** Whether the seed went well. */
+/** Runs one seed. Returns true if it passed. */
 static bool
 run_seed(const struct sim_model *model, const struct options *options, uint64_t seed, int64_t steps)
 {
@@ -110,7 +110,7 @@ run_model(const struct sim_model *model, const struct options *options)
     return passed;
 }
 
-/** A line "world seed steps", and behind a # why it is kept. */
+/** Runs a line of the seeds file: "model seed steps", optionally followed by a # comment. */
 static bool
 run_line(const char *line, const struct options *options)
 {
@@ -120,17 +120,17 @@ run_line(const char *line, const struct options *options)
     if (line[0] == '#' || line[0] == '\n')
         return true;
     if (sscanf(line, "%31s %" SCNu64 " %" SCNd64, name, &seed, &steps) != 3) {
-        printf("not ok - tests/sim/seeds: what is %s", line);
+        printf("not ok - tests/sim/seeds: invalid line: %s", line);
         return false;
     }
     for (size_t i = 0; i < MODELS; i++)
         if (strcmp(models[i]->name, name) == 0) {
             bool passed = run_seed(models[i], options, seed, steps);
             if (passed)
-                printf("ok - kept: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
+                printf("ok - regression: %s %" PRIu64 " %" PRId64 "\n", name, seed, steps);
             return passed;
         }
-    printf("not ok - tests/sim/seeds: no world %s\n", name);
+    printf("not ok - tests/sim/seeds: unknown model %s\n", name);
     return false;
 }
 
@@ -143,7 +143,7 @@ run_regression_seeds(const struct options *options)
     snprintf(path, sizeof path, "%s/tests/sim/seeds", top ? top : ".");
     FILE *file = fopen(path, "re");
     if (!file) {
-        printf("not ok - %s cannot be read; set top_srcdir to the source folder\n", path);
+        printf("not ok - cannot read %s; set top_srcdir to the source directory\n", path);
         return false;
     }
     while (fgets(line, sizeof line, file))
@@ -155,18 +155,18 @@ run_regression_seeds(const struct options *options)
 static int
 usage(void)
 {
-    printf("Usage: sim [--world NAME] [--seed N] [--seeds N] [--steps N] [--loud]\n\n"
-           "Without options: every world with its seeds, and the seeds that are kept in\n"
-           "tests/sim/seeds. Worlds:\n\n");
+    printf("Usage: sim [--model NAME] [--seed N] [--seeds N] [--steps N] [--verbose]\n\n"
+           "Without options, runs every model with its default seeds, then the regression\n"
+           "seeds in tests/sim/seeds. Models:\n\n");
     for (size_t i = 0; i < MODELS; i++)
         printf("  %-10s %s\n", models[i]->name, models[i]->invariant);
     printf("\nExamples:\n"
-           "  sim --world groups --seed 42 --steps 3000 --loud   one history, step by step\n"
-           "  sim --world producers --seed 1000 --seeds 100000   look for failures for long\n");
+           "  sim --model groups --seed 42 --steps 3000 --verbose   trace one history\n"
+           "  sim --model producers --seed 1000 --seeds 100000      search for failures\n");
     return 0;
 }
 
-/** 1: go on; else the exit status + 2. */
+/** Parses the options. Returns 1 to continue, or else the exit status plus 2. */
 static int
 read_options(int argc, char **argv, struct options *options)
 {
@@ -222,7 +222,7 @@ main(int argc, char **argv)
         any = true;
     }
     if (!any)
-        fprintf(stderr, "sim: no world %s; see sim --help\n", options.model);
+        fprintf(stderr, "sim: unknown model %s; see sim --help\n", options.model);
     if (argc == 1)
         passed &= run_regression_seeds(&options);
     return any && passed ? 0 : 1;

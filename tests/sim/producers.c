@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The world of idempotent producers: one partition, whose daemon follows the log with the rules of
- * partition/producer_state.h, saves what it knows now and then, dies, and loses power together with
- * what was not flushed. Producers have up to five batches in flight over a network that loses,
- * repeats and reorders them, and send again what is not acknowledged. A writer that nobody asks
- * appends beside them.
+ * The "producers" model: idempotent producers on one partition. The daemon scans the log with
+ * partition/producer_state.h, saves snapshots from time to time, crashes, and loses unflushed data
+ * in power failures. Each producer has up to five batches in flight over a network that loses,
+ * duplicates and reorders them, and resends unacknowledged ones. A non-idempotent writer also
+ * appends to the log.
  *
- * What must hold: of each producer the log has every batch once, in order, without a hole; and what
- * was acknowledged is where the acknowledgement said.
+ * Invariants: the log contains each producer's batches once, in order and without gaps, and every
+ * acknowledged batch is at the acknowledged offset.
  */
 #include "partition/producer_state.h"
 #include "sim/sim.h"
@@ -22,14 +22,14 @@ enum {
     PRODUCERS = 5,
     LOG_MAX = 16384,
     MESSAGES = 512,
-    NETWORK_DELAY_MAX_MS = 20000, /* nothing stays longer in the network */
-    DELIVERY_TIMEOUT_MS = 60000,  /* a producer that has no answer for so long takes a new id */
-    EXPIRY_MS = 120000,           /* longer than all that may still arrive */
+    NETWORK_DELAY_MAX_MS = 20000,
+    DELIVERY_TIMEOUT_MS = 60000, /* after this, a producer takes a new id or epoch */
+    EXPIRY_MS = 120000,          /* exceeds the age of any batch that can still arrive */
 };
 
-/** A batch in the log; its number in the log is its offset. */
+/** A batch in the log. Its index is its offset. */
 struct entry {
-    int64_t id; /* -1: of the writer that nobody asks */
+    int64_t id; /* -1 for the non-idempotent writer */
     int16_t epoch;
     int32_t first, records;
     int64_t at_ms;
@@ -37,42 +37,42 @@ struct entry {
 
 struct message {
     int64_t at_ms;
-    uint64_t order; /* of those at the same time */
+    uint64_t order; /* breaks ties between equal times */
     bool is_response;
     int producer;
     int64_t connection;
     int64_t id;
     int16_t epoch;
     int32_t first, records;
-    int64_t offset; /* of an answer */
+    int64_t offset; /* in a response */
     enum bus_err error;
-    bool waits; /* an answer, for the flush */
+    bool waits; /* a response that waits for the flush */
 };
 
 struct producer_sim {
     int64_t id;
     int16_t epoch;
-    int32_t next; /* sequence */
+    int32_t next; /* next sequence number */
     struct sent {
         int32_t first, records;
         int64_t made_ms, sent_ms;
     } window[PRODUCER_STATE_WINDOW];
     int in_flight;
     int64_t connection;
-    bool broken;                      /* what is sent on it from now on gets lost */
-    int64_t arrives_ms, responded_ms; /* the last one on it, each way */
+    bool broken;                      /* the connection drops everything from now on */
+    int64_t arrives_ms, responded_ms; /* last delivery time in each direction */
 };
 
 struct model {
     struct sim *sim;
     bool faulty;
-    struct entry *log; /* LOG_MAX batches; a record each in `records`, offsets count batches */
+    struct entry *log; /* LOG_MAX batches; offsets count batches, not records */
     int64_t log_start, log_end, flushed;
     struct producer_state state;
-    int64_t scanned;  /* the daemon has taken in what is below */
+    int64_t scanned;  /* `state` covers the offsets below this */
     struct buf saved; /* the snapshot */
     int64_t saved_scanned, saved_flushed;
-    bool loaded; /* from a snapshot, and not compared with the log yet */
+    bool loaded; /* `state` is from a snapshot that is not yet validated */
     struct producer_sim producers[PRODUCERS];
     int64_t last_id;
     struct message messages[MESSAGES];
@@ -87,7 +87,7 @@ struct model {
 static int64_t
 append(struct model *w, const struct entry *entry)
 {
-    sim_must(w->sim, w->log_end < LOG_MAX, "the simulator has too short a log");
+    sim_must(w->sim, w->log_end < LOG_MAX, "the simulator's log is full");
     if (w->log_end == LOG_MAX)
         return 0;
     w->log[w->log_end] = *entry;
@@ -105,8 +105,10 @@ header_at(const struct model *w, int64_t offset)
 
 /* ---- the daemon ----------------------------------------------------------------------------- */
 
-/** Whether the newest batch that the state knows is where it says: else the log has lost its end
- * since, and others have written there. */
+/**
+ * Returns true if the newest batch in the snapshot is still at its offset. Otherwise the log has
+ * lost its tail since then, and may have been overwritten.
+ */
 static bool
 snapshot_matches_log(const struct model *w)
 {
@@ -119,18 +121,18 @@ snapshot_matches_log(const struct model *w)
     return batch_metadata_equal(&newest, &actual);
 }
 
-/** As busd/partition/producer_tracker.c does it. */
+/** Validates the snapshot against the log, as busd/partition/producer_tracker.c does. */
 static void
 validate_snapshot(struct model *w)
 {
     int64_t known = w->loaded ? w->saved_scanned : w->scanned;
     if (w->loaded && !snapshot_matches_log(w)) {
-        sim_trace(w->sim, "the snapshot is of another end of the log");
+        sim_trace(w->sim, "the snapshot does not match the end of the log");
         producer_state_truncate(&w->state, w->scanned > w->log_start ? w->scanned : w->log_start);
         w->scanned = w->log_start;
     }
     if (known < w->log_start) {
-        sim_trace(w->sim, "what was written before %" PRId64 " was never seen", w->log_start);
+        sim_trace(w->sim, "the batches before %" PRId64 " were never scanned", w->log_start);
         producer_state_fini(&w->state);
     }
     w->loaded = false;
@@ -147,7 +149,7 @@ scan_log(struct model *w)
         if (batch.producer_id < 0)
             continue;
         sim_must(
-            w->sim, producer_state_update(&w->state, &batch, w->sim->now_ms) == 0, "no memory");
+            w->sim, producer_state_update(&w->state, &batch, w->sim->now_ms) == 0, "out of memory");
     }
 }
 
@@ -155,9 +157,10 @@ static void
 save(struct model *w)
 {
     buf_clear(&w->saved);
-    sim_must(w->sim, producer_state_pack(&w->state, w->sim->now_ms, &w->saved) == 0, "no memory");
+    sim_must(
+        w->sim, producer_state_pack(&w->state, w->sim->now_ms, &w->saved) == 0, "out of memory");
     w->saved_scanned = w->scanned;
-    /* What lies behind the last flush may be lost, and something else be written there. */
+    /* Batches after the last flush may be lost and their offsets reused. */
     w->saved_flushed = w->scanned < w->flushed ? w->scanned : w->flushed;
     sim_trace(w->sim, "saved up to %" PRId64 ", durable %" PRId64, w->scanned, w->saved_flushed);
 }
@@ -176,7 +179,7 @@ start(struct model *w)
     w->loaded = true;
 }
 
-/** Power goes together with the daemon: of what was not flushed some is gone, from a point on. */
+/** Crashes and restarts the daemon. A power failure also loses a random unflushed suffix. */
 static void
 die(struct model *w, bool power)
 {
@@ -186,7 +189,7 @@ die(struct model *w, bool power)
         w->log_end);
     producer_state_fini(&w->state);
     start(w);
-    /* Its connections go with it, and what was on them. */
+    /* All connections break, and the messages in flight are lost. */
     w->message_count = 0;
     for (int i = 0; i < PRODUCERS; i++)
         w->producers[i].broken = true;
@@ -233,7 +236,7 @@ send_response(struct model *w, const struct message *request, enum bus_err error
         w->messages[w->message_count++] = m;
 }
 
-/** The oldest answer that waits for the flush; -1 none does. */
+/** Returns the index of the oldest response that waits for the flush, or -1. */
 static int
 first_waiting(const struct model *w)
 {
@@ -244,7 +247,7 @@ first_waiting(const struct model *w)
     return first;
 }
 
-/** What waited for it is answered; what waited in a dead daemon is gone. */
+/** Flushes the log and sends the responses that waited for it. */
 static void
 flush(struct model *w)
 {
@@ -258,7 +261,7 @@ flush(struct model *w)
     }
 }
 
-/** A request at the daemon. */
+/** Handles a Produce request in the daemon. */
 static void
 produce(struct model *w, const struct message *m)
 {
@@ -272,8 +275,8 @@ produce(struct model *w, const struct message *m)
         send_response(w, m, BUS_ERR_NONE, known.base_offset);
         return;
     }
-    /* A batch that cannot be appended now must not let those behind it pass; but of a producer
-     * that is not known, or forgotten by then, any batch may be the first. */
+    /* Later batches must not overtake a failed append. Inject failures only for known producers,
+     * because for an unknown or expired one any batch is accepted as the first. */
     struct batch_metadata older = batch;
     older.epoch = -1;
     if (rc == PRODUCER_STATE_NEW && w->faulty && m->first > 0 && sim_chance(w->sim, 2) &&
@@ -365,8 +368,8 @@ check_acked(struct model *w, const struct message *m)
     sim_must(w->sim,
         m->offset < w->flushed && actual->id == m->id && actual->epoch == m->epoch &&
             actual->first == m->first && actual->records == m->records,
-        "%" PRId64 "/%d: %" PRId32 "+%" PRId32 " was acknowledged at %" PRId64
-        ", where there is %" PRId64 "/%d: %" PRId32 "+%" PRId32,
+        "%" PRId64 "/%d: %" PRId32 "+%" PRId32 " was acknowledged at offset %" PRId64
+        ", which holds %" PRId64 "/%d: %" PRId32 "+%" PRId32,
         m->id, m->epoch, m->first, m->records, m->offset, actual->id, actual->epoch, actual->first,
         actual->records);
 }
@@ -378,7 +381,7 @@ handle_response(struct model *w, const struct message *m)
     if (p->connection != m->connection || p->id != m->id || p->epoch != m->epoch)
         return;
     if (m->error)
-        return; /* out of order: what is before it has to come first; sent again in time */
+        return; /* out of order: the batch is resent later, after its predecessors */
     check_acked(w, m);
     for (int i = 0; i < p->in_flight; i++)
         if (p->window[i].first == m->first) {
@@ -388,14 +391,14 @@ handle_response(struct model *w, const struct message *m)
         }
 }
 
-/* ---- what must hold ------------------------------------------------------------------------- */
+/* ---- invariants ------------------------------------------------------------------------------ */
 
-/** Of each producer, every batch once and in order, from the log's start. */
+/** Checks that the log has each producer's batches exactly once and in order. */
 static void
 check_log(struct model *w)
 {
     int32_t *next = malloc((size_t)(w->last_id + 1) * 2 * sizeof *next);
-    sim_must(w->sim, next, "no memory");
+    sim_must(w->sim, next, "out of memory");
     if (!next)
         return;
     int32_t *epochs = next + w->last_id + 1;
@@ -407,8 +410,8 @@ check_log(struct model *w)
             continue;
         int32_t expected = at->epoch > epochs[at->id] ? 0 : next[at->id];
         sim_must(w->sim, at->epoch >= epochs[at->id] && at->first == expected,
-            "offset %" PRId64 ": %" PRId64 "/%d has %" PRId32 "+%" PRId32 ", and %" PRId32
-            " would follow in epoch %" PRId32,
+            "offset %" PRId64 ": %" PRId64 "/%d has %" PRId32 "+%" PRId32 ", but sequence %" PRId32
+            " was expected in epoch %" PRId32,
             i, at->id, at->epoch, at->first, at->records, expected, epochs[at->id]);
         epochs[at->id] = at->epoch;
         next[at->id] = sequence_add(at->first, at->records);
@@ -460,7 +463,7 @@ inject_fault(struct model *w)
         scan_log(w);
         save(w);
         return;
-    case 4: /* retention, however young the records: who wrote them is known and saved before */
+    case 4: /* retention of even the newest records; producer state is saved first */
         scan_log(w);
         save(w);
         w->log_start = sim_between(sim, w->log_start, w->flushed);
@@ -472,7 +475,7 @@ inject_fault(struct model *w)
     case 6:
         sim->now_ms += sim_between(sim, 0, EXPIRY_MS);
         return;
-    case 7: /* an old process: its number says nothing about batches in flight */
+    case 7: /* a producer restarts and abandons its batches in flight */
         begin(w, &w->producers[sim_pick(sim, PRODUCERS)], sim_chance(sim, 50));
         return;
     default:
@@ -495,7 +498,7 @@ step(struct model *w)
         inject_fault(w);
 }
 
-/** Without faults all that is in flight is acknowledged soon. */
+/** Without faults, all batches in flight must soon be acknowledged. */
 static void
 run_to_completion(struct model *w)
 {
@@ -524,7 +527,7 @@ run(struct sim *sim)
     struct model *w = calloc(1, sizeof *w);
     struct entry *log = calloc(LOG_MAX, sizeof *log);
     if (!w || !log) {
-        sim_must(sim, false, "no memory");
+        sim_must(sim, false, "out of memory");
     } else {
         w->sim = sim;
         w->log = log;
@@ -544,5 +547,5 @@ run(struct sim *sim)
     free(w);
 }
 
-const struct sim_model sim_producers = {
-    "producers", "every batch once and in order, and where it was acknowledged", 3000, 200, run};
+const struct sim_model sim_producers = {"producers",
+    "every batch is stored once, in order, at its acknowledged offset", 3000, 200, run};

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The simulator: the pure rules of busd under a fake clock, network and disk, everything drawn from
- * one seed. A world is such a simulation; the same seed gives the same history.
+ * The simulator runs busd's pure state machines against a fake clock, network and disk. Each such
+ * simulation is a model. All randomness comes from one seed, so a seed reproduces its history.
  */
 #ifndef SIM_SIM_H
 #define SIM_SIM_H
@@ -12,17 +12,17 @@
 struct sim {
     const char *model;
     uint64_t seed, random;
-    int64_t steps;  /* with faults; what follows is for healing */
-    int64_t step;   /* this one */
-    int64_t now_ms; /* the clock that nobody can set */
-    bool failed;    /* a rule was broken: the world ends */
-    bool verbose;   /* sim_tell() prints */
+    int64_t steps;  /* steps with faults; recovery follows them */
+    int64_t step;   /* the current step */
+    int64_t now_ms; /* monotonic clock */
+    bool failed;    /* an invariant was violated; the run stops */
+    bool verbose;   /* sim_trace() prints */
 };
 
 struct sim_model {
     const char *name;
-    const char *invariant; /* must hold, in a sentence */
-    int64_t steps;         /* of a seed in make check */
+    const char *invariant; /* one sentence, for the output */
+    int64_t steps;         /* per seed in make check */
     uint64_t seeds;        /* in make check */
     void (*run)(struct sim *sim);
 };
@@ -31,21 +31,23 @@ extern const struct sim_model sim_groups;
 extern const struct sim_model sim_producers;
 extern const struct sim_model sim_ages;
 
-/** A number in [0, below). */
+/** Returns a random number in [0, below). */
 uint32_t sim_pick(struct sim *sim, uint32_t below);
 
-/** A number in [low, high]. */
+/** Returns a random number in [low, high]. */
 int64_t sim_between(struct sim *sim, int64_t low, int64_t high);
 
-/** True in so many of a hundred cases. */
+/** Returns true with a probability of `percent` in 100. */
 bool sim_chance(struct sim *sim, uint32_t percent);
 
-/** What must hold; the text says what does not, and is printed with seed, step and time. The first
- * failure of a seed counts. */
+/**
+ * Asserts an invariant. The message describes the violation and is printed with the seed, step and
+ * time. Only the first failure of a seed is reported.
+ */
 void sim_must(struct sim *sim, bool holds, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
-/** Tells of a step, with --loud. */
+/** Prints a trace line if --verbose is set. */
 void sim_trace(const struct sim *sim, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 

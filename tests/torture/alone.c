@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenario: the client without a running busd.
+ */
 #include "base/err.h"
 #include "torture/scenarios.h"
 
@@ -15,7 +17,7 @@ configure(struct bus_config *config)
     return rc;
 }
 
-/* The client where no busd is: a configuration, and an opening that tells so. */
+/* Builds a configuration and checks that bus_open() reports DAEMON_UNAVAILABLE. */
 int
 scenario_alone(void *unused)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenarios for libbus/base: buffers and logging.
+ */
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -6,7 +8,7 @@
 
 #include <string.h>
 
-/* Grows a buffer through four allocations; what a failure leaves is a prefix of what was put. */
+/* Grows a buffer through four allocations. After a failure it must hold a prefix of the data. */
 int
 scenario_buf(void *unused)
 {
@@ -32,13 +34,13 @@ scenario_buf(void *unused)
     return failed ? err_no_memory() : 0;
 }
 
-/* A trace that cannot be written is lost in silence: the caller goes on. */
+/* A log line that cannot be written is dropped silently, and the caller continues. */
 int
 scenario_trace(void *unused)
 {
     (void)unused;
     trace_open(TRACE_INFO);
-    trace(TRACE_INFO, "the trace of a torture");
+    trace(TRACE_INFO, "log line from the torture test");
     trace_open((enum trace_level) - 1);
     return 0;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The client against a fake busd whose own calls are left alone.
+ * Torture scenarios for the producer and consumer, against a fake busd that is exempt from faults.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -70,7 +70,7 @@ send_all(struct fixture *fixture, int *taken)
     return rc == 0 ? bus_send(fixture->topic, &message, NULL) : rc;
 }
 
-/* Reads what is there: every record that was acknowledged, in order. */
+/* Checks that every acknowledged record can be read, in order. */
 static int
 read_all(struct fixture *fixture, int expected)
 {
@@ -109,7 +109,7 @@ run_client(struct fixture *fixture)
     if (rc == 0)
         rc = closed;
     if (rc == 0 && (fixture->callbacks != RECORDS || fixture->failed != 0))
-        rc = 3; /* each record is told of once */
+        rc = 3; /* each record gets exactly one callback */
     bus_close(&fixture->bus);
     bus_config_free(&fixture->config);
     return rc;

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Groups and committed offsets against a fake busd whose own calls are left alone.
+ * Torture scenario for the admin calls on groups and committed offsets, against a fake busd that is
+ * exempt from faults.
  */
 #include "lib/fake_busd.h"
 #include "torture/scenarios.h"
@@ -7,7 +8,7 @@
 #include <bus/bus.h>
 #include <string.h>
 
-/* Version 0, topic "t" with the partitions 0 and 1, no user data. */
+/* Version 0, topic "t" with partitions 0 and 1, no user data. */
 static const uint8_t assignment[] = {
     0, 0, 0, 0, 0, 1, 0, 1, 't', 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 255, 255, 255, 255};
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenario for the metadata image.
+ */
 #include "base/err.h"
 #include "lib/metadata_apply.h"
 #include "metadata/image.h"
@@ -8,7 +10,7 @@
 
 static const struct setting_change setting = {"access.read", "user:anna", SETTING_OP_SET};
 
-/** Applies a command and takes its row to `copy`; what fails leaves both as they were. */
+/** Applies a record and loads the resulting entry into `copy`. A failure must change neither. */
 static int
 apply(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
@@ -33,7 +35,7 @@ apply(
     return rc;
 }
 
-/** There and back through bytes. */
+/** Encodes and decodes a record. */
 static int
 round_trip(const struct metadata_record *record)
 {
@@ -78,7 +80,7 @@ run_records(struct metadata_image *image, struct metadata_image *copy)
     return rc;
 }
 
-/** What changes a topic needs no row of its own here: the copy has the topic already. */
+/** Adds partitions and alters settings. The copy already has the topic, so it is not updated. */
 static int
 alter_topic(struct metadata_image *image)
 {
@@ -97,7 +99,7 @@ alter_topic(struct metadata_image *image)
     return rc;
 }
 
-/** Commands, rows and layers of settings under failing allocations. */
+/** Exercises metadata records, stored entries and layered settings. */
 int
 scenario_metadata_image(void *unused)
 {

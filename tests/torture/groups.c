@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The group coordinator under failing allocations: who asks is answered once, and what is refused
- * has changed nothing that matters.
+ * Torture scenario for the group coordinator: every request gets exactly one response, and a
+ * rejected request leaves the group intact.
  */
 #include "base/err.h"
 #include "coordinator/group/group.h"
@@ -12,10 +12,10 @@
 enum { MEMBERS = 3, TRIES = 4 };
 
 struct client {
-    struct group_waiter join, sync; /* first: answers come with their addresses */
+    struct group_waiter join, sync; /* must be first: the callbacks cast from them */
     struct group_pending_id *pending_ids;
     char id[32];
-    int joins, syncs; /* answers */
+    int joins, syncs; /* responses received */
     enum bus_err error;
     int32_t generation;
 };
@@ -76,7 +76,7 @@ join(struct groups *groups, struct client *a, const char *new_id, const char *in
     group_join(groups, 0, &request, &a->join);
 }
 
-/** Has everybody join, each as often as it takes; what is refused may be tried again. */
+/** Joins all members, retrying rejected requests. */
 static int
 join_all(struct groups *groups, struct client *clients)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenario for the metastore.
+ */
 #include "metastore/metastore.h"
 #include "base/err.h"
 #include "torture/scenarios.h"
@@ -41,7 +43,7 @@ path_of(const char *dir, const char *name)
     return path;
 }
 
-/** Once more with the environment, then from the backup if there is one. */
+/** Reopens the environment, then restores it from the backup if there is one. */
 static int
 reopen(const struct metastore_options *options, bool must_have)
 {
@@ -60,8 +62,10 @@ reopen(const struct metastore_options *options, bool must_have)
     return rc;
 }
 
-/** A new environment, a commit, a restart, a restore: what was committed is there, or it is told
- * that it cannot be read. */
+/**
+ * Creates an environment, commits, restarts and restores. Committed data must be present, or the
+ * failure to read it must be reported.
+ */
 int
 scenario_metastore(void *unused)
 {

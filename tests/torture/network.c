@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenarios for the Unix and TCP listeners.
+ */
 #include "network/tcp_listener.h"
 #include "network/unix_listener.h"
 
@@ -29,7 +31,7 @@ enum {
     RESPONSES = 3,
 };
 
-/** A door with all that it needs, in a folder of its own, and a client. */
+/** A listener with its dependencies, in a temporary directory, and one client. */
 struct fixture {
     char dir[64];
     char path[96];
@@ -41,7 +43,7 @@ struct fixture {
     struct settings fixed;
     struct unix_listener *unix_listener;
     struct tcp_listener *tcp_listener;
-    bool tcp; /* the client comes by the Kafka door */
+    bool tcp; /* the client uses the TCP listener */
     int client;
 };
 
@@ -68,7 +70,7 @@ listeners(void *context)
 
 static const struct api_daemon_ops ops = {connections, listeners};
 
-/** What lies below the door; not the object of this torture. */
+/** Sets up the listener's dependencies, which are not under test here. */
 static bool
 prepare(struct fixture *fixture, bool tcp)
 {
@@ -134,13 +136,13 @@ open_listener(struct fixture *fixture)
     if (!fixture->tcp)
         return unix_listener_open(fixture->server, fixture->path, &fixture->unix_listener);
     rc = tcp_listener_open(fixture->server, &fixture->tcp_listener);
-    /* A listener that cannot be opened is left out; then there is nobody to ask. */
+    /* A listener that fails to open is skipped, which leaves nothing to connect to. */
     if (rc == 0 && tcp_listener_addresses(fixture->tcp_listener)[0] == '\0')
         rc = -BUS_ERR_SYSTEM;
     return rc;
 }
 
-/** As connect() to the door; a TCP connection may still be on its way. */
+/** Connects to the listener, waiting for a TCP connection to complete. */
 static bool
 connect_to_listener(struct fixture *fixture)
 {
@@ -158,7 +160,7 @@ connect_to_listener(struct fixture *fixture)
            poll(&state, 1, ITERATIONS_MAX * ITERATION_MS) == 1;
 }
 
-/** Connects and sends `ANSWERS` requests for ApiVersions at once. */
+/** Connects and sends RESPONSES pipelined ApiVersions requests. */
 static bool
 send_requests(struct fixture *fixture)
 {
@@ -173,7 +175,7 @@ send_requests(struct fixture *fixture)
                                                MSG_NOSIGNAL) == (ssize_t)sizeof requests;
 }
 
-/** How many whole answers are in the bytes. */
+/** Returns the number of complete responses in `bytes`. */
 static int
 count_responses(const uint8_t *bytes, size_t n)
 {
@@ -187,7 +189,7 @@ count_responses(const uint8_t *bytes, size_t n)
     return count;
 }
 
-/** Turns the loop until all answers are there (0) or the connection has ended (negative). */
+/** Runs the loop until all responses have arrived (0) or the connection closes (negative). */
 static int
 wait_for_responses(struct fixture *fixture)
 {
@@ -209,7 +211,7 @@ wait_for_responses(struct fixture *fixture)
     return 1;
 }
 
-/** A client is answered or turned away, never left waiting; whatever fails, all is given back. */
+/** The client must be served or disconnected, never left waiting, and nothing may leak. */
 static int
 run_listener(bool tcp)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenarios for the wire codec and the frame reader.
+ */
 #include "base/err.h"
 #include "lib/frame_feed.h"
 #include "protocol/frame.h"
@@ -9,7 +11,7 @@
 
 enum { TOPICS = 200, RECORDS_BYTES = 10000 };
 
-/* A response with a gap for each topic, large enough that every list in it grows. */
+/* Encodes a response with one gap per topic, large enough that every list has to grow. */
 static int
 encode_fetch(struct arena *arena, struct buf *out, struct wire_gaps *gaps)
 {
@@ -36,7 +38,7 @@ encode_fetch(struct arena *arena, struct buf *out, struct wire_gaps *gaps)
     return wire_encode(&fetch_response_schema, 12, &response, out);
 }
 
-/* Encodes and decodes; what a failure leaves behind is the buffer and the gaps as they were. */
+/* Encodes and decodes. A failure must leave the buffer and the gaps unchanged. */
 int
 scenario_wire(void *unused)
 {
@@ -61,7 +63,7 @@ scenario_wire(void *unused)
     return rc;
 }
 
-/* Feeds frames in pieces; when a piece finds no memory, those before it are still right. */
+/* Feeds frames in chunks. If one runs out of memory, the earlier frames must still be correct. */
 int
 scenario_frames(void *unused)
 {

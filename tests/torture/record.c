@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenario for building, compressing and reading record batches.
+ */
 #include "base/buf.h"
 #include "record/batch.h"
 #include "record/builder.h"
@@ -9,7 +11,7 @@
 
 enum { CAPACITY_BYTES = 200, RECORD_BYTES_MAX = 3000, BATCH_BYTES_MAX = 4000 };
 
-/* The values of the batch must be `bytes` x each. */
+/* Checks that each value in the batch is `bytes` bytes of 'x'. */
 static int
 read_back(const void *batch, size_t n, int32_t bytes, struct buf *scratch)
 {
@@ -29,7 +31,7 @@ read_back(const void *batch, size_t n, int32_t bytes, struct buf *scratch)
     return rc;
 }
 
-/* A batch of one record; one larger than the capacity makes the builder grow. */
+/* Builds a single-record batch. A record larger than the capacity makes the builder grow. */
 static int
 one_batch(struct batch_builder *b, int codec, int32_t bytes, struct buf *scratch)
 {
@@ -48,7 +50,7 @@ one_batch(struct batch_builder *b, int codec, int32_t bytes, struct buf *scratch
     return rc == 0 ? read_back(batch, n, bytes, scratch) : rc;
 }
 
-/* Builds, compresses, verifies and reads; a builder that failed once is used again. */
+/* Builds, compresses, verifies and reads batches, reusing the builder after a failure. */
 int
 scenario_record(void *unused)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenarios for the event loop, worker threads and the configuration file.
+ */
 #include "base/err.h"
 #include "config/config_file.h"
 #include "runtime/loop.h"
@@ -17,7 +19,7 @@ stop(void *context)
     loop_stop(context);
 }
 
-/** Every kind of handle, made and freed. */
+/** Creates and frees every kind of handle. */
 int
 scenario_loop(void *unused)
 {
@@ -61,7 +63,7 @@ count(void *context)
     atomic_fetch_add_explicit(jobs, 1, memory_order_relaxed);
 }
 
-/** Jobs that were taken are run, also when others were refused. */
+/** Accepted jobs must run even if others were rejected. */
 int
 scenario_worker(void *unused)
 {
@@ -78,12 +80,12 @@ scenario_worker(void *unused)
     return atomic_load_explicit(&jobs, memory_order_relaxed) == posted ? rc : 1;
 }
 
-/** A file of every type of setting; a failure keeps what was before. */
+/** Reads a file with every type of setting. A failure keeps the previous values. */
 int
 scenario_config(void *unused)
 {
     (void)unused;
-    static const char text[] = "num.partitions = 4\ndata.folder = /d\nlog.level = debug\n"
+    static const char text[] = "num.partitions = 4\ndata.dir = /d\nlog.level = debug\n"
                                "topic.access.read = self\ntopic.access.read = *\n";
     struct settings settings;
     torture_pause();

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The torture program: runs the scenarios, and self-tests of the harness.
+ */
 #include "torture/scenarios.h"
 
 #include <fcntl.h>
@@ -36,9 +38,9 @@ torture_run_all(int argc, char **argv)
     return failed;
 }
 
-/* ---- bad scenarios: the rig itself must see what is wrong with them -------------------------- */
+/* ---- deliberately buggy scenarios, which the harness must catch ------------------------------ */
 
-/* The second block stays when the third allocation fails. */
+/* Leaks the second block if the third allocation fails. */
 static int
 leaks_a_block(void *unused)
 {
@@ -116,17 +118,17 @@ never_works(void *unused)
     return -1;
 }
 
-/* The bad scenarios, each with words of the complaint that it deserves. */
+/* Each buggy scenario, with text that the harness's report must contain. */
 static const struct {
     const char *name;
     torture_scenario *run;
     const char *expected;
 } bad_scenarios[] = {
-    {"a lost block", leaks_a_block, "allocation 3 failing"},
-    {"a lost file", leaks_a_file, "/dev/null"},
-    {"a lost mapping", leaks_a_mapping, "bytes mapped"},
-    {"a lost shared-memory object", leaks_an_object, "shmbus-torture"},
-    {"a failure taken for success", returns_wrong_result, "returns 7"},
+    {"a leaked block", leaks_a_block, "allocation 3 failing"},
+    {"a leaked descriptor", leaks_a_file, "/dev/null"},
+    {"a leaked mapping", leaks_a_mapping, "bytes mapped"},
+    {"a leaked shared-memory object", leaks_an_object, "shmbus-torture"},
+    {"a wrong result after a failure", returns_wrong_result, "returns 7"},
     {"a scenario that never works", never_works, "without any fault"},
 };
 
@@ -139,8 +141,8 @@ run_bad_scenarios(void)
         char why[TORTURE_WHY_BYTES_MAX];
         bool passed = torture_check(bad_scenarios[i].name, bad_scenarios[i].run, NULL, why);
         bool seen = !passed && strstr(why, bad_scenarios[i].expected);
-        printf("%s - torture sees %s%s%s\n", seen ? "ok" : "not ok", bad_scenarios[i].name,
-            seen ? "" : ", not: ", seen ? "" : why);
+        printf("%s - torture detects %s%s%s\n", seen ? "ok" : "not ok", bad_scenarios[i].name,
+            seen ? "" : ", but reported: ", seen ? "" : why);
         missed += !seen;
     }
     snprintf(object, sizeof object, "/shmbus-torture-%ld", (long)getpid());
@@ -148,7 +150,7 @@ run_bad_scenarios(void)
     return missed;
 }
 
-/* torture [SCENARIO…]: the bad scenarios and the rows of scenarios.def, or only those named. */
+/* Usage: torture [SCENARIO...]. Without arguments, runs the self-tests and all scenarios. */
 int
 main(int argc, char **argv)
 {

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The scenarios of scenarios.def.
+ * Declarations of the scenarios in scenarios.def.
  */
 #ifndef TORTURE_SCENARIOS_H
 #define TORTURE_SCENARIOS_H
 
 #include "lib/torture.h"
 
-/** One function per row of scenarios.def; see torture_scenario. Thread: main. */
+/** Declares one torture_scenario per entry of scenarios.def. Thread: main. */
 #define X(name) int scenario_##name(void *unused);
 #include "torture/scenarios.def"
 #undef X

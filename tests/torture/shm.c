@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenario for the shared-memory layer.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "lib/shm_fixture.h"
@@ -19,7 +21,7 @@ struct fixture {
     int appended;
 };
 
-/* One batch; rolls to the spare when the segment is full. */
+/* Appends one batch, rolling to the spare when the segment is full. */
 static int
 append(struct fixture *fixture)
 {
@@ -36,11 +38,11 @@ append(struct fixture *fixture)
     if (rc == 0)
         rc = shm_append(&fixture->writer, &batch, clock_mono_ns() + TIMEOUT_NS, &result);
     if (rc != APPEND_DONE)
-        return rc < 0 ? rc : err_set(BUS_ERR_SYSTEM, "append: outcome %d", rc);
+        return rc < 0 ? rc : err_set(BUS_ERR_SYSTEM, "append: status %d", rc);
     return result.base_offset == fixture->appended++ ? 0 : 1;
 }
 
-/* Everything that was appended, whole and in order, and nothing else. */
+/* Checks that exactly the appended batches can be read, intact and in order. */
 static int
 read_all(struct fixture *fixture)
 {
@@ -75,7 +77,7 @@ write_and_read(struct fixture *fixture)
     return rc;
 }
 
-/* A partition from its making to its end: a writer that rolls and flushes, and a reader. */
+/* A partition's whole life cycle, with a writer that rolls and flushes, and a reader. */
 int
 scenario_shm(void *unused)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Torture scenarios for log storage: appends, recovery and deletion.
+ */
 #include "base/err.h"
 #include "record/builder.h"
 #include "storage/log/log.h"
@@ -15,14 +17,14 @@
 
 enum { BATCHES = 8, VALUE_BYTES = 9000, BATCH_BYTES_MAX = VALUE_BYTES + 200 };
 
-/* One data folder and what was promised about it. */
+/* A data directory and the offsets acknowledged in it. */
 struct fixture {
     char dir[64];
     char instance[64];
     struct log_checkpoint checkpoint; /* generation 0: none */
     struct log_manager *manager;
     struct log *log;
-    int64_t acknowledged; /* offsets below were appended */
+    int64_t acknowledged; /* all offsets below this were appended */
     uint8_t batch[BATCH_BYTES_MAX];
     size_t batch_bytes;
 };
@@ -92,7 +94,7 @@ append(struct fixture *fixture)
     return rc;
 }
 
-/* Reads everything from the start; a positive number when something acknowledged is missing. */
+/* Reads the whole log. Returns a positive number if an acknowledged record is missing. */
 static int
 read_back(struct fixture *fixture)
 {
@@ -135,7 +137,7 @@ run_lookups(struct fixture *fixture)
     return rc;
 }
 
-/* Faults are off: a reboot takes the shared memory away. */
+/* Simulates a reboot by removing the shared memory, with faults paused. */
 static void
 reboot(struct fixture *fixture)
 {
@@ -238,8 +240,10 @@ tear_down(struct fixture *fixture)
     torture_resume();
 }
 
-/* Fills a log, goes on in it, and recovers it. Whatever failed on the way: what was acknowledged is
- * there when the faults are over. */
+/*
+ * Fills a log, reopens it and recovers it. Whatever fails, every acknowledged record must be
+ * readable once the faults stop.
+ */
 int
 scenario_storage(void *unused)
 {
@@ -259,7 +263,7 @@ scenario_storage(void *unused)
     return after != 0 ? 10 + abs(after) : rc;
 }
 
-/* Deletes a partition; a second attempt without faults finishes what the first one left. */
+/* Deletes a partition. A second attempt without faults must finish what the first left. */
 int
 scenario_storage_delete(void *unused)
 {

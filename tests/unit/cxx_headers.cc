@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The public headers in a C++ program, which links against libbus.so as a user's would.
+ * Checks that a C++ program can include the public headers and link against libbus.so.
  */
 #include <bus/bus.h>
 

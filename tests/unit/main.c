@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The unit test runner: selects suites, runs them with CUnit, and prints one line per case.
+ */
 #include "unit/unit.h"
 
 #include <CUnit/TestRun.h>
@@ -34,7 +36,7 @@ unit_register(const char *suite, const struct unit_case *cases)
             die(cases->name);
 }
 
-/* A line per case, in the form that tests/lib/driver.sh counts. */
+/* Prints one line per case, in the format that tests/lib/driver.sh counts. */
 static void
 report_case(const CU_pTest test, const CU_pSuite suite, const CU_pFailureRecord failure)
 {
@@ -68,14 +70,14 @@ register_selected(int argc, char **argv)
     return count;
 }
 
-/* unit [SUITE…]: runs the suites named, or all of them; unit -SUITE…: all but those. */
+/* `unit [SUITE...]` runs the named suites, or all. `unit -SUITE...` runs all except those named. */
 int
 main(int argc, char **argv)
 {
     if (CU_initialize_registry() != CUE_SUCCESS)
         die("registry");
     if (register_selected(argc, argv) == 0) {
-        fprintf(stderr, "unit: no suite of that name; the names are in tests/unit/suites.def\n");
+        fprintf(stderr, "unit: no such suite; see tests/unit/suites.def for the names\n");
         return 2;
     }
     CU_set_test_complete_handler(report_case);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a unit suite needs: CUnit's assertions and a way to register its cases.
+ * Support for unit suites: CUnit's assertions and the registration of test cases.
  *
- *     static const struct unit_case cases[] = {{"grows", test_grows}, {NULL, NULL}};
+ *     static const struct unit_case cases[] = {{"grows", test_partitions_added}, {NULL, NULL}};
  *
  *     void
  *     register_buf(void)
@@ -15,17 +15,17 @@
 #include <CUnit/CUnit.h>
 
 struct unit_case {
-    const char *name;  /* words separated by spaces: what holds */
-    void (*run)(void); /* the assertions; NULL in the last row */
+    const char *name;  /* a sentence that states what holds */
+    void (*run)(void); /* NULL in the terminating entry */
 };
 
 /**
- * Adds a suite. Borrows `suite` and the cases until the process ends; the row after the last has a
- * NULL name. Ends the process when CUnit refuses. Thread: main.
+ * Adds a suite. `suite` and `cases` must remain valid until the process exits, and `cases` ends
+ * with an entry whose name is NULL. Exits if CUnit reports an error. Thread: main.
  */
 void unit_register(const char *suite, const struct unit_case *cases);
 
-/** One function per row of suites.def: registers the suite of that module. */
+/** Registers a module's suite. There is one such function for each line of suites.def. */
 #define X(module) void register_##module(void);
 #include "unit/suites.def"
 #undef X

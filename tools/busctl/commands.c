@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The command table, generated from commands.def, and lookups in it.
+ */
 #include "busctl/cli/command.h"
 
 #include "base/suggest.h"

@@ -1,28 +1,30 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The hidden `__complete` command, which computes the candidates for bash completion.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/config/settings.h"
 
 #include <stdio.h>
 #include <string.h>
 
-/* busd must answer at once, or there are no names of topics and groups. */
+/* Completion must not hang: if busd does not respond in time, no topics or groups are offered. */
 #define TIMEOUT_MS_TEXT "500"
 
-/** Where the last word of the line stands. */
+/** The context of the word being completed, which is the last word of the command line. */
 struct completion {
     struct ctl *ctl;
-    const char *word;   /* what is written of it */
-    const char *prefix; /* what stands before it in the same word of the shell; NULL: nothing */
+    const char *word;   /* the part typed so far */
+    const char *prefix; /* text before it in the same shell word, or NULL */
     const char *group;
     const struct command *command;
-    const struct opt_def *pending_option; /* it is the value of this option */
-    const char *setting;                  /* it is the value of this setting; else NULL */
-    enum opt_complete setting_kind;       /* of that */
-    bool seen_equals;                     /* the '=' behind its name was seen */
-    int arguments;                        /* of the command before it */
+    const struct opt_def *pending_option; /* the option that this word is the value of */
+    const char *setting;                  /* the setting that this word is the value of, or NULL */
+    enum opt_complete setting_kind;       /* the kind of that setting */
+    bool seen_equals;                     /* the '=' after the setting's name was seen */
+    int arguments;                        /* command arguments before this word */
 };
 
-/** What follows the first word of a value that has two. */
+/** A placeholder for the second word of a two-word option value. */
 static const struct opt_def second_word_option = {.key = OPT_LONG, .name = "", .value = ""};
 
 static void
@@ -32,7 +34,7 @@ offer(const struct completion *completion, const char *text, const char *tail)
         printf("%s%s%s\n", completion->prefix ? completion->prefix : "", text, tail);
 }
 
-/** Connects without patience; NULL when there is no busd. */
+/** Connects to busd with short timeouts. Returns NULL if busd is unavailable. */
 static struct bus *
 connect_with_short_timeout(const struct completion *completion)
 {
@@ -62,7 +64,10 @@ offer_topics(const struct completion *completion)
     bus_close(&bus);
 }
 
-/** Any client can name a group, and the shell puts what is offered on the command line as it is. */
+/**
+ * Returns true if `name` needs no quoting. Any client can choose a group name, and the shell
+ * inserts a candidate into the command line verbatim.
+ */
 static bool
 is_shell_safe(const char *name)
 {
@@ -105,7 +110,7 @@ offer_settings(const struct completion *completion, enum opt_complete kind)
     }
 }
 
-/** Offers the words between bars behind what is written up to the last comma, if it is a list. */
+/** Offers the '|'-separated `choices`. For a list, completes the item after the last comma. */
 static void
 offer_choices(const struct completion *completion, const char *choices, bool is_list)
 {
@@ -119,7 +124,7 @@ offer_choices(const struct completion *completion, const char *choices, bool is_
     }
 }
 
-/** The values of a setting that can be told: its words, or true and false. */
+/** Offers the values of a setting if they can be enumerated: its choices, or true and false. */
 static void
 offer_setting_values(const struct completion *completion)
 {
@@ -135,7 +140,7 @@ offer_setting_values(const struct completion *completion)
     }
 }
 
-/** The same where the whole of name=value is one word. */
+/** Offers setting values when the whole of name=value is a single shell word. */
 static void
 offer_pairs(const struct completion *completion, enum opt_complete kind)
 {
@@ -178,14 +183,14 @@ offer_kind(const struct completion *completion, enum opt_complete kind)
     }
 }
 
-/** The lower-case words between bars, as in "none|zstd". */
+/** Offers the literal alternatives of an option value such as "none|zstd". */
 static void
 offer_words(const struct completion *completion, const char *words)
 {
     char word[64];
     while (strchr(words, '|') || *words) {
         size_t length = strcspn(words, "|");
-        size_t first = strcspn(words, "| "); /* of two words */
+        size_t first = strcspn(words, "| "); /* a value may have two words */
         bool literal = first < sizeof word && strcspn(words, "NMT@-") >= first;
         if (literal) {
             memcpy(word, words, first);
@@ -236,7 +241,7 @@ find_option(const struct opt_def *options, const char *word)
     return NULL;
 }
 
-/** Whether the option's value goes on behind this word, as in "offset N". */
+/** Returns true if the option value `word` takes a second word, as in "offset N". */
 static bool
 has_second_word(const struct opt_def *option, const char *word)
 {
@@ -247,7 +252,7 @@ has_second_word(const struct opt_def *option, const char *word)
     return false;
 }
 
-/** Takes the value of an option. */
+/** Updates the context for the value of an option. */
 static void
 scan_value(struct completion *completion, const struct opt_def *option, const char *word)
 {
@@ -261,21 +266,21 @@ scan_value(struct completion *completion, const struct opt_def *option, const ch
     }
 }
 
-/** Takes a word before the last one. */
+/** Updates the context for a word that precedes the one being completed. */
 static void
 scan_word(struct completion *completion, const char *word)
 {
     const struct opt_def *previous = completion->pending_option;
     completion->pending_option = NULL;
     if (previous) {
-        /* bash makes a word of its own of the '=' in --socket=PATH. */
+        /* bash splits the '=' of --socket=PATH into a separate word. */
         if (strcmp(word, "=") == 0)
             completion->pending_option = previous;
         else
             scan_value(completion, previous, word);
         return;
     }
-    /* And of the one in -c NAME=VALUE, where the name was taken for the whole value. */
+    /* It also splits -c NAME=VALUE, so NAME has already been consumed as the option's value. */
     if (completion->setting && strcmp(word, "=") == 0 && !completion->seen_equals) {
         completion->seen_equals = true;
         return;
@@ -315,7 +320,7 @@ complete_words(struct ctl *ctl, int count, char **words)
         scan_word(&completion, words[i]);
     if (completion.pending_option && strcmp(completion.word, "=") == 0)
         completion.word = "";
-    /* The word behind -c NAME: its '=', or what is behind that. */
+    /* After -c NAME, the word being completed is either the '=' or the value that follows it. */
     bool is_equals = strcmp(completion.word, "=") == 0;
     if (completion.setting && (completion.seen_equals || is_equals)) {
         completion.word = completion.seen_equals ? completion.word : "";

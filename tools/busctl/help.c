@@ -1,15 +1,17 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Help output, generated from the command and option tables.
+ */
 #include "busctl/cli/command.h"
 
 #include <stdio.h>
 #include <string.h>
 
 enum {
-    LEFT_COLUMN = 30,  /* where the texts start */
-    LINE_COLUMNS = 80, /* texts are broken here */
+    LEFT_COLUMN = 30,  /* where descriptions start */
+    LINE_COLUMNS = 80, /* where descriptions wrap */
 };
 
-/** Prints `text` in lines from column `left` on, broken between words; the cursor is there. */
+/** Prints `text` word-wrapped and indented to column `left`. The cursor must be at that column. */
 static void
 print_wrapped(FILE *to, int left, const char *text)
 {
@@ -31,7 +33,7 @@ print_wrapped(FILE *to, int left, const char *text)
     fputc('\n', to);
 }
 
-/** The text of a row, in the column of the texts; the cursor is in column `at`. */
+/** Prints `text` in the description column. The cursor is at column `at`. */
 static void
 print_description(FILE *to, int at, const char *text)
 {
@@ -81,7 +83,7 @@ help_command(const struct ctl *ctl, const struct command *command)
         fputs("\nOptions:\n", to);
         print_options(to, command->options);
     }
-    fputs("\nOptions of every command:\n", to);
+    fputs("\nGlobal options:\n", to);
     print_options(to, opt_global);
     fputs("\nExamples:\n", to);
     for (size_t i = 0; command->examples[i]; i++)
@@ -104,6 +106,6 @@ help_program(const struct ctl *ctl, const char *group, bool to_stderr)
     }
     fputs("\nOptions:\n", to);
     print_options(to, opt_global);
-    fprintf(to, "\n'%s %s%scommand --help' tells more and shows examples; see also %s(1).\n",
+    fprintf(to, "\nRun '%s %s%scommand --help' for details and examples. See also %s(1).\n",
         ctl->program, group ? group : "", group ? " " : "", ctl->program);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The entry point of busctl: parses the global options and dispatches to a command.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/cli/context.h"
 
@@ -11,7 +13,10 @@ enum { STDOUT_BYTES = 64 * 1024 };
 
 static char stdout_bytes[STDOUT_BYTES];
 
-/** "list": tells the groups that have such a command. False: none has. */
+/**
+ * Suggests the full commands for a bare subcommand such as "list". Returns false if no group has a
+ * command of that name.
+ */
 static bool
 suggest_groups(const struct ctl *ctl, const char *name)
 {
@@ -23,7 +28,7 @@ suggest_groups(const struct ctl *ctl, const char *name)
             at += (size_t)snprintf(
                 words + at, sizeof words - at, "%s'%s %s'", at ? " or " : "", command->group, name);
     if (at > 0)
-        ctl_fail(ctl, "no command '%s': did you mean %s?", name, words);
+        ctl_fail(ctl, "unknown command '%s': did you mean %s?", name, words);
     return at > 0;
 }
 
@@ -36,11 +41,11 @@ unknown_command(const struct ctl *ctl, const char *group, const char *name)
     const char *space = group ? " " : "";
     group = group ? group : "";
     if (nearest)
-        ctl_fail(ctl, "no command '%s%s%s': did you mean '%s%s%s'?", group, space, name, group,
+        ctl_fail(ctl, "unknown command '%s%s%s': did you mean '%s%s%s'?", group, space, name, group,
             space, nearest);
     else
-        ctl_fail(ctl, "no command '%s%s%s': see '%s %s%s--help'", group, space, name, ctl->program,
-            group, space);
+        ctl_fail(ctl, "unknown command '%s%s%s': see '%s %s%s--help'", group, space, name,
+            ctl->program, group, space);
     return CTL_USAGE;
 }
 
@@ -63,7 +68,7 @@ is_help(const char *word)
     return strcmp(word, "--help") == 0 || strcmp(word, "-h") == 0;
 }
 
-/** argv[0] is the name of a group. */
+/** Runs a command of the group named by argv[0]. */
 static int
 run_group(struct ctl *ctl, int argc, char **argv)
 {
@@ -78,7 +83,7 @@ run_group(struct ctl *ctl, int argc, char **argv)
     return run_command(ctl, command, argc - 1, argv + 1);
 }
 
-/** "help", "help topic", "help topic create". */
+/** Handles "help", "help topic" and "help topic create". */
 static int
 run_help(struct ctl *ctl, int argc, char **argv)
 {
@@ -127,7 +132,7 @@ main(int argc, char **argv)
     struct ctl ctl = {.program = "busctl", .help = print_help};
     if (argc > 0 && argv[0][0])
         ctl.program = strrchr(argv[0], '/') ? strrchr(argv[0], '/') + 1 : argv[0];
-    /* The words to complete are not ours to parse. */
+    /* The words to complete must not go through option parsing. */
     if (argc > 1 && strcmp(argv[1], "__complete") == 0)
         return complete_words(&ctl, argc - 2, argv + 2);
     struct opts opts;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The producer, consumer and lookups of the demo.
+ */
 #include "demo/clients.h"
 
 #include <inttypes.h>
@@ -55,7 +57,7 @@ open_bus(const char *socket, const char *isolation, struct bus_config **config, 
     return rc == 0 ? bus_open(*config, bus) : rc;
 }
 
-/* One record; the consumer may see it before this returns, so what it needs is noted before. */
+/* Sends one record. The consumer may see it before bus_send() returns, so store the time first. */
 static int
 send_one(struct bus_topic *topic, const struct stanzas *stanzas, struct demo_journal *journal,
     int64_t number)
@@ -84,7 +86,7 @@ send_one(struct bus_topic *topic, const struct stanzas *stanzas, struct demo_jou
     return 0;
 }
 
-/* What is measured in a stream is its queue; so the last records find nobody before them. */
+/* Waits for the consumer to catch up, so that the latency of the last records excludes queueing. */
 static void
 wait_until_read(struct demo_journal *journal, int64_t number)
 {
@@ -104,12 +106,12 @@ demo_produce(const char *socket, const struct stanzas *stanzas, struct demo_jour
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_producer_open(bus, config, &producer) < 0 ||
         bus_producer_topic(producer, DEMO_TOPIC, &topic) < 0)
-        return report_failure(journal, "the producer");
+        return report_failure(journal, "producer");
     journal->started_ns = now_ns();
     for (int64_t number = 0; number < journal->total; number++) {
         wait_until_read(journal, number);
         if (send_one(topic, stanzas, journal, number) < 0)
-            return report_failure(journal, "the producer");
+            return report_failure(journal, "producer");
     }
     bus_producer_close(&producer, 10000);
     bus_close(&bus);
@@ -144,12 +146,12 @@ compare_record(const struct bus_record *record, const struct stanzas *stanzas,
     if (number < 0 || number >= journal->total ||
         !is_stanza(record, &stanzas->list[(size_t)number % stanzas->count])) {
         fprintf(stderr,
-            "demo: the record at offset %" PRId64 " of partition %d is not what was sent\n",
+            "demo: the record at offset %" PRId64 " of partition %d differs from what was sent\n",
             record->offset, (int)record->partition);
         return -1;
     }
     if (record->offset != next[record->partition]++) {
-        fprintf(stderr, "demo: partition %d goes on at offset %" PRId64 "\n",
+        fprintf(stderr, "demo: partition %d continues at unexpected offset %" PRId64 "\n",
             (int)record->partition, record->offset);
         return -1;
     }
@@ -176,11 +178,11 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
     struct bus_consumer *consumer;
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_consumer_open(bus, config, &consumer) < 0 || assign_all(consumer) < 0)
-        return report_failure(journal, "the consumer");
+        return report_failure(journal, "consumer");
     for (int64_t seen = 0; seen < journal->total && !atomic_load(&journal->failed);) {
         int got = bus_poll(consumer, records, POLL_RECORDS, 200);
         if (got < 0)
-            return report_failure(journal, "the consumer");
+            return report_failure(journal, "consumer");
         for (int i = 0; i < got; i++)
             if (compare_record(&records[i], stanzas, journal, next) < 0)
                 return atomic_store(&journal->failed, 1), 1;
@@ -195,7 +197,7 @@ demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_jour
     return atomic_load(&journal->failed);
 }
 
-/* Polls until the first record of `partition` comes; the others are paused by their absence. */
+/* Polls until the first record of the assigned partition arrives. */
 static int
 first_record(struct bus_consumer *consumer, struct bus_record *record)
 {
@@ -217,16 +219,19 @@ check_lookup(struct bus_consumer *consumer, const struct stanzas *stanzas,
     int64_t stanza = *demo_stanza_at(journal, partition, offset) - 1;
     int64_t time_ms = record.timestamp_ms;
     if (record.offset != offset || !is_stanza(&record, &stanzas->list[stanza]))
-        return fprintf(stderr, "demo: by offset: %" PRId64 " of partition %d is wrong\n", offset,
-                   partition),
+        return fprintf(stderr,
+                   "demo: lookup of offset %" PRId64 " in partition %d returned the wrong record\n",
+                   offset, partition),
                -2;
-    /* By time: the first record that is as young; so none younger may be skipped before it. */
+    /* A lookup by time must return the first record with at least that timestamp. */
     if (bus_seek_time(consumer, DEMO_TOPIC, partition, time_ms) < 0 ||
         first_record(consumer, &record) < 0)
         return -1;
     if (record.timestamp_ms < time_ms || record.offset > offset)
-        return fprintf(stderr, "demo: by time: %" PRId64 " ms of partition %d is wrong\n", time_ms,
-                   partition),
+        return fprintf(stderr,
+                   "demo: lookup of time %" PRId64
+                   " ms in partition %d returned the wrong record\n",
+                   time_ms, partition),
                -2;
     return 0;
 }
@@ -240,14 +245,14 @@ demo_check_lookups(const char *socket, const struct stanzas *stanzas, struct dem
     int done = 0, rc = 0;
     if (open_bus(socket, "read_uncommitted", &config, &bus) < 0 ||
         bus_consumer_open(bus, config, &consumer) < 0)
-        return -report_failure(journal, "the look-up");
+        return -report_failure(journal, "lookup");
     for (int partition = 0; rc == 0 && partition < DEMO_PARTITIONS; partition++) {
         int64_t count = journal->count[partition];
         for (int i = 0; rc == 0 && i < LOOKUPS && i < count; i++, done++)
             rc = check_lookup(consumer, stanzas, journal, partition, count * i / LOOKUPS);
     }
     if (rc == -1)
-        report_failure(journal, "the look-up");
+        report_failure(journal, "lookup");
     bus_consumer_close(&consumer);
     bus_close(&bus);
     bus_config_free(&config);

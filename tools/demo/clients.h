@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The two ends of the demonstration, a producer and a consumer, each in a process of its own; they
- * note in shared memory what they did, so that it can be compared.
+ * The demo's producer and consumer. Each runs in its own process and records its work in shared
+ * memory, so that the results can be compared.
  */
 #ifndef DEMO_CLIENTS_H
 #define DEMO_CLIENTS_H
@@ -15,39 +15,39 @@ enum { DEMO_PARTITIONS = 4 };
 
 #define DEMO_TOPIC "packages"
 
-/** Shared by the processes of the demonstration. */
+/** State shared by the processes of the demo. */
 struct demo_journal {
-    _Atomic int64_t sent; /* records that the producer was told are done */
-    _Atomic int64_t read; /* records that the consumer has compared */
-    _Atomic int failed;   /* an end gave up; it said why on stderr */
-    int64_t total;        /* records to come */
-    int64_t streamed;     /* so many as fast as possible; the rest one by one, each awaited */
+    _Atomic int64_t sent; /* records acknowledged to the producer */
+    _Atomic int64_t read; /* records verified by the consumer */
+    _Atomic int failed;   /* a client failed and printed the reason on stderr */
+    int64_t total;        /* records to send */
+    int64_t streamed;     /* how many are sent at full speed; the rest go one at a time */
     int64_t started_ns;   /* CLOCK_MONOTONIC at the first send */
-    int64_t ended_ns;     /* and when the consumer had all that were streamed */
+    int64_t ended_ns;     /* when the consumer had read all streamed records */
     int64_t count[DEMO_PARTITIONS];
-    /* Which stanza went to an offset: place[partition * total + offset]; then when it was sent, and
-     * how long it took to arrive, by the same index. */
+    /* Three arrays: the stanza at each offset, indexed by partition * total + offset; then the send
+     * time and the latency of each record, indexed by record number. */
     int64_t arrays[];
 };
 
-/** A journal for `total` records, or NULL. */
+/** Returns a new journal for `total` records, or NULL. */
 struct demo_journal *demo_journal_new(int64_t total);
 
-/** Which stanza, counted from 1, was sent to this place; 0 none. */
+/** Returns the slot for the 1-based number of the stanza sent to this offset; 0 means none. */
 static inline int64_t *
 demo_stanza_at(struct demo_journal *journal, int partition, int64_t offset)
 {
     return &journal->arrays[partition * journal->total + offset];
 }
 
-/** When record `number` was sent, CLOCK_MONOTONIC. */
+/** Returns the slot for the send time (CLOCK_MONOTONIC) of record `number`. */
 static inline int64_t *
 demo_sent_ns(struct demo_journal *journal, int64_t number)
 {
     return &journal->arrays[DEMO_PARTITIONS * journal->total + number];
 }
 
-/** How long record `number` was under way. */
+/** Returns the slot for the latency of record `number`. */
 static inline int64_t *
 demo_took_ns(struct demo_journal *journal, int64_t number)
 {
@@ -55,15 +55,17 @@ demo_took_ns(struct demo_journal *journal, int64_t number)
 }
 
 /**
- * Sends every stanza, again and again, until the total is reached; behind those that are streamed
- * it waits for each to be read before it sends the next. Returns an exit status.
+ * Sends the stanzas repeatedly until the total is reached. After the streamed records, waits for
+ * each record to be read before sending the next. Returns an exit status.
  */
 int demo_produce(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal);
 
-/** Reads from the beginning in place and compares each record with its stanza. */
+/** Reads from the beginning and compares each record with its stanza. Returns an exit status. */
 int demo_consume(const char *socket, const struct stanzas *stanzas, struct demo_journal *journal);
 
-/** Reads by offset and by time and compares. Returns the number of look-ups, negative on failure.
+/**
+ * Looks up records by offset and by time and verifies them. Returns the number of lookups, or a
+ * negative value on failure.
  */
 int demo_check_lookups(
     const char *socket, const struct stanzas *stanzas, struct demo_journal *journal);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Starts and stops the demo's busd.
+ */
 #include "demo/daemon.h"
 
 #include <errno.h>
@@ -31,7 +33,7 @@ demo_daemon_prepare(struct demo_daemon *daemon, const char *program)
     daemon->pid = 0;
     snprintf(daemon->dir, sizeof daemon->dir, "/var/tmp/shmbus-demo-XXXXXX");
     if (!mkdtemp(daemon->dir))
-        return report_errno("make a folder in /var/tmp");
+        return report_errno("cannot create a directory in /var/tmp");
     snprintf(daemon->socket, sizeof daemon->socket, "%s/bus.sock", daemon->dir);
     return 0;
 }
@@ -47,10 +49,10 @@ notify_socket(const struct demo_daemon *daemon, struct sockaddr_un *address)
         return fd;
     if (fd >= 0)
         close(fd);
-    return report_errno("make the notification socket");
+    return report_errno("cannot create the notification socket");
 }
 
-/* Private also in its settings: none but its own, and no port that somebody else may want. */
+/* Runs busd without a configuration file or TCP port, to avoid conflicts with other instances. */
 static void
 exec_busd(const struct demo_daemon *daemon, const char *notify)
 {
@@ -95,7 +97,8 @@ demo_daemon_start(struct demo_daemon *daemon, double *ready_ms)
     int rc = daemon->pid < 0 ? -1 : wait_until_ready(fd);
     close(fd);
     if (rc < 0) {
-        fprintf(stderr, "demo: %s does not start; see %s/busd.log\n", daemon->program, daemon->dir);
+        fprintf(
+            stderr, "demo: %s failed to start; see %s/busd.log\n", daemon->program, daemon->dir);
         return -1;
     }
     clock_gettime(CLOCK_MONOTONIC, &end);

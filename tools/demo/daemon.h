@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A private busd for the demonstration, in a folder of its own.
+ * A private busd for the demo, running in a temporary directory.
  */
 #ifndef DEMO_DAEMON_H
 #define DEMO_DAEMON_H
@@ -8,21 +8,24 @@
 
 struct demo_daemon {
     const char *program; /* path of busd */
-    char dir[64];        /* made here; holds data, socket and busd's trace */
+    char dir[64];        /* holds the data, the socket and the busd log */
     char socket[96];
     pid_t pid; /* 0 when it is not running */
 };
 
-/** Makes the folder. Returns 0, or -1 with a message on stderr, as the others here. */
+/** Creates the temporary directory. Returns 0, or prints an error and returns -1. */
 int demo_daemon_prepare(struct demo_daemon *daemon, const char *program);
 
-/** Starts busd and waits for its READY=1. `ready_ms` tells how long that took. */
+/**
+ * Starts busd, waits for READY=1 and stores the startup time in `ready_ms`. Returns 0, or prints an
+ * error and returns -1.
+ */
 int demo_daemon_start(struct demo_daemon *daemon, double *ready_ms);
 
-/** Sends `signal` and waits for the end. */
+/** Sends `signal` to busd and waits for it to exit. */
 void demo_daemon_stop(struct demo_daemon *daemon, int signal);
 
-/** Removes the folder. */
+/** Removes the temporary directory. */
 void demo_daemon_clean(struct demo_daemon *daemon);
 
 #endif

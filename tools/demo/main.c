@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The demonstration that ./quickstart runs: real input through a topic with four partitions and
- * back, while busd is killed in the middle.
+ * The demo run by ./quickstart. It sends real input through a topic with four partitions and reads
+ * it back, killing busd along the way.
  *
  *     demo BUSD FILE
  */
@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 enum {
-    RECORDS_ENOUGH = 200000, /* or so many bytes; the input is repeated until then */
+    RECORDS_ENOUGH = 200000, /* the input is repeated until either limit is reached */
     BYTES_ENOUGH = 500000000,
     TIMEOUT_S = 120,
 };
@@ -29,7 +29,7 @@ step(const char *name)
     fflush(stdout);
 }
 
-/* Waits until `count` passes `goal`; false when an end gave up or nothing moves any more. */
+/* Waits until `count` reaches `goal`. Returns false if a client fails or the wait times out. */
 static bool
 wait_for(struct demo_journal *journal, _Atomic int64_t *count, int64_t goal)
 {
@@ -40,11 +40,14 @@ wait_for(struct demo_journal *journal, _Atomic int64_t *count, int64_t goal)
         if (atomic_load(&journal->failed))
             return false;
     }
-    fprintf(stderr, "demo: nothing moves any more\n");
+    fprintf(stderr, "demo: timed out waiting for the producer and consumer\n");
     return false;
 }
 
-/* Makes the topic; in the end deletes it, since the memory that it shares is not in our folder. */
+/*
+ * Creates or deletes the topic. Deleting it frees its shared memory, which is outside the temporary
+ * directory.
+ */
 static int
 change_topic(const struct demo_daemon *daemon, bool make)
 {
@@ -75,7 +78,7 @@ start_client(demo_client *client, const struct demo_daemon *daemon, const struct
     return pid;
 }
 
-/* busd dies when a third is through; both ends must move on while it is away. */
+/* Kills busd a third of the way through. Both clients must make progress until it is restarted. */
 static bool
 kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
 {
@@ -86,14 +89,14 @@ kill_and_restart(struct demo_daemon *daemon, struct demo_journal *journal)
     demo_daemon_stop(daemon, SIGKILL);
     int64_t sent = atomic_load(&journal->sent), read = atomic_load(&journal->read);
     printf("after %" PRId64 " records\n", read);
-    step("both ends go on without it");
+    step("clients continue without busd");
     int64_t more = journal->total / 20;
     if (!wait_for(journal, &journal->sent, sent + more) ||
         !wait_for(journal, &journal->read, read + more))
         return false;
     printf("%" PRId64 " sent, %" PRId64 " read meanwhile\n", atomic_load(&journal->sent) - sent,
         atomic_load(&journal->read) - read);
-    step("busd back");
+    step("busd restarted");
     if (demo_daemon_start(daemon, &ready_ms) < 0)
         return false;
     printf("ready after %.1f ms\n", ready_ms);
@@ -116,10 +119,10 @@ report(struct demo_journal *journal, const struct stanzas *stanzas)
     size_t count = (size_t)(journal->total - journal->streamed);
     qsort(took, count, sizeof *took, compare);
     step("throughput");
-    printf("%.0f records/s, %.1f MB/s, one record a batch\n", (double)journal->streamed / seconds,
+    printf("%.0f records/s, %.1f MB/s, one record per batch\n", (double)journal->streamed / seconds,
         bytes / seconds / 1e6);
-    step("latency, sent one by one");
-    printf("p50 %.1f µs, p99 %.1f µs, p99.9 %.1f µs from send to compared\n",
+    step("latency, one record at a time");
+    printf("p50 %.1f µs, p99 %.1f µs, p99.9 %.1f µs from send to verification\n",
         (double)took[count / 2] / 1e3, (double)took[count - 1 - count / 100] / 1e3,
         (double)took[count - 1 - count / 1000] / 1e3);
 }
@@ -141,17 +144,17 @@ stream(struct demo_daemon *daemon, const struct stanzas *stanzas, struct demo_jo
     bool good = kill_and_restart(daemon, journal);
     if (!good)
         atomic_store(&journal->failed, 1);
-    step("all read and compared, in order");
+    step("all read and verified, in order");
     good = exited_ok(producer) && good;
     good = exited_ok(consumer) && good;
     if (!good)
         return false;
     printf("%" PRId64 " records\n", atomic_load(&journal->read));
-    step("found again by offset and by time");
+    step("lookups by offset and by time");
     int lookups = demo_check_lookups(daemon->socket, stanzas, journal);
     if (lookups < 0)
         return false;
-    printf("%d places of %d partitions\n", lookups, DEMO_PARTITIONS);
+    printf("%d records in %d partitions\n", lookups, DEMO_PARTITIONS);
     report(journal, stanzas);
     return change_topic(daemon, false) == 0;
 }
@@ -174,7 +177,8 @@ run(struct demo_daemon *daemon, const struct stanzas *stanzas, const char *path)
         fprintf(stderr, "demo: out of memory\n");
         return false;
     }
-    printf("shmbus: %s through a topic with %d partitions and back\n", path, DEMO_PARTITIONS);
+    printf("shmbus: sending %s through a topic with %d partitions and reading it back\n", path,
+        DEMO_PARTITIONS);
     step("input");
     printf("%zu stanzas, %.1f MB, %" PRId64 " times\n", stanzas->count,
         (double)stanzas->bytes / 1e6, rounds);
@@ -199,11 +203,11 @@ main(int argc, char **argv)
     if (stanzas_read(argv[2], &stanzas) < 0 || demo_daemon_prepare(&daemon, argv[1]) < 0)
         return 1;
     bool good = run(&daemon, &stanzas, argv[2]);
-    printf("%s\n", good ? "What came out is what went in." : "It FAILED; see above.");
+    printf("%s\n", good ? "Success: the output matches the input." : "The demo FAILED; see above.");
     if (good)
         demo_daemon_clean(&daemon);
     else
-        printf("Data and busd's trace are in %s\n", daemon.dir);
+        printf("The data and the busd log are in %s\n", daemon.dir);
     stanzas_free(&stanzas);
     return good ? 0 : 1;
 }

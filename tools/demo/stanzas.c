@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the demo's input file and splits it into stanzas.
+ */
 #include "demo/stanzas.h"
 
 #include "base/array.h"
@@ -41,7 +43,7 @@ read_all(const char *path, size_t *size)
     return text;
 }
 
-/* The key of a stanza is what stands behind ": " in its first line, or else the whole line. */
+/* The key is the text after ": " in the stanza's first line, or else the whole line. */
 static void
 find_key(struct stanza *stanza)
 {
@@ -68,7 +70,7 @@ add(struct stanzas *stanzas, const char *text, size_t size)
     return 0;
 }
 
-/* Where the stanza at `at` ends; the separator, if one follows, is not part of it. */
+/* Returns the end of the stanza at `at`, excluding any separator. */
 static const char *
 end_of(const char *at, const char *end, const char *separator)
 {
@@ -100,7 +102,7 @@ stanzas_read(const char *path, struct stanzas *stanzas)
     }
     if (rc == 0 && stanzas->count > 0)
         return 0;
-    fprintf(stderr, "demo: %s: %s\n", path, rc < 0 ? "out of memory" : "nothing in it");
+    fprintf(stderr, "demo: %s: %s\n", path, rc < 0 ? "out of memory" : "the file is empty");
     stanzas_free(stanzas);
     return -1;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The input of the demonstration: a file cut into stanzas, the first line's value being the key.
+ * The demo's input: a file split into stanzas, each keyed by the value in its first line.
  */
 #ifndef DEMO_STANZAS_H
 #define DEMO_STANZAS_H
@@ -7,9 +7,9 @@
 #include <stddef.h>
 
 struct stanza {
-    const char *key; /* points into the text; "adduser" of "Package: adduser" */
+    const char *key; /* points into the text: "adduser" in "Package: adduser" */
     size_t key_size;
-    const char *text; /* without the empty line behind it */
+    const char *text; /* excludes the empty line that follows */
     size_t text_size;
 };
 
@@ -21,13 +21,13 @@ struct stanzas {
 };
 
 /**
- * Reads `path`. Stanzas are separated by empty lines; a file without any is one stanza a line. What
- * is longer than 64 KiB is cut, at the end of a line if it has one.
- * Returns 0, or -1 with a message on stderr.
+ * Reads `path` and splits it at empty lines, or into single lines if it has none. A stanza longer
+ * than 64 KiB is split further, at a line end if possible. Returns 0, or prints an error and
+ * returns -1.
  */
 int stanzas_read(const char *path, struct stanzas *stanzas);
 
-/** Frees them. */
+/** Frees the stanzas. */
 void stanzas_free(struct stanzas *stanzas);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * IncrementalAlterConfigs, and AlterConfigs which replaces all that was set. Each resource is one
- * command: all of its changes or none.
+ * IncrementalAlterConfigs, and AlterConfigs, which replaces all overrides. Each resource becomes
+ * one metadata record, so its changes apply atomically.
  */
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
@@ -14,13 +14,15 @@
 
 #include <string.h>
 
-/** The changes of one resource, in the arena. */
+/** The changes to one resource, allocated from the arena. */
 struct change_list {
     struct setting_change *items;
     size_t count;
 };
 
-/** Who may change settings could make himself a super user by one of them. */
+/**
+ * Reserves super.users for super users; otherwise AlterConfigs permission would grant everything.
+ */
 static int
 check_privilege_escalation(const struct api_request *r, const struct change_list *changes)
 {
@@ -28,7 +30,7 @@ check_privilege_escalation(const struct api_request *r, const struct change_list
     for (size_t i = 0; i < changes->count; i++)
         if (strcmp(changes->items[i].name, super_users) == 0 && !request_is_admin(r))
             return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-                "%s may not change %s: that is for those who may do everything", r->session->name,
+                "%s is not authorized to change %s: only super users may", r->session->name,
                 super_users);
     return 0;
 }
@@ -47,8 +49,9 @@ propose(struct api_request *r, const struct resource *resource, const struct cha
     if (resource->topic)
         record.id = resource->topic->id;
     if (changes->count > METADATA_SETTINGS_MAX)
-        return err_set(BUS_ERR_INVALID_REQUEST, "%zu settings at a time: %d are the most",
-            changes->count, METADATA_SETTINGS_MAX);
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "too many settings in one request: %zu, the maximum is %d", changes->count,
+            METADATA_SETTINGS_MAX);
     int rc = check_privilege_escalation(r, changes);
     if (rc < 0)
         return rc;
@@ -64,21 +67,21 @@ alloc_changes(struct api_request *r, struct change_list *changes, size_t count)
     return changes->items ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** Adds a change; a name may come once. The list is short: see COMMAND_SETTINGS_MAX. */
+/** Adds a change, rejecting duplicate names. The list is short; see METADATA_SETTINGS_MAX. */
 static int
 add_change(struct change_list *changes, const char *name, const char *value, enum setting_op op)
 {
     for (size_t i = 0; i < changes->count; i++)
         if (strcmp(changes->items[i].name, name) == 0)
-            return err_set(BUS_ERR_INVALID_REQUEST, "the request names the setting %s twice", name);
+            return err_set(BUS_ERR_INVALID_REQUEST, "the request lists setting %s twice", name);
     if (changes->count == METADATA_SETTINGS_MAX)
-        return err_set(
-            BUS_ERR_INVALID_REQUEST, "more than %d settings at a time", METADATA_SETTINGS_MAX);
+        return err_set(BUS_ERR_INVALID_REQUEST,
+            "too many settings in one request: the maximum is %d", METADATA_SETTINGS_MAX);
     changes->items[changes->count++] = (struct setting_change){name, value, op};
     return 0;
 }
 
-/* ---- resources that are named twice ---------------------------------------------------------- */
+/* ---- duplicate resources --------------------------------------------------------------------- */
 
 static const char *
 name_of(struct api_request *r, int8_t type, const char *name)
@@ -102,15 +105,15 @@ check_not_duplicate(struct api_request *r, int8_t type, const char *name)
         return -BUS_ERR_NO_MEMORY;
     if (!duplicates_contain(r->state, full))
         return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST, "the request names \"%s\" twice", name);
+    return err_set(BUS_ERR_INVALID_REQUEST, "the request lists resource \"%s\" twice", name);
 }
 
 static int
 check_change(const struct api_request *r, int8_t type, const char *name)
 {
     return type == RESOURCE_TOPIC
-               ? check_topic_acl(r, ACL_ALTER_CONFIGS, name, "change settings of", false)
-               : check_cluster_acl(r, ACL_ALTER_CONFIGS, "change settings", false);
+               ? check_topic_acl(r, ACL_ALTER_CONFIGS, name, "change the settings of", false)
+               : check_cluster_acl(r, ACL_ALTER_CONFIGS, "change broker settings", false);
 }
 
 /** Authorizes a change of a resource, rejects duplicates and looks the resource up. */
@@ -129,16 +132,19 @@ static int
 check_operation(const struct incremental_alter_configs_request_resource_config *config)
 {
     if (config->config_operation < SETTING_OP_SET || config->config_operation > SETTING_OP_SUBTRACT)
-        return err_set(BUS_ERR_INVALID_REQUEST, "setting %s: there is no operation %d",
-            config->name, config->config_operation);
+        return err_set(BUS_ERR_INVALID_REQUEST, "setting %s: invalid operation %d", config->name,
+            config->config_operation);
     if (!config->value && config->config_operation != SETTING_OP_DELETE)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "setting %s has no value: operation 1 (DELETE) brings the default back", config->name);
+            "setting %s has no value: use operation 1 (DELETE) to restore the default",
+            config->name);
     return 0;
 }
 
-/** Kafka has nothing against the end of a setting that it does not know, which tools of other
- * versions send. Who typed the name here wants to hear that it is wrong. */
+/**
+ * Returns true for the deletion of an unknown setting by a Kafka client. Kafka ignores those, and
+ * tools of other versions send them. On the Unix socket it is probably a typo, and is reported.
+ */
 static bool
 is_ignored_delete(const struct api_request *r, const struct setting_table *table,
     const struct incremental_alter_configs_request_resource_config *config)
@@ -176,7 +182,7 @@ alter_by_increments(
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
 }
 
-/** Each resource waits for the disk: many of them are changed in several turns. */
+/** Alters resources in time slices, because each one waits for the disk. */
 static int
 continue_incremental_alter(struct api_request *r)
 {
@@ -226,14 +232,14 @@ is_listed(const struct change_list *changes, const char *name)
     return false;
 }
 
-/** What was fixed at the creation of a topic is no part of what a replacement replaces. */
+/** Returns true for a setting that is fixed at topic creation, which a replacement leaves alone. */
 static bool
 is_fixed(const struct settings *settings, unsigned index)
 {
     return settings->table == &setting_table_topic && index == TOPIC_STORAGE_TYPE;
 }
 
-/** Whether a replacement only repeats a fixed value. */
+/** Returns true if a replacement merely repeats the value of a fixed setting. */
 static bool
 repeats_fixed(const struct settings *settings, const char *name, const char *value)
 {
@@ -243,7 +249,7 @@ repeats_fixed(const struct settings *settings, const char *name, const char *val
            strcmp(value, settings_format(settings, TOPIC_STORAGE_TYPE, buffer)) == 0;
 }
 
-/** All that is set and was not named goes back to its default. */
+/** Resets every override that the request does not list. */
 static int
 list_others(const struct settings *settings, struct change_list *changes)
 {
@@ -282,7 +288,7 @@ replace(struct api_request *r, const struct alter_configs_request_resource *requ
     return rc < 0 ? rc : propose(r, &resource, &changes, request->validate_only);
 }
 
-/** As alter_on(). */
+/** Replaces the settings of resources in time slices, because each one waits for the disk. */
 static int
 continue_replace(struct api_request *r)
 {

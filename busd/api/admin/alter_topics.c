@@ -14,7 +14,7 @@
 
 #include <string.h>
 
-enum { DISABLED_FROM_VERSION = 3 }; /* clients know TOPIC_DELETION_DISABLED */
+enum { DISABLED_FROM_VERSION = 3 }; /* first version with TOPIC_DELETION_DISABLED */
 
 /* ---- DeleteTopics --------------------------------------------------------------------------- */
 
@@ -26,13 +26,13 @@ find_to_delete(struct api_request *r, const char *name, const struct uuid *id,
         return err_set(r->header.api_version < DISABLED_FROM_VERSION
                            ? BUS_ERR_INVALID_REQUEST
                            : BUS_ERR_TOPIC_DELETION_DISABLED,
-            "topics may not be deleted here: set delete.topic.enable=true");
+            "topic deletion is disabled: set delete.topic.enable=true");
     if (duplicates_contain(r->state, name))
-        return err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", name);
+        return err_set(BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", name);
     static const struct uuid none;
     bool has_id = memcmp(id, &none, sizeof none) != 0;
     if ((name != NULL) == has_id)
-        return err_set(BUS_ERR_INVALID_REQUEST, "a topic is named either by name or by id");
+        return err_set(BUS_ERR_INVALID_REQUEST, "specify either a topic name or a topic id");
     *topic = has_id ? request_find_topic_by_id(r, id) : request_find_topic(r, name);
     if (!*topic)
         return has_id ? -BUS_ERR_UNKNOWN_TOPIC_ID : request_missing_topic(r, name);
@@ -59,7 +59,7 @@ delete_one(struct api_request *r, struct delete_topics_response_topic *out, cons
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
 }
 
-/** Each topic waits for the disk: many of them are deleted in several turns. */
+/** Deletes topics in time slices, because each one waits for the disk. */
 static int
 continue_delete(struct api_request *r)
 {
@@ -112,7 +112,7 @@ check_assignments(const struct api_request *r,
         return 0;
     if (requested->assignments_count != requested->count - topic->partition_count)
         return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-            "topic %s would get %d partitions, the assignment has %d", topic->name,
+            "topic %s would gain %d partitions, but the assignment lists %d", topic->name,
             requested->count - topic->partition_count, requested->assignments_count);
     for (int32_t i = 0; i < requested->assignments_count; i++) {
         int rc = placement_check(
@@ -134,18 +134,19 @@ add_partitions(struct api_request *r, int32_t index)
         return rc;
     if (duplicates_contain(r->state, requested->name))
         return err_set(
-            BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", requested->name);
+            BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", requested->name);
     const struct topic_image *topic = request_find_topic(r, requested->name);
     if (!topic)
         return request_missing_topic(r, requested->name);
-    /* Groups belong to partitions by their number. */
+    /* Groups are mapped to partitions by the partition count. */
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic %s belongs to busd: the number of its partitions is fixed when it is made",
+            "cannot add partitions to topic %s: it is internal to busd, and its partition count is "
+            "fixed",
             topic->name);
     if (requested->count <= topic->partition_count)
         return err_set(BUS_ERR_INVALID_PARTITIONS,
-            "topic %s has %d partitions already; their number can only grow, and %d was asked for",
+            "topic %s already has %d partitions: the count can only increase, but %d was requested",
             topic->name, topic->partition_count, requested->count);
     rc = check_assignments(r, requested, topic);
     if (rc < 0)
@@ -160,7 +161,7 @@ add_partitions(struct api_request *r, int32_t index)
                                   : controller_propose(controller, &record);
 }
 
-/** As create_on() of CreateTopics. */
+/** Adds partitions to topics in time slices, because each topic waits for the disk. */
 static int
 continue_add_partitions(struct api_request *r)
 {

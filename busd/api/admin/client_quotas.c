@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeClientQuotas and AlterClientQuotas (KIP-546): the settings quota.* as Kafka's tools know
- * them. Here they are the same for each user, which Kafka calls the default of users; there are no
- * others.
+ * DescribeClientQuotas and AlterClientQuotas (KIP-546): expose the quota.* settings to Kafka's
+ * tools. Quotas are the same for every user, which Kafka calls the default user quota; no other
+ * entity is supported.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -15,8 +15,8 @@
 #include <string.h>
 
 enum {
-    MATCH_EXACT = 0, /* a name */
-    MATCH_ANY = 2,   /* 1 is the default */
+    MATCH_EXACT = 0, /* matches a name */
+    MATCH_ANY = 2,   /* 1 matches the default */
     VALUE_BYTES = 24,
 };
 
@@ -31,7 +31,7 @@ static const struct quota_def {
 
 enum { QUOTAS = sizeof quotas / sizeof quotas[0] };
 
-static const char *const user_entity_type = "user"; /* the type of what a quota is for */
+static const char *const user_entity_type = "user";
 
 /* ---- DescribeClientQuotas ------------------------------------------------------------------- */
 
@@ -42,14 +42,14 @@ check_components(const struct describe_client_quotas_request *request)
         const struct describe_client_quotas_request_component *c = &request->components[i];
         if (c->match_type < MATCH_EXACT || c->match_type > MATCH_ANY)
             return err_set(BUS_ERR_INVALID_REQUEST,
-                "the filter for \"%s\" has the kind %d: there are 0 (a name), 1 (the default) and "
-                "2 (any)",
+                "the filter for \"%s\" has invalid match type %d: expected 0 (exact name), 1 "
+                "(default) or 2 (any)",
                 c->entity_type, c->match_type);
     }
     return 0;
 }
 
-/** Whether the default of users is asked for. */
+/** Returns true if the request's filters match the default user. */
 static bool
 matches_default_user(const struct describe_client_quotas_request *request)
 {
@@ -60,7 +60,7 @@ matches_default_user(const struct describe_client_quotas_request *request)
     return request->components_count > 0 || !request->strict;
 }
 
-/** The quotas that were set; without any there is no entry. */
+/** Adds an entry with the quotas that are set, if there are any. */
 static int
 add_entry(struct api_request *r)
 {
@@ -88,7 +88,7 @@ handle_describe_client_quotas(struct api_request *r)
 {
     const struct describe_client_quotas_request *request = r->message;
     struct describe_client_quotas_response *out = r->response;
-    int rc = check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "see the quotas", true);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "describe quotas", true);
     if (rc == 0)
         rc = check_components(request);
     if (rc < 0) {
@@ -112,11 +112,11 @@ check_entity(const struct alter_client_quotas_request_entry *entry)
     if (entry->entity_count == 1 && strcmp(entry->entity[0].entity_type, user_entity_type) == 0 &&
         !entry->entity[0].entity_name)
         return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST,
-        "quotas are the same for each user here: only the default of users can be set");
+    return err_set(BUS_ERR_INVALID_REQUEST, "only the default user quota can be set: quotas for "
+                                            "specific users or clients are not supported");
 }
 
-/** The setting behind a quota's name. */
+/** Looks up the setting that implements a quota. */
 static int
 find_quota(const char *key, const char **setting)
 {
@@ -126,12 +126,14 @@ find_quota(const char *key, const char **setting)
             return 0;
         }
     return err_set(BUS_ERR_INVALID_REQUEST,
-        "there is no quota \"%s\": there are consumer_byte_rate, producer_byte_rate and "
+        "unknown quota \"%s\": expected consumer_byte_rate, producer_byte_rate or "
         "request_percentage",
         key);
 }
 
-/** Kafka's quotas are real numbers; one that is too large for a setting is as good as none. */
+/**
+ * Formats a quota, a double in Kafka, as a setting value. One that is too large means unlimited.
+ */
 static int
 format_value(const char *key, double value, char text[VALUE_BYTES])
 {
@@ -140,8 +142,7 @@ format_value(const char *key, double value, char text[VALUE_BYTES])
         return 0;
     }
     if (!(value > 0) || (double)(int64_t)value != value)
-        return err_set(
-            BUS_ERR_INVALID_REQUEST, "the quota %s has to be a whole number above 0", key);
+        return err_set(BUS_ERR_INVALID_REQUEST, "quota %s must be a positive integer", key);
     snprintf(text, VALUE_BYTES, "%" PRId64, (int64_t)value);
     return 0;
 }
@@ -152,7 +153,8 @@ list_changes(const struct alter_client_quotas_request_entry *entry,
 {
     int rc = 0;
     if (entry->ops_count > QUOTAS)
-        return err_set(BUS_ERR_INVALID_REQUEST, "there are only %d quotas", QUOTAS);
+        return err_set(
+            BUS_ERR_INVALID_REQUEST, "too many operations: there are only %d quotas", QUOTAS);
     for (int32_t i = 0; i < entry->ops_count && rc == 0; i++) {
         const struct alter_client_quotas_request_entry_op *op = &entry->ops[i];
         changes[i] = (struct setting_change){NULL, NULL, SETTING_OP_DELETE};
@@ -203,7 +205,7 @@ echo_entity(struct api_request *r, const struct alter_client_quotas_request_entr
     return 0;
 }
 
-/** Each entry waits for the disk: others have their turn in between. */
+/** Alters entries in time slices, because each one waits for the disk. */
 static int
 continue_alter(struct api_request *r)
 {

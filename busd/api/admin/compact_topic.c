@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * CompactTopic: starts the compaction of a topic, and tells where it stands.
+ * CompactTopic: starts compaction of a topic and reports its progress.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -15,7 +15,7 @@
 
 enum { PERMILLE = 1000 };
 
-/** Who may write in place may have it tidied up; else it takes an administrator. */
+/** Checks that the client may start compaction. Without ACLs, that takes direct write access. */
 static int
 check_start(const struct api_request *r, const struct topic_image *topic)
 {
@@ -23,8 +23,8 @@ check_start(const struct api_request *r, const struct topic_image *topic)
     if (authorize(r, ACL_ALTER, ACL_TOPIC, topic->name, direct))
         return 0;
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s may not start the compaction of topic %s: its setting access.direct and the access "
-        "rules say who may",
+        "%s is not authorized to start compaction of topic %s: denied by the topic setting "
+        "access.direct or by the ACLs",
         r->session->name, topic->name);
 }
 
@@ -36,11 +36,10 @@ check_request(const struct api_request *r, const struct topic_image *topic, bool
         rc = check_start(r, topic);
     if (rc == 0 && start && !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact"))
         rc = err_set(BUS_ERR_POLICY_VIOLATION,
-            "topic %s is not compacted: its cleanup.policy lacks compact", topic->name);
+            "topic %s is not compacted: its cleanup.policy does not include compact", topic->name);
     if (rc == 0 && start &&
         settings_int(&request_cluster(r)->settings, BROKER_LOG_CLEANER_THREADS) == 0)
-        rc = err_set(
-            BUS_ERR_INVALID_CONFIG, "busd compacts nothing: its setting log.cleaner.threads is 0");
+        rc = err_set(BUS_ERR_INVALID_CONFIG, "compaction is disabled: log.cleaner.threads is 0");
     return rc;
 }
 
@@ -65,7 +64,7 @@ fill_status(struct api_request *r, struct log *log, struct compact_topic_respons
     return out->failure ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** One partition; what fails is its own affair. */
+/** Handles one partition; its errors do not fail the request. */
 static int
 fill_partition(struct api_request *r, const struct topic_image *topic, int32_t partition,
     struct compact_topic_response_partition *out)
@@ -80,7 +79,7 @@ fill_partition(struct api_request *r, const struct topic_image *topic, int32_t p
     return rc == 0 ? fill_status(r, log->log, out) : 0;
 }
 
-/** The partitions that the request names, or all. */
+/** Handles the partitions listed in the request, or all if it lists none. */
 static int
 fill_partitions(struct api_request *r, const struct topic_image *topic)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Lookup of configuration resources.
+ */
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
 #include "base/err.h"
@@ -29,7 +31,7 @@ find_busd(const struct api_request *r, const char *name, struct resource *resour
     bool everywhere = name[0] == '\0';
     if (!everywhere && strcmp(name, own_name) != 0)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "there is no node \"%s\": this one is %d, and \"\" stands for every node", name, own);
+            "unknown node \"%s\": use %d for this node or \"\" for all nodes", name, own);
     *resource = (struct resource){
         .settings = &request_cluster(r)->settings,
         .node = everywhere ? -1 : own,
@@ -47,6 +49,7 @@ resource_find(const struct api_request *r, int8_t type, const char *name, struct
         return find_busd(r, name, resource);
     default:
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "resources of type %d have no configuration here: topics (2) and brokers (4) do", type);
+            "unsupported resource type %d: only topics (2) and brokers (4) have a configuration",
+            type);
     }
 }

@@ -16,16 +16,17 @@
 
 #include <string.h>
 
-/* ---- names that are not free yet ------------------------------------------------------------ */
+/* ---- names with a pending deletion ----------------------------------------------------------- */
 
-/** Where the files of a new topic will be, those of a deleted one may still be. */
+/** Fails if files of a deleted topic with this name still occupy the new topic's directories. */
 static int
 check_no_pending_deletion(const struct api_request *r, const char *name)
 {
     if (!topic_deletions_contain(&r->api->deps.cache->deletions, name))
         return 0;
     return err_set(BUS_ERR_REQUEST_TIMED_OUT,
-        "the files of the deleted topic %s are not removed yet: try again, and see busd's trace",
+        "the files of the previous topic %s are still being deleted: try again, and see the busd "
+        "log if this persists",
         name);
 }
 
@@ -40,7 +41,7 @@ has_to_wait(const struct api_request *r)
     return false;
 }
 
-/** Whether the request is to be looked at again, when a removal has ended. */
+/** Returns true if the request must be parked until a pending deletion completes. */
 static bool
 wait_for_names(struct api_request *r)
 {
@@ -57,10 +58,9 @@ wait_for_names(struct api_request *r)
     return true;
 }
 
-/* ---- a topic as it is asked for ---------------------------------------------------------------
- */
+/* ---- creating a topic ------------------------------------------------------------------------ */
 
-/** Each partition once, in any order. */
+/** Checks that the assignment lists each partition exactly once, in any order. */
 static int
 check_partitions(struct api_request *r, const struct create_topics_request_topic *requested)
 {
@@ -72,8 +72,9 @@ check_partitions(struct api_request *r, const struct create_topics_request_topic
         int32_t partition = requested->assignments[i].partition_index;
         if (partition < 0 || partition >= count || seen[partition])
             return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-                "an assignment of %d partitions has to name each of 0 to %d once: see %d", count,
-                count - 1, partition);
+                "an assignment of %d partitions must list each of 0 to %d exactly once: partition "
+                "%d is repeated or out of range",
+                count, count - 1, partition);
         seen[partition] = true;
     }
     return 0;
@@ -84,8 +85,8 @@ take_assignments(struct api_request *r, const struct create_topics_request_topic
     struct metadata_record *record)
 {
     if (requested->num_partitions != -1 || requested->replication_factor != -1)
-        return err_set(BUS_ERR_INVALID_REQUEST,
-            "with an assignment of replicas, partitions and replication factor must be -1");
+        return err_set(BUS_ERR_INVALID_REQUEST, "the partition count and replication factor must "
+                                                "be -1 when a replica assignment is given");
     int rc = check_partitions(r, requested);
     for (int32_t i = 0; i < requested->assignments_count && rc == 0; i++)
         rc = placement_check(
@@ -105,7 +106,7 @@ take_counts(const struct api_request *r, const struct create_topics_request_topi
     return placement_check_factor(r, requested->replication_factor);
 }
 
-/** The settings that have a value; null means the default, as does leaving one out. */
+/** Copies the settings that have a value; a null value means the default, like an omitted one. */
 static int
 take_settings(struct api_request *r, const struct create_topics_request_topic *requested,
     struct metadata_record *record)
@@ -139,7 +140,7 @@ make_record(struct api_request *r, const struct create_topics_request_topic *req
     return rc == 0 ? controller_new_id(&record->id) : rc;
 }
 
-/** The settings that the topic has or would have, as the answer of version 5 and up tells them. */
+/** Reports the settings that the topic has, or would have; for version 5 and later. */
 static int
 fill_settings(struct api_request *r, const struct metadata_record *record,
     struct create_topics_response_topic *out)
@@ -198,7 +199,7 @@ create_and_report(struct api_request *r, const struct create_topics_request_topi
     out->configs_count = -1;
     int rc = check_topic_create(r, requested->name);
     if (rc == 0 && duplicates_contain(r->state, requested->name))
-        rc = err_set(BUS_ERR_INVALID_REQUEST, "the request names topic %s twice", requested->name);
+        rc = err_set(BUS_ERR_INVALID_REQUEST, "the request lists topic %s twice", requested->name);
     if (rc == 0)
         rc = create_topic(r, requested, out);
     out->error_code = request_error_code(r, rc);
@@ -207,7 +208,7 @@ create_and_report(struct api_request *r, const struct create_topics_request_topi
         out->topic_config_error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
 }
 
-/** Each topic waits for the disk: many of them are made in several turns. */
+/** Creates topics in time slices, because each one waits for the disk. */
 static int
 continue_create(struct api_request *r)
 {
@@ -260,9 +261,9 @@ topics_auto_create(struct api_request *r, const char *name)
     };
     int rc = topic_name_is_internal(name)
                  ? err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-                       "topic %s belongs to busd, which makes it when it is needed", name)
+                       "topic %s is internal to busd, which creates it when needed", name)
                  : check_no_pending_deletion(r, name);
-    /* Where no rule is about it, the setting that this comes from allows it to everybody. */
+    /* Unless an ACL says otherwise, auto.create.topics.enable allows this for every client. */
     if (rc == 0 && !authorize(r, ACL_CREATE, ACL_CLUSTER, ACL_CLUSTER_NAME, true) &&
         check_topic_acl(r, ACL_CREATE, name, "create", false) < 0)
         rc = -BUS_ERR_TOPIC_AUTHORIZATION_FAILED;

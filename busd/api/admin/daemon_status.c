@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DaemonStatus: how busd is.
+ * DaemonStatus: reports busd's version, uptime and resource usage.
  */
 #include "api/request/handlers.h"
 #include "controller/controller.h"
@@ -11,8 +11,8 @@
 #include <unistd.h>
 
 /**
- * What is resident and belongs to busd alone: the logs that it maps are the page cache's, and the
- * shared pages everybody's. -1 when the kernel does not tell.
+ * Returns busd's private resident memory, or -1 if unavailable. This excludes mapped logs, which
+ * belong to the page cache, and shared memory.
  */
 static int64_t
 memory_bytes(void)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DeleteRecords: moves the start of partitions.
+ * DeleteRecords: advances the log start offset of partitions.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -12,22 +12,25 @@
 #include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
-/** Who may write in place could erase as well; else it takes an administrator. */
+/**
+ * Checks that the client may delete records. Without ACLs, that takes direct write access, with
+ * which the client could destroy them anyway.
+ */
 static int
 check_delete(const struct api_request *r, const struct topic_image *topic)
 {
     bool direct = request_access(r, topic).direct;
     if (!authorize(r, ACL_DELETE, ACL_TOPIC, topic->name, direct))
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "%s may not delete records of topic %s: its setting access.direct and the access "
-            "rules say who may",
+            "%s is not authorized to delete records of topic %s: denied by the topic setting "
+            "access.direct or by the ACLs",
             r->session->name, topic->name);
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic %s belongs to busd: nobody else deletes records of it", topic->name);
+            "cannot delete records of topic %s: it is internal to busd", topic->name);
     if (!settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "delete"))
         return err_set(BUS_ERR_POLICY_VIOLATION,
-            "records of topic %s go by compaction alone: its cleanup.policy lacks delete",
+            "cannot delete records of topic %s: its cleanup.policy does not include delete",
             topic->name);
     return 0;
 }

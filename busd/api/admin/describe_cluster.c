@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeCluster: the nodes.
+ * DescribeCluster: lists the nodes.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -18,7 +18,7 @@ check_endpoint(int8_t type)
         return 0;
     return err_set(type == ENDPOINT_CONTROLLERS ? BUS_ERR_MISMATCHED_ENDPOINT_TYPE
                                                 : BUS_ERR_UNSUPPORTED_ENDPOINT_TYPE,
-        "endpoint type %d is not served: 1 asks for the brokers", type);
+        "unsupported endpoint type %d: use 1 (brokers)", type);
 }
 
 static int

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeConfigs: every setting, its value and where that comes from.
+ * DescribeConfigs: reports each setting with its value and source.
  */
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
@@ -11,8 +11,8 @@
 #include <string.h>
 
 enum {
-    KEYS_MAX = 1000,            /* of one resource in a request */
-    NAMES_BASE_LIMIT = 100,     /* resources of a request, whether they exist or not */
+    KEYS_MAX = 1000,            /* setting names per resource */
+    NAMES_BASE_LIMIT = 100,     /* resources allowed in a request regardless of how many exist */
     SOURCE_CLUSTER_DEFAULT = 3, /* Kafka's DYNAMIC_DEFAULT_BROKER_CONFIG */
 };
 
@@ -24,9 +24,9 @@ format_value(struct api_request *r, const struct settings *settings, unsigned in
     return arena_string(&r->arena, text, strlen(text));
 }
 
-/* ---- synonyms: the same setting in each layer, the one in force first ------------------------ */
+/* ---- synonyms: a setting's value in each layer, the effective one first ---------------------- */
 
-enum { SYNONYMS_MAX = 4 }; /* topic, set at run time, set by file, default */
+enum { SYNONYMS_MAX = 4 }; /* topic, dynamic, configuration file, default */
 
 static void
 add_synonym(struct describe_configs_response_result_config *out, const char *name,
@@ -82,20 +82,20 @@ fill_config(struct api_request *r, const struct settings *settings, unsigned ind
     return request->include_synonyms ? add_synonyms(r, settings, index, out) : 0;
 }
 
-/** There are some hundred settings; a list that is much longer is no sound client's. */
+/** Limits the list of names. There are only about a hundred settings. */
 static int
 check_keys(const struct describe_configs_request_resource *requested)
 {
     if (requested->configuration_keys_count <= KEYS_MAX)
         return 0;
-    return err_set(BUS_ERR_INVALID_REQUEST, "%d names of settings: at most %d are looked up",
+    return err_set(BUS_ERR_INVALID_REQUEST, "too many setting names: %d, the maximum is %d",
         requested->configuration_keys_count, KEYS_MAX);
 }
 
 static bool
 is_requested(const struct describe_configs_request_resource *requested, const char *name)
 {
-    /* Kafka takes an empty list for all of them too, and old clients rely on it. */
+    /* Kafka also treats an empty list as all settings, and old clients rely on that. */
     if (requested->configuration_keys_count <= 0)
         return true;
     for (int32_t i = 0; i < requested->configuration_keys_count; i++)
@@ -105,8 +105,9 @@ is_requested(const struct describe_configs_request_resource *requested, const ch
 }
 
 /**
- * Kafka's "" is what all nodes were given at run time, and its tools set again whatever they read
- * there. On the Unix door it is busd as it is, for who knows no node id.
+ * Returns true if the request is for the cluster-wide dynamic defaults, which is what broker ""
+ * means in Kafka; its tools write back whatever they read there. On the Unix socket "" means this
+ * broker's effective settings, so that clients need not know the node id.
  */
 static bool
 is_cluster_default(
@@ -153,9 +154,10 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     if (rc == 0)
         rc = resource_find(r, requested->resource_type, requested->resource_name, &resource);
     if (rc == 0)
-        rc = resource.topic ? check_topic_acl(r, ACL_DESCRIBE_CONFIGS, resource.topic->name,
-                                  "see the settings of", true)
-                            : check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "see the settings", true);
+        rc = resource.topic
+                 ? check_topic_acl(r, ACL_DESCRIBE_CONFIGS, resource.topic->name,
+                       "describe the settings of", true)
+                 : check_cluster_acl(r, ACL_DESCRIBE_CONFIGS, "describe broker settings", true);
     if (rc < 0)
         return rc;
     out->configs = wire_array(&describe_configs_response_result_config_schema, &r->arena,
@@ -163,7 +165,7 @@ fill_resource(struct api_request *r, const struct describe_configs_request_resou
     return out->configs ? fill_configs(r, requested, resource.settings, out) : -BUS_ERR_NO_MEMORY;
 }
 
-/** Describes one after the other; others have their turn in between. */
+/** Describes resources in time slices. */
 static int
 continue_describe(struct api_request *r)
 {
@@ -195,7 +197,7 @@ handle_describe_configs(struct api_request *r)
     size_t max = NAMES_BASE_LIMIT + 2 * request_cluster(r)->topic_count;
     if ((size_t)request->resources_count > max)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "the request names %d resources, and there are %zu topics: name each of them once",
+            "the request lists %d resources, but only %zu topics exist: list each resource once",
             request->resources_count, request_cluster(r)->topic_count);
     out->results = wire_array(
         &describe_configs_response_result_schema, &r->arena, (size_t)request->resources_count);

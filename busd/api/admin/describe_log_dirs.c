@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeLogDirs: what the partitions occupy in the data folder.
+ * DescribeLogDirs: reports the disk usage of partitions in the data directory.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -12,19 +12,19 @@
 
 enum { DISK_FROM_VERSION = 4 };
 
-/** What is asked for, by name: topics may go while the logs are opened turn by turn. */
+/** A requested topic. It is held by name, because it may be deleted while the request yields. */
 struct topic_selection {
     const char *name;
-    const int32_t *partitions; /* NULL: all below `count` */
+    const int32_t *partitions; /* NULL: all partitions below `count` */
     int32_t count;
 };
 
 struct listing {
     struct topic_selection *topics;
     size_t count;
-    size_t at;                                             /* the topic that comes next */
-    int32_t partition;                                     /* and its partition */
-    struct describe_log_dirs_response_result_topic *entry; /* of that topic; NULL not begun */
+    size_t at;                                             /* index of the next topic */
+    int32_t partition;                                     /* index of its next partition */
+    struct describe_log_dirs_response_result_topic *entry; /* its result; NULL until used */
 };
 
 /* ---- one partition -------------------------------------------------------------------------- */
@@ -51,7 +51,7 @@ add_partition(struct api_request *r, const struct topic_selection *requested, in
     return 0;
 }
 
-/** What does not exist, and what cannot be opened, is left out, as Kafka does it. */
+/** Describes a partition. As in Kafka, one that does not exist or cannot be opened is omitted. */
 static int
 describe_partition(
     struct api_request *r, const struct topic_selection *requested, int32_t partition)
@@ -70,7 +70,7 @@ describe_partition(
     return add_partition(r, requested, partition, usage.bytes);
 }
 
-/** Each partition may have to be opened: many of them are looked at in several turns. */
+/** Describes partitions in time slices, because each may have to be opened. */
 static int
 continue_describe(struct api_request *r)
 {
@@ -145,7 +145,7 @@ handle_describe_log_dirs(struct api_request *r)
 {
     const struct describe_log_dirs_request *request = r->message;
     struct describe_log_dirs_response *out = r->response;
-    int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe the data folder", true);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe the data directory", true);
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         return HANDLED_DONE;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeTopicPartitions: topics and their partitions by name, page by page.
+ * DescribeTopicPartitions: a paginated listing of topics and their partitions.
  */
 #include "api/admin/partition_info.h"
 #include "api/request/authorize.h"
@@ -11,12 +11,12 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { PARTITIONS_MAX = 2000 }; /* of an answer, as Kafka's max.request.partition.size.limit */
+enum { PARTITIONS_MAX = 2000 }; /* per response; Kafka's max.request.partition.size.limit */
 
 struct page {
-    const char **names; /* sorted, each once */
+    const char **names; /* sorted and unique */
     size_t count;
-    int32_t left; /* partitions that the answer still takes */
+    int32_t left; /* partitions that still fit in the response */
 };
 
 static int
@@ -25,7 +25,7 @@ compare(const void *a, const void *b)
     return strcmp(*(const char *const *)a, *(const char *const *)b);
 }
 
-/* ---- which topics --------------------------------------------------------------------------- */
+/* ---- topic selection ------------------------------------------------------------------------- */
 
 static int
 list_all(struct api_request *r, struct page *page)
@@ -97,7 +97,7 @@ add_topic(struct api_request *r, struct page *page, const char *name, int32_t fi
 {
     const struct topic_image *topic = image_find_topic(request_cluster(r), name);
     out->name = name;
-    /* Who may not see a name is not told either whether there is such a topic. */
+    /* Do not reveal whether the topic exists to a client that may not describe it. */
     if (!authorize(r, ACL_DESCRIBE, ACL_TOPIC, name, true)) {
         out->error_code = BUS_ERR_TOPIC_AUTHORIZATION_FAILED;
         return 0;
@@ -141,7 +141,7 @@ handle_describe_topic_partitions(struct api_request *r)
     int32_t limit = request->response_partition_limit;
     struct page page = {.left = limit > 0 && limit < PARTITIONS_MAX ? limit : PARTITIONS_MAX};
     if (request->cursor && request->cursor->partition_index < 0)
-        return err_set(BUS_ERR_INVALID_REQUEST, "the cursor is at partition %d",
+        return err_set(BUS_ERR_INVALID_REQUEST, "invalid cursor: negative partition %d",
             request->cursor->partition_index);
     int rc = request->topics_count == 0 ? list_all(r, &page) : list_named(r, &page);
     if (rc < 0)

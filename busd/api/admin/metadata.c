@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Metadata: nodes, topics, partitions and who leads them.
+ * Metadata: reports nodes, topics, partitions and their leaders.
  */
 #include "api/admin/create_topics.h"
 #include "api/admin/partition_info.h"
@@ -16,11 +16,11 @@
 #include <string.h>
 
 enum {
-    IDS_FROM_VERSION = 12,    /* topics may be named by id */
-    NAMES_BASE_LIMIT = 10000, /* topics of a request, whether they exist or not */
+    IDS_FROM_VERSION = 12,    /* first version that accepts topic ids */
+    NAMES_BASE_LIMIT = 10000, /* topics allowed in a request regardless of how many exist */
 };
 
-/** What became of topics that were to be made, by their place in the request: 0 or a failure. */
+/** The results of automatic topic creation, indexed like the request: 0 or a negative error. */
 struct auto_creation {
     int *results;
     int32_t count;
@@ -63,7 +63,7 @@ fill_topic(
     return 0;
 }
 
-/** The topic that a request names; NULL: *rc tells why. */
+/** Returns the requested topic at `index`, or NULL with the error in *rc. */
 static const struct topic_image *
 named_topic(const struct api_request *r, int32_t index, int *rc)
 {
@@ -87,7 +87,10 @@ named_topic(const struct api_request *r, int32_t index, int *rc)
     return NULL;
 }
 
-/** Ids came to requests in a version of their own; Kafka refuses the whole request before it. */
+/**
+ * Returns true if the request uses topic ids in a version that does not support them yet. Kafka
+ * rejects the whole request in that case.
+ */
 static bool
 has_early_ids(const struct api_request *r)
 {
@@ -101,7 +104,7 @@ has_early_ids(const struct api_request *r)
     return false;
 }
 
-/** Who may not see a name is not told either whether there is such a topic. */
+/** Returns true if the client may know whether the requested topic exists. */
 static bool
 may_describe(const struct api_request *r, const struct metadata_request_topic *requested)
 {
@@ -147,7 +150,9 @@ add_all_topics(struct api_request *r, struct metadata_response *out)
     return rc;
 }
 
-/** A request has room for a million names, and the loop looks for all of them at once. */
+/**
+ * Limits the number of names. A request can hold a million, and all are looked up without yielding.
+ */
 static int
 check_names(const struct api_request *r, int32_t count)
 {
@@ -155,7 +160,7 @@ check_names(const struct api_request *r, int32_t count)
     if ((size_t)count <= NAMES_BASE_LIMIT + 2 * known)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,
-        "the request names %" PRId32 " topics, and there are %zu: name each of them once", count,
+        "the request lists %" PRId32 " topics, but only %zu exist: list each topic once", count,
         known);
 }
 
@@ -186,7 +191,7 @@ fill_response(struct api_request *r)
 {
     const struct metadata_request *request = r->message;
     struct metadata_response *out = r->response;
-    /* Version 0 knows no null: there the empty list asks for everything. */
+    /* Version 0 has no null array; it uses an empty one to request all topics. */
     bool all =
         request->topics_count < 0 || (r->header.api_version == 0 && request->topics_count == 0);
     int rc = add_brokers(r, out);
@@ -199,7 +204,7 @@ fill_response(struct api_request *r)
     return rc < 0 ? rc : HANDLED_DONE;
 }
 
-/* ---- topics that are made because somebody asks for them ------------------------------------- */
+/* ---- automatic topic creation ---------------------------------------------------------------- */
 
 static bool
 should_auto_create(const struct api_request *r)
@@ -219,11 +224,11 @@ create_if_missing(struct api_request *r, const struct metadata_request_topic *re
     int rc = topic_check_name(requested->name);
     if (rc == 0)
         rc = topics_auto_create(r, requested->name);
-    /* The files of a deleted one may be on their way out: clients come again after this answer. */
+    /* A deletion of the same name may be pending; clients retry on this error. */
     return rc == -BUS_ERR_REQUEST_TIMED_OUT ? -BUS_ERR_LEADER_NOT_AVAILABLE : rc;
 }
 
-/** Each topic waits for the disk: many of them are made in several turns. */
+/** Creates topics in time slices, because each one waits for the disk. */
 static int
 continue_auto_create(struct api_request *r)
 {

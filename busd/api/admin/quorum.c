@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeQuorum, UpdateFeatures, UnregisterBroker: the metadata log and its only voter.
+ * DescribeQuorum, UpdateFeatures and UnregisterBroker, for a metadata log with a single voter.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -13,14 +13,14 @@
 /* ---- DescribeQuorum ------------------------------------------------------------------------- */
 
 enum {
-    TEXT_FROM_VERSION = 2, /* also the nodes */
-    QUORUM_EPOCH = 1,      /* one node has led from the start */
+    TEXT_FROM_VERSION = 2, /* first version that lists the nodes */
+    QUORUM_EPOCH = 1,      /* the leader has never changed */
 };
 
-/** Kafka's name of the metadata log. */
+/** Kafka's name for the metadata log. */
 static const char *const quorum_topic = "__cluster_metadata";
 
-/** The voter has all that is in the log, which it has just looked at. */
+/** Describes the metadata log. Its only voter is always fully caught up. */
 static int
 fill_log(struct api_request *r, struct describe_quorum_response_topic_partition *out)
 {
@@ -52,7 +52,7 @@ describe_partition(struct api_request *r, const char *topic, int32_t partition,
     int rc = strcmp(topic, quorum_topic) == 0 && partition == 0
                  ? fill_log(r, out)
                  : err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-                       "topic %s partition %d has no quorum: that is %s, partition 0", topic,
+                       "topic %s partition %d has no quorum: only %s partition 0 has one", topic,
                        partition, quorum_topic);
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
@@ -125,12 +125,12 @@ handle_describe_quorum(struct api_request *r)
 
 enum { RESULTS_UNTIL_VERSION = 1 };
 
-/** No feature has versions here that could be chosen. */
+/** Rejects a feature update; busd has no versioned features. */
 static int
 reject_feature(const char *name)
 {
     return err_set(BUS_ERR_INVALID_UPDATE_VERSION,
-        "feature \"%s\" is not known here: no feature has levels to choose from", name);
+        "unknown feature \"%s\": busd has no versioned features", name);
 }
 
 static int
@@ -175,9 +175,9 @@ unregister(const struct api_request *r, int32_t node)
     if (rc < 0)
         return rc;
     if (!image_find_node(request_cluster(r), node))
-        return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "there is no node %d", node);
-    return err_set(
-        BUS_ERR_INVALID_REQUEST, "node %d is the only one: it holds all partitions", node);
+        return err_set(BUS_ERR_BROKER_ID_NOT_REGISTERED, "node %d is not registered", node);
+    return err_set(BUS_ERR_INVALID_REQUEST,
+        "cannot unregister node %d: it is the only node and holds all partitions", node);
 }
 
 int

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments: what one node has to say
- * about where partitions lie and who leads them. Nothing ever moves, and each partition has its
- * leader already.
+ * ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments. With a single node, no
+ * partition ever moves and each already has its leader.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -10,7 +9,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 
-/** The topic of a partition that exists; NULL: *rc tells why. */
+/** Returns the topic if the partition exists, or NULL with the error in *rc. */
 static const struct topic_image *
 find_partition(const struct api_request *r, const char *name, int32_t partition, int *rc)
 {
@@ -21,7 +20,7 @@ find_partition(const struct api_request *r, const char *name, int32_t partition,
     }
     if (!image_find_partition(topic, partition)) {
         *rc = err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "topic %s has no partition %d: it has %d, counted from 0", name, partition,
+            "topic %s has no partition %d: it has %d, numbered from 0", name, partition,
             topic->partition_count);
         return NULL;
     }
@@ -31,7 +30,7 @@ find_partition(const struct api_request *r, const char *name, int32_t partition,
 
 /* ---- ElectLeaders --------------------------------------------------------------------------- */
 
-enum { ELECTION_TYPE_MAX = 1 }; /* 0: the preferred replica, 1: one out of sync if need be */
+enum { ELECTION_TYPE_MAX = 1 }; /* 0: preferred, 1: unclean */
 
 static int
 elect(const struct api_request *r, const char *name, int32_t partition)
@@ -39,8 +38,9 @@ elect(const struct api_request *r, const char *name, int32_t partition)
     int rc;
     if (!find_partition(r, name, partition, &rc))
         return rc;
-    return err_set(BUS_ERR_ELECTION_NOT_NEEDED, "topic %s partition %d has its leader: node %d",
-        name, partition, controller_node_id(r->api->deps.controller));
+    return err_set(BUS_ERR_ELECTION_NOT_NEEDED,
+        "topic %s partition %d already has a leader: node %d", name, partition,
+        controller_node_id(r->api->deps.controller));
 }
 
 static int
@@ -71,7 +71,8 @@ check_elect(const struct api_request *r)
     int rc = check_cluster_admin(r, "elect leaders");
     if (rc == 0 && (request->election_type < 0 || request->election_type > ELECTION_TYPE_MAX))
         rc = err_set(BUS_ERR_INVALID_REQUEST,
-            "there is no election type %d: 0 is preferred, 1 is unclean", request->election_type);
+            "invalid election type %d: expected 0 (preferred) or 1 (unclean)",
+            request->election_type);
     return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
@@ -82,7 +83,8 @@ handle_elect_leaders(struct api_request *r)
     struct elect_leaders_response *out = r->response;
     int rc = check_elect(r);
     out->error_code = request_error_code(r, rc);
-    /* Asked for all partitions, Kafka tells only of those that needed an election: none does. */
+    /* For a request for all partitions, Kafka reports only those that needed an election: none
+     * here. */
     if (rc < 0 || request->topic_partitions_count <= 0)
         return HANDLED_DONE;
     out->replica_election_results = wire_array(
@@ -97,7 +99,7 @@ handle_elect_leaders(struct api_request *r)
 
 /* ---- AlterPartitionReassignments ------------------------------------------------------------- */
 
-/** Where it is already is the only place that it can be assigned to. */
+/** Validates a reassignment. The only valid target is the current node. */
 static int
 reassign(const struct api_request *r, const char *name,
     const struct alter_partition_reassignments_request_topic_partition *requested)
@@ -107,7 +109,8 @@ reassign(const struct api_request *r, const char *name,
         return rc;
     if (requested->replicas_count < 0)
         return err_set(BUS_ERR_NO_REASSIGNMENT_IN_PROGRESS,
-            "topic %s partition %d is not being moved", name, requested->partition_index);
+            "no reassignment is in progress for topic %s partition %d", name,
+            requested->partition_index);
     return placement_check(r, requested->replicas, requested->replicas_count);
 }
 
@@ -138,7 +141,7 @@ check_reassign(const struct api_request *r)
     size_t partitions = 0;
     for (int32_t i = 0; i < request->topics_count; i++)
         partitions += (size_t)request->topics[i].partitions_count;
-    int rc = check_cluster_admin(r, "move partitions");
+    int rc = check_cluster_admin(r, "reassign partitions");
     return rc == 0 ? check_partition_count(r, partitions) : rc;
 }
 
@@ -168,8 +171,8 @@ int
 handle_list_partition_reassignments(struct api_request *r)
 {
     struct list_partition_reassignments_response *out = r->response;
-    int rc = check_cluster_acl(r, ACL_DESCRIBE, "see what is being moved", true);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "list partition reassignments", true);
     out->error_code = request_error_code(r, rc);
     out->error_message = rc < 0 ? request_error_text(r) : NULL;
-    return HANDLED_DONE; /* with an empty list: nothing is being moved */
+    return HANDLED_DONE; /* the list is always empty */
 }

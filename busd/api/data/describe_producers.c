@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListTransactions, DescribeTransactions, DescribeProducers. There are no transactions here, so
- * none is found; idempotent producers there are.
+ * ListTransactions, DescribeTransactions and DescribeProducers. Transactions are not supported, so
+ * the first two find nothing; the third lists idempotent producers.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -63,7 +63,7 @@ handle_describe_transactions(struct api_request *r)
 
 /* ---- DescribeProducers ---------------------------------------------------------------------- */
 
-/** The partition that is looked at next. */
+/** The next partition to describe. */
 struct listing_cursor {
     int32_t topic, partition;
 };
@@ -97,7 +97,7 @@ add_producers(void *context, const struct producer_state *state)
     return 0;
 }
 
-/** 0, PRODUCING_LATER, or a failure. */
+/** Lists the producers of a partition. Returns 0, TRACKER_CATCHING_UP or a negative error. */
 static int
 list_producers(struct api_request *r, const char *name, int32_t partition,
     struct describe_producers_response_topic_partition *entry)

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fetch: records for those who may not, or cannot, read in place.
+ * Fetch: reads records for clients that cannot or may not use shared memory.
  *
- * A request that finds less than min_bytes is parked. Each look at its partitions starts afresh,
- * and only the last one is answered.
+ * A request that finds fewer than min_bytes is parked. Each attempt reads all of its partitions
+ * from scratch, and the last attempt becomes the response.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
@@ -15,15 +15,15 @@
 #include "storage/log/log.h"
 
 enum {
-    FETCH_BYTES_MAX = 57671680, /* of records in one answer, as Kafka's fetch.max.bytes */
-    CHECK_BYTES_MAX = 2 << 20,  /* read in one look to check what was appended in place */
-    FETCH_POLL_MS = 10,         /* between two looks at logs whose news nobody tells */
-    FETCH_RECHECK_MS = 250,     /* between two looks in any case */
-    FETCH_BACKOFF_FACTOR = 50,  /* times as long as its looks take, a request takes in all */
-    ERROR_FROM_VERSION = 7,     /* of the whole answer */
+    FETCH_BYTES_MAX = 57671680, /* record bytes per response; Kafka's fetch.max.bytes */
+    CHECK_BYTES_MAX = 2 << 20,  /* directly appended bytes verified per attempt */
+    FETCH_POLL_MS = 10,         /* retry interval if a log cannot be watched */
+    FETCH_RECHECK_MS = 250,     /* retry interval otherwise */
+    FETCH_BACKOFF_FACTOR = 50,  /* a request spends at most 1/50 of its time reading */
+    ERROR_FROM_VERSION = 7,     /* first version with a top-level error code */
     ZSTD_FROM_VERSION = 10,
     TOPIC_IDS_FROM_VERSION = 13,
-    SESSION_BEGINS = 0, /* epochs of full requests */
+    SESSION_BEGINS = 0, /* session epochs of full requests */
     SESSION_NONE = -1,
 };
 
@@ -34,40 +34,40 @@ struct fetch_wait {
 };
 
 struct fetch {
-    struct partition_iter iter; /* opens the logs, in turns */
-    struct log_slice *slices;   /* partition → its records; released before each look */
-    size_t partition_count;     /* of all topics */
-    size_t bytes;               /* of all slices with records */
+    struct partition_iter iter; /* opens the logs, in time slices */
+    struct log_slice *slices;   /* one per partition; released before each attempt */
+    size_t partition_count;     /* across all topics */
+    size_t bytes;               /* total of the slices that contain records */
     struct fetch_wait *waits;
     size_t wait_count;
     int64_t expires_ms;
-    int64_t began_ms;         /* the first look */
-    int64_t read_time_ms;     /* for how long, in all looks */
-    int64_t backoff_until_ms; /* until then it does not look again */
-    size_t left;              /* bytes that may still be added in this look */
-    size_t check_bytes;       /* and still be checked; 0: there was more to check */
+    int64_t began_ms;         /* time of the first attempt */
+    int64_t read_time_ms;     /* time spent in all attempts */
+    int64_t backoff_until_ms; /* no attempt before this time */
+    size_t left;              /* bytes that this attempt may still add */
+    size_t check_bytes;       /* bytes it may still verify; 0: verification was cut short */
     int isolation;            /* enum log_isolation */
-    bool failed;              /* a partition has an error, in this look */
-    bool more;                /* a partition has more than it gives */
+    bool failed;              /* a partition failed in this attempt */
+    bool more;                /* a partition has more data than it returned */
 };
 
 /* ---- one partition -------------------------------------------------------------------------- */
 
-/** Old consumers do not know zstd and would take it for damage. */
+/** Rejects zstd batches for old consumers, which would mistake them for corruption. */
 static int
 check_codecs(const struct log_slice *slice)
 {
     if (!slice->has_unsupported_codec)
         return 0;
     return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
-        "the records are compressed with zstd, which Fetch knows from version %d on",
+        "the records are compressed with zstd, which requires Fetch version %d or later",
         ZSTD_FROM_VERSION);
 }
 
 /**
- * Passes over what compaction has emptied, at the end of a segment as well, if something follows:
- * there are clients (kafkajs) that do not go on behind an answer without records, but ask for the
- * same again.
+ * Reads a slice, skipping batches that compaction has emptied, even across segments, as long as
+ * data follows. Some clients (kafkajs) do not advance past a response without records and would
+ * repeat the request forever.
  */
 static int
 read_slice(struct log *log, struct log_read_options *options, struct log_slice *slice)
@@ -107,13 +107,16 @@ read_records(struct api_request *r, struct log *log,
         return rc;
     }
     f->more = f->more || slice->has_more;
-    if (slice->has_records) /* nobody waits for the others */
+    if (slice->has_records) /* empty batches do not count towards min_bytes */
         f->bytes += slice->bytes;
     f->left -= slice->bytes < f->left ? slice->bytes : f->left;
     return 0;
 }
 
-/** Whether the reader's last epoch ended before its offset here: it read what was cut off since. */
+/**
+ * Reports a diverging epoch if the client's last epoch ends before its fetch offset, which means
+ * that it read records that have since been truncated.
+ */
 static int
 check_divergence(struct api_request *r, struct log *log,
     const struct fetch_request_topic_partition *requested,
@@ -130,7 +133,7 @@ check_divergence(struct api_request *r, struct log *log,
         return 0;
     if (end.leader_epoch < 0)
         return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "leader epoch %d, which the request has read last, is not known here",
+            "the last fetched leader epoch %d of the request is unknown",
             requested->last_fetched_epoch);
     out->diverging_epoch =
         wire_array(&fetch_response_topic_partition_diverging_epoch_schema, &r->arena, 1);
@@ -177,7 +180,7 @@ read_partition(struct api_request *r, const struct topic_image *topic,
     return 0;
 }
 
-/* ---- a look at all of them ------------------------------------------------------------------ */
+/* ---- all partitions -------------------------------------------------------------------------- */
 
 static const struct topic_image *
 find_topic(const struct api_request *r, const struct fetch_request_topic *requested, int *rc)
@@ -219,11 +222,11 @@ read_topic(struct api_request *r, const struct fetch_request_topic *requested,
             topic ? read_partition(r, topic, &requested->partitions[i], slice, entry) : missing;
         f->failed = f->failed || rc < 0;
         entry->error_code = request_error_code(r, rc);
-        /* Kafka's own consumer knows no other way than this to be told of a broker to come again
-         * to, and ends with the one that others are told. */
+        /* Kafka's Java consumer fails on LEADER_NOT_AVAILABLE in a fetch, so use the code that it
+         * retries. */
         if (entry->error_code == BUS_ERR_LEADER_NOT_AVAILABLE)
             entry->error_code = BUS_ERR_NOT_LEADER_OR_FOLLOWER;
-        /* With an error behind the read, the records are not given. */
+        /* Return no records if an error occurred after the read. */
         if (rc == 0 && slice->bytes > 0)
             entry->records = (struct bytes){(const uint8_t *)slice, (int32_t)slice->bytes};
     }
@@ -290,7 +293,7 @@ begin_waits(struct api_request *r)
 static bool
 watch_all_logs(const struct fetch *f)
 {
-    /* A flush rings no bell, so those who read what is durable have to look. */
+    /* A flush does not ring the doorbell, so a read of durable records must poll. */
     bool watched = f->isolation != LOG_READ_DURABLE;
     for (size_t i = 0; i < f->wait_count; i++)
         watched = log_cache_ensure_watched(f->waits[i].log) && watched;
@@ -303,7 +306,8 @@ read_or_park(struct api_request *r)
     const struct fetch_request *request = r->message;
     struct fetch *f = r->state;
     int64_t began_ms = request_now_ms(r);
-    /* Who has much read for him again and again, and never has enough, would keep the loop. */
+    /* Back off: a request that rereads much data and never has enough would monopolize the event
+     * loop. */
     if (began_ms < f->backoff_until_ms && began_ms < f->expires_ms) {
         r->deadline_ms = f->backoff_until_ms < f->expires_ms ? f->backoff_until_ms : f->expires_ms;
         return HANDLED_PARKED;
@@ -318,8 +322,8 @@ read_or_park(struct api_request *r)
     f->began_ms = f->began_ms ? f->began_ms : began_ms;
     f->read_time_ms += was_spurious ? 0 : now_ms - began_ms;
     f->backoff_until_ms = f->began_ms + FETCH_BACKOFF_FACTOR * f->read_time_ms - FETCH_RECHECK_MS;
-    /* Who wants more than he takes has enough when nothing more fits; Kafka sees it so, too. Nor
-     * does waiting add to a partition that gives less than it has, as at the end of a segment. */
+    /* As in Kafka, min_bytes is capped at max_bytes. Waiting is also pointless if a partition
+     * returned less than it has, as it does at the end of a segment. */
     int32_t min_bytes =
         request->min_bytes < request->max_bytes ? request->min_bytes : request->max_bytes;
     if (min_bytes > FETCH_BYTES_MAX)
@@ -331,7 +335,7 @@ read_or_park(struct api_request *r)
     release_slices(f);
     if (f->wait_count == 0)
         begin_waits(r);
-    /* With more to check, others come first, and then it goes on where it has stopped. */
+    /* If verification was cut short, let other requests run and then continue it. */
     bool watched = f->check_bytes > 0 && watch_all_logs(f);
     for (size_t i = 0; i < f->wait_count; i++)
         wait_list_add(&f->waits[i].log->append_waiters, &f->waits[i].waiter, &r->task);
@@ -366,7 +370,10 @@ begin_topic(struct api_request *r, int32_t topic)
     return entry->partitions ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** Opens a log, so that no look has to open many. What fails does so again when it is looked at. */
+/**
+ * Opens a log in advance, so that no single attempt has to open many. Errors are ignored here; they
+ * recur when the partition is read.
+ */
 static void
 visit_partition(struct api_request *r, int32_t topic, int32_t partition)
 {
@@ -388,7 +395,10 @@ first_read(struct api_request *r)
     return f->slices && f->waits ? read_or_park(r) : -BUS_ERR_NO_MEMORY;
 }
 
-/** Sessions are not kept: a request must be a full one, whatever session it wants to end. */
+/**
+ * Returns true for an incremental fetch. Fetch sessions are not supported, so only full requests
+ * are accepted, whichever session they ask to close.
+ */
 static bool
 wants_session(const struct fetch_request *request)
 {
@@ -411,10 +421,11 @@ init_fetch(struct api_request *r)
     if (f->isolation < 0)
         return f->isolation;
     if (is_from_replica(request))
-        return err_set(BUS_ERR_REPLICA_NOT_AVAILABLE, "this node has no followers");
+        return err_set(BUS_ERR_REPLICA_NOT_AVAILABLE,
+            "fetching as a replica is not supported: this node has no followers");
     if (wants_session(request))
         return err_set(BUS_ERR_FETCH_SESSION_ID_NOT_FOUND,
-            "fetch session %d is not known: send a full request", request->session_id);
+            "unknown fetch session %d: send a full fetch request", request->session_id);
     int64_t limit_ms = settings_int(&request_cluster(r)->settings, BROKER_FETCH_MAX_WAIT_MS);
     int64_t wait_ms = request->max_wait_ms > 0 ? request->max_wait_ms : 0;
     f->expires_ms = request_now_ms(r) + (wait_ms < limit_ms ? wait_ms : limit_ms);
@@ -436,7 +447,7 @@ handle_fetch(struct api_request *r)
     r->end = end_fetch;
     int rc = init_fetch(r);
     if (rc < 0 && r->header.api_version < ERROR_FROM_VERSION)
-        return rc; /* it could not be told, and an empty answer would be believed */
+        return rc; /* no error field; an empty response would look valid */
     if (rc < 0) {
         out->error_code = request_error_code(r, rc);
         return HANDLED_DONE;

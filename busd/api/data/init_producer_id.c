@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * InitProducerId: ids for idempotent producers, from blocks that the controller has written down,
- * so that no id is ever given twice.
+ * InitProducerId: issues ids to idempotent producers. They come from blocks that the controller has
+ * persisted, so no id is ever issued twice.
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
@@ -9,7 +9,9 @@
 
 enum { ID_BLOCK_SIZE = 1000 };
 
-/** Takes a new block when the last one is used up. 0 or a failure; blocks for the disk, then. */
+/**
+ * Allocates an id. Returns 0 or a negative error. Blocks: for disk I/O when a new block is needed.
+ */
 static int
 next_producer_id(struct api *api, int64_t *id)
 {
@@ -29,7 +31,9 @@ next_producer_id(struct api *api, int64_t *id)
     return 0;
 }
 
-/** An epoch belongs to an id; transactions there are none. */
+/**
+ * Validates the request: id and epoch must be given together, and transactions are not supported.
+ */
 static int16_t
 check_request(const struct init_producer_id_request *request)
 {
@@ -59,10 +63,10 @@ handle_init_producer_id(struct api_request *r)
         out->error_code = BUS_ERR_CLUSTER_AUTHORIZATION_FAILED;
     if (out->error_code)
         return HANDLED_DONE;
-    /* A producer that knows an id and lost its sequence gets a fresh one too, as Kafka does it. */
+    /* As in Kafka, a producer that has an id but lost its sequence also gets a new id. */
     int rc = next_producer_id(r->api, &id);
     if (rc < 0) {
-        /* Clients come again after 14; some of them give up after 15. */
+        /* Clients retry this error, whereas some give up on COORDINATOR_NOT_AVAILABLE. */
         out->error_code = BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS;
         return HANDLED_DONE;
     }

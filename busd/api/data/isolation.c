@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Isolation levels of Fetch and ListOffsets.
+ */
 #include "api/data/isolation.h"
 #include "api/request/request.h"
 #include "base/err.h"
@@ -11,7 +13,7 @@ isolation_of(const struct api_request *r, int8_t level)
         return LOG_READ_VISIBLE;
     if (level == ISOLATION_READ_DURABLE && r->session->listener_kind == API_LISTENER_UNIX)
         return LOG_READ_DURABLE;
-    return err_set(BUS_ERR_INVALID_REQUEST, "there is no isolation level %d", level);
+    return err_set(BUS_ERR_INVALID_REQUEST, "invalid isolation level %d", level);
 }
 
 int64_t

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How far a reader may see, as the field isolation_level tells it.
+ * Isolation levels: how far into a log a reader may see.
  */
 #ifndef API_DATA_ISOLATION_H
 #define API_DATA_ISOLATION_H
@@ -9,17 +9,17 @@
 struct api_request;
 struct log_bounds;
 
-/** Values of the field: two of Kafka's, and one of ours for the Unix door. */
+/** Values of the isolation_level field: Kafka's two, and one extension for the Unix socket. */
 enum {
     ISOLATION_READ_UNCOMMITTED = 0,
-    ISOLATION_READ_COMMITTED = 1, /* the same, as long as there are no transactions */
+    ISOLATION_READ_COMMITTED = 1, /* equivalent while there are no transactions */
     ISOLATION_READ_DURABLE = 2,
 };
 
-/** The enum log_isolation of a field, or -BUS_ERR_INVALID_REQUEST. */
+/** Converts an isolation_level to an enum log_isolation, or returns -BUS_ERR_INVALID_REQUEST. */
 int isolation_of(const struct api_request *r, int8_t level);
 
-/** The end that readers of this enum log_isolation see. */
+/** Returns the end offset that is visible at an enum log_isolation. */
 int64_t isolation_end(int isolation, const struct log_bounds *bounds);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListOffsets: the ends of a partition, and its offsets by time.
+ * ListOffsets: looks up the start and end offsets of partitions, and offsets by timestamp.
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
@@ -9,13 +9,13 @@
 #include "partition/log_cache.h"
 #include "storage/log/log.h"
 
-/** Times below zero ask for places. */
+/** Negative timestamps with a special meaning. */
 enum {
     AT_LATEST = -1,
     AT_EARLIEST = -2,
-    AT_MAX_TIMESTAMP = -3,  /* version 7 and up */
-    AT_EARLIEST_LOCAL = -4, /* version 8 and up: there is no other storage than ours */
-    AT_LATEST_TIERED = -5,  /* version 9 and up: nothing is there */
+    AT_MAX_TIMESTAMP = -3,  /* since version 7 */
+    AT_EARLIEST_LOCAL = -4, /* since version 8; all storage is local */
+    AT_LATEST_TIERED = -5,  /* since version 9; there is no tiered storage */
 };
 
 static int
@@ -56,8 +56,9 @@ find_special_offset(
         return log_find_max_time(log, found);
     if (timestamp == AT_LATEST_TIERED && version >= 9)
         return 0;
-    return err_set(BUS_ERR_UNSUPPORTED_VERSION, "ListOffsets version %d knows no timestamp %lld",
-        version, (long long)timestamp);
+    return err_set(BUS_ERR_UNSUPPORTED_VERSION,
+        "ListOffsets version %d does not support the special timestamp %lld", version,
+        (long long)timestamp);
 }
 
 static int

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * OffsetForLeaderEpoch: where the batches of an epoch end.
+ * OffsetForLeaderEpoch: looks up the end offset of a leader epoch.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"

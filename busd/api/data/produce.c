@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Produce: appends for those who may not, or cannot, append in place.
+ * Produce: appends records for clients that cannot or may not append directly.
  *
- * Each partition of a request goes its own way: checked, appended, with acks=all made durable. The
- * request is parked while one of them waits for the append lock or for the flush.
+ * Each partition of a request advances independently: it is validated, appended and, with acks=all,
+ * flushed. The request is parked while any partition waits for the append lock or a flush.
  */
 #include "api/data/produce_validate.h"
 #include "api/request/checks.h"
@@ -18,8 +18,8 @@
 #include <string.h>
 
 enum {
-    LOCK_TIMEOUT_MS = 2, /* how long the loop itself waits for an append lock, the first time */
-    FLUSH_POLL_MS = 100, /* at a flush whose end was not told */
+    LOCK_TIMEOUT_MS = 2, /* how long the first attempt may block on an append lock */
+    FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
     ACKS_ALL = -1,
 };
 
@@ -28,29 +28,31 @@ enum partition_step { PARTITION_CHECK, PARTITION_APPEND, PARTITION_FLUSH, PARTIT
 /** One partition of the request. */
 struct produce_partition {
     const char *topic;
-    struct uuid topic_id;           /* valid once it is checked */
-    struct bytes records;           /* in the frame; in the arena once the request is parked */
-    uint32_t offsets;               /* of the batch */
-    int64_t end_offset;             /* behind the batch, once it is appended */
-    int64_t flush_messages;         /* so many records are not left off stable storage */
-    struct batch_metadata producer; /* producer_id -1: nobody asks for idempotence */
+    struct uuid topic_id;           /* valid after validation */
+    struct bytes records;           /* in the frame, or in the arena once parked */
+    uint32_t offsets;               /* number of offsets in the batch */
+    int64_t end_offset;             /* offset after the batch, once appended */
+    int64_t flush_messages;         /* flush when this many records are unflushed */
+    struct batch_metadata producer; /* producer_id is -1 if not idempotent */
     enum partition_step step;
-    struct waiter flush_waiter; /* in the flush_waiters of its log, in step PART_FLUSH */
+    struct waiter flush_waiter; /* in the flush_waiters of its log, in step PARTITION_FLUSH */
     struct produce_response_topic_partition *out;
 };
 
 struct produce {
     struct produce_partition *partitions;
     size_t count;
-    size_t checked;                    /* so many parts, from the first on */
-    struct validation_job *validation; /* of the part behind them; NULL: none */
-    int64_t expires_ms; /* when those who still wait are told that it took too long */
-    bool busy;          /* a lock was not free in this pass: no other one is waited for */
-    bool copied;        /* the records were moved into the arena */
+    size_t checked;                    /* number of leading partitions validated */
+    struct validation_job *validation; /* pending for the next partition; may be NULL */
+    int64_t expires_ms;                /* partitions still waiting then time out */
+    bool busy;                         /* a lock was contended, so do not block on another */
+    bool copied;                       /* the records were copied into the arena */
     bool failed;
 };
 
-/** A program that sends such bytes is broken, or hostile: whoever runs busd should know. */
+/**
+ * Returns true for errors that indicate a broken or hostile client, which the operator should see.
+ */
 static bool
 is_bad_data(int rc)
 {
@@ -80,7 +82,7 @@ fail_partition(struct api_request *r, struct produce_partition *partition, int r
     p->failed = true;
 }
 
-/* ---- before the append ---------------------------------------------------------------------- */
+/* ---- validation ------------------------------------------------------------------------------ */
 
 static int
 check_request(const struct produce_request *request)
@@ -88,8 +90,8 @@ check_request(const struct produce_request *request)
     if (request->transactional_id)
         return err_set(BUS_ERR_INVALID_TXN_STATE, "transactions are not supported");
     if (request->acks < -1 || request->acks > 1)
-        return err_set(
-            BUS_ERR_INVALID_REQUIRED_ACKS, "acks=%d: it must be 0, 1 or all (-1)", request->acks);
+        return err_set(BUS_ERR_INVALID_REQUIRED_ACKS, "invalid acks=%d: expected 0, 1 or all (-1)",
+            request->acks);
     return 0;
 }
 
@@ -102,17 +104,17 @@ check_topic(const struct api_request *r, const struct topic_image *topic, int32_
         return rc;
     if (topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic %s belongs to busd: nobody else writes to it", topic->name);
+            "cannot write to topic %s: it is internal to busd", topic->name);
     const struct partition_info *partition = image_find_partition(topic, index);
     int64_t min_isr = settings_int(&topic->settings, TOPIC_MIN_INSYNC_REPLICAS);
     if (request->acks == ACKS_ALL && partition && partition->isr_count < min_isr)
         return err_set(BUS_ERR_NOT_ENOUGH_REPLICAS,
-            "topic %s partition %d has %d replicas in sync, min.insync.replicas=%lld", topic->name,
-            index, partition->isr_count, (long long)min_isr);
+            "topic %s partition %d has %d in-sync replicas, fewer than min.insync.replicas=%lld",
+            topic->name, index, partition->isr_count, (long long)min_isr);
     return 0;
 }
 
-/** 0, PRODUCE_CHECK_WAITS or a failure. */
+/** Validates one partition. Returns 0, PRODUCE_VALIDATE_PENDING or a negative error. */
 static int
 check_partition(struct api_request *r, struct produce_partition *partition)
 {
@@ -143,8 +145,9 @@ check_partition(struct api_request *r, struct produce_partition *partition)
     return 0;
 }
 
-/** Checks one after the other, as long as others need not wait for it. Returns whether it may go on
- * at once. */
+/**
+ * Validates partitions for one time slice. Returns true if more can be validated without waiting.
+ */
 static bool
 check_partitions(struct api_request *r)
 {
@@ -173,7 +176,8 @@ find_log(struct api_request *r, const struct produce_partition *partition, struc
     const struct topic_image *topic =
         image_find_topic_by_id(request_cluster(r), &partition->topic_id);
     if (!topic)
-        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted meanwhile");
+        return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
+            "the topic was deleted while the request was in progress");
     return request_get_log(r, topic, partition->out->index, log);
 }
 
@@ -186,8 +190,10 @@ waits_for_flush(const struct api_request *r, const struct produce_partition *par
            partition->end_offset - durable_offset >= partition->flush_messages;
 }
 
-/** Appends what is new; a repetition is answered with where it lies already. Outcomes as
- * log_append(), which is asked again later as well. */
+/**
+ * Appends a batch, unless it is a duplicate, in which case it reports the original's offset.
+ * Returns like log_append(); LOG_APPEND_BUSY also means that the producer tracker is catching up.
+ */
 static int
 append_once(struct api_request *r, struct produce_partition *partition, struct cached_log *log,
     struct append_result *result)
@@ -219,7 +225,7 @@ append_once(struct api_request *r, struct produce_partition *partition, struct c
     return rc;
 }
 
-/** 0: appended or still waiting for the lock, see part->step. */
+/** Tries to append. Returns 0 or a negative error; `step` shows whether it must be retried. */
 static int
 append_partition(struct api_request *r, struct produce_partition *partition)
 {
@@ -261,7 +267,7 @@ flush_partition(struct api_request *r, struct produce_partition *partition)
         partition->step = PARTITION_DONE;
     else if (bounds.state == SHM_STATE_OFFLINE)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "topic %s partition %d could not be flushed and is offline: see busd's trace",
+            "topic %s partition %d is offline after a failed flush: see the busd log",
             log_options(log->log)->topic, log->partition);
     else
         wait_list_add(&log->flush_waiters, &partition->flush_waiter, &r->task);
@@ -278,10 +284,10 @@ advance_partition(struct api_request *r, struct produce_partition *partition)
     if (rc == 0 && partition->step == PARTITION_FLUSH)
         rc = flush_partition(r, partition);
     if (rc == 0 && partition->step != PARTITION_DONE && request_now_ms(r) >= p->expires_ms)
-        rc = err_set(BUS_ERR_REQUEST_TIMED_OUT,
-            partition->step == PARTITION_APPEND
-                ? "the append lock was not free in time"
-                : "the records are in the log, but were not flushed in time");
+        rc = err_set(
+            BUS_ERR_REQUEST_TIMED_OUT, partition->step == PARTITION_APPEND
+                                           ? "timed out waiting for the append lock"
+                                           : "the records were appended, but the flush timed out");
     if (rc < 0)
         fail_partition(r, partition, rc);
 }
@@ -298,13 +304,15 @@ finish_produce(struct api_request *r)
         return HANDLED_DONE;
     if (!p->failed)
         return HANDLED_SILENT;
-    /* With acks=0 there is no answer that could tell; the end of the connection does. */
+    /* With acks=0 there is no response, so closing the connection is the only way to report it. */
     r->can_pipeline = false;
-    err_set(BUS_ERR_NETWORK_EXCEPTION, "a batch sent with acks=0 was refused");
+    err_set(BUS_ERR_NETWORK_EXCEPTION, "a batch sent with acks=0 was rejected");
     return HANDLED_CLOSE;
 }
 
-/** The frame ends with the dispatch: what is still to be appended moves into the arena. */
+/**
+ * Copies records not yet appended into the arena, since the frame is valid only during dispatch.
+ */
 static int
 copy_pending_records(struct api_request *r)
 {

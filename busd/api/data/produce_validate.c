@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Validation of produced batches: inline for most, on the validator thread for large compressed
+ * ones.
+ */
 #include "api/data/produce_validate.h"
 
 #include "api/data/record_validator.h"
@@ -16,22 +19,24 @@
 
 enum { ZSTD_FROM_VERSION = 7 };
 
-/* ---- the batch as a whole ------------------------------------------------------------------- */
+/* ---- batch header ---------------------------------------------------------------------------- */
 
-/** What may come of a newer client, as opposed to damage. */
+/**
+ * Rejects an unsupported magic or codec, which indicates another client version, not corruption.
+ */
 static int
 check_format(const uint8_t *batch, size_t size)
 {
     if (size > BATCH_AT_MAGIC && batch[BATCH_AT_MAGIC] != BATCH_MAGIC)
         return err_set(BUS_ERR_INVALID_RECORD,
-            "the record batch has magic %d; version 2 is the one that is accepted",
+            "unsupported record batch magic %d: only version 2 is accepted",
             (int8_t)batch[BATCH_AT_MAGIC]);
     if (size < BATCH_HEADER_BYTES)
         return 0;
     int codec = bytes_get_u16(batch + BATCH_AT_ATTRIBUTES) & BATCH_ATTR_CODEC;
     if (codec >= CODEC_COUNT)
         return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
-            "the record batch is compressed with codec %d, which is unknown", codec);
+            "the record batch uses unknown compression codec %d", codec);
     return 0;
 }
 
@@ -39,7 +44,7 @@ static int
 read_one_batch(const struct bytes *records, struct batch_header *header)
 {
     if (records->len <= 0)
-        return err_set(BUS_ERR_INVALID_RECORD, "the request has no record batch");
+        return err_set(BUS_ERR_INVALID_RECORD, "the request contains no record batch");
     size_t size = (size_t)records->len;
     int kind = check_format(records->data, size);
     if (kind < 0)
@@ -48,10 +53,10 @@ read_one_batch(const struct bytes *records, struct batch_header *header)
     if (rc < 0)
         return rc;
     if (rc == BATCH_END)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the record batch tells a length of 0");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the record batch has a length of 0");
     if (rc != BATCH_OK || batch_bytes(header) != size)
         return err_set(BUS_ERR_INVALID_RECORD,
-            "a request must have exactly one whole record batch per partition");
+            "a request must contain exactly one complete record batch per partition");
     return 0;
 }
 
@@ -76,20 +81,20 @@ check_attributes(const struct api_request *r, const struct batch_header *header)
     if (header->attributes & BATCH_ATTR_TRANSACTIONAL)
         return err_set(BUS_ERR_INVALID_TXN_STATE, "transactions are not supported");
     if (header->attributes & BATCH_ATTR_LOG_APPEND)
-        return err_set(
-            BUS_ERR_INVALID_TIMESTAMP, "the batch says LogAppendTime, which only the log may set");
+        return err_set(BUS_ERR_INVALID_TIMESTAMP,
+            "a producer must not set the timestamp type of a batch to LogAppendTime");
     int codec = batch_codec(header);
     if (codec == CODEC_ZSTD && r->header.api_version < ZSTD_FROM_VERSION)
         return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
-            "zstd needs Produce version %d, the request has %d", ZSTD_FROM_VERSION,
-            r->header.api_version);
+            "zstd requires Produce version %d or later, but the request has version %d",
+            ZSTD_FROM_VERSION, r->header.api_version);
     if (!codec_available(codec))
         return err_set(BUS_ERR_UNSUPPORTED_COMPRESSION_TYPE,
             "this busd was built without %s: choose another compression.type", codec_name(codec));
     return 0;
 }
 
-/* ---- its records ---------------------------------------------------------------------------- */
+/* ---- records --------------------------------------------------------------------------------- */
 
 static int64_t
 add_capped(int64_t a, int64_t b)
@@ -99,8 +104,9 @@ add_capped(int64_t a, int64_t b)
 }
 
 /**
- * A few bytes may decompress to gigabytes: so much is not held for a check, nor by any reader. What
- * would be no larger than an uncompressed batch of this topic is always taken.
+ * Returns the limit on a batch's decompressed size. A few bytes can decompress to gigabytes, which
+ * neither busd nor a consumer should have to hold. The limit is never below the topic's maximum
+ * uncompressed batch size.
  */
 static size_t
 decompressed_max(const struct topic_image *topic)
@@ -131,20 +137,20 @@ policy_of(const struct api_request *r, const struct topic_image *topic)
     return policy;
 }
 
-/* ---- large ones, on another thread ---------------------------------------------------------- */
+/* ---- validator thread ------------------------------------------------------------------------ */
 
 struct validation_job {
-    struct async_job job;          /* first */
-    struct resource_limit *limits; /* charged while it is started; NULL: nobody's */
+    struct async_job job;          /* must be first */
+    struct resource_limit *limits; /* charged while started; may be NULL */
     struct api *api;
-    bool started; /* else the worker's queue was full, or the peer has others there */
+    bool started; /* false while the queue or the client's share of it is full */
     struct record_policy policy;
     struct batch_header header;
-    int rc; /* this and those below: valid once the errand is done */
+    int rc; /* valid, like the next two, once the job is done */
     char error[ERR_TEXT_BYTES_MAX];
     struct record_validation found;
     int32_t size;    /* bytes */
-    uint8_t batch[]; /* a copy: the request may end before the check does */
+    uint8_t batch[]; /* a copy, since the request may be cancelled first */
 };
 
 static void
@@ -162,7 +168,9 @@ run_validation(struct async_job *job)
     snprintf(c->error, sizeof c->error, "%s", c->rc < 0 ? err_text() : "");
 }
 
-/** Those who wait are served first: the request asks again when it is not its turn. */
+/**
+ * Submits the job if the client's limit and the queue allow; otherwise the request retries later.
+ */
 static int
 submit_validation(struct api_request *r, struct validation_job *c)
 {
@@ -175,7 +183,7 @@ submit_validation(struct api_request *r, struct validation_job *c)
     return rc == 0 || rc == -BUS_ERR_QUEUE_FULL ? PRODUCE_VALIDATE_PENDING : rc;
 }
 
-/** The outcome of a check by the other thread, or PRODUCE_CHECK_WAITS. */
+/** Returns the result of the validator thread, or PRODUCE_VALIDATE_PENDING. */
 static int
 collect_validation(
     struct api_request *r, struct validation_job **validation, struct record_validation *found)
@@ -225,11 +233,11 @@ produce_validate_end(struct validation_job **validation)
     }
     if (c->limits)
         resource_limit_release(c->limits, RESOURCE_VALIDATIONS, 1);
-    wait_list_wake(&c->api->validator_waiters); /* another one may wait for its place */
+    wait_list_wake(&c->api->validator_waiters); /* another request may be waiting for the slot */
     async_job_release(&c->job);
 }
 
-/** In place what decompresses to little, as nearly all batches do. */
+/** Validates the records: inline if they decompress to little, as nearly all batches do. */
 static int
 validate_records(struct api_request *r, const struct topic_image *topic, const struct bytes *batch,
     const struct batch_header *header, struct record_validation *found,
@@ -238,7 +246,7 @@ validate_records(struct api_request *r, const struct topic_image *topic, const s
     if (*validation)
         return collect_validation(r, validation, found);
     struct record_policy policy = policy_of(r, topic);
-    /* There are ways to pack nothing into much, which take time all the same. */
+    /* A large input can be slow to decompress even if it yields little output. */
     if (batch_codec(header) != CODEC_NONE && batch->len > PRODUCE_INLINE_COMPRESSED_BYTES_MAX)
         return start_validation(r, batch, header, &policy, found, validation);
     size_t max = policy.decompressed_max;
@@ -248,11 +256,11 @@ validate_records(struct api_request *r, const struct topic_image *topic, const s
     if (rc != -BUS_ERR_MESSAGE_TOO_LARGE || policy.decompressed_max == max)
         return rc;
     policy.decompressed_max = max;
-    policy.crc_verified = true; /* only then it was decompressed */
+    policy.crc_verified = true; /* decompression starts only after the CRC check */
     return start_validation(r, batch, header, &policy, found, validation);
 }
 
-/* ---- all of it ------------------------------------------------------------------------------ */
+/* ---- entry point ----------------------------------------------------------------------------- */
 
 static int
 add_record_errors(struct api_request *r, const struct record_validation *found,
@@ -272,8 +280,8 @@ add_record_errors(struct api_request *r, const struct record_validation *found,
 }
 
 /**
- * Puts the true maximum into a copy of the batch, as Kafka does it: there are clients that leave it
- * out. Searches by time and retention go by it.
+ * Replaces the batch with a copy that has the correct maximum timestamp, as Kafka does. Some
+ * clients leave it unset, and timestamp lookups and retention depend on it.
  */
 static int
 set_max_timestamp(struct api_request *r, struct bytes *records, struct batch_header *header,
@@ -291,8 +299,8 @@ set_max_timestamp(struct api_request *r, struct bytes *records, struct batch_hea
 }
 
 /**
- * What has the right checksum was made so. It is no damage then: a client would send it again and
- * again.
+ * Turns CORRUPT_MESSAGE into INVALID_RECORD if the CRC is valid. Such a batch was built wrongly
+ * rather than corrupted in transit, and the client would otherwise retry it forever.
  */
 static int
 reclassify_corruption(const struct bytes *records, const struct batch_header *header, int rc)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whether what a producer sent may enter a log.
+ * Validation of produced batches before they are appended.
  */
 #ifndef API_DATA_PRODUCE_VALIDATE_H
 #define API_DATA_PRODUCE_VALIDATE_H
@@ -12,15 +12,17 @@ struct topic_image;
 struct produce_response_topic_partition;
 
 enum {
-    PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch, unless max.message.bytes is large */
-    PRODUCE_DECOMPRESSED_FACTOR = 4,           /* as max.message.bytes, then */
-    PRODUCE_INLINE_BYTES_MAX = 2 << 20, /* what decompresses to more goes to the checker: this
-                                             much takes some milliseconds */
-    PRODUCE_INLINE_COMPRESSED_BYTES_MAX = 256 << 10, /* so does what is larger before that */
+    PRODUCE_DECOMPRESSED_BYTES_MAX = 64 << 20, /* per batch, unless max.message.bytes is large */
+    PRODUCE_DECOMPRESSED_FACTOR = 4,           /* in which case this multiple of it applies */
+    /* Batches that decompress to more go to the validator thread; this much takes a few
+     * milliseconds. */
+    PRODUCE_INLINE_BYTES_MAX = 2 << 20,
+    /* So do batches that are larger than this while compressed. */
+    PRODUCE_INLINE_COMPRESSED_BYTES_MAX = 256 << 10,
     PRODUCE_VALIDATE_PENDING = 1,
 };
 
-/** A check that another thread does. */
+/** A validation that runs on the validator thread. */
 struct validation_job;
 
 /**
@@ -30,14 +32,14 @@ struct validation_job;
  * INVALID_TIMESTAMP, MESSAGE_TOO_LARGE, RECORD_LIST_TOO_LARGE, UNSUPPORTED_COMPRESSION_TYPE,
  * INVALID_TXN_STATE.
  *
- * PRODUCE_CHECK_WAITS: it takes long, and another thread does it. The caller asks again with the
- * same `*checking` (NULL at first) when the request is woken, and ends it in any case.
+ * PRODUCE_VALIDATE_PENDING: it takes long, and another thread does it. The caller asks again with
+ * the same `*checking` (NULL at first) when the request is woken, and ends it in any case.
  */
 int produce_validate(struct api_request *r, const struct topic_image *topic, struct bytes *records,
     struct batch_header *header, struct produce_response_topic_partition *out,
     struct validation_job **validation);
 
-/** Forgets a check, done or not. Nulls the pointer. */
+/** Releases a validation, cancelling it if necessary, and clears the pointer. */
 void produce_validate_end(struct validation_job **validation);
 
 #endif

@@ -1,16 +1,18 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Validation of record keys and timestamps.
+ */
 #include "api/data/record_validator.h"
 
 #include "base/err.h"
 #include "record/codec.h"
 
-/** What is wrong with a record; NULL nothing. A missing timestamp (-1) is never out of range. */
+/** Returns why a record is invalid, or NULL. A missing timestamp (-1) is never out of range. */
 static const char *
 fault_of(const struct record_policy *policy, const struct record *record, int *code)
 {
     *code = BUS_ERR_INVALID_RECORD;
     if (policy->require_keys && record->key_bytes < 0)
-        return "a compacted topic wants a key in every record";
+        return "a compacted topic requires a key in every record";
     *code = BUS_ERR_INVALID_TIMESTAMP;
     if (record->timestamp >= 0 && record->timestamp < policy->oldest_ms)
         return "the timestamp is older than message.timestamp.before.max.ms allows";
@@ -19,7 +21,7 @@ fault_of(const struct record_policy *policy, const struct record *record, int *c
     return NULL;
 }
 
-/** Looks for the records that break a rule; the failure is that of the first. */
+/** Collects the records that violate the policy. Returns the error of the first one, or 0. */
 static int
 find_faults(
     struct batch_iter *it, const struct record_policy *policy, struct record_validation *found)
@@ -53,7 +55,7 @@ record_validate(const struct bytes *batch, const struct batch_header *header,
     buf_init(&scratch);
     int rc = batch_verify_produced(batch->data, size, header, &scratch, policy->decompressed_max,
         policy->crc_verified ? BATCH_VERIFY_SKIP_CRC : 0, &found->max_timestamp);
-    /* Most topics ask for nothing that the largest timestamp does not tell. */
+    /* For most topics the maximum timestamp suffices, so the records need no second pass. */
     bool needs_scan = policy->require_keys || policy->oldest_ms != INT64_MIN ||
                       found->max_timestamp > policy->newest_ms;
     if (rc == 0 && needs_scan) {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whether the records of a batch may enter a topic. This is the long part of a check, and knows of
- * no request.
+ * Validation of the records in a batch. This is the expensive part of produce validation; it does
+ * not depend on the request, so it can run on any thread.
  */
 #ifndef API_DATA_RECORD_VALIDATOR_H
 #define API_DATA_RECORD_VALIDATOR_H
@@ -10,13 +10,13 @@
 
 #include <stdbool.h>
 
-enum { RECORD_FAULTS_MAX = 100 }; /* records named in RecordErrors */
+enum { RECORD_FAULTS_MAX = 100 }; /* records listed in RecordErrors */
 
-/** What is asked of the records of a topic. */
+/** A topic's requirements for its records. */
 struct record_policy {
-    int64_t oldest_ms, newest_ms; /* timestamps */
+    int64_t oldest_ms, newest_ms; /* range of valid timestamps */
     bool require_keys;
-    bool crc_verified;       /* the checksum was found right before */
+    bool crc_verified;       /* skip the CRC check, which has already passed */
     size_t decompressed_max; /* bytes */
 };
 
@@ -25,17 +25,17 @@ struct record_fault {
     const char *text; /* static */
 };
 
-/** What a look at the records has found. */
+/** The result of validating the records. */
 struct record_validation {
     int64_t max_timestamp;
-    size_t fault_count; /* records that break a rule, RECORD_FAULTS_MAX at most */
+    size_t fault_count; /* invalid records, at most RECORD_FAULTS_MAX */
     struct record_fault faults[RECORD_FAULTS_MAX];
 };
 
 /**
- * Checks all records of a batch that a producer sent. 0, or the failure: INVALID_RECORD and
- * INVALID_TIMESTAMP, with the records concerned in `found` when they break a rule of the topic,
- * else as batch_verify_produced(). Thread: any. Blocks: no, but takes the time to decompress.
+ * Validates all records of a produced batch. Returns 0, INVALID_RECORD or INVALID_TIMESTAMP with
+ * the records that violate the policy in `found`, or an error of batch_verify_produced(). Thread:
+ * any. Blocks: no, but decompression takes time.
  */
 int record_validate(const struct bytes *batch, const struct batch_header *header,
     const struct record_policy *policy, struct record_validation *found);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The private family around shared memory: AttachPartition, OpenSegment, DetachPartition,
- * ReportStall. Descriptors travel with the answers; see kafka.messages for their order.
+ * The shmbus extensions for shared memory: AttachPartition, OpenSegment, DetachPartition and
+ * ReportStall. Their responses carry file descriptors, in the order given in kafka.messages.
  */
 #include "api/request/attachments.h"
 #include "api/request/checks.h"
@@ -15,7 +15,7 @@
 #include <errno.h>
 #include <fcntl.h>
 
-/** The numbers of the field Access. */
+/** Values of the Access field. */
 enum {
     ATTACH_NONE = 0,
     ATTACH_READ = 1,
@@ -28,14 +28,14 @@ check_layout(int32_t version)
     if (version == SHM_LAYOUT_VERSION)
         return 0;
     return err_set(BUS_ERR_LAYOUT_VERSION,
-        "the client understands layout %d of shared memory, busd has %d: bring both to the same "
-        "version of shmbus",
+        "shared-memory layout mismatch: the client uses version %d and busd uses %d; run the same "
+        "shmbus version on both",
         version, SHM_LAYOUT_VERSION);
 }
 
 /* ---- AttachPartition ------------------------------------------------------------------------ */
 
-/** What is granted of what was asked for: ATTACH_*, or a failure. */
+/** Returns the access granted, as ATTACH_*, or a negative error. */
 static int
 grant_access(const struct api_request *r, const struct topic_image *topic, bool *via_broker)
 {
@@ -45,7 +45,7 @@ grant_access(const struct api_request *r, const struct topic_image *topic, bool 
     *via_broker = access.via_broker && !direct;
     if (request->access == ATTACH_WRITE && topic_name_is_internal(topic->name))
         return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
-            "topic %s belongs to busd: nobody else writes to it", topic->name);
+            "cannot write to topic %s: it is internal to busd", topic->name);
     switch (request->access) {
     case ATTACH_WRITE:
         return direct              ? ATTACH_WRITE
@@ -56,7 +56,7 @@ grant_access(const struct api_request *r, const struct topic_image *topic, bool 
     case ATTACH_NONE:
         return ATTACH_NONE;
     default:
-        return err_set(BUS_ERR_INVALID_REQUEST, "there is no access %d", request->access);
+        return err_set(BUS_ERR_INVALID_REQUEST, "invalid access mode %d", request->access);
     }
 }
 
@@ -68,12 +68,12 @@ add_kick_fd(struct api_request *r)
         return kick;
     int copy = fcntl(kick, F_DUPFD_CLOEXEC, 3);
     if (copy < 0)
-        return err_sys(errno, "copy of the eventfd of %s", r->session->name);
+        return err_sys(errno, "cannot duplicate the eventfd of %s", r->session->name);
     request_add_fd(r, copy);
     return 0;
 }
 
-/** Moves the fds into the answer. On failure some are there and go with the request. */
+/** Moves the fds into the response. On failure, those already moved are closed with the request. */
 static int
 add_attachment_fds(struct api_request *r, struct log_attachment *a, bool writable)
 {
@@ -151,7 +151,7 @@ attach(struct api_request *r)
     return rc;
 }
 
-/** A failure comes without descriptors and without promises. */
+/** Closes any fds already added, since an error response carries none. */
 static void
 discard_fds(struct api_request *r)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * ListGroups, DescribeGroups, DeleteGroups.
+ * ListGroups, DescribeGroups and DeleteGroups.
  */
 #include "api/group/group_authorize.h"
 #include "api/request/authorize.h"
@@ -11,18 +11,18 @@
 #include <string.h>
 #include <strings.h>
 
-enum { NOT_FOUND_FROM_VERSION = 6 }; /* of DescribeGroups: an unknown group is an error */
+enum { NOT_FOUND_FROM_VERSION = 6 }; /* since then DescribeGroups fails for an unknown group */
 
-/** The only kind of group here; "consumer" is Kafka's name for groups of its newer protocol. */
+/** The only supported group type. Kafka calls the groups of its newer protocol "consumer". */
 static const char *const group_type = "classic";
 
 /* ---- ListGroups ----------------------------------------------------------------------------- */
 
 struct listing {
     struct api_request *r;
-    int32_t capacity;                 /* rows allocated */
-    bool sees_all;                    /* by a rule about the cluster */
-    bool requested[GROUP_STABLE + 1]; /* groups in this state */
+    int32_t capacity;                 /* entries allocated */
+    bool sees_all;                    /* may Describe the cluster, and so all groups */
+    bool requested[GROUP_STABLE + 1]; /* whether to list groups in each state */
 };
 
 static bool
@@ -34,7 +34,7 @@ matches_filter(const char *const *words, int32_t count, const char *word)
     return count == 0;
 }
 
-/** Looks at the filters once for all groups: there may be many of both. */
+/** Evaluates the filters once rather than per group, because both may be numerous. */
 static void
 read_filters(struct listing *l)
 {
@@ -46,7 +46,7 @@ read_filters(struct listing *l)
                         group_state_name((enum group_state)state));
 }
 
-/** The rows move as they become more; the arena has the older ones until the answer is sent. */
+/** Doubles the result array. The old one stays in the arena until the response is sent. */
 static int
 grow_list(struct listing *l)
 {
@@ -84,7 +84,7 @@ list_group(struct listing *l, const char *id, const char *protocol_type, enum gr
     return 0;
 }
 
-/** A group that the coordinator does not have never had members: it has offsets only. */
+/** Lists a group that has only committed offsets and is therefore unknown to the coordinator. */
 static int
 list_simple(void *context, const char *id)
 {
@@ -114,7 +114,7 @@ handle_list_groups(struct api_request *r)
 
 /* ---- DescribeGroups ------------------------------------------------------------------------- */
 
-/** Copies of what a group has: members come and go while the others are described. */
+/** Copies group data into the arena, because a group may change while the request yields. */
 struct copier {
     struct arena *arena;
     bool failed;
@@ -140,7 +140,9 @@ copy_bytes(struct copier *c, struct bytes bytes)
     return (struct bytes){copy, bytes.len};
 }
 
-/** What members say and get is only final, and only shown, in a stable group. */
+/**
+ * Describes a group's members. Metadata and assignments are final, and shown, only if it is stable.
+ */
 static int
 describe_members(
     struct api_request *r, const struct group *group, struct describe_groups_response_group *out)
@@ -174,7 +176,10 @@ check_describe(const struct api_request *r, const char *id)
     return error ? error : coordinator_check_access(r, id, ACL_DESCRIBE);
 }
 
-/** A group without members: it has offsets, or it does not exist, which newer clients are told. */
+/**
+ * Describes a group that has only offsets or does not exist; newer clients get an error for the
+ * latter.
+ */
 static void
 describe_simple(struct api_request *r, const char *id, struct describe_groups_response_group *out)
 {
@@ -209,7 +214,7 @@ describe_group(struct api_request *r, const char *id, struct describe_groups_res
     return describe_members(r, group, out);
 }
 
-/** Each group may have a long subscription to look through: many of them take several turns. */
+/** Describes groups in time slices, because each may have long subscriptions to authorize. */
 static int
 continue_describe(struct api_request *r)
 {
@@ -240,11 +245,11 @@ handle_describe_groups(struct api_request *r)
 
 /* ---- DeleteGroups --------------------------------------------------------------------------- */
 
-/** One group on its way out. */
+/** The deletion of one group. */
 struct group_delete_item {
     struct group_delete_state *all;
     struct delete_groups_response_result *result;
-    struct offsets_job *job; /* NULL: done, or refused */
+    struct offsets_job *job; /* NULL once completed or rejected */
 };
 
 struct group_delete_state {
@@ -278,7 +283,7 @@ end_deletions(struct api_request *r)
             offsets_cancel_wait(all->entries[i].job);
 }
 
-/** Who joined meanwhile has a group all the same: it begins anew. */
+/** Completes the deletion of a group. If a member has joined meanwhile, the group starts afresh. */
 static void
 on_group_deleted(void *context, int rc)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who may do what with a group. A group has no owner and no list of its own: what counts is whether
- * the peer may read what the group reads.
+ * Authorization for groups. A group has no owner or access list of its own: unless an ACL covers
+ * it, a client may use a group if it may read the topics that the group reads.
  */
 #include "api/group/group_authorize.h"
 
@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* The topics that somebody comes for are all looked at in one go. */
+/* Limits a joining member's subscription, because all its topics are checked without yielding. */
 enum { JOINING_BYTES_MAX = 1 << 20 };
 
 struct group *

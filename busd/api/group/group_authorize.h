@@ -9,39 +9,48 @@
 
 struct api_request;
 
-/** The group as far as it has, or had, members; NULL otherwise. Borrowed. */
+/** Returns the group (borrowed) if it has or has had members, or else NULL. */
 struct group *coordinator_find(const struct api_request *r, const char *group);
 
-/** The failure for a group that nobody knows: GROUP_ID_NOT_FOUND, with the error text set. The
- * trace tells of it; see api/request/missing_log.h. */
+/**
+ * Sets the error text for an unknown group, logs it (see api/request/missing_log.h), and returns
+ * GROUP_ID_NOT_FOUND.
+ */
 enum bus_err coordinator_missing(const struct api_request *r, const char *group);
 
 /**
- * Whether the peer may take part in what the group does: an access rule says so, or none is about
- * the group and it may read every topic that the members read, so that it could do the work of each
- * of them. NONE or GROUP_AUTHORIZATION_FAILED.
+ * Authorizes an operation on a group. It is allowed if an ACL allows it, or if no ACL applies to
+ * the group and the client may read every topic that the members subscribe to, so that it could do
+ * the work of any of them. Returns NONE or GROUP_AUTHORIZATION_FAILED.
  */
 enum bus_err coordinator_check_access(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
-/** The same for who comes to the group to read what `metadata` says: else he would be let in once,
- * and be refused when the others join anew. */
+/**
+ * Authorizes a join like coordinator_check_access(), but also checks the topics in the client's own
+ * `metadata`. Otherwise it would be admitted once and rejected at the next rebalance.
+ */
 enum bus_err coordinator_check_join(
     const struct api_request *r, const char *group, struct bytes metadata);
 
-/** The same for what the group has committed, too: before that is shown or deleted. */
+/**
+ * Authorizes like coordinator_check_access(), but also checks the topics for which the group has
+ * committed offsets. Used before offsets are returned or deleted.
+ */
 enum bus_err coordinator_check_offsets(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
-/** Whether the access rules alone let the peer do it; for who knows the id of a member already.
- * NONE or GROUP_AUTHORIZATION_FAILED. */
+/**
+ * Authorizes an operation by ACLs alone, for a client that already knows a member id. Returns NONE
+ * or GROUP_AUTHORIZATION_FAILED.
+ */
 enum bus_err coordinator_check_acls(
     const struct api_request *r, const char *group, enum acl_operation operation);
 
-/** Whether the peer may read the topic of this name; true when there is no such topic. */
+/** Returns true if the client may read the topic, or if the topic does not exist. */
 bool coordinator_may_read(const struct api_request *r, const char *topic);
 
-/** The error code as the answer has it; see peer_error(). */
+/** Returns the wire error code for the response; see request_error_code(). */
 int16_t coordinator_error_code(const struct api_request *r, enum bus_err error);
 
 #endif

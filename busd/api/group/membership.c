@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
+ * FindCoordinator, JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
@@ -15,13 +15,13 @@
 #include <string.h>
 
 enum {
-    KEY_GROUP = 0, /* types of FindCoordinator's keys */
+    KEY_GROUP = 0, /* key types of FindCoordinator */
     KEY_TRANSACTION = 1,
     ONE_KEY_UNTIL_VERSION = 3,
     KNOWN_ID_FROM_VERSION = 4,
     SKIP_FROM_VERSION = 9,
     ONE_MEMBER_UNTIL_VERSION = 2,
-    ID_NAME_BYTES_MAX = 255, /* of a client's name in the id that its member gets */
+    ID_NAME_BYTES_MAX = 255, /* bytes of the client id used in a member id */
     HOST_BYTES = 32,
 };
 
@@ -38,7 +38,7 @@ check_key(const struct api_request *r, int8_t type, const char *key)
 {
     if (type == KEY_GROUP)
         return coordinator_check_acls(r, key, ACL_DESCRIBE);
-    /* As InitProducerId; after "not available" clients would ask again without an end. */
+    /* Same error as InitProducerId; clients would retry COORDINATOR_NOT_AVAILABLE forever. */
     return type == KEY_TRANSACTION ? BUS_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED
                                    : BUS_ERR_INVALID_REQUEST;
 }
@@ -48,8 +48,8 @@ key_problem(int8_t type)
 {
     if (type == KEY_GROUP)
         return NULL;
-    return type == KEY_TRANSACTION ? "there are no transactions here"
-                                   : "keys are of type 0 (group) or 1 (transaction)";
+    return type == KEY_TRANSACTION ? "transactions are not supported"
+                                   : "invalid key type: expected 0 (group) or 1 (transaction)";
 }
 
 static int
@@ -100,7 +100,8 @@ handle_find_coordinator(struct api_request *r)
     return HANDLED_DONE;
 }
 
-/** As coordinator_code() for somebody who says to be a member. */
+/** Converts an error like coordinator_error_code(), and logs a member's request for a missing
+ * group. */
 static int16_t
 member_code(const struct api_request *r, const char *group, enum bus_err error)
 {
@@ -110,14 +111,14 @@ member_code(const struct api_request *r, const char *group, enum bus_err error)
     return coordinator_error_code(r, error);
 }
 
-/* ---- waiting for the others ----------------------------------------------------------------- */
+/* ---- waiting for the coordinator ------------------------------------------------------------- */
 
-/** A JoinGroup or SyncGroup until it is answered. */
+/** The state of a JoinGroup or SyncGroup request until the coordinator completes it. */
 struct group_wait {
-    struct group_waiter waiter; /* first: answers come with its address */
+    struct group_waiter waiter; /* must be first: the callbacks cast it back */
     struct api_request *request;
     bool done;
-    int result; /* enum handled or a failure, once answered */
+    int result; /* enum handled or a negative error, once done */
 };
 
 static int
@@ -148,8 +149,8 @@ start_waiting(struct api_request *r)
 }
 
 /**
- * What the response borrows from the group stays as it is until it is encoded: at once when the
- * request was parked, else when the handler returns.
+ * Completes the request. The response may borrow from the group, which cannot change before the
+ * response is encoded: immediately if the request is parked, otherwise when the handler returns.
  */
 static void
 complete_wait(struct group_wait *wait, int result)
@@ -211,8 +212,10 @@ membership_on_joined(
     complete_wait(wait, rc);
 }
 
-/** So much of a name fits into an id; no character is cut in two, for there are clients that would
- * send another one back. */
+/**
+ * Returns how many bytes of a name fit into a member id. Never splits a UTF-8 character, because
+ * some clients would then send back a different id.
+ */
 static int
 fitting_bytes(const char *name)
 {
@@ -222,7 +225,7 @@ fitting_bytes(const char *name)
     return (int)n;
 }
 
-/** A member's id is its client's name or its instance id, and a random part that nobody guesses. */
+/** Generates a member id from the instance id or client id and an unguessable random suffix. */
 static char *
 new_member_id(struct api_request *r, const char *instance_id)
 {
@@ -248,7 +251,7 @@ copy_protocols(struct api_request *r)
     return protocols;
 }
 
-/** As Kafka shows it: an address behind a slash; for local members their process. */
+/** Returns the client host in Kafka's format ("/address"), or "unix:pid" on the Unix socket. */
 static const char *
 host_of(const struct api_request *r, char buffer[HOST_BYTES])
 {
@@ -271,7 +274,7 @@ check_join(const struct api_request *r)
                  : coordinator_check_access(r, request->group_id, ACL_READ);
 }
 
-/** Who may not join again does not stay in either: nobody would have his partitions. */
+/** Removes a member that may no longer rejoin; otherwise its partitions would go unconsumed. */
 static void
 drop_member(const struct api_request *r)
 {
@@ -354,7 +357,7 @@ handle_sync_group(struct api_request *r)
     };
     enum bus_err error = coordinator_ready(r->api->deps.coordinator, request->group_id);
     if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-        error = BUS_ERR_REBALANCE_IN_PROGRESS; /* what clients expect here: they join again */
+        error = BUS_ERR_REBALANCE_IN_PROGRESS; /* the code clients expect here; they rejoin */
     if (!error)
         error = coordinator_check_acls(r, request->group_id, ACL_READ);
     if (error) {
@@ -386,14 +389,14 @@ handle_heartbeat(struct api_request *r)
     if (!error)
         error = group_heartbeat(all_groups(r), request_now_ms(r), &ref);
     else if (error == BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS)
-        error = BUS_ERR_NONE; /* whether it is a member will turn out */
+        error = BUS_ERR_NONE; /* membership is checked once loading is done */
     out->error_code = member_code(r, request->group_id, error);
     return HANDLED_DONE;
 }
 
 /* ---- LeaveGroup ----------------------------------------------------------------------------- */
 
-/** Who knows a member's id is the member; an instance id alone may be known to others. */
+/** Removes one member. A member id is secret and proves identity; an instance id alone does not. */
 static enum bus_err
 leave_group(struct api_request *r, const char *member_id, const char *instance_id)
 {
@@ -405,7 +408,10 @@ leave_group(struct api_request *r, const char *member_id, const char *instance_i
     return error ? error : group_leave(all_groups(r), request_now_ms(r), &ref);
 }
 
-/** For who has no id the subscription is looked through: many of them take several turns. */
+/**
+ * Removes members in time slices, because each one without a member id needs an authorization check
+ * over all subscriptions.
+ */
 static int
 continue_leave(struct api_request *r)
 {

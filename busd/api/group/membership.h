@@ -1,16 +1,22 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Answers of the coordinator to parked JoinGroup and SyncGroup requests; see struct group_ops.
+ * The coordinator's callbacks that complete JoinGroup and SyncGroup requests; see struct group_ops.
  */
 #ifndef API_GROUP_MEMBERSHIP_H
 #define API_GROUP_MEMBERSHIP_H
 
 #include "coordinator/group/group.h"
 
-/** group_ops.joined: fills the response and, if the request was parked, sends it. */
+/**
+ * Implements group_ops.joined: fills in the JoinGroup response and sends it if the request is
+ * parked.
+ */
 void membership_on_joined(
     void *context, struct group_waiter *waiter, const struct group_join_result *result);
 
-/** group_ops.synced: the same for a SyncGroup. */
+/**
+ * Implements group_ops.synced: fills in the SyncGroup response and sends it if the request is
+ * parked.
+ */
 void membership_on_synced(
     void *context, struct group_waiter *waiter, const struct group_sync_result *result);
 

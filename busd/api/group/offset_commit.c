@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * OffsetCommit and OffsetDelete: changes of committed offsets.
+ * OffsetCommit and OffsetDelete.
  */
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
@@ -16,18 +16,18 @@
 
 enum {
     NOT_FOUND_FROM_VERSION = 9,
-    FLUSH_POLL_MS = 100, /* at a flush whose end was not told */
+    FLUSH_POLL_MS = 100, /* fallback in case a flush notification is missed */
 };
 
-/** A change until it is stored. */
+/** A commit or deletion of offsets, until it is stored. */
 struct offset_change {
-    struct offsets_job *job; /* NULL: none is under way */
+    struct offsets_job *job; /* NULL unless a write is pending */
     struct offsets_item *items;
-    int16_t **errors; /* of each item in the response */
+    int16_t **errors; /* each item's error code in the response */
     size_t count;
-    size_t ready;       /* of the items: the records below them are on stable storage */
-    bool waited;        /* for some */
-    int64_t expires_ms; /* no longer do offsets wait for the records below them */
+    size_t ready;       /* leading items whose records are durable */
+    bool waited;        /* the request has been parked */
+    int64_t expires_ms; /* deadline for those records to be flushed */
     bool done;
 };
 
@@ -86,7 +86,7 @@ add_item(struct offset_change *change, const struct offsets_item *item, int16_t 
     change->errors[change->count++] = error;
 }
 
-/** Has the items stored, or removed; answers now or later. */
+/** Submits the items to be committed or deleted. Returns like a handler. */
 static int
 submit_change(struct api_request *r, const char *group, int64_t retention_ms,
     int (*submit)(struct offsets *offsets, const struct offsets_commit *commit,
@@ -108,7 +108,7 @@ submit_change(struct api_request *r, const char *group, int64_t retention_ms,
     return poll_change(r);
 }
 
-/** Whether the peer may commit for this partition, and it exists. */
+/** Checks that the partition exists and that the client may commit offsets for it. */
 static int
 check_partition(const struct api_request *r, const char *name, int32_t partition)
 {
@@ -153,7 +153,7 @@ check_commit_partition(const struct api_request *r, const char *topic,
     if (entry->committed_metadata &&
         (int64_t)wire_text_bytes(entry->committed_metadata) > metadata_max)
         return -BUS_ERR_OFFSET_METADATA_TOO_LARGE;
-    /* Negative offsets are kept as they come: clients commit -1 and -2 to begin anew. */
+    /* Negative offsets are stored as is: clients commit -1 and -2 to reset their position. */
     return 0;
 }
 
@@ -176,7 +176,7 @@ add_commit_partition(struct api_request *r, const char *topic,
         add_item(r->state, &item, &out->error_code);
 }
 
-/** Room in the answer for what the request names. */
+/** Allocates a response entry for each partition in the request. */
 static int
 alloc_commit_response(struct api_request *r)
 {
@@ -210,7 +210,9 @@ add_commit_partitions(struct api_request *r, enum bus_err rejected)
                 rejected, &out->topics[i].partitions[j]);
 }
 
-/** Whether records below a committed offset are not on stable storage; has them flushed. */
+/**
+ * Returns true, and requests a flush, if records below the committed offset are not yet durable.
+ */
 static bool
 waits_for_records(struct api_request *r, const struct offsets_item *item)
 {
@@ -231,8 +233,11 @@ waits_for_records(struct api_request *r, const struct offsets_item *item)
     return true;
 }
 
-/** An offset that outlives the records below it would have the group pass over others that take
- * their places after a power loss. Who commits, and for what, is looked at again after a wait. */
+/**
+ * Commits once the records below each offset are durable. If an offset survived a power loss that
+ * the records did not, the group would skip the new records written in their place. After any wait,
+ * membership and authorization are checked again.
+ */
 static int
 commit(struct api_request *r)
 {
@@ -282,7 +287,10 @@ handle_offset_commit(struct api_request *r)
 
 /* ---- OffsetDelete --------------------------------------------------------------------------- */
 
-/** Members of a group whose subscriptions are not ours to read may use any topic. */
+/**
+ * Checks that offsets may be deleted. The members of a non-consumer group have opaque subscriptions
+ * and might use any topic, so such a group must be empty.
+ */
 static enum bus_err
 check_delete(const struct api_request *r)
 {
@@ -314,7 +322,10 @@ add_delete_partition(struct api_request *r, const char *topic, int32_t partition
         add_item(r->state, &item, &out->error_code);
 }
 
-/** For each topic of the request, whether members of the group read it. NULL without memory. */
+/**
+ * Returns, for each topic of the request, whether the group subscribes to it; NULL if out of
+ * memory.
+ */
 static const bool *
 find_subscribed(struct api_request *r)
 {

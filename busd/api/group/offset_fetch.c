@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * OffsetFetch: what groups have committed. Every answer is made in the layout for several groups;
- * older versions get the rows of the one group that they asked for.
+ * OffsetFetch. Every response is built in the multi-group layout and then converted for older
+ * versions, which request a single group.
  */
 #include "api/group/group_authorize.h"
 #include "api/request/duplicates.h"
@@ -11,7 +11,7 @@
 
 enum { ONE_GROUP_UNTIL_VERSION = 7 };
 
-/* ---- named partitions ----------------------------------------------------------------------- */
+/* ---- listed partitions ----------------------------------------------------------------------- */
 
 static void
 fill_partition(struct offset_fetch_response_group_topic_partition *entry, int32_t partition,
@@ -65,13 +65,15 @@ fill_named(struct api_request *r, const struct offset_fetch_request_group *reque
     return rc;
 }
 
-/* ---- all that there are --------------------------------------------------------------------- */
+/* ---- all partitions -------------------------------------------------------------------------- */
 
-/** Rows come by topic: in a first walk they are counted, in a second one filled in. */
+/**
+ * Collects a group's offsets, which arrive ordered by topic: one pass counts, a second fills in.
+ */
 struct collector {
     struct api_request *r;
     struct offset_fetch_response_group *out;
-    struct offset_fetch_response_group_topic_partition *entries; /* of all topics */
+    struct offset_fetch_response_group_topic_partition *entries; /* shared by all topics */
     size_t count;
 };
 
@@ -100,7 +102,7 @@ start_topic(struct collector *w, const char *name)
     return 0;
 }
 
-/** Of topics that the peer may not read it does not hear. */
+/** Adds an offset, omitting topics that the client may not read. */
 static int
 add_partition(
     void *context, const char *name, int32_t partition, const struct offsets_position *position)
@@ -156,7 +158,7 @@ fetch_several(struct api_request *r)
     struct offset_fetch_response *out = r->response;
     out->groups =
         wire_array(&offset_fetch_response_group_schema, &r->arena, (size_t)request->groups_count);
-    struct duplicates whole; /* groups of which all is wanted: a few bytes for a long answer */
+    struct duplicates whole; /* groups requested in full; repeats would amplify the response */
     if (!out->groups || duplicates_init(&whole, &r->arena, (size_t)request->groups_count) < 0)
         return -BUS_ERR_NO_MEMORY;
     for (int32_t i = 0; i < request->groups_count; i++)

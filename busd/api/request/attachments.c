@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Attachments: accounting, authorization of direct writes, and revocation.
+ */
 #include "api/request/attachments.h"
 #include "api/request/authorize.h"
 #include "api/request/request.h"
@@ -28,7 +30,7 @@ attach_find(const struct session *session, const uint8_t *topic_id, int32_t part
     return a;
 }
 
-/** Topics that were deleted count no more, though the client has not let go of them. */
+/** Ends attachments of deleted topics, which should not count even if the client keeps them. */
 static void
 end_deleted(struct session *session)
 {
@@ -47,8 +49,9 @@ charge_attachment(struct session *session)
         end_deleted(session);
     if (session->attachment_count >= API_ATTACHMENTS_MAX)
         return err_set(BUS_ERR_LIMIT_REACHED,
-            "%s has %d partitions attached on one connection: open another one", session->name,
-            session->attachment_count);
+            "%s has reached the limit of %d attached partitions per connection: open another "
+            "connection",
+            session->name, session->attachment_count);
     return session->limits ? resource_limit_charge(session->limits, RESOURCE_ATTACHMENTS, 1) : 0;
 }
 
@@ -117,7 +120,7 @@ attach_end_all(struct session *session)
         attach_end(session, session->attachments);
 }
 
-/* ---- who may -------------------------------------------------------------------------------- */
+/* ---- authorization --------------------------------------------------------------------------- */
 
 static bool
 bounds_timestamps(const struct settings *topic)
@@ -149,9 +152,9 @@ attach_may_write(
            authorize_topic(api, session, topic).direct;
 }
 
-/* ---- who may no more ------------------------------------------------------------------------ */
+/* ---- revocation ------------------------------------------------------------------------------ */
 
-/** Whether the peer may have mapped what it has. */
+/** Returns true if the session is still authorized for its attachment. */
 static bool
 may_keep(struct api *api, struct session *session, const struct api_attachment *a)
 {
@@ -159,12 +162,14 @@ may_keep(struct api *api, struct session *session, const struct api_attachment *
     memcpy(id.b, a->log->topic_id, sizeof id.b);
     const struct topic_image *topic = image_find_topic_by_id(&api->deps.controller->image, &id);
     if (!topic)
-        return true; /* it is being deleted, and its pages end with it */
+        return true; /* deleting the topic ends its shared memory anyway */
     return a->writable ? attach_may_write(api, session, topic, a->log->partition)
                        : authorize_topic(api, session, topic).read;
 }
 
-/** Ends the pages of a log, once in a review. False: later. */
+/**
+ * Fences a log's shared memory, at most once per pass. Returns false if it must be retried later.
+ */
 static bool
 revoke_log(struct api *api, struct cached_log *log, uint64_t pass)
 {
@@ -174,7 +179,8 @@ revoke_log(struct api *api, struct cached_log *log, uint64_t pass)
     if (rc == LOG_REVOKE_BUSY)
         return false;
     if (rc < 0)
-        trace(TRACE_ERROR, "who may no more use a log keeps it: %s", err_text());
+        trace(TRACE_ERROR, "cannot revoke direct access to a log; the client keeps its mapping: %s",
+            err_text());
     log->revoked_in_pass = pass;
     (void)api;
     return true;
@@ -211,10 +217,11 @@ attach_preallocate(const struct api_deps *deps, struct session *session)
             continue;
         if (deps->wake_maintenance) {
             log_manager_request_prealloc(deps->manager);
-            deps->wake_maintenance(deps->context); /* it looks at every log that asks */
+            deps->wake_maintenance(deps->context); /* it serves all logs that need it */
             return;
         }
         if (log_preallocate(a->log->log) < 0)
-            trace(TRACE_DEBUG, "%s asked for room: %s", session->name, err_text());
+            trace(
+                TRACE_DEBUG, "preallocation requested by %s failed: %s", session->name, err_text());
     }
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which peer has which log attached.
+ * Attachments: records which session has mapped which log.
  */
 #ifndef API_REQUEST_ATTACHMENTS_H
 #define API_REQUEST_ATTACHMENTS_H
@@ -14,11 +14,11 @@ struct session;
 struct api_deps;
 struct topic_image;
 
-/** A log that a peer has mapped; a pin of the log. */
+/** A log that a client has mapped. It pins the log. */
 struct api_attachment {
     struct cached_log *log;
-    bool writable;     /* the peer has it mapped for writing, perhaps for reading as well */
-    bool revoked;      /* it may no more, and the pages that it has mapped are over */
+    bool writable;     /* mapped for writing, and possibly for reading */
+    bool revoked;      /* access was revoked and its shared memory fenced */
     UT_hash_handle hh; /* in the session's table, by log->key */
 };
 
@@ -30,30 +30,30 @@ struct api_attachment {
 void attach_reauthorize(struct api *api);
 
 /**
- * Whether the peer may have the partition mapped for writing. Nobody may while the topic has a rule
- * that busd alone can keep: bounds for timestamps, or more replicas in sync than there are.
+ * Returns true if the session may map the partition for writing. No client may while the topic has
+ * a constraint that only busd can enforce: timestamp bounds, flush.messages, or a
+ * min.insync.replicas that is not met.
  */
 bool attach_may_write(
     struct api *api, struct session *session, const struct topic_image *topic, int32_t partition);
 
-/** Ends every attachment of a peer. */
+/** Ends all attachments of a session. */
 void attach_end_all(struct session *session);
 
-/** Gives room, or has the keeper give it, to the logs that the peer writes to and that ask for it.
- */
+/** Preallocates, or asks log maintenance to, for the session's writable logs that need it. */
 void attach_preallocate(const struct api_deps *deps, struct session *session);
 
-/** The peer's attachment of a partition; NULL when there is none. Borrowed. */
+/** Returns the session's attachment of a partition, or NULL. Borrowed. */
 struct api_attachment *attach_find(
     const struct session *session, const uint8_t *topic_id, int32_t partition);
 
 /**
- * Notes that the peer has the log, for writing if it has not had it for that before. 0,
- * -BUS_ERR_LIMIT_REACHED or -BUS_ERR_NO_MEMORY.
+ * Records that the session has attached the log, upgrading an existing attachment if `writable`.
+ * Returns 0, -BUS_ERR_LIMIT_REACHED or -BUS_ERR_NO_MEMORY.
  */
 int attach_add(struct api *api, struct session *session, struct cached_log *log, bool writable);
 
-/** The peer has it no more, however often it was added. */
+/** Ends an attachment, however many times it was added. */
 void attach_end(struct session *session, struct api_attachment *attachment);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Authorization: principals, super users and ACL evaluation.
+ */
 #include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/session.h"
@@ -10,9 +12,12 @@
 
 static const char user_prefix[] = "User:";
 
-/* ---- who it is ------------------------------------------------------------------------------ */
+/* ---- identity -------------------------------------------------------------------------------- */
 
-/** Kafka writes an address behind a slash; who comes by the Unix door is on this machine. */
+/**
+ * Returns the host to match ACLs against: the address without Kafka's leading slash, or the
+ * loopback address for the Unix socket.
+ */
 static const char *
 host_of(const struct session *session)
 {
@@ -37,8 +42,10 @@ authorize_principal(const struct api *api, struct session *session)
     return session->principal;
 }
 
-/** Up to a semicolon, or a comma that another principal follows: the names in certificates have
- * commas of their own. */
+/**
+ * Returns the length of the first list entry. A comma ends it only if another principal follows,
+ * because certificate subjects contain commas.
+ */
 static size_t
 entry_bytes(const char *list)
 {
@@ -52,7 +59,7 @@ entry_bytes(const char *list)
     return n;
 }
 
-/** Whether the principal is one of a list with semicolons (Kafka's) or commas. */
+/** Returns true if the principal is in a list separated by semicolons (as in Kafka) or commas. */
 static bool
 is_listed(const char *list, const char *principal)
 {
@@ -78,15 +85,17 @@ is_super_user(const struct api *api, struct session *session)
     return list[0] && is_listed(list, authorize_principal(api, session));
 }
 
-/** busd's own user and root, whom the kernel vouches for. */
+/** Returns true if the kernel identified the client as root or as busd's own user. */
 static bool
 is_root_or_self(const struct api *api, const struct session *session)
 {
     return session->uid == api->deps.own_uid || session->uid == 0;
 }
 
-/** The kernel tells the groups of who comes by the Unix socket; of other local users it knows the
- * id only, and the system's files the rest. */
+/**
+ * Looks up the groups of a local TCP client in the system's user database. The kernel reports
+ * groups only for Unix sockets.
+ */
 static void
 load_groups(const struct api *api, struct session *session)
 {
@@ -103,8 +112,7 @@ load_groups(const struct api *api, struct session *session)
 struct access_client
 authorize_credentials(const struct api *api, struct session *session)
 {
-    /* Names of the Unix door are those of ids; others come from somebody who proved to have them.
-     */
+    /* Only a SASL user has a name of its own; other principals derive from the uid. */
     load_groups(api, session);
     bool named =
         session->listener_kind != API_LISTENER_UNIX && session->listener && session->listener->sasl;
@@ -138,9 +146,9 @@ authorize_is_super(const struct api *api, struct session *session)
            is_super_user(api, session);
 }
 
-/* ---- what it may ---------------------------------------------------------------------------- */
+/* ---- decisions ------------------------------------------------------------------------------- */
 
-/** Whether everything is as it was before the first rule. */
+/** Returns true if there are no ACLs and access is allowed by default. */
 static bool
 acls_are_unused(const struct api *api)
 {
@@ -179,7 +187,7 @@ authorize_any_topic(const struct api_request *r, enum acl_operation operation, b
     const struct acl_set *acls = &r->api->deps.controller->image.acls;
     struct acl_action action = {
         authorize_principal(r->api, r->session), host_of(r->session), operation, ACL_TOPIC, ""};
-    /* The name that no topic has: whether the rules are silent on it tells of no other. */
+    /* No topic has the empty name, so the result for it says nothing about specific topics. */
     enum acl_result result = authorize_query(r->api, r->session, operation, ACL_TOPIC, "");
     return result == ACL_ALLOWED || (result == ACL_NO_MATCH && by_default) ||
            acl_authorize_any(acls, &action);

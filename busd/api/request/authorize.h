@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who may do what. Three things have a say, on every door:
+ * Authorization. On every listener, a decision is made in this order:
  *
- * - some may do everything: on the Unix door busd's own user, root and the group shmbus-admin;
- *   those of super.users;
- * - the access rules (security/acl.h);
- * - where no rule is about a resource: allow.everyone.if.no.acl.found, and the rule of the handler.
+ * - Super users may do everything. These are the principals in super.users, and local clients that
+ *   run as root, as busd's own user or in the group shmbus-admin.
+ * - Otherwise the ACLs decide (security/acl.h).
+ * - If no ACL covers the resource, allow.everyone.if.no.acl.found and the handler's default apply.
  *
- * A topic's settings access.* bound what comes out for records (peer_access()).
+ * A topic's access.* settings further restrict access to its records; see request_access().
  */
 #ifndef API_REQUEST_AUTHORIZE_H
 #define API_REQUEST_AUTHORIZE_H
@@ -22,34 +22,40 @@ struct session;
 struct api_request;
 struct topic_image;
 
-/** The group whose members may administer. */
+/** The system group whose members are super users. */
 #define ADMIN_GROUP "shmbus-admin"
 
-/** "User:anna"; on the Unix door the login name, looked for at the first call. Borrowed. */
+/**
+ * Returns the session's principal, such as "User:anna". For a local client this is the login name,
+ * which is looked up on first use. Borrowed.
+ */
 const char *authorize_principal(const struct api *api, struct session *session);
 
-/** The peer as the access.* settings see it. Borrows. */
+/** Returns the session's identity in the form used by the access.* settings. Borrows from it. */
 struct access_client authorize_credentials(const struct api *api, struct session *session);
 
-/** Whether the peer may do everything. */
+/** Returns true if the session belongs to a super user. */
 bool authorize_is_super(const struct api *api, struct session *session);
 
 /**
- * What the rules say to the peer who wants to do this. ACL_SILENT: whatever the handler says.
- * (Where allow.everyone.if.no.acl.found is false, silence is ACL_DENIED.)
+ * Evaluates the ACLs for an operation. ACL_NO_MATCH leaves the decision to the handler; it becomes
+ * ACL_DENIED if allow.everyone.if.no.acl.found is false.
  */
 enum acl_result authorize_query(const struct api *api, struct session *session,
     enum acl_operation operation, enum acl_resource resource, const char *name);
 
-/** Whether the peer may do it; `otherwise` counts where no rule is about the resource. */
+/** Returns true if the operation is allowed; `by_default` applies if no ACL covers the resource. */
 bool authorize(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, bool by_default);
 
-/** Whether the peer may do this to some topic; `otherwise` counts where there are no rules. */
+/**
+ * Returns true if the operation is allowed on at least one topic; `by_default` applies if there are
+ * no ACLs.
+ */
 bool authorize_any_topic(
     const struct api_request *r, enum acl_operation operation, bool by_default);
 
-/** What a peer may do with the topic. */
+/** Returns the session's access to the records of a topic. */
 struct topic_access authorize_topic(
     const struct api *api, struct session *session, const struct topic_image *topic);
 

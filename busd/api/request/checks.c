@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Checks shared by the request handlers, and the error messages they produce.
+ */
 #include "api/request/checks.h"
 #include "api/request/authorize.h"
 #include "api/request/missing_log.h"
@@ -12,7 +14,7 @@
 
 enum {
     LOG_LINES_MAX = 10,      /* log lines per second about bad data, for all clients together */
-    NAMES_BASE_LIMIT = 1000, /* partitions of a request, whether they exist or not */
+    NAMES_BASE_LIMIT = 1000, /* partitions allowed in a request regardless of how many exist */
 };
 
 struct topic_access
@@ -21,7 +23,7 @@ request_access(const struct api_request *r, const struct topic_image *topic)
     return authorize_topic(r->api, r->session, topic);
 }
 
-/** What the topic's settings alone say. */
+/** Returns the access granted by the topic's settings, ignoring ACLs. */
 static struct topic_access
 access_from_settings(const struct api_request *r, const struct topic_image *topic)
 {
@@ -29,7 +31,7 @@ access_from_settings(const struct api_request *r, const struct topic_image *topi
     return topic_access_get(&topic->settings, &identity, r->api->deps.names);
 }
 
-/** Whether the rules let the peer know of a topic of this name, if there is one. */
+/** Returns true if the ACLs let the client know whether a topic with this name exists. */
 static bool
 acls_allow_describe(const struct api_request *r, const char *topic)
 {
@@ -45,18 +47,21 @@ request_may_describe(const struct api_request *r, const struct topic_image *topi
     return acls_allow_describe(r, topic->name) && (access.read || access.via_broker);
 }
 
-/** Refuses something with a topic; `setting` is NULL when only the rules are to blame. Who may not
- * see its name is told the same whatever it wants, and whether there is such a topic or not. */
+/**
+ * Returns an authorization error for a topic; `setting` is NULL if the ACLs are the cause. A client
+ * that may not describe the name always gets the same message, whatever the operation and whether
+ * or not the topic exists.
+ */
 static int
 deny_topic(const struct api_request *r, const char *what, const char *topic, const char *setting)
 {
     bool hidden = !acls_allow_describe(r, topic);
     if (setting && !hidden)
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "%s may not %s topic %s: its setting %s says who may", r->session->name, what, topic,
-            setting);
+            "%s is not authorized to %s topic %s: denied by the topic setting %s", r->session->name,
+            what, topic, setting);
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s (%s) may not %s topic %s: the access rules say who may", r->session->name,
+        "%s (%s) is not authorized to %s topic %s: denied by the ACLs", r->session->name,
         authorize_principal(r->api, r->session), hidden ? "see" : what, topic);
 }
 
@@ -95,8 +100,8 @@ check_topic_acl(const struct api_request *r, enum acl_operation operation, const
     if (by_default || !acls_allow_describe(r, topic))
         return deny_topic(r, what, topic, NULL);
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-        "%s (%s) may not %s topic %s: it takes an access rule for %s, or to be root, busd's own "
-        "user, in the group " ADMIN_GROUP ", or one of super.users",
+        "%s (%s) is not authorized to %s topic %s: requires an ACL for %s, or being root, busd's "
+        "own user, a member of the group " ADMIN_GROUP ", or listed in super.users",
         r->session->name, authorize_principal(r->api, r->session), what, topic,
         acl_operation_name(operation));
 }
@@ -122,8 +127,8 @@ check_cluster_acl(
     if (authorize(r, operation, ACL_CLUSTER, ACL_CLUSTER_NAME, by_default))
         return 0;
     return err_set(BUS_ERR_CLUSTER_AUTHORIZATION_FAILED,
-        "%s (%s) may not %s: that is for busd's own user, root, the group " ADMIN_GROUP
-        ", super.users, and who has an access rule for %s on the cluster",
+        "%s (%s) is not authorized to %s: requires being root, busd's own user, a member of the "
+        "group " ADMIN_GROUP " or listed in super.users, or an ACL for %s on the cluster",
         r->session->name, authorize_principal(r->api, r->session), what,
         acl_operation_name(operation));
 }
@@ -134,7 +139,7 @@ check_cluster_admin(const struct api_request *r, const char *what)
     return check_cluster_acl(r, ACL_ALTER, what, false);
 }
 
-/** Adds the bit of an operation if it is allowed. */
+/** Sets the bit of an operation if it is allowed. */
 static void
 add_bit(const struct api_request *r, int32_t *bits, enum acl_operation operation,
     enum acl_resource resource, const char *name, bool by_default)
@@ -186,7 +191,10 @@ authorized_group_operations(const struct api_request *r, const char *group)
     return bits;
 }
 
-/* Some answers have no room for a text, and the one who asks need not be the one who can help. */
+/*
+ * Logs a server-side error: some responses have no message field, and the client often cannot fix
+ * the problem anyway.
+ */
 static void
 log_server_error(const struct api_request *r)
 {
@@ -201,11 +209,13 @@ request_log_bad_data(const struct api_request *r)
     int64_t now_ms = request_now_ms(r);
     int64_t suppressed = log_limit_advance(limit, now_ms);
     if (suppressed > 0)
-        trace(TRACE_NOTICE, "%lld more refusals of bad data were not told", (long long)suppressed);
+        trace(TRACE_NOTICE, "suppressed %lld more messages about invalid data",
+            (long long)suppressed);
     if (!log_limit_allow(&r->session->bad_data_limit, now_ms, 1))
         limit->suppressed++;
     else if (log_limit_allow(limit, now_ms, LOG_LINES_MAX))
-        trace(TRACE_NOTICE, "%s of %s refused: %s", r->info->name, r->session->name, err_text());
+        trace(TRACE_NOTICE, "rejected %s request from %s: %s", r->info->name, r->session->name,
+            err_text());
 }
 
 int16_t
@@ -228,7 +238,7 @@ request_error_code(const struct api_request *r, int rc)
     case BUS_ERR_LIMIT_REACHED:
     case BUS_ERR_NO_MEMORY:
         log_server_error(r);
-        return BUS_ERR_LEADER_NOT_AVAILABLE; /* the one that makes clients come again */
+        return BUS_ERR_LEADER_NOT_AVAILABLE; /* a code that clients retry */
     default:
         return code >= 1000 ? err_to_wire(BUS_ERR_UNKNOWN_SERVER_ERROR) : err_to_wire(code);
     }
@@ -248,7 +258,7 @@ request_missing_topic(const struct api_request *r, const char *name)
     if (name)
         missing_log_topic(r, name);
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-        "topic %s does not exist: " BUSCTL " topic list shows those that do",
+        "topic %s does not exist: run '" BUSCTL " topic list' to see the existing topics",
         name ? name : "(null)");
 }
 
@@ -260,7 +270,7 @@ request_find_topic_by_id(const struct api_request *r, const struct uuid *id)
         return topic;
     missing_log_topic_id(r, id);
     err_set(BUS_ERR_UNKNOWN_TOPIC_ID,
-        "no topic has this id: it was deleted, perhaps created again; ask for its new id");
+        "unknown topic id: the topic was deleted and possibly recreated; refresh the metadata");
     return NULL;
 }
 
@@ -271,7 +281,7 @@ request_get_log(struct api_request *r, const struct topic_image *topic, int32_t 
     const struct partition_info *p = image_find_partition(topic, partition);
     if (!p)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,
-            "topic %s has no partition %d: it has %d, counted from 0", topic->name, partition,
+            "topic %s has no partition %d: it has %d, numbered from 0", topic->name, partition,
             topic->partition_count);
     if (p->leader != controller_node_id(r->api->deps.controller))
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER, "topic %s partition %d is led by node %d",
@@ -286,8 +296,8 @@ check_partition_count(const struct api_request *r, size_t partitions)
     if (partitions <= max)
         return 0;
     return err_set(BUS_ERR_INVALID_REQUEST,
-        "the request names %zu partitions, and there are %lld: name each of them once", partitions,
-        (long long)request_cluster(r)->partition_total);
+        "the request lists %zu partitions, but only %lld exist: list each partition once",
+        partitions, (long long)request_cluster(r)->partition_total);
 }
 
 int
@@ -299,6 +309,6 @@ check_leader_epoch(
     if (epoch < 0 || epoch == current)
         return 0;
     return err_set(epoch < current ? BUS_ERR_FENCED_LEADER_EPOCH : BUS_ERR_UNKNOWN_LEADER_EPOCH,
-        "topic %s partition %d has leader epoch %d, the request %d", topic->name, partition,
-        current, epoch);
+        "topic %s partition %d is at leader epoch %d, but the request has epoch %d", topic->name,
+        partition, current, epoch);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Duplicate detection with a sorted array.
+ */
 #include "api/request/duplicates.h"
 
 #include <stdlib.h>

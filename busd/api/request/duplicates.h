@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whether a request names something twice, which Kafka refuses. Requests may be long: no comparison
- * of each with each.
+ * Detects names that occur more than once in a request, which Kafka rejects. Sorts them, because
+ * requests can be too long to compare all pairs.
  */
 #ifndef API_REQUEST_DUPLICATES_H
 #define API_REQUEST_DUPLICATES_H
@@ -13,20 +13,20 @@
 
 /** The names of a request, sorted. */
 struct duplicates {
-    const char **sorted; /* the arena's */
+    const char **sorted; /* allocated from the arena */
     size_t count;
 };
 
-/** Room for `most` names. 0 or NO_MEMORY. */
+/** Allocates space for `max` names. Returns 0 or NO_MEMORY. */
 int duplicates_init(struct duplicates *duplicates, struct arena *arena, size_t max);
 
-/** Adds a name, which is borrowed; NULL is left out. */
+/** Adds a name, which is borrowed. Ignores NULL. */
 void duplicates_add(struct duplicates *duplicates, const char *name);
 
-/** All names were added. */
+/** Sorts the names; call it after the last duplicates_add(). */
 void duplicates_sort(struct duplicates *duplicates);
 
-/** Whether it was added more than once. */
+/** Returns true if `name` was added more than once. */
 bool duplicates_contain(const struct duplicates *duplicates, const char *name);
 
 #endif

@@ -6,10 +6,10 @@
 
 #include "storage/log/log.h"
 
-/** Batches that belong into a frame and are sent from where they lie. */
+/** Record batches that are part of a frame but are sent directly from their segment file. */
 struct file_region {
-    size_t at;              /* in front of this byte of the frame */
-    struct log_slice slice; /* owned; its bytes are more than 0 */
+    size_t at;              /* inserted before this byte of the frame */
+    struct log_slice slice; /* owned; never empty */
 };
 
 #endif

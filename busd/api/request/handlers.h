@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which function answers which API; only what stands here is announced and served.
+ * The request handler for each API key. Only the APIs listed here are advertised and served.
  */
 #ifndef API_REQUEST_HANDLERS_H
 #define API_REQUEST_HANDLERS_H
@@ -11,11 +11,11 @@ struct handler_entry {
     request_handler *handle;
 };
 
-/** The rows, sorted by key; `handler_table_count` of them. */
+/** The handlers, sorted by key; there are `handler_table_count` of them. */
 extern const struct handler_entry handler_table[];
 extern const size_t handler_table_count;
 
-/** The handler of a key; NULL when there is none. */
+/** Returns the handler for an API key, or NULL. */
 request_handler *handler_find(int16_t key);
 
 /* The handlers; see request_handler. */

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Rate-limited logging of missing topics and groups.
+ */
 #include "api/request/missing_log.h"
 
 #include "api/request/request.h"
@@ -14,7 +16,7 @@
 
 enum { LINES_PER_SECOND = 10 };
 
-/** Whether a line about this name is due; then it counts as told. */
+/** Returns true if the name with this hash should be logged now, and if so marks it as logged. */
 static bool
 should_log(const struct api_request *r, uint32_t hash)
 {
@@ -37,7 +39,8 @@ missing_log_topic(const struct api_request *r, const char *name)
         settings_bool(&request_cluster(r)->settings, BROKER_AUTO_CREATE_TOPICS_ENABLE);
     if (topic_check_name(name) == 0 && should_log(r, murmur2(name, strlen(name))))
         trace(TRACE_NOTICE,
-            "%s of %s: topic %s does not exist: create it with '" BUSCTL " topic create %s'%s",
+            "%s request from %s: topic %s does not exist: create it with '" BUSCTL
+            " topic create %s'%s",
             r->info->name, r->session->name, name, name,
             auto_creates ? "" : ", or set auto.create.topics.enable=true");
 }
@@ -48,8 +51,9 @@ missing_log_topic_id(const struct api_request *r, const struct uuid *id)
     char text[TOPIC_ID_BYTES];
     if (should_log(r, murmur2(id->b, sizeof id->b)))
         trace(TRACE_NOTICE,
-            "%s of %s: no topic has the id %s: it was deleted, and perhaps created again, since "
-            "the client asked for it; '" BUSCTL " topic list' shows the ids of those that exist",
+            "%s request from %s: unknown topic id %s: the topic was deleted, and possibly "
+            "recreated, since the client looked it up; '" BUSCTL
+            " topic list' shows the current ids",
             r->info->name, r->session->name, topic_id_text(id->b, text));
 }
 
@@ -58,7 +62,7 @@ missing_log_group(const struct api_request *r, const char *name)
 {
     if (should_log(r, ~murmur2(name, strlen(name)))) /* a topic may have the same name */
         trace(TRACE_NOTICE,
-            "%s of %s: group %s does not exist: a consumer makes it by joining it; '" BUSCTL
-            " group list' shows those that exist",
+            "%s request from %s: group %s does not exist: a group is created when a consumer joins "
+            "it; '" BUSCTL " group list' shows the existing groups",
             r->info->name, r->session->name, name);
 }

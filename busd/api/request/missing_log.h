@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Topics and groups that Kafka clients ask for and that do not exist. Many clients try again and
- * again without a word, so the trace says what is missing: once for a name and a connection, and in
- * few lines a second. Who is left out by that is told of when it tries again. Clients on the Unix
- * socket hand on the text of their answers, and are not told of.
+ * Logs the nonexistent topics and groups that Kafka clients request. Many clients retry silently
+ * forever, so the busd log is where an operator finds out. Each name is logged once per connection,
+ * at a few lines per second; a suppressed line appears when the client retries. Nothing is logged
+ * for clients on the Unix socket, which report the error message themselves.
  */
 #ifndef API_REQUEST_MISSING_LOG_H
 #define API_REQUEST_MISSING_LOG_H
@@ -10,13 +10,13 @@
 struct api_request;
 struct uuid;
 
-/** The peer may know, and now does, that there is no such topic. */
+/** Logs a request for a missing topic. The client must be authorized to know that it is missing. */
 void missing_log_topic(const struct api_request *r, const char *name);
 
-/** The same for the id of a topic. */
+/** Logs a request for an unknown topic id. */
 void missing_log_topic_id(const struct api_request *r, const struct uuid *id);
 
-/** The same for a group. */
+/** Logs a request for a missing group. */
 void missing_log_group(const struct api_request *r, const char *name);
 
 #endif

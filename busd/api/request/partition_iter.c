@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Resumable iteration over the partitions of a request.
+ */
 #include "api/request/partition_iter.h"
 
 #include "api/request/checks.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The partitions that a request names, one after another. Each may have to be opened, or to wait
- * for the disk: many of them take several turns, and other requests come in between.
+ * Resumable iteration over the partitions of a request. Each partition may need to be opened or
+ * wait for the disk, so the iteration yields to other requests after each time slice.
  */
 #ifndef API_REQUEST_PARTITION_ITER_H
 #define API_REQUEST_PARTITION_ITER_H
@@ -10,30 +10,32 @@
 
 struct api_request;
 
-/** What a walk does. `topic` and `partition` are places in the request, not numbers of partitions.
+/**
+ * The callbacks of an iteration. `topic` and `partition` are indexes into the request, not
+ * partition numbers.
  */
 struct partition_iter_ops {
-    int32_t (*count)(const struct api_request *r, int32_t topic); /* partitions it names */
-    int (*begin)(struct api_request *r, int32_t topic);           /* 0 or a failure of all */
+    int32_t (*count)(const struct api_request *r, int32_t topic); /* number of partitions listed */
+    int (*begin)(struct api_request *r, int32_t topic);           /* an error fails the request */
     void (*visit)(struct api_request *r, int32_t topic, int32_t partition);
-    int (*end)(struct api_request *r); /* returns as a handler; NULL: the response is complete */
+    int (*end)(struct api_request *r); /* returns like a handler; NULL: the response is complete */
 };
 
-/** Where it stands. What r->state points at begins with one. */
+/** The position of an iteration. It must be the first member of r->state. */
 struct partition_iter {
     const struct partition_iter_ops *ops;
     int32_t topics;
     int32_t topic, partition;
-    int32_t begun; /* topics */
+    int32_t begun; /* number of topics for which begin() was called */
     bool retry;
 };
 
-/** Within visit(): this partition is to be visited once more, in LOG_RETRY_MS. */
+/** Called from visit() to have the current partition visited again after LOG_RETRY_MS. */
 void partition_iter_retry(struct api_request *r);
 
 /**
- * Walks through so many topics of the request; returns as a handler. With r->state NULL it makes
- * one. Fails with INVALID_REQUEST as peer_check_count().
+ * Iterates over the partitions of the request's `topics` topics, allocating r->state if it is NULL.
+ * Returns like a handler, or INVALID_REQUEST from check_partition_count().
  */
 int partition_iter_run(struct api_request *r, const struct partition_iter_ops *ops, int32_t topics);
 

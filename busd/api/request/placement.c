@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Replica placement for a single node.
+ */
 #include "api/request/placement.h"
 #include "api/request/request.h"
 #include "base/err.h"
@@ -21,7 +23,8 @@ placement_check(const struct api_request *r, const int32_t *nodes, int32_t count
     if (count == 1 && nodes[0] == own)
         return 0;
     return err_set(BUS_ERR_INVALID_REPLICA_ASSIGNMENT,
-        "each partition can be assigned to node %d alone: it is the only one", own);
+        "invalid replica assignment: each partition must be assigned to node %d, the only node",
+        own);
 }
 
 int
@@ -31,7 +34,7 @@ placement_check_factor(const struct api_request *r, int16_t factor)
     if (factor == -1 || factor == 1)
         return 0;
     return err_set(BUS_ERR_INVALID_REPLICATION_FACTOR,
-        "replication factor %d cannot be had with one node: ask for 1 or -1", factor);
+        "replication factor %d is not possible with a single node: use 1 or -1", factor);
 }
 
 struct placement_address

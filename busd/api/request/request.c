@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The life of a request behind its dispatch: parking, waking, answering.
+ * The life cycle of a dispatched request: parking, waking, and responding in order.
  */
 #include "api/request/request.h"
 #include "api/request/file_region.h"
@@ -17,7 +17,7 @@
 #include <string.h>
 #include <unistd.h>
 
-enum { PIPELINED_BYTES_MAX = 65536 }; /* what a request may keep in memory while others pass it */
+enum { PIPELINED_BYTES_MAX = 65536 }; /* memory that a pipelined request may hold */
 
 void
 encoded_response_fini(struct encoded_response *response)
@@ -130,7 +130,7 @@ request_free(struct api_request *r)
     free(r);
 }
 
-/** What it keeps in memory while it waits is the peer's expense, turn by turn. */
+/** Charges the memory of a waiting request to its session, as it grows. */
 static int
 charge_memory(struct api_request *r)
 {
@@ -139,17 +139,18 @@ charge_memory(struct api_request *r)
         return 0;
     int rc = resource_limit_charge(r->session->limits, RESOURCE_BYTES, bytes - r->charged);
     if (rc < 0)
-        return err_prefix(rc, "%s cannot wait", r->info->name);
+        return err_prefix(rc, "cannot park %s request", r->info->name);
     r->charged = bytes;
     return 0;
 }
 
-/** Puts the request aside. */
+/** Parks a request. Returns 0, or an error if that exceeds the session's memory limit. */
 static int
 park(struct api_request *r)
 {
     int rc = charge_memory(r);
-    /* Who was passed has little, and its end would leave a gap in front of other answers. */
+    /* Ignore the memory limit for a pipelined request. It holds at most 64 KiB, and failing it
+     * would leave a gap before the responses that are queued after it. */
     if (r->pipelined)
         return 0;
     if (rc < 0 || r->parked)
@@ -159,7 +160,7 @@ park(struct api_request *r)
     return 0;
 }
 
-/** Moves the slices that records of the response stand for into the answer. */
+/** Moves the log slices of the response's RECORDS fields into the encoded response. */
 static int
 take_file_regions(struct encoded_response *response, const struct wire_gaps *gaps)
 {
@@ -169,7 +170,7 @@ take_file_regions(struct encoded_response *response, const struct wire_gaps *gap
     if (!response->regions)
         return err_no_memory();
     for (size_t i = 0; i < gaps->count; i++) {
-        /* Where the codec sees bytes, the handler put the slice that has them; see request.h. */
+        /* The handler stored a slice where the codec expects bytes; see request.h. */
         struct log_slice *slice = (struct log_slice *)gaps->items[i].data;
         if (gaps->items[i].bytes == 0)
             continue;
@@ -186,7 +187,7 @@ encode_response(struct api_request *r)
 {
     struct buf *out = &r->encoded.frame;
     struct wire_gaps gaps = {0};
-    out->limit = REQUEST_RESPONSE_BYTES_MAX; /* bytes that are named often are encoded as often */
+    out->limit = REQUEST_RESPONSE_BYTES_MAX; /* shared data is encoded once per reference */
     size_t start = frame_begin(out);
     response_header_encode(out, r->info, r->header.api_version, r->header.correlation_id);
     int rc = wire_encode_gaps(r->info->response, r->header.api_version, r->response, out, &gaps);
@@ -197,10 +198,10 @@ encode_response(struct api_request *r)
     wire_gaps_fini(&gaps);
     if (rc < 0)
         buf_clear(out);
-    return err_prefix(rc, "answer to %s", r->info->name);
+    return err_prefix(rc, "cannot encode %s response", r->info->name);
 }
 
-/** Lets the peer's next request be handled, if the last one has nothing against it. */
+/** Lets the session dispatch its next request if the last one allows pipelining. */
 static void
 try_pipeline(struct session *session)
 {
@@ -212,7 +213,7 @@ try_pipeline(struct session *session)
     session->ops->pipeline(session);
 }
 
-/** Gives the answer away; the request is gone then. */
+/** Hands the response to the connection and frees the request. */
 static void
 send_response(struct api_request *r)
 {
@@ -231,7 +232,7 @@ send_response(struct api_request *r)
     session->ops->respond(session, &response);
 }
 
-/** The answer waits until it is its turn. */
+/** Holds a completed response until the earlier ones have been sent. */
 static int
 hold_response(struct api_request *r)
 {
@@ -249,7 +250,7 @@ hold_response(struct api_request *r)
     return API_PARKED;
 }
 
-/** The answer is complete: it leaves, and so do those that have waited for that. */
+/** Sends a completed response if it is next in order, followed by any that were waiting for it. */
 static int
 complete_request(struct api_request *r)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One request on its way through the api, and the api itself as its handlers see it.
+ * The state of a request while it is being handled, and the API object as handlers see it.
  */
 #ifndef API_REQUEST_REQUEST_H
 #define API_REQUEST_REQUEST_H
@@ -14,22 +14,22 @@ struct metadata_image;
 struct login_limiter;
 
 enum {
-    REQUEST_ARENA_BYTES_MAX = 256 << 20,    /* decoded request and response without records */
-    REQUEST_RESPONSE_BYTES_MAX = 256 << 20, /* encoded, without records */
-    REQUEST_DECODED_BYTES_MAX = 32 << 20, /* of them the request: what is decoded keeps the loop */
-    REQUEST_TIME_SLICE_MS = 20,           /* how long one, or all of a tick, keep the loop */
+    REQUEST_ARENA_BYTES_MAX = 256 << 20,    /* decoded request and response, excluding records */
+    REQUEST_RESPONSE_BYTES_MAX = 256 << 20, /* encoded response, excluding records */
+    REQUEST_DECODED_BYTES_MAX = 32 << 20,   /* decoded request; decoding blocks the event loop */
+    REQUEST_TIME_SLICE_MS = 20, /* how long a handler or a tick may run before yielding */
 };
 
 struct api {
     struct api_deps deps;
-    int64_t producer_id, producer_id_end; /* the block that new producers get their ids from */
+    int64_t producer_id, producer_id_end; /* unused part of the current block of ids */
     int64_t started_ms;
-    uint8_t sasl_secret[32]; /* see security/scram.h; made with the first exchange */
+    uint8_t sasl_secret[32]; /* see security/scram.h; derived on first use */
     bool has_sasl_secret;
     struct login_limiter *limiter;      /* owned */
     struct client_quota *quotas;        /* owned; hash table of users; see api/request/throttle.h */
-    struct session *attached;           /* list of those with partitions attached */
-    uint64_t reauthorize_pass;          /* how many there were */
+    struct session *attached;           /* list of sessions with attachments */
+    uint64_t reauthorize_pass;          /* number of reauthorization passes so far */
     struct task reauthorize_task;       /* retries revocations that had to be postponed */
     struct wait_list validator_waiters; /* requests that wait for a slot at the validator */
 
@@ -40,54 +40,55 @@ struct api {
     struct log_limit throttled_limit;    /* users that exceed a quota */
 };
 
-/** What a handler did. */
+/** The result of a handler. */
 enum handled {
     HANDLED_DONE = 0,   /* the response is complete */
-    HANDLED_PARKED = 1, /* `wake` will be called until it says otherwise */
-    HANDLED_SILENT = 2, /* nothing is to be sent */
-    HANDLED_LAST = 4,   /* the response is complete, and the connection ends behind it */
-    HANDLED_CLOSE = 3,  /* nothing is to be sent and the connection ends; err_text() tells why */
+    HANDLED_PARKED = 1, /* call `wake` until it returns something else */
+    HANDLED_SILENT = 2, /* send no response */
+    HANDLED_LAST = 4,   /* send the response, then close the connection */
+    HANDLED_CLOSE = 3,  /* close without a response; err_text() has the reason */
 };
 
-/** Lives from the dispatch until it is answered or its peer is gone. */
+/** A request, from its dispatch until its response is handed over or its session closes. */
 struct api_request {
     struct api *api;
     struct session *session;
     const struct api_info *info;
     struct request_header header;
-    struct arena arena; /* owns `message`, `response` and what hangs on them */
-    void *message;      /* the decoded request; struct bytes in it end with the dispatch */
-    void *response;     /* after wire_init(); the handler fills it. In RECORDS fields bytes.data
-                           is a struct log_slice with that many bytes, which the answer takes */
-    struct encoded_response encoded; /* fds that the handler adds go with the response */
+    struct arena arena; /* owns `message`, `response` and all they point to */
+    void *message;      /* the decoded request; its struct bytes are valid only during dispatch */
+    /* The response message, initialized by wire_init() and filled in by the handler. In a RECORDS
+     * field, bytes.data points to a struct log_slice of that length, which encoding takes over. */
+    void *response;
+    struct encoded_response encoded; /* the encoded response; handlers may add fds */
 
-    /* What quotas count. */
-    size_t bytes;     /* of its frame; for a Fetch of the records in the answer */
-    int64_t since_ms; /* when its turn began; -1: time is not limited */
+    /* Quota accounting. */
+    size_t bytes;     /* frame size; for Fetch, the record bytes returned */
+    int64_t since_ms; /* start of the current time slice; -1: no time quota */
 
     /* Parking. */
-    int (*wake)(struct api_request *r); /* looks again; returns as a handler does */
+    int (*wake)(struct api_request *r); /* resumes the request; returns like a handler */
     void (*end)(struct api_request *r); /* releases what `state` holds; may be NULL */
-    void *state;                        /* the handler's */
-    int64_t deadline_ms;                /* when to wake at the latest; -1 never */
+    void *state;                        /* private to the handler */
+    int64_t deadline_ms;                /* latest time to wake; -1: never */
     bool parked;
-    bool raw;             /* a SASL token without a header; the frame of the answer is complete */
-    int64_t charged;      /* bytes of QUOTA_BYTES while it waits */
+    bool raw;             /* a SASL token without a header; the handler builds the frame */
+    int64_t charged;      /* bytes charged to the session while waiting */
     struct task task;     /* calls `wake` while the request is parked */
     struct waiter waiter; /* for request_wait() */
 
-    /* Its place among those of its peer: answers leave in the order of the requests. */
-    bool can_pipeline;        /* the handler's: others may be handled while this one waits */
-    bool pipelined;           /* the door knows of that */
-    bool queued;              /* in the peer's list */
-    bool completed;           /* `answer` is complete, and waits for those before it */
-    bool discarded;           /* an answer before it ends the connection: nothing follows that */
-    const char *close_reason; /* in words, when that answer ends the connection */
-    struct api_request *queue_next; /* the next in line */
+    /* Position in the session's queue; responses are sent in request order. */
+    bool can_pipeline;        /* set by the handler: later requests may start while it waits */
+    bool pipelined;           /* ops->pipeline was called for it */
+    bool queued;              /* in the session's queue */
+    bool completed;           /* `encoded` is ready and waits for earlier responses */
+    bool discarded;           /* an earlier response closes the connection; do not send */
+    const char *close_reason; /* set if this response closes the connection */
+    struct api_request *queue_next; /* next in the session's queue */
     struct api_request *prev;       /* see base/list.h */
 };
 
-/** Answers the request of a key. Returns enum handled, or a failure that ends the connection. */
+/** Handles a request. Returns an enum handled, or a negative error that closes the connection. */
 typedef int request_handler(struct api_request *r);
 
 /**
@@ -97,41 +98,49 @@ typedef int request_handler(struct api_request *r);
  */
 void request_wait(struct api_request *r, struct wait_list *list);
 
-/** The monotonic clock, ms. */
+/** Returns the monotonic time in milliseconds. */
 int64_t request_now_ms(const struct api_request *r);
 
 /**
- * Whether a handler that began at `since_ms` has kept the loop for long: then it parks the request,
- * `wake` being set, and is called again when others had their turn. What the response borrows from
- * the cluster or from a group may be gone then: such a handler copies it.
+ * Returns true if a handler that started at `since_ms` has used up its time slice. The handler must
+ * then set `wake` and park the request, and is resumed after other work has run. Cluster metadata
+ * and groups may change meanwhile, so such a handler must copy what it puts into the response.
  */
 bool request_yields(struct api_request *r, int64_t since_ms);
 
-/** The wall clock, ms. */
+/** Returns the wall-clock time in milliseconds. */
 int64_t request_wall_ms(const struct api_request *r);
 
-/** The state of the cluster. Borrowed. */
+/** Returns the current cluster metadata. Borrowed. */
 const struct metadata_image *request_cluster(const struct api_request *r);
 
-/** Adds an fd to the answer, which takes it. False, with the fd closed, when there is no room. */
+/**
+ * Adds an fd to the response, which takes ownership. Closes the fd and returns false if the
+ * response is full.
+ */
 bool request_add_fd(struct api_request *r, int fd);
 
-/** An arena copy of this thread's error text, for ErrorMessage fields; NULL without memory. */
+/**
+ * Returns an arena copy of this thread's error text, for ErrorMessage fields; NULL if out of
+ * memory.
+ */
 const char *request_error_text(struct api_request *r);
 
 /* For dispatch.c. */
 
-/** A request without content, NULL without memory. */
+/** Allocates an empty request. Returns NULL if out of memory. */
 struct api_request *request_new(struct api *api, struct session *session);
 
-/** Does what a handler's result asks for; the request is parked or gone then. Returns as
- * api_dispatch(). */
+/**
+ * Acts on a handler's result: parks the request or completes it, which may free it. Returns like
+ * api_dispatch().
+ */
 int request_handle_result(struct api_request *r, int rc);
 
-/** Has the handler of a parked request look again. */
+/** Resumes a parked request by calling its `wake` callback. */
 void request_wake(struct api_request *r);
 
-/** Ends a parked request without an answer. */
+/** Frees a parked request without sending a response. */
 void request_cancel(struct api_request *r);
 
 #endif

@@ -33,132 +33,129 @@ struct client_quota;
 struct worker;
 
 enum {
-    API_GROUPS_MAX = 64,        /* groups of a peer that count */
-    API_ATTACHMENTS_MAX = 4096, /* partitions that one peer may have attached */
-    API_SEGMENT_FDS_MAX = 8,    /* segments that come with an attachment */
+    API_GROUPS_MAX = 64,        /* groups per session; further ones are ignored */
+    API_ATTACHMENTS_MAX = 4096, /* attached partitions per session */
+    API_SEGMENT_FDS_MAX = 8,    /* segment fds passed with an attachment */
     API_FDS_MAX = 4 + API_SEGMENT_FDS_MAX,
-    API_PIPELINED_MAX = 32,    /* requests of a peer that wait while others are handled */
-    API_MISSING_NAMES_MAX = 8, /* names that api/request/missing_log.h remembers of a peer */
-    API_PRINCIPAL_BYTES = 264, /* "User:" and a name of 255 bytes, with its NUL */
+    API_PIPELINED_MAX = 32,    /* pipelined requests per session */
+    API_MISSING_NAMES_MAX = 8, /* names remembered per session by api/request/missing_log.h */
+    API_PRINCIPAL_BYTES = 264, /* "User:", a name of 255 bytes and the NUL */
 };
 
-/** The answer to one request. */
+/** The response to one request, encoded and ready to send. */
 struct encoded_response {
-    struct buf frame;            /* with its size prefix; empty: nothing is to be sent (acks=0) */
-    struct file_region *regions; /* owned, ascending; the size prefix counts them */
+    struct buf frame;            /* includes the size prefix; empty: send nothing (acks=0) */
+    struct file_region *regions; /* owned, ascending; counted in the size prefix */
     size_t region_count;
-    int fds[API_FDS_MAX]; /* owned by the answer; they go with the frame's first byte */
+    int fds[API_FDS_MAX]; /* owned; sent with the first byte of the frame */
     int fd_count;
-    bool close; /* close the connection once the frame is sent; err_text() told why */
-    int64_t
-        mute_ms; /* handle no other request of the peer for so long; see api/request/throttle.h */
+    bool close;      /* close the connection after sending; err_text() has the reason */
+    int64_t mute_ms; /* throttle the connection for this long */
 };
 
-/** Releases what an answer holds: bytes, pieces, and the fds by closing them. Also when zeroed. */
+/** Frees the frame, releases the file regions and closes the fds. Accepts a zeroed response. */
 void encoded_response_fini(struct encoded_response *response);
 
 struct session;
 
-/** What a door does for the api. */
+/** The callbacks that a connection provides to the API. */
 struct session_ops {
     /**
-     * The answer to the oldest request that has none yet. The door takes the contents (and ends
-     * with api_answer_fini() or its equivalent). Called exactly once for each request that
-     * api_dispatch() accepted, either inside that call or later. It must not call api_dispatch():
-     * the next frame of the peer is dispatched when control is back in the door's own loop.
+     * Delivers the response to the oldest outstanding request. The connection takes ownership of
+     * the contents and releases them with encoded_response_fini(). Called exactly once for each
+     * request that api_dispatch() accepted, during that call or later. Must not call
+     * api_dispatch(); the connection dispatches the next frame once control has returned to it.
      */
     void (*respond)(struct session *session, struct encoded_response *response);
     /**
-     * The request that was dispatched last only waits, for its flush or for the answers before it:
-     * the next frame may be dispatched, if api_passes() allows that. Called as answer() is, either
-     * inside of api_dispatch() or later, and may call it as little. NULL: the door has one request
-     * handled at a time.
+     * Reports that the last dispatched request is waiting only for its flush or for earlier
+     * responses, so the next frame may be dispatched if api_can_pipeline() allows it. Like
+     * respond(), it is called during api_dispatch() or later, and must not call it. NULL if the
+     * connection handles one request at a time.
      */
     void (*pipeline)(struct session *session);
     /**
-     * The eventfd that the peer's process kicks when a log wants room; made on first use, owned by
-     * the door, which calls api_kicked() when it is readable. Negative with the error text set when
-     * there is none to be had. NULL on doors that pass no fds.
+     * Returns the eventfd that the client kicks when a log needs preallocation, or a negative
+     * error. The connection creates it on first use, owns it, and calls api_kicked() when it is
+     * readable. NULL if the connection cannot pass fds.
      */
     int (*kick_fd)(struct session *session);
 };
 
-/** The listener that a peer came through: what it is told of this node, and what it must do first.
- */
+/** The TCP endpoint that a client connected to: its advertised address and security protocol. */
 struct listener_info {
     const char *name; /* as configured: "SASL_PLAINTEXT://0.0.0.0:9092" */
-    const char *host; /* advertised to those who came in here, with `port` */
+    const char *host; /* advertised to the client, along with `port` */
     int32_t port;
-    bool loopback; /* bound to an address that only this machine reaches */
-    bool tls;      /* what is said cannot be overheard */
-    bool sasl;     /* who comes in has to authenticate */
+    bool loopback; /* bound to a loopback address */
+    bool tls;      /* traffic is encrypted */
+    bool sasl;     /* clients must authenticate with SASL */
 };
 
 /**
- * Somebody at a door. The door zeroes it, fills the upper half and calls api_peer_gone() when the
- * connection ends.
+ * The state of one client connection, as request handlers see it. The connection zeroes it, fills
+ * in the public fields, and calls api_session_closed() when it closes.
  */
 struct session {
     const struct session_ops *ops;
-    unsigned listener_kind;       /* one of API_DOOR_* */
-    uid_t uid;                    /* as the kernel says; (uid_t)-1: it does not */
-    gid_t groups[API_GROUPS_MAX]; /* the peer's own first, then those of SO_PEERGROUPS */
+    unsigned listener_kind;       /* the kind of listener, Unix or TCP */
+    uid_t uid;                    /* reported by the kernel; (uid_t)-1 if unknown */
+    gid_t groups[API_GROUPS_MAX]; /* primary group first, then SO_PEERGROUPS */
     int group_count;
-    bool groups_loaded;      /* api/request/authorize.c has looked for them */
-    pid_t pid;               /* for the trace only; 0 unknown */
-    bool same_pid_namespace; /* its ids of threads are busd's as well: without, it may not append in
-                       place, since the append lock tells threads apart by their ids */
-    struct resource_limit
-        *limits;         /* charged for attachments and for parked requests; may be NULL */
-    const char *name;    /* for people: "uid 7, pid 12", "192.0.2.1:4711"; owned by the door */
-    const char *address; /* "/192.0.2.1", as Kafka shows members of groups; "" on the Unix door */
-    uint64_t network;    /* who guesses passwords is known by it; see security/login_limiter.h */
-    const struct listener_info *listener; /* owned by the door; NULL on the Unix door */
+    bool groups_loaded; /* api/request/authorize.c has looked them up */
+    pid_t pid;          /* for display only; 0 if unknown */
+    /* Whether the client shares busd's PID namespace. Direct appends require that, because the
+     * append lock identifies threads by their ids. */
+    bool same_pid_namespace;
+    struct resource_limit *limits; /* charged for attachments and parked requests; may be NULL */
+    const char *name;              /* for messages: "uid 7, pid 12", "192.0.2.1:4711"; borrowed */
+    const char *address;           /* in Kafka's format, "/192.0.2.1"; "" on the Unix socket */
+    uint64_t network;              /* source network; see security/login_limiter.h */
+    const struct listener_info *listener; /* borrowed; NULL on the Unix socket */
 
-    /* Set by the door at first, then by the api. */
-    char principal[API_PRINCIPAL_BYTES]; /* "User:anna"; "User:ANONYMOUS" for who need not say */
-    bool
-        authenticated; /* false: all but ApiVersions and the requests of SASL ends the connection */
+    /* Initialized by the connection, then updated by the API. */
+    char principal[API_PRINCIPAL_BYTES]; /* "User:anna", or "User:ANONYMOUS" */
+    bool authenticated; /* if false, only ApiVersions and SASL requests are allowed */
 
-    /* Private to the api. */
-    struct api_request *requests;       /* list of those without an answer, in order */
-    int request_count;                  /* so many are in it */
+    /* Private to the API. */
+    struct api_request *requests;       /* FIFO of requests that have no response yet */
+    int request_count;                  /* length of that queue */
     struct api_attachment *attachments; /* hash table by partition key */
     int attachment_count;
-    struct api *attached_to; /* not NULL: in its list of peers with attachments */
+    struct api *attached_to; /* set while in api.attached */
     struct session *attached_next, *attached_previous;
     struct api_sasl *sasl;                /* owned; NULL until the first handshake */
-    struct group_pending_id *pending_ids; /* member ids that it has to join with; list */
-    struct client_quota *client_quota; /* what its user has used; NULL: nothing that is limited */
+    struct group_pending_id *pending_ids; /* list of member ids issued but not yet joined */
+    struct client_quota *client_quota;    /* usage of its user; NULL if no quota has applied */
 
     struct log_limit bad_data_limit; /* log lines about its rejected record batches */
 
-    /* Hashes of the names that the trace has told of, a ring; see api/request/missing_log.h. */
+    /* Ring of the hashes of missing names already logged; see api/request/missing_log.h. */
     uint32_t missing_logged[API_MISSING_NAMES_MAX];
     unsigned missing_count;
 };
 
-/** What became of a frame. */
+/** Results of api_dispatch(). */
 enum api_status {
-    API_RESPONDED = 0, /* ops->answer was called; go on with the next frame */
-    API_PARKED = 1, /* ops->answer comes later; dispatch no other frame of this peer before that, or
-                       before ops->pass */
+    API_RESPONDED = 0, /* ops->respond was called; continue with the next frame */
+    API_PARKED = 1,    /* dispatch nothing until ops->respond or ops->pipeline is called */
 };
 
-/** What the daemon does for the api. */
+/** The callbacks that the daemon provides to the API. */
 struct api_daemon_ops {
-    /** For DaemonStatus: how many clients, and where Kafka clients are served ("" nowhere). */
+    /** For DaemonStatus: return the number of connections and the TCP addresses ("" if none). */
     int (*connections)(void *context);
     const char *(*listeners)(void *context);
 };
 
-/** What the daemon gives; borrowed, lives longer than the api. */
+/** The dependencies of the API; all are borrowed and must outlive it. */
 struct api_deps {
     const struct api_daemon_ops *ops;
     void *context;
-    /** Has the keeper run store_service() soon; NULL: room is made in place, blocking (tests). */
+    /** Wakes log maintenance to run log_manager_maintain(). NULL: preallocate inline, blocking
+     * (tests). */
     void (*wake_maintenance)(void *context);
-    struct controller *controller; /* the cluster's state, and where it is changed */
+    struct controller *controller; /* holds and changes the cluster metadata */
     struct log_manager *manager;
     const struct clock_source *clock;
     struct task_queue *tasks;
@@ -168,7 +165,7 @@ struct api_deps {
     struct coordinator *coordinator;
     struct worker *checker;            /* checks large batches */
     struct worker *auth_worker;        /* compares passwords */
-    const struct user_resolver *names; /* users and groups of access lists */
+    const struct user_resolver *names; /* resolves users and groups in access lists */
     uid_t own_uid;                     /* busd's */
     const char *version;
     const char *data_dir;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Per-user rate quotas, implemented with token buckets.
+ */
 #include "api/request/throttle.h"
 
 #include "api/request/authorize.h"
@@ -17,35 +19,35 @@
 
 enum {
     WINDOW_MS = 1000,
-    /* Requests that a client has sent already wait behind the pause, and must not time out. */
+    /* Requests that the client has already sent wait out the delay and must not time out. */
     PAUSE_MS_MAX = 10000,
-    BUSY_PAUSE_MS_MAX = 1000, /* the same as Kafka's: this one also holds up heartbeats */
+    BUSY_PAUSE_MS_MAX = 1000, /* as in Kafka; this quota also delays heartbeats */
     NAME_BYTES = API_PRINCIPAL_BYTES + 64,
-    /* Lines in the trace: one a second, and of a user none before he was left alone for so long. */
+    /* Log at most one line per second, and log a user again only after this long unthrottled. */
     LOG_REPEAT_MS = 60000,
 };
 
-/** What is limited. */
+/** The quantities that have a quota. */
 enum usage {
     USAGE_PRODUCED, /* bytes */
     USAGE_FETCHED,  /* bytes */
-    USAGE_BUSY,     /* ms of the loop */
+    USAGE_BUSY,     /* milliseconds of event loop time */
     USAGES
 };
 
 static const unsigned quota_settings[USAGES] = {
     BROKER_QUOTA_PRODUCER_DEFAULT, BROKER_QUOTA_CONSUMER_DEFAULT, BROKER_QUOTA_REQUEST_DEFAULT};
 
-/** Users, and hosts of those who need not say who they are. */
+/** The usage of one user, or of one host for anonymous clients. */
 struct client_quota {
     UT_hash_handle hh; /* in api.quotas, by name */
     int sessions;
-    int64_t throttled_ms; /* when he had to pause last, from when that was told on */
+    int64_t throttled_ms; /* last time throttled, once that has been logged */
     struct token_bucket buckets[USAGES];
     char name[NAME_BYTES];
 };
 
-/** What may be used in a second; INT64_MAX: there is no limit. */
+/** Returns the quota per second; INT64_MAX if unlimited. */
 static int64_t
 limit_of(const struct api_request *r, enum usage usage)
 {
@@ -55,9 +57,9 @@ limit_of(const struct api_request *r, enum usage usage)
     return limit == 100 ? INT64_MAX : limit * WINDOW_MS / 100;
 }
 
-/* ---- who ------------------------------------------------------------------------------------ */
+/* ---- users ----------------------------------------------------------------------------------- */
 
-/** Releases those who have no peers and owe nothing. */
+/** Frees the entries that have no sessions and no debt. */
 static void
 free_idle_quotas(struct api *api, int64_t now_ms)
 {
@@ -73,7 +75,10 @@ free_idle_quotas(struct api *api, int64_t now_ms)
     }
 }
 
-/** The user of a request, made if need be; NULL without memory: then he is let through. */
+/**
+ * Finds or creates the quota state of a request's user. Returns NULL if out of memory, in which
+ * case the request is not throttled.
+ */
 static struct client_quota *
 get_client_quota(const struct api_request *r)
 {
@@ -125,10 +130,9 @@ throttle_free_all(struct api *api)
     }
 }
 
-/* ---- how much ------------------------------------------------------------------------------- */
+/* ---- accounting ------------------------------------------------------------------------------ */
 
-/** Tells of a user who begins to be held back; who is left out here is told of at his next pause.
- */
+/** Logs that throttling of a user has begun. A suppressed line is logged at the next delay. */
 static void
 log_throttled(const struct api_request *r, struct client_quota *user, enum usage usage)
 {
@@ -137,14 +141,14 @@ log_throttled(const struct api_request *r, struct client_quota *user, enum usage
     if (now_ms - user->throttled_ms >= LOG_REPEAT_MS) {
         if (!log_limit_allow(&api->throttled_limit, now_ms, 1))
             return;
-        trace(TRACE_NOTICE, "%s (%s) is held back: it uses more than %s", r->session->name,
+        trace(TRACE_NOTICE, "throttling %s (%s): it exceeds %s", r->session->name,
             authorize_principal(api, r->session),
             setting_table_broker.defs[quota_settings[usage]].name);
     }
     user->throttled_ms = now_ms;
 }
 
-/** Counts; gives for how long to pause, ms. */
+/** Records usage and returns the throttle time in milliseconds. */
 static int64_t
 record_usage(const struct api_request *r, enum usage usage, int64_t amount)
 {
@@ -160,7 +164,7 @@ record_usage(const struct api_request *r, enum usage usage, int64_t amount)
     return pause_ms;
 }
 
-/** Puts the pause into the response, where that has a field for it. */
+/** Sets throttle_time_ms in the response, if it has that field. */
 static void
 set_throttle_time(const struct api_request *r, int32_t pause_ms)
 {
@@ -188,8 +192,8 @@ throttle_end(struct api_request *r, bool done)
     int64_t pause_ms = 0, bytes_ms = 0;
     if (!r->session->authenticated || !r->response)
         return;
-    /* Most turns are shorter than the clock's step. Those into which a step falls count for the
-     * others, so the sum is right. */
+    /* Most handlers take less than one clock tick and measure 0. Those that span a tick make up for
+     * them, so the sum is accurate. */
     if (r->since_ms >= 0)
         pause_ms = record_usage(r, USAGE_BUSY, request_now_ms(r) - r->since_ms);
     if (!done)

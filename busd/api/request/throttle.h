@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Quotas on what a user does in a second (quota.* in broker.def), as Kafka's (KIP-219): a request
- * is answered at once, with the time to pause in throttle_time_ms, and the door handles no other
- * one of that connection meanwhile. What local clients write and read in place is not counted.
+ * Per-user rate quotas (quota.* in broker.def), as in Kafka (KIP-219). The response is sent at
+ * once, with the delay in throttle_time_ms, and the connection handles no further request for that
+ * time. Direct reads and writes through shared memory are not counted.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef API_REQUEST_THROTTLE_H
 #define API_REQUEST_THROTTLE_H
@@ -14,19 +14,22 @@ struct api;
 struct session;
 struct api_request;
 
-/** A handler is about to look at the request. */
+/** Starts timing a request. Call it before each invocation of the handler. */
 void throttle_begin(struct api_request *r);
 
-/** It has looked: counts that, and, when the request is `done`, puts the pause into its answer. */
+/**
+ * Records the usage after an invocation of the handler and, if the request is `done`, puts the
+ * throttle time into its response.
+ */
 void throttle_end(struct api_request *r, bool done);
 
-/** Whether its user may have to pause behind a Produce request. */
+/** Returns true if a quota could throttle the client after a Produce request. */
 bool throttle_limits_produce(const struct api_request *r);
 
-/** The peer is going away; what its user owes is remembered until it is made up for. */
+/** Detaches a closing session from its quota. The user's debt is kept until it has been repaid. */
 void throttle_release_session(struct api *api, struct session *session);
 
-/** Releases everything; there are no peers any more. */
+/** Frees all quota state. All sessions must be closed. */
 void throttle_free_all(struct api *api);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * CreateAcls and DeleteAcls. Each rule waits for the disk: many of them take several turns.
+ * CreateAcls and DeleteAcls. Each ACL waits for the disk, so they are processed in time slices.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -17,7 +17,7 @@ log_acl_change(const struct api_request *r, const char *what, const struct acl_b
 {
     char text[TEXT_BYTES];
     acl_format(rule, text, sizeof text);
-    trace(TRACE_NOTICE, "%s (%s) %s the access rule \"%s\"", r->session->name,
+    trace(TRACE_NOTICE, "%s (%s) %s the ACL \"%s\"", r->session->name,
         authorize_principal(r->api, r->session), what, text);
 }
 
@@ -37,12 +37,12 @@ create_acl(struct api_request *r, const struct create_acls_request_creation *req
         .permission = (enum acl_permission)requested->permission_type,
     };
     struct metadata_record record = {.type = METADATA_ACL_ADD, .acl = &rule};
-    int rc = check_cluster_admin(r, "change the access rules");
+    int rc = check_cluster_admin(r, "change ACLs");
     if (rc == 0)
         rc = acl_check(&rule);
     if (rc == 0)
         rc = acl_check_host(rule.host);
-    /* It is there already: that is what was asked for. */
+    /* Creating an ACL that already exists succeeds. */
     if (rc == 0 && acl_set_find(&request_cluster(r)->acls, &rule))
         return 0;
     if (rc == 0)
@@ -84,7 +84,7 @@ handle_create_acls(struct api_request *r)
 
 /* ---- DeleteAcls ----------------------------------------------------------------------------- */
 
-/** The rules that a filter found, as they were then. */
+/** The ACLs that matched the current filter when it was evaluated. */
 struct acl_deletion {
     struct uuid *ids;
     size_t count, at;
@@ -105,7 +105,9 @@ filter_of(const struct delete_acls_request_filter *requested)
     };
 }
 
-/** Looks for the rules of a filter. 0, NO_MEMORY, or what is told in the filter's result. */
+/**
+ * Collects the ACLs that match a filter. Returns 0, NO_MEMORY or the error for the filter's result.
+ */
 static int
 find_matches(struct api_request *r, const struct delete_acls_request_filter *requested,
     struct delete_acls_response_result *out)
@@ -114,7 +116,7 @@ find_matches(struct api_request *r, const struct delete_acls_request_filter *req
     struct acl_deletion *deletion = r->state;
     struct acl_binding filter = filter_of(requested);
     *deletion = (struct acl_deletion){.begun = true};
-    int rc = check_cluster_admin(r, "change the access rules");
+    int rc = check_cluster_admin(r, "change ACLs");
     if (rc == 0)
         rc = acl_check_filter(&filter);
     if (rc < 0)
@@ -144,7 +146,7 @@ fill_matching_acl(struct api_request *r, const struct acl_binding *rule,
     return out->resource_name && out->principal && out->host ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** One rule; somebody else may have removed it meanwhile. */
+/** Deletes one ACL, unless another request has deleted it meanwhile. */
 static int
 delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_response_result *out)
 {
@@ -164,7 +166,10 @@ delete_one(struct api_request *r, const struct uuid *id, struct delete_acls_resp
     return 0;
 }
 
-/** The filter at hand. 0, or what is told in its result; NO_MEMORY ends the request. */
+/**
+ * Processes the current filter for one time slice. Returns 0, the error for the filter's result, or
+ * NO_MEMORY, which fails the request.
+ */
 static int
 delete_some(struct api_request *r, const struct delete_acls_request_filter *requested,
     struct delete_acls_response_result *out, bool *ended)

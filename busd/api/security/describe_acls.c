@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeAcls: the access rules that match a filter, those about one resource together.
+ * DescribeAcls: lists the ACLs that match a filter, grouped by resource.
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -8,7 +8,7 @@
 
 #include <string.h>
 
-/** An arena copy: rules may go while the answer waits. */
+/** Copies a string into the arena, because the ACL may be deleted before the response is sent. */
 static const char *
 copy(struct api_request *r, const char *text)
 {
@@ -21,7 +21,7 @@ is_same_resource(const struct acl_binding *a, const struct acl_binding *b)
     return a->resource == b->resource && a->pattern == b->pattern && strcmp(a->name, b->name) == 0;
 }
 
-/** How many rules match, at most all. */
+/** Returns the number of ACLs that match the filter. */
 static size_t
 count_matches(const struct acl_set *set, const struct acl_binding *filter)
 {
@@ -59,7 +59,7 @@ add_acl(struct api_request *r, const struct acl_binding *rule)
     return acl->principal && acl->host ? 0 : -BUS_ERR_NO_MEMORY;
 }
 
-/** How many rules from `first` on are about the same resource: the set is sorted by that. */
+/** Counts the ACLs from `first` on that have the same resource; the set is sorted by resource. */
 static size_t
 count_same_resource(const struct acl_set *set, size_t first)
 {
@@ -109,7 +109,7 @@ handle_describe_acls(struct api_request *r)
         .operation = (enum acl_operation)request->operation,
         .permission = (enum acl_permission)request->permission_type,
     };
-    int rc = check_cluster_acl(r, ACL_DESCRIBE, "see the access rules", false);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe ACLs", false);
     if (rc == 0)
         rc = acl_check_filter(&filter);
     if (rc < 0) {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Password verification as an asynchronous job.
+ */
 #include "api/security/password_check.h"
 
 #include "api/request/request.h"
@@ -8,9 +10,9 @@
 #include <stdlib.h>
 
 struct password_check {
-    struct async_job job;           /* first */
+    struct async_job job;           /* must be first */
     struct sasl_password *password; /* owned */
-    int rc;                         /* valid once the errand is done */
+    int rc;                         /* valid once the job is done */
 };
 
 static void
@@ -21,7 +23,7 @@ password_check_free(struct async_job *job)
     free(check);
 }
 
-/** The clerk's thread. */
+/** Verifies the password. Thread: auth worker. */
 static void
 verify_password(struct async_job *job)
 {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The comparison of a password, which takes milliseconds, on a thread that holds up nobody.
+ * Password verification. It takes milliseconds, so it runs on the auth worker.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef API_SECURITY_PASSWORD_CHECK_H
 #define API_SECURITY_PASSWORD_CHECK_H
@@ -18,13 +18,14 @@ struct password_check;
 int password_check_start(
     struct api_request *r, struct sasl_password **password, struct password_check **check);
 
-/** Whether it is done; `*rc` is then the outcome of sasl_compare(). */
+/** Returns true once the check has completed, with the result of sasl_verify_password() in `*rc`.
+ */
 bool password_check_is_done(const struct password_check *check, int *rc);
 
-/** The password; borrowed. */
+/** Returns the password being verified. Borrowed. */
 const struct sasl_password *password_check_password(const struct password_check *check);
 
-/** Forgets it, done or not. Nulls the pointer. */
+/** Releases the check, cancelling it if necessary, and clears the pointer. */
 void password_check_end(struct password_check **check);
 
 #endif

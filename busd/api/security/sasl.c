@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * SaslHandshake and SaslAuthenticate. The exchange itself is security/sasl.h's; here are its
- * frames, the delay of bad news, the end of the connection, and how long an authentication lasts.
+ * SaslHandshake and SaslAuthenticate. The exchange itself is in security/sasl.h; this file handles
+ * framing, the delay after a failure, closing the connection, and session expiry.
  */
 #include "api/security/sasl.h"
 #include "api/request/handlers.h"
@@ -18,20 +18,20 @@
 #include <string.h>
 
 enum {
-    NONCE_BYTES = 18,              /* 24 letters */
-    NONCE_TEXT_BYTES = 25,         /* with a NUL */
-    REAUTH_INTERVAL_MS_MIN = 1000, /* between two authentications of one connection */
+    NONCE_BYTES = 18,              /* 24 characters in base64 */
+    NONCE_TEXT_BYTES = 25,         /* including the NUL */
+    REAUTH_INTERVAL_MS_MIN = 1000, /* minimum time between reauthentications */
 };
 
 struct api_sasl {
     struct sasl machine;
-    int64_t since_ms;   /* when it was authenticated last */
+    int64_t since_ms;   /* time of the last authentication */
     int64_t expires_ms; /* -1: never */
 };
 
-/* ---- what there is -------------------------------------------------------------------------- */
+/* ---- session state --------------------------------------------------------------------------- */
 
-/** The mechanisms that the peer's listener offers; 0: it has no SASL. */
+/** Returns the mechanisms that the client's listener offers; 0 if it does not use SASL. */
 static unsigned
 enabled_mechanisms(const struct api_request *r)
 {
@@ -85,8 +85,8 @@ sasl_is_expired(const struct api_request *r)
 }
 
 /**
- * What makes up salts for nobody. It comes from the instance's id, which never leaves this node, so
- * that a name has the same salt after a restart too, as those of users have.
+ * Derives the secret behind the fake salts of unknown users. It comes from the instance id, which
+ * never leaves this node, so that a fake salt survives a restart just as a real one does.
  */
 static int
 make_secret(struct api *api)
@@ -120,9 +120,11 @@ make_nonce(char nonce[NONCE_TEXT_BYTES])
     return rc;
 }
 
-/* ---- refusals ------------------------------------------------------------------------------- */
+/* ---- failures -------------------------------------------------------------------------------- */
 
-/** Tells why in the trace; the answer, if any, goes out and the connection ends. */
+/**
+ * Once the delay has passed, sends the response, if any, and closes the connection, logging why.
+ */
 static int
 fail_now(struct api_request *r)
 {
@@ -133,7 +135,7 @@ fail_now(struct api_request *r)
     return r->raw ? HANDLED_CLOSE : HANDLED_LAST;
 }
 
-/** Bad news come late, so that guessing takes time. */
+/** Fails the request after a delay, to slow down password guessing. */
 static int
 fail_later(struct api_request *r)
 {
@@ -145,7 +147,7 @@ fail_later(struct api_request *r)
     return fail_now(r);
 }
 
-/** Counts a login that failed, and tells when those to come from there have to wait. */
+/** Counts a failed login, and logs when logins from that network begin to be delayed. */
 static void
 record_failed_login(const struct api_request *r)
 {
@@ -156,12 +158,12 @@ record_failed_login(const struct api_request *r)
     if (login_limiter_record_failure(r->api->limiter, session->network, allowed, now_ms) > 0 &&
         !waited)
         trace(TRACE_NOTICE,
-            "%s: too many logins from there have failed (failed.logins.per.minute): the next ones "
-            "have to wait, %d ms at most",
+            "too many failed logins from %s (failed.logins.per.minute): delaying further attempts "
+            "by up to %d ms",
             session->address + 1, LOGIN_WAIT_MS_MAX);
 }
 
-/* ---- a step --------------------------------------------------------------------------------- */
+/* ---- token exchange -------------------------------------------------------------------------- */
 
 static void
 set_authenticated(struct api_request *r)
@@ -179,7 +181,7 @@ set_authenticated(struct api_request *r)
     trace(TRACE_DEBUG, "%s is %s", session->name, session->principal);
 }
 
-/** Puts our token into the answer: a frame of its own, or a field. */
+/** Puts the server's token into the response, as a bare frame or as a field. */
 static int
 put_token(struct api_request *r, int result, const struct buf *token)
 {
@@ -203,7 +205,7 @@ put_token(struct api_request *r, int result, const struct buf *token)
     return 0;
 }
 
-/** Answers with the outcome of a step, SASL_DONE, SASL_MORE or a failure, and our token. */
+/** Responds with the result of a step (SASL_DONE, SASL_MORE or an error) and the server's token. */
 static int
 finish_step(struct api_request *r, int result, const struct buf *token)
 {
@@ -216,13 +218,13 @@ finish_step(struct api_request *r, int result, const struct buf *token)
         record_failed_login(r);
     if (r->raw)
         return fail_later(r);
-    /* What is wrong on our side is for the trace. */
+    /* Details of a server-side error go to the log, not to the client. */
     struct sasl_authenticate_response *out = r->response;
     bool client_error =
         rc == -BUS_ERR_SASL_AUTHENTICATION_FAILED || rc == -BUS_ERR_ILLEGAL_SASL_STATE;
     out->error_code = client_error ? (int16_t)-rc : (int16_t)BUS_ERR_SASL_AUTHENTICATION_FAILED;
     out->error_message =
-        client_error ? request_error_text(r) : "busd cannot authenticate at the moment";
+        client_error ? request_error_text(r) : "authentication is temporarily unavailable";
     return fail_later(r);
 }
 
@@ -235,7 +237,7 @@ end_password_check(struct api_request *r)
     r->end = NULL;
 }
 
-/** Goes on when the password has been compared. */
+/** Continues the exchange once the password has been verified. */
 static int
 await_password_check(struct api_request *r)
 {
@@ -340,12 +342,12 @@ choose_mechanism(struct api_request *r, unsigned mechanisms)
         return -BUS_ERR_NO_MEMORY;
     if (sasl->machine.authenticated && request_now_ms(r) - sasl->since_ms < REAUTH_INTERVAL_MS_MIN)
         return err_set(BUS_ERR_ILLEGAL_SASL_STATE,
-            "an authentication that is less than a second old is not renewed");
+            "cannot reauthenticate less than one second after the previous authentication");
     return sasl_handshake(
         &sasl->machine, mechanisms, request->mechanism, r->header.api_version == 0);
 }
 
-/** How long a client has to wait because of those that failed to log in from where it is. */
+/** Returns how long the client must wait because of failed logins from its network. */
 static int64_t
 login_delay_ms(const struct api_request *r)
 {
@@ -378,7 +380,7 @@ handle_sasl_handshake(struct api_request *r)
     int rc = list_mechanisms(r, mechanisms);
     if (rc < 0)
         return rc;
-    /* Without SASL the connection is none the worse for the question. */
+    /* On a listener without SASL, the connection stays usable. */
     if (!has_sasl(r->session)) {
         out->error_code = BUS_ERR_ILLEGAL_SASL_STATE;
         return HANDLED_DONE;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Authentication of a peer: the requests of SASL, and what the dispatch has to know of it.
+ * SASL authentication of a session: the parts that request dispatch needs.
  */
 #ifndef API_SECURITY_SASL_H
 #define API_SECURITY_SASL_H
@@ -11,16 +11,18 @@
 struct session;
 struct api_request;
 
-/** Whether the peer's next frame is a token without a header, after a SaslHandshake 0. */
+/**
+ * Returns true if the session's next frame is a bare token, as it is after SaslHandshake version 0.
+ */
 bool sasl_expects_raw_token(const struct session *session);
 
-/** Handles such a frame; as a handler. */
+/** Handles a bare token. Returns like a handler. */
 int sasl_handle_raw_token(struct api_request *r, const uint8_t *token, size_t n);
 
-/** Whether the peer's authentication has expired. */
+/** Returns true if the session's authentication has expired. */
 bool sasl_is_expired(const struct api_request *r);
 
-/** Forgets what a peer that goes away has said. */
+/** Frees the SASL state of a closing session. */
 void sasl_end(struct session *session);
 
 #endif

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * DescribeUserScramCredentials and AlterUserScramCredentials. A password comes salted, and what is
- * kept of it is less than that: the stored key and the server key.
+ * DescribeUserScramCredentials and AlterUserScramCredentials. The client sends a salted password,
+ * and busd keeps only the stored key and server key derived from it.
  */
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
@@ -16,7 +16,7 @@
 
 enum {
     MECHANISMS = 2,
-    NAMED_MAX = 1000, /* in one request; each is compared with each */
+    NAMED_MAX = 1000, /* per request; the duplicate check is quadratic */
 };
 
 static int
@@ -41,7 +41,7 @@ add_user(struct api_request *r, const char *name)
     }
     if (entry->credential_infos_count > 0)
         return 0;
-    int rc = err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no User:%.100s with a password", name);
+    int rc = err_set(BUS_ERR_RESOURCE_NOT_FOUND, "User:%.100s has no SCRAM credentials", name);
     entry->error_code = request_error_code(r, rc);
     entry->error_message = request_error_text(r);
     return 0;
@@ -61,7 +61,7 @@ list_all(struct api_request *r)
     return rc;
 }
 
-/** Whether the name is among those from `first` up to `end`. */
+/** Returns true if `name` occurs in the request at an index from `first` up to `end`. */
 static bool
 is_named(const struct describe_user_scram_credentials_request *request, int32_t first, int32_t end,
     const char *name)
@@ -72,7 +72,7 @@ is_named(const struct describe_user_scram_credentials_request *request, int32_t 
     return false;
 }
 
-/** The row of a name, once; when it comes again, only that is told. */
+/** Adds one result per distinct name; a name that is repeated gets only an error. */
 static int
 add_named(struct api_request *r, int32_t index)
 {
@@ -87,7 +87,7 @@ add_named(struct api_request *r, int32_t index)
     struct describe_user_scram_credentials_response_result *entry =
         &out->results[out->results_count - 1];
     entry->error_code = BUS_ERR_DUPLICATE_RESOURCE;
-    entry->error_message = "the request names this user twice";
+    entry->error_message = "the request lists this user twice";
     entry->credential_infos_count = 0;
     return 0;
 }
@@ -99,8 +99,8 @@ list_named(struct api_request *r)
     struct describe_user_scram_credentials_response *out = r->response;
     if (request->users_count > NAMED_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "the request names %d users: at most %d, or none for all", request->users_count,
-            NAMED_MAX);
+            "the request lists %d users, but the maximum is %d; list none to describe all",
+            request->users_count, NAMED_MAX);
     out->results = wire_array(&describe_user_scram_credentials_response_result_schema, &r->arena,
         (size_t)request->users_count);
     int rc = out->results ? 0 : -BUS_ERR_NO_MEMORY;
@@ -114,7 +114,7 @@ handle_describe_user_scram_credentials(struct api_request *r)
 {
     const struct describe_user_scram_credentials_request *request = r->message;
     struct describe_user_scram_credentials_response *out = r->response;
-    int rc = check_cluster_acl(r, ACL_DESCRIBE, "see the users", false);
+    int rc = check_cluster_acl(r, ACL_DESCRIBE, "describe users", false);
     if (rc == 0)
         rc = request->users_count <= 0 ? list_all(r) : list_named(r);
     if (rc == -BUS_ERR_NO_MEMORY)
@@ -126,13 +126,13 @@ handle_describe_user_scram_credentials(struct api_request *r)
 
 /* ---- AlterUserScramCredentials -------------------------------------------------------------- */
 
-enum { CHANGES_MAX = 1000 }; /* in one request; each is compared with each */
+enum { CHANGES_MAX = 1000 }; /* per request; the duplicate check is quadratic */
 
-/** One change: a deletion, or an upsertion. */
+/** A deletion or an upsertion. */
 struct credential_change {
     const char *name;
     enum scram_mechanism mechanism;
-    const struct alter_user_scram_credentials_request_upsertion *upsertion; /* NULL: a deletion */
+    const struct alter_user_scram_credentials_request_upsertion *upsertion; /* NULL: deletion */
 };
 
 static int32_t
@@ -141,7 +141,7 @@ count_changes(const struct alter_user_scram_credentials_request *request)
     return request->deletions_count + request->upsertions_count;
 }
 
-/** Change number `i`: deletions first. */
+/** Returns change number `i`, counting deletions first. */
 static struct credential_change
 change_at(const struct alter_user_scram_credentials_request *request, int32_t i)
 {
@@ -153,7 +153,7 @@ change_at(const struct alter_user_scram_credentials_request *request, int32_t i)
     return (struct credential_change){u->name, (enum scram_mechanism)u->mechanism, u};
 }
 
-/** Whether the request has another change for the same user and mechanism. */
+/** Returns true if the request has another change for the same user and mechanism. */
 static bool
 is_duplicate(const struct alter_user_scram_credentials_request *request, int32_t index)
 {
@@ -166,7 +166,7 @@ is_duplicate(const struct alter_user_scram_credentials_request *request, int32_t
     return false;
 }
 
-/** What is kept of a salted password. */
+/** Derives the stored credential from a salted password. */
 static int
 make_credential(const struct alter_user_scram_credentials_request_upsertion *requested,
     struct scram_credential *credential)
@@ -182,13 +182,13 @@ make_credential(const struct alter_user_scram_credentials_request_upsertion *req
     size_t n = crypto_bytes(scram_hash(credential->mechanism));
     if ((size_t)requested->salted_password.len != n)
         return err_set(BUS_ERR_UNACCEPTABLE_CREDENTIAL,
-            "a password that is salted for %s has %zu bytes, this one %d",
+            "a salted password for %s must be %zu bytes long, not %d",
             scram_name(credential->mechanism), n, requested->salted_password.len);
     memcpy(credential->salt, requested->salt.data, credential->salt_bytes);
     return scram_derive_keys(credential, requested->salted_password.data);
 }
 
-/** A change as a command, checked and, if `really`, done. */
+/** Validates one change and, if `commit` is set, applies it. */
 static int
 apply_change(const struct api_request *r, int32_t index, bool commit)
 {
@@ -206,7 +206,7 @@ apply_change(const struct api_request *r, int32_t index, bool commit)
     }
     if (rc == 0 && is_duplicate(request, index))
         rc = err_set(BUS_ERR_DUPLICATE_RESOURCE,
-            "the request names User:%.80s twice with the same mechanism", change.name);
+            "the request lists User:%.80s twice with the same mechanism", change.name);
     if (rc == 0)
         rc = commit ? controller_propose(controller, &record)
                     : controller_check(controller, &record);
@@ -218,7 +218,7 @@ apply_change(const struct api_request *r, int32_t index, bool commit)
     return rc;
 }
 
-/** All changes for one user, or none. */
+/** Applies all changes for one user, or none if any is invalid. */
 static int
 apply_all(const struct api_request *r, const char *name)
 {
@@ -240,7 +240,7 @@ has_result(const struct alter_user_scram_credentials_response *out, const char *
     return false;
 }
 
-/** Where a request that takes several turns is. */
+/** The position at which the request resumes after yielding. */
 struct change_cursor {
     int32_t at;
 };
@@ -266,7 +266,7 @@ continue_alter(struct api_request *r)
     return HANDLED_DONE;
 }
 
-/** The frame goes with the dispatch, and a request that takes several turns outlives it. */
+/** Copies the byte fields into the arena, because a request that yields outlives its frame. */
 static int
 copy_request_bytes(struct api_request *r)
 {
@@ -293,7 +293,7 @@ handle_alter_user_scram_credentials(struct api_request *r)
     struct alter_user_scram_credentials_response *out = r->response;
     if (count_changes(request) > CHANGES_MAX)
         return err_set(BUS_ERR_INVALID_REQUEST,
-            "%d changes of users in one request: at most %d are done at a time",
+            "too many credential changes in one request: %d, the maximum is %d",
             count_changes(request), CHANGES_MAX);
     r->state = arena_alloc(&r->arena, sizeof(struct change_cursor));
     out->results = wire_array(&alter_user_scram_credentials_response_result_schema, &r->arena,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Compares the members' consumer-protocol assignments with their subscriptions.
+ */
 #include "coordinator/group/assignment_check.h"
 
 #include "base/array.h"
@@ -12,10 +14,10 @@ struct topic {
     const char *name; /* borrowed; `n` bytes */
     size_t n;
     int32_t partitions;
-    int32_t unassigned; /* that nobody was seen to have */
+    int32_t unassigned; /* partitions not yet found in any assignment */
 };
 
-/** Topics by name, each once when they are sorted. */
+/** A list of topics. sort_topics() orders it by name and removes duplicates. */
 struct topics {
     struct topic *items; /* owned */
     size_t count, capacity;
@@ -30,7 +32,7 @@ compare_topics(const void *a, const void *b)
     return order != 0 ? order : (left->n > right->n) - (left->n < right->n);
 }
 
-/** Ends a walk when memory is out. */
+/** Appends a topic. Returns true, which stops the iteration, if out of memory. */
 static bool
 add_topic(void *context, const char *name, size_t n)
 {
@@ -66,7 +68,7 @@ find_topic(const struct topics *topics, const char *name, size_t n)
 
 enum status { COMPLETE, INCOMPLETE, UNREADABLE };
 
-/** Takes the partitions of one topic from what is left. */
+/** Validates the assigned partitions of one topic and counts them as assigned. */
 static enum status
 count_partitions(struct topic *topic, const uint8_t *at, int32_t count)
 {
@@ -79,7 +81,7 @@ count_partitions(struct topic *topic, const uint8_t *at, int32_t count)
     return COMPLETE;
 }
 
-/** Reads what a member has: a version, and topics with their partitions. */
+/** Parses and checks a member's assignment: a version, then topics with their partitions. */
 static enum status
 check_assignment(const struct topics *all, const struct topics *subscribed, struct bytes assignment)
 {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whether the members of a group have what they read: all partitions of it, and nothing else. A
- * static member that comes back gets what it had without a new generation, and that need not be so
- * any more: it may read other topics now, a topic may have grown, or a partition that it was to
- * give up may have gone with it.
+ * Checks that the assignment of a group matches its subscriptions: all subscribed partitions are
+ * assigned, and no others. A returning static member normally keeps its assignment without a
+ * rebalance, but that assignment may be stale: its subscription may have changed, a topic may have
+ * gained partitions, or it may have left while it was revoking a partition.
  */
 #ifndef COORDINATOR_GROUP_ASSIGNMENT_CHECK_H
 #define COORDINATOR_GROUP_ASSIGNMENT_CHECK_H
@@ -10,8 +10,9 @@
 #include "coordinator/group/group.h"
 
 /**
- * `partitions` tells how many a topic has (`n` bytes of name, no NUL); 0: it is not there. True
- * also where it cannot be told, as of groups that are none of consumers. Thread: any. Blocks: no.
+ * Returns true if the assignment is complete, or if that cannot be determined, as for a group that
+ * does not use the consumer protocol. `partitions` returns the partition count of a topic (`n`
+ * bytes, not NUL-terminated), or 0 if it does not exist. Thread: any. Does not block.
  */
 bool assignment_is_complete(const struct group *group,
     int32_t (*partitions)(void *context, const char *topic, size_t n), void *context);

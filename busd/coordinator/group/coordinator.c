@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Saving and restoring groups through the offsets store, and the coordinator's life cycle.
+ */
 #include "coordinator/group/coordinator.h"
 
 #include "base/err.h"
@@ -17,7 +19,7 @@ struct coordinator {
     struct coordinator_options options;
     struct groups groups;
     struct task task; /* handles the time-outs of the groups */
-    bool is_loading;  /* some stored groups could not be read yet */
+    bool is_loading;  /* some stored groups are not loaded yet */
 };
 
 static int64_t
@@ -28,7 +30,7 @@ now_ms(const struct coordinator *c)
 
 /* ---- saving --------------------------------------------------------------------------------- */
 
-/** A save that is under way. */
+/** A save that is in progress. */
 struct pending_save {
     struct coordinator *coordinator;
     uint64_t number;
@@ -40,7 +42,7 @@ on_group_saved(void *context, int rc)
 {
     struct pending_save *s = context;
     if (rc != 0)
-        trace(TRACE_WARNING, "group %s is not stored: %s", s->group, err_text());
+        trace(TRACE_WARNING, "cannot store group %s: %s", s->group, err_text());
     groups_saved(
         &s->coordinator->groups, now_ms(s->coordinator), s->group, s->number, rc > 0 ? -rc : rc);
     coordinator_schedule(s->coordinator);
@@ -97,7 +99,7 @@ save_group(void *context, const struct group *group, uint64_t number)
     int rc = store_group(c, group, pending_save);
     if (rc == 0)
         return 0;
-    trace(TRACE_WARNING, "group %s is not stored: %s", group->id, err_text());
+    trace(TRACE_WARNING, "cannot store group %s: %s", group->id, err_text());
     free(pending_save);
     return rc > 0 ? -rc : rc;
 }
@@ -157,7 +159,7 @@ restore_one(void *context, const char *id, const struct group_metadata_value *va
         return 0;
     int rc = restore_group(c, id, value);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        trace(TRACE_ERROR, "%s; its members have to join again", err_text());
+        trace(TRACE_ERROR, "%s; its members must rejoin", err_text());
         return 0;
     }
     return rc;
@@ -175,7 +177,7 @@ bool
 coordinator_is_loading(struct coordinator *c)
 {
     if (c->is_loading && restore_all(c) < 0)
-        trace(TRACE_ERROR, "loading groups: %s", err_text());
+        trace(TRACE_ERROR, "cannot load groups: %s", err_text());
     return c->is_loading;
 }
 
@@ -187,7 +189,7 @@ coordinator_error(int rc)
     case BUS_ERR_NO_MEMORY:
     case BUS_ERR_LIMIT_REACHED:
     case BUS_ERR_REQUEST_TIMED_OUT:
-    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION: /* of the topic that the offsets are in */
+    case BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION: /* refers to the offsets topic */
         return BUS_ERR_COORDINATOR_NOT_AVAILABLE;
     default:
         return error;
@@ -243,7 +245,7 @@ coordinator_new(const struct coordinator_options *options, struct coordinator **
         rc = restore_all(c);
     if (rc < 0) {
         coordinator_free(&c);
-        return err_prefix(rc, "loading groups");
+        return err_prefix(rc, "cannot load groups");
     }
     coordinator_schedule(c);
     *out = c;
@@ -282,7 +284,7 @@ coordinator_schedule(struct coordinator *c)
     task_set_deadline(&c->task, ms == INT64_MAX ? -1 : ms);
 }
 
-/* ---- what the offsets ask ------------------------------------------------------------------- */
+/* ---- callbacks of the offsets store ---------------------------------------------------------- */
 
 static int
 check_has_members(void *context, const char *id, const struct group_metadata_value *metadata)
@@ -293,7 +295,7 @@ check_has_members(void *context, const char *id, const struct group_metadata_val
     return 0;
 }
 
-/** A group that is stored but was not taken over: what its members read is not looked at. */
+/** Returns the usage of a group that is stored but not loaded, ignoring its subscriptions. */
 static enum offsets_usage
 stored_usage(const struct coordinator *c, const char *id)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The group coordinator in the api: it joins the rules of coordinator/group/group.h to requests,
- * clock and storage.
+ * The group coordinator: connects the state machine in coordinator/group/group.h to requests, the
+ * clock, and the offsets store.
  */
 #ifndef COORDINATOR_GROUP_COORDINATOR_H
 #define COORDINATOR_GROUP_COORDINATOR_H
@@ -30,13 +30,16 @@ struct coordinator_options {
  */
 int coordinator_new(const struct coordinator_options *options, struct coordinator **coordinator);
 
-/** Forgets all groups; after offsets_close(), without parked requests. May be NULL. */
+/**
+ * Frees `*coordinator`, which may be NULL, and all groups. Call it after offsets_close(), when no
+ * requests are parked.
+ */
 void coordinator_free(struct coordinator **coordinator);
 
-/** The groups; what changes them goes through coordinator/group/group.h. Borrowed. */
+/** Returns the group table (borrowed). Modify it only through coordinator/group/group.h. */
 struct groups *coordinator_groups(struct coordinator *coordinator);
 
-/** Takes changed settings into use. */
+/** Applies changed broker settings. */
 void coordinator_configure(struct coordinator *coordinator);
 
 /**
@@ -45,20 +48,22 @@ void coordinator_configure(struct coordinator *coordinator);
  */
 void coordinator_schedule(struct coordinator *coordinator);
 
-/** For offsets_ops: how a group is used, and what it reads. */
+/** Implements offsets_ops.usage: returns a group's usage and reports its subscribed topics. */
 enum offsets_usage coordinator_usage(
     struct coordinator *coordinator, const char *group, offsets_topic_read *each, void *context);
 
-/** For offsets_ops: nothing is left of a group. */
+/** Implements offsets_ops.on_group_removed: deletes the group if it is empty. */
 void coordinator_on_group_removed(struct coordinator *coordinator, const char *group);
 
-/** Whether some groups cannot be told of yet. */
+/** Retries loading stored groups. Returns true if some are still not loaded. */
 bool coordinator_is_loading(struct coordinator *coordinator);
 
-/** Whether requests for a group can be served: NONE, or the error code of the answer. */
+/**
+ * Returns NONE if requests for the group can be served, or else the error code for the response.
+ */
 enum bus_err coordinator_ready(struct coordinator *coordinator, const char *group);
 
-/** What the storage said, as an error code of an answer about offsets. */
+/** Maps an error of the offsets store to the error code for a response. */
 enum bus_err coordinator_error(int rc);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The members of a group: what they are, who they are, what they are owed.
+ * Group members: their data, their parked requests, and their sessions.
  */
 #include "base/check.h"
 #include "base/list.h"
@@ -16,7 +16,7 @@ group_state_name(enum group_state state)
     return names[state];
 }
 
-/* ---- making and changing -------------------------------------------------------------------- */
+/* ---- creating and updating ------------------------------------------------------------------- */
 
 size_t
 group_protocols_bytes(const struct group_protocol *protocols, int32_t count)
@@ -27,7 +27,7 @@ group_protocols_bytes(const struct group_protocol *protocols, int32_t count)
     return bytes;
 }
 
-/** A copy of the protocols in one piece: the array, then the names and what they say. */
+/** Copies the protocols into one allocation: the array, followed by the names and metadata. */
 static struct group_protocol *
 copy_protocols(const struct group_join *join)
 {
@@ -49,7 +49,7 @@ copy_protocols(const struct group_join *join)
     return copy;
 }
 
-/** A member may have had to be waited for at least so long that a timer can be set. */
+/** Returns the rebalance timeout of a join. It is at least 1 ms, so that a timer can be set. */
 static int32_t
 rebalance_timeout_ms(const struct group_join *join)
 {
@@ -172,7 +172,7 @@ group_member_metadata(const struct group_member *member)
     return (struct bytes){NULL, 0};
 }
 
-/* ---- in and out ----------------------------------------------------------------------------- */
+/* ---- adding and removing --------------------------------------------------------------------- */
 
 void
 member_add(struct groups *groups, struct group *group, struct group_member *member)
@@ -273,7 +273,7 @@ member_park_sync(struct groups *groups, struct group_member *member, struct grou
     *waiter = (struct group_waiter){.member = member, .is_sync = true};
 }
 
-/* ---- time ----------------------------------------------------------------------------------- */
+/* ---- sessions -------------------------------------------------------------------------------- */
 
 void
 member_touch(struct group_member *member, int64_t time_ms)
@@ -289,10 +289,10 @@ member_set_deadline(struct group_member *member, int64_t time_ms, int64_t span_m
 }
 
 /*
- * The heartbeat of a living member may wait in its socket because busd, or the whole machine, had
- * stopped. So there are two looks before the one that ends the session: the first is late when
- * there was such a stall, and time stands still then (groups.c); behind the second the sockets are
- * read.
+ * The heartbeat of a live member may be waiting in its socket because busd or the whole machine
+ * stalled. Two checks therefore precede the one that expires the session. If there was a stall, the
+ * first one runs late and the group clock is adjusted (see group_table.c). After the second one,
+ * the event loop reads the sockets.
  */
 enum { LAST_CHECK = 2 };
 static const int64_t check_lead_ms[LAST_CHECK + 1] = {GROUP_PRECHECK_MS, GROUP_READ_MS, 0};

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The coordinator of consumer groups (Kafka's classic protocol): a state machine without fd, clock,
- * thread or random source: (state, now, event) -> effects.
+ * Consumer groups with Kafka's classic protocol, as a pure state machine without I/O, clock,
+ * threads or randomness: (state, now, event) -> effects.
  *
- * Events are the functions that take a monotonic `now_ms`, and groups_saved(). Effects are calls of
- * struct group_ops, made before the event's function returns; they may read the group and must not
- * call back. Outcomes are error codes of the answers, so they are returned as such, without a text.
+ * Events are the functions that take a monotonic `now_ms`. Effects are calls through struct
+ * group_ops, made before the event returns; they may read the group but must not reenter this
+ * module. Errors are returned as the error codes of the responses, without a message.
  *
- * Thread: the loop. Nothing here blocks.
+ * Thread: event loop. No function blocks.
  */
 #ifndef COORDINATOR_GROUP_GROUP_H
 #define COORDINATOR_GROUP_GROUP_H
@@ -21,30 +21,30 @@
 #include <stdint.h>
 
 enum {
-    GROUP_PROTOCOLS_MAX = 64,  /* that one member may offer */
-    GROUP_PENDING_IDS_MAX = 8, /* ids that a connection may have and not have joined with */
-    GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a join of a new member may stay unanswered */
-    GROUP_PRECHECK_MS = 500,              /* busd listens so long before it ends a session */
-    GROUP_READ_MS = 2,          /* and so long in any case: a turn of the loop reads all sockets */
-    GROUP_STALL_MS = 100,       /* a tick so late means that busd had stopped: no time has passed */
-    GROUP_LONG_STALL_MS = 1000, /* after such a one clients have to come back */
-    GROUP_GRACE_MS = 1000,      /* then they have so long to be heard */
-    GROUP_SAVE_RETRY_MS = 60000, /* between two tries to store that a group is empty */
+    GROUP_PROTOCOLS_MAX = 64,  /* per member */
+    GROUP_PENDING_IDS_MAX = 8, /* member ids issued to a connection but not yet used to join */
+    GROUP_NEW_MEMBER_TIMEOUT_MS = 300000, /* how long a new member's join may stay parked */
+    GROUP_PRECHECK_MS = 500, /* first expiry check, this long before the session ends */
+    GROUP_READ_MS = 2,       /* second check; allows one loop iteration to read all sockets */
+    GROUP_STALL_MS = 100, /* a tick this late means that busd stalled; the delay is not counted */
+    GROUP_LONG_STALL_MS = 1000,  /* after a stall this long, clients have to reconnect */
+    GROUP_GRACE_MS = 1000,       /* extra time for clients after a long stall */
+    GROUP_SAVE_RETRY_MS = 60000, /* between attempts to save that a group is empty */
     GROUP_REBALANCE_RETRY_MS_MIN =
-        1000, /* until a rebalance that nobody joined is looked at again */
+        1000, /* minimum extension of a rebalance that no member has joined */
 };
 
 enum group_state {
-    GROUP_EMPTY,      /* no members, maybe committed offsets */
+    GROUP_EMPTY,      /* no members, but possibly committed offsets */
     GROUP_PREPARING,  /* members are joining */
-    GROUP_COMPLETING, /* joined; the leader works out who gets what */
+    GROUP_COMPLETING, /* waiting for the leader's assignment */
     GROUP_STABLE,
 };
 
-/** The state's name in DescribeGroups: "Empty", "PreparingRebalance", … Static. */
+/** Returns the static name used in DescribeGroups: "Empty", "PreparingRebalance", … */
 const char *group_state_name(enum group_state state);
 
-/** A way to assign partitions that a member knows, and what it tells the leader for that. */
+/** An assignment protocol that a member supports, with the member's metadata for the leader. */
 struct group_protocol {
     const char *name;
     struct bytes metadata; /* opaque */
@@ -53,45 +53,45 @@ struct group_protocol {
 struct group;
 struct group_member;
 
-/** A parked JoinGroup or SyncGroup: lives with the caller, zeroed at first. */
+/** A parked JoinGroup or SyncGroup request. Owned by the caller, and initially zeroed. */
 struct group_waiter {
-    struct group_member *member; /* NULL: nothing is waiting */
-    bool is_sync;                /* a SyncGroup */
+    struct group_member *member; /* NULL if not parked */
+    bool is_sync;                /* SyncGroup rather than JoinGroup */
 };
 
 struct group_member {
     struct group *group;
-    struct group_member *prev, *next;  /* in the order of joining */
+    struct group_member *prev, *next;  /* in join order */
     UT_hash_handle id_hh, instance_hh; /* in group.by_id and group.by_instance */
-    char *id;                          /* owned, like all below */
-    char *instance_id;                 /* NULL: a dynamic member */
+    char *id;                          /* owned, like the pointers below */
+    char *instance_id;                 /* NULL for a dynamic member */
     char *client_id, *client_host;
-    char *replaced_id; /* the id before the last replacement of a static member, or NULL */
-    struct group_protocol *protocols; /* its favourite first */
+    char *replaced_id;                /* previous id of a replaced static member, or NULL */
+    struct group_protocol *protocols; /* in order of preference */
     int32_t protocol_count;
-    struct bytes assignment; /* of this generation; len 0: none */
+    struct bytes assignment; /* for this generation; len is 0 if none */
     int32_t session_timeout_ms, rebalance_timeout_ms;
-    int64_t deadline_ms;              /* of the session */
-    uint8_t expiry_checks;            /* that were taken at it since it was heard; see group.c */
-    struct group_waiter *join, *sync; /* parked; borrowed */
-    uint64_t save;                    /* that its join waits for; 0: none */
-    size_t bytes;                     /* what it is charged for */
-    bool is_new;                      /* has had no answer to a join yet */
-    bool knows_id;                    /* could come back on another connection */
-    bool skips_assignment;            /* its JoinGroup knows SkipAssignment */
-    bool is_unsynced;                 /* has not asked for its assignment in this generation */
+    int64_t deadline_ms;              /* end of the session */
+    uint8_t expiry_checks;            /* checks since the last contact; see group.c */
+    struct group_waiter *join, *sync; /* parked requests; borrowed */
+    uint64_t save;                    /* number of the save that its join waits for, or 0 */
+    size_t bytes;                     /* memory charged for this member */
+    bool is_new;                      /* has not yet received a JoinGroup response */
+    bool knows_id;                    /* the client could rejoin on another connection */
+    bool skips_assignment;            /* its JoinGroup version supports SkipAssignment */
+    bool is_unsynced;                 /* has not sent SyncGroup in this generation */
 };
 
 /**
- * An id that was given to a client which has to join with it. It lives as long as the connection
- * that asked for it, and until that has asked for GROUP_IDS_GIVEN_MAX others: some clients have
- * several members on one connection.
+ * A member id that was issued to a client, which must now join with it. It lasts at most until its
+ * connection closes or requests GROUP_PENDING_IDS_MAX more ids. Several are allowed because some
+ * clients run several members on one connection.
  */
 struct group_pending_id {
-    struct group_pending_id *prev, *next; /* of the group */
-    struct group_pending_id *older;       /* of the connection */
+    struct group_pending_id *prev, *next; /* in the group's list */
+    struct group_pending_id *older;       /* in the connection's list */
     struct group *group;
-    struct group_pending_id **pending_ids; /* the connection's list; borrowed */
+    struct group_pending_id **pending_ids; /* head of the connection's list; borrowed */
     int64_t deadline_ms;
     char id[];
 };
@@ -101,209 +101,219 @@ struct group {
     char *id;
     enum group_state state;
     int32_t generation;
-    char *protocol_type; /* NULL: no member ever; stays when the group is empty */
-    char *protocol;      /* the one in use; NULL: none */
+    char *protocol_type; /* NULL until the first member joins; kept when empty */
+    char *protocol;      /* the selected protocol, or NULL */
     struct group_member *first, *leader;
     struct group_member *by_id, *by_instance; /* hash tables of the members */
     struct group_pending_id *pending;
     int32_t member_count;
     int32_t joined_count;     /* members with a parked join */
-    int64_t rebalance_ms;     /* PREPARING: when those who have joined go on without the others */
-    int64_t wait_left_ms;     /* initial wait: by how much it may still grow */
-    int64_t sync_ms;          /* when members without a SyncGroup are dropped; INT64_MAX never */
-    uint64_t assignment_save; /* of the leader's assignment; 0: none is under way */
-    uint64_t empty_save;      /* that nobody is left; the same */
-    int64_t save_retry_ms;    /* EMPTY: when to store that again; INT64_MAX it is stored */
-    bool is_initial;          /* PREPARING from empty: waits for more members in any case */
-    bool has_new_member;      /* during the initial wait */
+    int64_t rebalance_ms;     /* PREPARING: deadline for members to join */
+    int64_t wait_left_ms;     /* how much the initial delay may still be extended */
+    int64_t sync_ms;          /* deadline for SyncGroup, or INT64_MAX */
+    uint64_t assignment_save; /* pending save of the leader's assignment, or 0 */
+    uint64_t empty_save;      /* pending save of the empty state, or 0 */
+    int64_t save_retry_ms;    /* EMPTY: when to retry that save, or INT64_MAX */
+    bool is_initial;          /* PREPARING after EMPTY: the initial delay applies */
+    bool has_new_member;      /* a member joined during the initial delay */
     struct heap_node timer;   /* in groups.timers while it has a deadline, which is the key */
 };
 
-/** Limits and delays, from busd's settings. */
+/** Limits and delays, from the broker settings. */
 struct group_config {
     int64_t initial_delay_ms;
     int64_t session_min_ms, session_max_ms;
-    int64_t size_max;   /* members of one group */
+    int64_t size_max;   /* members per group */
     int64_t groups_max; /* groups in memory */
-    int64_t bytes_max;  /* of all groups and members */
+    int64_t bytes_max;  /* memory of all groups and members */
 };
 
-/** The answer to a JoinGroup; borrowed. */
+/** The result of a JoinGroup. The pointers are borrowed. */
 struct group_join_result {
     enum bus_err error;
-    const char *member_id;     /* "" none */
-    const struct group *group; /* generation, protocol, …; NULL with an error */
-    const char *leader;        /* the leader's id; "" with an error */
-    bool lists_members;        /* the answer lists the group's members: to the leader */
+    const char *member_id;     /* "" if none */
+    const struct group *group; /* for the generation, protocol, …; NULL on error */
+    const char *leader;        /* the leader's id; "" on error */
+    bool lists_members;        /* include the member list (for the leader) */
     bool skips_assignment;
 };
 
-/** The answer to a SyncGroup; borrowed. */
+/** The result of a SyncGroup. The pointers are borrowed. */
 struct group_sync_result {
     enum bus_err error;
-    const struct group *group; /* NULL with an error */
+    const struct group *group; /* NULL on error */
     struct bytes assignment;
 };
 
-enum { GROUP_SAVED = 1 }; /* of group_ops.save: done already */
+enum { GROUP_SAVED = 1 }; /* result of group_ops.save: already durable */
 
-/** What the coordinator has done by others. */
+/** The effects of the state machine, implemented by the caller. */
 struct group_ops {
-    /** Answers a join; the waiter is free again. */
+    /** Completes a JoinGroup. The waiter is no longer parked. */
     void (*joined)(
         void *context, struct group_waiter *waiter, const struct group_join_result *response);
-    /** Answers a sync; the waiter is free again. */
+    /** Completes a SyncGroup. The waiter is no longer parked. */
     void (*synced)(
         void *context, struct group_waiter *waiter, const struct group_sync_result *response);
     /**
-     * Puts the group as it is now on stable storage. 0: groups_saved() with this number follows;
-     * GROUP_SAVED; or a failure.
+     * Durably saves the current state of the group. Returns 0 if groups_saved() will be called with
+     * the number `save`, GROUP_SAVED if the save is already complete, or a negative error.
      */
     int (*save)(void *context, const struct group *group, uint64_t save);
-    /** Whether the members of a stable group have all that they are to have: a static member has
-     * come back, with what it reads now. NULL: they have. */
+    /**
+     * Called when a static member returns to a stable group. Returns true if the assignment still
+     * matches the subscriptions. If NULL, it is assumed to match.
+     */
     bool (*is_assignment_complete)(void *context, const struct group *group);
     void *context;
 };
 
-/** All groups. */
+/** The table of all groups. */
 struct groups {
     struct group_ops ops;
     struct group_config config;
     struct group *by_id; /* hash table; owns the groups */
     size_t count;
     struct heap timers; /* has capacity for all groups, so that setting a timer cannot fail */
-    int64_t stalled_ms; /* how long busd itself had stopped: its clients' time does not count it */
-    bool was_late;      /* the last tick was: the sockets have been read since */
-    int64_t bytes;      /* charged for groups and members */
+    int64_t stalled_ms; /* total stall time of busd, which does not count against clients */
+    bool was_late;      /* the last tick was late; sockets have been read since */
+    int64_t bytes;      /* memory charged for groups and members */
     uint64_t last_save;
 };
 
-/** No groups. */
+/** Initializes an empty table. Copies `ops` and `config`. */
 void groups_init(
     struct groups *groups, const struct group_ops *ops, const struct group_config *config);
 
-/** Frees everything; no waiter may be left. */
+/** Frees all groups. No request may be parked. */
 void groups_fini(struct groups *groups);
 
-/** Takes changed limits into use, for what comes. */
+/** Replaces the configuration. It applies to future events. */
 void groups_configure(struct groups *groups, const struct group_config *config);
 
-/** The group of an id; NULL when there is none. Borrowed. */
+/** Returns the group with this id (borrowed), or NULL. */
 struct group *groups_find(const struct groups *groups, const char *id);
 
-/** The group behind `group` (NULL: the first) in no order; NULL behind the last. Borrowed. */
+/**
+ * Iterates in no particular order: returns the group after `group`, the first one if `group` is
+ * NULL, or NULL at the end. The result is borrowed.
+ */
 struct group *groups_next(const struct groups *groups, const struct group *group);
 
-/** When groups_tick() has something to do; INT64_MAX: never. */
+/** Returns when groups_tick() is next due, or INT64_MAX if never. */
 int64_t groups_deadline_ms(const struct groups *groups);
 
-/** Time has passed. */
+/** Runs the timers that have expired. */
 void groups_tick(struct groups *groups, int64_t now_ms);
 
-/** A JoinGroup; borrowed. */
+/** A JoinGroup request. The pointers are borrowed. */
 struct group_join {
     const char *group_id;
-    const char *member_id;                 /* "" unknown */
-    const char *instance_id;               /* NULL: dynamic */
-    const char *new_id;                    /* the caller's random id, for a new member */
-    struct group_pending_id **pending_ids; /* what the connection was given; NULL at first, then the
-                                     coordinator's until group_forget_given() */
+    const char *member_id;   /* "" if the client has no id yet */
+    const char *instance_id; /* NULL for a dynamic member */
+    const char *new_id;      /* a random id to use if a new one is needed */
+    /* The connection's list of pending ids. It starts as NULL and is managed by this module until
+     * group_drop_pending_ids(). */
+    struct group_pending_id **pending_ids;
     const char *client_id, *client_host;
     const char *protocol_type;
     const struct group_protocol *protocols;
     int32_t protocol_count;
     int32_t session_timeout_ms;
-    int32_t rebalance_timeout_ms; /* negative: as the session's */
-    bool needs_known_id;          /* version 4 and up: a new dynamic member is told its id first */
-    bool skips_assignment;        /* version 9 and up */
+    int32_t rebalance_timeout_ms; /* if negative, the session timeout is used */
+    bool needs_known_id;          /* v4 and later: a new dynamic member first receives its id */
+    bool skips_assignment;        /* v9 and later */
 };
 
-/** Answered exactly once through ops.joined, now or later, unless the waiter is cancelled. */
+/** Handles a JoinGroup. Calls ops.joined exactly once, now or later, unless it is cancelled. */
 void group_join(struct groups *groups, int64_t now_ms, const struct group_join *join,
     struct group_waiter *waiter);
 
-/** The connection is gone that was given these ids: nobody waits for them any more. */
+/** Drops the pending ids of a closed connection, so that rebalances no longer wait for them. */
 void group_drop_pending_ids(
     struct groups *groups, int64_t now_ms, struct group_pending_id **pending_ids);
 
-/** Who speaks for which generation; borrowed. */
+/** The member and generation that a request refers to. The strings are borrowed. */
 struct group_member_ref {
     const char *group_id;
     const char *member_id;
-    const char *instance_id; /* NULL: none */
+    const char *instance_id; /* NULL if none */
     int32_t generation;
 };
 
-/** A SyncGroup; borrowed. */
+/** A SyncGroup request. The pointers are borrowed. */
 struct group_sync {
     struct group_member_ref ref;
-    const char *protocol_type, *protocol;       /* NULL: not told */
-    const struct group_assignment *assignments; /* the leader's */
+    const char *protocol_type, *protocol;       /* NULL if not in the request */
+    const struct group_assignment *assignments; /* sent by the leader */
     int32_t assignment_count;
 };
 
-/** What a member gets. */
+/** The assignment of one member. */
 struct group_assignment {
     const char *member_id;
     struct bytes assignment;
 };
 
-/** Answered exactly once through ops.synced, now or later, unless the waiter is cancelled. */
+/** Handles a SyncGroup. Calls ops.synced exactly once, now or later, unless it is cancelled. */
 void group_sync(struct groups *groups, int64_t now_ms, const struct group_sync *sync,
     struct group_waiter *waiter);
 
-/** The client that waits is gone: it gets no answer. Nothing if the waiter is free. */
+/** Cancels a parked request without a response. Does nothing if the waiter is not parked. */
 void group_cancel(struct groups *groups, int64_t now_ms, struct group_waiter *waiter);
 
-/** A heartbeat. The error code of its answer. */
+/** Handles a Heartbeat. Returns the error code for the response. */
 enum bus_err group_heartbeat(
     struct groups *groups, int64_t now_ms, const struct group_member_ref *ref);
 
-/** A member leaves, or is sent away by its instance id alone. The error code of its answer. */
+/**
+ * Removes a member, which for a static member may be named by its instance id alone. Returns the
+ * error code for the response.
+ */
 enum bus_err group_leave(struct groups *groups, int64_t now_ms, const struct group_member_ref *ref);
 
 /**
- * Whether a commit of offsets is to be taken: NONE, also for a group that does not exist and a
- * generation below 0; GROUP_ID_NOT_FOUND, or the error code of the answer.
+ * Validates the member and generation of an OffsetCommit, which also counts as a heartbeat. A
+ * negative generation is accepted if the group is empty or does not exist. Returns NONE,
+ * GROUP_ID_NOT_FOUND, or another error code for the response.
  */
 enum bus_err group_check_commit(
     struct groups *groups, int64_t now_ms, const struct group_member_ref *ref);
 
-/** A save is over: `rc` 0, or a failure. Unknown numbers are ignored. */
+/** Reports that a save has ended with `rc`, 0 or an error. Unknown save numbers are ignored. */
 void groups_saved(
     struct groups *groups, int64_t now_ms, const char *group_id, uint64_t save, int rc);
 
-/** Forgets an empty group: NONE, GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP. */
+/** Deletes an empty group. Returns NONE, GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP. */
 enum bus_err groups_delete(struct groups *groups, const char *id);
 
-/** A member of group as it was saved; borrowed. */
+/** The saved state of a member. The pointers are borrowed. */
 struct group_image_member {
-    const char *id, *instance_id; /* instance_id NULL: dynamic */
+    const char *id, *instance_id; /* instance_id is NULL for a dynamic member */
     const char *client_id, *client_host;
     int32_t session_timeout_ms, rebalance_timeout_ms;
     struct bytes subscription, assignment;
 };
 
-/** A group as it was saved; borrowed. */
+/** The saved state of a group. The pointers are borrowed. */
 struct group_image {
     const char *id;
-    const char *protocol_type, *protocol, *leader; /* NULL or "": none */
+    const char *protocol_type, *protocol, *leader; /* NULL or "" if none */
     int32_t generation;
     const struct group_image_member *members;
     int32_t member_count;
 };
 
 /**
- * Brings back a saved group, whose members have a whole session to be heard of. 0,
- * -BUS_ERR_CORRUPT_MESSAGE (the image makes no sense, or the group exists), -BUS_ERR_NO_MEMORY.
+ * Restores a saved group. Each member starts with a full session timeout. Returns 0,
+ * -BUS_ERR_CORRUPT_MESSAGE if the image is invalid or the group exists, or -BUS_ERR_NO_MEMORY.
  */
 int groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *image);
 
-/** What a member tells for the group's protocol; null without one. Borrowed. */
+/** Returns a member's metadata for the selected protocol (borrowed), or null bytes if none. */
 struct bytes group_member_metadata(const struct group_member *member);
 
-/** The member of an id; NULL when there is none. Borrowed. */
+/** Returns the member with this id (borrowed), or NULL. */
 struct group_member *group_member_find(const struct group *group, const char *id);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The table of all groups and the queue of their timers.
+ * The hash table of all groups, and the heap of their timers.
  */
 #include "base/check.h"
 #include "coordinator/group/group_internal.h"
@@ -19,7 +19,7 @@ groups_configure(struct groups *groups, const struct group_config *config)
     groups->config = *config;
 }
 
-/* ---- the table ------------------------------------------------------------------------------ */
+/* ---- hash table ------------------------------------------------------------------------------ */
 
 struct group *
 groups_find(const struct groups *groups, const char *id)
@@ -121,7 +121,7 @@ groups_fini(struct groups *groups)
     heap_fini(&groups->timers);
 }
 
-/* ---- the queue of timers: a binary heap ----------------------------------------------------- */
+/* ---- the timer heap -------------------------------------------------------------------------- */
 
 void
 groups_arm(struct groups *groups, struct group *group)
@@ -149,9 +149,10 @@ groups_deadline_ms(const struct groups *groups)
 }
 
 /**
- * When busd was stopped, or the machine asleep, what the members sent waits in the sockets: nobody
- * is late until it has been read. After a while they have given up, and need a moment to come back.
- * A busd that is slow all the time reads its sockets between two ticks.
+ * Stops the group clock for the duration of a stall. If busd was paused or the machine suspended,
+ * heartbeats are waiting in the sockets, and no member may expire before they are read. After a
+ * long stall, clients also need time to reconnect. Consecutive short delays are not compensated,
+ * because a busd that is merely slow reads its sockets between ticks.
  */
 static void
 compensate_stall(struct groups *groups, int64_t now_ms)
@@ -176,8 +177,10 @@ groups_tick(struct groups *groups, int64_t now_ms)
 
 /* ---- saves ---------------------------------------------------------------------------------- */
 
-/** What a failure of the storage is called in an answer: the client comes again, unless the group
- * is too large for a batch and stays so. */
+/**
+ * Maps a save error to a response code. The client retries, unless the group is too large for a
+ * batch, which a retry cannot fix.
+ */
 static enum bus_err
 save_error(int rc)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * JoinGroup: who comes in, under which id, and whether that makes a rebalance.
+ * JoinGroup: admitting members, issuing member ids, and deciding whether to rebalance.
  */
 #include "base/list.h"
 #include "coordinator/group/group_internal.h"
@@ -7,7 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/** One join on its way. */
+/** The context of one JoinGroup request. */
 struct join_context {
     struct groups *groups;
     struct group *group;
@@ -23,7 +23,7 @@ reject_join(const struct join_context *j, enum bus_err error, const char *member
     j->groups->ops.joined(j->groups->ops.context, j->waiter, &response);
 }
 
-/** The generation as it is, to a member that missed it. */
+/** Responds with the current generation to a member that missed it. */
 static void
 send_current_generation(
     const struct join_context *j, struct group_member *member, bool lists_members)
@@ -40,7 +40,7 @@ send_current_generation(
 
 /* ---- limits --------------------------------------------------------------------------------- */
 
-/** Who the one who joins is, or whose place it takes; NULL for a newcomer. */
+/** Returns the member that is rejoining or being replaced, or NULL for a new member. */
 static const struct group_member *
 existing_member(const struct group *group, const struct group_join *join)
 {
@@ -50,7 +50,7 @@ existing_member(const struct group *group, const struct group_join *join)
     return member;
 }
 
-/** Whether there is room for the one who joins. While members are joining those count who have. */
+/** Checks group.max.size. During a rebalance, only members that have already joined count. */
 static bool
 fits_group_size(const struct join_context *j)
 {
@@ -63,7 +63,7 @@ fits_group_size(const struct join_context *j)
     return member || j->group->member_count < size_max;
 }
 
-/** Who is in already and asks for no more than before is not to suffer from others. */
+/** Checks groups.max.bytes. An existing member that needs no more memory always passes. */
 static bool
 fits_memory(const struct join_context *j)
 {
@@ -75,8 +75,10 @@ fits_memory(const struct join_context *j)
     return (member && growth <= 0) || j->groups->bytes + growth < j->groups->config.bytes_max;
 }
 
-/** Who has never been answered may wait for long, also when its join comes again on another
- * connection; others are owed an answer, and their sessions do not end before it. */
+/**
+ * Parks the join. A new member gets the long GROUP_NEW_MEMBER_TIMEOUT_MS, even when it repeats its
+ * join on another connection. Other members cannot expire while their join is parked.
+ */
 static void
 park_join(const struct join_context *j, struct group_member *member)
 {
@@ -87,7 +89,7 @@ park_join(const struct join_context *j, struct group_member *member)
 
 /* ---- new members ---------------------------------------------------------------------------- */
 
-/** The client has to come back with this id, so that retries do not become members of their own. */
+/** Issues an id that the client must rejoin with, so that retries do not create extra members. */
 static void
 issue_member_id(const struct join_context *j)
 {
@@ -108,7 +110,7 @@ issue_member_id(const struct join_context *j)
     reject_join(j, BUS_ERR_MEMBER_ID_REQUIRED, id);
 }
 
-/** The first member says what kind of group it is. */
+/** Sets the group's protocol type from its first member. Returns false if out of memory. */
 static bool
 adopt_protocol_type(const struct join_context *j)
 {
@@ -147,7 +149,7 @@ add_member(const struct join_context *j, const char *id, struct group_pending_id
 
 /* ---- static members ------------------------------------------------------------------------- */
 
-/** The old process of a static member learns that it has a successor. */
+/** Fails the parked requests of a static member's previous instance with FENCED_INSTANCE_ID. */
 static void
 fence_member(const struct join_context *j, struct group_member *member)
 {
@@ -172,7 +174,7 @@ group_replacement_saved(
     member->save = 0;
     if (!error && leads && member->skips_assignment)
         response.lists_members = response.skips_assignment = true;
-    /* An old client would work out an assignment that nobody asks for: it must not know. */
+    /* Hide the leadership from an old client, which would compute an assignment in vain. */
     if (!error && leads && !member->skips_assignment && member->replaced_id)
         response.leader = member->replaced_id;
     if (member->join)
@@ -180,7 +182,7 @@ group_replacement_saved(
     member_respond_join(groups, member, &response);
 }
 
-/** The group stays as it is, only the member's id is another one. */
+/** Saves the new member id. The group does not rebalance. */
 static void
 save_replacement(const struct join_context *j, struct group_member *member)
 {
@@ -244,7 +246,7 @@ join_new(const struct join_context *j)
         add_member(j, j->join->new_id, NULL);
 }
 
-/* ---- members that come again ---------------------------------------------------------------- */
+/* ---- rejoining members ----------------------------------------------------------------------- */
 
 static void
 rejoin(const struct join_context *j, struct group_member *member)
@@ -264,14 +266,14 @@ join_member(const struct join_context *j, struct group_member *member)
     bool same = member_matches(member, j->join);
     switch (j->group->state) {
     case GROUP_COMPLETING:
-        /* It did not get the answer to its last join, then. */
+        /* If nothing changed, the member missed the response to its last join. */
         if (same)
             send_current_generation(j, member, leads);
         else
             rejoin(j, member);
         return;
     case GROUP_STABLE:
-        /* A leader joins again for reasons that its metadata need not show: new partitions. */
+        /* The leader may rejoin for reasons not visible in its metadata, such as new partitions. */
         if (same && !leads)
             send_current_generation(j, member, false);
         else
@@ -303,7 +305,7 @@ join_known(const struct join_context *j)
         join_member(j, group_member_find(j->group, id));
 }
 
-/* ---- the event ------------------------------------------------------------------------------ */
+/* ---- the request ----------------------------------------------------------------------------- */
 
 static enum bus_err
 validate_join(const struct join_context *j)
@@ -320,7 +322,7 @@ validate_join(const struct join_context *j)
     return fits_memory(j) ? BUS_ERR_NONE : BUS_ERR_GROUP_MAX_SIZE_REACHED;
 }
 
-/** The group; a newcomer without id founds it. */
+/** Finds the group, or creates it for a client that has no member id yet. */
 static enum bus_err
 find_group(struct join_context *j)
 {
@@ -337,7 +339,7 @@ find_group(struct join_context *j)
     return j->group ? BUS_ERR_NONE : BUS_ERR_COORDINATOR_NOT_AVAILABLE;
 }
 
-/** Who is not let in does not stay in either: the last ones to join again are too many. */
+/** Removes a member whose join was rejected: the last members to rejoin exceed the size limit. */
 static void
 drop_rejected(const struct join_context *j)
 {
@@ -349,7 +351,7 @@ drop_rejected(const struct join_context *j)
         group_pending_drop(j->groups, pending);
 }
 
-/** Keeps the newest `most` ids of a connection. */
+/** Drops all but the newest `keep` pending ids of a connection. */
 static void
 trim_pending_ids(
     struct groups *groups, int64_t now_ms, struct group_pending_id **pending_ids, int keep)

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Members by id and by instance id: a request may name many, and a group may have many.
+ * Hash indexes of members by member id and by instance id. A request can name many members of a
+ * large group, so a linear search would be quadratic.
  */
 #include "coordinator/group/group_internal.h"
 

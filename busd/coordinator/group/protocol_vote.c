@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which protocols a group has in common, and which one it uses.
+ * Protocol compatibility checks, and the vote that selects a group's protocol.
  */
 #include "coordinator/group/group_internal.h"
 
@@ -38,8 +38,10 @@ group_supports(const struct group *group, const struct group_join *join)
     return false;
 }
 
-/** Number of the member's favourite among those of `first` that all know. Each join is checked, so
- * there is one. */
+/**
+ * Returns the index, in the protocols of `first`, of the common protocol that `member` prefers. One
+ * exists because every join is checked for it.
+ */
 static int32_t
 preferred_protocol(
     const struct group_member *first, const bool *common, const struct group_member *member)

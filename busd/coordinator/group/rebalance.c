@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A rebalance from its start to the new generation, and the timers of a group.
+ * The join phase of a rebalance, up to the new generation, and the timers of a group.
  */
 #include "coordinator/group/group_internal.h"
 
@@ -12,7 +12,7 @@ min_ms(int64_t a, int64_t b)
     return a < b ? a : b;
 }
 
-/** As long as the most patient member asks for. */
+/** Returns the largest rebalance timeout of any member. */
 static int64_t
 max_rebalance_timeout_ms(const struct group *group)
 {
@@ -23,9 +23,9 @@ max_rebalance_timeout_ms(const struct group *group)
     return ms;
 }
 
-/* ---- the start ------------------------------------------------------------------------------ */
+/* ---- starting a rebalance -------------------------------------------------------------------- */
 
-/** Those who wait for their share of this generation have to join again. */
+/** Clears the assignments. Members waiting in SyncGroup must rejoin. */
 static void
 drop_assignment(struct groups *groups, struct group *group, int64_t time_ms)
 {
@@ -63,7 +63,7 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
         group->wait_left_ms = wait_ms > delay_ms ? wait_ms - delay_ms : 0;
         wait_ms = delay_ms;
     }
-    /* A static member that waits for its replacement to be saved has joined by that, too. */
+    /* A static member that waits for its replacement to be saved now counts as having joined. */
     for (struct group_member *m = group->first; m; m = m->next)
         m->save = 0;
     group->state = GROUP_PREPARING;
@@ -71,7 +71,7 @@ group_prepare_rebalance(struct groups *groups, struct group *group, int64_t time
     group->rebalance_ms = time_ms + wait_ms;
 }
 
-/* ---- the end -------------------------------------------------------------------------------- */
+/* ---- completing the join phase --------------------------------------------------------------- */
 
 static void
 drop_absent(struct groups *groups, struct group *group)
@@ -84,7 +84,7 @@ drop_absent(struct groups *groups, struct group *group)
     }
 }
 
-/** Someone who has joined leads. False: nobody has. */
+/** Makes sure that the leader is a member that has joined. Returns false if none has. */
 static bool
 elect_leader(struct group *group)
 {
@@ -120,7 +120,7 @@ group_empty_saved(struct group *group, int64_t time_ms, int rc)
         group->save_retry_ms = time_ms + GROUP_SAVE_RETRY_MS;
 }
 
-/** What the group has committed ages from when this is stored. */
+/** Saves the empty state. The expiration of the group's offsets counts from this record. */
 static void
 save_empty(struct groups *groups, struct group *group, int64_t time_ms)
 {
@@ -168,7 +168,7 @@ extend_rebalance(struct group *group, int64_t time_ms)
     group->rebalance_ms = time_ms + wait_ms;
 }
 
-/** Those who have joined make the next generation; static members belong to it in any case. */
+/** Starts the next generation with the members that have joined, and all static members. */
 static void
 complete_join(struct groups *groups, struct group *group, int64_t time_ms)
 {
@@ -188,14 +188,14 @@ complete_join(struct groups *groups, struct group *group, int64_t time_ms)
     respond_to_joins(groups, group, time_ms);
 }
 
-/** Whether the first members of a group are still being collected. */
+/** Returns true while a new group waits for its first members. */
 static bool
 in_initial_delay(const struct group *group, int64_t time_ms)
 {
     return group->is_initial && time_ms < group->rebalance_ms;
 }
 
-/** Newcomers make the initial wait longer, as long as the members' patience allows. */
+/** Extends the initial delay if a member has joined during it, up to the rebalance timeout. */
 static bool
 extend_initial_delay(const struct groups *groups, struct group *group)
 {
@@ -208,7 +208,7 @@ extend_initial_delay(const struct groups *groups, struct group *group)
     return true;
 }
 
-/** Whether nobody would miss the group: it never had a generation, and nobody is on the way. */
+/** Returns true if the group can be freed: it never had a generation and has no pending ids. */
 static bool
 is_unused(const struct group *group)
 {

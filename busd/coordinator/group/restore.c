@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A group comes back from storage: its members go on in the generation that they were in.
+ * Restores a saved group. Its members continue in the saved generation.
  */
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-/** NULL and "" are none. */
+/** Copies a string, treating NULL and "" as absent. Returns false if out of memory. */
 static bool
 copy_text(struct groups *groups, char **to, const char *from)
 {
@@ -31,7 +31,7 @@ image_is_valid(const struct group_image *image)
     return true;
 }
 
-/** The member knows one protocol, the group's, until it joins again. */
+/** Restores a member. Until it rejoins, it supports only the group's selected protocol. */
 static bool
 add_member(struct groups *groups, struct group *group, int64_t time_ms,
     const struct group_image_member *saved)
@@ -79,7 +79,7 @@ groups_restore(struct groups *groups, int64_t now_ms, const struct group_image *
 {
     int64_t time_ms = groups_time(groups, now_ms);
     if (!image_is_valid(image) || groups_find(groups, image->id))
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the metadata of group %s makes no sense",
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the stored metadata of group %s is invalid",
             image->id ? image->id : "(null)");
     struct group *group = groups_add(groups, image->id);
     if (!group)

@@ -1,11 +1,13 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parsing of the topic list in consumer-protocol subscriptions.
+ */
 #include "coordinator/group/subscription.h"
 #include "base/bytes.h"
 
 #include <stdlib.h>
 #include <string.h>
 
-enum { HEAD_BYTES = 6 }; /* a version, and how many topics follow */
+enum { HEAD_BYTES = 6 }; /* version and topic count */
 
 enum subscription_status
 subscription_each_topic_in(
@@ -82,7 +84,7 @@ subscription_resolve(const struct group *group, struct subscription_query *queri
     for (size_t i = 0; i < count; i++)
         *queries[i].is_subscribed = false;
     bool unreadable = subscription_each_topic(group, mark_subscribed, &all) != SUBSCRIPTION_ALL;
-    /* Of several questions for one topic a search always finds the same. */
+    /* Among duplicate queries, bsearch() always finds the same one; copy its result. */
     for (size_t i = 0; i < count; i++)
         *queries[i].is_subscribed =
             unreadable || *find_query(&all, queries[i].topic, queries[i].n)->is_subscribed;

@@ -1,42 +1,44 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What a consumer tells its group: the topics that it reads. The rest of a member's metadata is for
- * the members alone; the bytes may come from anyone.
+ * Extracts the subscribed topics from the consumer-protocol metadata of members. The rest of the
+ * metadata is opaque to busd. The input is untrusted.
  */
 #ifndef COORDINATOR_GROUP_SUBSCRIPTION_H
 #define COORDINATOR_GROUP_SUBSCRIPTION_H
 
 #include "coordinator/group/group.h"
 
-/** The protocol type of groups whose metadata can be read. */
+/** The only protocol type whose metadata can be parsed. */
 #define SUBSCRIPTION_CONSUMER "consumer"
 
-/** What a walk over the topics of a group ended with. */
+/** The result of iterating over subscribed topics. */
 enum subscription_status {
-    SUBSCRIPTION_ALL = 0,        /* each() has seen all */
-    SUBSCRIPTION_FOUND = 1,      /* each() returned true */
-    SUBSCRIPTION_UNREADABLE = 2, /* some member's metadata cannot be read */
+    SUBSCRIPTION_ALL = 0,        /* `each` was called for all topics */
+    SUBSCRIPTION_FOUND = 1,      /* `each` returned true */
+    SUBSCRIPTION_UNREADABLE = 2, /* the metadata of a member cannot be parsed */
 };
 
 /**
- * Calls `each` with every topic (`n` bytes, no NUL) that a member of the group reads, until it
- * returns true. Borrows all. Thread: any. Blocks: no.
+ * Calls `each` with every topic (`n` bytes, not NUL-terminated) that a member subscribes to, until
+ * it returns true. Borrows all arguments. Thread: any. Does not block.
  */
 enum subscription_status subscription_each_topic(const struct group *group,
     bool (*each)(void *context, const char *topic, size_t n), void *context);
 
-/** The same for the metadata that a member joins with. */
+/** Like subscription_each_topic(), for the metadata of a single member or join. */
 enum subscription_status subscription_each_topic_in(
     struct bytes metadata, bool (*each)(void *context, const char *topic, size_t n), void *context);
 
-/** A topic that is asked about. */
+/** A query whether a group subscribes to a topic. */
 struct subscription_query {
     const char *topic; /* borrowed; `n` bytes */
     size_t n;
-    bool *is_subscribed; /* gets the answer */
+    bool *is_subscribed; /* receives the result */
 };
 
-/** Whether members of the group read these topics, in one walk; also true where that cannot be
- * told. It changes the order of the questions. */
+/**
+ * Resolves all queries in one pass over the members. If the subscriptions cannot be parsed, every
+ * result is true. Reorders `queries`.
+ */
 void subscription_resolve(
     const struct group *group, struct subscription_query *queries, size_t count);
 

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * SyncGroup, Heartbeat, LeaveGroup and the check of OffsetCommit: what members do between two
- * rebalances.
+ * SyncGroup, Heartbeat, LeaveGroup and the validation of OffsetCommit: the requests that members
+ * send between rebalances.
  */
 #include "coordinator/group/group_internal.h"
 
 #include <string.h>
 
-/* ---- who speaks ----------------------------------------------------------------------------- */
+/* ---- identifying the member ------------------------------------------------------------------ */
 
 enum bus_err
 group_check_member(const struct group *group, const char *member_id, const char *instance_id)
@@ -61,7 +61,7 @@ mark_synced(struct group_member *member)
     group->sync_ms = INT64_MAX;
 }
 
-/** Gives every member what the leader has for it; who is not named gets nothing. */
+/** Stores the leader's assignments. A member that is not listed gets an empty one. */
 static bool
 apply_assignments(struct groups *groups, struct group *group, const struct group_sync *sync)
 {
@@ -99,7 +99,7 @@ group_assignment_saved(
         group_prepare_rebalance(groups, group, time_ms);
 }
 
-/** The leader's word counts once it is on stable storage. */
+/** Stores the leader's assignments and starts saving them. They take effect once durable. */
 static void
 accept_assignment(
     struct groups *groups, struct group *group, const struct group_sync *sync, int64_t time_ms)
@@ -166,7 +166,7 @@ group_heartbeat(struct groups *groups, int64_t now_ms, const struct group_member
     enum bus_err error = group ? check_member_ref(group, ref) : BUS_ERR_UNKNOWN_MEMBER_ID;
     if (error)
         return error;
-    /* A later deadline needs no new timer: when the old one comes, it looks again. */
+    /* No need to rearm the timer: when it fires, it finds the later deadline. */
     member_touch(group_member_find(group, ref->member_id), groups_time(groups, now_ms));
     return group->state == GROUP_PREPARING ? BUS_ERR_REBALANCE_IN_PROGRESS : BUS_ERR_NONE;
 }
@@ -202,7 +202,7 @@ group_leave(struct groups *groups, int64_t now_ms, const struct group_member_ref
     if (ref->member_id[0] != '\0' && (pending = group_pending_find(group, ref->member_id))) {
         group_pending_drop(groups, pending);
     } else {
-        /* An operator sends a static member away by its instance id alone. */
+        /* An administrator can remove a static member by its instance id alone. */
         if (ref->member_id[0] == '\0' && ref->instance_id)
             member = group_instance_find(group, ref->instance_id);
         else if (ref->member_id[0] != '\0') {

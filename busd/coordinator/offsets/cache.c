@@ -10,17 +10,17 @@
 #include <string.h>
 
 enum {
-    ENTRY_OVERHEAD_BYTES = 80, /* key, numbers and what the tree needs for them */
+    ENTRY_OVERHEAD_BYTES = 80, /* key, fixed fields and B-tree overhead */
     PAGE_BYTES = 4096,
-    PAGE_HEAD_BYTES = 64, /* with what is in front of the text */
+    PAGE_HEAD_BYTES = 64, /* page header plus the fields before the text */
 };
 
-/* ---- what it takes in LMDB ------------------------------------------------------------------ */
+/* ---- size estimates for LMDB ----------------------------------------------------------------- */
 
 size_t
 offsets_stored_bytes(size_t text_bytes)
 {
-    /* What is longer than half a page has pages of its own. */
+    /* LMDB stores a value larger than half a page in overflow pages. */
     if (ENTRY_OVERHEAD_BYTES + text_bytes <= PAGE_BYTES / 2)
         return ENTRY_OVERHEAD_BYTES + text_bytes;
     size_t pages = (PAGE_HEAD_BYTES + text_bytes + PAGE_BYTES - 1) / PAGE_BYTES;
@@ -76,7 +76,7 @@ offsets_group_get(struct offsets *o, const char *name)
     return group;
 }
 
-/** What the metadata says about how offsets age. */
+/** Derives `simple` and `has_members`, which determine how offsets expire, from the metadata. */
 static void
 classify_group(struct offsets_group *group)
 {
@@ -183,7 +183,7 @@ offsets_topic_add(struct offsets *o, const char *name, const struct uuid *id, ui
     return topic;
 }
 
-/** What the name means now: the living one, or the placeholder of a name that nobody knows. */
+/** Matches the id too: that of the current topic of this name, or zero if there is none. */
 struct offsets_topic *
 offsets_topic_find(const struct offsets *o, const char *name)
 {

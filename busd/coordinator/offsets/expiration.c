@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What ends offsets without anybody asking: age, and the end of their topics.
+ * Automatic removal of committed offsets, when they expire or their topic is deleted.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -12,7 +12,7 @@
 
 enum { MS_PER_MINUTE = 60000 };
 
-/** Tombstones are gathered for each partition of the topic, and queued some hundred at a time. */
+/** Queues the tombstones collected for a partition, a few hundred at a time. */
 static void
 queue_tombstones(struct offsets_partition *partition)
 {
@@ -28,7 +28,7 @@ queue_all_tombstones(struct offsets *o)
         queue_tombstones(&o->partitions[i]);
 }
 
-/** A job of the partition with room for more. */
+/** Returns a job that can take more tombstones, or NULL if out of memory. */
 static struct offsets_job *
 tombstone_job(struct offsets_partition *partition)
 {
@@ -39,17 +39,17 @@ tombstone_job(struct offsets_partition *partition)
     return partition->tombstones;
 }
 
-/** Without memory nothing happens: the next check finds it again. */
+/** Adds a tombstone for one offset. If memory runs out, the next expiration check retries. */
 static void
 remove_offset(
     struct offsets_partition *partition, const char *group, const char *topic, int32_t index)
 {
     struct offsets_job *job = tombstone_job(partition);
     if (!job || offsets_put_tombstone(job, group, topic, index) < 0)
-        trace(TRACE_WARNING, "removing an offset of group %s: %s", group, err_text());
+        trace(TRACE_WARNING, "cannot remove an offset of group %s: %s", group, err_text());
 }
 
-/* ---- what is on its way --------------------------------------------------------------------- */
+/* ---- pending commits ------------------------------------------------------------------------- */
 
 static void
 visit_job(
@@ -76,7 +76,7 @@ offsets_each_pending(
         visit_job(partition->offsets, job, visit, context);
 }
 
-/* ---- age ------------------------------------------------------------------------------------ */
+/* ---- expiration ------------------------------------------------------------------------------ */
 
 static bool
 mark_subscribed(void *context, const char *bytes, size_t n)
@@ -93,7 +93,10 @@ mark_subscribed(void *context, const char *bytes, size_t n)
     return false;
 }
 
-/** Once for all offsets of a group: both they and its subscriptions may be many. */
+/**
+ * Marks the topics that a group subscribes to and returns its usage. This is done once per group
+ * rather than per offset, because offsets and subscriptions can both be numerous.
+ */
 static enum offsets_usage
 scan_subscriptions(struct offsets *o, const struct offsets_group *group)
 {
@@ -103,14 +106,17 @@ scan_subscriptions(struct offsets *o, const struct offsets_group *group)
     return group->has_members ? OFFSETS_READS_ANY : OFFSETS_UNUSED;
 }
 
-/** How old offsets may become, and how old they are now. */
+/** The current uptime and the default retention, for one expiration check. */
 struct expiration_context {
     struct offsets *offsets;
     int64_t uptime_ms, retention_ms;
 };
 
-/** Kafka's rule: a group without members ages as a whole from when it lost them, unless it never
- * had any; with members, what they do not read ages from the commit. */
+/**
+ * Applies Kafka's rule. The offsets of an empty group expire together, counting from when it became
+ * empty, unless it never had members. In a group with members, offsets of unsubscribed topics
+ * expire individually, counting from their commit.
+ */
 static bool
 has_expired(const struct expiration_context *expiration, const struct offsets_entry *entry,
     enum offsets_usage usage)
@@ -118,7 +124,7 @@ has_expired(const struct expiration_context *expiration, const struct offsets_en
     const struct offsets_group *group = entry->group;
     if (usage == OFFSETS_READS_ANY || entry->topic->subscribed_scan == expiration->offsets->scan_id)
         return false;
-    /* What says that the members are gone may still be on its way to the topic. */
+    /* The record that marks the group as empty may not be committed yet. */
     if (usage == OFFSETS_UNUSED && group->has_members)
         return false;
     bool expires_as_group = usage == OFFSETS_UNUSED && !group->simple;
@@ -150,10 +156,10 @@ expire_group(const struct expiration_context *expiration, struct offsets_group *
         return;
     struct offsets_job *job = tombstone_job(partition);
     if (!job || offsets_put_group(job, group->name, NULL) < 0)
-        trace(TRACE_WARNING, "removing group %s: %s", group->name, err_text());
+        trace(TRACE_WARNING, "cannot remove group %s: %s", group->name, err_text());
 }
 
-/** A tombstone would go behind the commit that is on its way, and take that along. */
+/** Keeps an offset with a pending commit from expiring: the tombstone would delete that commit. */
 static void
 refresh_entry(void *context, const struct offsets_record *record)
 {
@@ -172,7 +178,7 @@ offsets_expire_run(struct offsets *o)
         return;
     int64_t interval_ms = offsets_setting(o, BROKER_OFFSETS_RETENTION_CHECK_INTERVAL_MS);
     o->expiration_check_ms = now + interval_ms;
-    /* The clock of ages is stored with every save: see to one. */
+    /* Every save stores the uptime, so make sure that one happens. */
     if (o->snapshot.due_ms < 0 && o->groups)
         o->snapshot.due_ms = now;
     struct expiration_context expiration = {.offsets = o,
@@ -186,10 +192,12 @@ offsets_expire_run(struct offsets *o)
     queue_all_tombstones(o);
 }
 
-/* ---- topics that are gone ------------------------------------------------------------------- */
+/* ---- deleted topics -------------------------------------------------------------------------- */
 
-/** Drops what a group has for dead topics. Where the name lives again with an offset of its own,
- * that is the newest in the log, and there is nothing to remove from it. */
+/**
+ * Drops a group's offsets for dead topics. If the topic was recreated and has its own offset, that
+ * offset is the newest record for the key, so no tombstone may be written.
+ */
 static void
 purge_dead_entries(struct offsets *o, struct offsets_group *group)
 {
@@ -231,13 +239,13 @@ offsets_purge_dead_topics(struct offsets *o)
     queue_all_tombstones(o);
 }
 
-/** A topic that has ended. */
+/** The context of tombstone_pending_commit(). */
 struct deleted_topic {
     struct offsets_partition *partition;
     const char *topic;
 };
 
-/** What is on its way for the topic would come into force behind its end. */
+/** Deletes a pending commit for the topic, which would otherwise take effect after the deletion. */
 static void
 tombstone_pending_commit(void *context, const struct offsets_record *record)
 {
@@ -259,8 +267,10 @@ offsets_topic_deleted(struct offsets *o, const struct topic_image *deleted_topic
         queue_tombstones(deleted.partition);
     }
     offsets_purge_dead_topics(o);
-    /* The topic may be made again before the loop turns: its end comes before that in the log. */
+    /* Flush now: the topic may be recreated in this loop iteration, and the tombstones must be in
+     * the log before that. */
     for (int32_t i = 0; i < o->partition_count; i++)
         if (o->partitions[i].jobs && offsets_partition_flush_sync(&o->partitions[i]) < 0)
-            trace(TRACE_WARNING, "the offsets of topic %s: %s", deleted_topic->name, err_text());
+            trace(TRACE_WARNING, "cannot remove the offsets of topic %s: %s", deleted_topic->name,
+                err_text());
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The partitions of __consumer_offsets: appending, waiting for stable storage, reading back.
+ * The partitions of __consumer_offsets: appending, waiting for flushes, and replaying the log.
  */
 #include "base/check.h"
 #include "base/clock.h"
@@ -19,11 +19,11 @@
 
 enum {
     READ_BYTES = 1 << 20,
-    RETRY_MS = 1000,               /* a log that cannot be opened or read */
-    FLUSH_CHECK_INTERVAL_MS = 100, /* at a flush whose end was not told */
-    FLUSH_TIMEOUT_MS = 5000,       /* for the last flush */
-    SKIP_OFFSETS_MAX = 1 << 20,    /* offsets behind a damaged batch that are tried one by one */
-    BATCH_BYTES_TARGET = 1 << 17,  /* a batch is not made larger than this from several jobs */
+    RETRY_MS = 1000,               /* after a log could not be opened or read */
+    FLUSH_CHECK_INTERVAL_MS = 100, /* polls a flush in case its notification is missed */
+    FLUSH_TIMEOUT_MS = 5000,       /* for synchronous flushes */
+    SKIP_OFFSETS_MAX = 1 << 20,    /* offsets probed after a corrupt batch */
+    BATCH_BYTES_TARGET = 1 << 17,  /* jobs are combined into a batch up to this size */
 };
 
 static const struct metadata_image *
@@ -45,7 +45,7 @@ retry_in(struct offsets_partition *partition, int64_t ms)
     partition->retry_ms = now_ms(partition) + ms;
 }
 
-/* ---- lists of jobs -------------------------------------------------------------------------- */
+/* ---- job lists ------------------------------------------------------------------------------- */
 
 static struct offsets_job *
 jobs_pop(struct offsets_job **jobs)
@@ -65,7 +65,7 @@ notify_waiter(struct offsets_job *job, int rc)
         waiter.done(waiter.context, rc);
 }
 
-/** Ends jobs that will not happen. */
+/** Completes all jobs of a list with the error `rc` and frees them. */
 static void
 fail_jobs(struct offsets_job **jobs, int rc)
 {
@@ -82,7 +82,7 @@ offsets_partition_bytes_max(const struct offsets_partition *partition)
     return partition->log ? log_options(partition->log)->max_message_bytes : BATCH_BYTES_TARGET;
 }
 
-/* The other half is for the record that has made it full. */
+/* Stop at half the limit, to leave space for the record that crosses it. */
 bool
 offsets_job_is_full(const struct offsets_job *job)
 {
@@ -104,7 +104,7 @@ offsets_job_queue(struct offsets_job *job)
     task_wake(&o->task);
 }
 
-/* ---- reading back --------------------------------------------------------------------------- */
+/* ---- replay ---------------------------------------------------------------------------------- */
 
 static int
 apply_batch(
@@ -123,7 +123,7 @@ apply_batch(
     return rc;
 }
 
-/** Applies the batches in `bytes`; part->applied follows. */
+/** Applies the batches in `bytes` and advances partition->applied. */
 static int
 apply_bytes(struct offsets_partition *partition, const struct buf *bytes)
 {
@@ -132,7 +132,7 @@ apply_bytes(struct offsets_partition *partition, const struct buf *bytes)
         const uint8_t *batch = bytes->data + at;
         int rc = batch_header_read(batch, bytes->length - at, &header);
         if (rc != BATCH_OK)
-            return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "a batch is cut short");
+            return rc < 0 ? rc : err_set(BUS_ERR_CORRUPT_MESSAGE, "truncated batch");
         rc = apply_batch(partition->offsets, batch, &header, partition->applied);
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": offset %" PRId64 ": %s",
@@ -161,19 +161,18 @@ replay_chunk(struct offsets_partition *partition)
     if (rc == 0)
         rc = apply_bytes(partition, &bytes);
     if (rc == 0 && slice.bytes == 0)
-        rc = err_set(
-            BUS_ERR_CORRUPT_MESSAGE, "nothing to read at offset %" PRId64, partition->applied);
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "no data at offset %" PRId64, partition->applied);
     buf_fini(&bytes);
     log_slice_release(&slice);
     return rc;
 }
 
-/** Behind a batch that is destroyed: where the next one begins is tried out. */
+/** Skips a corrupt batch by probing the following offsets for a readable one. */
 static int
 skip_corrupt_batch(struct offsets_partition *partition, int64_t end_offset)
 {
     int64_t from = partition->applied;
-    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": %s: what groups committed there is lost",
+    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": %s: the commits in this batch are lost",
         partition->index, err_text());
     int rc = -BUS_ERR_CORRUPT_MESSAGE;
     while (rc == -BUS_ERR_CORRUPT_MESSAGE && partition->applied < end_offset) {
@@ -194,8 +193,9 @@ replay_log(struct offsets_partition *partition)
         return rc;
     if (partition->applied > bounds.end_offset) {
         trace(TRACE_WARNING,
-            OFFSETS_TOPIC "-%" PRId32 " ends at %" PRId64 ", before %" PRId64
-                          ", up to where it is known: it is read again",
+            OFFSETS_TOPIC "-%" PRId32 " ends at offset %" PRId64
+                          ", but the snapshot covers it up to %" PRId64
+                          ": replaying it from the start",
             partition->index, bounds.end_offset, partition->applied);
         offsets_discard_partition(partition->offsets, partition->index);
         partition->applied = partition->round_applied = -1;
@@ -207,13 +207,12 @@ replay_log(struct offsets_partition *partition)
         if (rc == -BUS_ERR_CORRUPT_MESSAGE)
             rc = skip_corrupt_batch(partition, bounds.end_offset);
     }
-    /* A busd that died may have left what is not flushed: nobody sees it before it is. */
+    /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (rc == 0 && bounds.durable_offset < bounds.end_offset)
         rc = log_flush(partition->log, bounds.end_offset,
             clock_mono_ns() + FLUSH_TIMEOUT_MS * INT64_C(1000000));
-    return rc == LOG_FLUSH_TIMED_OUT
-               ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "it could not be flushed in time")
-               : rc;
+    return rc == LOG_FLUSH_TIMED_OUT ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the flush timed out")
+                                     : rc;
 }
 
 static void
@@ -238,7 +237,7 @@ pin_log(struct offsets_partition *partition, const struct topic_image *topic)
     return 0;
 }
 
-/** Opens the log and reads what is not known yet. */
+/** Opens the log and replays the records that are not in the cache yet. */
 static int
 load_partition(struct offsets_partition *partition, const struct topic_image *topic)
 {
@@ -247,7 +246,9 @@ load_partition(struct offsets_partition *partition, const struct topic_image *to
     if (rc == 0)
         rc = replay_log(partition);
     if (rc < 0) {
-        trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 " cannot be read, its groups wait: %s",
+        trace(TRACE_ERROR,
+            OFFSETS_TOPIC "-%" PRId32
+                          " cannot be read; its groups are unavailable until it can: %s",
             partition->index, err_text());
         close_log(partition);
         retry_in(partition, RETRY_MS);
@@ -298,11 +299,11 @@ put_records(struct batch_builder *builder, const struct offsets_job *job, int64_
         rc = builder_append(builder, &record);
     }
     return rc == BUILDER_FULL
-               ? err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "a change is larger than a batch")
+               ? err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "the records do not fit in one batch")
                : rc;
 }
 
-/** The jobs that go into the next batch: at least the first one. */
+/** Selects the jobs before `*end` for the next batch, at least one. Returns their maximum size. */
 static size_t
 select_jobs(const struct offsets_partition *partition, const struct offsets_job **end)
 {
@@ -334,7 +335,7 @@ build_batch(const struct offsets_partition *partition, struct batch_builder *bui
     return rc;
 }
 
-/** Moves the jobs before `behind` to the batch that was appended. */
+/** Moves the jobs before `end` into a new pending batch. */
 static void
 add_pending_batch(struct offsets_partition *partition, const struct offsets_job *end,
     int64_t end_offset, struct pending_batch *pending)
@@ -348,7 +349,7 @@ add_pending_batch(struct offsets_partition *partition, const struct offsets_job 
     DL_APPEND(partition->pending, pending);
 }
 
-/** One batch. 0, LOG_APPEND_BUSY, or a failure that concerns the jobs before `behind`. */
+/** Appends one batch. Returns 0, LOG_APPEND_BUSY, or an error for the jobs before `*end`. */
 static int
 append_batch(struct offsets_partition *partition, const struct offsets_job **end)
 {
@@ -374,7 +375,7 @@ append_batch(struct offsets_partition *partition, const struct offsets_job **end
     return rc;
 }
 
-/** What a group is told of a failure here. */
+/** Maps an append error to the error that is reported to the client. */
 static int
 map_append_error(int rc)
 {
@@ -390,12 +391,12 @@ map_append_error(int rc)
     }
 }
 
-/** Ends the jobs before `behind`, which could not be appended. */
+/** Fails the jobs before `end`, which could not be appended, and any jobs that continue them. */
 static void
 reject_jobs(struct offsets_partition *partition, const struct offsets_job *end, int rc)
 {
     MUST(rc < 0);
-    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": a change of groups was refused: %s",
+    trace(TRACE_ERROR, OFFSETS_TOPIC "-%" PRId32 ": cannot append offsets or group metadata: %s",
         partition->index, err_text());
     while (end && end->continues)
         end = end->next;
@@ -413,7 +414,7 @@ notify_finished(struct offsets_partition *partition)
     while ((job = jobs_pop(&partition->finished))) {
         if (job->rc < 0)
             err_set((enum bus_err) - job->rc,
-                OFFSETS_TOPIC "-%" PRId32 " did not take the change: see busd's trace",
+                OFFSETS_TOPIC "-%" PRId32 " rejected the append: see the busd log",
                 partition->index);
         notify_waiter(job, job->rc);
         offsets_job_free(job);
@@ -424,7 +425,7 @@ notify_finished(struct offsets_partition *partition)
 static void
 request_flush(struct offsets_partition *partition, int64_t offset)
 {
-    /* Wait first, because the flush may end inside logs_flush(). */
+    /* Wait first, because the flush may end inside log_cache_request_flush(). */
     wait_list_add(
         &partition->handle->flush_waiters, &partition->flush_waiter, &partition->offsets->task);
     log_cache_request_flush(partition->handle, offset);
@@ -453,7 +454,7 @@ append_all(struct offsets_partition *partition)
         request_flush(partition, bounds.end_offset);
 }
 
-/* ---- flights -------------------------------------------------------------------------------- */
+/* ---- pending batches ------------------------------------------------------------------------- */
 
 static void
 complete_batch(struct offsets_partition *partition, struct pending_batch *pending)
@@ -465,7 +466,7 @@ complete_batch(struct offsets_partition *partition, struct pending_batch *pendin
         for (size_t at = 0; rc == 0 && offsets_next_record(job, &at, &raw);)
             rc = offsets_apply(partition->offsets, &raw);
         if (rc < 0)
-            partition->ready = false; /* memory lacks what the log has: it is read again */
+            partition->ready = false; /* the cache is now behind the log: replay it */
         notify_waiter(job, rc);
         offsets_job_free(job);
     }
@@ -482,7 +483,7 @@ pending_pop(struct offsets_partition *partition)
     return pending;
 }
 
-/** A flush has failed for good: the log takes nothing any more. */
+/** Takes the partition offline after a permanent flush failure, and fails all its jobs. */
 static void
 go_offline(struct offsets_partition *partition)
 {
@@ -490,7 +491,7 @@ go_offline(struct offsets_partition *partition)
     partition->ready = false;
     partition->retry_ms = -1;
     err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-        OFFSETS_TOPIC "-%" PRId32 " could not be flushed and is offline: see busd's trace",
+        OFFSETS_TOPIC "-%" PRId32 " could not be flushed and is offline: see the busd log",
         partition->index);
     while (partition->pending) {
         struct pending_batch *pending = pending_pop(partition);
@@ -520,9 +521,9 @@ complete_flushed_batches(struct offsets_partition *partition)
     partition->flush_check_ms = now_ms(partition) + FLUSH_CHECK_INTERVAL_MS;
 }
 
-/* ---- a turn --------------------------------------------------------------------------------- */
+/* ---- running a partition --------------------------------------------------------------------- */
 
-/** Tells those who have waited too long. */
+/** Fails queued jobs that are past their deadline, and notifies waiters of overdue flushes. */
 static void
 time_out_jobs(struct offsets_partition *partition)
 {
@@ -535,18 +536,18 @@ time_out_jobs(struct offsets_partition *partition)
             continue;
         }
         err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-            OFFSETS_TOPIC "-%" PRId32 " took no append in time", partition->index);
+            OFFSETS_TOPIC "-%" PRId32 ": the append timed out", partition->index);
         notify_waiter(job, -BUS_ERR_COORDINATOR_NOT_AVAILABLE);
         offsets_job_free(job);
     }
-    /* A `tell` may have queued more: that goes behind. */
+    /* A waiter's callback may have queued more jobs; keep those after the remaining ones. */
     DL_CONCAT(remaining, partition->jobs);
     partition->jobs = remaining;
     for (struct pending_batch *pending = partition->pending; pending; pending = pending->next)
         for (job = pending->jobs; job; job = job->next)
             if (job->waiter.done && now >= job->deadline_ms) {
                 err_set(BUS_ERR_REQUEST_TIMED_OUT,
-                    OFFSETS_TOPIC "-%" PRId32 " was not flushed in time", partition->index);
+                    OFFSETS_TOPIC "-%" PRId32 ": the flush timed out", partition->index);
                 notify_waiter(job, -BUS_ERR_REQUEST_TIMED_OUT);
             }
 }
@@ -591,7 +592,7 @@ offsets_partition_flush_sync(struct offsets_partition *partition)
     struct log_bounds bounds;
     if (!partition->ready)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-            OFFSETS_TOPIC "-%" PRId32 " cannot be written", partition->index);
+            OFFSETS_TOPIC "-%" PRId32 " is not writable", partition->index);
     partition->retry_ms = -1;
     append_all(partition);
     if (!partition->pending || !waits_for_flush(partition))
@@ -601,7 +602,7 @@ offsets_partition_flush_sync(struct offsets_partition *partition)
         rc = log_flush(partition->log, bounds.end_offset,
             clock_mono_ns() + FLUSH_TIMEOUT_MS * INT64_C(1000000));
     return rc == LOG_FLUSH_TIMED_OUT
-               ? err_set(BUS_ERR_REQUEST_TIMED_OUT, OFFSETS_TOPIC " could not be flushed in time")
+               ? err_set(BUS_ERR_REQUEST_TIMED_OUT, OFFSETS_TOPIC ": the flush timed out")
                : rc;
 }
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets: the whole, what is asked of it and what is told to it.
+ * The public interface of the offsets store: queries, changes, and its life cycle.
  */
 #include "coordinator/offsets/offsets.h"
 
@@ -16,8 +16,8 @@
 #include <string.h>
 
 enum {
-    PREALLOCATE_BYTES = 1 << 20, /* of __consumer_offsets, which grows slowly and has many parts */
-    REPLACEMENT_CHARACTER = 0xfffd, /* what Java makes of bytes that are no UTF-8 */
+    PREALLOCATE_BYTES = 1 << 20,    /* small: the topic grows slowly and has many partitions */
+    REPLACEMENT_CHARACTER = 0xfffd, /* Java's substitute for invalid UTF-8 */
 };
 
 int64_t
@@ -38,9 +38,9 @@ find_offsets_topic(const struct offsets *o)
     return image_find_topic(&o->options.controller->image, OFFSETS_TOPIC);
 }
 
-/* ---- which partition ------------------------------------------------------------------------ */
+/* ---- mapping groups to partitions ------------------------------------------------------------ */
 
-/** The next code point of UTF-8; `*at` moves behind it. */
+/** Decodes the UTF-8 code point at `*at` and advances past it. */
 static uint32_t
 next_code_point(const char **at)
 {
@@ -55,7 +55,7 @@ next_code_point(const char **at)
     return valid && n == trailing + 1 ? code : REPLACEMENT_CHARACTER;
 }
 
-/** Java's String.hashCode(): over the UTF-16 of the text. */
+/** Computes Java's String.hashCode(), which is defined over UTF-16 code units. */
 static int32_t
 java_hash(const char *text)
 {
@@ -91,10 +91,10 @@ offsets_ready(const struct offsets *o, const char *group)
         return 0;
     if (partition->failed)
         return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE,
-            OFFSETS_TOPIC "-%" PRId32 " is offline: see busd's trace, and restart it",
+            OFFSETS_TOPIC "-%" PRId32 " is offline: see the busd log, then restart busd",
             partition->index);
     return err_set(BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS,
-        OFFSETS_TOPIC "-%" PRId32 " cannot be read yet", partition->index);
+        OFFSETS_TOPIC "-%" PRId32 " is not loaded yet", partition->index);
 }
 
 bool
@@ -219,7 +219,7 @@ offsets_each_name(
 
 /* ---- changes -------------------------------------------------------------------------------- */
 
-/** Makes __consumer_offsets. The listener takes it into use. */
+/** Creates __consumer_offsets. on_metadata_changed() then opens its partitions. */
 static int
 create_offsets_topic(struct offsets *o)
 {
@@ -249,20 +249,20 @@ create_offsets_topic(struct offsets *o)
     return rc;
 }
 
-/** The partition of a group, ready to take changes. */
+/** Gets the partition of a group, creating the topic if needed. Fails unless it is ready. */
 static int
 get_ready_partition(struct offsets *o, const char *group, struct offsets_partition **partition)
 {
     if (o->partition_count == 0 && create_offsets_topic(o) < 0)
-        return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "making " OFFSETS_TOPIC);
+        return err_prefix(-BUS_ERR_COORDINATOR_NOT_AVAILABLE, "cannot create " OFFSETS_TOPIC);
     if (o->partition_count == 0)
-        return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " is not there");
+        return err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, OFFSETS_TOPIC " does not exist");
     int rc = offsets_ready(o, group);
     *partition = &o->partitions[offsets_partition_for(o, group)];
     return rc;
 }
 
-/** Queues the job or, after a failure, frees it. */
+/** Queues the job, or frees it if `rc` is an error. */
 static int
 submit_job(struct offsets_job *new_job, int rc, struct offsets_job **job)
 {
@@ -282,8 +282,10 @@ text_bytes(const char *text)
     return text ? strlen(text) : 0;
 }
 
-/** Each record has the name of the group, so a request may stand for a thousand times its size:
- * what cannot fit a batch is refused before any is made. */
+/**
+ * Rejects a request that cannot fit in a batch, before any record is built. Every record repeats
+ * the group name, so the records can be a thousand times larger than the request.
+ */
 static int
 check_size(const struct offsets_partition *partition, const struct offsets_commit *commit)
 {
@@ -295,10 +297,10 @@ check_size(const struct offsets_partition *partition, const struct offsets_commi
     if (bytes <= offsets_partition_bytes_max(partition))
         return 0;
     return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
-        "a change of %zu bytes is more than max.message.bytes of " OFFSETS_TOPIC, bytes);
+        "a change of %zu bytes exceeds max.message.bytes of " OFFSETS_TOPIC, bytes);
 }
 
-/** By how much a commit makes more of what is stored. */
+/** Returns how many bytes a commit would add to the snapshot. */
 static size_t
 commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit)
 {
@@ -317,9 +319,9 @@ commit_growth_bytes(const struct offsets *o, const struct offsets_commit *commit
 }
 
 /**
- * Anybody who may read a topic can commit for groups that he invents. Half of LMDB's file is for
- * them; the rest is for topics, users and rules, which would otherwise find no room. What is there
- * already can always be replaced.
+ * Limits offsets to half of the LMDB file, so that space remains for topics, users and ACLs. Any
+ * client that may read a topic can commit for arbitrary group names. Replacing an existing offset
+ * is always allowed.
  */
 static int
 check_space(struct offsets *o, size_t growth)
@@ -328,9 +330,9 @@ check_space(struct offsets *o, size_t growth)
     bool full = growth > 0 && o->bytes + o->queued_bytes + growth > max;
     if (!full)
         return 0;
-    err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
-        "committed offsets fill half of metadata.map.bytes: delete groups that nobody needs, or "
-        "raise it");
+    err_set(
+        BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "committed offsets fill half of metadata.map.bytes: "
+                                            "delete unused groups or raise the setting");
     if (!o->logged_full)
         trace(TRACE_WARNING, "%s", err_text());
     o->logged_full = true;
@@ -376,7 +378,7 @@ offsets_delete(struct offsets *o, const struct offsets_commit *request,
     return submit_job(new_job, rc, job);
 }
 
-/** A group on its way out. */
+/** The state of a group deletion while its tombstones are built. */
 struct group_deletion {
     const char *group;
     struct offsets_job *job;
@@ -451,7 +453,7 @@ offsets_cancel_wait(struct offsets_job *job)
     job->waiter.done = NULL;
 }
 
-/* ---- the whole ------------------------------------------------------------------------------ */
+/* ---- life cycle ------------------------------------------------------------------------------ */
 
 static void
 run_partitions(struct offsets *o)
@@ -460,7 +462,7 @@ run_partitions(struct offsets *o)
         offsets_partition_run(&o->partitions[i]);
 }
 
-/** The topic of the offsets came into being. */
+/** Opens the partitions of the newly created __consumer_offsets. */
 static void
 on_offsets_topic_created(struct offsets *o, const struct topic_image *topic)
 {
@@ -471,7 +473,7 @@ on_offsets_topic_created(struct offsets *o, const struct topic_image *topic)
     run_partitions(o);
 }
 
-/** The topic of the offsets was deleted, and all that was in it. */
+/** Discards all groups and offsets because __consumer_offsets was deleted. */
 static void
 on_offsets_topic_deleted(struct offsets *o)
 {
@@ -576,7 +578,7 @@ offsets_open(const struct offsets_options *options, struct offsets **offsets)
         rc = load_offsets(o);
     if (rc < 0) {
         free_offsets(o);
-        return err_prefix(rc, "committed offsets");
+        return err_prefix(rc, "cannot load committed offsets");
     }
     run_partitions(o);
     task_set_deadline(&o->task, offsets_deadline_ms(o));
@@ -596,7 +598,7 @@ offsets_close(struct offsets **offsets)
     for (int32_t i = 0; i < o->partition_count; i++)
         offsets_partition_drain(&o->partitions[i]);
     offsets_snapshot_flush(o);
-    err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "busd is ending");
+    err_set(BUS_ERR_COORDINATOR_NOT_AVAILABLE, "busd is shutting down");
     free_offsets(o);
     *offsets = NULL;
 }

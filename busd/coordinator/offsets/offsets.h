@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets and the metadata of groups. They live in the internal topic
- * __consumer_offsets, in Kafka's record formats; what the topic says is held in memory and, a
- * moment later, in LMDB, with how far of the topic that is. So a start reads LMDB and the topic's
- * last few records.
+ * Committed offsets and group metadata. They are stored in the internal topic __consumer_offsets,
+ * in Kafka's record formats. The resulting state is cached in memory and, with a short delay, saved
+ * to LMDB as a snapshot together with the log positions it covers. Start-up therefore loads the
+ * snapshot and replays only the last few records.
  *
- * A change is queued. At the end of the loop's turn offsets_run() appends all queued changes, one
- * batch for each partition of the topic; once that is on stable storage they are in force: reads
- * give them, and whoever waits is told. So nothing is ever seen that a power loss could take back.
+ * Changes are queued. At the end of a loop iteration, offsets_run() appends them as one batch per
+ * partition. A change becomes visible, and its waiter is notified, only when the batch is durable,
+ * so a power loss never undoes anything that a client has seen.
  *
- * Which requests are allowed (members, generations, access) is for the callers to say.
+ * Callers are responsible for checking membership, generations and authorization.
  *
- * Thread: the loop, for everything here and the callbacks. Nothing blocks but offsets_open(),
- * offsets_close() and the end of a topic, whose offsets must not outlive it in the log.
+ * Thread: event loop, including the callbacks. Only offsets_open(), offsets_close() and the
+ * deletion of a topic block; the last because its offsets must not outlive it in the log.
  */
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
@@ -33,28 +33,33 @@ struct worker;
 struct offsets;
 struct offsets_job;
 
-/** How a group is used at the moment: what its offsets expire by. */
+/** The current use of a group, which determines which of its offsets can expire. */
 enum offsets_usage {
-    OFFSETS_UNUSED = 0,       /* it has no members */
-    OFFSETS_READS_ANY = 1,    /* it cannot be told what its members read: all offsets stay */
-    OFFSETS_READS_LISTED = 2, /* those of the topics that were told stay */
+    OFFSETS_UNUSED = 0,       /* the group has no members */
+    OFFSETS_READS_ANY = 1,    /* the subscriptions are unknown: keep all offsets */
+    OFFSETS_READS_LISTED = 2, /* keep the offsets of the reported topics */
 };
 
-/** Is told of a topic that members read: `n` bytes from a client, no NUL behind. Returns false. */
+/** Reports a subscribed topic: `n` untrusted bytes without a terminating NUL. Returns false. */
 typedef bool offsets_topic_read(void *context, const char *topic, size_t n);
 
-/** What the floor above does for the offsets. */
+/** Services that the layer above provides. */
 struct offsets_ops {
-    /** How the group is used, and to `each` what it reads; NULL without a coordinator. */
+    /**
+     * Returns the usage of a group and passes its subscribed topics to `each`. NULL if there is no
+     * group coordinator.
+     */
     enum offsets_usage (*usage)(
         void *context, const char *group, offsets_topic_read *each, void *each_context);
-    /** Nothing is left of a group: its last offset expired or was deleted with its topic, and it
-     * has no members. May be NULL. */
+    /**
+     * Called when nothing remains of a group: it has no members, and its last offset has expired or
+     * was deleted. May be NULL.
+     */
     void (*on_group_removed)(void *context, const char *group);
 };
 
 struct offsets_options {
-    const struct offsets_ops *ops; /* borrowed, as all here */
+    const struct offsets_ops *ops; /* borrowed, like all pointers here */
     void *context;
     const struct clock_source *clock;
     struct task_queue *tasks;
@@ -64,14 +69,16 @@ struct offsets_options {
 };
 
 /**
- * Loads what LMDB has and reads the rest of the topic. A partition of the topic that cannot be
- * read is tried again later; offsets_ready() tells. Gives *offsets. 0, NO_MEMORY, or a failure of
- * LMDB. Blocks: for the disk.
+ * Loads the snapshot and replays the rest of the topic. A partition that cannot be read is retried
+ * later; see offsets_ready(). Sets `*offsets`. Returns 0, NO_MEMORY or an LMDB error. Blocks on
+ * disk I/O.
  */
 int offsets_open(const struct offsets_options *options, struct offsets **offsets);
 
-/** Appends what is queued, stores what is in force, tells those who still wait that it is over
- * (COORDINATOR_NOT_AVAILABLE), frees. Blocks: for the disk. */
+/**
+ * Appends the queued changes, saves the snapshot, fails any remaining waiters with
+ * COORDINATOR_NOT_AVAILABLE, and frees `*offsets`. Blocks on disk I/O.
+ */
 void offsets_close(struct offsets **offsets);
 
 /**
@@ -83,14 +90,19 @@ void offsets_run(struct offsets *offsets);
 /** When offsets_run() wants to be called at the latest, by the monotonic clock; -1: no need. */
 int64_t offsets_deadline_ms(const struct offsets *offsets);
 
-/** Which partition of the topic a group belongs to; 0 while there is no topic. */
+/** Returns the partition of __consumer_offsets for a group, or 0 if the topic does not exist. */
 int32_t offsets_partition_for(const struct offsets *offsets, const char *group);
 
-/** Whether the group can be served: 0, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. */
+/**
+ * Returns 0 if the group can be served, or else COORDINATOR_LOAD_IN_PROGRESS or
+ * COORDINATOR_NOT_AVAILABLE.
+ */
 int offsets_ready(const struct offsets *offsets, const char *group);
 
-/** Whether parts of the topic cannot be read yet: there may be groups that nobody knows of. Those
- * that are offline until the next start do not count. */
+/**
+ * Returns true if some partition is not loaded yet, so that the set of groups may be incomplete.
+ * Partitions that are offline until the next start do not count.
+ */
 bool offsets_is_loading(const struct offsets *offsets);
 
 /* ---- reading -------------------------------------------------------------------------------- */
@@ -98,106 +110,116 @@ bool offsets_is_loading(const struct offsets *offsets);
 /** A committed offset. */
 struct offsets_position {
     int64_t offset;
-    int32_t leader_epoch; /* -1 unknown */
-    const char *metadata; /* borrowed until control returns to the loop; never NULL */
+    int32_t leader_epoch; /* -1 if unknown */
+    const char *metadata; /* valid until control returns to the event loop; never NULL */
     int64_t commit_ms;    /* wall clock */
 };
 
-/** Whether there is a committed offset; fills *position then. */
+/** Looks up a committed offset. Returns true and fills `*position` if there is one. */
 bool offsets_find(const struct offsets *offsets, const char *group, const char *topic,
     int32_t partition, struct offsets_position *position);
 
 /**
- * Calls `each` for every offset of a group, by topic and then by partition. A failure of it ends
- * the walk and is returned; it may not change anything here. 0 or NO_MEMORY.
+ * Calls `each` for every offset of a group, sorted by topic and partition. `each` must not modify
+ * the offsets. Returns 0, NO_MEMORY, or the first error of `each`.
  */
 int offsets_each(const struct offsets *offsets, const char *group,
     int (*each)(void *context, const char *topic, int32_t partition,
         const struct offsets_position *position),
     void *context);
 
-/** Whether anything is stored of a group: offsets or metadata. */
+/** Returns true if any offsets or metadata are stored for the group. */
 bool offsets_has_group(const struct offsets *offsets, const char *group);
 
-/** Called with a group and its metadata (read back from the record, borrowed during the call), or
- * NULL when it has offsets only. May change nothing here. 0 or a failure. */
+/**
+ * Receives a group and its decoded metadata, which is valid during the call and is NULL if the
+ * group has only offsets. Must not modify the offsets. Returns 0 or a negative error.
+ */
 typedef int offsets_group_visit(
     void *context, const char *group, const struct group_metadata_value *metadata);
 
 /**
- * Calls `each` for every group that something is stored of, in no order. A failure ends the walk
- * and is returned. Metadata that cannot be read is traced and counts as none.
+ * Calls `each` for every stored group, in no particular order. Stops at the first error and returns
+ * it. Metadata that cannot be decoded is logged and passed as NULL.
  */
 int offsets_each_group(const struct offsets *offsets, offsets_group_visit *each, void *context);
 
-/** The same for one group; 0 without a call when nothing is stored of it. */
+/** Calls `each` for one group and returns its result, or returns 0 if the group is not stored. */
 int offsets_visit_group(
     const struct offsets *offsets, const char *group, offsets_group_visit *each, void *context);
 
-/** As offsets_each_group(), names only. */
+/** Calls `each` with the name of every stored group. Stops at the first error and returns it. */
 int offsets_each_name(
     const struct offsets *offsets, int (*each)(void *context, const char *group), void *context);
 
 /* ---- changes -------------------------------------------------------------------------------- */
 
 /**
- * Who waits for a change. `done` is called once, by offsets_run() or offsets_close(), never inside
- * the call that makes the change. rc 0: in force and on stable storage. Else nothing has changed
- * and rc is a Kafka code: COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS,
- * INVALID_COMMIT_OFFSET_SIZE (more than the topic takes in a batch), REQUEST_TIMED_OUT (unknown:
- * it may yet come into force), UNKNOWN_SERVER_ERROR; err_text() tells more.
+ * The completion callback of a change. `done` is called once, from offsets_run() or
+ * offsets_close(), never from the call that queues the change. An `rc` of 0 means that the change
+ * is durable and visible. Otherwise `rc` is a Kafka error, with details in err_text():
+ * - REQUEST_TIMED_OUT: the outcome is unknown; the change may still take effect.
+ * - INVALID_COMMIT_OFFSET_SIZE: the change exceeds the topic's batch size; nothing has changed.
+ * - COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS or UNKNOWN_SERVER_ERROR: nothing has
+ *   changed.
  */
 struct offsets_waiter {
-    void (*done)(void *context, int rc); /* NULL: nobody waits */
+    void (*done)(void *context, int rc); /* may be NULL */
     void *context;
 };
 
-/** One partition of a commit. Strings are borrowed during the call. */
+/** One partition of a commit. The strings are borrowed for the duration of the call. */
 struct offsets_item {
-    const char *topic; /* exists: the caller has looked */
+    const char *topic; /* the caller has checked that it exists */
     int32_t partition;
-    int32_t leader_epoch; /* -1 unknown */
+    int32_t leader_epoch; /* -1 if unknown */
     int64_t offset;
-    const char *metadata; /* NULL: "" */
+    const char *metadata; /* NULL means "" */
 };
 
 struct offsets_commit {
     const char *group;
     const struct offsets_item *items;
     size_t count;
-    int64_t retention_ms; /* that the client asks for (OffsetCommit v2–4); -1: offsets.retention */
+    int64_t retention_ms; /* from OffsetCommit v2–4; -1 for offsets.retention.minutes */
 };
 
 /**
- * Commits offsets, all or none. The first call ever makes the topic. 0, and `waiter` (copied) is
- * told later; *job, if not NULL, is for offsets_forget_waiter(). Failures: NO_MEMORY,
- * COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION,
- * INVALID_COMMIT_OFFSET_SIZE when there is no room for more groups or partitions, or it is plainly
- * more than a batch.
+ * Queues an atomic commit of offsets, creating __consumer_offsets on first use. `waiter` is copied
+ * and notified later. If `job` is not NULL, it receives a handle for offsets_cancel_wait().
+ *
+ * Returns 0, NO_MEMORY, COORDINATOR_NOT_AVAILABLE, COORDINATOR_LOAD_IN_PROGRESS,
+ * UNKNOWN_TOPIC_OR_PARTITION, or INVALID_COMMIT_OFFSET_SIZE if there is no space for more offsets
+ * or the commit clearly exceeds a batch.
  */
 int offsets_commit(struct offsets *offsets, const struct offsets_commit *commit,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 
-/** OffsetDelete: removes the offsets of `items` (topic and partition count; those that do not
- * exist are passed over). Otherwise as offsets_commit(). */
+/**
+ * Queues the deletion of offsets, for OffsetDelete. Only the topic and partition of each item are
+ * used, and missing offsets are ignored. Otherwise like offsets_commit().
+ */
 int offsets_delete(struct offsets *offsets, const struct offsets_commit *request,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 
-/** Removes all of a group, metadata too. A large one takes several batches: after a failure some of
- * its offsets may be gone. Otherwise as offsets_commit(). */
+/**
+ * Queues the deletion of a group's offsets and metadata. A large group takes several batches, so a
+ * failure may leave it partly deleted. Otherwise like offsets_commit().
+ */
 int offsets_delete_group(struct offsets *offsets, const char *group,
     const struct offsets_waiter *waiter, struct offsets_job **job);
 
 /**
- * Stores the metadata of a group: after SyncGroup by the leader, when the group becomes empty (no
- * members: its offsets begin to age) and when a static member is replaced. Everything is borrowed
- * during the call; current_state_timestamp -1 is filled in. Otherwise as offsets_commit().
+ * Queues a write of a group's metadata. This happens after the leader's SyncGroup, when the group
+ * becomes empty (which starts the expiration of its offsets), and when a static member is replaced.
+ * The arguments are borrowed for the duration of the call. A current_state_timestamp of -1 is
+ * replaced by the current time. Otherwise like offsets_commit().
  */
 int offsets_store_group(struct offsets *offsets, const char *group,
     const struct group_metadata_value *metadata, const struct offsets_waiter *waiter,
     struct offsets_job **job);
 
-/** Whoever waits for the job is gone: nobody is told. The change happens all the same. */
+/** Cancels the completion callback of a job. The change itself still takes place. */
 void offsets_cancel_wait(struct offsets_job *job);
 
 #endif

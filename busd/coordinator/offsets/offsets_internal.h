@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets as the offsets_*.c files see them: what is in memory, what is on its way to the
- * topic, and what LMDB does not have yet. Inside cluster/ only.
+ * The data structures of the offsets store: the cache, the changes waiting to be written to the
+ * topic, and those not yet in the LMDB snapshot. Internal to coordinator/offsets/.
  */
 #ifndef COORDINATOR_OFFSETS_OFFSETS_INTERNAL_H
 #define COORDINATOR_OFFSETS_OFFSETS_INTERNAL_H
@@ -15,345 +15,364 @@ struct log;
 struct cached_log;
 
 enum {
-    OFFSETS_PARTITIONS_MAX = 1000,       /* of the topic, as offsets.topic.num.partitions */
-    OFFSETS_JOB_RECORDS_MAX = 500,       /* of a job that removes many */
-    OFFSETS_ARENA_BYTES_MAX = 256 << 20, /* a decoded record */
+    OFFSETS_PARTITIONS_MAX = 1000,       /* same limit as offsets.topic.num.partitions */
+    OFFSETS_JOB_RECORDS_MAX = 500,       /* tombstones per job */
+    OFFSETS_ARENA_BYTES_MAX = 256 << 20, /* limit for one decoded record */
 };
 
-/* ---- what is in force ----------------------------------------------------------------------- */
+/* ---- the cache ------------------------------------------------------------------------------- */
 
 enum cache_node_kind { OFFSETS_GROUP, OFFSETS_TOPIC_NAME, OFFSETS_ENTRY };
 
-/** What all that has a row in LMDB begins with. */
+/** The first member of every cached object. Each has one key in the snapshot. */
 struct cache_node {
     enum cache_node_kind kind;
-    bool dirty;                     /* in offsets.dirty: its row is to be written */
-    bool stored;                    /* LMDB has a row of it, or will have one soon */
-    struct cache_node *prev, *next; /* neighbours in offsets.dirty */
+    bool dirty;                     /* on the dirty list, waiting to be saved */
+    bool stored;                    /* in LMDB, or being saved to it */
+    struct cache_node *prev, *next; /* links of the dirty list */
 };
 
 struct offsets_group {
     struct cache_node node;
     UT_hash_handle hh; /* in offsets.groups */
     char *name;        /* owned */
-    uint32_t number;   /* in the keys of rows; never used twice */
-    int32_t partition; /* of the topic */
-    uint8_t *metadata; /* owned; the record's value; NULL: none */
+    uint32_t number;   /* used in snapshot keys; never reused */
+    int32_t partition; /* of __consumer_offsets */
+    uint8_t *metadata; /* owned; the encoded record value, or NULL */
     size_t metadata_bytes;
-    bool simple;                /* no metadata, or none with a protocol type: offsets age singly */
-    bool has_members;           /* the metadata has some */
-    int64_t metadata_uptime_ms; /* when the metadata came */
-    struct offsets_entry *entries; /* list */
+    bool simple;                /* no metadata or no protocol type: offsets expire individually */
+    bool has_members;           /* according to the metadata */
+    int64_t metadata_uptime_ms; /* when the metadata was last set */
+    struct offsets_entry *entries; /* linked list */
     size_t entry_count;
 };
 
-/** A topic that offsets are committed for. */
+/** A topic that has committed offsets. */
 struct offsets_topic {
     struct cache_node node;
     UT_hash_handle hh; /* in offsets.topics or offsets.unknown_topics */
     char *name;        /* owned */
     struct uuid id;
     uint32_t number;
-    size_t entry_count;       /* how many are of this topic */
-    uint64_t subscribed_scan; /* the last of offsets.looks that found members who read it */
-    bool dead; /* deleted; or never known: what the log tells of it is to be removed */
+    size_t entry_count;       /* committed offsets for this topic */
+    uint64_t subscribed_scan; /* the last scan_id that found a subscriber */
+    bool dead;                /* deleted or unknown: its offsets are to be removed */
 };
 
 /** A committed offset. */
 struct offsets_entry {
     struct cache_node node;
     UT_hash_handle hh; /* in offsets.entries; the key is `group`, `topic` and `partition` */
-    struct offsets_entry *prev, *next; /* of the group */
+    struct offsets_entry *prev, *next; /* links of the group's list */
     struct offsets_group *group;
     struct offsets_topic *topic;
     int32_t partition;
     int32_t leader_epoch;
     int64_t offset;
     int64_t commit_ms;    /* wall clock */
-    int64_t uptime_ms;    /* of the commit; see offsets_life_ms() */
-    int64_t retention_ms; /* asked for by the client; -1 */
-    char *metadata;       /* owned; NULL: "" */
+    int64_t uptime_ms;    /* time of the commit; see offsets_uptime_ms() */
+    int64_t retention_ms; /* requested by the client, or -1 */
+    char *metadata;       /* owned; NULL means "" */
 };
 
-/* ---- what is on its way --------------------------------------------------------------------- */
+/* ---- pending changes ------------------------------------------------------------------------- */
 
-/** Records to be appended together, and who waits. */
+/** Records that are appended atomically, and their completion callback. */
 struct offsets_job {
     struct offsets_job *prev, *next;
     struct offsets_partition *partition;
-    struct offsets_waiter waiter; /* done NULL: nobody, or told already */
-    struct buf records;           /* see offsets_put_record() */
-    size_t charged;               /* of offsets.queued_bytes */
-    int32_t count;                /* of records */
-    bool has_commits;             /* any of them does */
-    bool continues;               /* the change of the job before it, and fails with that one */
-    size_t bytes_max;             /* what they take in a batch at most */
-    int rc;                       /* of one that was refused */
-    int64_t deadline_ms;          /* when whoever waits is told that it takes too long */
+    struct offsets_waiter waiter; /* `done` is NULL if there is none or it was called */
+    struct buf records;           /* read with offsets_next_record() */
+    size_t charged;               /* this job's share of offsets.queued_bytes */
+    int32_t count;                /* number of records */
+    bool has_commits;             /* at least one record is a commit */
+    bool continues;               /* continues the previous job, and fails with it */
+    size_t bytes_max;             /* upper bound of the size in a batch */
+    int rc;                       /* the error, if the job was rejected */
+    int64_t deadline_ms;          /* when the waiter gets a timeout */
 };
 
-/** Jobs in one batch that was appended and is not yet on stable storage. */
+/** The jobs of a batch that has been appended but not yet flushed. */
 struct pending_batch {
     struct pending_batch *prev, *next;
-    int64_t end_offset; /* behind the batch */
+    int64_t end_offset; /* the offset after the batch */
     struct offsets_job *jobs;
 };
 
-/** A partition of the topic. */
+/** A partition of __consumer_offsets. */
 struct offsets_partition {
     struct offsets *offsets;
     int32_t index;
-    bool ready;                 /* its log was read to the end */
-    bool failed;                /* a flush has failed: over until the next start */
-    struct log *log;            /* NULL: not open */
+    bool ready;                 /* the log has been replayed to its end */
+    bool failed;                /* a flush failed: offline until the next start */
+    struct log *log;            /* NULL if not open */
     struct cached_log *handle;  /* pins `log` in the log cache */
     struct waiter flush_waiter; /* in hold->flush_waiters while batches await their flush */
-    int64_t applied;            /* all below is in memory; -1 unknown: read from the start */
-    int64_t round_applied;      /* the same when the round of saves began */
-    int64_t retry_ms;           /* when to try again what could not be done; -1 */
-    int64_t flush_check_ms;     /* when to look at the flush again while there are flights */
-    struct offsets_job *jobs;   /* to be appended */
+    int64_t applied;            /* offsets below this are in the cache; -1 replays from the start */
+    int64_t round_applied;      /* `applied` at the start of the current snapshot round */
+    int64_t retry_ms;           /* when to retry a failed load or append, or -1 */
+    int64_t flush_check_ms;     /* when to poll the flush, while batches are pending */
+    struct offsets_job *jobs;   /* waiting to be appended */
     struct offsets_job
-        *finished; /* refused, or without any record: who waits is to be told job.rc */
+        *finished; /* rejected or empty jobs whose waiters are still to be notified */
     struct pending_batch *pending;
-    struct offsets_job *tombstones; /* being filled by offsets_expire.c; NULL in between */
+    struct offsets_job *tombstones; /* being filled by expiration.c, otherwise NULL */
 };
 
-/** Rows on their way to LMDB. The worker reads it while `running`. */
+/** Keys and values to be written to LMDB. */
 struct snapshot_buffer {
-    struct buf bytes; /* each row: key length u8, value length u32, key, value */
+    struct buf bytes; /* each entry: key length u8, value length u32, key, value */
     size_t count;
 };
 
 struct offsets_snapshot {
-    struct snapshot_buffer batch;     /* what the worker writes */
-    struct snapshot_buffer deletions; /* rows of things that are gone; they go first */
-    int64_t due_ms;                   /* when to save next; -1 nothing to save */
-    size_t round_left;                /* so many of the dirtiest things are still to be collected */
-    bool running;                     /* the worker has `rows` */
-    bool logged_failure;              /* told already */
-    bool broken;                      /* LMDB stays as it is until the next start */
-    _Atomic int rc;                   /* the worker's; SAVING until it is done. Release and acquire:
-                                         with the outcome the loop gets `rows` back */
+    struct snapshot_buffer batch;     /* owned by the worker while `running` */
+    struct snapshot_buffer deletions; /* keys of freed nodes; written first */
+    int64_t due_ms;                   /* time of the next save, or -1 */
+    size_t round_left;                /* dirty nodes still to be collected in this round */
+    bool running;                     /* a save is in progress */
+    bool logged_failure;              /* the last save failed and the error was logged */
+    bool broken;                      /* no more saves until the next start */
+    /* The worker's result, or SAVING until it finishes. Its release store pairs with the event
+     * loop's acquire load and hands `batch` back. */
+    _Atomic int rc;
 };
 
 struct offsets {
     struct offsets_options options;
     struct task task; /* calls offsets_run() */
     struct controller_listener listener;
-    struct buf scratch; /* of records that are decoded */
-    struct arena arena; /* the same */
+    struct buf scratch; /* for decoding records */
+    struct arena arena; /* for decoding records */
 
     struct offsets_group *groups;         /* hash table by name */
     struct offsets_entry *entries;        /* hash table */
     struct offsets_topic *topics;         /* hash table by topic id; includes deleted topics */
     struct offsets_topic *unknown_topics; /* hash table by name: the topics whose id is zero */
-    uint32_t next_number;                 /* of groups and topics */
-    struct cache_node *dirty_head;        /* the list of what is to be saved */
+    uint32_t next_number;                 /* for the next group or topic */
+    struct cache_node *dirty_head;        /* nodes to be saved, oldest first */
     size_t dirty_count;
-    size_t bytes;        /* what groups and entries take in LMDB, about */
-    size_t queued_bytes; /* what commits that are under way may add */
-    bool logged_full;    /* that there is no room for more */
+    size_t bytes;        /* estimated size of groups and entries in LMDB */
+    size_t queued_bytes; /* growth reserved by pending commits */
+    bool logged_full;    /* the out-of-space warning was logged */
 
     struct uuid topic_id; /* of __consumer_offsets */
     struct offsets_partition *partitions;
-    int32_t partition_count; /* 0: the topic does not exist yet */
+    int32_t partition_count; /* 0 until the topic exists */
 
     struct offsets_snapshot snapshot;
-    int64_t uptime_base_ms;      /* what LMDB had at the start */
-    int64_t opened_ms;           /* monotonic clock of the start */
-    int64_t expiration_check_ms; /* when to look for what has expired */
-    uint64_t scan_id;            /* at groups for that, so far */
+    int64_t uptime_base_ms;      /* uptime loaded from the snapshot */
+    int64_t opened_ms;           /* monotonic time of offsets_open() */
+    int64_t expiration_check_ms; /* time of the next expiration check */
+    uint64_t scan_id;            /* incremented for each group checked */
     bool running;                /* inside offsets_run() */
     bool listening;
 };
 
-/** Milliseconds by the monotonic clock, over all starts of busd: what ages are counted in. A jump
- * of the wall clock does not count, nor does the time while busd is away. */
+/**
+ * Returns the uptime of busd in milliseconds, summed over all runs. Expiration uses this clock, so
+ * neither wall-clock jumps nor downtime count toward it.
+ */
 int64_t offsets_uptime_ms(const struct offsets *offsets);
 
-/** A setting of busd. */
+/** Returns the effective value of an integer broker setting. */
 int64_t offsets_setting(const struct offsets *offsets, enum broker_setting id);
 
-/* ---- offsets_state.c ------------------------------------------------------------------------ */
+/* ---- cache.c --------------------------------------------------------------------------------- */
 
-/** What a row with so many bytes of text takes in LMDB, about. */
+/** Returns the estimated size in LMDB of an entry with `text_bytes` of variable-length data. */
 size_t offsets_stored_bytes(size_t text_bytes);
 
-/** Releases all groups, topics and entries. */
+/** Frees all groups, topics and entries. */
 void offsets_cache_clear(struct offsets *offsets);
 
-/** The group, or NULL. */
+/** Returns the group with this name, or NULL. */
 struct offsets_group *offsets_group_find(const struct offsets *offsets, const char *name);
 
-/** The group, made if need be; NULL without memory. */
+/** Returns the group with this name, creating it if necessary, or NULL if out of memory. */
 struct offsets_group *offsets_group_get(struct offsets *offsets, const char *name);
 
-/** Replaces the metadata (copied; NULL: none). 0 or NO_MEMORY. */
+/**
+ * Replaces a group's metadata with a copy of `value`, which may be NULL. Returns 0 or NO_MEMORY.
+ */
 int offsets_group_set_metadata(struct offsets *offsets, struct offsets_group *group,
     const uint8_t *value, size_t n, int64_t uptime_ms);
 
-/** Frees a group of which nothing is left; others are left alone. True: it is gone. */
+/** Frees a group if it has neither metadata nor offsets. Returns true if it was freed. */
 bool offsets_group_drop(struct offsets *offsets, struct offsets_group *group);
 
-/** The topic that the name means now, or NULL. */
+/** Returns the cached topic that `name` currently refers to, or NULL. */
 struct offsets_topic *offsets_topic_find(const struct offsets *offsets, const char *name);
 
-/** The topic that the name means now, made if need be (dead, if the cluster does not know it);
- * NULL without memory. */
+/**
+ * Returns the cached topic that `name` currently refers to, creating it if necessary; it is dead if
+ * the cluster has no such topic. Returns NULL if out of memory.
+ */
 struct offsets_topic *offsets_topic_get(struct offsets *offsets, const char *name);
 
-/** As it was stored; NULL without memory. */
+/** Adds a topic with the given id and number. Returns it, or NULL if out of memory. */
 struct offsets_topic *offsets_topic_add(
     struct offsets *offsets, const char *name, const struct uuid *id, uint32_t number);
 
-/** Frees a topic without entries. */
+/** Frees a topic if it has no entries. */
 void offsets_topic_drop(struct offsets *offsets, struct offsets_topic *topic);
 
-/** The entry, or NULL. */
+/** Returns the entry of a group for a partition, or NULL. */
 struct offsets_entry *offsets_entry_find(const struct offsets *offsets,
     const struct offsets_group *group, const struct offsets_topic *topic, int32_t partition);
 
-/** The entry, made if need be; NULL without memory. */
+/** Returns the entry, creating it if necessary, or NULL if out of memory. */
 struct offsets_entry *offsets_entry_get(struct offsets *offsets, struct offsets_group *group,
     struct offsets_topic *topic, int32_t partition);
 
-/** Sets what a member wrote beside its offset (copied; may be empty). 0 or NO_MEMORY. */
+/** Copies the client's metadata string, which may be empty, to an entry. Returns 0 or NO_MEMORY. */
 int offsets_entry_set_metadata(
     struct offsets *offsets, struct offsets_entry *entry, const char *metadata, size_t n);
 
-/** Removes an entry, and its topic if that was the last one; the group stays. */
+/** Frees an entry, and its topic if it was the last one. The group is kept. */
 void offsets_entry_drop(struct offsets *offsets, struct offsets_entry *entry);
 
-/** Finds group, topic and entry by their names; NULL. */
+/** Returns the entry for a group name, topic name and partition, or NULL. */
 struct offsets_entry *offsets_entry_lookup(
     const struct offsets *offsets, const char *group, const char *topic, int32_t partition);
 
-/* ---- offsets_record.c ----------------------------------------------------------------------- */
+/* ---- record.c -------------------------------------------------------------------------------- */
 
-/** A record of the topic, decoded. */
+/** A decoded record of __consumer_offsets. */
 struct offsets_record {
     enum { OFFSETS_RECORD_OTHER, OFFSETS_RECORD_COMMIT, OFFSETS_RECORD_GROUP } type;
-    const char *group; /* borrowed from the arena */
+    const char *group; /* allocated in the arena */
     const char *topic;
     int32_t partition;
-    bool is_tombstone; /* a tombstone */
+    bool is_tombstone;
     struct offset_commit_value commit;
     struct group_metadata_value metadata;
 };
 
-/** A new job without records for the group's partition; NULL without memory. */
+/** Allocates an empty job for a partition. Returns NULL if out of memory. */
 struct offsets_job *offsets_job_new(
     struct offsets_partition *partition, const struct offsets_waiter *waiter);
 
-/** Frees it. */
+/** Frees a job and releases its reserved space. */
 void offsets_job_free(struct offsets_job *job);
 
-/** Adds the record of a commit. 0 or a failure. */
+/** Adds an offset commit record to a job. Returns 0 or a negative error. */
 int offsets_put_commit(struct offsets_job *job, const struct offsets_commit *commit,
     const struct offsets_item *item, int64_t wall_ms);
 
-/** Adds a tombstone of a commit. 0 or a failure. */
+/** Adds a tombstone for an offset to a job. Returns 0 or a negative error. */
 int offsets_put_tombstone(
     struct offsets_job *job, const char *group, const char *topic, int32_t partition);
 
-/** Adds the record of a group's metadata; NULL: a tombstone. 0 or a failure. */
+/** Adds a group metadata record, or a tombstone for NULL. Returns 0 or a negative error. */
 int offsets_put_group(
     struct offsets_job *job, const char *group, const struct group_metadata_value *metadata);
 
-/** A record of a job, as bytes. */
+/** The encoded key and value of a record. */
 struct offsets_raw_record {
     const uint8_t *key, *value;
-    int32_t key_bytes, value_bytes; /* value_bytes -1: a tombstone */
+    int32_t key_bytes, value_bytes; /* value_bytes is -1 for a tombstone */
 };
 
-/** The record at `*at` of a job's records; `*at` moves behind it. False at the end. */
+/** Reads the job's record at position `*at` and advances past it. Returns false at the end. */
 bool offsets_next_record(const struct offsets_job *job, size_t *at, struct offsets_raw_record *raw);
 
-/** Reads a record. 0, CORRUPT_MESSAGE or NO_MEMORY; strings are the arena's. */
+/** Decodes a record, with strings in `arena`. Returns 0, CORRUPT_MESSAGE or NO_MEMORY. */
 int offsets_record_read(
     const struct offsets_raw_record *raw, struct offsets_record *record, struct arena *arena);
 
-/** Reads metadata back from a record's value. As offsets_record_read(). */
+/** Decodes group metadata, with strings in `arena`. Returns 0, CORRUPT_MESSAGE or NO_MEMORY. */
 int offsets_metadata_read(
     const uint8_t *value, size_t n, struct group_metadata_value *metadata, struct arena *arena);
 
-/** Brings a record into force. 0 or NO_MEMORY; one that makes no sense is traced and passed over.
+/**
+ * Applies a record to the cache. An invalid record is logged and skipped. Returns 0 or NO_MEMORY.
  */
 int offsets_apply(struct offsets *offsets, const struct offsets_raw_record *raw);
 
-/* ---- offsets_log.c -------------------------------------------------------------------------- */
+/* ---- log_writer.c ---------------------------------------------------------------------------- */
 
-/** Takes the partitions of the topic into use; none is ready yet. 0 or NO_MEMORY. */
+/** Allocates the partitions of the topic, none of them ready yet. Returns 0 or NO_MEMORY. */
 int offsets_partitions_open(struct offsets *offsets, const struct topic_image *topic);
 
-/** Closes the logs; whoever still waits is told `rc`. */
+/** Closes the logs and fails all remaining jobs with `rc`. */
 void offsets_partitions_close(struct offsets *offsets, int rc);
 
-/** Does what is due in a partition. One that is not ready is opened and what is behind `applied`
- * is read; what cannot be read is tried again. Blocks: for the disk, then. */
+/**
+ * Performs the pending work of a partition. If it is not ready, opens its log and replays it from
+ * `applied`, which blocks on disk I/O and is retried later if it fails.
+ */
 void offsets_partition_run(struct offsets_partition *partition);
 
-/** Appends what is queued and waits for the flush; nobody is told yet. 0 or a failure. Blocks: for
- * the disk. */
+/**
+ * Appends the queued jobs and waits for the flush, without notifying their waiters. Returns 0 or a
+ * negative error. Blocks on disk I/O.
+ */
 int offsets_partition_flush_sync(struct offsets_partition *partition);
 
-/** The same, and brings it into force and tells. Blocks: for the disk. */
+/**
+ * Appends and flushes the queued jobs, applies them, and notifies their waiters. Blocks on disk
+ * I/O.
+ */
 void offsets_partition_drain(struct offsets_partition *partition);
 
-/** When the partition wants to be looked at; -1 never. */
+/** Returns when offsets_partition_run() is next due, or -1 if never. */
 int64_t offsets_partition_deadline_ms(const struct offsets_partition *partition);
 
-/** The largest batch that a ready partition takes. */
+/** Returns the maximum batch size of a ready partition. */
 size_t offsets_partition_bytes_max(const struct offsets_partition *partition);
 
-/** Whether a job that removes many is to take no more. */
+/** Returns true if no more tombstones should be added to the job. */
 bool offsets_job_is_full(const struct offsets_job *job);
 
-/** Queues a job, which is the partition's then. */
+/** Queues a job. Its partition takes ownership. */
 void offsets_job_queue(struct offsets_job *job);
 
-/* ---- offsets_rows.c ------------------------------------------------------------------------- */
+/* ---- snapshot.c ------------------------------------------------------------------------------ */
 
-/** Loads what LMDB has. 0, NO_MEMORY, or a failure of LMDB; damage: everything is read from the
- * topic again. */
+/**
+ * Loads the snapshot. A corrupt one is discarded, so that the whole topic is replayed. Returns 0,
+ * NO_MEMORY or an LMDB error.
+ */
 int offsets_snapshot_load(struct offsets *offsets);
 
-/** Drops all that belongs to a partition of the topic, in memory; LMDB follows. */
+/** Drops all groups of a partition from the cache. The next save deletes them from LMDB. */
 void offsets_discard_partition(struct offsets *offsets, int32_t partition);
 
-/** The thing's row is to be written. */
+/** Schedules a node to be written to the snapshot. */
 void offsets_mark_dirty(struct offsets *offsets, struct cache_node *node);
 
-/** The thing is about to be freed: its row goes. */
+/** Schedules a node's key to be deleted from the snapshot. Call it before freeing the node. */
 void offsets_mark_deleted(struct offsets *offsets, struct cache_node *node);
 
-/** Starts a save when it is due, and takes note of the end of one. */
+/** Processes the result of a finished save, and starts the next one if it is due. */
 void offsets_snapshot_run(struct offsets *offsets);
 
-/** Saves all, here and now. Blocks: for the disk. */
+/** Saves all changes synchronously. Blocks on disk I/O. */
 void offsets_snapshot_flush(struct offsets *offsets);
 
-/** Releases what is held for saving. */
+/** Frees the buffers of the snapshot. */
 void offsets_snapshot_fini(struct offsets *offsets);
 
-/* ---- offsets_expire.c ----------------------------------------------------------------------- */
+/* ---- expiration.c ---------------------------------------------------------------------------- */
 
-/** Called with a commit that is on its way; the record is borrowed. */
+/** Receives a pending commit record, which is valid during the call. */
 typedef void offsets_record_visit(void *context, const struct offsets_record *record);
 
-/** Calls `visit` for each commit that was asked for and is not in force yet, the oldest first. It
- * may queue removals. */
+/**
+ * Calls `visit` for each commit that is queued or unflushed, oldest first. `visit` may queue
+ * tombstones.
+ */
 void offsets_each_pending(
     struct offsets_partition *partition, offsets_record_visit *visit, void *context);
 
-/** Looks for what has expired, when it is time. */
+/** Queues tombstones for expired offsets and groups, if a check is due. */
 void offsets_expire_run(struct offsets *offsets);
 
-/** Queues tombstones for all that dead topics have, and drops it. */
+/** Queues tombstones for the offsets of dead topics and drops them from the cache. */
 void offsets_purge_dead_topics(struct offsets *offsets);
 
-/** A topic was deleted: its offsets go. */
+/** Removes the offsets of a deleted topic. Blocks until the tombstones are flushed. */
 void offsets_topic_deleted(struct offsets *offsets, const struct topic_image *topic);
 
 #endif

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The records of __consumer_offsets: Kafka's keys and values.
+ * The records of __consumer_offsets, in Kafka's key and value formats: encoding, decoding, and
+ * applying them to the cache.
  */
 #include "base/bytes.h"
 #include "base/check.h"
@@ -12,13 +13,13 @@
 #include <stdlib.h>
 
 enum {
-    KEY_COMMIT = 1, /* 0 is the same, from times long gone */
+    KEY_COMMIT = 1, /* the obsolete version 0 is identical */
     KEY_GROUP = 2,
     VALUE_COMMIT = 3,
-    VALUE_COMMIT_EXPIRES = 1, /* the one that tells when it expires */
+    VALUE_COMMIT_EXPIRES = 1, /* the version that has an expire timestamp */
     VALUE_GROUP = 3,
     VERSION_BYTES = 2,
-    LENGTH_BYTES = 4, /* in front of keys and values in a job */
+    LENGTH_BYTES = 4, /* prefix of each key and value in a job */
 };
 
 /* ---- jobs ----------------------------------------------------------------------------------- */
@@ -47,7 +48,7 @@ offsets_job_free(struct offsets_job *job)
     free(job);
 }
 
-/** Appends length, version and content of a key or a value. */
+/** Appends the length, version and content of a key or a value. */
 static int
 put_field(
     struct offsets_job *job, const struct schema *schema, int16_t version, const void *content)
@@ -61,7 +62,7 @@ put_field(
         return rc;
     size_t n = job->records.length - at - LENGTH_BYTES;
     if (n > INT32_MAX)
-        return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "a record of %zu bytes", n);
+        return err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "a record of %zu bytes is too large", n);
     bytes_put_i32(job->records.data + at, (int32_t)n);
     bytes_put_i16(job->records.data + at + LENGTH_BYTES, version);
     job->bytes_max += n;
@@ -77,7 +78,7 @@ put_tombstone(struct offsets_job *job)
     return buf_failed(&job->records) ? err_no_memory() : 0;
 }
 
-/** Counts the record that was added behind `before`, or takes it back. */
+/** Counts the record that starts at `before`, or removes it if `rc` is an error. */
 static int
 end_record(struct offsets_job *job, size_t before, int rc)
 {
@@ -162,9 +163,9 @@ offsets_next_record(const struct offsets_job *job, size_t *at, struct offsets_ra
     return true;
 }
 
-/* ---- reading -------------------------------------------------------------------------------- */
+/* ---- decoding -------------------------------------------------------------------------------- */
 
-/** The version in front of a key or a value; -1 without one. */
+/** Returns the version prefix of a key or value, or -1 if it is missing. */
 static int16_t
 version_of(const uint8_t *bytes, int64_t n)
 {
@@ -174,8 +175,8 @@ version_of(const uint8_t *bytes, int64_t n)
 static int
 fail_bad_version(const char *what, int16_t version)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "a record of " OFFSETS_TOPIC " has %s of version %d",
-        what, version);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "a record of " OFFSETS_TOPIC " has %s of unsupported version %d", what, version);
 }
 
 static int
@@ -236,11 +237,11 @@ offsets_record_read(
         return read_group(raw, record, arena);
     if (version >= 0 && version <= KEY_COMMIT)
         return read_commit(raw, record, arena);
-    /* Kafka's newer groups have keys of their own, which mean nothing here. */
+    /* Ignore higher key versions, which belong to Kafka's newer group protocols. */
     return version < 0 ? fail_bad_version("a key", version) : 0;
 }
 
-/* ---- into force ----------------------------------------------------------------------------- */
+/* ---- applying -------------------------------------------------------------------------------- */
 
 static int64_t
 retention_of(const struct offset_commit_value *value)
@@ -315,7 +316,7 @@ offsets_apply(struct offsets *o, const struct offsets_raw_record *raw)
     else if (rc == 0 && record.type == OFFSETS_RECORD_COMMIT)
         rc = apply_commit(o, &record);
     if (rc < 0 && rc != -BUS_ERR_NO_MEMORY) {
-        trace(TRACE_WARNING, "%s: the record is passed over", err_text());
+        trace(TRACE_WARNING, "%s: skipping the record", err_text());
         rc = 0;
     }
     return rc;

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What of the offsets lies in LMDB: a row for each group, topic and offset, and one for each
- * partition of __consumer_offsets that tells up to where the rows are right. A round of saves
- * writes what had changed when it began, in as many transactions as that takes; with the last one
- * goes where the partitions were then. So LMDB may lag, and then the topic is read from there.
+ * The LMDB snapshot of the offsets cache. It has one key per group, topic and offset, and one per
+ * partition of __consumer_offsets with the log position that the snapshot covers.
  *
- * Keys begin with a digit, and these with the lower digits come first when rows are loaded.
+ * A round saves everything that was dirty when it began, in as many transactions as necessary. The
+ * last transaction also stores the log positions from the start of the round. The snapshot may
+ * therefore lag, and start-up replays the topic from those positions.
+ *
+ * Keys begin with a digit, which determines the order in which they are loaded.
  */
 #include "base/array.h"
 #include "base/bytes.h"
@@ -20,9 +22,9 @@
 #include <string.h>
 
 enum {
-    SAVE_DELAY_MS = 1000, /* how long LMDB may lag behind */
-    NODES_PER_TXN = 8192, /* in one transaction */
-    SAVING = 1,           /* saving.rc while the worker is at it */
+    SAVE_DELAY_MS = 1000, /* how long the snapshot may lag */
+    NODES_PER_TXN = 8192,
+    SAVING = 1, /* snapshot.rc while the worker is running */
 
     KEY_UPTIME = '0',
     KEY_PARTITION = '1',
@@ -31,11 +33,11 @@ enum {
     KEY_ENTRY = '4',
     ID_BYTES = 16,
     ENTRY_KEY_BYTES = 1 + 4 + 4 + 4,
-    ENTRY_BYTES = 8 + 4 + 8 + 8 + 8, /* without metadata */
-    HEAD_BYTES = 1 + 4,              /* lengths in front of a row in struct offsets_rows */
+    ENTRY_BYTES = 8 + 4 + 8 + 8 + 8, /* excluding the metadata string */
+    HEAD_BYTES = 1 + 4, /* the two lengths before each entry in struct snapshot_buffer */
 };
 
-/* ---- rows as bytes -------------------------------------------------------------------------- */
+/* ---- encoding -------------------------------------------------------------------------------- */
 
 struct key {
     uint8_t bytes[ENTRY_KEY_BYTES];
@@ -66,7 +68,7 @@ key_of_node(const struct cache_node *node)
     return key;
 }
 
-/** Adds a row; returns where its value of `n` bytes goes, NULL without memory (or for n = 0). */
+/** Appends a key. Returns the space for its `n`-byte value, or NULL if out of memory. */
 static uint8_t *
 put_key(struct snapshot_buffer *batch, const struct key *key, size_t n)
 {
@@ -135,7 +137,7 @@ put_node(struct snapshot_buffer *batch, const struct cache_node *node)
         put_entry(batch, (const struct offsets_entry *)node);
 }
 
-/** How far the topic is in the rows, and the clock of ages. */
+/** Appends the log positions that this round covers, and the uptime. */
 static void
 put_positions(const struct offsets *o, struct snapshot_buffer *batch)
 {
@@ -160,7 +162,7 @@ snapshot_buffer_clear(struct snapshot_buffer *batch)
     batch->count = 0;
 }
 
-/* ---- what has changed ----------------------------------------------------------------------- */
+/* ---- dirty tracking -------------------------------------------------------------------------- */
 
 static void
 schedule_save(struct offsets *o)
@@ -211,7 +213,7 @@ offsets_mark_deleted(struct offsets *o, struct cache_node *node)
 
 /* ---- saving --------------------------------------------------------------------------------- */
 
-/** The rows as LMDB's folder takes them. The caller frees. NULL without memory. */
+/** Returns an array for metastore_table_save(), which the caller frees; NULL if out of memory. */
 static struct metastore_entry *
 to_metastore_entries(const struct snapshot_buffer *batch)
 {
@@ -227,7 +229,7 @@ to_metastore_entries(const struct snapshot_buffer *batch)
     return list;
 }
 
-/** On the worker's thread, which has `rows` to itself meanwhile. */
+/** Writes snapshot.batch to LMDB. Thread: the worker, which has exclusive use of the batch. */
 static void
 run_save(void *context)
 {
@@ -238,7 +240,7 @@ run_save(void *context)
                         snapshot->batch.count)
                   : err_no_memory();
     if (rc < 0)
-        trace(TRACE_DEBUG, "saving committed offsets: %s", err_text());
+        trace(TRACE_DEBUG, "cannot save committed offsets: %s", err_text());
     free(list);
     /* Release: pairs with the load in end_save(). */
     atomic_store_explicit(&snapshot->rc, rc, memory_order_release);
@@ -254,7 +256,7 @@ begin_round(struct offsets *o)
         o->partitions[i].round_applied = o->partitions[i].applied;
 }
 
-/** Collects the next part of a round. Without memory nothing is collected. */
+/** Collects the next transaction of a round. If memory runs out, nothing is collected. */
 static int
 collect_dirty(struct offsets *o)
 {
@@ -286,7 +288,10 @@ collect_dirty(struct offsets *o)
     return 0;
 }
 
-/** A round may have taken along what changed after it began, but has not told so. */
+/**
+ * Returns true if a partition has advanced since the round began. The round may have saved those
+ * changes, but not the new position.
+ */
 static bool
 positions_are_stale(const struct offsets *o)
 {
@@ -296,12 +301,12 @@ positions_are_stale(const struct offsets *o)
     return false;
 }
 
-/** Takes the rows back from the worker; those of a save that failed stay for another try. */
+/** Takes the batch back from the worker, if it has finished. A failed batch is kept for a retry. */
 static void
 end_save(struct offsets *o)
 {
     struct offsets_snapshot *snapshot = &o->snapshot;
-    /* Acquire: pairs with the store in save(). */
+    /* Acquire: pairs with the store in run_save(). */
     int rc = atomic_load_explicit(&snapshot->rc, memory_order_acquire);
     if (rc == SAVING)
         return;
@@ -309,7 +314,7 @@ end_save(struct offsets *o)
     if (rc < 0 && !snapshot->logged_failure)
         trace(TRACE_ERROR,
             "committed offsets are safe in " OFFSETS_TOPIC
-            ", but could not be saved in LMDB (error %d): it is tried again",
+            ", but could not be saved in LMDB (error %d); retrying",
             -rc);
     snapshot->logged_failure = rc < 0;
     if (rc == 0)
@@ -377,7 +382,7 @@ offsets_snapshot_fini(struct offsets *o)
 
 /* ---- loading -------------------------------------------------------------------------------- */
 
-/** The groups and topics by number, while rows are loaded: they come in order. */
+/** The groups and topics loaded so far, sorted by number because keys are loaded in order. */
 struct snapshot_loader {
     struct offsets *offsets;
     struct cache_node **topics, **groups;
@@ -419,11 +424,12 @@ find_node(struct cache_node *const *list, size_t count, uint32_t number)
 static int
 fail_malformed(const struct metastore_entry *stored)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "a row of committed offsets with %zu + %zu bytes",
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "invalid offsets snapshot entry with a key of %zu and a value of %zu bytes",
         stored->key_bytes, stored->value_bytes);
 }
 
-/** A NUL-terminated copy for the length of the call; NULL without memory. */
+/** Returns a NUL-terminated copy, valid until the next call, or NULL if out of memory. */
 static const char *
 text_of(struct offsets *o, const uint8_t *bytes, size_t n)
 {
@@ -572,7 +578,7 @@ offsets_discard_partition(struct offsets *o, int32_t partition)
     }
 }
 
-/** Begins with nothing, and with nothing in LMDB. */
+/** Clears the cache and the snapshot, so that the whole topic is replayed. */
 static int
 reset_snapshot(struct offsets *o)
 {
@@ -593,7 +599,8 @@ offsets_snapshot_load(struct offsets *o)
     free(loader.topics);
     free(loader.groups);
     if (rc == -BUS_ERR_CORRUPT_MESSAGE) {
-        trace(TRACE_WARNING, "%s; all of " OFFSETS_TOPIC " is read again", err_text());
+        trace(TRACE_WARNING, "%s; replaying all of " OFFSETS_TOPIC " to rebuild the snapshot",
+            err_text());
         return reset_snapshot(o);
     }
     if (rc < 0 || (o->partition_count == 0 && !o->groups))

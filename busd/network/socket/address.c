@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * IPv4 and IPv6 socket addresses.
+ */
 #include "network/socket/address.h"
 
 #include <arpa/inet.h>
@@ -30,8 +32,8 @@ address_resolve(const struct endpoint *spec, struct address *address)
     }
     int rc = getaddrinfo(spec->host, NULL, &hints, &found);
     if (rc != 0)
-        return err_set(
-            BUS_ERR_INVALID_CONFIG, "listener host %s: %s", spec->host, gai_strerror(rc));
+        return err_set(BUS_ERR_INVALID_CONFIG, "cannot resolve listener host %s: %s", spec->host,
+            gai_strerror(rc));
     if (found->ai_addrlen <= sizeof address->v6) {
         memcpy(&address->any, found->ai_addr, found->ai_addrlen);
         address->bytes = found->ai_addrlen;
@@ -41,7 +43,7 @@ address_resolve(const struct endpoint *spec, struct address *address)
     return 0;
 }
 
-/** The IPv4 address in host order, also one inside IPv6; false: it is none. */
+/** Extracts an IPv4 or IPv4-mapped address in host byte order. Returns false for any other. */
 static bool
 get_ipv4(const struct address *address, uint32_t *host)
 {
@@ -110,7 +112,7 @@ address_local(int fd, struct address *address)
 {
     address->bytes = sizeof address->v6;
     if (getsockname(fd, &address->any, &address->bytes) < 0)
-        return err_sys(errno, "the address of a socket");
+        return err_sys(errno, "cannot get the local address of a socket");
     return 0;
 }
 
@@ -119,6 +121,6 @@ address_peer(int fd, struct address *address)
 {
     address->bytes = sizeof address->v6;
     if (getpeername(fd, &address->any, &address->bytes) < 0)
-        return err_sys(errno, "the address of a client");
+        return err_sys(errno, "cannot get the address of a client");
     return 0;
 }

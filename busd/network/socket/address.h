@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Addresses of sockets: from and to text. Inside door/ only.
+ * Socket addresses: resolving, classifying and formatting. Internal to network/.
  */
 #ifndef NETWORK_SOCKET_ADDRESS_H
 #define NETWORK_SOCKET_ADDRESS_H
@@ -20,29 +20,31 @@ struct address {
     socklen_t bytes;
 };
 
-/** The address of a listener. 0, or INVALID_CONFIG: the host is not known. Blocks: for the resolver
- * when the host is a name. */
+/**
+ * Resolves a listener's address. Returns 0, or INVALID_CONFIG for an unknown host. Blocks: to
+ * resolve a host name.
+ */
 int address_resolve(const struct endpoint *spec, struct address *address);
 
-/** Whether only this machine reaches it. */
+/** Returns true for a loopback address. */
 bool address_is_loopback(const struct address *address);
 
-/** The host alone: "192.0.2.1", "::1"; an IPv4 address inside IPv6 is written as IPv4. */
+/** Formats the host part: "192.0.2.1", "::1". An IPv4-mapped address is written as IPv4. */
 void address_host(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 
-/** In host order. */
+/** Returns the port in host byte order. */
 uint16_t address_port(const struct address *address);
 
-/** "192.0.2.1:4711", "[::1]:4711". */
+/** Formats host and port: "192.0.2.1:4711", "[::1]:4711". */
 void address_text(const struct address *address, char text[ADDRESS_TEXT_BYTES]);
 
-/** 16 bytes that are the same for all ports of a host. */
+/** Stores a 16-byte key that identifies the host, regardless of the port. */
 void address_key(const struct address *address, uint8_t key[16]);
 
-/** The address of this side of a socket. 0 or SYSTEM. */
+/** Reads the local address of a socket. Returns 0 or SYSTEM. */
 int address_local(int fd, struct address *address);
 
-/** That of the other side. */
+/** Reads the remote address of a socket. Returns 0 or SYSTEM. */
 int address_peer(int fd, struct address *address);
 
 #endif

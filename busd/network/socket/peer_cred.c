@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Peer credentials, from SO_PEERCRED, SO_PEERGROUPS and /proc.
+ */
 #include "network/socket/peer_cred.h"
 
 #include "api/request/session.h"
@@ -15,7 +17,7 @@
 #define SO_PEERGROUPS 59
 #endif
 
-/** Puts the groups behind the peer's own; what does not fit does not count. */
+/** Appends supplementary groups after the primary one, ignoring those that do not fit. */
 static void
 add_groups(struct session *session, const gid_t *groups, size_t count)
 {
@@ -23,7 +25,7 @@ add_groups(struct session *session, const gid_t *groups, size_t count)
         session->groups[session->group_count++] = groups[i];
 }
 
-/** A peer in many groups: the kernel tells how many there are. */
+/** Reads a group list that needs `bytes` bytes, more than the stack buffer holds. */
 static int
 read_many_groups(int fd, struct session *session, socklen_t bytes)
 {
@@ -50,11 +52,11 @@ read_groups(int fd, struct session *session)
     }
     if (errno == ERANGE && bytes > sizeof groups)
         return read_many_groups(fd, session, bytes);
-    /* A kernel before 4.13 cannot tell: the peer's own group has to do. */
+    /* Kernels before 4.13 lack SO_PEERGROUPS; only the primary group is known then. */
     return errno == ENOPROTOOPT ? 0 : err_sys(errno, "SO_PEERGROUPS");
 }
 
-/** Whether /proc speaks of processes by the ids that this process knows. */
+/** Returns true if /proc belongs to this process's PID namespace. */
 static bool
 proc_is_ours(void)
 {
@@ -66,9 +68,9 @@ proc_is_ours(void)
 }
 
 /**
- * Whether a process lives in this PID namespace, and not in one below, where other ids than the one
- * that is seen from here hold. (One of a namespace beside or above has no id here.) Its status
- * lists the ids of all namespaces that it is in, from this one down. Not known: false.
+ * Returns true if a process is in our PID namespace, and false if it is in a nested one or that
+ * cannot be determined. (A process in a parent or sibling namespace has no pid here.) The NSpid
+ * line of its status file lists its pid in each namespace, from ours inwards.
  */
 static bool
 in_our_pid_namespace(pid_t pid)

@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who is at the other end of a Unix socket, as the kernel says. Inside door/ only.
+ * The credentials of the peer of a Unix socket, as reported by the kernel. Internal to network/.
  */
 #ifndef NETWORK_SOCKET_PEER_CRED_H
 #define NETWORK_SOCKET_PEER_CRED_H
 
 struct session;
 
-/** Fills uid, pid, same_pids and groups of a peer, its own group first. 0 or a failure of the
- * system. Blocks: no. */
+/**
+ * Fills in the session's uid, pid, same_pid_namespace and groups (primary group first). Returns 0
+ * or a negative system error. Blocks: no.
+ */
 int peer_cred_read(int fd, struct session *session);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The plaintext stream.
+ */
 #include "network/socket/stream.h"
 
 #include <sys/sendfile.h>
@@ -6,7 +8,7 @@
 static ssize_t
 plain_receive(struct stream *stream, void *to, size_t bytes)
 {
-    /* Without room for a control part, the kernel closes fds that a client sends. */
+    /* Without a buffer for ancillary data, the kernel closes any fds that the client sends. */
     return recv(stream->fd, to, bytes, MSG_DONTWAIT);
 }
 
@@ -16,7 +18,7 @@ plain_send(struct stream *stream, const struct msghdr *message, bool more)
     return sendmsg(stream->fd, message, MSG_NOSIGNAL | MSG_DONTWAIT | (more ? MSG_MORE : 0));
 }
 
-/* busd ignores SIGPIPE, which this call cannot be told not to raise. */
+/* sendfile() has no MSG_NOSIGNAL, so busd ignores SIGPIPE. */
 static ssize_t
 plain_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The bytes of one connection: a table of three calls, so that what is above does not know whether
- * they go over a socket as they are. Inside door/ only.
+ * The byte stream of a connection: a table of operations that hides whether TLS is in use. Internal
+ * to network/.
  */
 #ifndef NETWORK_SOCKET_STREAM_H
 #define NETWORK_SOCKET_STREAM_H
@@ -12,27 +12,27 @@
 
 struct stream;
 
-/** Each as the system call that it stands for: bytes, or -1 with errno (EAGAIN: later). */
+/** Each I/O operation returns a byte count, or -1 with errno set (EAGAIN: try again later). */
 struct stream_ops {
-    /** recv(): 0 is the end of what the other side sends. */
+    /** Like recv(); returns 0 at end of file. */
     ssize_t (*receive)(struct stream *stream, void *to, size_t bytes);
-    /** sendmsg(); `more`: other bytes follow at once, so that a packet may wait for them. */
+    /** Like sendmsg(). `more` means that more data follows at once, so a packet may be delayed. */
     ssize_t (*send)(struct stream *stream, const struct msghdr *message, bool more);
-    /** sendfile(): 0 is the end of the file. */
+    /** Like sendfile(); returns 0 at the end of the file. */
     ssize_t (*send_file)(struct stream *stream, int fd, off_t position, size_t bytes);
-    /** Whether bytes can be received that the socket has given already. */
+    /** Returns true if input that was already read from the socket is buffered. */
     bool (*pending)(const struct stream *stream);
 };
 
 struct stream {
     const struct stream_ops *ops;
-    void *state;      /* of the ops */
-    int fd;           /* a socket that does not block; owned by the connection */
-    bool handshaking; /* keys are still agreed upon, which takes much time */
-    bool wants_write; /* to receive it has to send first: call receive when it is writable */
+    void *state;      /* private to the ops */
+    int fd;           /* non-blocking socket, owned by the connection */
+    bool handshaking; /* the TLS handshake, which is expensive, is in progress */
+    bool wants_write; /* receive must send first; call it when the socket is writable */
 };
 
-/** The socket as it is. Nothing blocks, but for pages of a file that have to come from the disk. */
+/** An unencrypted socket. Blocks only to read file pages from disk. */
 extern const struct stream_ops stream_plain;
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Socket owner lookup over NETLINK_SOCK_DIAG.
+ */
 #include "network/socket/tcp_peer_uid.h"
 
 #include "base/err.h"
@@ -14,13 +16,13 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-/** A question about one socket, as it goes to the kernel. */
+/** A netlink query for one socket. */
 struct diag_query {
     struct nlmsghdr header;
     struct inet_diag_req_v2 request;
 };
 
-/** The kernel's answer, with room for what it may add. */
+/** The kernel's response, with space for any attributes it appends. */
 union diag_response {
     struct nlmsghdr header;
     char bytes[1024];
@@ -33,7 +35,7 @@ is_v4(const struct sockaddr_storage *name)
     return name->ss_family == AF_INET || IN6_IS_ADDR_V4MAPPED(&v6->sin6_addr);
 }
 
-/** Takes the address apart as the kernel wants it; a v4 address in a v6 one is a v4 address. */
+/** Splits a socket address into the kernel's fields. An IPv4-mapped address becomes IPv4. */
 static void
 split_address(const struct sockaddr_storage *name, __be32 address[4], __be16 *port)
 {
@@ -49,7 +51,7 @@ split_address(const struct sockaddr_storage *name, __be32 address[4], __be16 *po
     }
 }
 
-/** Asks for the socket whose own end is our peer, and whose peer is our own end. */
+/** Builds the query for the peer's socket, whose addresses are the reverse of ours. */
 static bool
 make_query(int fd, struct diag_query *query)
 {
@@ -76,10 +78,10 @@ make_query(int fd, struct diag_query *query)
 }
 
 /**
- * A socket without an owner, as one that is closed and not yet forgotten, is told with user 0: only
- * one that has an inode counts. Its state does not matter: who has shut down his half may still
- * have asked for something. Where there is none such, the kernel may tell of one that listens
- * there.
+ * Interprets the kernel's response. An orphaned socket (closed but still lingering) is reported
+ * with uid 0, so only a socket with an inode counts. The TCP state is irrelevant, since a client
+ * that has shut down its side may still have sent requests. If there is no matching connection, the
+ * kernel may report a listening socket instead.
  */
 static enum tcp_peer_uid
 parse_response(const struct inet_diag_msg *info, const struct diag_query *query, uid_t *uid)
@@ -99,7 +101,7 @@ query_kernel(int netlink, const struct diag_query *query, uid_t *uid)
     union diag_response response;
     const size_t min_bytes = NLMSG_LENGTH(sizeof(struct inet_diag_msg));
     if (send(netlink, query, sizeof *query, 0) != (ssize_t)sizeof *query)
-        return err_sys(errno, "ask for the owner of a socket");
+        return err_sys(errno, "cannot query the owner of a socket");
     ssize_t n = recv(netlink, &response, sizeof response, MSG_DONTWAIT);
     if (n < (ssize_t)min_bytes || response.header.nlmsg_len < min_bytes ||
         response.header.nlmsg_type != SOCK_DIAG_BY_FAMILY)
@@ -107,7 +109,7 @@ query_kernel(int netlink, const struct diag_query *query, uid_t *uid)
     return (int)parse_response(NLMSG_DATA(&response.header), query, uid);
 }
 
-/** Who has reset the connection has no socket that the kernel could tell of, nor have we a peer. */
+/** Returns false if the connection was reset, in which case the peer's socket no longer exists. */
 static bool
 has_peer(int fd)
 {
@@ -124,7 +126,7 @@ tcp_peer_uid_read(int fd, uid_t *uid)
         return has_peer(fd) ? TCP_PEER_UID_REMOTE : TCP_PEER_UID_CLOSED;
     int netlink = socket(AF_NETLINK, SOCK_DGRAM | SOCK_CLOEXEC, NETLINK_SOCK_DIAG);
     if (netlink < 0)
-        return err_sys(errno, "open a netlink socket");
+        return err_sys(errno, "cannot open a netlink socket");
     int rc = query_kernel(netlink, &query, uid);
     close(netlink);
     return rc == TCP_PEER_UID_REMOTE && !has_peer(fd) ? TCP_PEER_UID_CLOSED : rc;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who is at the other end of a TCP connection that does not leave this machine: the kernel knows
- * the user of each socket (sock_diag(7)). Inside door/ only.
+ * Identifies the user at the other end of a local TCP connection, by asking the kernel for the
+ * owner of the peer's socket (sock_diag(7)). Internal to network/.
  */
 #ifndef NETWORK_SOCKET_TCP_PEER_UID_H
 #define NETWORK_SOCKET_TCP_PEER_UID_H
@@ -11,13 +11,13 @@
 enum tcp_peer_uid {
     TCP_PEER_UID_REMOTE, /* on another machine or in another network namespace */
     TCP_PEER_UID_KNOWN,
-    TCP_PEER_UID_CLOSED, /* closed or reset: nobody can say any more who it was */
+    TCP_PEER_UID_CLOSED, /* closed or reset; the owner can no longer be determined */
 };
 
 /**
- * Finds the user who opened the other end of the connected TCP socket `fd`; *uid is set with
- * LOCAL_UID_KNOWN alone. An enum local_uid, or SYSTEM when the kernel cannot be asked. Thread: any.
- * Blocks: no.
+ * Looks up the user that opened the other end of the connected TCP socket `fd`. Returns an enum
+ * tcp_peer_uid, or SYSTEM if the kernel cannot be queried. Sets *uid only for TCP_PEER_UID_KNOWN.
+ * Thread: any. Blocks: no.
  */
 int tcp_peer_uid_read(int fd, uid_t *uid);
 

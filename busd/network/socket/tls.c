@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * TLS streams with OpenSSL, using kernel TLS for zero-copy sends where it is available.
+ */
 #include "network/socket/tls.h"
 
 #include "base/err.h"
@@ -14,14 +16,14 @@
 #include <unistd.h>
 
 enum {
-    RECORD_BYTES = 16384, /* the most that one call encrypts */
+    RECORD_BYTES = 16384, /* maximum plaintext encrypted per call */
     SUBJECT_BYTES = 512,
     REASON_BYTES = 160,
-    READS_AT_ONCE = 64, /* of the socket in one call; a record takes two */
+    READS_AT_ONCE = 64, /* socket reads per receive call; a record needs two */
 };
 
 struct tls {
-    SSL_CTX *context; /* owned; streams have their own share of it */
+    SSL_CTX *context; /* owned; each stream holds its own reference */
 };
 
 struct tls_stream {
@@ -30,13 +32,15 @@ struct tls_stream {
     bool established;
     bool failed; /* nothing more may be written */
     bool ktls;   /* kTLS: the kernel encrypts what is sent */
-    int reads;   /* in this call */
+    int reads;   /* socket reads in the current receive call */
 };
 
 /* ---- certificates --------------------------------------------------------------------------- */
 
-/** Refuses the file of a setting; `what` it should hold. Of OpenSSL's failures the first is the
- * cause, and its words help only where it takes the file for what it is and refuses it. */
+/**
+ * Returns INVALID_CONFIG for a file that should contain `what`. The first error in OpenSSL's queue
+ * is the root cause, but its text helps only if OpenSSL parsed the file and then rejected it.
+ */
 static int
 file_error(const char *setting, const char *path, const char *what)
 {
@@ -48,10 +52,12 @@ file_error(const char *setting, const char *path, const char *what)
             BUS_ERR_INVALID_CONFIG, "%s=%s: %s", setting, path, strerror(ERR_GET_REASON(code)));
     if (ERR_GET_LIB(code) == ERR_LIB_SSL && reason)
         return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: %s", setting, path, reason);
-    return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: it holds no %s", setting, path, what);
+    return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: the file contains no %s", setting, path, what);
 }
 
-/** OpenSSL would ask at the terminal, and busd stand still until somebody answers. */
+/**
+ * Declines to supply a password. By default OpenSSL would prompt on the terminal and block busd.
+ */
 static int
 no_password_callback(char *buffer, int bytes, int writes, void *context)
 {
@@ -62,7 +68,7 @@ no_password_callback(char *buffer, int bytes, int writes, void *context)
     return -1;
 }
 
-/** Loads the key that belongs to the certificate; `key` is "" when it is in the same file. */
+/** Loads the certificate's private key; `key` is "" if the key is in the certificate file. */
 static int
 load_key(SSL_CTX *context, const char *certificate, const char *key)
 {
@@ -73,13 +79,12 @@ load_key(SSL_CTX *context, const char *certificate, const char *key)
     if (loaded || ERR_GET_LIB(ERR_peek_error()) == ERR_LIB_X509) {
         ERR_clear_error();
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "ssl.key.location=%s: this key belongs to another certificate than %s", path,
-            certificate);
+            "ssl.key.location=%s: the key does not match the certificate %s", path, certificate);
     }
     if (!key[0])
         return file_error("ssl.certificate.location", certificate,
-            "key in PEM form: set ssl.key.location, if that is in another file");
-    return file_error("ssl.key.location", key, "key in PEM form that needs no password");
+            "PEM private key; set ssl.key.location if the key is in another file");
+    return file_error("ssl.key.location", key, "unencrypted PEM private key");
 }
 
 static int
@@ -93,7 +98,7 @@ load_certificate(SSL_CTX *context, const struct settings *settings)
             "ssl.key.location if the key is in another file");
     SSL_CTX_set_default_passwd_cb(context, no_password_callback);
     if (SSL_CTX_use_certificate_chain_file(context, certificate) != 1)
-        return file_error("ssl.certificate.location", certificate, "certificate in PEM form");
+        return file_error("ssl.certificate.location", certificate, "PEM certificate");
     return load_key(context, certificate, key);
 }
 
@@ -108,9 +113,9 @@ load_ca_certificates(SSL_CTX *context, const struct settings *settings)
         return 0;
     if (!ca_path[0])
         return err_set(BUS_ERR_INVALID_CONFIG,
-            "ssl.client.auth needs to know whose certificates count: set ssl.ca.location");
+            "ssl.client.auth needs trusted CA certificates: set ssl.ca.location");
     if (SSL_CTX_load_verify_file(context, ca_path) != 1)
-        return file_error("ssl.ca.location", ca_path, "certificate in PEM form");
+        return file_error("ssl.ca.location", ca_path, "PEM certificate");
     SSL_CTX_set_client_CA_list(context, SSL_load_client_CA_file(ca_path));
     SSL_CTX_set_verify(context, modes[auth], NULL);
     ERR_clear_error();
@@ -126,13 +131,14 @@ make_context(const struct settings *settings, SSL_CTX **out)
     if (!context)
         return err_no_memory();
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
-    /* Many clients leave without a goodbye; frames have lengths, so none can be cut unnoticed. */
+    /* Many clients close without close_notify. Frames carry their length, so truncation is detected
+     * anyway. */
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE |
                                      SSL_OP_IGNORE_UNEXPECTED_EOF | SSL_OP_ENABLE_KTLS);
     SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER |
                                   SSL_MODE_RELEASE_BUFFERS);
-    /* By itself OpenSSL goes on until it has something to give: who sends nothing but new keys
-     * would keep the loop. */
+    /* By default OpenSSL keeps reading until it has application data, so a client that sends only
+     * key updates could monopolize the event loop. */
     SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
     SSL_CTX_set_session_id_context(context, name, sizeof name - 1);
     int rc = load_certificate(context, settings);
@@ -184,19 +190,19 @@ tls_close(struct tls **tls)
 
 /* ---- the stream ----------------------------------------------------------------------------- */
 
-/** What OpenSSL says of its last failure, in short. */
+/** Stores a short description of OpenSSL's last error. */
 static void
 last_reason(char text[REASON_BYTES])
 {
     unsigned long code = ERR_peek_last_error();
     const char *reason = code ? ERR_reason_error_string(code) : NULL;
     if (ERR_GET_LIB(code) == ERR_LIB_SSL && ERR_GET_REASON(code) == SSL_R_WRONG_VERSION_NUMBER)
-        reason = "the client does not speak it"; /* its first bytes are no version at all */
-    snprintf(text, REASON_BYTES, "%s", reason ? reason : code ? "it is refused" : strerror(errno));
+        reason = "the client is not using TLS"; /* the input was not a TLS record */
+    snprintf(text, REASON_BYTES, "%s", reason ? reason : code ? "protocol error" : strerror(errno));
     ERR_clear_error();
 }
 
-/** What a call that gave `n` means, as errno. */
+/** Translates the OpenSSL result `n` into a system call result and errno. */
 static ssize_t
 translate_result(struct stream *stream, int n)
 {
@@ -227,7 +233,7 @@ translate_result(struct stream *stream, int n)
     return -1;
 }
 
-/** The name in the certificate of the other side, if that was checked. */
+/** Returns the subject of the client certificate, or NULL if there is no verified one. */
 static const char *
 subject_of(const SSL *ssl, char text[SUBJECT_BYTES])
 {
@@ -242,18 +248,20 @@ subject_of(const SSL *ssl, char text[SUBJECT_BYTES])
         n = BIO_read(out, text, SUBJECT_BYTES - 1);
     BIO_free(out);
     if (n <= 0 || n == SUBJECT_BYTES - 1 || memchr(text, 0, (size_t)n))
-        return NULL; /* too long to be told apart from others */
+        return NULL; /* a truncated name could match another principal */
     text[n] = '\0';
     return text;
 }
 
-/** Sees each message of the handshake protocol. The kernel goes on with the old key when a client
- * asks for new ones, which nobody could read: the client has to come again. */
+/**
+ * Inspects handshake messages and fails the stream on a key update request. The kernel would keep
+ * encrypting with the old key, which the client could not decrypt, so the client must reconnect.
+ */
 static void
 on_tls_message(
     int sent, int version, int type, const void *bytes, size_t n, SSL *ssl, void *context)
 {
-    enum { REQUESTED_AT = 4 }; /* behind type and length; RFC 8446, 4.6.3 */
+    enum { REQUESTED_AT = 4 }; /* after type and length; RFC 8446, 4.6.3 */
     struct tls_stream *t = context;
     const uint8_t *message = bytes;
     (void)version;
@@ -262,20 +270,20 @@ on_tls_message(
         message[0] != SSL3_MT_KEY_UPDATE || message[REQUESTED_AT] != SSL_KEY_UPDATE_REQUESTED)
         return;
     t->failed = true;
-    t->events->failed(
-        t->events->context, "TLS: it asks for new keys, which the kernel cannot take");
+    t->events->failed(t->events->context,
+        "TLS: the client requested a key update, which kernel TLS does not support");
 }
 
-/** Whether batches are copied is seen in the load alone, so it is told once. */
+/** Logs once whether kernel TLS is in use, which otherwise shows only in the CPU load. */
 static void
 log_encryption_mode(bool ktls)
 {
     static bool logged;
     if (!logged)
         trace(TRACE_INFO, "%s",
-            ktls ? "TLS: the kernel encrypts, so batches are not copied"
-                 : "TLS: busd encrypts, so batches are copied; the kernel would do it with its "
-                   "module tls ('modprobe tls')");
+            ktls ? "TLS: using kernel TLS, so batches are sent without copying"
+                 : "TLS: encrypting in user space, so batches are copied; load the tls kernel "
+                   "module ('modprobe tls') to avoid that");
     logged = true;
 }
 
@@ -341,7 +349,7 @@ tls_write(struct stream *stream, const void *from, size_t bytes)
     return n > 0 ? n : translate_result(stream, n);
 }
 
-/** Piece by piece; what has gone counts, and what follows is for the next call. */
+/** Sends the message in chunks. Returns the bytes sent; the caller retries with the remainder. */
 static ssize_t
 tls_send(struct stream *stream, const struct msghdr *message, bool more)
 {
@@ -361,8 +369,8 @@ tls_send(struct stream *stream, const struct msghdr *message, bool more)
 }
 
 /**
- * From the page cache to the socket; the kernel encrypts. What sendfile(2) tells counts: OpenSSL
- * knows no more, and takes whoever has left for a mistake of ours.
+ * Sends a file region from the page cache with kernel TLS. Relies on the errno of sendfile(2),
+ * because OpenSSL adds no information and reports a disconnect as a usage error.
  */
 static ssize_t
 ktls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
@@ -378,8 +386,8 @@ ktls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
 }
 
 /**
- * The kernel encrypts on its way from the page cache where it can; else the bytes are copied once.
- * A write that has to be repeated reads the same bytes again: below the end of a log they stay.
+ * Sends a file region, with kernel TLS if possible and otherwise with one copy. A retried write
+ * reads the same bytes again, as OpenSSL requires, because data below the log end is immutable.
  */
 static ssize_t
 tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
@@ -392,7 +400,7 @@ tls_send_file(struct stream *stream, int fd, off_t position, size_t bytes)
     return n <= 0 ? n : tls_write(stream, buffer, (size_t)n);
 }
 
-/** Half a record does not count: its rest is still to come from the socket. */
+/** Returns true if decrypted input is buffered. A partial record still needs the socket. */
 static bool
 tls_pending(const struct stream *stream)
 {
@@ -402,7 +410,9 @@ tls_pending(const struct stream *stream)
 
 static const struct stream_ops ops = {tls_receive, tls_send, tls_send_file, tls_pending};
 
-/** Says that the socket is empty when one call has read often: a handshake may come byte by byte.
+/**
+ * Makes the socket appear empty after READS_AT_ONCE reads in one call, because a client can send
+ * its handshake one byte at a time.
  */
 static long
 count_reads(

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * TLS for streams, by OpenSSL: the only file of the doors that knows it. Inside door/ only.
+ * TLS streams. This is the only module of the network layer that uses OpenSSL. Internal to
+ * network/.
  *
- * Thread: the loop.
+ * Thread: event loop.
  */
 #ifndef NETWORK_SOCKET_TLS_H
 #define NETWORK_SOCKET_TLS_H
@@ -11,38 +12,47 @@
 
 struct tls;
 
-/** What the other side has to show. */
+/** Whether clients must present a certificate (ssl.client.auth). */
 enum tls_client_auth {
     TLS_CLIENT_NONE = 0,
-    TLS_CLIENT_REQUESTED = 1, /* a certificate is checked if there is one */
+    TLS_CLIENT_REQUESTED = 1, /* a certificate is verified if presented */
     TLS_CLIENT_REQUIRED = 2,
 };
 
-/** Reads certificate, key and authorities as the settings ssl.* say. 0, or INVALID_CONFIG with file
- * and reason. Blocks: for files. */
+/**
+ * Loads the certificate, key and CA certificates named by the ssl.* settings. Returns 0, or
+ * INVALID_CONFIG with the file and the reason. Blocks: for file I/O.
+ */
 int tls_open(const struct settings *settings, struct tls **tls);
 
-/** Reads them anew, for connections to come; on failure the old ones stay. As tls_open(). */
+/**
+ * Reloads the files for future connections, keeping the old ones on failure. Returns and blocks
+ * like tls_open().
+ */
 int tls_reload(struct tls *tls, const struct settings *settings);
 
-/** Releases; streams that were begun go on. NULL inside is fine. */
+/** Frees the TLS configuration; existing streams keep working. `*tls` may be NULL. */
 void tls_close(struct tls **tls);
 
-/** Whom a stream tells of itself, before the first byte of the other side is handed out. */
+/** Callbacks of a TLS stream. The handshake result is reported before any input is delivered. */
 struct tls_events {
-    /** The handshake is over; `subject` is the name in a certificate that was checked
-     * ("CN=anna,O=x", RFC 2253), or NULL. */
+    /**
+     * Reports a completed handshake. `subject` is the name in the verified client certificate
+     * ("CN=anna,O=x", RFC 2253), or NULL.
+     */
     void (*established)(void *context, const char *subject);
-    /** It failed, or what came later was no TLS; the stream ends. */
+    /** Reports a failed handshake or a later protocol error; the stream is then unusable. */
     void (*failed)(void *context, const char *why);
     void *context;
 };
 
-/** Makes the server's side of a stream whose socket is connected. Borrows the events. 0 or a
- * failure; ends with tls_finish(). */
+/**
+ * Starts server-side TLS on a connected stream. Borrows `events`. Returns 0 or a negative error.
+ * Release with tls_finish().
+ */
 int tls_begin(struct tls *tls, const struct tls_events *events, struct stream *stream);
 
-/** Says farewell and releases what the stream has; for a stream without TLS nothing. */
+/** Sends close_notify and frees the stream's TLS state. Does nothing for a plaintext stream. */
 void tls_finish(struct stream *stream);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Detection of wall-clock jumps, and cutoff timestamps that compensate for them.
+ */
 #include "storage/cleaner/clock_jump.h"
 
 #include "base/check.h"
@@ -17,8 +19,10 @@ jump_size(const struct clock_jump *jump)
     return jump->after_ms - jump->before_ms;
 }
 
-/* The two oldest become one that is at least as careful as both: what is older than the later one
- * counts as younger by the sum. */
+/*
+ * Merges the two oldest jumps conservatively: everything before the later one is treated as younger
+ * by the sum of both.
+ */
 static void
 merge_oldest_jumps(struct clock_history *history)
 {
@@ -41,7 +45,7 @@ add_jump(struct clock_history *history, int64_t before_ms, int64_t after_ms)
         (struct clock_jump){.before_ms = before_ms, .after_ms = after_ms};
 }
 
-/* The clock was set right again: the newest jumps are explained first. */
+/* Applies a backward jump, which cancels the newest forward jumps first. */
 static void
 cancel_jumps(struct clock_history *history, int64_t back_ms)
 {
@@ -55,7 +59,7 @@ cancel_jumps(struct clock_history *history, int64_t back_ms)
         back_ms -= size;
         history->count--;
     }
-    /* A correction of about the size of the jump is the end of it. */
+    /* A remainder within the tolerance means that the jump has been fully corrected. */
     if (history->count > 0 &&
         jump_size(&history->jumps[history->count - 1]) <= CLOCK_JUMP_TOLERANCE_MS)
         history->count--;

@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Runs a compaction job on the cleaner thread: builds the offset map, then rewrites the segments in
+ * groups.
+ */
 #include "base/check.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/key_prefetch.h"
@@ -37,7 +40,7 @@ interrupted_error(void)
     return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "compaction was interrupted");
 }
 
-/* What a damaged or unreadable segment fails with, as opposed to a failure of the whole. */
+/* Returns true if `rc` means that one segment is corrupt or unreadable, not that the job failed. */
 static bool
 is_segment_error(int rc)
 {
@@ -45,39 +48,41 @@ is_segment_error(int rc)
            rc == -BUS_ERR_SYSTEM;
 }
 
-/* Traced, and the first of them told to whoever asks how the run went. */
+/*
+ * Excludes a segment from the job and logs the reason. The first reason goes into the job's status.
+ */
 static void
 skip_source(struct cleaner_job *job, struct cleaner_source *source)
 {
     if (source->skipped)
         return;
-    trace(TRACE_ERROR, "%s: compaction leaves segment %020" PRId64 ".log as it is: %s", job->name,
+    trace(TRACE_ERROR, "%s: compaction skipped segment %020" PRId64 ".log: %s", job->name,
         source->base_offset, err_text());
     if (job->error_text[0] == '\0')
-        snprintf(job->error_text, sizeof job->error_text,
-            "segment %020" PRId64 ".log stays as it is: %s", source->base_offset, err_text());
+        snprintf(job->error_text, sizeof job->error_text, "skipped segment %020" PRId64 ".log: %s",
+            source->base_offset, err_text());
     source->skipped = true;
 }
 
-/* Without a source there is nothing to compact any more: retention was faster. */
+/* A missing source segment has been deleted by retention since the job was created. */
 static int
 open_source(
     struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
 {
     int rc = cleaner_reader_open(reader, job, source);
     if (rc < 0 && errno == ENOENT)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "a segment was removed meanwhile");
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "a segment was deleted during compaction");
     return rc;
 }
 
 static void
 add_progress(struct cleaner_job *job, int64_t bytes)
 {
-    /* Relaxed: for whoever looks. */
+    /* Relaxed: used only for progress reports. */
     atomic_fetch_add_explicit(&job->bytes_done, bytes, memory_order_relaxed);
 }
 
-/* ---- the map -------------------------------------------------------------------------------- */
+/* ---- building the offset map ----------------------------------------------------------------- */
 
 enum { MAP_DONE = 0, MAP_FULL = 1 };
 
@@ -110,7 +115,7 @@ map_batch(struct cleaner_job *job, const struct cleaner_batch *batch)
     if (batch_next_offset(header) <= job->clean_offset || header->attributes & BATCH_ATTR_CONTROL)
         return MAP_DONE;
     int rc = map_records(job, batch);
-    /* Without room for it the producer's older batches stay, which harms nobody. */
+    /* If the map is full, the producer's older empty batches are kept, which is harmless. */
     if (rc == MAP_DONE && header->producer_id >= 0)
         (void)offset_map_put(&job->map, offset_map_hash_producer(&job->map, header->producer_id),
             header->base_offset);
@@ -131,8 +136,7 @@ map_source(struct cleaner_job *job, const struct cleaner_source *source)
     return rc;
 }
 
-/* Notes the last record of each key in the dirty part, or in as much of it as there is memory for.
- */
+/* Maps each key to its latest offset, for as much of the dirty range as fits in the map. */
 static int
 build_offset_map(struct cleaner_job *job)
 {
@@ -170,7 +174,7 @@ prepare_filter(struct cleaner_job *job)
     atomic_store_explicit(&job->bytes_total, total, memory_order_relaxed);
 }
 
-/* ---- new segments --------------------------------------------------------------------------- */
+/* ---- rewriting segments ---------------------------------------------------------------------- */
 
 static int
 write_batch(
@@ -196,7 +200,7 @@ static int
 open_source_for_filter(
     struct cleaner_reader *reader, struct cleaner_job *job, const struct cleaner_source *source)
 {
-    /* That one still has what was deleted while it could not be read. */
+    /* A segment skipped by the last run still holds records that later tombstones must delete. */
     if (job->skipped_offset >= 0 && source->next_offset > job->skipped_offset)
         job->filter.keep_tombstones = true;
     job->filter.closed_ms = source->closed_ms;
@@ -224,23 +228,23 @@ write_source(
     return rc;
 }
 
-/* The producers' room is not touched. */
+/* Fails if compaction would use the disk space that is reserved for producers. */
 static int
 check_space(const struct cleaner_job *job, const struct cleaner_source *source)
 {
     struct statvfs disk;
     if (fstatvfs(job->dir_fd, &disk) < 0)
-        return err_sys(errno, "look at the free space");
+        return err_sys(errno, "cannot determine the free disk space");
     int64_t free_bytes = (int64_t)(disk.f_bavail * disk.f_frsize);
     if (free_bytes >= source->bytes + job->reserve_bytes)
         return 0;
     return err_set(BUS_ERR_DISK_FULL,
-        "too little disk space to compact a segment of %" PRId64 " bytes: %" PRId64
-        " are free, and %" PRId64 " are kept for producers: make space",
+        "not enough disk space to compact a segment of %" PRId64 " bytes: %" PRId64
+        " bytes are free, and %" PRId64 " are reserved for producers; free some space",
         source->bytes, free_bytes, job->reserve_bytes);
 }
 
-/* Whether a source belongs to the group, when those before it have left so many bytes. */
+/* Returns true if source `at` can join the group, whose output so far is `bytes` long. */
 static bool
 fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
 {
@@ -252,8 +256,10 @@ fits_in_group(const struct cleaner_job *job, int64_t bytes, size_t at)
            source->next_offset - job->sources[job->group.first].base_offset <= INT32_MAX;
 }
 
-/* Writes sources from group->first up to `limit` into one segment, as many as fit. When one is
- * damaged, group->end is its number. */
+/*
+ * Writes as many sources from [group->first, limit) as fit into one new segment. If a source is
+ * corrupt, group->end is its index.
+ */
 static int
 build_group(struct cleaner_job *job, size_t limit)
 {
@@ -286,7 +292,7 @@ build_group(struct cleaner_job *job, size_t limit)
 
 enum { GROUP_NONE = 0, GROUP_READY = 1 };
 
-/* Reads up to the first batch that changes. What fails here is met again by build_group(). */
+/* Returns true if filtering changes no batch. On an error, build_group() will hit and report it. */
 static bool
 is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
 {
@@ -307,7 +313,7 @@ is_unchanged(struct cleaner_job *job, const struct cleaner_source *source)
     return unchanged;
 }
 
-/* A segment in which nothing changes, and that no other one joins, is not written again. */
+/* A segment need not be rewritten if it is unchanged and cannot be merged with the next one. */
 static bool
 can_keep_segment(struct cleaner_job *job)
 {
@@ -318,7 +324,9 @@ can_keep_segment(struct cleaner_job *job)
     return is_unchanged(job, source);
 }
 
-/* Tries to build the group that begins at job->at. GROUP_NONE: not with this segment. */
+/*
+ * Builds the group that starts at job->next_source. Returns GROUP_NONE if there is none to install.
+ */
 static int
 try_group(struct cleaner_job *job)
 {
@@ -331,7 +339,7 @@ try_group(struct cleaner_job *job)
     }
     int rc = build_group(job, job->source_count);
     if (rc == -BUS_ERR_RESOURCE_NOT_FOUND) {
-        /* Retention removes from the first on, so those before it are gone as well. */
+        /* Retention deletes the oldest segments first, so the earlier sources are gone too. */
         job->next_source = group->end + 1;
         return GROUP_NONE;
     }
@@ -350,7 +358,7 @@ next_group(struct cleaner_job *job)
     while (job->next_source < job->source_count &&
            job->sources[job->next_source].base_offset < job->map_end_offset) {
         if (job->sources[job->next_source].skipped) {
-            /* What it holds could come to life again without the deletions behind it. */
+            /* Without the later tombstones, deleted records in this segment would reappear. */
             job->filter.keep_tombstones = true;
             job->next_source++;
             continue;

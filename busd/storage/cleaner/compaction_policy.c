@@ -1,9 +1,11 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Compaction policy: the cleanable range and the priority of a log.
+ */
 #include "storage/cleaner/compaction_policy.h"
 
 #include "storage/cleaner/retention_policy.h"
 
-enum { PRIORITY_REQUESTED = 3, PRIORITY_OVERDUE = 2 }; /* more urgent than any ratio */
+enum { PRIORITY_REQUESTED = 3, PRIORITY_OVERDUE = 2 }; /* both exceed any dirty ratio */
 
 static bool
 is_cleanable(const struct compaction_policy *policy, const struct segment_stats *segment)
@@ -13,7 +15,7 @@ is_cleanable(const struct compaction_policy *policy, const struct segment_stats 
                policy->min_lag_cutoff_ms;
 }
 
-/* Whether the oldest dirty segment has waited too long. */
+/* Returns true if the oldest dirty segment has exceeded max.compaction.lag.ms. */
 static bool
 is_overdue(const struct compaction_policy *policy, const struct segment_stats *first)
 {
@@ -28,7 +30,7 @@ decide(const struct compaction_policy *policy, bool overdue, bool any,
     int64_t all = decision->clean_bytes + decision->dirty_bytes;
     double ratio = all > 0 ? (double)decision->dirty_bytes / (double)all : 0;
     decision->priority = ratio;
-    /* Who asks gets a pass even without anything dirty: deletions may have become old enough. */
+    /* A request is honored even if nothing is dirty, because tombstones may have expired. */
     if (policy->requested)
         decision->due = any;
     else

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Selects the records of a batch that survive compaction, and rebuilds the batch from them.
+ */
 #include "storage/cleaner/filter.h"
 
 #include "base/check.h"
@@ -8,7 +10,7 @@
 
 #include <string.h>
 
-/* Buffers larger than this are given back between segments. */
+/* Buffers larger than this are freed between segments. */
 enum { KEPT_BUFFER_BYTES = 4 * 1024 * 1024 };
 
 void
@@ -39,22 +41,22 @@ cleaner_filter_shrink(struct cleaner_filter *filter)
             buf_fini(buffers[i]);
 }
 
-/* ---- which records stay --------------------------------------------------------------------- */
+/* ---- selecting records ----------------------------------------------------------------------- */
 
-/* One batch under the filter. */
+/* State for filtering one batch. */
 struct batch_filter {
     struct cleaner_filter *filter;
     const struct cleaner_batch *batch;
-    struct batch_iter first;    /* before its first record: it is unpacked once */
-    bool horizon_passed;        /* the horizon of its deletions has passed */
-    bool may_set_horizon;       /* all of it was seen, so a horizon may be set */
-    int32_t kept;               /* records */
-    bool dropped;               /* any */
-    bool has_tombstones;        /* any that stay */
-    bool set_horizon;           /* their horizon is noted now */
-    int64_t max_timestamp;      /* time of what stays */
-    int64_t old_base_timestamp; /* the records' deltas count from here */
-    int64_t new_base_timestamp; /* and will count from here */
+    struct batch_iter first;    /* at the first record; copied to decompress only once */
+    bool horizon_passed;        /* the batch's delete horizon has passed */
+    bool may_set_horizon;       /* the offset map covers the whole batch */
+    int32_t kept;               /* number of records kept */
+    bool dropped;               /* at least one record is removed */
+    bool has_tombstones;        /* at least one tombstone is kept */
+    bool set_horizon;           /* this run sets the delete horizon */
+    int64_t max_timestamp;      /* of the kept records */
+    int64_t old_base_timestamp; /* base of the timestamp deltas in the input */
+    int64_t new_base_timestamp; /* base of the timestamp deltas in the output */
 };
 
 static bool
@@ -101,16 +103,16 @@ select_records(struct batch_filter *state)
     return buf_failed(keep_flags) ? err_no_memory() : rc;
 }
 
-/* ---- the records that stay, behind each other ----------------------------------------------- */
+/* ---- copying the kept records ---------------------------------------------------------------- */
 
-/* Without another base the bytes of a record do not change. */
+/* With an unchanged base timestamp, a record is copied verbatim. */
 static void
 copy_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to)
 {
     buf_put(&state->filter->records, from, (size_t)(to - from));
 }
 
-/* With another base its time is encoded anew; what follows the time stays. */
+/* With a new base timestamp, the length and the timestamp delta are re-encoded. */
 static void
 rebase_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to)
 {
@@ -123,7 +125,7 @@ rebase_record(struct batch_filter *state, const uint8_t *from, const uint8_t *to
     uint8_t attributes = *p++;
     if (!varint_get_i64(&p, to, &delta))
         return;
-    /* Sums wrap, as in whoever reads them. */
+    /* Overflow wraps around, as it does in decoders. */
     delta = (int64_t)((uint64_t)delta + (uint64_t)state->old_base_timestamp -
                       (uint64_t)state->new_base_timestamp);
     size_t remaining = (size_t)(to - p);
@@ -154,9 +156,9 @@ copy_kept_records(struct batch_filter *state)
     }
 }
 
-/* ---- the batch around them ------------------------------------------------------------------ */
+/* ---- rebuilding the batch -------------------------------------------------------------------- */
 
-/* Only the header is left; it keeps what says which sequences the producer has used. */
+/* Keeps only the header, which preserves the producer's sequence numbers. */
 static int
 build_empty_batch(struct batch_filter *state)
 {
@@ -183,7 +185,7 @@ seal_batch(struct batch_filter *state)
     if (buf_failed(out) || buf_failed(&state->filter->records))
         return err_no_memory();
     if (out->length > INT32_MAX)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch would grow beyond 2 GiB");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the compacted batch would exceed 2 GiB");
     MUST(out->length >= BATCH_HEADER_BYTES);
     header.length = (int32_t)(out->length - BATCH_OVERHEAD_BYTES);
     header.count = state->kept;
@@ -197,7 +199,7 @@ seal_batch(struct batch_filter *state)
     return FILTER_REWRITTEN;
 }
 
-/* The records that stay, with their old codec. */
+/* Builds a batch from the kept records, compressed with the original codec. */
 static int
 build_batch(struct batch_filter *state)
 {
@@ -214,9 +216,9 @@ build_batch(struct batch_filter *state)
     return rc < 0 ? rc : seal_batch(state);
 }
 
-/* ---- the decision --------------------------------------------------------------------------- */
+/* ---- the result for a batch ------------------------------------------------------------------ */
 
-/* Whether an empty batch still tells something about its producer. */
+/* Returns true if this is the last batch of an unexpired producer, whose header must be kept. */
 static bool
 is_last_of_active_producer(const struct batch_filter *state)
 {
@@ -263,7 +265,7 @@ cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *
         .old_base_timestamp = header->base_timestamp,
         .new_base_timestamp = header->base_timestamp};
     buf_clear(&filter->out);
-    /* Control batches are no records of the application. */
+    /* Control batches hold no application records and are never compacted. */
     if (header->base_offset >= filter->end_offset || header->attributes & BATCH_ATTR_CONTROL) {
         filter->kept += header->count;
         return FILTER_UNCHANGED;

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What is left of one batch after compaction. Kafka's rules: offsets, times, headers, producer and
- * epoch stay as they are; a record goes when a later one has its key, or when it is a deletion
- * whose horizon has passed, or has no key. The first pass that sees a deletion notes its horizon in
- * the header of the batch; a later one, after that time, removes it.
+ * Filters the records of one batch for compaction, by Kafka's rules. Offsets, timestamps, headers,
+ * producer id and epoch are preserved. A record is removed if it has no key, if a later record has
+ * the same key, or if it is a tombstone whose delete horizon has passed. The first run that sees a
+ * tombstone stores the horizon in the batch header; a run after that time removes it.
  *
- * Pure: bytes in, bytes out. Thread: one at a time per filter.
+ * Pure: does no I/O. Thread: one at a time per filter.
  */
 #ifndef STORAGE_CLEANER_FILTER_H
 #define STORAGE_CLEANER_FILTER_H
@@ -18,53 +18,53 @@
 #include <stdint.h>
 
 enum {
-    CLEANER_BATCH_BYTES_MAX = 256 * 1024 * 1024, /* larger ones, packed or not, are left alone */
+    CLEANER_BATCH_BYTES_MAX = 256 * 1024 * 1024, /* compressed or not; larger batches are skipped */
 };
 
-/** What became of a batch. */
+/** The result of filtering a batch. */
 enum filter_result {
-    FILTER_DROPPED = 0,   /* nothing is left */
-    FILTER_UNCHANGED = 1, /* it stays as it is */
-    FILTER_REWRITTEN = 2, /* filter->out holds what is left */
+    FILTER_DROPPED = 0,   /* the whole batch is removed */
+    FILTER_UNCHANGED = 1, /* the batch is kept as it is */
+    FILTER_REWRITTEN = 2, /* the new batch is in filter->out */
 };
 
 struct cleaner_filter {
-    const struct offset_map *map; /* borrowed; last records of the keys below `end_offset` */
-    int64_t end_offset;           /* records from here on stay */
-    int64_t horizon_ms;           /* for deletions that are seen for the first time */
-    int64_t horizon_cutoff_ms;    /* horizons up to here have passed */
-    int64_t producer_cutoff_ms;   /* producers that were silent since then are forgotten */
-    int64_t closed_ms;    /* when the segment was written last, whatever times records have */
-    bool keep_tombstones; /* a segment before this one could not be cleaned */
+    const struct offset_map *map; /* borrowed; latest offset per key, below `end_offset` */
+    int64_t end_offset;           /* records at or after this offset are kept */
+    int64_t horizon_ms;           /* delete horizon for tombstones seen for the first time */
+    int64_t horizon_cutoff_ms;    /* delete horizons up to this time have passed */
+    int64_t producer_cutoff_ms;   /* producers inactive since this time have expired */
+    int64_t closed_ms;            /* modification time of the source segment */
+    bool keep_tombstones;         /* an earlier segment could not be compacted */
 
-    struct buf out;        /* the batch, when it was changed */
-    struct buf records;    /* before they are packed */
-    struct buf scratch;    /* unpacked */
-    struct buf keep_flags; /* a byte for each record: whether it stays */
-    int64_t dropped;       /* records, in all */
-    int64_t kept;          /* records, in all */
+    struct buf out;        /* the rewritten batch */
+    struct buf records;    /* the kept records, before compression */
+    struct buf scratch;    /* the decompressed input */
+    struct buf keep_flags; /* one byte per record: nonzero to keep it */
+    int64_t dropped;       /* total records removed */
+    int64_t kept;          /* total records kept */
 };
 
-/** Prepares the buffers; the caller fills the rest. */
+/** Initializes the buffers. The caller sets the other fields. */
 void cleaner_filter_init(struct cleaner_filter *filter);
 
-/** Releases the buffers. */
+/** Frees the buffers. */
 void cleaner_filter_fini(struct cleaner_filter *filter);
 
-/** Empties the memory of buffers that one large batch has blown up. */
+/** Frees any buffer that an unusually large batch has enlarged. */
 void cleaner_filter_shrink(struct cleaner_filter *filter);
 
-/** A batch in private memory whose CRC is right. */
+/** A CRC-verified batch in private memory. */
 struct cleaner_batch {
     const uint8_t *bytes; /* borrowed */
     size_t size;
     struct batch_header header;
-    bool last; /* of its segment: its header stays in any case, for it says where that ends */
+    bool last; /* last in its segment; its header is always kept to mark the end offset */
 };
 
 /**
- * Decides on one batch. Returns enum clean_fate, or CORRUPT_MESSAGE, UNSUPPORTED_CODEC (its segment
- * is to be left alone), NO_MEMORY.
+ * Filters one batch. Returns an enum filter_result, NO_MEMORY, or CORRUPT_MESSAGE or
+ * UNSUPPORTED_CODEC, in which case the segment must be skipped.
  */
 int cleaner_filter_batch(struct cleaner_filter *filter, const struct cleaner_batch *batch);
 

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Compaction on its way. Three hands, so that none blocks another:
+ * A compaction job. It alternates between two threads, so that neither blocks the other:
  *
- *   the keeper  chooses a partition and writes down a job: which segments, how far (clean_plan.c);
- *   the cleaner reads, and writes new segments under other names; it holds no lock and touches no
- *               struct of the log, so it may run at a low priority (clean_run.c);
- *   the keeper  puts the new segments in the place of the old ones (clean_swap.c).
+ * 1. The maintenance thread selects a partition and creates the job (manager/compaction.c).
+ * 2. The cleaner thread reads the segments and writes new ones under temporary names (compact.c).
+ *    It holds no lock and never touches struct log, so it can run at low priority.
+ * 3. The maintenance thread swaps each new segment in (log/segment_swap.c).
  *
- * A job belongs to the hand that its state names.
+ * The phase of a job determines which thread owns it.
  */
 #ifndef STORAGE_CLEANER_JOB_H
 #define STORAGE_CLEANER_JOB_H
@@ -28,111 +28,117 @@ struct log_manager;
 
 enum {
     CLEANER_TEXT_BYTES = 256,
-    CLEANER_NAME_BYTES = 280, /* of a partition: topic, '-', number */
+    CLEANER_NAME_BYTES = 280, /* holds <topic>-<partition> */
 };
 
-/** Segments on their way out and the one in their place. */
+/** The replacement of consecutive segments by one compacted segment. */
 struct segment_swap {
-    int64_t base_offset; /* of the first, and of the new one; -1: none is under way */
-    int64_t end_offset;  /* of the last */
-    int64_t bytes;       /* of the new one */
+    int64_t base_offset; /* of the first old segment and the new one; -1 if no swap */
+    int64_t end_offset;  /* of the last old segment */
+    int64_t bytes;       /* size of the new segment */
 };
 
-/** What is remembered of compaction in each log; guarded by log->mutex. */
+/** The compaction state of a log. Guarded by log->mutex. */
 struct cleaner_state {
-    int64_t clean_offset;     /* up to here it was compacted */
-    int64_t rewritten_offset; /* segments below may have been rewritten: offsets may be missing */
-    int64_t skipped_offset;   /* the oldest segment that the last run left alone; -1 none */
-    struct segment_swap swap; /* committed, not done with */
-    bool requested;           /* somebody wants it now */
-    int64_t requested_offset; /* up to here; the active segment is closed for it */
-    bool needs_flush;         /* the next flush was not asked for yet */
-    bool needs_another_pass;  /* the last run could not take all keys at once */
-    bool swap_failed;         /* a new segment did not get its name: the next opening sees to it */
-    bool logged_error;        /* a failure was traced */
-    int64_t failed_ms;        /* the last run failed then, monotonic; 0: it did not */
-    int64_t runs;             /* that came to their end */
-    int64_t ended_ms;         /* the last one, wall clock */
-    int64_t bytes_before, bytes_after, dropped; /* of the last one, and the passes before it */
-    double dirty_ratio;                         /* at the last look */
-    char failure[CLEANER_TEXT_BYTES];           /* of the last one, or what it left; "" none */
+    int64_t clean_offset;     /* compacted up to this offset */
+    int64_t rewritten_offset; /* segments below this may have offset gaps */
+    int64_t skipped_offset;   /* oldest segment that the last run skipped; -1 if none */
+    struct segment_swap swap; /* committed, but not finished */
+    bool requested;           /* a client has requested compaction */
+    int64_t requested_offset; /* up to this offset; the active segment is rolled for it */
+    bool needs_flush;         /* the flusher has not been woken for the request yet */
+    bool needs_another_pass;  /* the last run left work, e.g. keys that did not fit */
+    bool swap_failed;         /* a committed swap failed; the next log_open() finishes it */
+    bool logged_error;        /* the last failure has been logged */
+    int64_t failed_ms;        /* when the last run failed, monotonic; 0 if it succeeded */
+    int64_t runs;             /* completed runs */
+    int64_t ended_ms;         /* wall-clock end of the last run */
+    int64_t bytes_before, bytes_after, dropped; /* summed over the passes of the last run */
+    double dirty_ratio;                         /* at the last check */
+    char failure[CLEANER_TEXT_BYTES];           /* error or skip reason of the last run, or "" */
 };
 
-/** What the cleaner hears of the rest of the store. Relaxed, all of it: each stands for itself. */
+/**
+ * Signals from the log manager to the cleaner. The fields are independent, so all accesses are
+ * relaxed.
+ */
 struct cleaner_signals {
-    _Atomic int64_t appended_ms, compacted_bytes; /* struct clean_traffic, by the keeper */
-    atomic_bool urgent; /* somebody has asked for a compaction, this one or one behind it */
+    _Atomic int64_t appended_ms, compacted_bytes; /* see struct append_traffic */
+    atomic_bool urgent; /* a client is waiting for this job or a later one */
 };
 
-/** Whose hands a job is in. */
+/** The phase of a job, with the thread that owns the job during it. */
 enum cleaner_phase {
-    CLEANER_SELECTED,   /* the keeper's: it may yet prefer another */
-    CLEANER_READING,    /* the cleaner's: it fills the map */
-    CLEANER_REWRITING,  /* the cleaner's: it writes new segments */
-    CLEANER_INSTALLING, /* the keeper's: a new segment is there */
-    CLEANER_FINISHED,   /* the keeper's: all is done, or has failed */
+    CLEANER_SELECTED,   /* maintenance: may still be replaced by a better candidate */
+    CLEANER_READING,    /* cleaner: building the offset map */
+    CLEANER_REWRITING,  /* cleaner: writing a new segment */
+    CLEANER_INSTALLING, /* maintenance: a new segment is ready to swap in */
+    CLEANER_FINISHED,   /* maintenance: the job has completed or failed */
 };
 
 /** A segment to be compacted. */
 struct cleaner_source {
     int64_t base_offset, next_offset;
     int64_t bytes;
-    int64_t closed_ms; /* when its file was written last */
-    bool skipped;      /* damaged: it stays as it is */
+    int64_t closed_ms; /* modification time of the file */
+    bool skipped;      /* corrupt or unreadable, so kept as it is */
 };
 
-/** New segment in the making, for the sources [first, end). */
+/** The new segment that is being written from sources [first, end). */
 struct cleaner_group {
     size_t first, end;
     int64_t position; /* bytes written */
-    bool read_failed; /* what failed was the source, not the writing */
+    bool read_failed; /* the error came from a source, not from writing */
     struct index index;
 };
 
 struct cleaner_job {
-    struct log *log;                       /* NULL: closed meanwhile; store->cleaning */
-    enum cleaner_phase phase;              /* store->cleaning */
-    _Atomic bool cancelled;                /* the log was closed, or is to be compacted no more */
-    const atomic_bool *stop;               /* busd ends; borrowed */
+    struct log *log;          /* NULL if the log was closed; guarded by manager->job_lock */
+    enum cleaner_phase phase; /* guarded by manager->job_lock */
+    _Atomic bool cancelled;   /* the log was closed or is no longer compacted */
+    const atomic_bool *stop;  /* set on shutdown; borrowed */
     const struct cleaner_signals *signals; /* borrowed */
     struct throttler *throttler;           /* borrowed */
     char name[CLEANER_NAME_BYTES];
-    int dir_fd;                   /* of the partition; owned */
-    char path[64];                /* the same folder, whatever its name is now */
-    bool sync;                    /* on a disk */
-    int64_t index_interval_bytes; /* of the index, bytes */
+    int dir_fd;    /* the partition directory; owned */
+    char path[64]; /* /proc path of dir_fd, which survives a rename */
+    bool sync;     /* false for memory topics */
+    int64_t index_interval_bytes;
     int64_t segment_bytes;
-    int64_t reserve_bytes; /* disk space that is left to the producers */
+    int64_t reserve_bytes; /* disk space to leave free for producers */
     size_t map_bytes;
-    int64_t max_rate, busy_rate;    /* bytes per second: at most, and beside a stream */
+    int64_t max_rate, busy_rate;    /* bytes per second: always, and while producers are active */
     struct cleaner_source *sources; /* owned */
     size_t source_count;
-    bool requested;           /* somebody asked for it, */
-    int64_t requested_offset; /* up to here */
-    int64_t clean_offset;     /* before this job */
-    int64_t dirty_offset;     /* its dirty part ends here */
-    int64_t skipped_offset;   /* the run before left this segment alone; -1 none */
+    bool requested;           /* a client requested this job */
+    int64_t requested_offset; /* the end offset of that request */
+    int64_t clean_offset;     /* at the start of the job */
+    int64_t dirty_offset;     /* end of the dirty range */
+    int64_t skipped_offset;   /* segment that the previous run skipped; -1 if none */
     struct cleanable_range cleanable;
 
     struct offset_map map;
     struct cleaner_filter filter;
     struct cleaner_group group;
-    size_t next_source;     /* the next source */
-    int64_t map_end_offset; /* the map holds the keys below */
-    bool map_full;          /* there is more to do in another pass */
-    int result;             /* 0, or the failure that ended it */
+    size_t next_source;     /* index into `sources` */
+    int64_t map_end_offset; /* the map covers the keys below this offset */
+    bool map_full;          /* another pass is needed */
+    int result;             /* 0, or the error that ended the job */
     char error_text[CLEANER_TEXT_BYTES];
     int64_t start_ns;
-    int yield_state; /* of cpu_step_aside() */
+    int yield_state; /* for cpu_yield_adaptive() */
     int64_t bytes_before, bytes_after;
-    _Atomic int64_t io_bytes; /* bytes read and written, for the rate and for whoever looks */
-    _Atomic int64_t bytes_total, bytes_done; /* to be read */
+    _Atomic int64_t io_bytes;                /* read and written so far, for rate limiting */
+    _Atomic int64_t bytes_total, bytes_done; /* progress, in bytes to read */
 };
 
-/** Releases a job; nulls the pointer, which may be NULL before. */
+/** Frees a job and sets *job to NULL. *job may already be NULL. */
 void cleaner_job_free(struct cleaner_job **job);
 
-/** Runs a job until the keeper is needed; the new state. Thread: the cleaner. Blocks: disk. */
+/**
+ * Runs a job until it needs the maintenance thread, and returns its next phase. Thread: cleaner.
+ * Blocks: on disk I/O.
+ */
 enum cleaner_phase cleaner_job_run(struct cleaner_job *job);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Record iterator that hashes keys ahead of time to prefetch their offset map slots.
+ */
 #include "storage/cleaner/key_prefetch.h"
 
 void

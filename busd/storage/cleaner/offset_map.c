@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The offset map: SipHash and an open-addressing hash table with linear probing.
+ */
 #include "storage/cleaner/offset_map.h"
 
 #include "base/err.h"
@@ -11,7 +13,7 @@
 
 enum { SLOTS_MIN = 64, CACHE_LINE_BYTES = 64 };
 
-/* The kind goes into the secret, so that a producer id is never taken for a key. */
+/* The kind is mixed into the secret, so that a producer id never matches a record key. */
 void
 offset_map_siphash(const uint64_t secret[2], enum offset_map_key_kind kind, const void *key,
     size_t bytes, uint64_t out[2])
@@ -30,7 +32,7 @@ offset_map_init(struct offset_map *map, size_t bytes, int64_t keys)
         map->capacity = SLOTS_MIN;
     map->limit = map->capacity / 10 * 9;
     if (getrandom(map->secret, sizeof map->secret, 0) != (ssize_t)sizeof map->secret)
-        return err_sys(errno, "get random bytes");
+        return err_sys(errno, "cannot generate a secret for the offset map");
     map->slots = calloc(map->capacity, sizeof *map->slots);
     return map->slots ? 0 : err_no_memory();
 }
@@ -54,14 +56,14 @@ offset_map_hash(
 {
     struct key_hash hash;
     offset_map_siphash(map->secret, kind, key, bytes, hash.words);
-    /* Most searches end within three slots, which lie in two cache lines. */
+    /* Most lookups end within three slots, which span two cache lines. */
     const struct offset_map_slot *home = &map->slots[home_slot(map, hash)];
     __builtin_prefetch(home);
     __builtin_prefetch((const void *)((uintptr_t)home + CACHE_LINE_BYTES));
     return hash;
 }
 
-/* The slot of a key, or the free one where it belongs; there is always a free one. */
+/* Returns the slot of a key, or the free slot where it belongs. A free slot always exists. */
 static struct offset_map_slot *
 find_slot(const struct offset_map *map, struct key_hash key)
 {

@@ -9,59 +9,59 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** The settings of a topic that these rules go by. */
+/** The retention and compaction settings of a topic. */
 struct cleanup_config {
-    bool delete_enabled;         /* cleanup.policy has delete */
-    bool compact;                /* cleanup.policy has compact */
-    int64_t retention_ms;        /* -1 no limit */
-    int64_t retention_bytes;     /* -1 no limit */
-    int64_t delete_retention_ms; /* how long a deletion stays in a compacted log */
-    int64_t min_lag_ms;          /* how long a record stays out of compaction at least */
-    int64_t max_lag_ms;          /* and at most */
+    bool delete_enabled;         /* cleanup.policy includes delete */
+    bool compact;                /* cleanup.policy includes compact */
+    int64_t retention_ms;        /* -1: unlimited */
+    int64_t retention_bytes;     /* -1: unlimited */
+    int64_t delete_retention_ms; /* how long a compacted log keeps tombstones */
+    int64_t min_lag_ms;          /* min.compaction.lag.ms */
+    int64_t max_lag_ms;          /* max.compaction.lag.ms */
     double dirty_ratio;
 };
 
-/** A closed segment. */
+/** Statistics of a closed segment. */
 struct segment_stats {
     int64_t base_offset;
-    int64_t next_offset; /* of the segment behind */
+    int64_t next_offset; /* base offset of the next segment */
     int64_t bytes;
-    int64_t max_timestamp;   /* -1 none */
-    int64_t first_timestamp; /* of its first batch; -1 not looked at */
-    int64_t closed_ms;       /* when its file was written last */
+    int64_t max_timestamp;   /* -1 if none */
+    int64_t first_timestamp; /* of the first batch; -1 if not read */
+    int64_t closed_ms;       /* modification time of the file */
 };
 
-/** A partition. */
+/** Statistics of a partition. */
 struct log_stats {
-    const struct segment_stats *segments; /* the closed ones, the oldest first */
+    const struct segment_stats *segments; /* closed segments, oldest first */
     size_t count;
-    int64_t total_bytes; /* with the segment being written */
+    int64_t total_bytes; /* including the active segment */
     int64_t log_start_offset;
-    int64_t limit_offset; /* what reaches beyond is not touched */
-    int64_t clean_offset; /* up to here the log was compacted */
-    bool requested;       /* somebody wants it compacted now */
+    int64_t limit_offset; /* segments that end after this are not touched */
+    int64_t clean_offset; /* compacted up to this offset */
+    bool requested;       /* compact now, regardless of the dirty ratio */
 };
 
-/** What is to be compacted. */
+/** The cleanable range of a log, and whether compaction is due. */
 struct cleanable_range {
     bool due;
-    double priority; /* the largest goes first */
+    double priority; /* the highest is compacted first */
     int64_t end_offset;
     int64_t clean_bytes, dirty_bytes;
-    int64_t horizon_ms;        /* for deletions that are seen for the first time */
-    int64_t horizon_cutoff_ms; /* delete horizons up to here have passed */
+    int64_t horizon_ms;        /* delete horizon for tombstones seen for the first time */
+    int64_t horizon_cutoff_ms; /* delete horizons up to this time have passed */
 };
 
-/** The settings of busd that go with them. */
+/** The broker settings for retention and compaction. */
 struct maintenance_config {
-    int64_t retention_check_ms;     /* how often retention looks at a partition */
-    int64_t retention_delay_ms;     /* from the start to its first look, at most */
-    int64_t backoff_ms;             /* between two looks for something to compact */
-    int64_t producer_expiration_ms; /* compaction forgets who wrote nothing for so long */
-    size_t dedupe_bytes;            /* of the offset map */
-    int64_t bytes_per_second_max;   /* read and written by the cleaner */
-    int64_t busy_bytes_per_second;  /* the same beside streams, see clean_pace.h; 0: any */
-    bool cleaner_enabled;           /* a cleaner runs */
+    int64_t retention_check_ms;     /* interval between retention checks of a partition */
+    int64_t retention_delay_ms;     /* maximum delay before the first check */
+    int64_t backoff_ms;             /* interval between searches for a log to compact */
+    int64_t producer_expiration_ms; /* compaction drops producers inactive this long */
+    size_t dedupe_bytes;            /* size of the offset map */
+    int64_t bytes_per_second_max;   /* limit on the cleaner's reads plus writes */
+    int64_t busy_bytes_per_second;  /* limit while producers are active (throttler.h); 0: none */
+    bool cleaner_enabled;           /* a cleaner thread is running */
 };
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The cleaner's segment reader and I/O throttling.
+ */
 #include "storage/cleaner/reader.h"
 
 #include "base/check.h"
@@ -16,9 +18,9 @@
 #include <unistd.h>
 
 enum {
-    WINDOW_BYTES = 128 * 1024, /* a kernel without preemption lets nobody else run meanwhile */
-    RATE_SLEEP_MS = 50,        /* the rate is kept in steps of this */
-    THROTTLE_SLEEP_MS = 10,    /* and the pace: each waking up costs the readers something */
+    WINDOW_BYTES = 128 * 1024, /* small, since a non-preemptible kernel finishes each read */
+    RATE_SLEEP_MS = 50,        /* longest sleep for the maximum rate */
+    THROTTLE_SLEEP_MS = 10,    /* sleep for the busy rate; each wakeup disturbs consumers */
 };
 
 void
@@ -31,7 +33,7 @@ cleaner_file_name(char name[CLEANER_FILE_NAME_BYTES], int64_t base_offset, const
 bool
 cleaner_should_stop(const struct cleaner_job *job)
 {
-    /* Relaxed: nothing else is read because of it. */
+    /* Relaxed: the flags guard no other data. */
     return atomic_load_explicit(&job->cancelled, memory_order_relaxed) ||
            (job->stop && atomic_load_explicit(job->stop, memory_order_relaxed));
 }
@@ -43,8 +45,8 @@ throttle_delay_ms(struct cleaner_job *job)
     const struct append_traffic traffic = {
         .appended_ms = atomic_load_explicit(&signals->appended_ms, memory_order_relaxed),
         .compacted_bytes = atomic_load_explicit(&signals->compacted_bytes, memory_order_relaxed)};
-    /* A pass that cannot take all keys rewrites the whole log for a part of its dirt: at the pace
-     * it might never catch up. */
+    /* If the keys do not fit in the map, each pass rewrites the whole log to clean only part of the
+     * dirty range. Throttled, it might never catch up. */
     bool urgent = job->map_full || cleaner_should_stop(job) ||
                   atomic_load_explicit(&signals->urgent, memory_order_relaxed);
     return throttler_delay_ms(
@@ -82,8 +84,8 @@ enforce_max_rate(struct cleaner_job *job, size_t bytes)
 void
 cleaner_throttle(struct cleaner_job *job, size_t bytes)
 {
-    /* A low priority is a small share, not the last place: now and then the kernel prefers the
-     * cleaner to a thread that is ready, and would leave it the processor until the next tick. */
+    /* A low priority still gets a small share of the CPU. The kernel sometimes prefers the cleaner
+     * to a runnable thread, and would let it run until the next tick. */
     cpu_yield_adaptive(&job->yield_state);
     enforce_busy_rate(job, bytes);
     enforce_max_rate(job, bytes);
@@ -103,7 +105,7 @@ cleaner_reader_open(
         return err_no_memory();
     reader->fd = openat(job->dir_fd, name, O_RDONLY | O_CLOEXEC);
     if (reader->fd < 0)
-        return err_sys(errno, "open %s", name);
+        return err_sys(errno, "cannot open %s", name);
     posix_fadvise(reader->fd, 0, 0, POSIX_FADV_SEQUENTIAL);
     return 0;
 }
@@ -125,8 +127,8 @@ grow_window(struct cleaner_reader *reader, size_t bytes)
         return 0;
     if (bytes > CLEANER_BATCH_BYTES_MAX)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "position %" PRId64 ": a batch of %zu bytes is too large to be compacted",
-            reader->position, bytes);
+            "position %" PRId64 ": a batch of %zu bytes is too large to compact", reader->position,
+            bytes);
     uint8_t *window = realloc(reader->window, bytes);
     if (!window)
         return err_no_memory();
@@ -135,7 +137,10 @@ grow_window(struct cleaner_reader *reader, size_t bytes)
     return 0;
 }
 
-/* The bytes from the position on, at least `bytes` of them, which the segment has. */
+/*
+ * Buffers at least `bytes` at the current position and points *p at them. The segment must contain
+ * that many.
+ */
 static int
 fill_window(struct cleaner_reader *reader, size_t bytes, const uint8_t **p)
 {
@@ -148,9 +153,10 @@ fill_window(struct cleaner_reader *reader, size_t bytes, const uint8_t **p)
         reader->window_bytes = 0;
         if (rc == 0)
             rc = pread_exact(reader->fd, reader->window, fill, reader->position);
-        /* As opposed to a disk that fails what is written. */
+        /* Report a read error as corruption of this segment, to distinguish it from a write error.
+         */
         if (rc == -BUS_ERR_KAFKA_STORAGE_ERROR)
-            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": the disk cannot read it",
+            rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": I/O error while reading",
                 reader->position);
         if (rc < 0)
             return rc;
@@ -170,16 +176,16 @@ corrupt_error(const struct cleaner_reader *reader, const char *what)
     return err_set(BUS_ERR_CORRUPT_MESSAGE, "position %" PRId64 ": %s", reader->position, what);
 }
 
-/* No checksum covers the offsets. */
+/* The CRC does not cover the base offset. */
 static int
 check_batch(const struct cleaner_reader *reader, const struct cleaner_batch *batch)
 {
     const struct batch_header *header = &batch->header;
     if (header->base_offset < reader->min_offset ||
         batch_next_offset(header) > reader->source->next_offset)
-        return corrupt_error(reader, "the offsets of the batch do not belong here");
+        return corrupt_error(reader, "batch offsets are out of order or outside the segment");
     if (!batch_crc_ok(batch->bytes, batch->size))
-        return corrupt_error(reader, "the checksum of the batch is wrong");
+        return corrupt_error(reader, "batch CRC mismatch");
     return 0;
 }
 
@@ -188,7 +194,7 @@ read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
 {
     int64_t left = reader->source->bytes - reader->position;
     if (left < BATCH_HEADER_BYTES)
-        return corrupt_error(reader, "the segment ends before its last offset");
+        return corrupt_error(reader, "the segment is truncated before its last offset");
     int rc = fill_window(reader, BATCH_HEADER_BYTES, &batch->bytes);
     if (rc < 0)
         return rc;
@@ -196,7 +202,7 @@ read_batch(struct cleaner_reader *reader, struct cleaner_batch *batch)
     if (rc < 0)
         return err_prefix(rc, "position %" PRId64, reader->position);
     if (rc == BATCH_END || (int64_t)batch_bytes(&batch->header) > left)
-        return corrupt_error(reader, "the segment ends before its last offset");
+        return corrupt_error(reader, "the segment is truncated before its last offset");
     batch->size = batch_bytes(&batch->header);
     rc = fill_window(reader, batch->size, &batch->bytes);
     return rc < 0 ? rc : check_batch(reader, batch);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Retention policy: deletion of segments by age and size.
+ */
 #include "storage/cleaner/retention_policy.h"
 
 int64_t

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Retention: which closed segments of a partition go. Two limits, each on its own: age and size.
- * Segments go whole and the oldest first; one that has to stay keeps all that follow.
+ * Retention policy: decides which closed segments to delete, by two independent limits on age and
+ * size. Segments are deleted whole and oldest first, stopping at the first one that must be kept.
  *
- * The age of a segment is that of its newest record. A record cannot be newer than the file that
- * holds it: where its time lies in the future, the time at which the file was closed counts.
+ * The age of a segment is that of its newest record. A record cannot be newer than its file, so a
+ * timestamp in the future is replaced by the file's modification time.
  *
- * Pure: no clock, no file. Thread: any.
+ * Pure: reads no clock and does no I/O. Thread: any.
  */
 #ifndef STORAGE_CLEANER_RETENTION_POLICY_H
 #define STORAGE_CLEANER_RETENTION_POLICY_H
@@ -16,23 +16,28 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/** How far a record may be ahead of the file that holds it: clocks of producers differ. */
+/**
+ * How far a timestamp may exceed the file's modification time, to allow for producer clock skew.
+ */
 #define RETENTION_CLOCK_SKEW_MS INT64_C(3600000)
 
 struct retention_policy {
-    bool delete_enabled;      /* the policy has `delete`; without it only the log start counts */
-    int64_t cutoff_ms;        /* newest records below this are too old; INT64_MIN: no limit */
+    bool delete_enabled; /* cleanup.policy includes delete; else only log_start_offset applies */
+    int64_t cutoff_ms;   /* segments older than this have expired; INT64_MIN: no limit */
     int64_t retention_bytes;  /* -1: no limit */
-    int64_t log_start_offset; /* what lies wholly below goes in any case */
-    int64_t limit_offset;     /* what reaches beyond stays in any case */
+    int64_t log_start_offset; /* segments entirely below this are deleted */
+    int64_t limit_offset;     /* segments that end after this are always kept */
 };
 
-/** The time of the newest record of a segment, as far as it can be believed. */
+/**
+ * Returns the timestamp that determines a segment's age: `max_timestamp`, or `closed_ms` if that is
+ * missing or in the future.
+ */
 int64_t retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms);
 
 /**
- * How many of the `count` closed segments go, the oldest first. `total_bytes` is the size of the
- * partition, the segment being written included.
+ * Returns how many of the `count` closed segments to delete, oldest first. `total_bytes` is the
+ * size of the partition, including the active segment.
  */
 size_t retention_count_deletable(const struct retention_policy *policy,
     const struct segment_stats *segments, size_t count, int64_t total_bytes);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Two-bucket I/O throttler for the cleaner.
+ */
 #include "storage/cleaner/throttler.h"
 
 #include "base/check.h"

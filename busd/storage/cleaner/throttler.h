@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How fast the cleaner may work beside a stream. Its priority keeps it from taking the processor
- * from a reader, but reaches neither the kernel's work on what it writes nor the host of a virtual
- * machine, which makes a processor wait that has been busy. So while logs are appended to it reads
- * and writes at a modest rate, and evenly: it makes up for a second that it has lost, at twice that
- * rate. These are the two buckets of RFC 2698, committed and peak.
+ * Limits the cleaner's I/O rate while producers are active.
  *
- * It goes faster where it would fall behind. Of a log that is half dirty, and stays as large as it
- * is, a run reads the dirty half twice and the clean one once, and writes one half: four times what
- * was appended since the run before. Where a run takes more, the next one finds more dirt, and
- * takes less for each byte of it.
+ * A low priority keeps the cleaner from taking the CPU from consumers. It does not affect the
+ * kernel's writeback, or a hypervisor that deschedules a busy virtual CPU. So while any log is
+ * being appended to, the cleaner reads and writes at a modest, even rate, and makes up for at most
+ * one second of lost time at twice that rate. These are the committed and peak buckets of RFC 2698.
  *
- * Pure: no clock, no file. Thread: one at a time.
+ * The rate rises if the cleaner would otherwise fall behind. For a half-dirty log of constant size,
+ * a run reads the dirty half twice and the clean half once, and writes one half: four times the
+ * bytes appended since the previous run. If a run needs more, the next one finds a higher dirty
+ * ratio and needs less I/O per dirty byte.
+ *
+ * Pure: reads no clock and does no I/O. Thread: one at a time.
  */
 #ifndef STORAGE_CLEANER_THROTTLER_H
 #define STORAGE_CLEANER_THROTTLER_H
@@ -18,32 +19,34 @@
 #include <stdint.h>
 
 enum {
-    THROTTLER_IDLE_MS = 2500,    /* so long without an append; the keeper looks each second */
-    THROTTLER_WINDOW_MS = 4000,  /* how fast producers append is taken over so long at least */
-    THROTTLER_CREDIT_MS = 1000,  /* of lost time is made up for, */
-    THROTTLER_PEAK_FACTOR = 2,   /* at so many times the rate */
-    THROTTLER_APPEND_FACTOR = 4, /* bytes that may be moved for one that is appended */
+    THROTTLER_IDLE_MS = 2500,    /* no appends this long; they are sampled every second */
+    THROTTLER_WINDOW_MS = 4000,  /* minimum window for measuring the append rate */
+    THROTTLER_CREDIT_MS = 1000,  /* lost time that may be made up */
+    THROTTLER_PEAK_FACTOR = 2,   /* peak rate / committed rate */
+    THROTTLER_APPEND_FACTOR = 4, /* bytes of I/O allowed per appended byte */
 };
 
-/** What producers do. */
+/** Producer activity. */
 struct append_traffic {
-    int64_t appended_ms;     /* when any log was last seen to have grown, monotonic; 0: never */
-    int64_t compacted_bytes; /* appended to compacted logs so far */
+    int64_t appended_ms;     /* last observed append to any log, monotonic; 0 if never */
+    int64_t compacted_bytes; /* total bytes appended to compacted logs */
 };
 
-/** Zeroed at first. It goes from one job to the next, for a job may be over in a moment. */
+/** Throttler state, initially zeroed. It persists across jobs, since a job may be very short. */
 struct throttler {
-    int64_t window_ms, window_bytes; /* when the window began, and traffic's compacted_bytes then */
-    double appended_per_ms;          /* in the window before */
-    int64_t updated_ms;              /* the last call */
-    double committed, peak;          /* bytes that were moved before their time */
+    int64_t window_ms, window_bytes; /* time and compacted_bytes at the start of the window */
+    double appended_per_ms;          /* append rate in the previous window */
+    int64_t updated_ms;              /* time of the last throttler_delay_ms() call */
+    double committed, peak;          /* bucket levels: bytes of I/O ahead of schedule */
 };
 
-/** Counts bytes that were read or written. */
+/** Records bytes that were read or written. */
 void throttler_add(struct throttler *throttler, int64_t bytes);
 
-/** By how many ms the cleaner is ahead; ask again after a rest. `rate`: the modest one in bytes per
- * second, 0 when it is not held back. `now_ms`: monotonic, above 0. */
+/**
+ * Returns how many ms the cleaner is ahead of its rate; call again after sleeping. `rate` is the
+ * base rate in bytes per second, or 0 for no limit. `now_ms` is monotonic and positive.
+ */
 int64_t throttler_delay_ms(struct throttler *throttler, int64_t rate,
     const struct append_traffic *traffic, int64_t now_ms);
 

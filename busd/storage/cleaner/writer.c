@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The cleaner's segment writer.
+ */
 #include "storage/cleaner/writer.h"
 
 #include "base/check.h"
@@ -15,8 +17,8 @@
 #include <unistd.h>
 
 enum {
-    BUFFER_BYTES = 32 * 1024, /* new pages may take 10 us each; see WINDOW_BYTES of clean_read.c */
-    WRITEBACK_STEP_BYTES = 256 * 1024, /* so much is given to the disk at a time: some 50 us */
+    BUFFER_BYTES = 32 * 1024,          /* a new page can take 10 us; see WINDOW_BYTES in reader.c */
+    WRITEBACK_STEP_BYTES = 256 * 1024, /* about 50 us per step */
 };
 
 static struct index_files
@@ -50,7 +52,7 @@ cleaner_writer_open(struct cleaner_writer *writer, struct cleaner_job *job, int6
     if (!writer->buffer || !writer->entries)
         return err_no_memory();
     writer->fd = openat(job->dir_fd, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    return writer->fd < 0 ? err_sys(errno, "create %s", name) : 0;
+    return writer->fd < 0 ? err_sys(errno, "cannot create %s", name) : 0;
 }
 
 void
@@ -65,7 +67,7 @@ cleaner_writer_close(struct cleaner_writer *writer)
     writer->entries = NULL;
 }
 
-/* ---- the segment ---------------------------------------------------------------------------- */
+/* ---- segment data ---------------------------------------------------------------------------- */
 
 static int
 write_out(struct cleaner_writer *writer, const uint8_t *bytes, size_t n)
@@ -76,12 +78,12 @@ write_out(struct cleaner_writer *writer, const uint8_t *bytes, size_t n)
         if (put < 0 && errno == EINTR)
             continue;
         if (put < 0)
-            return err_sys(errno, "write a compacted segment");
+            return err_sys(errno, "cannot write the compacted segment");
         bytes += put;
         n -= (size_t)put;
         writer->written += put;
     }
-    /* Only a hint: the flush at the end is what counts. */
+    /* Only a hint; the final sync reports errors. */
     if (writer->job->sync && writer->written - writer->writeback_position >= WRITEBACK_STEP_BYTES) {
         (void)sync_file_range(writer->fd, writer->writeback_position,
             writer->written - writer->writeback_position, SYNC_FILE_RANGE_WRITE);
@@ -98,8 +100,10 @@ flush_buffer(struct cleaner_writer *writer)
     return rc;
 }
 
-/* Always a whole buffer at a time, however large batches are: no call takes long, and aligned
- * pieces get one folio each, which the kernel writes and frees faster than many small ones. */
+/*
+ * Always writes one full buffer at a time, whatever the batch size. That keeps each call short, and
+ * each aligned chunk gets one folio, which the kernel writes and frees faster than small ones.
+ */
 static int
 put_bytes(struct cleaner_writer *writer, const uint8_t *bytes, size_t size)
 {
@@ -116,7 +120,7 @@ put_bytes(struct cleaner_writer *writer, const uint8_t *bytes, size_t size)
     return rc;
 }
 
-/* ---- its indexes ---------------------------------------------------------------------------- */
+/* ---- indexes --------------------------------------------------------------------------------- */
 
 static int
 write_entries(struct cleaner_writer *writer)
@@ -143,7 +147,7 @@ cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *hea
 {
     MUST(!writer->index.complete);
     if (writer->position > INT32_MAX - (int64_t)size)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the segment would grow beyond 2 GiB");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the compacted segment would exceed 2 GiB");
     int rc = put_bytes(writer, bytes, size);
     if (rc == 0)
         rc = index_batch(writer, header);
@@ -151,7 +155,7 @@ cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *hea
     return rc;
 }
 
-/* Retention goes by it where the records' own times cannot be. */
+/* Retention uses the modification time if the record timestamps are unusable. */
 static int
 set_mtime(const struct cleaner_writer *writer, int64_t closed_ms)
 {
@@ -160,7 +164,7 @@ set_mtime(const struct cleaner_writer *writer, int64_t closed_ms)
     const struct timespec times[2] = {written, written};
     if (closed_ms == INT64_MAX || futimens(writer->fd, times) == 0)
         return 0;
-    return err_sys(errno, "set the time of a compacted segment");
+    return err_sys(errno, "cannot set the modification time of the compacted segment");
 }
 
 int
@@ -178,7 +182,7 @@ cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source
     if (rc == 0)
         rc = set_mtime(writer, last->closed_ms);
     if (rc == 0 && writer->job->sync && fdatasync(writer->fd) < 0)
-        rc = err_sys(errno, "flush a compacted segment");
+        rc = err_sys(errno, "cannot sync the compacted segment");
     if (rc == 0 && writer->job->sync)
         rc = index_sync(&files);
     return rc;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The cleaner's writer: a new segment and its indexes, under names that nobody reads.
+ * The cleaner's segment writer: writes a compacted segment and its indexes under temporary names.
  */
 #ifndef STORAGE_CLEANER_WRITER_H
 #define STORAGE_CLEANER_WRITER_H
@@ -14,29 +14,37 @@ struct cleaner_writer {
     int fd;          /* owned */
     uint8_t *buffer; /* owned */
     size_t buffered;
-    int64_t written;            /* handed to the kernel */
-    int64_t writeback_position; /* of that, on its way to the disk */
-    int64_t position;           /* with what is in the buffer */
+    int64_t written;            /* bytes written to the file */
+    int64_t writeback_position; /* writeback has been started up to here */
+    int64_t position;           /* written + buffered */
     struct index index;
-    struct index_batch *entries; /* owned; not in the files yet */
+    struct index_batch *entries; /* owned; index entries not written yet */
 };
 
-/** Creates the files, empty. 0 or a failure; clean_writer_close() in any case. Blocks: disk. */
+/**
+ * Creates an empty segment. Returns 0 or an error; call cleaner_writer_close() either way. Blocks:
+ * on disk I/O.
+ */
 int cleaner_writer_open(
     struct cleaner_writer *writer, struct cleaner_job *job, int64_t base_offset);
 
-/** Adds a batch; the bytes are copied. 0, DISK_FULL, SYSTEM, CORRUPT_MESSAGE (too large). */
+/**
+ * Appends a copy of a batch. Returns 0, DISK_FULL, SYSTEM, or CORRUPT_MESSAGE if the segment would
+ * become too large.
+ */
 int cleaner_writer_put(struct cleaner_writer *writer, const struct batch_header *header,
     const uint8_t *bytes, size_t size);
 
-/** Brings everything to stable storage; the file is as old as that of `last`, where it ends. 0 or a
- * failure. Blocks: for the disk. */
+/**
+ * Completes and syncs the segment and its indexes. The segment takes its end offset and
+ * modification time from the source `last`. Returns 0 or an error. Blocks: on disk I/O.
+ */
 int cleaner_writer_finish(struct cleaner_writer *writer, const struct cleaner_source *last);
 
-/** Releases it; the files stay. */
+/** Frees the writer. The files are kept. */
 void cleaner_writer_close(struct cleaner_writer *writer);
 
-/** Removes the files of a segment that is not wanted. */
+/** Deletes the temporary files of a segment. */
 void cleaner_writer_discard(const struct cleaner_job *job, int64_t base_offset);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Appends on behalf of clients, and eviction of a writer that stalls while holding the append lock.
+ */
 #include "shm/append.h"
 
 #include "base/bytes.h"
@@ -11,11 +13,11 @@
 
 #include <inttypes.h>
 
-enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* how often one append makes room before it gives up */
+enum { PREALLOC_ATTEMPTS_MAX = 3 }; /* per append */
 
-/* ---- the holder of the append lock ---------------------------------------------------------- */
+/* ---- stalled lock holders -------------------------------------------------------------------- */
 
-/* Looks at the lock once more. LOG_STALL_EVICTED here means that the holder is due for it. */
+/* Samples the append lock. Here, LOG_STALL_EVICTED means that the holder is due for eviction. */
 static enum log_stall_status
 sample_append_lock(struct log *log)
 {
@@ -41,7 +43,7 @@ sample_append_lock(struct log *log)
                                                                   : LOG_STALL_EVICTED;
 }
 
-/* Under log->mutex. */
+/* Requires log->mutex. */
 static int
 check_stall(struct log *log, uint32_t generation)
 {
@@ -58,13 +60,14 @@ static void
 report_eviction(const struct log *log, uint32_t owner)
 {
     trace(TRACE_WARNING,
-        "%s-%" PRId32 ": thread %" PRIu32 " held the append lock for more than %" PRId64
-        " ms and was evicted: generation %" PRIu32 " begins at offset %" PRId64,
+        "%s-%" PRId32 ": evicted thread %" PRIu32
+        ", which held the append lock for more than %" PRId64 " ms; started shm generation %" PRIu32
+        " at offset %" PRId64,
         log->topic, log->options.partition, owner, log->manager->options.append_lock_timeout_ms,
         log->generation_number, log->end_offset);
 }
 
-/* Takes the locks in their order and looks again: the holder may have woken up meanwhile. */
+/* Takes both locks in order and checks again, because the holder may have resumed in between. */
 static int
 evict_lock_holder(struct log *log, uint32_t generation)
 {
@@ -103,18 +106,20 @@ log_revoke(struct log *log)
     int rc = log_evict(log);
     if (rc == 0)
         trace(TRACE_NOTICE,
-            "%s-%" PRId32 ": somebody may no more use it directly: generation %" PRIu32
-            " begins at offset %" PRId64,
+            "%s-%" PRId32 ": direct access was revoked for a client; fenced its shared memory and "
+                          "started shm generation %" PRIu32 " at offset %" PRId64,
             log->topic, log->options.partition, log->generation_number, log->end_offset);
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc < 0 ? rc : LOG_REVOKED;
 }
 
-/* ---- appending for others ------------------------------------------------------------------- */
+/* ---- appends via the broker ------------------------------------------------------------------ */
 
-/* The caller has looked at the CRC: who reads the batch need not look at its bytes again. Only when
- * it lies where the log ended before. */
+/*
+ * The caller has verified the CRC, so readers need not verify it again. This applies only if the
+ * batch was written exactly at the previous end of the log.
+ */
 static void
 mark_verified(struct log *log, const struct shm_tail *before, const struct append_batch *batch)
 {
@@ -144,7 +149,7 @@ append_once(struct log *log, const struct append_batch *batch, int64_t deadline_
         log->zero_fill.broker_bytes += (int64_t)batch->size_bytes;
     }
     if (rc == APPEND_FENCED || rc == APPEND_INDETERMINATE)
-        rc = log_mark_corrupt(log, "its state was changed");
+        rc = log_mark_corrupt(log, "unexpected partition state");
     else if (rc == -BUS_ERR_CORRUPT_MESSAGE)
         rc = log_mark_corrupt(log, err_text());
     pthread_mutex_unlock(&log->mutex);
@@ -173,6 +178,7 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
         if (rc != 0)
             return rc < 0 ? rc : LOG_APPEND_BUSY;
     }
-    return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": no room could be made in %s", log->topic,
-        log->options.partition, log->dir);
+    return err_set(BUS_ERR_DISK_FULL,
+        "%s-%" PRId32 ": cannot preallocate log space in %s; check that the disk is not full",
+        log->topic, log->options.partition, log->dir);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Opens the shared-memory objects and segment files that are passed to direct clients.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
@@ -31,17 +33,18 @@ log_attachment_close(struct log_attachment *attachment)
     attachment->segment_count = 0;
 }
 
-/* An open file description of its own: what the kernel locks with it lives as long as the client.
+/*
+ * Each writer gets its own open file description, so that its flock() lasts as long as the client.
  */
 static int
 lock_writers_file(const struct log *log, int *fd)
 {
     *fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (*fd < 0)
-        return err_sys(errno, "open %s", log->writers_lock_path);
+        return err_sys(errno, "cannot open %s", log->writers_lock_path);
     if (flock(*fd, LOCK_SH | LOCK_NB) == 0)
         return 0;
-    int rc = err_sys(errno, "lock %s", log->writers_lock_path);
+    int rc = err_sys(errno, "cannot lock %s", log->writers_lock_path);
     close_fd(fd);
     return rc;
 }
@@ -53,27 +56,27 @@ open_shm_object(const struct log *log, const char *suffix, bool writable, int *f
     generation_name(log, log->generation_number, suffix, name);
     int rc = shm_object_open(name, writable);
     if (rc == SHM_OBJECT_NONE)
-        return err_set(BUS_ERR_PARTITION_OFFLINE, "the shared memory object %s is gone", name);
+        return err_set(BUS_ERR_PARTITION_OFFLINE, "shared-memory object %s was deleted", name);
     if (rc < 0)
         return rc;
     *fd = rc;
     return 0;
 }
 
-/* Whether the file has all the bytes that writers were promised; one of them may have cut it. */
+/* Checks that the file still covers its preallocated size; a writer may have truncated it. */
 static int
 check_file_size(struct log *log, const struct segment *segment, int fd)
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
-        return err_sys(errno, "look at a segment");
+        return err_sys(errno, "cannot stat a segment file");
     bool active = segment->seq >= 0 && segment->next_offset < 0;
     return active && status.st_size < segment->allocated
-               ? log_mark_corrupt(log, "the file of a segment was cut off")
+               ? log_mark_corrupt(log, "a segment file was truncated")
                : 0;
 }
 
-/* Opens one segment for a client. Writers get write access to the segments of this generation. */
+/* Opens a segment for a client. Only segments of the current shm generation are writable. */
 static int
 open_segment(
     struct log *log, struct segment *segment, enum log_access access, struct log_segment *out)
@@ -92,7 +95,8 @@ open_segment(
         rc = err_no_memory();
     if (rc == 0) {
         out->fd = open(path, (out->writable ? O_RDWR : O_RDONLY) | O_CLOEXEC);
-        rc = out->fd < 0 ? err_sys(errno, "open %s", path) : check_file_size(log, segment, out->fd);
+        rc = out->fd < 0 ? err_sys(errno, "cannot open %s", path)
+                         : check_file_size(log, segment, out->fd);
     }
     free(path);
     if (rc < 0)
@@ -123,7 +127,7 @@ attach_locked(struct log *log, enum log_access access, struct log_attachment *at
     attachment->generation = log->generation_number;
     rc = open_shm_object(log, "ctl", writes, &attachment->control);
     if (rc < 0)
-        /* Somebody removed the name under us: clients could never meet on it again. */
+        /* Another process unlinked the control page, so no new client could attach to it. */
         return rc == -BUS_ERR_PARTITION_OFFLINE ? log_mark_corrupt(log, err_text()) : rc;
     rc = open_shm_object(log, "bell", true, &attachment->doorbell);
     if (rc == 0 && writes)
@@ -144,7 +148,7 @@ log_attach(struct log *log, enum log_access access, struct log_attachment *attac
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0) {
         log_attachment_close(attachment);
-        err_prefix(rc, "attach to %s-%" PRId32, log->topic, log->options.partition);
+        err_prefix(rc, "cannot attach to %s-%" PRId32, log->topic, log->options.partition);
     }
     return rc;
 }
@@ -154,7 +158,7 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
 {
     if (query->generation != log->generation_number)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "%s-%" PRId32 ": generation %" PRIu32 " is over, attach again", log->topic,
+            "%s-%" PRId32 ": shm generation %" PRIu32 " has ended; attach again", log->topic,
             log->options.partition, query->generation);
     *segment = NULL;
     if (log->spare && log->spare->seq == query->seq)
@@ -163,13 +167,17 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
         if (log->segments[i]->seq == query->seq)
             *segment = log->segments[i];
     if (!*segment)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s-%" PRId32 ": there is no segment %" PRId64,
-            log->topic, log->options.partition, query->seq);
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
+            "%s-%" PRId32 ": no segment with sequence number %" PRId64, log->topic,
+            log->options.partition, query->seq);
     return 0;
 }
 
-/* Where the batch of an offset begins. Clients walk on from there, so it must lie behind whatever
- * is destroyed before it; where the batch itself is, they are told how far that reaches. */
+/*
+ * Finds the position of the batch that contains `offset`. Clients read forward from there, so it
+ * must lie past any earlier corruption. If the batch itself is corrupt, the error names the
+ * affected offsets.
+ */
 static int
 find_position(struct log *log, struct segment *segment, int64_t offset, int64_t *position)
 {

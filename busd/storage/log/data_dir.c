@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The data directory: its lock, its format file and its subdirectories.
+ */
 #include "storage/log/data_dir.h"
 
 #include "base/clock.h"
@@ -22,15 +24,15 @@
 
 enum {
     FORMAT_TEXT_BYTES = 256,
-    LOCK_TRIES = 100, /* with a pause between them: half a second */
+    LOCK_TRIES = 100, /* half a second in total */
     LOCK_PAUSE_NS = 5 * 1000000,
 };
 
-/* ---- the folder ----------------------------------------------------------------------------- */
+/* ---- lock and format file -------------------------------------------------------------------- */
 
 /**
- * A busd that was killed a moment ago holds the lock until the kernel has taken it apart, and who
- * starts the next one in the same line of a script does not wait for that.
+ * A busd that was just killed holds the lock until the kernel has torn the process down, and a
+ * script that restarts busd does not wait for that.
  */
 static int
 lock_with_retry(int fd)
@@ -53,14 +55,13 @@ lock_data_dir(struct log_manager *manager)
     int rc = 0;
     manager->lock_fd = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (manager->lock_fd < 0)
-        rc = err_sys(errno, "open %s", path);
+        rc = err_sys(errno, "cannot open %s", path);
     else if (lock_with_retry(manager->lock_fd) < 0)
-        rc = errno == EWOULDBLOCK
-                 ? err_set(BUS_ERR_DATA_LOCKED,
-                       "the data folder %s is used by another busd: stop that one, or choose "
-                       "another folder with --data",
-                       manager->data_dir)
-                 : err_sys(errno, "lock %s", path);
+        rc = errno == EWOULDBLOCK ? err_set(BUS_ERR_DATA_LOCKED,
+                                        "data directory %s is in use by another busd; stop that "
+                                        "process, or choose another directory with --data",
+                                        manager->data_dir)
+                                  : err_sys(errno, "cannot lock %s", path);
     free(path);
     return rc;
 }
@@ -69,8 +70,8 @@ static int
 corrupt_format_error(const struct log_manager *manager, const char *why)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
-        "the file format is damaged: %s. Remedy: unless a newer busd wrote it, cd %s && mv format "
-        "format.damaged, and start busd again: it makes the file anew",
+        "the format file is corrupt: %s. Unless a newer busd wrote it, run: cd %s && mv format "
+        "format.damaged, then restart busd to recreate it",
         why, manager->data_dir);
 }
 
@@ -80,13 +81,14 @@ parse_format(struct log_manager *manager, const char *text)
 {
     int version, at = 0;
     if (sscanf(text, "shmbus-data %d\ninstance %n", &version, &at) < 1)
-        return corrupt_format_error(manager, "it does not say what version the folder has");
+        return corrupt_format_error(manager, "the format version is missing");
     if (version > DATA_FORMAT_VERSION)
         return err_set(BUS_ERR_DATA_VERSION,
-            "the data folder %s has format %d, this busd knows up to %d: use a newer busd",
+            "data directory %s has format version %d, but this busd supports only up to %d; "
+            "upgrade busd",
             manager->data_dir, version, DATA_FORMAT_VERSION);
     if (version < 1 || at == 0 || !hex_parse(manager->instance, text + at, STORAGE_ID_BYTES))
-        return corrupt_format_error(manager, "it does not name the instance");
+        return corrupt_format_error(manager, "the instance id is missing or invalid");
     return 0;
 }
 
@@ -95,7 +97,7 @@ create_format(struct log_manager *manager, const char *path)
 {
     char text[FORMAT_TEXT_BYTES];
     if (getrandom(manager->instance, STORAGE_ID_BYTES, 0) != STORAGE_ID_BYTES)
-        return err_sys(errno, "get random bytes");
+        return err_sys(errno, "cannot generate an instance id");
     char hex[HEX_BYTES(STORAGE_ID_BYTES)];
     snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", DATA_FORMAT_VERSION,
         hex_format(hex, manager->instance, STORAGE_ID_BYTES));
@@ -114,7 +116,7 @@ load_format(struct log_manager *manager)
     if (fd < 0 && errno == ENOENT)
         rc = create_format(manager, path);
     else if (fd < 0 || read(fd, text, sizeof text - 1) < 0)
-        rc = err_sys(errno, "read %s", path);
+        rc = err_sys(errno, "cannot read %s", path);
     else
         rc = parse_format(manager, text);
     if (fd >= 0)
@@ -123,7 +125,7 @@ load_format(struct log_manager *manager)
     return rc;
 }
 
-/* ---- subfolders ----------------------------------------------------------------------------- */
+/* ---- subdirectories -------------------------------------------------------------------------- */
 
 /* Finishes deletions that a crash interrupted. */
 static int
@@ -131,7 +133,7 @@ remove_dir_contents(const char *path)
 {
     DIR *stream = opendir(path);
     if (!stream)
-        return errno == ENOENT ? 0 : err_sys(errno, "open the folder %s", path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open directory %s", path);
     int rc = 0;
     struct dirent *entry;
     while (rc == 0 && (entry = readdir(stream))) {
@@ -145,17 +147,17 @@ remove_dir_contents(const char *path)
     return rc;
 }
 
-/* What cannot be removed takes up space, and is no reason not to start. */
+/* Files that cannot be deleted only waste space, so they do not prevent startup. */
 static void
 finish_deletions(const struct log_manager *manager)
 {
     if (remove_dir_contents(manager->deleted_dir) < 0)
-        trace(TRACE_WARNING, "deleted topics are left behind: %s", err_text());
+        trace(TRACE_WARNING, "cannot remove the files of deleted topics: %s", err_text());
     int rc = log_manager_check_memory_dirs(manager);
     if (rc == 0)
         rc = remove_dir_contents(manager->memory_deleted_dir);
     if (rc < 0)
-        trace(TRACE_WARNING, "deleted memory topics are left behind: %s", err_text());
+        trace(TRACE_WARNING, "cannot remove the files of deleted memory topics: %s", err_text());
 }
 
 static int
@@ -176,18 +178,22 @@ build_paths(struct log_manager *manager)
     return all ? 0 : err_no_memory();
 }
 
-/* Everybody may create names in /dev/shm, and this one can be guessed. What is not a folder of ours
- * may lead anywhere. 0 also when it is missing. */
+/*
+ * Any user can create entries in /dev/shm, and this name is predictable. Anything but a directory
+ * that we own could redirect our writes. Returns 0 also if `path` does not exist.
+ */
 static int
 check_dir_owner(const char *path)
 {
     struct stat status;
     if (lstat(path, &status) < 0)
-        return errno == ENOENT ? 0 : err_sys(errno, "look at %s", path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot stat %s", path);
     if (S_ISDIR(status.st_mode) && status.st_uid == geteuid())
         return 0;
     return err_set(BUS_ERR_PERMISSION,
-        "%s belongs to somebody else: remove it, it is where memory topics live", path);
+        "%s is not a directory owned by the user that runs busd; remove it, because busd stores "
+        "memory topics there",
+        path);
 }
 
 int
@@ -201,10 +207,10 @@ int
 log_manager_create_memory_dirs(const struct log_manager *manager)
 {
     if (mkdir(manager->memory_dir, 0700) < 0 && errno != EEXIST)
-        return err_sys(errno, "create the folder %s", manager->memory_dir);
+        return err_sys(errno, "cannot create directory %s", manager->memory_dir);
     int rc = check_dir_owner(manager->memory_dir);
     if (rc == 0 && mkdir(manager->memory_deleted_dir, 0700) < 0 && errno != EEXIST)
-        rc = err_sys(errno, "create the folder %s", manager->memory_deleted_dir);
+        rc = err_sys(errno, "cannot create directory %s", manager->memory_deleted_dir);
     return rc < 0 ? rc : check_dir_owner(manager->memory_deleted_dir);
 }
 
@@ -229,7 +235,7 @@ open_data_dir(struct log_manager *manager)
     return rc;
 }
 
-/* ---- life ----------------------------------------------------------------------------------- */
+/* ---- open and close -------------------------------------------------------------------------- */
 
 int
 log_manager_open(const struct log_manager_options *options, struct log_manager **manager)

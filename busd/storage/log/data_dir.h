@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The data folder: who owns it, which format it has, and the passes of keeper and flusher over its
- * logs. One struct log per open partition: storage/log/log.h.
+ * The log manager: locks the data directory, checks its format, and runs maintenance, flushing and
+ * compaction over all open logs. See storage/log/log.h for a single partition.
  */
 #ifndef STORAGE_LOG_DATA_DIR_H
 #define STORAGE_LOG_DATA_DIR_H
@@ -12,35 +12,35 @@
 #include <stdint.h>
 
 enum {
-    STORAGE_ID_BYTES = 16,   /* topic id, instance id */
-    DATA_FORMAT_VERSION = 1, /* of the data folder, in <data>/format */
+    STORAGE_ID_BYTES = 16,   /* size of a topic id or instance id */
+    DATA_FORMAT_VERSION = 1, /* stored in <data>/format */
 };
 
 struct log;
 struct log_manager;
 
-/** What is remembered of a partition, so that recovery need not look at all of it. */
+/** The recovery point of a partition. Recovery verifies only the data after it. */
 struct log_checkpoint {
     uint8_t topic_id[STORAGE_ID_BYTES];
     int32_t partition;
-    uint32_t generation;      /* of the control object */
-    int64_t segment_base;     /* base offset of the segment that `position` lies in */
-    int64_t position;         /* bytes; all below, and every older segment, were flushed */
-    int64_t durable_offset;   /* the offset of the batch at `position` */
-    int64_t log_start_offset; /* records below were deleted */
+    uint32_t generation;      /* number of the shm generation */
+    int64_t segment_base;     /* base offset of the segment that contains `position` */
+    int64_t position;         /* everything before it is flushed, older segments too */
+    int64_t durable_offset;   /* base offset of the batch at `position` */
+    int64_t log_start_offset; /* records below this offset are deleted */
 };
 
-/** Outcome of store_checkpoints.load(). */
+/** Result of checkpoint_ops.load(). */
 enum { CHECKPOINT_NONE = 1 };
 
-/** Where checkpoints are kept: LMDB in busd. Called by any thread; may block. */
+/** Persistent storage for checkpoints (LMDB in busd). Thread: any. The callbacks may block. */
 struct checkpoint_ops {
-    /** Fills *checkpoint. 0, STORE_CHECKPOINT_NONE or a failure. */
+    /** Loads *checkpoint. Returns 0, CHECKPOINT_NONE or an error. */
     int (*load)(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition,
         struct log_checkpoint *checkpoint);
-    /** Stores `count` checkpoints durably in one transaction. 0 or a failure. */
+    /** Durably stores `count` checkpoints in one transaction. Returns 0 or an error. */
     int (*save)(void *context, const struct log_checkpoint *checkpoints, size_t count);
-    /** Forgets one; 0 also when there is none. */
+    /** Deletes a checkpoint. Returns 0, also if there is none, or an error. */
     int (*drop)(void *context, const uint8_t topic_id[STORAGE_ID_BYTES], int32_t partition);
     void *context;
 };
@@ -60,40 +60,50 @@ struct age_clock {
 int64_t age_cutoff(const struct age_clock *clock, int64_t age_ms);
 
 struct log_manager_options {
-    const char *data_dir;              /* the data folder; created when missing; copied */
+    const char *data_dir;              /* created if missing; copied */
     struct checkpoint_ops checkpoints; /* copied */
-    /** A log wants store_service(): wake the keeper. Any thread, with locks of the store held, so
-     * it must not call back. May be NULL. */
+    /**
+     * Requests a call to log_manager_maintain(). Called on any thread with storage locks held, so
+     * it must not call into storage. May be NULL.
+     */
     void (*wake_maintenance)(void *context);
-    /** The cleaner has something to do: have it call store_clean(). Any thread, with locks held.
-     * May be NULL. */
+    /**
+     * Requests a call to log_manager_compact(). Called on any thread with locks held. May be NULL.
+     */
     void (*wake_cleaner)(void *context);
-    /** Somebody waits for the next flush: have store_flush() called soon. Called within
-     * store_service(), with locks held. May be NULL. */
+    /**
+     * Requests an early call to log_manager_flush(), because a compaction is waiting for it. Called
+     * from log_manager_maintain() with locks held. May be NULL.
+     */
     void (*wake_flusher)(void *context);
-    /** Segments were removed: have store_empty_trash() called soon. Any thread, with locks held.
-     * May be NULL. */
+    /**
+     * Requests a call to log_manager_empty_trash() after segments were deleted. Called on any
+     * thread with locks held. May be NULL.
+     */
     void (*wake_deleter)(void *context);
     void *context;
     struct age_clock clock;         /* copied */
-    int64_t append_lock_timeout_ms; /* a lock held longer without progress is taken away */
+    int64_t append_lock_timeout_ms; /* a holder without progress is evicted after this */
 };
 
 /**
- * Opens the data folder: creates it, takes its lock, checks its format, removes what a crash left
- * of deleted topics. Failures: DATA_LOCKED and DATA_VERSION, both naming the folder, PERMISSION,
- * DISK_FULL, SYSTEM. Gives *store. Blocks: for the disk.
+ * Opens the data directory: creates and locks it, checks its format, and finishes topic deletions
+ * that a crash interrupted. Returns 0 and sets *manager, or returns DATA_LOCKED or DATA_VERSION
+ * (the message names the directory), PERMISSION, DISK_FULL or SYSTEM. Blocks: on disk I/O.
  */
 int log_manager_open(const struct log_manager_options *options, struct log_manager **manager);
 
-/** Closes the folder and nulls the pointer. Every log was closed and no pass is running. */
+/**
+ * Closes the data directory and sets *manager to NULL. All logs must be closed, and no background
+ * pass may be running.
+ */
 void log_manager_close(struct log_manager **manager);
 
 /**
- * Remover: frees removed segments that nobody has open any more (storage/log/trash.h), also those
- * that an earlier busd has left. *again_ms: in how many ms to call it again, -1 not before
- * wake_remover(). 0, or why a file stays. Thread: one at a time; no lock is held. Blocks: for the
- * disk.
+ * Frees deleted segments that are no longer open anywhere, including those left by an earlier run;
+ * see storage/log/trash.h. Sets *retry_ms to the delay before the next call, or to -1 to wait for
+ * wake_deleter(). Returns 0, or the error that kept a file from being deleted. Thread: one at a
+ * time; holds no lock. Blocks: on disk I/O.
  */
 int log_manager_empty_trash(struct log_manager *manager, int64_t *retry_ms);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Flushes a log to stable storage and computes its next checkpoint.
+ */
 #include "shm/flush.h"
 
 #include "base/check.h"
@@ -12,23 +14,21 @@
 #include <time.h>
 
 enum {
-    WRITEBACK_STEP_BYTES =
-        512 * 1024,            /* between two points where others may have the CPU; some 50 us */
-    YIELD_WINDOW_MS = 20,      /* so long it does */
-    WRITEBACK_RANGES_MAX = 16, /* of one pass: a writer may be faster than the disk */
-    BACKGROUND_FLUSH_TIMEOUT_MS =
-        30000,               /* a background flush that takes longer is left to the next pass */
-    RETRY_MS = 1,            /* between two looks for the generation that follows a fenced one */
-    OFFLINE_TIMEOUT_MS = 20, /* with a log that has none: others wait for this thread as well */
+    WRITEBACK_STEP_BYTES = 512 * 1024,   /* between yields; about 50 us */
+    YIELD_WINDOW_MS = 20,                /* stop yielding after this long */
+    WRITEBACK_RANGES_MAX = 16,           /* per pass, since a writer may outrun the disk */
+    BACKGROUND_FLUSH_TIMEOUT_MS = 30000, /* the next pass continues a slower flush */
+    RETRY_MS = 1,                        /* poll interval while waiting for a new shm generation */
+    OFFLINE_TIMEOUT_MS = 20,             /* limit for that wait; other logs need this thread too */
 };
 
-/* Bytes of one file. */
+/* A byte range of one file. */
 struct file_range {
-    struct log_file *file; /* a reference */
+    struct log_file *file; /* holds a reference */
     int64_t from, to;
 };
 
-/* The generation to flush, and the offset, never behind the end. */
+/* Takes a reference to the current shm generation and clamps *offset to the end of the log. */
 static int
 begin_flush(struct log *log, int64_t *offset, struct generation **generation)
 {
@@ -50,7 +50,7 @@ timespec_of(int64_t ns)
     return (struct timespec){.tv_sec = ns / 1000000000, .tv_nsec = ns % 1000000000};
 }
 
-/* One thread of busd at a time uses the view for flushes. */
+/* Only one busd thread at a time may use the flush view. Returns false on timeout. */
 static bool
 acquire_flush_view(struct generation *generation, int64_t deadline_ns)
 {
@@ -75,7 +75,7 @@ release_flush_view(struct generation *generation)
     pthread_mutex_unlock(&generation->flush_mutex);
 }
 
-/* Lets go of segments that were flushed for the last time. */
+/* Unmaps closed segments, which have had their final flush. */
 static void
 unmap_closed_segments(struct generation *generation)
 {
@@ -89,7 +89,7 @@ unmap_closed_segments(struct generation *generation)
             shm_segment_unref(&segments[i]);
 }
 
-/* One attempt in one generation. */
+/* Makes one flush attempt within one shm generation. */
 static int
 flush_generation(struct generation *generation, int64_t offset, int64_t deadline_ns)
 {
@@ -119,13 +119,13 @@ void
 log_set_offline(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    log->flush_failed = true; /* the page says it too, but pages can be ruined */
+    log->flush_failed = true; /* also in the control page, which clients can overwrite */
     if (log->generation)
         shm_go_offline(&log->generation->view);
     pthread_mutex_unlock(&log->mutex);
 }
 
-/* Whether another generation took its place meanwhile, which does not have its segments. */
+/* Returns true if a newer shm generation, with other segments, has replaced `generation`. */
 static bool
 is_superseded(struct log *log, const struct generation *generation)
 {
@@ -147,8 +147,8 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
             retry && offline_deadline_ns < deadline_ns ? offline_deadline_ns : deadline_ns;
         if (rc == 0) {
             rc = flush_generation(generation, offset, deadline_ns);
-            /* The kernel tells of it once. So the heir of a generation that ended meanwhile has to
-             * hear of it as well, and its flush would prove nothing. */
+            /* The kernel reports a writeback error only once, so a later flush would succeed and
+             * prove nothing. Take the log offline even if its shm generation has changed since. */
             bool failed = rc == -BUS_ERR_KAFKA_STORAGE_ERROR;
             if (failed)
                 log_set_offline(log);
@@ -164,9 +164,11 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
     }
 }
 
-/* The newest segment that the keeper has followed up to `offset` or further; NULL none. Not always
- * the active one: a fast log may have rolled whenever the flusher comes. One that ends at the
- * offset does not count, for it may have been compacted since. */
+/*
+ * Returns the newest segment that is indexed at least up to `offset`, or NULL. This is not always
+ * the active segment: a busy log may have just rolled every time the flusher runs. A closed segment
+ * that ends at `offset` is ignored, because it may have been compacted since.
+ */
 static const struct segment *
 last_indexed_segment(const struct log *log, int64_t offset)
 {
@@ -180,7 +182,7 @@ last_indexed_segment(const struct log *log, int64_t offset)
     return NULL;
 }
 
-/* How far the keeper has followed the log: a batch boundary whose offset is known. */
+/* Advances the checkpoint to the indexed position, a batch boundary with a known offset. */
 static void
 compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
 {
@@ -191,11 +193,11 @@ compute_checkpoint(struct log *log, struct log_checkpoint *checkpoint)
     if (indexed) {
         checkpoint->segment_base = indexed->base_offset;
         checkpoint->position = indexed->index.position;
-        /* The two differ where the keeper has stepped over a damaged end. */
+        /* The two offsets differ if the indexer skipped corruption at the end of the segment. */
         checkpoint->durable_offset =
             indexed->index.complete ? indexed->next_offset : indexed->index.offset;
     }
-    /* A segment without records, right behind a roll: all before it is followed. */
+    /* The active segment is empty just after a roll, and everything before it is indexed. */
     bool empty = active->index.loaded && active->index.offset < 0 && log->end_position == 0;
     if (empty && active->base_offset >= checkpoint->durable_offset) {
         checkpoint->segment_base = active->base_offset;
@@ -212,7 +214,7 @@ checkpoints_differ(const struct log_checkpoint *a, const struct log_checkpoint *
            a->log_start_offset != b->log_start_offset;
 }
 
-/* The next bytes of one segment that were written since the last pass. False: no more. */
+/* Finds the next range of a segment written since the last pass. Returns false if there is none. */
 static bool
 next_dirty_range(struct log *log, struct file_range *range)
 {
@@ -239,8 +241,10 @@ next_dirty_range(struct log *log, struct file_range *range)
     return found;
 }
 
-/* Has the kernel begin to write what the flush will wait for, in steps. The flush would do it in
- * one system call, and a kernel without preemption leaves its processor to nobody meanwhile. */
+/*
+ * Starts writeback in small steps before the flush. The flush would submit everything in one system
+ * call, during which a non-preemptible kernel runs nothing else on that CPU.
+ */
 static void
 start_writeback(struct log *log)
 {
@@ -250,7 +254,7 @@ start_writeback(struct log *log)
         for (int64_t at = range.from; at < range.to; at += WRITEBACK_STEP_BYTES) {
             int64_t bytes =
                 range.to - at < WRITEBACK_STEP_BYTES ? range.to - at : WRITEBACK_STEP_BYTES;
-            /* Only a hint: the flush is what counts. */
+            /* Only a hint; the flush that follows reports errors. */
             (void)sync_file_range(range.file->fd, at, bytes, SYNC_FILE_RANGE_WRITE);
             if (at + WRITEBACK_STEP_BYTES < range.to)
                 cpu_yield_until(until_ns);

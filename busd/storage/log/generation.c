@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Shm generations: creating, opening, fencing and unlinking the control and doorbell pages.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/hex.h"
@@ -58,7 +60,7 @@ generation_free(struct generation *generation)
 struct generation *
 generation_ref(struct generation *generation)
 {
-    /* Relaxed: whoever adds a reference has one already. */
+    /* Relaxed: the caller already holds a reference. */
     atomic_fetch_add_explicit(&generation->references, 1, memory_order_relaxed);
     return generation;
 }
@@ -68,7 +70,7 @@ generation_unref(struct generation **generation)
 {
     struct generation *old = *generation;
     *generation = NULL;
-    /* Acq_rel: the last one to leave sees the end of everybody else's use. */
+    /* Acq_rel: pairs with the decrements of other threads, so that their use precedes the unmap. */
     if (!old || atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel) > 1)
         return;
     for (int i = 0; i < SHM_SLOTS; i++)
@@ -77,7 +79,7 @@ generation_unref(struct generation **generation)
     generation_free(old);
 }
 
-/* Maps the pages; takes the fds. */
+/* Maps both pages. Takes ownership of the descriptors. */
 static int
 generation_map(
     struct log *log, uint32_t number, struct shm_partition_fds fds, struct generation **generation)
@@ -102,15 +104,16 @@ generation_map(
     return 0;
 }
 
-/* Whether the page is the one of this number and this boot. */
+/* Checks that the control page belongs to this shm generation and this boot. */
 static int
 check_identity(const struct log *log, const struct generation *generation)
 {
     const struct shm_control *control = generation->view.control;
     if (control->generation != generation->number)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another generation");
+        return err_set(
+            BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to another shm generation");
     if (memcmp(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES) != 0)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is of another boot");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page belongs to an earlier boot");
     return 0;
 }
 
@@ -130,7 +133,7 @@ generation_open(struct log *log, uint32_t number, struct generation **generation
     if (fds.doorbell < 0) {
         close(fds.control);
         if (fds.doorbell == SHM_OBJECT_NONE)
-            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the bell page is missing");
+            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the doorbell page is missing");
         return fds.doorbell;
     }
     struct generation *found;
@@ -145,7 +148,7 @@ generation_open(struct log *log, uint32_t number, struct generation **generation
     return rc;
 }
 
-/* Fills a slot from the table. */
+/* Initializes a control page slot from the segment table. */
 static void
 prepare_slot(struct log *log, struct shm_control *control, size_t at, int64_t seq)
 {
@@ -158,7 +161,7 @@ prepare_slot(struct log *log, struct shm_control *control, size_t at, int64_t se
     shm_slot_prepare(control, seq, segment->base_offset, (uint32_t)end,
         (uint32_t)(next - segment->base_offset), (uint32_t)limit);
     if (!active)
-        /* Relaxed: nobody else has the page yet. */
+        /* Relaxed: the page is not shared yet. */
         atomic_fetch_or_explicit(
             &control->slots[seq % SHM_SLOTS].published, SHM_SEALED, memory_order_relaxed);
 }
@@ -184,7 +187,7 @@ fill_options(const struct log *log, const struct generation_options *options,
     memcpy(control->boot_id, log->manager->boot_id, STORAGE_ID_BYTES);
 }
 
-/* Creates both objects; the number is fresh, so what has the names is left over from a crash. */
+/* Creates both objects. The number is new, so existing objects are leftovers from a crash. */
 static int
 create_objects(
     struct log *log, const struct generation_options *options, struct shm_partition_fds *fds)
@@ -226,7 +229,7 @@ generation_create(
     for (size_t i = options->first; i < log->count; i++)
         prepare_slot(log, (*generation)->view.control, i, (int64_t)(i - options->first));
     struct shm_control *control = (*generation)->view.control;
-    /* Relaxed: nobody else has the page yet. */
+    /* Relaxed: the page is not shared yet. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_relaxed);
     return 0;
 }
@@ -237,11 +240,12 @@ generation_fence_current(struct log *log)
     MUST(log->generation);
     struct shm_partition *view = &log->generation->view;
     uint32_t found = SHM_STATE_OPEN;
-    /* A client whose flush fails says so in the same word. Relaxed: the fence orders the rest. */
+    /* A client whose flush fails stores OFFLINE in this word. Relaxed: shm_fence() orders the rest.
+     */
     atomic_compare_exchange_strong_explicit(&view->control->state, &found, SHM_STATE_FENCED,
         memory_order_relaxed, memory_order_relaxed);
     log->flush_failed |= found == SHM_STATE_OFFLINE;
-    /* Until there is another page that says so, this one does: busd may be killed. */
+    /* Keep OFFLINE in this page until its successor records it, in case busd is killed. */
     shm_fence(view, found == SHM_STATE_OFFLINE ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
 }
 
@@ -256,7 +260,7 @@ generation_unlink(struct log *log, uint32_t number)
     return rc < 0 ? rc : rc_doorbell;
 }
 
-/* Works on any page, also one whose identity is destroyed: whoever maps it must see the end. */
+/* Works even if the page's identity fields are corrupt: every client must see the fence. */
 static void
 fence_page(void *page, enum shm_state state)
 {
@@ -295,7 +299,7 @@ generation_invalidate(struct log *log, uint32_t number)
     if (fd < 0)
         return;
     if (ftruncate(fd, 0) < 0)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": cutting off %s: %s", log->topic,
+        trace(TRACE_WARNING, "%s-%" PRId32 ": cannot truncate %s: %s", log->topic,
             log->options.partition, name, strerror(errno));
     close(fd);
 }
@@ -307,15 +311,15 @@ trim_object(const char *name)
     int fd = shm_object_open(name, true);
     if (fd < 0)
         return;
-    /* Blocks may lie behind the end. The pages of a machine may be larger than ours. */
+    /* Blocks can be allocated past the end of file. The system page size may exceed ours. */
     int64_t page = sysconf(_SC_PAGESIZE) > SHM_PAGE_BYTES ? sysconf(_SC_PAGESIZE) : SHM_PAGE_BYTES;
     bool oversized = fstat(fd, &status) == 0 &&
                      (status.st_size > SHM_PAGE_BYTES || (int64_t)status.st_blocks * 512 > page);
     if (oversized && ftruncate(fd, SHM_PAGE_BYTES) < 0)
-        trace(TRACE_WARNING, "cutting %s to its page: %s", name, strerror(errno));
+        trace(TRACE_WARNING, "cannot truncate %s to one page: %s", name, strerror(errno));
     else if (oversized)
-        trace(TRACE_WARNING, "%s had grown to %" PRId64 " bytes, which were given back", name,
-            (int64_t)status.st_blocks * 512);
+        trace(TRACE_WARNING, "a client enlarged %s to %" PRId64 " bytes; truncated it to one page",
+            name, (int64_t)status.st_blocks * 512);
     close(fd);
 }
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Replaces a log's shm generation with a new one after an eviction or a recovery.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -12,8 +14,10 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/* Closed segments that a new control page shows, so that whoever flushes the new generation flushes
- * them too. */
+/*
+ * Maximum number of closed segments carried into a new control page, so that a flush of the new shm
+ * generation also flushes them.
+ */
 enum { CARRIED_MAX = SHM_SLOTS - 3 };
 
 int
@@ -62,8 +66,10 @@ log_delete_old_segments(struct log *log)
     return rc;
 }
 
-/* Ends the last segment for good. An empty one is removed, so that its name is free: an evicted
- * writer keeps scribbling in a file that nobody else has. */
+/*
+ * Closes the active segment. An empty one is deleted to free its name; an evicted writer can then
+ * write only to the unlinked file.
+ */
 static int
 close_active_segment(struct log *log)
 {
@@ -101,7 +107,7 @@ create_next_segment(struct log *log)
     struct segment *segment;
     char name[FILES_NAME_BYTES_MAX];
     files_name(name, spec.base_offset, ".log");
-    /* Left over from an attempt that failed: nobody was ever told of it. */
+    /* Remove any file left by a failed attempt. No client has ever seen it. */
     int rc = files_remove_segment(log->dir, spec.base_offset);
     if (rc == 0)
         rc = segment_create(log, &spec, &segment);
@@ -117,9 +123,9 @@ sync_segment(struct log *log, const struct segment *segment)
 {
     char *path = segment_path(log, segment);
     int fd = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    int rc = fd < 0 ? path ? err_sys(errno, "open %s", path) : err_no_memory() : 0;
+    int rc = fd < 0 ? path ? err_sys(errno, "cannot open %s", path) : err_no_memory() : 0;
     if (rc == 0 && fdatasync(fd) < 0) {
-        rc = err_sys(errno, "flush %s", path);
+        rc = err_sys(errno, "cannot sync %s", path);
         log->flush_failed = true;
     }
     if (fd >= 0)
@@ -128,8 +134,10 @@ sync_segment(struct log *log, const struct segment *segment)
     return rc;
 }
 
-/* The first segment that the new page shows: all that is not flushed, if there is a slot for it;
- * what is older is flushed now. */
+/*
+ * Chooses the first segment of the new control page. Unflushed segments are carried over as far as
+ * there are slots; older ones are flushed now.
+ */
 static int
 choose_first_segment(struct log *log, int64_t durable_offset, size_t *first)
 {
@@ -157,7 +165,7 @@ choose_first_segment(struct log *log, int64_t durable_offset, size_t *first)
     return 0;
 }
 
-/* Saved before the new pages exist: so that a number is never used twice. */
+/* Saves the number before the new pages are created, so that it is never reused. */
 static int
 save_generation_number(struct log *log, uint32_t number, int64_t durable_offset)
 {
@@ -181,7 +189,7 @@ start_generation(struct log *log, int64_t durable_offset)
     int rc = choose_first_segment(log, durable_offset, &options.first);
     if (rc < 0 && !log->flush_failed)
         return rc;
-    /* The first number of all needs no note: it follows from there being none. */
+    /* The first number need not be saved: a missing checkpoint implies it. */
     rc = log->generation_number > 0 ? save_generation_number(log, options.number, durable_offset)
                                     : 0;
     struct generation *generation;
@@ -190,7 +198,7 @@ start_generation(struct log *log, int64_t durable_offset)
     if (rc < 0)
         return rc;
     if (log->flush_failed && log->generation)
-        shm_fence(&log->generation->view, SHM_STATE_FENCED); /* see generation_end() */
+        shm_fence(&log->generation->view, SHM_STATE_FENCED); /* see generation_fence_current() */
     generation_unref(&log->generation);
     log->generation = generation;
     for (uint32_t old = log->generation_number; old > 0 && old + 1 >= log->generation_number; old--)

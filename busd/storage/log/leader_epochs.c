@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which leader epoch began where, in Kafka's file leader-epoch-checkpoint:
+ * The start offset of each leader epoch, stored in Kafka's leader-epoch-checkpoint file:
  *
  *     0                     version
- *     N                     lines that follow
+ *     N                     number of entries
  *     <epoch> <start offset>
  */
 #include "base/array.h"
@@ -25,13 +25,14 @@ static const char file_name[] = "leader-epoch-checkpoint";
 int
 epochs_assign(struct log *log, int32_t epoch, int64_t offset)
 {
-    /* Writers stamp what they like into their batches; each one taken would stay in memory. */
+    /* A direct writer can put any epoch in a batch; accepting all of them would use unbounded
+     * memory. */
     if (epoch < 0 || epoch > log->options.leader_epoch)
         return 0;
     size_t n = log->epoch_count;
     if (n > 0 && log->epochs[n - 1].epoch >= epoch)
         return 0;
-    /* An epoch without a record of its own is of no interest. */
+    /* Replace the previous epoch if it has no records. */
     if (n > 0 && log->epochs[n - 1].start_offset >= offset)
         n--;
     if (!ARRAY_RESERVE(log->epochs, log->epoch_capacity, n + 1))
@@ -51,7 +52,7 @@ epochs_truncate(struct log *log, int64_t end_offset)
     }
 }
 
-/* Reads the lines; false when the file is not as we write it. */
+/* Parses the entries. Returns false if the file is malformed. */
 static bool
 parse_file(struct log *log, FILE *file)
 {
@@ -69,7 +70,7 @@ parse_file(struct log *log, FILE *file)
     return true;
 }
 
-/* 1: read, 0: it is missing or damaged. */
+/* Returns 1 if the file was loaded, 0 if it is missing or corrupt, or an error. */
 static int
 load_file(struct log *log)
 {
@@ -87,7 +88,7 @@ load_file(struct log *log)
     return rc;
 }
 
-/* The epochs of one segment that begin after what is known. */
+/* Adds the epochs in a segment that are newer than the last known one. */
 static int
 scan_segment(struct log *log, struct segment *segment)
 {
@@ -111,7 +112,7 @@ scan_segment(struct log *log, struct segment *segment)
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
-/* The epoch of the first batch of a segment, -1 if it cannot be told. */
+/* Returns the epoch of a segment's first batch, or -1 if it cannot be read. */
 static int32_t
 first_epoch(struct log *log, struct segment *segment)
 {
@@ -127,8 +128,10 @@ first_epoch(struct log *log, struct segment *segment)
     return epoch;
 }
 
-/* Without the file: only segments at whose end another epoch is in use are read. The last one is
- * followed by the keeper anyway. */
+/*
+ * Rebuilds the epochs without the file. A closed segment is scanned only if the next one starts
+ * with a different epoch.
+ */
 static int
 rebuild_from_segments(struct log *log)
 {
@@ -181,8 +184,8 @@ epochs_save(struct log *log)
     pthread_mutex_lock(&log->mutex);
     size_t count = log->epoch_count;
     struct epoch_entry *copy = NULL;
-    /* The first one need not be remembered while it has no records. Of a later one the start would
-     * be lost with a busd that is killed between its first record and the next save. */
+    /* The first epoch need not be saved until it has records. A later one is saved at once; its
+     * start offset would be lost if busd were killed between its first record and the next save. */
     bool dirty = log->epochs_dirty && count > 0 &&
                  (count > 1 || log->epochs[0].start_offset < log->end_offset);
     if (dirty)

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * An open log: life cycle, settings, bounds and usage.
+ */
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/clock.h"
@@ -28,21 +30,23 @@ log_dir(const struct log_manager *manager, const struct log_options *options)
     return n < 0 ? NULL : path;
 }
 
-/* The words of the control page that only busd decides, stored again and again: a writer may have
- * scribbled on them. segment.bytes must not exceed what clients have mapped, so a larger one waits
- * for the next segment. */
+/*
+ * Only busd may set these fields, but a writer can overwrite them, so they are republished
+ * regularly. segment.bytes must not exceed what clients have mapped, so an increase takes effect
+ * with the next segment.
+ */
 void
 log_publish_settings(struct log *log)
 {
     const struct segment *active = segments_active(log);
-    /* Without a segment: a repair has begun and could not be finished yet. */
+    /* There is no active segment while a rebuild is incomplete. */
     if (!log->generation || !active)
         return;
     struct shm_control *control = log->generation->view.control;
     int64_t bytes = log->options.segment_bytes;
     if (bytes > active->capacity)
         bytes = active->capacity;
-    /* Relaxed: each append reads them anew, none depends on another. */
+    /* Relaxed: every append reloads these fields, and they are independent of each other. */
     atomic_store_explicit(&control->flags, log_flags(log), memory_order_relaxed);
     atomic_store_explicit(
         &control->max_message_bytes, log->options.max_message_bytes, memory_order_relaxed);
@@ -50,12 +54,14 @@ log_publish_settings(struct log *log)
     atomic_store_explicit(&control->leader_epoch, log->options.leader_epoch, memory_order_relaxed);
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
     prealloc_publish_threshold(log);
-    /* Release: pairs with cursor.c's visible_end(). */
+    /* Release: pairs with visible_end() in cursor.c. */
     atomic_store_explicit(&control->high_watermark, log->high_watermark, memory_order_release);
 }
 
-/* Under the append lock nobody stamps the old epoch behind the start of the new one. Without the
- * lock (its holder is stuck) a batch or two may; they keep the epoch that they carry. */
+/*
+ * The append lock ensures that no batch gets the old epoch after the new one starts. If its holder
+ * is stalled, proceed without it; a batch or two may then keep the old epoch.
+ */
 static void
 change_epoch(struct log *log, int32_t leader_epoch)
 {
@@ -63,7 +69,7 @@ change_epoch(struct log *log, int32_t leader_epoch)
     struct shm_tail tail;
     int64_t deadline_ns = clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * INT64_C(1000000);
     enum shm_lock_status lock = shm_lock(&control->append_lock, deadline_ns);
-    /* Release: as strong as the lock that may be missing. */
+    /* Release: gives the same ordering as the append lock, which may not be held. */
     atomic_store_explicit(&control->leader_epoch, leader_epoch, memory_order_release);
     if (log_tail(log, &tail) == 0)
         (void)epochs_assign(log, leader_epoch, tail.end_offset);
@@ -114,8 +120,8 @@ log_set_high_watermark(struct log *log, int64_t offset)
     if (offset > log->high_watermark) {
         log->high_watermark = offset;
         if (log->generation) {
-            /* Seq_cst: the release pairs with cursor.c's visible_end(), the total order with
-             * wait.c's flag makes sure that shm_wake() sees a reader who sleeps. */
+            /* Seq_cst: the release pairs with visible_end() in cursor.c, and the total order with
+             * the flag in wait.c ensures that shm_wake() sees a sleeping reader. */
             atomic_store_explicit(
                 &log->generation->view.control->high_watermark, offset, memory_order_seq_cst);
             shm_wake(&log->generation->view);
@@ -133,9 +139,10 @@ log_watch(struct log *log, struct wait_set *set, struct log_watch **handle)
     pthread_mutex_lock(&log->mutex);
     int rc = 0;
     if (!log->generation || log->corrupt)
-        rc = log_mark_corrupt(log, "it is watched");
+        rc = log_mark_corrupt(log, "no usable control page to watch");
     else if (!wait_add(set, &log->generation->view))
-        rc = err_set(BUS_ERR_LIMIT_REACHED, "one thread can watch %d partitions", WAIT_WORDS_MAX);
+        rc = err_set(
+            BUS_ERR_LIMIT_REACHED, "a thread can watch at most %d partitions", WAIT_WORDS_MAX);
     else
         watch->generation = generation_ref(log->generation);
     pthread_mutex_unlock(&log->mutex);
@@ -164,7 +171,7 @@ log_usage(struct log *log, struct log_usage *usage)
     *usage = (struct log_usage){
         .segments = (int64_t)log->count, .evictions = log->evictions, .rebuilds = log->rebuilds};
     for (size_t i = 0; i < log->count; i++) {
-        /* Nothing is read for it: who asks is not to wait for the disk. */
+        /* Use only sizes that are already known, so that the caller never waits for the disk. */
         const struct segment *segment = log->segments[i];
         usage->bytes += segment == segments_active(log) ? log->end_position
                         : segment->end >= 0             ? segment->end
@@ -182,7 +189,7 @@ log_options(const struct log *log)
 bool
 log_maintenance_trylock(struct log *log)
 {
-    /* Relaxed: a hint to whoever has the lock; nothing depends on when it is seen. */
+    /* Relaxed: a hint to the lock holder; correctness does not depend on when it is seen. */
     bool taken = pthread_mutex_trylock(&log->maintenance_lock) == 0;
     atomic_store_explicit(&log->maintenance_contended, !taken, memory_order_relaxed);
     return taken;

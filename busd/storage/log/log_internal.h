@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the files of this folder share: the structs behind store.h and log.h.
+ * Internal structures and functions of the storage layer.
  *
- * Locks, outer first: log->service, log->mutex, store->saving, store->mutex. `service` is held by
- * whoever changes files (keeper, eviction, deletion of records, close); `mutex` by everybody who
- * looks at the log, and never across a flush or a reservation, but for the repair of a damaged
- * partition. A segment leaves the table only under both locks.
+ * Lock order, outermost first: log->maintenance_lock, log->mutex, manager->checkpoint_lock,
+ * manager->mutex.
+ *
+ * log->maintenance_lock is held to change files (maintenance, eviction, DeleteRecords, close).
+ * log->mutex is held to access the log's state; it is never held across a flush or a preallocation,
+ * except to rebuild a corrupt partition. Removing a segment from the table requires both locks.
  */
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H
@@ -25,539 +27,606 @@
 
 struct log_manager {
     struct log_manager_options options;
-    char *data_dir;           /* owned, as those below */
+    char *data_dir;           /* owned, like the paths below */
     char *topics_dir;         /* <data>/topics */
-    char *stray_dir;          /* <data>/stray: partitions of topics that nobody knows */
-    char *memory_dir;         /* where memory topics live, on a tmpfs */
-    char *memory_deleted_dir; /* beside them */
-    char *deleted_dir;        /* <data>/deleted: folders on their way out */
-    char *trash_dir;          /* <data>/trash: segments on their way out */
-    int lock_fd;              /* <data>/lock, locked */
+    char *stray_dir;          /* <data>/stray: partitions of unknown topics */
+    char *memory_dir;         /* directory of memory topics, on tmpfs */
+    char *memory_deleted_dir; /* memory topics being deleted */
+    char *deleted_dir;        /* <data>/deleted: partitions being deleted */
+    char *trash_dir;          /* <data>/trash: segments being freed */
+    int lock_fd;              /* holds the lock on <data>/lock */
     uint8_t instance[STORAGE_ID_BYTES];
     uint8_t boot_id[STORAGE_ID_BYTES];
-    pthread_mutex_t checkpoint_lock;  /* `saved` of the logs, and the order of saves */
-    pthread_mutex_t mutex;            /* the list, and `users` of its logs */
-    pthread_cond_t log_unpinned;      /* a log lost its last user */
-    struct log *logs;                 /* the first of the list */
-    struct maintenance_config config; /* mutex */
+    pthread_mutex_t checkpoint_lock;  /* guards log->checkpoint and orders the saves */
+    pthread_mutex_t mutex;            /* guards `logs` and log->pin_count */
+    pthread_cond_t log_unpinned;      /* signaled when a pin_count drops to 0 */
+    struct log *logs;                 /* list of open logs */
+    struct maintenance_config config; /* guarded by `mutex` */
     struct producer_state_ops producer_ops;
-    pthread_mutex_t job_lock; /* `job`, and its log and state; inner to all the others */
-    struct cleaner_job *job;  /* the compaction that is under way, or NULL */
+    pthread_mutex_t job_lock; /* guards `job`, job->log and job->phase; innermost lock */
+    struct cleaner_job *job;  /* the current compaction, or NULL */
     struct cleaner_signals cleaner_signals;
-    struct throttler throttler;       /* of the cleaner */
+    struct throttler throttler;       /* cleaner thread only */
     int64_t opened_ms;                /* monotonic */
-    int64_t next_selection_ms;        /* when to look for another; of the keeper */
-    _Atomic int64_t last_prealloc_ms; /* its last look at who is short of room */
-    atomic_bool prealloc_urgent;      /* a writer asked for room since then */
-    atomic_bool stopping;             /* cleaner and remover are to let go */
-    atomic_bool compaction_requested; /* somebody wants a log compacted: look at once */
-    bool logged_save_error;           /* told already */
+    int64_t next_selection_ms;        /* when to select the next job; maintenance thread only */
+    _Atomic int64_t last_prealloc_ms; /* last pass over logs that need space */
+    atomic_bool prealloc_urgent;      /* a writer has requested space since then */
+    atomic_bool stopping;             /* tells the cleaner and the deleter to stop */
+    atomic_bool compaction_requested; /* select the next job without delay */
+    bool logged_save_error;           /* a checkpoint error has been logged */
 };
 
-/** Pages of one generation; shared by the log, a flush and watches. */
+/** The mapped pages of one shm generation, shared by the log, flushes and watches. */
 struct generation {
     _Atomic int references;
     uint32_t number;
-    struct shm_partition view; /* for appends; guarded by log->mutex */
-    struct shm_partition
-        flush_view; /* the same pages, segments of its own: of who set `flushing` */
+    struct shm_partition view;       /* for appends; guarded by log->mutex */
+    struct shm_partition flush_view; /* same pages, separate segment mappings; see `flushing` */
     pthread_mutex_t flush_mutex;
     pthread_cond_t flush_done;
-    bool flushing; /* guarded by flush_mutex */
+    bool flushing; /* a thread owns flush_view; guarded by flush_mutex */
 };
 
 struct log_watch {
-    struct generation *generation; /* a reference */
+    struct generation *generation; /* holds a reference */
 };
 
-/** One segment file. */
+/** A segment of a log. A spare is the preallocated segment that the next roll activates. */
 struct segment {
-    int64_t base_offset;        /* -1: the spare */
-    int64_t seq;                /* in this generation, -1 older */
-    int64_t spare_number;       /* n when its name is still spare-<n>.log, else -1 */
-    int64_t end;                /* valid bytes once it is closed; -1 not known, or being written */
-    int64_t next_offset;        /* once it is closed; -1 being written */
-    int64_t allocated;          /* bytes with disk blocks, up to which writers may go */
+    int64_t base_offset;        /* -1 for the spare */
+    int64_t seq;                /* number in this shm generation; -1 if older */
+    int64_t spare_number;       /* n while the file is named spare-<n>.log, else -1 */
+    int64_t end;                /* valid bytes; -1 if active or not known yet */
+    int64_t next_offset;        /* end offset; -1 if active */
+    int64_t allocated;          /* preallocated bytes; the limit for writers */
     int64_t capacity;           /* bytes that clients map */
-    bool preexisting;           /* it was closed before the log was opened */
-    bool trimmed;               /* the surplus behind the end was given back */
-    bool recently_used;         /* its file was used since the keeper's last look */
-    int64_t retry_ns;           /* it could not be followed: not before this time again */
-    bool has_gaps;              /* offsets may be missing between its batches */
-    bool first_timestamp_known; /* first_timestamp was looked at */
-    int64_t first_timestamp;    /* of its first batch, once it is closed; -1 none */
-    int64_t closed_ms;         /* when the file of a closed one was written last; 0 not known yet */
-    struct range_set verified; /* bytes whose CRCs were seen to be right */
-    unsigned codecs;           /* bit 1 << enum codec for each that was seen among those */
-    struct log_file *file;     /* a reference, or NULL */
+    bool preexisting;           /* already closed when the log was opened */
+    bool trimmed;               /* the space after `end` has been deallocated */
+    bool recently_used;         /* the file was used since the last maintenance pass */
+    int64_t retry_ns;           /* indexing failed; do not retry before this time */
+    bool has_gaps;              /* there may be offset gaps between batches */
+    bool first_timestamp_known; /* first_timestamp is valid */
+    int64_t first_timestamp;    /* of the first batch, once closed; -1 if none */
+    int64_t closed_ms;          /* modification time, once closed; 0 if not known yet */
+    struct range_set verified;  /* byte ranges that passed their CRC check */
+    unsigned codecs;            /* codecs seen in those ranges, as 1 << enum codec */
+    struct log_file *file;      /* holds a reference, or NULL */
     struct index index;
 };
 
-/** Start of a leader epoch. */
+/** The start offset of a leader epoch. */
 struct epoch_entry {
     int32_t epoch;
     int64_t start_offset;
 };
 
-/** Places that were found before: sequential readers come back to them. */
+/** Size of the cache of recent read positions, which sequential readers resume from. */
 enum { POSITION_HINTS = 4 };
 struct position_hint {
-    int64_t base_offset; /* of the segment; -1: empty */
+    int64_t base_offset; /* of the segment; -1 if the hint is unused */
     int64_t offset;
     int64_t position;
 };
 
 struct log {
     struct log_manager *manager;
-    struct log *next, *prev;    /* in the store's list; store->mutex */
-    int pin_count;              /* passes and visits that hold it; store->mutex */
-    struct log_options options; /* under `mutex`, but for what log_configure() leaves alone */
-    bool in_memory;             /* storage.type=memory: never changes */
-    char *topic;                /* owned, as the two below */
+    struct log *next, *prev;    /* list of open logs; guarded by manager->mutex */
+    int pin_count;              /* passes using the log; guarded by manager->mutex */
+    struct log_options options; /* fields that log_configure() sets are guarded by `mutex` */
+    bool in_memory;             /* storage.type=memory; immutable */
+    char *topic;                /* owned, like the two paths below */
     char *dir;
-    char *writers_lock_path; /* path of the file that writers lock */
+    char *writers_lock_path; /* the file that writers flock() */
 
     pthread_mutex_t maintenance_lock;
     pthread_mutex_t mutex;
 
-    struct generation *generation; /* NULL: none could be started yet */
-    uint32_t generation_number;    /* of the newest generation that was ever started */
-    bool fencing;                  /* FENCED is what its state should be */
-    bool deleted;                  /* log_delete() has begun: what is seen now is no damage */
-    bool flush_failed;             /* the next generation starts OFFLINE */
-    bool corrupt;                  /* its words made no sense: the keeper starts another */
-    bool logged_offline;           /* OFFLINE was traced */
-    bool logged_rebuild_error;     /* the failure to do so was traced */
+    struct generation *generation; /* NULL if none could be started yet */
+    uint32_t generation_number;    /* the highest number ever used */
+    bool fencing;                  /* the state FENCED is expected, not corruption */
+    bool deleted;                  /* deletion has begun, so errors are not corruption */
+    bool flush_failed;             /* the next shm generation starts OFFLINE */
+    bool corrupt;                  /* the control page is invalid; maintenance replaces it */
+    bool logged_offline;           /* the OFFLINE state has been logged */
+    bool logged_rebuild_error;     /* the failure to rebuild has been logged */
 
-    struct segment **segments; /* by rising base offset; the last one is being written */
+    struct segment **segments; /* ordered by base offset; the last one is active */
     size_t count, capacity;
-    struct segment *spare; /* ready in the slot behind the active one, or NULL */
+    struct segment *spare; /* ready in the slot after the active segment, or NULL */
 
     int64_t start_offset;
     int64_t high_watermark;
-    int64_t end_offset;      /* as seen last; it never goes back */
+    int64_t end_offset;      /* last value read from the tail; never decreases */
     int64_t end_position;    /* in the active segment */
-    int64_t idle_offset;     /* the end at the keeper's last look */
-    int64_t active_since_ms; /* wall clock of the first append that was seen; -1 none */
+    int64_t idle_offset;     /* end offset at the last maintenance pass */
+    int64_t active_since_ms; /* wall-clock time of the segment's first append; -1 if none */
 
     struct epoch_entry *epochs;
     size_t epoch_count, epoch_capacity;
     bool epochs_dirty;
 
-    struct log_checkpoint checkpoint; /* in the table of checkpoints; store->saving */
+    struct log_checkpoint checkpoint; /* as last saved; guarded by manager->checkpoint_lock */
 
-    bool writers_seen;        /* somebody has written since it was opened: a spare is worth it */
-    int64_t prealloc_step;    /* bytes to have ahead of the tail */
-    int64_t prealloc_step_ns; /* since when */
-    struct zero_fill_state {  /* fill.c: its last look */
+    bool writers_seen;        /* written to since it was opened, so worth a spare */
+    int64_t prealloc_step;    /* bytes to keep preallocated ahead of the tail */
+    int64_t prealloc_step_ns; /* when prealloc_step was last adjusted */
+    struct zero_fill_state {  /* the last sample taken by zero_fill.c */
         int64_t seq;
         int64_t position; /* of the tail */
-        int64_t until;    /* zeros, or records, up to here */
+        int64_t until;    /* the file holds zeros or records up to here */
         int64_t sampled_ns;
-        int64_t backoff_until_ns; /* not before, for a log that is only fast */
-        int64_t broker_bytes;     /* bytes that busd has appended since */
-        uint32_t flush_seq;       /* of the last flush, when they were counted */
-        int64_t flush_seq_ns;     /* then */
-        int64_t appended_bytes;   /* bytes since then */
-        bool frequent_flushes;    /* there were many, and small ones */
+        int64_t backoff_until_ns; /* do not fill for throughput before this time */
+        int64_t broker_bytes;     /* appended by busd since the sample */
+        uint32_t flush_seq;       /* flush sequence at the last count */
+        int64_t flush_seq_ns;     /* time of the last count */
+        int64_t appended_bytes;   /* appended since the last count */
+        bool frequent_flushes;    /* the last count found many small flushes */
     } zero_fill;
-    struct writeback_position { /* flush.c: so far the kernel was told to write */
+    struct writeback_position { /* flush.c has started writeback up to here */
         int64_t base_offset, position;
     } writeback;
-    bool disk_full;                /* told already */
-    bool logged_maintenance_error; /* told already */
-    int64_t pruned_ms;             /* the last look at what was set aside, monotonic; 0 none yet */
-    atomic_bool maintenance_contended; /* somebody found `service` taken and comes back: be quick */
-    atomic_bool maintenance_pending;   /* the keeper's last pass left work */
+    bool disk_full;                    /* the last preallocation failed; has been logged */
+    bool logged_maintenance_error;     /* the last pass failed; has been logged */
+    int64_t pruned_ms;                 /* last quarantine pruning, monotonic; 0 if never */
+    atomic_bool maintenance_contended; /* another thread failed to take maintenance_lock */
+    atomic_bool maintenance_pending;   /* the last pass left work to do */
 
-    uint32_t stall_owner; /* sample of the append lock; 0 none */
+    uint32_t stall_owner; /* last sample of the append lock; 0 if none */
     uint64_t stall_published;
     int64_t stall_seq;
     int64_t stall_since_ns;
 
     struct cleaner_state cleaner;
-    struct producer_scan_state { /* producers.c */
-        int64_t offset;          /* somebody knows who wrote what is below */
-        int64_t failed_offset;   /* what lies here could not be read; it is tried once more, */
-        int64_t retry_ns;        /* not before */
+    struct producer_scan_state { /* state of producer_scan.c */
+        int64_t offset;          /* scanned up to this offset */
+        int64_t failed_offset;   /* reading failed here; it is retried once */
+        int64_t retry_ns;        /* earliest time of that retry */
     } producer_scan;
-    bool active_expired; /* retention wants what is in the active segment closed, to remove it */
-    int64_t
-        retention_checked_ms; /* the last look of retention, monotonic; -1 none since the opening */
+    bool active_expired;          /* retention needs the active segment rolled to delete it */
+    int64_t retention_checked_ms; /* last retention check, monotonic; -1 if one is due */
 
     int64_t evictions, rebuilds;
     struct position_hint hints[POSITION_HINTS];
     unsigned next_hint;
 };
 
-/** Creates the folders of memory topics. 0, PERMISSION as below, or a failure. */
+/**
+ * Creates the directories of memory topics. Returns 0, PERMISSION if another user owns them, or
+ * another error.
+ */
 int log_manager_create_memory_dirs(const struct log_manager *manager);
 
-/** 0, also when there are none, or PERMISSION: they are not ours, so nothing there is touched. */
+/**
+ * Checks the owner of the memory topic directories. Returns 0, also if they do not exist, or
+ * PERMISSION, in which case they must not be touched.
+ */
 int log_manager_check_memory_dirs(const struct log_manager *manager);
 
 /* ---- generation.c --------------------------------------------------------------------------- */
 
-/** Outcome of generation_open(). */
+/** Result of generation_open(). */
 enum { GENERATION_NONE = 1 };
 
-/** Opens the pages of generation `number`: 0, GENERATION_NONE, CORRUPT_MESSAGE, or a failure. */
+/** Maps shm generation `number`. Returns 0, GENERATION_NONE, CORRUPT_MESSAGE or another error. */
 int generation_open(struct log *log, uint32_t number, struct generation **generation);
 
-/** What a new control page starts with; the segments are closed but the last. */
+/** The initial state of a new control page. All segments but the last are closed. */
 struct generation_options {
     uint32_t number;
-    size_t first; /* index in log->segments of the segment with sequence number 0 */
+    size_t first; /* index in log->segments of sequence number 0 */
     int64_t durable_offset;
 };
 
-/** Creates the pages with a slot for each segment from `first` on, which get their numbers. */
+/**
+ * Creates the pages of a new shm generation, and assigns a slot and a sequence number to each
+ * segment from `first` on. Returns 0 or an error.
+ */
 int generation_create(
     struct log *log, const struct generation_options *options, struct generation **generation);
 
-/** Ends the generation `number` for those who map it, if it exists at all. */
+/** Fences shm generation `number` with `state`, if its control page exists. */
 void generation_fence(struct log *log, uint32_t number, enum shm_state state);
 
 /**
- * Cuts off the control page of a generation that somebody scribbles on: a word that says FENCED can
- * be overwritten, a page that is gone cannot. Whoever touches it sees damage and attaches again.
+ * Truncates the control page of a shm generation that a client is overwriting. The client could
+ * overwrite FENCED too, but cannot restore the page. Every access then faults, and the clients
+ * reattach.
  */
 void generation_invalidate(struct log *log, uint32_t number);
 
-/** Gives back what somebody has put behind the pages of this generation: every reader may write to
- * the bell, and so make it as large as /dev/shm is. Under log->service. */
+/**
+ * Truncates the current control and doorbell objects to one page. Every reader has write access to
+ * the doorbell and could enlarge it until /dev/shm is full. Requires log->maintenance_lock.
+ */
 void generation_trim(struct log *log);
 
-/** Fences the present generation, and keeps in mind when a flush of its has failed. Under
- * log->mutex. */
+/**
+ * Fences the current shm generation, and sets log->flush_failed if it was OFFLINE. Requires
+ * log->mutex.
+ */
 void generation_fence_current(struct log *log);
 
-/** Removes the names of a generation. */
+/** Unlinks the shared-memory objects of a generation. Returns 0 or an error. */
 int generation_unlink(struct log *log, uint32_t number);
 
 enum { GENERATION_NAME_BYTES = 128 };
 
-/** The name of an object, suffix "ctl" or "bell". */
+/** Formats the name of a shared-memory object. `suffix` is "ctl" or "bell". */
 void generation_name(
     const struct log *log, uint32_t number, const char *suffix, char name[GENERATION_NAME_BYTES]);
 
-/** Another reference. */
+/** Adds a reference and returns `generation`. */
 struct generation *generation_ref(struct generation *generation);
 
-/** Unmaps the segments that busd itself has mapped, unless a flush uses them. Under log->mutex. */
+/** Unmaps busd's own segment mappings, except those in use by a flush. Requires log->mutex. */
 void generation_unmap_segments(struct generation *generation);
 
-/** Drops a reference; nulls the pointer, which may be NULL before. */
+/** Drops a reference and sets *generation to NULL. *generation may already be NULL. */
 void generation_unref(struct generation **generation);
 
-/* ---- segments.c: the table; under log->mutex ------------------------------------------------ */
+/* ---- segments.c: the segment table; requires log->mutex -------------------------------------- */
 
-/** The segment being written; NULL without any. */
+/** Returns the active segment, or NULL if the table is empty. */
 struct segment *segments_active(const struct log *log);
 
-/** A fresh entry (not in the table): not written to, not numbered. NULL without memory. */
+/**
+ * Returns a new segment with no sequence number and no end, or NULL if out of memory. It is not
+ * added to the table.
+ */
 struct segment *segment_new(int64_t base_offset, int64_t spare);
 
-/** Releases an entry; nulls the pointer. */
+/** Frees a segment and sets *segment to NULL. */
 void segment_free(struct segment **segment);
 
-/** Adds at the end; takes the entry. 0 or NO_MEMORY (then it is released). */
+/**
+ * Appends a segment to the table, which takes ownership. Returns 0, or frees the segment and
+ * returns NO_MEMORY.
+ */
 int segments_push(struct log *log, struct segment *segment);
 
-/** Empties the table, spare included. */
+/** Frees all segments, including the spare. */
 void segments_clear(struct log *log);
 
-/** Index of the segment that holds `offset`, which is not below the first base offset. */
+/**
+ * Returns the index of the segment that contains `offset`, which must not precede the first one.
+ */
 size_t segments_find(const struct log *log, int64_t offset);
 
-/** Its path now; owned by the caller, NULL without memory. */
+/** Returns the current path of a segment, which the caller frees, or NULL if out of memory. */
 char *segment_path(const struct log *log, const struct segment *segment);
 
-/** Opens its file if it is not open. Borrowed. */
+/** Sets *file to the segment's file (borrowed), opening it if needed. Returns 0 or an error. */
 int segment_file(struct log *log, struct segment *segment, struct log_file **file);
 
-/** Closes its file, unless it is being written: for those who visit every segment. */
+/** Closes a segment's file unless it is active. Scans use this to limit open descriptors. */
 void segment_close_file(const struct log *log, struct segment *segment);
 
-/** What its indexes may hold. */
+/** Returns the location of a segment's index files. */
 struct index_files segment_index_files(const struct log *log, const struct segment *segment);
 
-/** Loads its index if it is not loaded. */
+/** Loads a segment's index unless it is already loaded. Returns 0 or an error. */
 int segment_load_index(struct log *log, struct segment *segment);
 
-/** The valid bytes of a segment: of a closed one, looked up if they are not known. */
+/**
+ * Sets *end to the number of valid bytes in a segment, scanning a closed one if that is not known
+ * yet. Returns 0 or an error.
+ */
 int segment_end(struct log *log, struct segment *segment, int64_t *end);
 
-/** The offset at the end of a segment. */
+/** Returns the end offset of a segment. */
 int64_t segment_end_offset(const struct log *log, const struct segment *segment);
 
-/** Gives the blocks of [from, to), which nobody uses, back to the disk. The file of an old segment
- * stays as old as it is: retention may go by that. Under log->service. */
+/**
+ * Deallocates the unused range [from, to) of a segment. A preexisting segment keeps its
+ * modification time, which retention may depend on. Requires log->maintenance_lock.
+ */
 int segment_punch_hole(
     const struct log *log, const struct segment *segment, int64_t from, int64_t to);
 
 struct segment_spec {
-    int64_t base_offset;  /* -1: a spare */
-    int64_t spare_number; /* its n, or -1 */
-    int64_t bytes;        /* to reserve */
+    int64_t base_offset;  /* -1 for a spare */
+    int64_t spare_number; /* -1 if not a spare */
+    int64_t bytes;        /* bytes to preallocate */
     int64_t capacity;
 };
 
 /**
- * Creates a segment file with space reserved, as far as the disk has it, and makes it durable.
- * 0 or a failure. Blocks for the disk, so but for a new generation it is not for under log->mutex.
+ * Durably creates a segment file and preallocates as much of spec->bytes as the disk allows.
+ * Returns 0 or an error. Blocks: on disk I/O, so do not hold log->mutex, except to start a new shm
+ * generation.
  */
 int segment_create(struct log *log, const struct segment_spec *spec, struct segment **segment);
 
 /* ---- tail.c --------------------------------------------------------------------------------- */
 
 /**
- * Reads the end of the log from the control page, checks it against what we know, and notes a roll.
- * 0 or PARTITION_OFFLINE: the page is damaged and will be replaced. Under log->mutex.
+ * Reads the tail from the control page, validates it against the log's state, and applies a roll if
+ * one happened. Returns 0, or PARTITION_OFFLINE if the page is corrupt and will be replaced.
+ * Requires log->mutex.
  */
 int log_tail(struct log *log, struct shm_tail *tail);
 
-/** Whether `rc` is a failure of upkeep. That the topic was deleted meanwhile is none. */
+/** Returns true if `rc` is an error other than a concurrent deletion of the topic. */
 bool log_is_maintenance_error(int rc);
 
-/** Marks the generation as damaged and calls the keeper. Returns the error for the caller. */
+/** Marks the shm generation as corrupt and wakes maintenance. Returns PARTITION_OFFLINE. */
 int log_mark_corrupt(struct log *log, const char *what);
 
-/** Wakes the keeper. */
+/** Wakes the maintenance thread. */
 void log_wake_maintenance(struct log *log);
 
-/** The offset that readers of an isolation stop at. Under log->mutex. */
+/** Returns the offset at which reads with `isolation` must stop. Requires log->mutex. */
 int64_t log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation isolation);
 
-/** The source of the view for appends, used under log->mutex. */
+/** Returns the segment source of the append view. Its callbacks require log->mutex. */
 struct shm_source log_source_locked(struct log *log);
 
-/** The source of the view for flushes, which takes log->mutex itself. */
+/** Returns the segment source of the flush view. Its callbacks take log->mutex themselves. */
 struct shm_source log_source_unlocked(struct log *log);
 
-/* ---- recover.c, scan.c, renew.c: under both locks ------------------------------------------- */
+/* ---- recovery and generation_roll.c: require both locks -------------------------------------- */
 
-/** Gives a spare file its final name, for good. Takes the base offset from the segment. */
+/** Renames an activated spare after segment->base_offset. Returns 0 or an error. */
 int segment_rename(struct log *log, struct segment *segment);
 
 /**
- * Starts a new generation behind log->end_offset. `reuse`: the last segment goes on; else it is
- * closed and a new one begins. Everything below `durable_offset` is on stable storage.
+ * Starts a new shm generation at log->end_offset. With `reuse` the last segment stays active;
+ * otherwise it is closed and a new one is created. All records below `durable_offset` must be on
+ * stable storage. Returns 0 or an error.
  */
 int generation_roll(struct log *log, bool reuse, int64_t durable_offset);
 
-/** Fences the generation and starts a new one at the published end, to get rid of who has it. */
+/**
+ * Evicts all direct clients: fences the shm generation and starts a new one at the published end.
+ * Returns 0 or an error.
+ */
 int log_evict(struct log *log);
 
-/** Removes the segments that lie wholly below the start. */
+/** Deletes the segments that lie entirely below the log start offset. Returns 0 or an error. */
 int log_delete_old_segments(struct log *log);
 
-/** Whether offsets may be missing: it is compacted, or was. */
+/** Returns true if the log may have offset gaps, because it is or once was compacted. */
 static inline bool
 log_has_gaps(const struct log *log)
 {
     return log->options.flags & SHM_FLAG_COMPACTED || log->cleaner.rewritten_offset > 0;
 }
 
-/** The flags of the control page. */
+/** Returns the flags to publish in the control page. */
 static inline uint32_t
 log_flags(const struct log *log)
 {
     return log->options.flags | (log_has_gaps(log) ? SHM_FLAG_OFFSET_GAPS : 0);
 }
 
-/** Removes spares that are not in use: all files named so but the one in log->spare. */
+/** Deletes all spare files except log->spare and activated spares. Returns 0 or an error. */
 int log_delete_unused_spares(struct log *log);
 
-/* ---- locate.c: under log->mutex ------------------------------------------------------------- */
+/* ---- offset_lookup.c: requires log->mutex ---------------------------------------------------- */
 
 struct batch_reader;
 
 /**
- * Starts *walk (walk_fini() also on failure) in `segment` so that the batch given last is the one
- * that contains `offset`, or the next one if compaction removed it. Outcomes WALK_BATCH, WALK_END
- * (behind the end of this segment), or a failure: CORRUPT_MESSAGE names the damage.
+ * Initializes *reader on the batch of `segment` that contains `offset`, or on the next batch if
+ * compaction removed it. Returns READER_BATCH, READER_END if `offset` is past the segment, or an
+ * error; CORRUPT_MESSAGE names the corrupt offsets. Call batch_reader_fini() even after an error.
  */
 int log_locate(
     struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader);
 
-/** Goes over damage, or over a batch whose CRC is wrong; see walk_skip(). */
+/** Skips corrupt data or a batch that failed its CRC; see batch_reader_resync(). */
 int log_skip_corrupt(
     struct log *log, const struct segment *segment, struct batch_reader *reader, int64_t *from);
 
 /**
- * Whether the CRC of the batch given last is right: 1, 0, or a failure to read it. Bytes that were
- * seen to be right are not read again: a batch never changes, and the disk is not checked twice in
- * the life of a busd.
+ * Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error.
+ * Batches are immutable, so verified ranges are remembered and not read again while busd runs.
  */
 int log_verify_batch(struct segment *segment, struct batch_reader *reader);
 
-/** Whether that batch was seen to be right before. */
+/** Returns true if the current batch has already passed its CRC check. */
 bool log_batch_is_verified(const struct segment *segment, const struct batch_reader *reader);
 
-/** As log_locate() in whichever segment has it; *segment unless WALK_END. */
+/**
+ * Works like log_locate(), but searches all segments. Sets *segment unless it returns READER_END.
+ */
 int log_locate_any(
     struct log *log, int64_t offset, struct segment **segment, struct batch_reader *reader);
 
-/** 0, or OFFSET_OUT_OF_RANGE when the log does not reach from the start to `offset`. */
+/** Returns 0 if `offset` lies between the log start and end offsets, else OFFSET_OUT_OF_RANGE. */
 int log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset);
 
-/** Remembers the place of a batch boundary. */
+/** Caches the file position of the batch that starts at `offset`. */
 void log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int64_t position);
 
-/** Forgets all places, when segments go away. */
+/** Clears the cached positions. Call it whenever segments are removed. */
 void log_hints_clear(struct log *log);
 
-/* ---- follow.c, epochs.c --------------------------------------------------------------------- */
+/* ---- indexer.c, leader_epochs.c -------------------------------------------------------------- */
 
-/** Reads the epochs of the log; from the segments when the file is missing or damaged. */
+/** Loads the leader epochs, rebuilding them from the segments if the file is missing or corrupt. */
 int epochs_load(struct log *log);
 
-/** Writes them if they changed. Under log->service, not log->mutex. */
+/** Saves the leader epochs if they changed. Requires log->maintenance_lock, but not log->mutex. */
 int epochs_save(struct log *log);
 
-/** Notes that `epoch` is in use at `offset`, if it was ever given. Under log->mutex. */
+/**
+ * Records that `epoch` is in use at `offset`. An epoch above the current leader epoch is ignored.
+ * Requires log->mutex.
+ */
 int epochs_assign(struct log *log, int32_t epoch, int64_t offset);
 
-/** Forgets what begins behind `end_offset`. */
+/** Removes the epochs that start after `end_offset`. */
 void epochs_truncate(struct log *log, int64_t end_offset);
 
-/* ---- producers.c: under log->service, not log->mutex ---------------------------------------- */
+/* ---- producer_scan.c: requires log->maintenance_lock, but not log->mutex --------------------- */
 
-/** The way through a log, for those who are to know who wrote it. */
+/** A scan that replays batch headers into the producer state. */
 struct producer_scan {
     struct log *log;
-    int64_t from; /* told up to here; -1: nobody is told */
+    int64_t from; /* replayed up to this offset; -1 if the scan is disabled */
 };
 
 /**
- * Begins at `offset` in a segment. What lies between it and what was told last is told first, a
- * bounded piece of it; when there is more, this time nothing else is.
+ * Starts a scan at `offset` in `segment`. First replays a bounded chunk of any gap between the
+ * producer state and `offset`. If a gap remains, this scan is disabled.
  */
 void producer_scan_begin(
     struct producer_scan *scan, struct log *log, const struct segment *segment, int64_t offset);
 
-/** The next batch. */
+/** Replays the next batch. */
 void producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch);
 
-/** Up to here comes nothing else. */
+/** Reports that there are no more batches below `next_offset`. */
 void producer_scan_end(struct producer_scan *scan, int64_t next_offset);
 
-/** Tells of a piece of what was not told yet, when there is nothing else to follow. Whether there
- * is more. */
+/**
+ * Replays a chunk of the batches that the producer state is missing, when there is nothing left to
+ * index. Returns true if more remain.
+ */
 bool producer_scan_catch_up(struct log *log);
 
-/** All below `offset` is about to be removed, or rewritten. False: not yet, there was too much to
- * tell at once; call it again. */
+/**
+ * Brings the producer state up to `offset` and persists it, before the records below are deleted or
+ * rewritten. Returns false if there was too much to replay at once; call it again.
+ */
 bool producer_scan_before_delete(struct log *log, int64_t offset);
 
-/* ---- service.c, room.c, flush.c ------------------------------------------------------------- */
+/* ---- maintenance, preallocation, flushing ---------------------------------------------------- */
 
-/** The age at which the segment is closed: segment.ms less its share of segment.jitter.ms, which
- * follows from its name, so that nobody has to remember it. */
+/**
+ * Returns the age at which a segment is rolled: segment.ms minus a part of segment.jitter.ms. The
+ * jitter is derived from the segment's identity, so it need not be stored.
+ */
 int64_t log_segment_ms(const struct log_options *options, int64_t base_offset);
 
-/** Takes log->service if it is free. False: come back in LOG_RETRY_MS, its holder is told to hurry.
- * For the loop thread, which must not wait for the disk that the keeper waits for. */
+/**
+ * Tries to take log->maintenance_lock. On failure, asks the holder to yield and returns false;
+ * retry after LOG_RETRY_MS. This is for the event loop, which must not wait for maintenance I/O.
+ */
 bool log_maintenance_trylock(struct log *log);
 
-/** Whether somebody was told so since log->service was taken, or waits for room in another log. */
+/**
+ * Returns true if maintenance should yield: another thread failed to take log->maintenance_lock, or
+ * a writer of any log is waiting for preallocation.
+ */
 static inline bool
 log_maintenance_should_yield(struct log *log)
 {
-    /* Relaxed: see log_service_try() and store_hurry(). */
+    /* Relaxed: see log_maintenance_trylock() and log_manager_request_prealloc(). */
     return atomic_load_explicit(&log->maintenance_contended, memory_order_relaxed) ||
            atomic_load_explicit(&log->manager->prealloc_urgent, memory_order_relaxed);
 }
 
-/** Outcome of log_try_room(): the keeper is at work on the log; come back in LOG_RETRY_MS. */
+/** Result of log_try_preallocate(): maintenance is busy with the log; retry after LOG_RETRY_MS. */
 enum { LOG_PREALLOC_BUSY = 1 };
 
-/** log_make_room() for one who has to know when it is done, and needs so many bytes. */
+/**
+ * Preallocates space for a batch of `bytes`. Works like log_preallocate(), but returns
+ * LOG_PREALLOC_BUSY if it could not run.
+ */
 int log_try_preallocate(struct log *log, int64_t bytes);
 
-/** Half a step that lasts longer calls for a smaller one. */
+/** The preallocation step shrinks if half of it lasts longer than this. */
 enum { PREALLOC_IDLE_MS = 60000 };
 
 /**
- * The bytes to have ahead of the tail, when half of `step` lasted for so long: as much as is
- * written in ten seconds, from `least` up to `usual` (segment.preallocate.bytes), and more for the
- * fastest.
+ * Returns the next preallocation step, given that half of `step` lasted `lasted_ms`. It aims at ten
+ * seconds of writes, between `min` and `configured` (segment.preallocate.bytes). Only the fastest
+ * logs get more.
  */
 int64_t prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configured);
 
-/** The least, for a log of which nothing is known, and so the size of a new segment. */
+/** Returns the minimum preallocation step, which is also the initial size of a new segment. */
 int64_t prealloc_min_step(const struct log_options *options);
 
-/** Goes on with what a log has that was open already when busd started. */
+/** Derives the preallocation step from the space that an adopted log already has. */
 void prealloc_resume(struct log *log);
 
-/** Reserves space ahead of the tail. Under log->service. `least`: bytes needed at least. */
+/** Preallocates at least `min` bytes ahead of the tail. Requires log->maintenance_lock. */
 int prealloc_extend(struct log *log, int64_t min);
 
-/** Takes the next step, now. Under log->mutex. */
+/** Adapts the preallocation step to the recent write rate. Requires log->mutex. */
 void prealloc_adjust_step(struct log *log);
 
-/** Tells writers how far they may go in a segment. Under log->mutex; to lower it, under the append
- * lock as well. */
+/**
+ * Sets and publishes the write limit of a segment. Requires log->mutex; lowering the limit also
+ * requires the append lock.
+ */
 void prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated);
 
-/** Tells writers where to ask for more. Under log->mutex. */
+/** Publishes the position at which writers request more space. Requires log->mutex. */
 void prealloc_publish_threshold(struct log *log);
 
-/** Gives segments that were spares the names that belong to their base offsets, for good, and
- * brings the settings up to date. Under log->service. */
+/**
+ * Durably renames activated spares after their base offsets, and republishes the settings. Requires
+ * log->maintenance_lock.
+ */
 int prealloc_rename_spares(struct log *log);
 
-/** Keeps a spare ready when the active segment is half full, or at once. Under log->service. */
+/**
+ * Creates a spare segment once the active one is half full, or unconditionally if `now` is set.
+ * Requires log->maintenance_lock.
+ */
 int prealloc_ensure_spare(struct log *log, bool now);
 
-/** Whether the next batch may have so many bytes. Under log->mutex. */
+/** Returns true if a batch of `bytes` fits in the preallocated space. Requires log->mutex. */
 bool prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes);
 
-/** Whether room_reserve() or room_spare() would do something. Under log->mutex. */
+/** Returns true if prealloc_extend() or prealloc_ensure_spare() has work. Requires log->mutex. */
 bool prealloc_is_needed(struct log *log, const struct shm_tail *tail);
 
-/** A flush has failed: no later one would prove anything, so the log takes no more. */
+/** Stops all appends after a failed flush, because no later flush could prove durability. */
 void log_set_offline(struct log *log);
 
-/** Flushes what is dirty; *moved tells that *checkpoint is to be saved. */
+/** Flushes the log, and sets *advanced if *checkpoint needs to be saved. Returns 0 or an error. */
 int log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *advanced);
 
-/** Saves one checkpoint at once. Under log->service. */
+/** Saves one checkpoint immediately. Returns 0 or an error. Requires log->maintenance_lock. */
 int log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint);
 
-/** Writes the settings into the control page. Under log->mutex. */
+/** Writes the settings to the control page. Requires log->mutex. */
 void log_publish_settings(struct log *log);
 
-/** The checkpoint in the table. Takes store->saving. */
+/** Returns the last saved checkpoint. Takes manager->checkpoint_lock. */
 struct log_checkpoint log_get_checkpoint(struct log *log);
 
-/** Loads log->saved and what follows from it. */
+/** Loads log->checkpoint and initializes the fields derived from it. Returns 0 or an error. */
 int log_load_checkpoint(struct log *log);
 
-/** Where the files of the partition are. Owned by the caller, NULL without memory. */
+/**
+ * Returns the path of the partition directory, which the caller frees, or NULL if out of memory.
+ */
 char *log_dir(const struct log_manager *manager, const struct log_options *options);
 
-/* ---- clean_swap.c --------------------------------------------------------------------------- */
+/* ---- log/segment_swap.c ---------------------------------------------------------------------- */
 
-/** Reads what is remembered of compaction. 0 or a failure. Under both locks. */
+/** Loads the cleaner-checkpoint file. Returns 0 or an error. Requires both locks. */
 int cleaner_state_load(struct log *log);
 
-/** Finishes a swap that a crash interrupted, and removes what else it left. Under both locks. */
+/**
+ * Completes a swap that a crash interrupted and deletes temporary files. Returns 0 or an error.
+ * Requires both locks.
+ */
 int segment_swap_recover(struct log *log);
 
-/** Writes what is remembered. Under log->service. */
+/** Saves the cleaner-checkpoint file. Returns 0 or an error. Requires log->maintenance_lock. */
 int cleaner_state_save(struct log *log);
 
-/** Puts the group of a job in the place of its sources. Under log->service. */
+/**
+ * Replaces the sources of the job's current group with the new segment. Returns 0 or an error.
+ * Requires log->maintenance_lock.
+ */
 int segment_swap_install(struct log *log, struct cleaner_job *job);
 
-/** Removes a new segment that will not be installed. Under log->service. */
+/** Deletes a new segment that will not be installed. Requires log->maintenance_lock. */
 void segment_swap_discard(struct log *log);
 
-/** Ends a swap whose new segment has its name: removes what it replaces. 0 also when none is under
- * way; after a failure the next call tries again. Under log->service. */
+/**
+ * Finishes a swap whose new segment is in place by deleting the segments that it replaces. Returns
+ * 0, also if no swap is pending, or an error; the next call then retries. Requires
+ * log->maintenance_lock.
+ */
 int segment_swap_finish(struct log *log);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Finds the batch that contains an offset, using cached positions and the offset index.
+ */
 #include "base/err.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
@@ -12,11 +14,11 @@ log_add_hint(struct log *log, const struct segment *segment, int64_t offset, int
         .base_offset = segment->base_offset, .offset = offset, .position = position};
 }
 
-/* A place to start at. */
+/* The position at which a lookup starts scanning. */
 struct scan_start {
     int64_t position;
-    int64_t expected_offset; /* base offset of the batch there, -1 not known */
-    int64_t next_offset;     /* the offset behind that batch, -1 not known */
+    int64_t expected_offset; /* base offset of the batch there; -1 if unknown */
+    int64_t next_offset;     /* offset after that batch; -1 if unknown */
 };
 
 static bool
@@ -32,15 +34,14 @@ find_hint(
     return false;
 }
 
-/* From a hint or from the index; the beginning in the worst case. An index that cannot be read is
- * begun anew. */
+/* Uses a hint, then the index, then the start of the segment. An unreadable index is reset. */
 static int
 find_start(struct log *log, struct segment *segment, int64_t offset, struct scan_start *start)
 {
     if (find_hint(log, segment, offset, start))
         return 0;
     *start = (struct scan_start){.expected_offset = segment->base_offset, .next_offset = -1};
-    /* The index only saves time: without it the walk begins at the start of the segment. */
+    /* The index is only an optimization; without it, scan from the start of the segment. */
     if (segment_load_index(log, segment) < 0)
         return 0;
     struct index_files files = segment_index_files(log, segment);
@@ -60,7 +61,7 @@ corrupt_range_error(struct log *log, const struct segment *segment, int64_t from
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
         "%s-%" PRId32 ": offsets %" PRId64 " to %" PRId64
-        " are damaged on disk (segment %020" PRId64 ".log): seek to %" PRId64 " to go on",
+        " are corrupt on disk (segment %020" PRId64 ".log); seek to %" PRId64 " to continue",
         log->topic, log->options.partition, from, to - 1, segment->base_offset, to);
 }
 
@@ -94,9 +95,10 @@ log_verify_batch(struct segment *segment, struct batch_reader *reader)
     return 1;
 }
 
-/* One step towards the offset, over damage if there is some; an error when the offset lies in it. A
- * batch that seems to hold the offset is looked at completely: its own offsets may be what is
- * wrong. */
+/*
+ * Advances one batch toward `offset`, skipping corruption, and fails if `offset` lies in a corrupt
+ * range. A batch that appears to contain `offset` is verified, since its header may be corrupt.
+ */
 static int
 advance_toward(
     struct log *log, struct segment *segment, int64_t offset, struct batch_reader *reader)
@@ -120,7 +122,10 @@ advance_toward(
     return READER_BATCH;
 }
 
-/* Starts at a place, if what is there is what the index says; a wrong index is begun anew. */
+/*
+ * Seeks to `start` if the batch there matches the index entry. Otherwise resets the index and seeks
+ * to the start of the segment.
+ */
 static void
 seek_to_start(struct segment *segment, const struct scan_start *start, struct batch_reader *reader)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Preallocates disk space ahead of the tail, and creates the spare segment for the next roll.
+ */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -13,10 +15,10 @@
 #include <unistd.h>
 
 enum {
-    STEP_BYTES_MIN = 1024 * 1024, /* ahead of a log to which little is written, at least */
+    STEP_BYTES_MIN = 1024 * 1024, /* for a log with few writes */
     STEP_BYTES_MAX = 512 * 1024 * 1024,
-    FAST_MS = 200,   /* half a step that lasts no longer asks for more than the usual one */
-    GROW_MS = 10000, /* for more, up to the usual one; see ROOM_LATE_MS too */
+    FAST_MS = 200,   /* half a step used this fast: grow past the configured size */
+    GROW_MS = 10000, /* this fast: grow up to the configured size */
 };
 
 static int64_t
@@ -54,7 +56,7 @@ prealloc_next_step(int64_t step, int64_t lasted_ms, int64_t min, int64_t configu
 int64_t
 prealloc_min_step(const struct log_options *options)
 {
-    /* Half of it is always there, so the largest batch fits, also while busd is away. */
+    /* Half a step is always available, so the largest batch fits even while busd is down. */
     int64_t two_batches = round_up_to_page(INT64_C(2) * options->max_message_bytes);
     int64_t bytes = max_i64(two_batches, min_i64(STEP_BYTES_MIN, options->preallocate_bytes));
     return min_i64(bytes, options->segment_bytes);
@@ -85,7 +87,7 @@ is_open(const struct shm_tail *tail)
     return tail->state == SHM_STATE_OPEN;
 }
 
-/* Relaxed: whoever is not heard asks again. */
+/* Relaxed: a writer whose request is missed repeats it. */
 static uint32_t
 load_request_word(const struct log *log)
 {
@@ -93,7 +95,7 @@ load_request_word(const struct log *log)
         &log->generation->view.control->prealloc_trigger, memory_order_relaxed);
 }
 
-/* The size of a batch for which a writer found no room; 0: none. */
+/* Returns the size of the batch that a writer has no space for, or 0. */
 static int64_t
 requested_bytes(const struct log *log)
 {
@@ -103,8 +105,10 @@ requested_bytes(const struct log *log)
                : 0;
 }
 
-/* Whether there is less ahead than there should be, and can be. room_tell_writers() has them ask at
- * the same place. */
+/*
+ * Returns true if the active segment is low on space and can still grow.
+ * prealloc_publish_threshold() gives writers the same threshold.
+ */
 static bool
 needs_extension(const struct log *log, int64_t min)
 {
@@ -113,7 +117,7 @@ needs_extension(const struct log *log, int64_t min)
     return active->allocated < active->capacity && (left < log->prealloc_step / 2 || left < min);
 }
 
-/* Where writers leave the active segment. */
+/* Returns the size at which writers roll the active segment. */
 static int64_t
 roll_position(const struct log *log)
 {
@@ -124,7 +128,7 @@ bool
 prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
 {
     int64_t end = log->end_position + bytes;
-    /* As append.c's must_roll(). */
+    /* Mirrors must_roll() in shm/append.c. */
     bool rolls = tail->sealed || end > roll_position(log) ||
                  tail->end_offset - tail->base_offset > INT32_MAX / 2;
     if (rolls)
@@ -132,7 +136,7 @@ prealloc_fits(const struct log *log, const struct shm_tail *tail, int64_t bytes)
     return end <= segments_active(log)->allocated;
 }
 
-/* Behind this position a log that is written to needs a spare. */
+/* Returns the position after which a log with writers needs a spare. */
 static int64_t
 spare_threshold(const struct log *log)
 {
@@ -145,7 +149,7 @@ needs_spare(const struct log *log, const struct shm_tail *tail)
 {
     if (log->spare || !(log->writers_seen || requested_bytes(log) > 0))
         return false;
-    /* Small records can fill a segment by their number, see append.c's must_roll(). */
+    /* Small records can exhaust a segment's offset range first; see must_roll() in shm/append.c. */
     return tail->position > spare_threshold(log) || tail->sealed ||
            tail->end_offset - tail->base_offset > INT32_MAX / 4;
 }
@@ -163,7 +167,7 @@ prealloc_publish_threshold(struct log *log)
     MUST(log->generation && log->count > 0);
     const struct segment *active = segments_active(log);
     int64_t at = active->capacity;
-    /* On a full disk they need not ask before nothing is left. */
+    /* On a full disk, writers need not ask until they have run out of space. */
     if (active->allocated < active->capacity && !log->disk_full)
         at = active->allocated - log->prealloc_step / 2;
     if (!log->spare && !log->disk_full)
@@ -180,10 +184,10 @@ set_disk_full(struct log *log, bool full)
     log->disk_full = full;
     if (full)
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": the disk is full: writers will have to wait for space in %s",
+            "%s-%" PRId32 ": the disk is full; writes will block until space is freed in %s",
             log->topic, log->options.partition, log->dir);
     else
-        trace(TRACE_NOTICE, "%s-%" PRId32 ": there is disk space again", log->topic,
+        trace(TRACE_NOTICE, "%s-%" PRId32 ": disk space is available again", log->topic,
             log->options.partition);
 }
 
@@ -194,12 +198,12 @@ prealloc_set_limit(struct log *log, struct segment *segment, int64_t allocated)
     if (segment->seq < 0 || !log->generation)
         return;
     struct shm_slot *slot = &log->generation->view.control->slots[segment->seq % SHM_SLOTS];
-    /* Relaxed: the blocks are on disk, which needs no ordering between processors. */
+    /* Relaxed: the limit refers to disk blocks, which need no memory ordering. */
     if (atomic_load_explicit(&slot->seq, memory_order_relaxed) == segment->seq)
         atomic_store_explicit(&slot->limit, (uint32_t)allocated, memory_order_relaxed);
 }
 
-/* Extends the file without log->mutex, for others must not wait for the disk. */
+/* Extends the file without holding log->mutex, so that other threads do not wait for the disk. */
 static int
 extend_segment(struct log *log, struct segment *segment, const struct prealloc_request *request)
 {
@@ -209,7 +213,7 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     int64_t allocated = request->current;
     bool full = false;
     int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 ? err_sys(errno, "open %s", path) : 0;
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     if (rc == 0)
         rc = err_prefix(files_preallocate(fd, request, &allocated, &full), "%s", path);
     if (fd >= 0)
@@ -219,7 +223,8 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     if (allocated > segment->allocated)
         prealloc_set_limit(log, segment, allocated);
     if (full && segment == segments_active(log))
-        /* Asks again when half of what there was is used, and not with each append. */
+        /* Shrink the step, so that writers ask again at half of what is left, not on every append.
+         */
         log->prealloc_step =
             max_i64(min_i64(log->prealloc_step, allocated - log->end_position), FILES_PREALLOC_MIN);
     pthread_mutex_unlock(&log->mutex);
@@ -228,7 +233,7 @@ extend_segment(struct log *log, struct segment *segment, const struct prealloc_r
     return rc;
 }
 
-/* What the file should have, and what it needs to be of any use. */
+/* Returns the target size of the active segment and the smallest size that is useful. */
 static struct prealloc_request
 active_request(const struct log *log, int64_t min)
 {
@@ -240,7 +245,7 @@ active_request(const struct log *log, int64_t min)
         .min = min_i64(min, active->capacity)};
 }
 
-/* The spare was made when the log was slower, perhaps. Under log->mutex. */
+/* The spare may have been created when the log was slower. Requires log->mutex. */
 static struct prealloc_request
 spare_request(const struct log *log)
 {
@@ -272,13 +277,13 @@ prealloc_extend(struct log *log, int64_t min)
     pthread_mutex_unlock(&log->mutex);
     if (rc == 0 && request.target > request.current)
         rc = extend_segment(log, active, &request);
-    /* Not the last of a short disk, which the active segment needs first. */
+    /* If the disk is nearly full, leave the remaining space to the active segment. */
     if (rc == 0 && spare_req.target > spare_req.current && active->allocated >= request.target)
         rc = extend_segment(log, spare, &spare_req);
     return rc;
 }
 
-/* Puts a spare into its slot, if that is still the next one. Under log->mutex. */
+/* Publishes a spare in its slot, or frees it if the log has moved on. Requires log->mutex. */
 static void
 install_spare(struct log *log, struct segment *spare)
 {
@@ -324,8 +329,10 @@ create_spare(struct log *log, const struct segment_spec *spec)
     return 0;
 }
 
-/* Without a checkpoint recovery verifies the last segment only, so there is no second one before
- * the first checkpoint. */
+/*
+ * Without a checkpoint, recovery verifies only the last segment. Save one before a second segment
+ * exists.
+ */
 static int
 ensure_first_checkpoint(struct log *log)
 {
@@ -378,13 +385,15 @@ prealloc_ensure_spare(struct log *log, bool now)
     if (needed)
         rc = ensure_first_checkpoint(log);
     if (needed && rc == 0)
-        /* One spare at a time has its first name, or recovery could not put them in order. */
+        /* Only one file at a time may have a spare name, or recovery could not order them. */
         rc = prealloc_rename_spares(log);
     return needed && rc == 0 ? create_spare(log, &spec) : rc;
 }
 
-/* What came of making room, under log->mutex. A failure, of the spare perhaps, is no matter for
- * whoever has room all the same. */
+/*
+ * Returns the result of a preallocation for the writer. An error, such as a failure to create the
+ * spare, is ignored if the batch fits anyway. Requires log->mutex.
+ */
 static int
 check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
 {
@@ -394,12 +403,12 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
         return rc;
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s-%" PRId32 " is offline: a flush failed; see busd's log", log->topic,
+            "%s-%" PRId32 " is offline after a failed flush; see the busd log", log->topic,
             log->options.partition);
     if (prealloc_fits(log, &tail, bytes))
         return 0;
     if (prealloc_rc == 0 && log->disk_full)
-        return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full: make space in %s",
+        return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full; free some space in %s",
             log->topic, log->options.partition, log->dir);
     return prealloc_rc;
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Replays batch headers into the producer state, and catches up on batches that indexing missed.
+ */
 #include "storage/log/producer_scan.h"
 
 #include "base/check.h"
@@ -13,11 +15,11 @@
 #include <inttypes.h>
 
 enum {
-    CHUNK_BYTES = 64 * 1024 * 1024, /* told at once, of what the indexes have passed already */
-    DELETE_CHUNK_BYTES = 8 * 1024 * 1024, /* the loop may wait for it */
-    YIELD_INTERVAL_BATCHES = 16,          /* between two points where others may have the CPU */
-    YIELD_WINDOW_MS = 20,                 /* so long it does */
-    RETRY_S = 60,                         /* until what could not be read is tried once more */
+    CHUNK_BYTES = 64 * 1024 * 1024,       /* catch-up limit per call */
+    DELETE_CHUNK_BYTES = 8 * 1024 * 1024, /* smaller, since the event loop may be waiting */
+    YIELD_INTERVAL_BATCHES = 16,          /* batches between yields */
+    YIELD_WINDOW_MS = 20,                 /* stop yielding after this long */
+    RETRY_S = 60,                         /* delay before a failed read is retried */
 };
 
 void
@@ -26,7 +28,7 @@ log_manager_set_producer_ops(struct log_manager *manager, const struct producer_
     manager->producer_ops = ops ? *ops : (struct producer_state_ops){0};
 }
 
-/* ---- telling -------------------------------------------------------------------------------- */
+/* ---- reporting batches ----------------------------------------------------------------------- */
 
 static void
 apply_range(struct producer_scan *scan, const struct batch_header *batch, int64_t next_offset)
@@ -42,7 +44,7 @@ void
 producer_scan_batch(struct producer_scan *scan, const struct batch_header *batch)
 {
     int64_t next_offset = batch_next_offset(batch);
-    /* Batches of nobody in particular are told together, by the next one that counts. */
+    /* Batches without a producer id are covered by the range of the next batch that has one. */
     if (scan->from >= 0 && batch->producer_id >= 0 && next_offset > scan->from)
         apply_range(scan, batch, next_offset);
 }
@@ -54,16 +56,16 @@ producer_scan_end(struct producer_scan *scan, int64_t next_offset)
         apply_range(scan, NULL, next_offset);
 }
 
-/* ---- what was not told in time -------------------------------------------------------------- */
+/* ---- catching up ----------------------------------------------------------------------------- */
 
-/* The batches of a segment that are left to tell. */
+/* A position among the batches of a segment that remain to be replayed. */
 struct segment_cursor {
     struct batch_reader reader;
-    struct log_file *file; /* a reference */
+    struct log_file *file; /* holds a reference */
     struct offset_bounds range;
 };
 
-/* The next batch, whatever lies before it. */
+/* Reads the next batch, skipping corruption. */
 static int
 next_batch(struct segment_cursor *cursor, int64_t expected)
 {
@@ -74,7 +76,7 @@ next_batch(struct segment_cursor *cursor, int64_t expected)
         return rc;
     if (rc == READER_END && reader->position >= reader->end)
         return rc;
-    /* No checksum covers the base offset. */
+    /* The CRC does not cover the base offset. */
     if (rc == READER_BATCH)
         batch_reader_seek(reader, reader->batch_position, expected);
     return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE
@@ -82,7 +84,7 @@ next_batch(struct segment_cursor *cursor, int64_t expected)
                : batch_reader_resync(reader, &cursor->range, &lost);
 }
 
-/* Goes to the batch that contains `offset`, or to the next one. */
+/* Positions the cursor on the batch that contains `offset`, or on the next one. */
 static int
 open_cursor(struct log *log, int64_t offset, struct segment_cursor *cursor)
 {
@@ -96,13 +98,15 @@ open_cursor(struct log *log, int64_t offset, struct segment_cursor *cursor)
     pthread_mutex_unlock(&log->mutex);
     if (rc != READER_BATCH && rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
-    /* Corrupt: the offset itself is lost, and this is the batch behind it. */
+    /* After CORRUPT_MESSAGE, `offset` is lost and the reader is on the first batch after it. */
     batch_reader_seek(&cursor->reader, cursor->reader.batch_position, -1);
     return next_batch(cursor, offset);
 }
 
-/* Tells of a segment up to `offset`, or of `bytes` of it, which are counted down. *end_offset is
- * the segment's. */
+/*
+ * Replays one segment until it reaches `offset` or uses up *bytes, which is decremented. Sets
+ * *end_offset to the end offset of the segment.
+ */
 static int
 scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t *end_offset)
 {
@@ -129,13 +133,15 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
     return rc < 0 ? rc : 0;
 }
 
-/* What cannot be read may be read later, but not for ever. Whether the segment is passed over. */
+/* A read error may be transient, so it is retried once. Returns true to skip the segment. */
 static bool
 should_skip_segment(const struct producer_scan *scan, bool before_delete)
 {
     struct producer_scan_state *state = &scan->log->producer_scan;
     if (before_delete || (state->retry_ns > 0 && state->failed_offset == scan->from)) {
-        trace(TRACE_WARNING, "%s-%" PRId32 ": who wrote offset %" PRId64 " is not known: %s",
+        trace(TRACE_WARNING,
+            "%s-%" PRId32 ": cannot rebuild producer state from offset %" PRId64
+            "; retries of the batches in this segment may not be recognized as duplicates: %s",
             scan->log->topic, scan->log->options.partition, scan->from, err_text());
         return true;
     }
@@ -144,7 +150,7 @@ should_skip_segment(const struct producer_scan *scan, bool before_delete)
     return false;
 }
 
-/* Tells of what lies below `offset`, or of some `bytes` of it. */
+/* Replays the batches below `offset`, up to about `bytes`. */
 static int
 catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_delete)
 {
@@ -166,9 +172,9 @@ catch_up(struct producer_scan *scan, int64_t offset, int64_t bytes, bool before_
     return 0;
 }
 
-/* ---- when ----------------------------------------------------------------------------------- */
+/* ---- entry points ---------------------------------------------------------------------------- */
 
-/* Begins behind what is known. False: there is nobody to be told, or he cannot hear now. */
+/* Starts where the producer state ends. Returns false if there is none or it is not available. */
 static bool
 init_scan(struct producer_scan *scan, struct log *log)
 {
@@ -179,7 +185,7 @@ init_scan(struct producer_scan *scan, struct log *log)
     return scan->from >= 0;
 }
 
-/* Whether older segments will be told of when they get their indexes. */
+/* Returns true if an older segment is not fully indexed yet; indexing it will replay it. */
 static bool
 has_unindexed_predecessor(struct log *log, const struct segment *segment)
 {
@@ -228,9 +234,11 @@ producer_scan_before_delete(struct log *log, int64_t offset)
         return false;
     if (rc == 0)
         rc = ops->persist(ops->context, log);
-    /* Space on a full disk is worth more than this knowledge. */
+    /* Delete anyway: freeing space on a full disk matters more than duplicate detection. */
     if (rc < 0)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": who wrote what is removed may be forgotten: %s",
+        trace(TRACE_WARNING,
+            "%s-%" PRId32 ": cannot save producer state before deleting segments; retries of old "
+                          "batches may not be recognized as duplicates: %s",
             log->topic, log->options.partition, err_text());
     return true;
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Who wrote a log. The upper floors keep that, for the rules of idempotent producers; direct
- * producers ask nobody, so the keeper tells of what it meets when it writes indexes, and nothing is
- * removed before it was told.
+ * Feeds batch headers to the state of idempotent producers, which a higher layer maintains. Direct
+ * producers bypass busd, so the maintenance thread reports their batches as it indexes them. No
+ * batch is deleted before it has been reported.
  */
 #ifndef STORAGE_LOG_PRODUCER_SCAN_H
 #define STORAGE_LOG_PRODUCER_SCAN_H
@@ -12,25 +12,30 @@ struct batch_header;
 struct log;
 struct log_manager;
 
-/** A stretch of a log. */
+/** A range of offsets that has been scanned. */
 struct scanned_range {
-    int64_t from, next_offset;        /* these offsets, the second one not included */
-    const struct batch_header *batch; /* the one batch that is there; NULL: none that counts */
+    int64_t from, next_offset;        /* next_offset is exclusive */
+    const struct batch_header *batch; /* its only batch with a producer id, or NULL */
 };
 
-/** Those who keep it: they learn what the headers say, and nobody has read the records. Called by
- * the keeper, and by whoever deletes records; may block. */
+/**
+ * Callbacks into the producer state. They see only batch headers; the records have not been
+ * validated. Called by the maintenance thread and by DeleteRecords. They may block.
+ */
 struct producer_state_ops {
-    /** All below the result was told already; -1: it is not known now, ask again. */
+    /** Returns the offset up to which the state is current, or -1 if it is not available yet. */
     int64_t (*scanned_offset)(void *context, struct log *log);
-    /** Some of it may have been told before. What is not connected to it does not count. */
+    /** Applies a range, which may overlap earlier ones. A range that leaves a gap is ignored. */
     void (*apply)(void *context, struct log *log, const struct scanned_range *range);
-    /** What was told is to be on stable storage: the records go. 0 or a failure. */
+    /** Makes the state durable before records are deleted. Returns 0 or an error. */
     int (*persist)(void *context, struct log *log);
     void *context;
 };
 
-/** Before the first log_open(); NULL, the default, after the last log_close(). Copied. */
+/**
+ * Sets the callbacks, which are copied. Call it before the first log_open(), and with NULL (the
+ * default) after the last log_close().
+ */
 void log_manager_set_producer_ops(
     struct log_manager *manager, const struct producer_state_ops *ops);
 

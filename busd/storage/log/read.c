@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads a log as slices: file ranges of whole, CRC-verified batches.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
@@ -9,17 +11,17 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { SKIP_BYTES_MIN = 32 * 1024 }; /* fewer are read sooner than the index is searched */
+enum { SKIP_BYTES_MIN = 32 * 1024 }; /* below this, scanning is faster than an index lookup */
 
-/* A read on its way. */
+/* State of one log_read() call. */
 struct read_state {
     struct log *log;
     const struct log_read_options *options;
-    int64_t limit_offset; /* no batch beyond this offset is given */
+    int64_t limit_offset; /* return no batch that ends after this offset */
     struct segment *segment;
     struct batch_reader reader;
     struct log_slice *slice;
-    bool skip_tried; /* or has tried to */
+    bool skip_tried; /* skip_verified() has run */
 };
 
 int
@@ -28,7 +30,7 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
     if (offset >= log->start_offset && offset <= tail->end_offset)
         return 0;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-        "%s-%" PRId32 ": offset %" PRId64 " is outside the log, %" PRId64 " to %" PRId64,
+        "%s-%" PRId32 ": offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")",
         log->topic, log->options.partition, offset, log->start_offset, tail->end_offset);
 }
 
@@ -48,7 +50,7 @@ log_locate_any(
     return READER_END;
 }
 
-/* Takes from what may be checked; what was looked at to find the offset counts as well. */
+/* Deducts from the verification budget. Bytes verified during the offset lookup count too. */
 static void
 charge_verify_budget(const struct log_read_options *options, size_t bytes)
 {
@@ -57,8 +59,10 @@ charge_verify_budget(const struct log_read_options *options, size_t bytes)
         *left = bytes <= *left ? *left - bytes : 0;
 }
 
-/* Whether the batch given last, of so many bytes, may be checked in this read; `first`: the slice
- * has nothing yet that counts. */
+/*
+ * Returns true if the budget allows verifying the current batch of `bytes`. `first` means that it
+ * would be the first batch of the slice.
+ */
 static bool
 may_verify(const struct read_state *state, size_t bytes, bool first)
 {
@@ -71,7 +75,7 @@ may_verify(const struct read_state *state, size_t bytes, bool first)
     return fits || needed;
 }
 
-/* Adds the batch given last to the slice: 1 added, 0 the slice ends before it. */
+/* Adds the current batch to the slice. Returns 1, 0 if the slice ends before it, or an error. */
 static int
 add_batch(struct read_state *state)
 {
@@ -110,7 +114,7 @@ slice_is_full(const struct read_state *state)
            (slice->has_records || !state->options->skip_empty);
 }
 
-/* Adds all up to a place between two batches to the slice, and goes on from there. */
+/* Extends the slice to the batch boundary at `position` and continues reading there. */
 static void
 extend_slice_to(struct read_state *state, int64_t position, int64_t offset)
 {
@@ -120,7 +124,7 @@ extend_slice_to(struct read_state *state, int64_t position, int64_t offset)
     batch_reader_seek(&state->reader, position, offset);
 }
 
-/* To the last batch that the index knows within `reach`, if it is what the index says. */
+/* Skips to the last indexed batch within `verified_end`, if that batch matches its index entry. */
 static void
 skip_by_index(struct read_state *state, int64_t verified_end)
 {
@@ -141,7 +145,7 @@ skip_by_index(struct read_state *state, int64_t verified_end)
         extend_slice_to(state, from, state->slice->next_offset);
 }
 
-/* Whether the file still goes up to the end of the walk. */
+/* Returns true if the file has not been truncated below reader->end. */
 static bool
 file_is_intact(const struct batch_reader *reader)
 {
@@ -149,8 +153,10 @@ file_is_intact(const struct batch_reader *reader)
     return pread_exact(reader->fd, &last, 1, reader->end - 1) == 0;
 }
 
-/* To read the headers of small batches is to read all of them. Those that were verified have
- * nothing more to tell, so the slice takes them unseen. */
+/*
+ * With small batches, reading every header means reading all the data. Verified batches need no
+ * further checks, so add them to the slice without reading them.
+ */
 static void
 skip_verified(struct read_state *state)
 {
@@ -198,7 +204,7 @@ fill_slice(struct read_state *state)
     return LOG_READ_OK;
 }
 
-/* Whether nothing may be given, so that nothing need be looked at. */
+/* Returns true if no batch could be returned, so that the lookup can be skipped. */
 static bool
 budget_is_exhausted(const struct log_read_options *options)
 {

@@ -1,15 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0
- * New segments in the place of old ones, and what is remembered of compaction in the file
- * cleaner-checkpoint:
+ * Atomically replaces segments with their compacted version. The compaction state is stored in the
+ * file cleaner-checkpoint:
  *
  *     0                                     version
- *     clean <offset>                        up to here the log was compacted
- *     rewritten <offset>                    below, segments may have been rewritten
- *     left <offset>                         the oldest segment that could not be, if there is one
- *     swap <base> <end offset> <bytes>      a swap is under way
+ *     clean <offset>                        the log is compacted up to this offset
+ *     rewritten <offset>                    segments below may have been rewritten
+ *     left <offset>                         the oldest skipped segment, if any
+ *     swap <base> <end offset> <bytes>      a swap is in progress
  *
- * The swap is committed when the file with its line is in place: until then the new segment is
- * ignored and removed, from then on it is finished, whatever happens in between.
+ * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
+ * deletes the new segment of an uncommitted swap and completes a committed one.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -34,7 +34,7 @@ static const char file_name[] = "cleaner-checkpoint";
 
 enum { TEXT_BYTES = 256 };
 
-/* ---- the file ------------------------------------------------------------------------------- */
+/* ---- the checkpoint file --------------------------------------------------------------------- */
 
 static bool
 parse_checkpoint(const char *text, struct cleaner_state *state)
@@ -66,13 +66,14 @@ cleaner_state_load(struct log *log)
     state->clean_offset = state->rewritten_offset = 0;
     state->swap.base_offset = state->skipped_offset = -1;
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "open %s", path) : 0;
+    int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) < 0)
-        rc = err_sys(errno, "read %s", path);
+        rc = err_sys(errno, "cannot read %s", path);
     if (fd >= 0)
         close(fd);
     if (rc == 0 && fd >= 0 && !parse_checkpoint(text, state)) {
-        trace(TRACE_WARNING, "%s is damaged: the log is compacted from its start", path);
+        trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
+            path);
         state->clean_offset = 0;
         state->rewritten_offset = INT64_MAX;
     }
@@ -121,9 +122,9 @@ cleaner_state_save(struct log *log)
     return rc < 0 ? rc : sync_dir(log);
 }
 
-/* ---- files ---------------------------------------------------------------------------------- */
+/* ---- segment files --------------------------------------------------------------------------- */
 
-/* The size of "<base><suffix>", -1 when there is none. */
+/* Returns the size of "<base><suffix>", or -1 if it does not exist. */
 static int64_t
 file_size(const struct log *log, int64_t base_offset, const char *suffix)
 {
@@ -136,7 +137,7 @@ file_size(const struct log *log, int64_t base_offset, const char *suffix)
     return bytes;
 }
 
-/* "<base><suffix>.clean" gets the name "<base><suffix>"; an absent one is no failure. */
+/* Renames "<base><suffix>.clean" to "<base><suffix>". A missing file is not an error. */
 static int
 rename_cleaned_file(const struct log *log, int64_t base_offset, const char *suffix)
 {
@@ -150,7 +151,7 @@ rename_cleaned_file(const struct log *log, int64_t base_offset, const char *suff
     if (!from || !to)
         rc = err_no_memory();
     else if (rename(from, to) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "rename %s", from);
+        rc = err_sys(errno, "cannot rename %s", from);
     free(from);
     free(to);
     return rc;
@@ -173,7 +174,7 @@ install_indexes(const struct log *log, int64_t base_offset)
     return rc < 0 ? rc : rename_cleaned_file(log, base_offset, ".index");
 }
 
-/* The old indexes go first: they must not be taken for those of the new segment. */
+/* Deletes the old indexes first, so that they are never used with the new segment. */
 static int
 install_segment_file(const struct log *log, int64_t base_offset)
 {
@@ -181,13 +182,13 @@ install_segment_file(const struct log *log, int64_t base_offset)
     return rc < 0 ? rc : rename_cleaned_file(log, base_offset, ".log");
 }
 
-/* Calls `visit` with each name in the folder. */
+/* Calls `visit` for each entry of the partition directory. */
 static int
 for_each_file(struct log *log, int (*visit)(struct log *log, const char *name))
 {
     DIR *dir = opendir(log->dir);
     if (!dir)
-        return err_sys(errno, "open the folder %s", log->dir);
+        return err_sys(errno, "cannot open directory %s", log->dir);
     int rc = 0;
     for (struct dirent *entry; rc == 0 && (entry = readdir(dir));)
         rc = visit(log, entry->d_name);
@@ -255,7 +256,7 @@ segment_swap_finish(struct log *log)
     return rc < 0 ? rc : clear_swap(log);
 }
 
-/* 1 when the batches of the file reach to the end of the swap, 0, or a failure to read it. */
+/* Returns 1 if the file's batches end at the swap's end offset, 0 if not, or a read error. */
 static int
 covers_swap_range(int fd, const struct segment_swap *swap)
 {
@@ -271,8 +272,10 @@ covers_swap_range(int fd, const struct segment_swap *swap)
     return rc < 0 ? rc : reader.expected_offset == swap->end_offset;
 }
 
-/* 1 when "<base>.log" is the new segment, 0, or a failure. Its size does not prove it: where keys
- * stay the same and values are of one size, so are the segments of all runs. */
+/*
+ * Returns 1 if "<base>.log" is the new segment, 0 if not, or an error. The size is not proof: with
+ * a fixed set of keys and fixed-size values, every run produces a segment of the same size.
+ */
 static int
 is_installed(const struct log *log, const struct segment_swap *swap)
 {
@@ -291,15 +294,17 @@ is_installed(const struct log *log, const struct segment_swap *swap)
     return rc;
 }
 
-/* That a swap is over can be noted later: the log has to open for its retention to make space. */
+/* The end of a swap can be recorded later. The log must open, so that retention can free space. */
 static int
 ignore_disk_full(int rc)
 {
     return rc == -BUS_ERR_DISK_FULL ? 0 : rc;
 }
 
-/* A committed swap is finished. Where neither file is the one that was committed, nothing of it can
- * be done, and nothing is removed. */
+/*
+ * Completes a committed swap. If neither file is the committed segment, abandons the swap and
+ * deletes nothing.
+ */
 static int
 redo_swap(struct log *log)
 {
@@ -315,8 +320,9 @@ redo_swap(struct log *log)
         return installed;
     if (!installed) {
         trace(TRACE_ERROR,
-            "%s/%020" PRId64 ".log: the compacted segment is gone: the old ones stay", log->dir,
-            swap->base_offset);
+            "%s/%020" PRId64 ".log: cannot complete an interrupted compaction because the "
+                             "compacted segment is missing; keeping the original segments",
+            log->dir, swap->base_offset);
         swap->base_offset = -1;
         return ignore_disk_full(cleaner_state_save(log));
     }
@@ -336,7 +342,7 @@ segment_swap_recover(struct log *log)
 
 /* ---- the swap ------------------------------------------------------------------------------- */
 
-/* Where the sources of the group are in the table; false: something happened to them. */
+/* Finds the group's source segments in the table. Returns false if they have changed. */
 static bool
 find_sources(struct log *log, const struct cleaner_job *job, size_t *at)
 {
@@ -366,13 +372,13 @@ new_segment(const struct cleaner_job *job, const struct segment_swap *swap)
     return segment;
 }
 
-/* Under log->mutex: names and table change together for everybody who looks. */
+/* Requires log->mutex, so that readers see the files and the table change together. */
 static int
 replace_segments_locked(struct log *log, const struct cleaner_job *job, struct segment *cleaned)
 {
     size_t at, n = job->group.end - job->group.first;
     if (!find_sources(log, job, &at))
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "segments were removed meanwhile");
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "the segments were deleted during compaction");
     int rc = install_segment_file(log, cleaned->base_offset);
     if (rc < 0)
         return rc;
@@ -391,8 +397,10 @@ replace_segments_locked(struct log *log, const struct cleaner_job *job, struct s
     return 0;
 }
 
-/* Notes that the swap will happen, but for the flush of the folder. What fails here has not
- * happened. */
+/*
+ * Writes the commit record of the swap; the caller syncs the directory. On failure, the swap is not
+ * committed.
+ */
 static int
 commit_swap(struct log *log, const struct cleaner_job *job, const struct segment_swap *swap)
 {
@@ -404,12 +412,13 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
                  file_size(log, swap->base_offset, ".log.clean") == swap->bytes;
     if (valid && state->rewritten_offset < swap->end_offset)
         state->rewritten_offset = swap->end_offset;
-    /* Readers may meet holes from now on. */
+    /* From now on, readers must accept offset gaps. */
     log_publish_settings(log);
     pthread_mutex_unlock(&log->mutex);
     if (!valid)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
-            compact ? "segments were removed meanwhile" : "it is to be compacted no more");
+        return err_set(
+            BUS_ERR_RESOURCE_NOT_FOUND, compact ? "the segments were deleted during compaction"
+                                                : "cleanup.policy no longer includes compact");
     state->swap = *swap;
     int rc = write_checkpoint(log);
     if (rc < 0)
@@ -417,8 +426,10 @@ commit_swap(struct log *log, const struct cleaner_job *job, const struct segment
     return rc;
 }
 
-/* The first of the old files loses its name under log->mutex, for which requests wait. It is kept
- * open meanwhile, or one that is not in the trash would be freed there. */
+/*
+ * The first old file is replaced under log->mutex, which requests wait for. Keep it open meanwhile:
+ * if it is not in the trash, the rename would free its blocks under the lock.
+ */
 static int
 replace_segments(struct log *log, const struct cleaner_job *job, struct segment *cleaned)
 {
@@ -456,7 +467,7 @@ segment_swap_install(struct log *log, struct cleaner_job *job)
     if (rc == 0)
         return segment_swap_finish(log);
     segment_free(&cleaned);
-    /* What is committed stays so: the next opening finishes it. */
+    /* The swap is committed, so the next log_open() completes it. */
     log->cleaner.swap_failed = true;
     return rc;
 }

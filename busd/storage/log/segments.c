@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The segment table of a log, and lazy loading of each segment's file, index and end position.
+ */
 #include "base/array.h"
 #include "base/check.h"
 #include "base/err.h"
@@ -129,9 +131,11 @@ segment_end_offset(const struct log *log, const struct segment *segment)
     return segment->next_offset >= 0 ? segment->next_offset : log->end_offset;
 }
 
-/* Whether the batch of the last index entry is the one that it stands for and is not later than the
- * time index tells: a time index that was cut between two entries cannot be known otherwise. What
- * cannot be read, or is destroyed, is no evidence. */
+/*
+ * Checks that the last offset index entry matches its batch, and that the time index covers that
+ * batch's timestamp. Nothing else detects a time index truncated between two entries. An unreadable
+ * or corrupt batch proves nothing, so it passes.
+ */
 static bool
 last_entry_matches(const struct index *index, int fd, int64_t size)
 {
@@ -147,8 +151,10 @@ last_entry_matches(const struct index *index, int fd, int64_t size)
     return matches;
 }
 
-/* Whether the largest time is that of the batch which should have it: retention goes by it, and a
- * bit that has changed may leave it plausible. */
+/*
+ * Checks the maximum timestamp against the batch that should have it. Retention depends on this
+ * value, and a flipped bit can leave it plausible.
+ */
 static bool
 max_timestamp_matches(const struct log *log, const struct segment *segment, int fd, int64_t size)
 {
@@ -198,14 +204,17 @@ segment_load_index(struct log *log, struct segment *segment)
     int rc = index_load(&segment->index, &files, segment_end_offset(log, segment), end);
     if (rc < 0 || index_matches_segment(log, segment))
         return rc;
-    trace(TRACE_NOTICE, "%s/%020" PRId64 ".index does not fit its segment: it is written again",
-        log->dir, segment->base_offset);
+    trace(TRACE_NOTICE,
+        "%s/%020" PRId64 ".index does not match its segment; rebuilding the indexes", log->dir,
+        segment->base_offset);
     index_reset(&segment->index);
     return 0;
 }
 
-/* Walks from `position` to where the next segment takes over. WALK_BATCH: *end is the end.
- * WALK_END: the last batches are destroyed. */
+/*
+ * Scans from `position` to the base offset of the next segment. Returns READER_BATCH with the end
+ * position in *end, READER_END if the last batches are corrupt, or an error.
+ */
 static int
 scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t size, int64_t *end)
 {
@@ -228,16 +237,18 @@ scan_to_end(const struct segment *segment, int fd, int64_t position, int64_t siz
     return rc < 0 ? rc : offset >= segment->next_offset ? READER_BATCH : READER_END;
 }
 
-/* From the last index entry or, when that leads nowhere, from the beginning. What lies behind the
- * end was left by an evicted writer. When the last batches are destroyed, the file's size stands in
- * for the end; but a file that a writer made longer is not searched that far. */
+/*
+ * Finds the end of a closed segment, scanning from the last index entry or, failing that, from the
+ * start. Any data after the end was left by an evicted writer. If the last batches are corrupt, the
+ * file size is used as the end, capped in case a writer extended the file.
+ */
 static int
 find_end(struct segment *segment, int fd)
 {
     MUST(segment->index.loaded && segment->end < 0);
     struct stat status;
     if (fstat(fd, &status) < 0)
-        return err_sys(errno, "look at a segment");
+        return err_sys(errno, "cannot stat a segment file");
     int64_t position = segment->index.last.position, end;
     int64_t size = status.st_size < segment->allocated ? status.st_size : segment->allocated;
     int rc = scan_to_end(segment, fd, position, size, &end);
@@ -282,25 +293,25 @@ segment_punch_hole(const struct log *log, const struct segment *segment, int64_t
         return err_no_memory();
     struct stat before = {0};
     int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "open %s", path) : 0;
+    int rc = fd < 0 || fstat(fd, &before) < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     if (rc == 0)
         rc = err_prefix(files_punch_hole(fd, from, to), "%s", path);
     const struct timespec times[2] = {before.st_atim, before.st_mtim};
     if (rc == 0 && segment->preexisting && futimens(fd, times) < 0)
-        rc = err_sys(errno, "set the time of %s", path);
+        rc = err_sys(errno, "cannot set the modification time of %s", path);
     if (fd >= 0)
         close(fd);
     free(path);
     return rc;
 }
 
-/* Reserves space in a new file and makes the file durable. */
+/* Creates and preallocates the file, and syncs its directory entry. */
 static int
 prepare_file(struct log *log, struct segment *segment, const char *path, int64_t bytes)
 {
     int fd = open(path, O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
     if (fd < 0)
-        return err_sys(errno, "create %s", path);
+        return err_sys(errno, "cannot create %s", path);
     bool full;
     struct prealloc_request request = {.target = bytes};
     int rc = files_preallocate(fd, &request, &segment->allocated, &full);
@@ -342,7 +353,7 @@ segment_rename(struct log *log, struct segment *segment)
     if (!from || !to)
         rc = err_no_memory();
     else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) < 0)
-        rc = err_sys(errno, "rename %s to %s", from, to);
+        rc = err_sys(errno, "cannot rename %s to %s", from, to);
     if (rc < 0)
         segment->spare_number = spare;
     free(from);

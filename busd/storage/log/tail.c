@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the tail of a log from its control page. Clients can write to that page, so every value is
+ * validated against busd's own state.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -22,18 +25,18 @@ log_mark_corrupt(struct log *log, const char *what)
 {
     if (!log->corrupt) {
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": the shared page of generation %" PRIu32
-            " is damaged (%s): a new one follows",
+            "%s-%" PRId32 ": the control page of shm generation %" PRIu32
+            " is corrupt (%s); starting a new generation",
             log->topic, log->options.partition, log->generation_number, what);
         log->corrupt = true;
         log_wake_maintenance(log);
     }
     return err_set(BUS_ERR_PARTITION_OFFLINE,
-        "%s-%" PRId32 ": its shared memory was damaged and is being replaced; try again",
-        log->topic, log->options.partition);
+        "%s-%" PRId32 ": shared memory is corrupt and is being replaced; try again", log->topic,
+        log->options.partition);
 }
 
-/* Closes the active segment where the control page says, and takes the spare in its place. */
+/* Applies a roll found in the control page: closes the active segment and activates the spare. */
 static int
 apply_roll(struct log *log, const struct shm_tail *tail)
 {
@@ -45,7 +48,7 @@ apply_roll(struct log *log, const struct shm_tail *tail)
         old.base_offset != active->base_offset || old.position > active->allocated ||
         old.position < log->end_position || old.end_offset < log->end_offset ||
         tail->base_offset != old.end_offset)
-        return log_mark_corrupt(log, "a roll does not fit");
+        return log_mark_corrupt(log, "inconsistent segment roll");
     spare->base_offset = tail->base_offset;
     log->spare = NULL;
     int rc = segments_push(log, spare);
@@ -65,11 +68,11 @@ check_tail(struct log *log, const struct shm_tail *tail)
 {
     MUST(log->count > 0);
     struct segment *active = segments_active(log);
-    /* Kept, for whatever happens to the page: the next generation must not start as if all were
-     * well. */
+    /* Remember a failed flush outside the page, so that the next shm generation also starts
+     * OFFLINE. */
     log->flush_failed |= tail->state == SHM_STATE_OFFLINE;
     if ((tail->state == SHM_STATE_FENCED && !log->fencing) || tail->state == SHM_STATE_DELETED)
-        return log_mark_corrupt(log, "its state was changed");
+        return log_mark_corrupt(log, "unexpected partition state");
     if (tail->seq != active->seq) {
         int rc = apply_roll(log, tail);
         if (rc < 0)
@@ -78,9 +81,9 @@ check_tail(struct log *log, const struct shm_tail *tail)
     }
     if (tail->base_offset != active->base_offset || tail->position < log->end_position ||
         tail->end_offset < log->end_offset)
-        return log_mark_corrupt(log, "its end went back");
+        return log_mark_corrupt(log, "the tail moved backward");
     if (tail->limit > active->allocated || tail->position > active->allocated)
-        return log_mark_corrupt(log, "its end lies beyond the reservation");
+        return log_mark_corrupt(log, "the tail is past the preallocated space");
     return 0;
 }
 
@@ -90,14 +93,15 @@ log_tail(struct log *log, struct shm_tail *tail)
     if (log->deleted)
         return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "the topic was deleted");
     if (log->corrupt || !log->generation)
-        return log_mark_corrupt(log, "nothing could be started yet");
-    /* Read before the end: a flush that is going on moves it up to an end that we see later. */
+        return log_mark_corrupt(log, "no shm generation has been started");
+    /* Load this before the tail: a concurrent flush could otherwise advance it past the tail we
+     * read. */
     int64_t durable = shm_durable_offset(&log->generation->view);
     int rc = shm_partition_tail(&log->generation->view, tail);
     if (rc < 0)
         return log_mark_corrupt(log, err_text());
     if (durable < 0 || durable > tail->end_offset)
-        return log_mark_corrupt(log, "more is durable than there is");
+        return log_mark_corrupt(log, "the durable offset is out of range");
     rc = check_tail(log, tail);
     if (rc < 0)
         return rc;
@@ -122,7 +126,7 @@ log_read_limit(struct log *log, const struct shm_tail *tail, enum log_isolation 
     if ((log->options.flags & SHM_FLAG_REPLICATED) && log->high_watermark < end)
         end = log->high_watermark;
     if (isolation == LOG_READ_DURABLE && !log->in_memory) {
-        /* Acquire: pairs with flush.c's raise_durable(). */
+        /* Acquire: pairs with raise_durable() in shm/flush.c. */
         int64_t durable = atomic_load_explicit(
             &log->generation->view.control->durable_offset, memory_order_acquire);
         if (durable < end)
@@ -142,18 +146,18 @@ find_segment_by_seq(struct log *log, int64_t seq)
     return NULL;
 }
 
-/* Maps a segment of this generation for busd itself, by number. */
+/* Maps segment `seq` of the current shm generation for busd's own use. */
 static int
 map_segment(struct log *log, int64_t seq, struct shm_segment **mapped)
 {
     struct segment *segment = find_segment_by_seq(log, seq);
     if (!segment)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "there is no segment %" PRId64, seq);
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no segment with sequence number %" PRId64, seq);
     char *path = segment_path(log, segment);
     if (!path)
         return err_no_memory();
     int fd = open(path, O_RDWR | O_CLOEXEC);
-    int rc = fd < 0 ? err_sys(errno, "open %s", path) : 0;
+    int rc = fd < 0 ? err_sys(errno, "cannot open %s", path) : 0;
     free(path);
     if (rc == 0)
         rc = shm_segment_open(fd, (size_t)segment->capacity, true, mapped);
@@ -175,7 +179,7 @@ open_locked(
     return map_segment(context, seq, segment);
 }
 
-/* A flush may ask for a segment that was rolled to a moment ago, so the tail is looked at first. */
+/* A flush may request a segment that was just activated, so refresh the tail first. */
 static int
 open_unlocked(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Lookups by timestamp and by leader epoch, for ListOffsets and OffsetForLeaderEpoch.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"
@@ -6,15 +8,15 @@
 
 #include <inttypes.h>
 
-/* No batch may unpack to more than this while a timestamp is looked for. */
+/* Limit on the decompressed size of a batch during a timestamp lookup. */
 enum { DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024 };
 
-/* A search for a record by time. */
+/* State of a timestamp lookup. */
 struct search {
     struct log *log;
     int64_t timestamp;
-    int64_t limit_offset; /* only records below this offset count */
-    bool find_max; /* not the first record of a batch that fits, but the first of its newest */
+    int64_t limit_offset; /* only records below this offset match */
+    bool find_max;        /* find the batch's largest timestamp, not its first match */
     struct timestamp_offset *found;
 };
 
@@ -34,7 +36,7 @@ record_matches(const struct search *search, const struct record *record)
            record->offset < search->limit_offset;
 }
 
-/* Looks at the records of a batch that was copied; 1 when one fits. */
+/* Searches the records of a copied batch. Returns 1 on a match, 0 if there is none, or an error. */
 static int
 search_records(struct search *search, const struct buf *bytes, struct buf *scratch)
 {
@@ -60,7 +62,7 @@ search_records(struct search *search, const struct buf *bytes, struct buf *scrat
     return rc < 0 ? rc : any;
 }
 
-/* A damaged batch has no records that anybody can read, so the search passes over it. */
+/* Skips a corrupt batch, since no client can read its records. */
 static int
 search_batch(struct search *search, struct batch_reader *reader)
 {
@@ -78,8 +80,10 @@ search_batch(struct search *search, struct batch_reader *reader)
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc;
 }
 
-/* The offset up to which index->max_timestamp is of all batches; -1: of none. An index that was
- * read from its files covers the batch of its last entry. */
+/*
+ * Returns the offset up to which index->max_timestamp covers all batches, or -1. An index loaded
+ * from its files covers the batch of its last entry.
+ */
 static int64_t
 covered_offset(const struct index *index)
 {
@@ -89,8 +93,10 @@ covered_offset(const struct index *index)
     return index->entries > 0 ? index->last.offset + 1 : -1;
 }
 
-/* A bit that has changed within a time index may leave it plausible, and only its last entry was
- * looked at in the log. The batch that an entry speaks of has the time itself. */
+/*
+ * Checks a time index entry against its batch. A flipped bit can leave an entry plausible, and only
+ * the last entry was checked when the index was loaded.
+ */
 static bool
 time_entry_is_valid(struct log *log, struct segment *segment, const struct index_time_entry *entry)
 {
@@ -101,7 +107,7 @@ time_entry_is_valid(struct log *log, struct segment *segment, const struct index
     return valid;
 }
 
-/* From which offset on records that late can lie in a segment; -1: nowhere. */
+/* Returns the first offset in a segment that could match, or -1 if none can. */
 static int64_t
 search_start_offset(struct search *search, struct segment *segment)
 {
@@ -121,7 +127,7 @@ search_start_offset(struct search *search, struct segment *segment)
     return offset > search->log->start_offset ? offset : search->log->start_offset;
 }
 
-/* The next batch, whatever is destroyed before it. */
+/* Reads the next batch, skipping corruption. */
 static int
 next_batch(struct search *search, struct segment *segment, struct batch_reader *reader)
 {
@@ -132,7 +138,7 @@ next_batch(struct search *search, struct segment *segment, struct batch_reader *
     return log_skip_corrupt(search->log, segment, reader, &from);
 }
 
-/* The batch to begin with: if the offset itself lies in damage, the first one behind that. */
+/* Finds the batch at `offset` or, if that one is corrupt, the first valid batch after it. */
 static int
 first_batch(
     struct search *search, struct segment *segment, int64_t offset, struct batch_reader *reader)
@@ -196,8 +202,10 @@ log_find_time(struct log *log, int64_t timestamp_ms, struct timestamp_offset *fo
     return rc;
 }
 
-/* Raises *max to the largest timestamp of the batch given last. Where the log starts within it, its
- * header may tell of a record that is gone. */
+/*
+ * Raises *max to the largest timestamp of the current batch. If the log starts inside the batch,
+ * the header's timestamp may belong to a deleted record.
+ */
 static int
 batch_max_timestamp(struct log *log, struct batch_reader *reader, int64_t *max)
 {
@@ -215,7 +223,7 @@ batch_max_timestamp(struct log *log, struct batch_reader *reader, int64_t *max)
     return rc < 0 ? rc : 0;
 }
 
-/* The largest timestamp in a visible batch of a segment. */
+/* Raises *max to the largest timestamp in the visible batches of a segment. */
 static int
 segment_max_timestamp(struct log *log, struct segment *segment, int64_t limit_offset, int64_t *max)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The trash directory: adding deleted segments, and freeing them in small steps.
+ */
 #include "storage/log/trash.h"
 
 #include "base/clock.h"
@@ -16,14 +18,14 @@
 #include <unistd.h>
 
 enum {
-    FREE_GIB_MIN = 3,          /* more than the cleaner asks for before the largest segment */
-    PASS_MS = 100,             /* then no further file is begun: topics may wait to be deleted */
-    IN_USE_RETRY_MS = 250,     /* between two looks at a file that somebody has */
-    RETRY_MS = 5000,           /* at one that could not be removed */
-    IN_USE_TIMEOUT_MS = 60000, /* then a file is left to whoever has it */
+    FREE_GIB_MIN = 3,          /* more than the cleaner needs for the largest segment */
+    PASS_MS = 100,             /* start no new file after this; topic deletions may be waiting */
+    IN_USE_RETRY_MS = 250,     /* recheck interval for a file that is still open */
+    RETRY_MS = 5000,           /* retry interval after an error */
+    IN_USE_TIMEOUT_MS = 60000, /* then unlink a file even if it is open */
 };
 
-/* ---- in ------------------------------------------------------------------------------------- */
+/* ---- adding files ---------------------------------------------------------------------------- */
 
 static bool
 has_free_space(int dir)
@@ -32,7 +34,7 @@ has_free_space(int dir)
     return fstatvfs(dir, &disk) == 0 && (disk.f_bavail * disk.f_frsize) >> 30 >= FREE_GIB_MIN;
 }
 
-/* The number of its inode is a name that no other file has. */
+/* The inode number serves as a unique name. */
 static bool
 link_into_trash(int trash, const char *path)
 {
@@ -81,24 +83,26 @@ trash_wake_deleter(const struct log *log)
         options->wake_deleter(options->context);
 }
 
-/* ---- out ------------------------------------------------------------------------------------ */
+/* ---- freeing files --------------------------------------------------------------------------- */
 
 enum use { USE_NONE, USE_OPEN, USE_UNKNOWN };
 
-/* The kernel grants a write lease only on a file that nobody else has open or mapped: fcntl(2). */
+/*
+ * The kernel grants a write lease only if the file is not open or mapped elsewhere; see fcntl(2).
+ */
 static enum use
 check_file_use(int fd, const struct stat *status)
 {
     if (status->st_nlink > 1)
         return USE_OPEN;
-    /* Who opens it during the lease has a signal sent to us. SIGIO would end busd. */
+    /* Opening the file during the lease sends us a signal. The default, SIGIO, would kill busd. */
     if (fcntl(fd, F_SETSIG, SIGURG) < 0 || fcntl(fd, F_SETLEASE, F_WRLCK) < 0)
         return errno == EAGAIN ? USE_OPEN : USE_UNKNOWN;
     (void)fcntl(fd, F_SETLEASE, F_UNLCK);
     return USE_NONE;
 }
 
-/* Its inode changed when it lost its name. */
+/* Unlinking the original name updated the inode's ctime. */
 static bool
 is_recent(const struct log_manager *manager, const struct stat *status)
 {
@@ -109,12 +113,14 @@ is_recent(const struct log_manager *manager, const struct stat *status)
 static bool
 is_stopping(const struct log_manager *manager)
 {
-    /* Relaxed: nothing else is read because of it. */
+    /* Relaxed: the flag guards no other data. */
     return atomic_load_explicit(&manager->stopping, memory_order_relaxed);
 }
 
-/* The largest folio: what a page of page table entries maps, 2 MiB with pages of 4 KiB. A cut
- * within a folio would zero its rest, which sendfile() may have lent to a socket. */
+/*
+ * Returns the size of the largest folio: 2 MiB with 4 KiB pages. Truncating inside a folio would
+ * zero the rest of it, which sendfile() may still have queued on a socket.
+ */
 static off_t
 chunk_bytes(void)
 {
@@ -122,8 +128,11 @@ chunk_bytes(void)
     return page * (page / 8);
 }
 
-/* Between two pieces others get at processor and disk. False: busd ends, and the next one goes on.
- * By its blocks, not by its size: whoever may write to a segment can make it a terabyte long. */
+/*
+ * Truncates a file in chunks, yielding the CPU and the disk in between. Returns false on shutdown;
+ * the next run continues. Uses the block count rather than the size, since any writer can extend a
+ * segment into a sparse file of a terabyte.
+ */
 static bool
 truncate_in_chunks(const struct log_manager *manager, int fd, const struct stat *status)
 {
@@ -148,7 +157,7 @@ drop_cache(const struct log_manager *manager, const char *name)
     free(path);
 }
 
-/* Frees what may be freed of a file. Whether its name is to go now. */
+/* Frees as much of a file as is safe. Returns true if it should be unlinked now. */
 static bool
 release_file(const struct log_manager *manager, int trash, const char *name)
 {
@@ -169,8 +178,8 @@ release_file(const struct log_manager *manager, int trash, const char *name)
 struct pass {
     const struct log_manager *manager;
     int64_t until_ms;
-    bool files_remain; /* a file that is to be looked at again */
-    int error;         /* the last one; a file that cannot be removed keeps no other there */
+    bool files_remain; /* some file must be checked again */
+    int error;         /* the last error; it does not stop the pass */
 };
 
 enum { PASS_TIMED_OUT = 1 };

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where segments go that retention and compaction have removed. The kernel frees the pages and the
- * blocks of a file in the system call that lets go of it last, and may take a second for a
- * gigabyte. That must not be a call of the keeper, for whom writers wait, nor one of a reader. So a
- * segment gets a second name in <data>/trash before it loses its own, and the remover frees it from
- * there, a piece at a time: store_empty_trash(). The folder is all the state there is, so a crash
- * forgets nothing.
+ * Deferred freeing of segments deleted by retention and compaction.
+ *
+ * The kernel frees a file's pages and blocks in the system call that drops the last reference,
+ * which can take a second per gigabyte. That must not happen in a reader, or in the maintenance
+ * thread, which writers wait for. So a segment is hard-linked into <data>/trash before it is
+ * unlinked, and the deleter thread frees it in chunks; see log_manager_empty_trash(). The directory
+ * is the only state, so a crash loses nothing.
  */
 #ifndef STORAGE_LOG_TRASH_H
 #define STORAGE_LOG_TRASH_H
@@ -14,16 +15,17 @@
 struct log;
 
 /**
- * Before a segment loses its name. Nothing fails: without a second name it is freed by whoever lets
- * go of it last. So it is, too, where its space is needed at once: in memory, and on a disk that is
- * nearly full. Under log->service. Blocks: for the disk.
+ * Links a segment into the trash; call it before unlinking the segment. Errors are ignored, since
+ * the file is then freed when its last reference is dropped. The trash is bypassed if the space is
+ * needed at once: for memory topics and on a nearly full disk. Requires log->maintenance_lock.
+ * Blocks: on disk I/O.
  */
 void trash_add(const struct log *log, int64_t base_offset);
 
-/** The same for any file in the folder of the log. */
+/** Works like trash_add() for any file in the partition directory. */
 void trash_add_file(const struct log *log, const char *name);
 
-/** After segments have lost their names and were closed: wakes the remover. */
+/** Wakes the deleter thread. Call it after the segments have been unlinked and closed. */
 void trash_wake_deleter(const struct log *log);
 
 #endif

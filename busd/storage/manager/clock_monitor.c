@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Samples the clocks, persists wall-clock jumps, and computes cutoff timestamps from them.
+ */
 #include "storage/manager/clock_monitor.h"
 
 #include "base/buf.h"
@@ -32,7 +34,7 @@ boot_ms(void)
 
 /* ---- <data>/clock --------------------------------------------------------------------------- */
 
-/* One line; false when it is none of ours. The clocks of an earlier boot tell nothing. */
+/* Parses one line; returns false if it is malformed. A sample from an earlier boot is ignored. */
 static bool
 parse_line(struct clock_monitor *monitor, const char *line)
 {
@@ -60,13 +62,13 @@ load_history(struct clock_monitor *monitor)
     char line[LINE_BYTES];
     FILE *file = fopen(monitor->path, "re");
     if (!file)
-        return errno == ENOENT ? 0 : err_sys(errno, "open %s", monitor->path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot open %s", monitor->path);
     bool ok = fgets(line, sizeof line, file) && strcmp(line, "0\n") == 0;
     while (ok && fgets(line, sizeof line, file))
         ok = parse_line(monitor, line);
     fclose(file);
     if (!ok) {
-        trace(TRACE_WARNING, "%s is damaged: earlier jumps of the clock are forgotten",
+        trace(TRACE_WARNING, "%s is corrupt; ignoring previously recorded clock jumps",
             monitor->path);
         clock_history_init(&monitor->history);
     }
@@ -91,7 +93,7 @@ save_history(const struct clock_monitor *monitor)
     return rc;
 }
 
-/* ---- life ----------------------------------------------------------------------------------- */
+/* ---- monitoring ------------------------------------------------------------------------------ */
 
 int
 clock_monitor_init(struct clock_monitor *monitor, const char *data_dir)
@@ -121,14 +123,15 @@ report_jump(enum clock_change change, int64_t jump_ms)
 {
     if (change == CLOCK_JUMP_FORWARD)
         trace(TRACE_WARNING,
-            "the wall clock has jumped forward by %" PRId64
-            " s: records from before count as younger by so much, nothing is removed early",
+            "the wall clock jumped forward by %" PRId64
+            " s; the jump does not count toward the age of existing records, so none are deleted "
+            "early",
             jump_ms / 1000);
     else
-        trace(TRACE_WARNING, "the wall clock has jumped back by %" PRId64 " s", -jump_ms / 1000);
+        trace(TRACE_WARNING, "the wall clock jumped backward by %" PRId64 " s", -jump_ms / 1000);
 }
 
-/* Looks at both clocks and notes a jump; returns what the wall clock showed. Under the mutex. */
+/* Samples both clocks, records any jump, and returns the wall-clock time. Requires the mutex. */
 static int64_t
 poll_locked(struct clock_monitor *monitor)
 {
@@ -139,7 +142,9 @@ poll_locked(struct clock_monitor *monitor)
     if (change != CLOCK_JUMP_NONE)
         report_jump(change, jump_ms);
     if ((first || change != CLOCK_JUMP_NONE) && save_history(monitor) < 0)
-        trace(TRACE_WARNING, "a restart will not know of the clock: %s", err_text());
+        trace(TRACE_WARNING,
+            "cannot save the clock history; a restart may not compensate for clock jumps: %s",
+            err_text());
     return wall_ms;
 }
 
@@ -151,10 +156,12 @@ clock_monitor_poll(struct clock_monitor *monitor)
     pthread_mutex_unlock(&monitor->mutex);
 }
 
-/* ---- the rules ------------------------------------------------------------------------------ */
+/* ---- policies -------------------------------------------------------------------------------- */
 
-/* What is older than `span_ms` has a time below the result. No time is believed that was not
- * compared with the other clock: between two looks a jump would count as age. */
+/*
+ * Returns the timestamp below which data is older than `age_ms`. It always takes a new sample,
+ * because a jump since the last one would otherwise count as age.
+ */
 static int64_t
 cutoff_ms(void *context, int64_t age_ms)
 {

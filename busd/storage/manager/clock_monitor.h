@@ -20,26 +20,25 @@
 enum { BOOT_ID_BYTES = 16 };
 
 struct clock_monitor {
-    pthread_mutex_t mutex; /* guards all below */
+    pthread_mutex_t mutex; /* guards the fields below */
     struct clock_history history;
     char *path; /* owned */
     uint8_t boot_id[BOOT_ID_BYTES];
 };
 
-/** Reads what is known of the clock. A damaged file is told and forgotten. 0 or a failure. */
+/** Loads the clock history. A corrupt file is logged and ignored. Returns 0 or an error. */
 int clock_monitor_init(struct clock_monitor *monitor, const char *data_dir);
 
-/** Releases it. Also when zeroed. */
+/** Frees the monitor's resources. Safe to call on a zeroed monitor. */
 void clock_monitor_fini(struct clock_monitor *monitor);
 
-/** Looks at the clocks; a jump is told in the trace and noted on disk. Thread: any. Blocks: disk.
- */
+/** Samples the clocks, and logs and saves any jump. Thread: any. Blocks: on disk I/O. */
 void clock_monitor_poll(struct clock_monitor *monitor);
 
 /** Returns a clock that compensates for the jumps seen by the monitor, which it borrows. */
 struct age_clock clock_monitor_age_clock(struct clock_monitor *monitor);
 
-/** The settings of busd that the store goes by. */
+/** Returns the retention and compaction settings from the broker settings. */
 struct maintenance_config maintenance_config_from_settings(const struct settings *settings);
 
 #endif

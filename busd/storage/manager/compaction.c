@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The maintenance thread's side of compaction: selects a log, hands the job to the cleaner,
+ * installs the new segments and records the result.
+ */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -14,7 +17,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/* ---- a job ---------------------------------------------------------------------------------- */
+/* ---- creating a job -------------------------------------------------------------------------- */
 
 static int
 copy_sources(struct cleaner_job *job, const struct cleanup_snapshot *snapshot)
@@ -45,7 +48,7 @@ open_dir(struct cleaner_job *job, const struct log *log)
 {
     job->dir_fd = open(log->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (job->dir_fd < 0)
-        return err_sys(errno, "open the folder %s", log->dir);
+        return err_sys(errno, "cannot open directory %s", log->dir);
     snprintf(job->path, sizeof job->path, "/proc/self/fd/%d", job->dir_fd);
     snprintf(job->name, sizeof job->name, "%s-%" PRId32, log->topic, log->options.partition);
     return 0;
@@ -97,18 +100,20 @@ job_new(struct log *log, const struct cleanup_snapshot *snapshot,
     return rc;
 }
 
-/* ---- the choice ----------------------------------------------------------------------------- */
+/* ---- selecting a log ------------------------------------------------------------------------- */
 
-enum { FAILURE_BACKOFF_MS = 60000 }; /* so long others come first */
+enum { FAILURE_BACKOFF_MS = 60000 }; /* other logs take precedence for this long */
 
 struct selection {
     struct log_manager *manager;
     struct maintenance_config config;
-    bool in_backoff; /* the best so far failed lately */
-    double priority; /* of the best so far */
+    bool in_backoff; /* the best candidate so far failed recently */
+    double priority; /* of the best candidate so far */
 };
 
-/* What was flushed is not looked at again by a recovery, so it may be rewritten. */
+/*
+ * Only segments before the checkpoint may be rewritten, since recovery never verifies them again.
+ */
 static int64_t
 cleanable_limit(struct log *log)
 {
@@ -119,8 +124,10 @@ cleanable_limit(struct log *log)
     return limit;
 }
 
-/* Whether it comes after those that did not fail lately: what stands in its way may stay, and would
- * keep all others from being compacted. */
+/*
+ * A log that failed recently ranks below all others. The cause may persist, and the log would
+ * otherwise starve the rest.
+ */
 static bool
 is_in_backoff(struct log *log, const struct cleanup_snapshot *snapshot)
 {
@@ -131,7 +138,7 @@ is_in_backoff(struct log *log, const struct cleanup_snapshot *snapshot)
            clock_mono_ms() - failed_ms < FAILURE_BACKOFF_MS;
 }
 
-/* A job on this log in the place of the one chosen so far. */
+/* Replaces the selected job with a job for this log. */
 static void
 select_log(struct selection *selection, struct log *log, const struct cleanup_snapshot *snapshot,
     const struct cleanable_range *cleanable)
@@ -139,8 +146,8 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
     struct log_manager *manager = selection->manager;
     struct cleaner_job *job;
     if (job_new(log, snapshot, cleanable, &job) < 0) {
-        trace(TRACE_ERROR, "%s-%" PRId32 ": compaction: %s", log->topic, log->options.partition,
-            err_text());
+        trace(TRACE_ERROR, "%s-%" PRId32 ": cannot start compaction: %s", log->topic,
+            log->options.partition, err_text());
         return;
     }
     fill_settings(job, log, &selection->config);
@@ -152,7 +159,7 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
     pthread_mutex_unlock(&manager->job_lock);
 }
 
-/* Whether `offset` is behind all that somebody wants compacted. */
+/* Returns true if `offset` covers the requested range, or there is no request. */
 static bool
 covers_request(const struct cleanup_snapshot *snapshot, int64_t offset)
 {
@@ -160,7 +167,7 @@ covers_request(const struct cleanup_snapshot *snapshot, int64_t offset)
            snapshot->requested_offset <= offset;
 }
 
-/* Up to here segments are closed and followed. */
+/* Returns the offset up to which segments are closed and indexed. */
 static int64_t
 indexed_offset(const struct cleanup_snapshot *snapshot)
 {
@@ -168,7 +175,10 @@ indexed_offset(const struct cleanup_snapshot *snapshot)
     return count > 0 ? snapshot->log.segments[count - 1].next_offset : 0;
 }
 
-/* Comes back with the next pass; whoever waits does not wait for the flusher's time. */
+/*
+ * Retries on the next pass. Wakes the flusher, so that a client need not wait for the flush
+ * interval.
+ */
 static void
 retry_selection(struct log *log, bool indexed)
 {
@@ -177,7 +187,7 @@ retry_selection(struct log *log, bool indexed)
     bool wake_flusher = indexed && log->cleaner.needs_flush;
     log->cleaner.needs_flush = log->cleaner.needs_flush && !wake_flusher;
     pthread_mutex_unlock(&log->mutex);
-    /* Release: pairs with clean_choose(). */
+    /* Release: pairs with compaction_schedule(). */
     atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
     if (wake_flusher && options->wake_flusher)
         options->wake_flusher(options->context);
@@ -243,7 +253,7 @@ evaluate_log(struct selection *selection, struct log *log)
             compaction_find_range(&log->manager->options.clock, &snapshot.cleanup, &snapshot.log);
         record_evaluation(log, &snapshot, &cleanable);
         if (cleanable.due && is_better(selection, &cleanable, is_in_backoff(log, &snapshot))) {
-            /* Of a producer's batches it leaves the last one only. */
+            /* Compaction keeps only a producer's last batch, so save the producer state first. */
             if (producer_scan_before_delete(log, cleanable.end_offset))
                 select_log(selection, log, &snapshot, &cleanable);
             else
@@ -259,11 +269,11 @@ static int
 not_compacted_error(const struct log *log)
 {
     return err_set(BUS_ERR_POLICY_VIOLATION,
-        "%s-%" PRId32 " is not compacted: its cleanup.policy lacks compact", log->topic,
+        "cannot compact %s-%" PRId32 ": its cleanup.policy does not include compact", log->topic,
         log->options.partition);
 }
 
-/* Why what somebody asked for cannot be begun; 0: it will be. Under log->mutex. */
+/* Returns 0, or the error that prevents a requested compaction. Requires log->mutex. */
 static int
 check_can_compact(struct log *log)
 {
@@ -272,20 +282,21 @@ check_can_compact(struct log *log)
         return not_compacted_error(log);
     if (log->cleaner.swap_failed)
         return err_set(BUS_ERR_KAFKA_STORAGE_ERROR,
-            "a compaction was cut off half-way: the next start of busd finishes it");
+            "an earlier compaction could not be completed; restart busd to finish it");
     int rc = log_tail(log, &tail);
     if (rc < 0)
         return rc;
     if (tail.state == SHM_STATE_OFFLINE)
-        return err_set(BUS_ERR_PARTITION_OFFLINE, "it is offline: a flush failed; see busd's log");
-    /* Without another segment the one that is written is not closed. */
+        return err_set(BUS_ERR_PARTITION_OFFLINE,
+            "the partition is offline after a failed flush; see the busd log");
+    /* The active segment cannot be rolled without a spare. */
     bool closed = segments_active(log)->base_offset >= log->cleaner.requested_offset;
     if (!closed && log->disk_full && !log->spare)
-        return err_set(BUS_ERR_DISK_FULL, "the disk is full: make space in %s", log->dir);
+        return err_set(BUS_ERR_DISK_FULL, "the disk is full; free some space in %s", log->dir);
     return 0;
 }
 
-/* Nobody waits for what will not come. Under log->mutex. */
+/* Fails a request that cannot be served, so that the client stops waiting. Requires log->mutex. */
 static void
 fail_impossible_request(struct log *log)
 {
@@ -300,7 +311,7 @@ fail_impossible_request(struct log *log)
 static void
 set_urgent(struct log_manager *manager, bool urgent)
 {
-    /* Relaxed: it changes the cleaner's pace, and nothing else. */
+    /* Relaxed: affects only the cleaner's throttling. */
     atomic_store_explicit(&manager->cleaner_signals.urgent, urgent, memory_order_relaxed);
 }
 
@@ -321,7 +332,7 @@ visit_log(void *context, struct log *log)
     pthread_mutex_unlock(&log->maintenance_lock);
 }
 
-/* Hands the chosen job to the cleaner. */
+/* Hands the selected job to the cleaner. */
 static void
 start_selected_job(struct log_manager *manager)
 {
@@ -351,7 +362,7 @@ compaction_schedule(struct log_manager *manager)
     if (busy || !selection.config.cleaner_enabled ||
         atomic_load_explicit(&manager->stopping, memory_order_relaxed))
         return;
-    /* Acq_rel: pairs with whoever asks. */
+    /* Acq_rel: pairs with the release stores to compaction_requested in this file. */
     bool requested =
         atomic_exchange_explicit(&manager->compaction_requested, false, memory_order_acq_rel);
     if (!requested && now_ms < manager->next_selection_ms)
@@ -371,7 +382,7 @@ compaction_record_append(struct log *log, int64_t bytes)
         atomic_fetch_add_explicit(&signals->compacted_bytes, bytes, memory_order_relaxed);
 }
 
-/* ---- the end of a job ----------------------------------------------------------------------- */
+/* ---- finishing a job ------------------------------------------------------------------------- */
 
 bool
 compaction_needs_maintenance(struct log *log)
@@ -393,7 +404,7 @@ compaction_detach(struct log *log)
     bool owns_job = manager->job && manager->job->log == log;
     if (owns_job) {
         manager->job->log = NULL;
-        /* Relaxed: the job alone is looked at because of it. */
+        /* Relaxed: the flag guards no other data. */
         atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
     }
     pthread_mutex_unlock(&manager->job_lock);
@@ -407,7 +418,7 @@ compaction_cancel(struct log *log)
     struct log_manager *manager = log->manager;
     pthread_mutex_lock(&manager->job_lock);
     if (manager->job && manager->job->log == log)
-        /* Relaxed: the job alone is looked at because of it. */
+        /* Relaxed: the flag guards no other data. */
         atomic_store_explicit(&manager->job->cancelled, true, memory_order_relaxed);
     pthread_mutex_unlock(&manager->job_lock);
 }
@@ -419,7 +430,7 @@ report_result(struct log *log, const struct cleaner_job *job)
     bool quiet =
         job->result == -BUS_ERR_RESOURCE_NOT_FOUND || job->result == -BUS_ERR_DAEMON_UNAVAILABLE;
     if (job->result < 0 && !quiet && !state->logged_error)
-        trace(TRACE_ERROR, "%s: compaction failed, the old segments stay: %s", job->name,
+        trace(TRACE_ERROR, "%s: compaction failed; the original segments are kept: %s", job->name,
             job->error_text);
     if (job->result == 0)
         trace(TRACE_INFO,
@@ -430,7 +441,7 @@ report_result(struct log *log, const struct cleaner_job *job)
     state->logged_error = job->result < 0 && !quiet;
 }
 
-/* Bytes of the closed segments up to `offset`. Under log->mutex. */
+/* Returns the size of the closed segments up to `offset`. Requires log->mutex. */
 static int64_t
 bytes_up_to(struct log *log, int64_t offset)
 {
@@ -441,7 +452,7 @@ bytes_up_to(struct log *log, int64_t offset)
     return bytes;
 }
 
-/* What the cleaner found damaged is looked at again by those who read it. */
+/* Makes readers verify the CRCs again in segments that the cleaner found corrupt. */
 static void
 invalidate_verified_ranges(struct log *log, const struct cleaner_job *job)
 {
@@ -455,9 +466,11 @@ invalidate_verified_ranges(struct log *log, const struct cleaner_job *job)
     }
 }
 
-/* The oldest segment that was left alone, -1 none. One that was left alone before and could be read
- * now has to be compacted with the keys of all that follow it: the log is dirty from there on. It
- * may have been joined with others since, or be gone, and then the next one may be such a one. */
+/*
+ * Records the oldest skipped segment, or -1. If a previously skipped segment is readable now, it
+ * must be compacted against all later keys, so the log becomes dirty from there. It may have been
+ * merged or deleted since; in the latter case the next segment takes its place.
+ */
 static void
 update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job)
 {
@@ -476,7 +489,7 @@ update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job
         return;
     if (previous < recovered->base_offset)
         previous = recovered->base_offset;
-    if (previous >= job->map_end_offset) { /* this run did not come so far */
+    if (previous >= job->map_end_offset) { /* this run did not get that far */
         state->skipped_offset = skipped >= 0 && skipped < previous ? skipped : previous;
         return;
     }
@@ -484,7 +497,7 @@ update_skipped_offset(struct cleaner_state *state, const struct cleaner_job *job
     state->needs_another_pass = true;
 }
 
-/* A pass that goes on where the last one had to end adds to its figures. */
+/* A pass that continues the previous one adds to its totals. */
 static void
 update_totals(struct cleaner_state *state, const struct cleaner_job *job)
 {
@@ -499,7 +512,8 @@ record_result(struct log *log, struct cleaner_job *job)
 {
     struct cleaner_state *state = &log->cleaner;
     pthread_mutex_lock(&log->mutex);
-    /* There may be more keys than the map holds, or somebody may have asked for more since. */
+    /* The request stays open if the keys did not fit in the map, or if a later request covers more.
+     */
     bool is_done =
         job->result < 0 || (!job->map_full && state->requested_offset <= job->requested_offset);
     state->requested = state->requested && !(job->requested && is_done);
@@ -525,9 +539,9 @@ finish_job(struct log *log, struct cleaner_job *job)
     record_result(log, job);
     int rc = job->result == 0 ? cleaner_state_save(log) : 0;
     report_result(log, job);
-    /* There may be more to do; what fails by itself is tried again after a rest. */
+    /* Check for more work at once. A failed background job is retried only after a backoff. */
     if (job->requested || job->result == 0)
-        /* Release: pairs with clean_choose(). */
+        /* Release: pairs with compaction_schedule(). */
         atomic_store_explicit(&manager->compaction_requested, true, memory_order_release);
     pthread_mutex_lock(&manager->job_lock);
     cleaner_job_free(&manager->job);
@@ -536,8 +550,10 @@ finish_job(struct log *log, struct cleaner_job *job)
     return rc;
 }
 
-/* Retention may have removed sources meanwhile, from the first on. What was made of them goes, and
- * the job goes on behind them. */
+/*
+ * Retention may have deleted the oldest sources. If so, discards the new segment, resumes the job
+ * after them and returns true.
+ */
 static bool
 skip_deleted_sources(struct log *log, struct cleaner_job *job)
 {
@@ -581,12 +597,12 @@ compaction_maintain(struct log *log)
     int rc = segment_swap_finish(log);
     if (rc < 0 || !compaction_needs_maintenance(log))
         return rc;
-    /* It is in the keeper's hands, and the log stays open meanwhile. */
+    /* The maintenance thread owns the job in this phase, and the log is pinned. */
     struct cleaner_job *job = log->manager->job;
     return job->phase == CLEANER_INSTALLING ? install_and_resume(log, job) : finish_job(log, job);
 }
 
-/* ---- for the other floors ------------------------------------------------------------------- */
+/* ---- public interface ------------------------------------------------------------------------ */
 
 void
 log_manager_configure(struct log_manager *manager, const struct maintenance_config *config)
@@ -623,7 +639,7 @@ log_manager_compact(struct log_manager *manager)
 void
 log_manager_stop_cleanup(struct log_manager *manager)
 {
-    /* Relaxed: nothing else is read because of it. */
+    /* Relaxed: the flag guards no other data. */
     atomic_store_explicit(&manager->stopping, true, memory_order_relaxed);
 }
 
@@ -641,7 +657,7 @@ log_request_compaction(struct log *log)
     if (!compact)
         return not_compacted_error(log);
     set_urgent(log->manager, true);
-    /* Release: pairs with clean_choose(). */
+    /* Release: pairs with compaction_schedule(). */
     atomic_store_explicit(&log->manager->compaction_requested, true, memory_order_release);
     log_wake_maintenance(log);
     return 0;
@@ -656,7 +672,7 @@ add_progress(struct log *log, struct log_compaction_status *status)
     if (job && job->log == log && job->phase != CLEANER_SELECTED) {
         bool reading = job->phase == CLEANER_READING;
         status->state = reading ? LOG_COMPACTION_READING : LOG_COMPACTION_REWRITING;
-        /* Relaxed: a view. */
+        /* Relaxed: used only for progress reports. */
         status->bytes_done = atomic_load_explicit(&job->bytes_done, memory_order_relaxed);
         status->bytes_total = atomic_load_explicit(&job->bytes_total, memory_order_relaxed);
     }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Deletion of partitions, and of records below an offset (DeleteRecords).
+ */
 #include "base/err.h"
 #include "base/file.h"
 #include "shm/append.h"
@@ -12,8 +14,10 @@
 #include <string.h>
 #include <unistd.h>
 
-/* The folder gets another name first, in one step: a crash leaves nothing half deleted behind it
- * that could be taken for a partition. */
+/*
+ * Renames the directory atomically first, so that a crash cannot leave a partly deleted directory
+ * that looks like a partition.
+ */
 static int
 remove_files(struct log *log)
 {
@@ -33,7 +37,7 @@ remove_files(struct log *log)
     if (rc == 0 && !mismatch)
         rc = files_remove_dir(deleted_path);
     if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "rename %s", log->dir);
+        rc = err_sys(errno, "cannot rename %s", log->dir);
     if (rc == 0 && !memory)
         rc = file_sync_dir(manager->topics_dir);
     if (rc == 0)
@@ -70,13 +74,13 @@ log_remove(struct log_manager *manager, const struct log_options *options)
         return err_no_memory();
     int rc = remove_all(log);
     log_free(log);
-    return err_prefix(rc, "delete %s-%" PRId32, options->topic, options->partition);
+    return err_prefix(rc, "cannot delete %s-%" PRId32, options->topic, options->partition);
 }
 
 void
 log_mark_deleted(struct log *log)
 {
-    /* Clients learn it from the page that they map, whatever its name is now. */
+    /* Notify clients through the mapped page, which works even if it has been unlinked. */
     pthread_mutex_lock(&log->mutex);
     log->deleted = true;
     if (log->generation)
@@ -113,7 +117,7 @@ log_delete_records(struct log *log, int64_t offset, int64_t *start)
         offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
     if (rc == 0 && (offset < 0 || offset > log_read_limit(log, &tail, LOG_READ_VISIBLE)))
         rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "%s-%" PRId32 ": offset %" PRId64 " is outside the log, %" PRId64 " to %" PRId64,
+            "%s-%" PRId32 ": offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")",
             log->topic, log->options.partition, offset, log->start_offset, tail.end_offset);
     bool advances = rc == 0 && offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
@@ -125,7 +129,7 @@ log_delete_records(struct log *log, int64_t offset, int64_t *start)
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     if (advances && rc == 0) {
-        /* The keeper removes the files. Relaxed: as in log_service(). */
+        /* Maintenance deletes the files. Relaxed: as in log_maintain(). */
         atomic_store_explicit(&log->maintenance_pending, true, memory_order_relaxed);
         log_wake_maintenance(log);
     }

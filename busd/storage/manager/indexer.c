@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Indexes newly appended batches in the background, and feeds their headers to the leader epochs
+ * and the producer state.
+ */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/cpu.h"
@@ -13,30 +16,30 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/* Bytes of a segment that one call looks at; more waits for the next call. */
+/* Maximum number of segment bytes indexed per call. */
 enum { INDEX_CHUNK_BYTES = 64 * 1024 * 1024 };
 
 enum {
-    YIELD_INTERVAL_BATCHES = 16, /* between two points where others may have the CPU; some 50 us */
-    YIELD_WINDOW_MS = 20,        /* so long it does */
-    LAG_SEGMENTS = 4, /* closed ones without a whole index, until those who wait have to */
+    YIELD_INTERVAL_BATCHES = 16, /* between yields; about 50 us */
+    YIELD_WINDOW_MS = 20,        /* stop yielding after this long */
+    LAG_SEGMENTS = 4,            /* with more unindexed closed segments, do not yield the lock */
 };
 
-enum { RETRY_S = 60 }; /* until a closed segment that could not be read is looked at again */
+enum { RETRY_S = 60 }; /* delay before an unreadable closed segment is retried */
 
-/* One piece of work: a stretch of one segment, and what comes of it. */
+/* State for indexing one chunk of a segment. */
 struct indexer {
     struct log *log;
     struct segment *segment;
-    struct log_file *file; /* a reference */
-    int64_t end;           /* bytes that may be looked at */
+    struct log_file *file; /* holds a reference */
+    int64_t end;           /* stop at this position */
     int64_t end_offset;
     bool closed;
-    bool allow_gaps;    /* offsets may be missing */
+    bool allow_gaps;    /* accept offset gaps */
     int64_t interval;   /* index.interval.bytes */
-    int64_t flushed;    /* below this, damage is the disk's, not a scribbler's */
-    bool corrupt;       /* no batch where one should be: the generation must go */
-    struct index index; /* the segment's, ahead of it */
+    int64_t flushed;    /* corruption below this position is on disk, not from a client */
+    bool corrupt;       /* found an invalid batch: replace the shm generation */
+    struct index index; /* working copy of the segment's index */
     struct index_batch *batch;
     struct producer_scan producer_scan;
 };
@@ -47,10 +50,14 @@ needs_indexing(const struct segment *segment, int64_t now_ns)
     return !segment->index.complete && segment->retry_ns <= now_ns;
 }
 
-/* The segment to look at: first those that were rolled a moment ago, so that their indexes are
- * flushed before a checkpoint lies behind them; then the active one; then others that were rolled
- * too fast, or that an earlier busd has not completed, the oldest first, since retention waits for
- * it. */
+/*
+ * Chooses the segment to index, in this order:
+ * 1. segments that were just rolled, so that their indexes are synced before the checkpoint passes
+ *    them;
+ * 2. the active segment;
+ * 3. other incomplete segments (rolled too fast, or left by an earlier run), oldest first, because
+ *    retention waits for them.
+ */
 static struct segment *
 choose_segment(const struct log *log)
 {
@@ -112,7 +119,9 @@ prepare_indexer(struct indexer *indexer)
     return 0;
 }
 
-/* No checksum covers the base offset. Only compaction, and a start that is not known, leave holes.
+/*
+ * The CRC does not cover the base offset. A gap is valid only in a compacted log, or if the
+ * expected offset is unknown.
  */
 static bool
 batch_continues_index(const struct indexer *indexer, const struct batch_header *batch)
@@ -136,8 +145,10 @@ record_epoch(struct indexer *indexer, const struct batch_header *batch)
     return rc;
 }
 
-/* No batch where one should be. Behind the checkpoint of the active segment somebody scribbled.
- * Elsewhere it is damage on disk: told, withheld, and stepped over. */
+/*
+ * Handles an invalid batch. After the checkpoint in the active segment, a client has overwritten
+ * the data. Anywhere else it is corruption on disk, which is logged and skipped.
+ */
 static int
 handle_corruption(struct indexer *indexer, struct batch_reader *reader)
 {
@@ -148,7 +159,7 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
         return READER_END;
     }
     trace(TRACE_ERROR,
-        "%s-%" PRId32 ": segment %020" PRId64 ".log is damaged on disk at position %" PRId64,
+        "%s-%" PRId32 ": segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
         log->topic, log->options.partition, indexer->segment->base_offset, index->position);
     struct offset_bounds range = {
         .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
@@ -159,7 +170,7 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
     return rc;
 }
 
-/* The next batch, if it belongs here. */
+/* Reads the next batch and checks that its offsets continue the index. */
 static int
 next_batch(struct indexer *indexer, struct batch_reader *reader)
 {
@@ -173,7 +184,7 @@ next_batch(struct indexer *indexer, struct batch_reader *reader)
     return rc < 0 && rc != -BUS_ERR_CORRUPT_MESSAGE ? rc : handle_corruption(indexer, reader);
 }
 
-/* Where the walk begins, as an offset: a batch that may have been looked at before. */
+/* Returns the offset at which indexing resumes. That batch may have been seen before. */
 static int64_t
 first_offset(const struct indexer *indexer)
 {
@@ -183,9 +194,11 @@ first_offset(const struct indexer *indexer)
     return index->offset >= 0 ? index->offset : index->last.offset;
 }
 
-/* Walks without log->mutex: the bytes are published and the file stays. Gives way often, since a
- * thread that has begun its time slice is not interrupted for a reader of the log that wakes up;
- * but not while somebody waits for log->service. */
+/*
+ * Runs without log->mutex, since published bytes are immutable and the file is referenced. Yields
+ * often, because the kernel does not preempt a thread early in its time slice when a consumer wakes
+ * up. Does not yield the CPU while another thread waits for log->maintenance_lock.
+ */
 static int
 index_batches(struct indexer *indexer)
 {
@@ -215,7 +228,7 @@ index_batches(struct indexer *indexer)
     return rc < 0 ? rc : 0;
 }
 
-/* Puts the results where lookups see them, unless the index was begun anew meanwhile. */
+/* Makes the new entries visible to lookups, unless the index was reset in the meantime. */
 static void
 publish_index(struct indexer *indexer)
 {
@@ -231,7 +244,7 @@ publish_index(struct indexer *indexer)
     index->time_entries += (uint32_t)indexer->batch->time_count;
     segment->index = *index;
     if (indexer->corrupt)
-        log_mark_corrupt(indexer->log, "its batches make no sense");
+        log_mark_corrupt(indexer->log, "invalid batch in the active segment");
 }
 
 static int
@@ -255,7 +268,7 @@ index_chunk(struct indexer *indexer)
     return rc;
 }
 
-/* Space that was reserved behind the end of a closed segment goes back to the disk. */
+/* Deallocates the preallocated space after the end of a closed segment. */
 static int
 trim_segment(struct log *log, struct segment *segment)
 {
@@ -264,8 +277,9 @@ trim_segment(struct log *log, struct segment *segment)
     return segment_punch_hole(log, segment, from, segment->capacity);
 }
 
-/* What cannot be read must not keep the indexes of newer segments, and with them the checkpoints,
- * from going on. */
+/*
+ * An unreadable segment must not block the indexing of newer segments, which checkpoints depend on.
+ */
 static void
 defer_segment(struct indexer *indexer)
 {
@@ -295,7 +309,7 @@ log_index_tail(struct log *log, bool *more)
         publish_index(&indexer);
     else
         defer_segment(&indexer);
-    /* Behind a closed one there may be something left to tell, when nothing is left to follow. */
+    /* After a closed segment, the producer scan may have work even if nothing is left to index. */
     *more = indexer.closed || (rc == 0 && choose_segment(log) != NULL);
     pthread_mutex_unlock(&log->mutex);
     free(indexer.batch);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * One maintenance pass over a log: rebuild, compaction, retention, preallocation, roll, indexing.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -11,26 +13,28 @@
 
 enum {
     INDEX_CHUNKS_MIN = 2,
-    INDEX_BUDGET_MS =
-        20, /* of a pass go to the indexes of one log; what is left waits for the next */
-    PRUNE_INTERVAL_S = 3600,    /* between two looks at what was set aside */
-    APPEND_LOCK_TIMEOUT_MS = 5, /* the keeper waits no longer for the append lock; it comes back */
+    INDEX_BUDGET_MS = 20,       /* per log and pass */
+    PRUNE_INTERVAL_S = 3600,    /* for quarantined files */
+    APPEND_LOCK_TIMEOUT_MS = 5, /* on timeout, a later pass retries the roll */
 };
 
-/* Replaces a damaged generation; tried again on each pass until it succeeds. */
+/* Replaces a corrupt shm generation. Every pass retries until it succeeds. */
 static int
 rebuild_generation(struct log *log)
 {
     int rc = log_rebuild(log);
     if (rc < 0 && !log->logged_rebuild_error)
-        trace(TRACE_ERROR, "%s-%" PRId32 ": the partition stays offline: %s", log->topic,
-            log->options.partition, err_text());
+        trace(TRACE_ERROR,
+            "%s-%" PRId32 ": cannot rebuild shared memory; the partition stays offline: %s",
+            log->topic, log->options.partition, err_text());
     log->logged_rebuild_error = rc < 0;
     return rc;
 }
 
-/* What the active segment has held since before then is old enough to close it. Looking at the
- * clocks may take a while, so not under log->mutex. */
+/*
+ * Returns the cutoff for rolling the active segment by age. Sampling the clocks may block, so it is
+ * done without log->mutex.
+ */
 static int64_t
 roll_cutoff_ms(struct log *log)
 {
@@ -40,8 +44,10 @@ roll_cutoff_ms(struct log *log)
     return segment_ms > 0 ? age_cutoff(&log->manager->options.clock, segment_ms) : INT64_MIN;
 }
 
-/* Whether the active segment has held records for so long, or somebody wants it compacted or
- * removed. */
+/*
+ * Returns true if the active segment has had records since before `cutoff_ms`, or if compaction or
+ * retention needs it closed.
+ */
 static bool
 should_roll(struct log *log, const struct shm_tail *tail, int64_t cutoff_ms)
 {
@@ -71,20 +77,20 @@ roll_if_due(struct log *log)
         return rc;
     pthread_mutex_lock(&log->mutex);
     rc = log_tail(log, &tail);
-    /* Without a spare, as on a full disk, it would only ask for one. */
+    /* Without a spare, as on a full disk, shm_roll() would only request one. */
     if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms))
         rc = shm_roll(
             &log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * INT64_C(1000000));
     if (rc >= 0)
         rc = log_tail(log, &tail);
     if (log->active_expired)
-        log->retention_checked_ms = -1; /* the next pass removes it */
+        log->retention_checked_ms = -1; /* the next pass deletes it */
     log->active_expired = false;
     pthread_mutex_unlock(&log->mutex);
     return rc < 0 ? rc : prealloc_rename_spares(log);
 }
 
-/* Closes files, and unmaps segments, that nobody used since the last look. */
+/* Closes the files and unmaps the segments that were not used since the last pass. */
 static void
 close_idle_files(struct log *log)
 {
@@ -101,21 +107,23 @@ close_idle_files(struct log *log)
     pthread_mutex_unlock(&log->mutex);
 }
 
-/* Whoever failed to flush, busd or a producer, it is told here, once. */
+/* Logs a failed flush once, whether it failed in busd or in a producer. */
 static void
 report_offline(struct log *log, const struct shm_tail *tail)
 {
     bool offline = tail->state == SHM_STATE_OFFLINE;
     if (offline && !log->logged_offline)
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": offline: a flush of %s failed; it can be read, but nothing is written "
-            "until busd is started again: see that the disk works before",
+            "%s-%" PRId32 ": partition is offline because a flush of %s failed; it is read-only "
+                          "until busd restarts; check the disk before restarting",
             log->topic, log->options.partition, log->dir);
     log->logged_offline = offline;
 }
 
-/* As much as the time allows, and little while somebody waits for log->service, unless he is the
- * one who writes too fast for it: a log that is not followed is not retained either. */
+/*
+ * Indexes until the time budget is used up. Stops early if another thread waits for
+ * log->maintenance_lock, unless indexing is lagging: retention cannot delete unindexed segments.
+ */
 static int
 index_within_budget(struct log *log, bool *more)
 {
@@ -131,7 +139,7 @@ index_within_budget(struct log *log, bool *more)
     return rc;
 }
 
-/* Room ahead of the tail and behind the segment, and indexes of what was written. */
+/* Preallocates space and the spare, rolls if due, and indexes new batches. */
 static int
 maintain_tail(struct log *log, bool *more)
 {
@@ -163,10 +171,11 @@ run_maintenance(struct log *log, bool *more)
         report_offline(log, &tail);
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0) {
-        compaction_detach(log); /* other partitions are not to wait for this one */
+        compaction_detach(log); /* do not hold up the compaction of other partitions */
         return rc;
     }
-    /* On a full disk what needs space fails, and these two make some. */
+    /* Compaction and retention come first: they free space, which the later steps need on a full
+     * disk. */
     rc = compaction_maintain(log);
     bool more_to_delete;
     int next = log_apply_retention(log, &more_to_delete);
@@ -176,7 +185,7 @@ run_maintenance(struct log *log, bool *more)
     return rc < 0 ? rc : next;
 }
 
-/* What recovery set aside is looked at after the opening, and then now and then. */
+/* Prunes quarantined files after the log is opened, and periodically from then on. */
 static void
 prune_quarantine(struct log *log)
 {
@@ -200,8 +209,9 @@ log_maintain(struct log *log, bool *more)
     if (failed && !log->logged_maintenance_error)
         trace(TRACE_ERROR, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
     log->logged_maintenance_error = failed;
-    /* Relaxed: for the next pass, which finds the work under the locks. Whoever waited comes back
-     * to a free lock now; or never, since he has found the room that this pass made. */
+    /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
+     * either finds the lock free now, or does not retry because this pass preallocated its space.
+     */
     atomic_store_explicit(&log->maintenance_pending, *more, memory_order_relaxed);
     atomic_store_explicit(&log->maintenance_contended, false, memory_order_relaxed);
     pthread_mutex_unlock(&log->maintenance_lock);

@@ -8,74 +8,96 @@
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 
-/** A log that is in no list yet. NULL without memory. */
+/** Returns a new log that is not on the manager's list, or NULL if out of memory. */
 struct log *log_new(struct log_manager *manager, const struct log_options *options);
 
-/** Releases a log that is in no list. */
+/** Frees a log that is not on the manager's list. */
 void log_free(struct log *log);
 
-/** The keeper's work on one log. *more: there is work left. */
+/** Runs maintenance on one log, and sets *more if work remains. Returns 0 or an error. */
 int log_maintain(struct log *log, bool *more);
 
-/** surplus.c: gives back what was not needed for ROOM_LATE_MS. Under log->service. */
+/**
+ * Releases preallocated space that went unused for PREALLOC_IDLE_MS. Requires
+ * log->maintenance_lock.
+ */
 int prealloc_trim_idle(struct log *log);
 
-/** Gives back all but the least, if that is worth it and no processes go on writing. For a log that
- * is in no list. */
+/**
+ * Shrinks the preallocation to the minimum, if the excess is significant and no writer is still
+ * running. The log must already be off the manager's list.
+ */
 void prealloc_trim_on_close(struct log *log);
 
-/** fill.c: puts zeros ahead of the tail of a log that needs them. Returns whether it does, and so
- * is to be called again soon. Under log->service. */
+/**
+ * Zero-fills ahead of the tail if the log benefits from it. Returns true in that case; call it
+ * again soon. Requires log->maintenance_lock.
+ */
 bool log_zero_fill(struct log *log);
 
-/** Writes indexes behind the tail, a bounded piece of it. More is waiting when *more. Under
- * log->service, not log->mutex. */
+/**
+ * Indexes a bounded chunk of newly appended batches, and sets *more if work remains. Returns 0 or
+ * an error. Requires log->maintenance_lock, but not log->mutex.
+ */
 int log_index_tail(struct log *log, bool *more);
 
-/** Whether segments are closed faster than they get their indexes. Takes log->mutex. */
+/** Returns true if segments are being closed faster than they are indexed. Takes log->mutex. */
 bool log_indexing_lags(struct log *log);
 
-/* ---- retain.c: under log->service, not log->mutex ------------------------------------------- */
+/* ---- retention.c: requires log->maintenance_lock, but not log->mutex ------------------------- */
 
-/** What the rules look at; `segments` is the caller's (free()). */
+/** The input of the retention and compaction policies. The caller frees `segments`. */
 struct cleanup_snapshot {
     struct segment_stats *segments;
     struct log_stats log;
     struct cleanup_config cleanup;
-    bool requested; /* somebody wants it compacted up to this offset */
+    bool requested; /* compaction was requested up to requested_offset */
     int64_t requested_offset;
-    int64_t left_offset; /* see struct log_cleaning */
-    bool partial;        /* there are segments that the keeper has not come to yet */
+    int64_t left_offset; /* see struct cleaner_state */
+    bool partial;        /* some segments have not been indexed yet */
 };
 
-/** Collects them from the oldest closed segment to the first that is not followed to its end. */
+/**
+ * Collects the statistics of the closed segments, from the oldest up to the first one that is not
+ * fully indexed. Returns 0 or an error.
+ */
 int log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot);
 
-/** Retention, if it is time for it, and the removal of what lies below the start; *more: not of all
- * yet. */
+/**
+ * Applies retention if a check is due, and deletes segments below the log start offset. Sets *more
+ * if some remain. Returns 0 or an error.
+ */
 int log_apply_retention(struct log *log, bool *more);
 
-/** Moves the start of the log: told on disk first, then to clients. log_retain() removes. */
+/**
+ * Advances the log start offset, first in the checkpoint and then in the control page.
+ * log_apply_retention() deletes the segments. Returns 0 or an error.
+ */
 int log_advance_start(struct log *log, int64_t offset);
 
-/* ---- clean_plan.c: the keeper; under log->service unless said otherwise ---------------------- */
+/* ---- manager/compaction.c: maintenance thread; requires log->maintenance_lock unless noted --- */
 
-/** Starts a job on the log that needs it most, if none runs. Under no lock. */
+/**
+ * Starts a job on the log with the highest priority, unless one is running. Call with no lock held.
+ */
 void compaction_schedule(struct log_manager *manager);
 
-/** A log has grown by so many bytes. Under log->mutex. */
+/** Records that `bytes` were appended to a log, for the throttler. Requires log->mutex. */
 void compaction_record_append(struct log *log, int64_t bytes);
 
-/** Ends the job of a log that is being closed. Thread: any. */
+/** Cancels a log's job and detaches it from the log, which is being closed. Thread: any. */
 void compaction_detach(struct log *log);
 
-/** Stops the job of a log that is to be compacted no more. Thread: any. */
+/** Cancels the job of a log that is no longer compacted. Thread: any. */
 void compaction_cancel(struct log *log);
 
-/** Whether a job of this log waits for the keeper. */
+/** Returns true if this log's job is waiting for the maintenance thread. */
 bool compaction_needs_maintenance(struct log *log);
 
-/** Does the keeper's part of the log's job, and what of a swap was left undone. */
+/**
+ * Finishes a pending swap, then runs the maintenance thread's phase of the log's job. Returns 0 or
+ * an error.
+ */
 int compaction_maintain(struct log *log);
 
 /** Applies the compaction policy to a log at the current time of `clock`. Needs no lock. */

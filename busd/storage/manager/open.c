@@ -69,8 +69,10 @@ log_new(struct log_manager *manager, const struct log_options *options)
     return log;
 }
 
-/* Since when the active segment has records: its file tells when nobody remembers. A file that
- * began as a spare is older than its first record, and is rolled a little early. */
+/*
+ * Estimates when the active segment received its first record from the file's creation time. A file
+ * that started as a spare is older than its first record, so it is rolled slightly early.
+ */
 static int64_t
 active_since_from_file(struct log *log)
 {
@@ -81,7 +83,7 @@ active_since_from_file(struct log *log)
     return birth_ms < now_ms ? birth_ms : now_ms;
 }
 
-/* Once the log is there: what is derived from it, and what a crash may have left undone. */
+/* Loads derived state after recovery and finishes segment deletions that a crash interrupted. */
 static int
 finish_open(struct log *log)
 {
@@ -93,7 +95,7 @@ finish_open(struct log *log)
     if (rc < 0)
         return rc;
     struct shm_control *control = log->generation->view.control;
-    /* Relaxed: only a view of what this log decides. */
+    /* Relaxed: the page holds only a copy of log->start_offset. */
     atomic_store_explicit(&control->log_start_offset, log->start_offset, memory_order_relaxed);
     if (log->end_position > 0)
         log->active_since_ms = active_since_from_file(log);
@@ -126,7 +128,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
         rc = log_recover(new_log);
     if (rc == 0)
         rc = finish_open(new_log);
-    /* What is written from now on, however old by its times, stays for an interval. */
+    /* Keep new records for at least one retention interval, however old their timestamps are. */
     if (rc == 0 && new_log->end_offset == new_log->start_offset)
         new_log->retention_checked_ms = clock_mono_ms();
     pthread_mutex_unlock(&new_log->mutex);
@@ -143,7 +145,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     return 0;
 }
 
-/* Takes the log off the list once no pass uses it. */
+/* Waits until no background pass has the log pinned, then removes it from the manager's list. */
 static void
 unregister_log(struct log *log)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Gives back to the disk what is reserved ahead of a log and not needed. Writers have the file
- * mapped, so it is never made shorter: their limit is lowered, and the blocks behind it go.
+ * Releases excess preallocation. Writers have the file mapped, so it is never truncated. Instead
+ * their write limit is lowered and the blocks after it are deallocated.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -13,10 +13,10 @@
 
 struct excess_range {
     const struct segment *segment;
-    int64_t from, to; /* to 0: none */
+    int64_t from, to; /* empty if `to` is 0 */
 };
 
-/* Under log->mutex and the append lock, so that nobody is writing there. */
+/* Requires log->mutex and the append lock, so that no writer is using the range. */
 static struct excess_range
 lower_limit(struct log *log, struct segment *segment, int64_t keep)
 {
@@ -28,7 +28,7 @@ lower_limit(struct log *log, struct segment *segment, int64_t keep)
     return excess;
 }
 
-/* Leaves a step ahead of the tail, and one in the spare. Under log->mutex. */
+/* Keeps one step ahead of the tail and one in the spare. Requires log->mutex. */
 static void
 lower_limits(struct log *log, struct excess_range excess[2])
 {
@@ -37,7 +37,7 @@ lower_limits(struct log *log, struct excess_range excess[2])
         return;
     _Atomic uint32_t *lock = &log->generation->view.control->append_lock;
     enum shm_lock_status taken = shm_lock_try(lock);
-    /* Somebody appends: the log is not idle. */
+    /* A writer is appending, so the log is not idle. */
     if (taken != SHM_LOCK_TAKEN && taken != SHM_LOCK_OWNER_DIED)
         return;
     if (log_tail(log, &tail) == 0 && tail.state == SHM_STATE_OPEN && !tail.sealed) {
@@ -50,7 +50,7 @@ lower_limits(struct log *log, struct excess_range excess[2])
     shm_unlock(lock);
 }
 
-/* Under log->service. */
+/* Requires log->maintenance_lock. */
 static int
 release_excess(struct log *log)
 {
@@ -86,7 +86,7 @@ prealloc_trim_on_close(struct log *log)
         return;
     int64_t ahead =
         active->allocated - log->end_position + (log->spare ? log->spare->allocated : 0);
-    /* A step ahead, and one in the spare, stay anyway. */
+    /* One step ahead of the tail and one in the spare are kept in any case. */
     if (ahead < 3 * log->prealloc_step)
         return;
     int rc = log_writers_alive(log, &alive);

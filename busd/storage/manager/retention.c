@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Retention, and what it and compaction know of the segments.
+ * Applies retention, and collects the segment statistics for retention and compaction.
  */
 #include "base/bytes.h"
 #include "base/check.h"
@@ -20,9 +20,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* ---- facts ---------------------------------------------------------------------------------- */
+/* ---- segment statistics ---------------------------------------------------------------------- */
 
-/* When the file of a closed segment was written last; it is looked at once. */
+/* Returns the modification time of a closed segment, which is cached. */
 static int64_t
 closed_ms(struct log *log, struct segment *segment)
 {
@@ -35,7 +35,7 @@ closed_ms(struct log *log, struct segment *segment)
     return segment->closed_ms != 0 ? segment->closed_ms : INT64_MAX;
 }
 
-/* The time of the first batch of the oldest dirty segment. */
+/* Returns the timestamp of a segment's first batch, which is cached, or -1. */
 static int64_t
 first_timestamp(struct log *log, struct segment *segment)
 {
@@ -54,16 +54,17 @@ first_timestamp(struct log *log, struct segment *segment)
     return segment->first_timestamp;
 }
 
-/* Whether as much is known of a closed segment as ever will be: the keeper has followed it to its
- * end, or cannot read it. */
+/* Returns true if a closed segment's statistics are final: it is fully indexed, or unreadable. */
 static bool
 stats_are_final(const struct segment *segment)
 {
     return (segment->index.loaded && segment->index.complete) || segment->retry_ns > 0;
 }
 
-/* What is not known yet is not read for this, under the lock that requests wait for: it counts as
- * nothing, and nothing more is removed for it. */
+/*
+ * An unknown size counts as 0, which never deletes too much. Reading it here would block requests
+ * that wait for log->mutex.
+ */
 static int64_t
 known_bytes(const struct segment *segment)
 {
@@ -129,10 +130,12 @@ log_cleanup_snapshot(struct log *log, struct cleanup_snapshot *snapshot)
     return rc;
 }
 
-/* ---- the start of the log ------------------------------------------------------------------- */
+/* ---- the log start offset -------------------------------------------------------------------- */
 
-/* On disk before anything is removed: a crash leaves segments too many, never an offset below which
- * nobody knows that the records are gone. */
+/*
+ * Saved before any segment is deleted. A crash can then leave extra segments, but never a start
+ * offset that refers to deleted records.
+ */
 static int
 save_start_offset(struct log *log, int64_t offset)
 {
@@ -147,12 +150,11 @@ save_start_offset(struct log *log, int64_t offset)
     if (rc == 0)
         log->checkpoint = checkpoint;
     pthread_mutex_unlock(&manager->checkpoint_lock);
-    return err_prefix(rc, "checkpoint of %s-%" PRId32, log->topic, log->options.partition);
+    return err_prefix(
+        rc, "cannot save the checkpoint of %s-%" PRId32, log->topic, log->options.partition);
 }
 
-enum {
-    DELETE_BATCH_SEGMENTS = 8
-}; /* segments: writers of all logs wait for the keeper's next one */
+enum { DELETE_BATCH_SEGMENTS = 8 }; /* per pass, since writers of all logs wait for maintenance */
 
 static bool
 has_segments_below_start(const struct log *log)
@@ -160,7 +162,7 @@ has_segments_below_start(const struct log *log)
     return log->count > 1 && log->segments[1]->base_offset <= log->start_offset;
 }
 
-/* Takes segments below the start off the table. Under log->mutex. */
+/* Removes segments below the log start offset from the table. Requires log->mutex. */
 static size_t
 detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGMENTS])
 {
@@ -176,7 +178,7 @@ detach_old_segments(struct log *log, struct segment *detached[DELETE_BATCH_SEGME
     return old;
 }
 
-/* Readers keep the files that they have mapped or opened. */
+/* Readers can keep using the files that they have mapped or opened. */
 static int
 remove_segments(struct log *log, struct segment **detached, size_t count)
 {
@@ -206,7 +208,7 @@ log_advance_start(struct log *log, int64_t offset)
     return 0;
 }
 
-/* Removes some of what lies below the start; *more: not all. */
+/* Deletes some of the segments below the log start offset, and sets *more if any remain. */
 static int
 delete_old_segments(struct log *log, bool *more)
 {
@@ -237,8 +239,10 @@ retention_check_is_due(struct log *log)
     return true;
 }
 
-/* Whether all records of the segment that is written are too old, as far as it was followed. Those
- * without a time, or from the future, are as old as their file. */
+/*
+ * Returns true if the active segment is fully indexed and all its records have expired. If
+ * timestamps are missing or in the future, the file's modification time is used.
+ */
 static bool
 active_segment_is_expired(struct log *log, const struct cleanup_config *rules)
 {
@@ -278,17 +282,17 @@ enforce_retention(struct log *log)
     size_t count = retention_count_deletable(
         &limits, snapshot.segments, snapshot.log.count, snapshot.log.total_bytes);
     if (snapshot.partial && count == snapshot.log.count)
-        log->retention_checked_ms = -1; /* the next pass knows more */
+        log->retention_checked_ms = -1; /* check again when more is indexed */
     if (count > 0) {
         int64_t offset = snapshot.segments[count - 1].next_offset;
         bool scanned = producer_scan_before_delete(log, offset);
         if (!scanned)
-            log->retention_checked_ms = -1; /* the next pass goes on */
+            log->retention_checked_ms = -1; /* continue on the next pass */
         rc = scanned ? log_advance_start(log, offset) : 0;
         if (scanned && rc == 0)
             trace(TRACE_INFO,
                 "%s-%" PRId32
-                ": retention removed %zu segment%s: the log starts at offset %" PRId64,
+                ": retention deleted %zu segment%s; the log now starts at offset %" PRId64,
                 log->topic, log->options.partition, count, count == 1 ? "" : "s",
                 log->start_offset);
     }
@@ -305,7 +309,8 @@ log_apply_retention(struct log *log, bool *more)
     return rc < 0 ? rc : removed;
 }
 
-/* Whether a segment is old enough to be closed, or nothing that retention keeps was written to it.
+/*
+ * Returns true if a segment is old enough to roll, or was last written before the retention cutoff.
  */
 static bool
 file_is_due(const struct log_manager *manager, const struct log_options *options,
@@ -320,7 +325,7 @@ file_is_due(const struct log_manager *manager, const struct log_options *options
            files_mtime_ms(path) < age_cutoff(&manager->options.clock, rules->retention_ms);
 }
 
-/* Whether an only segment is old, and has records. */
+/* Returns true if a partition's only segment has records and is due to be rolled. */
 static bool
 only_segment_is_due(const struct log_manager *manager, const struct log_options *options,
     const char *dir, int64_t base_offset)

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Passes over all open logs: maintenance, flushing and checkpointing.
+ */
 #include "base/array.h"
 #include "base/check.h"
 #include "base/clock.h"
@@ -8,8 +10,7 @@
 
 #include <stdlib.h>
 
-/* The log behind `previous` in the list (NULL: the first), held so that it stays. Lets go of
- * `previous`. */
+/* Pins and returns the log after `previous` (the first log if NULL), and unpins `previous`. */
 static struct log *
 next_log(struct log_manager *manager, struct log *previous)
 {
@@ -32,12 +33,12 @@ log_manager_for_each(
         visit(context, log);
 }
 
-enum { PREALLOC_INTERVAL_MS = 10 }; /* between two looks at who is short of room */
+enum { PREALLOC_INTERVAL_MS = 10 }; /* minimum time between urgent preallocation passes */
 
 void
 log_manager_request_prealloc(struct log_manager *manager)
 {
-    /* Relaxed: a hint; what is asked for is in the control pages. */
+    /* Relaxed: only a hint; the requests themselves are in the control pages. */
     atomic_store_explicit(&manager->prealloc_urgent, true, memory_order_relaxed);
 }
 
@@ -49,8 +50,10 @@ preallocate_if_needed(void *context, struct log *log)
         (void)log_preallocate(log);
 }
 
-/* Room for those who asked for it, before anything that takes long: the writers of one log do not
- * wait for the indexes of another. Relaxed: hints, also at the end, when two threads may be here.
+/*
+ * Handles preallocation requests before any slow work, so that the writers of one log do not wait
+ * for the indexing of another. Relaxed: these are hints, even at shutdown, when two threads may run
+ * this.
  */
 static void
 handle_urgent_prealloc(struct log_manager *manager)
@@ -80,7 +83,7 @@ log_manager_maintain(struct log_manager *manager, bool all)
     return waiting;
 }
 
-/* Checkpoints of one flush pass, and the logs they belong to, which are held meanwhile. */
+/* The checkpoints of one flush pass, and their logs, which are pinned. */
 struct checkpoint_batch {
     struct log_checkpoint *checkpoints;
     struct log **logs;
@@ -114,7 +117,7 @@ flush_all(struct log_manager *manager, struct checkpoint_batch *batch)
         bool advanced;
         struct log_checkpoint checkpoint;
         if (log_is_maintenance_error(log_background_flush(log, &checkpoint, &advanced)))
-            trace(TRACE_ERROR, "flush: %s", err_text());
+            trace(TRACE_ERROR, "background flush failed: %s", err_text());
         if (!advanced ||
             !ARRAY_RESERVE(batch->checkpoints, batch->checkpoint_capacity, batch->count + 1) ||
             !ARRAY_RESERVE(batch->logs, batch->log_capacity, batch->count + 1))
@@ -134,8 +137,10 @@ is_stale(const struct log_checkpoint *checkpoint, const struct log_checkpoint *s
            saved->durable_offset > checkpoint->durable_offset;
 }
 
-/* Leaves out what was saved in a newer form meanwhile: by an eviction, a deletion of records, or
- * the last flush, which may run beside one of the flusher. */
+/*
+ * Drops checkpoints that were superseded in the meantime by an eviction, DeleteRecords, or the
+ * final flush, which can run concurrently with the flusher.
+ */
 static void
 drop_stale(struct checkpoint_batch *batch)
 {
@@ -163,7 +168,7 @@ save_checkpoints(struct log_manager *manager, struct checkpoint_batch *batch)
     for (size_t i = 0; rc == 0 && i < batch->count; i++)
         batch->logs[i]->checkpoint = batch->checkpoints[i];
     if (rc < 0 && !manager->logged_save_error)
-        trace(TRACE_ERROR, "the checkpoints cannot be saved: %s", err_text());
+        trace(TRACE_ERROR, "cannot save checkpoints: %s", err_text());
     manager->logged_save_error = rc < 0;
     pthread_mutex_unlock(&manager->checkpoint_lock);
     return rc;
@@ -179,7 +184,7 @@ log_manager_flush(struct log_manager *manager)
         unpin_log(batch.logs[i]);
     free(batch.checkpoints);
     free(batch.logs);
-    /* A compaction may have waited for it. Relaxed: the keeper looks for itself. */
+    /* A compaction may be waiting for this flush. Relaxed: the maintenance thread checks again. */
     if (atomic_load_explicit(&manager->compaction_requested, memory_order_relaxed) &&
         manager->options.wake_maintenance)
         manager->options.wake_maintenance(manager->options.context);

@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Keeps zeros ahead of the tail of a log that grows fast, or that is flushed again and again. The
- * first touch of a page costs a writer several times what filling it costs; and a flush of bytes
- * that were only reserved takes half as long again, since the file system must note that they are
- * written now. A log that grows slowly goes without: zeros are memory, and writes to the disk. So
- * does one that grows by what busd appends for others, and one whose writers would wait longer for
- * the zeros than they gain: where the host has to find memory first, or no processor is free.
+ * Zero-fills ahead of the tail of a log that grows fast or is flushed often.
+ *
+ * A writer's first access to a page costs several times as much as zero-filling it. Flushing space
+ * that was only preallocated takes 50% longer, because the file system must also mark the extents
+ * as written.
+ *
+ * Zeros cost memory and disk writes, so three kinds of log get none: slow logs, logs that busd
+ * itself appends to, and logs whose writers would wait longer for the zeros than they save (when
+ * the host must first find memory, or no CPU is free).
  */
 #include "shm/zero_fill.h"
 
@@ -19,20 +22,20 @@
 
 enum {
     APPEND_LOCK_TIMEOUT_MS = 5,
-    FLUSH_AHEAD_BYTES = 8 * 1024 * 1024, /* ahead of a log that is flushed again and again */
-    FLUSHES_PER_S = 20,            /* or more; see flush.interval.ms for those of busd itself */
-    FLUSH_SAMPLE_MS = 100,         /* they are counted over so long at least */
-    FLUSH_BYTES_MAX = 256 * 1024,  /* larger ones gain little, and the disk would write twice */
-    FLUSH_CHUNK_BYTES = 64 * 1024, /* a flush writes whole folios of a mapped file */
-    FAST_BYTES_PER_MS = 64 * 1024, /* slower logs get nothing */
-    FAST_AHEAD_MS = 50,            /* worth of growth that lies ahead of a fast log */
+    FLUSH_AHEAD_BYTES = 8 * 1024 * 1024, /* fill distance for a frequently flushed log */
+    FLUSHES_PER_S = 20,                  /* threshold for "frequently"; cf. flush.interval.ms */
+    FLUSH_SAMPLE_MS = 100,               /* minimum window for counting flushes */
+    FLUSH_BYTES_MAX = 256 * 1024,        /* larger flushes gain little and double the writes */
+    FLUSH_CHUNK_BYTES = 64 * 1024,       /* a flush writes whole folios of a mapped file */
+    FAST_BYTES_PER_MS = 64 * 1024,       /* slower logs are not filled */
+    FAST_AHEAD_MS = 50,                  /* fill distance for a fast log, in time */
     FAST_BYTES_MAX = 128 * 1024 * 1024,
     FAST_CHUNK_BYTES = 256 * 1024,
-    MIN_FILL_BYTES_PER_MS = 2 * 1024 * 1024, /* zeros that come slower are not worth it */
-    BACKOFF_MS = 10000,                      /* and not tried again for so long */
+    MIN_FILL_BYTES_PER_MS = 2 * 1024 * 1024, /* slower filling does not pay off */
+    BACKOFF_MS = 10000,                      /* pause after filling was too slow */
 };
 
-/* Notes whether there are those who wait for flushes, and so cause many small ones. */
+/* Detects many small flushes, which means that producers are waiting for them. */
 static void
 count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
 {
@@ -41,7 +44,7 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
     fill->appended_bytes += appended_bytes;
     if (ms < FLUSH_SAMPLE_MS)
         return;
-    /* Relaxed: a number that only says that something went on. */
+    /* Relaxed: the counter is used only as a statistic. */
     uint32_t flush_seq =
         atomic_load_explicit(&log->generation->view.control->flush_seq, memory_order_relaxed);
     int32_t count = (int32_t)(flush_seq - fill->flush_seq);
@@ -52,7 +55,7 @@ count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
     fill->flush_seq_ns = now_ns;
 }
 
-/* Bytes to have ahead, from what happened since the last look, which this one becomes. */
+/* Takes a new sample and returns how many bytes to keep zero-filled ahead of the tail. */
 static int64_t
 target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushes)
 {
@@ -68,7 +71,8 @@ target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushe
     fill->seq = tail->seq;
     fill->position = tail->position;
     fill->sampled_ns = now_ns;
-    /* busd appends large batches by pwrite(), which makes new pages nearly as cheaply as zeros. */
+    /* busd appends large batches with pwrite(), which allocates pages almost as cheaply as a fill.
+     */
     int64_t rate = (appended_bytes - fill->broker_bytes) / ms;
     fill->broker_bytes = 0;
     bool worthwhile = rate >= FAST_BYTES_PER_MS && now_ns >= fill->backoff_until_ns;
@@ -78,8 +82,10 @@ target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushe
     return *frequent_flushes && bytes < FLUSH_AHEAD_BYTES ? FLUSH_AHEAD_BYTES : bytes;
 }
 
-/* What is to be filled now: *path is its file, to be freed, or NULL for nothing. Returns whether
- * the log needs zeros, and so another look soon. Under log->mutex. */
+/*
+ * Plans the next fill. If there is one, sets *path to its file, which the caller frees. Returns
+ * true if the log needs zero-filling and should be checked again soon. Requires log->mutex.
+ */
 static bool
 plan_fill(struct log *log, struct zero_fill_range *range, bool *frequent_flushes, char **path)
 {
@@ -93,7 +99,7 @@ plan_fill(struct log *log, struct zero_fill_range *range, bool *frequent_flushes
     if (until > active->allocated)
         until = active->allocated;
     until &= -(int64_t)FAST_CHUNK_BYTES;
-    /* Half of it at once: each time ends with a flush. */
+    /* Refill only when half is used up, because each fill ends with a flush. */
     if (log->zero_fill.until - tail.position >= bytes / 2 || from >= until)
         return bytes > 0;
     *range = (struct zero_fill_range){
@@ -102,8 +108,10 @@ plan_fill(struct log *log, struct zero_fill_range *range, bool *frequent_flushes
     return true;
 }
 
-/* One piece, so that neither writers nor the loop wait for long. Returns its bytes, 0 when it has
- * to wait, or a failure. */
+/*
+ * Fills one small chunk, so that writers and the event loop never wait long. Returns the number of
+ * bytes filled, 0 if it cannot fill now, or an error.
+ */
 static int
 fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at, size_t chunk)
 {
@@ -125,7 +133,7 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at, size_t
     return rc < 0 ? rc : 0;
 }
 
-/* A failure to write ends it, and harms nobody: whoever appends there meets it by himself. */
+/* A write error just ends the fill; a writer that appends there will get the error itself. */
 static void
 fill_range(struct log *log, const struct zero_fill_range *range, bool frequent_flushes)
 {
@@ -136,7 +144,7 @@ fill_range(struct log *log, const struct zero_fill_range *range, bool frequent_f
     while (at < range->until && (filled = fill_chunk(log, range, at, chunk)) > 0)
         at += (size_t)filled;
     int64_t now_ns = clock_mono_ns();
-    /* An end before that says more of the lock. */
+    /* A fill that ended early measures lock contention rather than fill speed. */
     if (at >= range->until &&
         (int64_t)(at - range->from) < (now_ns - start_ns) / 1000000 * MIN_FILL_BYTES_PER_MS)
         log->zero_fill.backoff_until_ns = now_ns + BACKOFF_MS * INT64_C(1000000);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whose a partition's folder is: Kafka's file partition.metadata names the topic's id. A name can
- * be used again while the folder of a deleted topic, or of one that was lost, is still there.
+ * Kafka's partition.metadata file, which stores the topic id of a partition directory. A topic name
+ * can be reused while the directory of a deleted or lost topic still exists.
  */
 #include "base/err.h"
 #include "base/file.h"
@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 enum {
-    ID_TEXT_BYTES = 22, /* base64url of an id, without padding */
+    ID_TEXT_BYTES = 22, /* unpadded base64url */
     FILE_BYTES_MAX = 64,
 };
 
@@ -55,7 +55,7 @@ decode_id(const char *text, uint8_t id[STORAGE_ID_BYTES])
     return at == STORAGE_ID_BYTES;
 }
 
-/* 1: the owner is known; 0: there is no note, or it says nothing. */
+/* Returns 1 if the topic id was read, 0 if the file is missing or malformed, or an error. */
 static int
 read_topic_id(const struct log *log, uint8_t topic_id[STORAGE_ID_BYTES])
 {
@@ -66,7 +66,7 @@ read_topic_id(const struct log *log, uint8_t topic_id[STORAGE_ID_BYTES])
     if (!path)
         return err_no_memory();
     int fd = open(path, O_RDONLY | O_CLOEXEC);
-    int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "open %s", path) : 0;
+    int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
     if (fd >= 0 && read(fd, text, sizeof text - 1) > 0 &&
         sscanf(text, "version: %d topic_id: %22s", &version, id) == 2 &&
         strlen(id) == ID_TEXT_BYTES)
@@ -77,7 +77,7 @@ read_topic_id(const struct log *log, uint8_t topic_id[STORAGE_ID_BYTES])
     return rc;
 }
 
-/* Not flushed by itself: a note that a power loss takes is written again. */
+/* The file is not synced; if a power loss discards it, the next log_open() writes it again. */
 static int
 write_topic_id(const struct log *log)
 {
@@ -90,7 +90,7 @@ write_topic_id(const struct log *log)
     int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
     int rc = 0;
     if (fd < 0 || write(fd, text, (size_t)n) != n)
-        rc = err_sys(errno, "write %s", path);
+        rc = err_sys(errno, "cannot write %s", path);
     if (fd >= 0)
         close(fd);
     free(path);
@@ -105,7 +105,9 @@ partition_metadata_check(const struct log *log, bool *mismatch, uint8_t topic_id
     return rc < 0 ? rc : 0;
 }
 
-/* Of a memory topic nothing is kept that long. */
+/*
+ * Moves the directory of another topic to <data>/stray. That of a memory topic is deleted instead.
+ */
 static int
 move_to_stray(const struct log *log, const uint8_t topic_id[STORAGE_ID_BYTES])
 {
@@ -119,11 +121,11 @@ move_to_stray(const struct log *log, const uint8_t topic_id[STORAGE_ID_BYTES])
         return err_no_memory();
     int rc = files_make_dir(manager->stray_dir);
     if (rc == 0 && rename(log->dir, to) < 0)
-        rc = err_sys(errno, "rename %s to %s", log->dir, to);
+        rc = err_sys(errno, "cannot rename %s to %s", log->dir, to);
     if (rc == 0)
         trace(TRACE_WARNING,
-            "%s holds a partition of another topic, deleted or lost, that had the same name: it "
-            "was moved to %s; remove that when nobody misses it",
+            "%s belongs to a deleted or lost topic with the same name; moved it to %s, which you "
+            "can delete if the data is not needed",
             log->dir, to);
     free(to);
     return rc < 0 ? rc : file_sync_dir(manager->topics_dir);

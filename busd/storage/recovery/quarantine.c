@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What recovery takes out of a log: kept for whoever wants to look at it, but not for ever.
+ * Quarantine: data that recovery removes from a log is kept in *.cut files for inspection, for a
+ * limited time.
  */
 #include "base/array.h"
 #include "base/err.h"
@@ -17,10 +18,10 @@
 #include <unistd.h>
 
 enum {
-    NAMES_MAX = 1000, /* for the pieces of one segment */
-    DAYS_MAX = 7,     /* nothing is kept longer */
-    DAYS_MIN = 1,     /* or removed earlier, unless there are FILES_LIMIT */
-    FILES_MAX = 16,   /* more, or more than BYTES_MAX: the oldest go */
+    NAMES_MAX = 1000, /* quarantine files per segment */
+    DAYS_MAX = 7,     /* older files are always deleted */
+    DAYS_MIN = 1,     /* younger files are deleted only beyond FILES_LIMIT */
+    FILES_MAX = 16,   /* beyond this or BYTES_MAX, the oldest are deleted */
     FILES_LIMIT = 64,
 };
 
@@ -29,7 +30,7 @@ enum {
 
 static const char suffix[] = ".cut";
 
-/* "<base>.log.cut", "<base>.log.2.cut" … */
+/* Formats "<base>.log.cut", "<base>.log.2.cut", and so on. */
 static void
 quarantine_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, int n)
 {
@@ -57,10 +58,10 @@ quarantine_path(const char *dir, int64_t base_offset, char **path)
         *path = NULL;
     }
     return err_set(BUS_ERR_LIMIT_REACHED,
-        "%s holds too many files that were set aside: remove those that end in %s", dir, suffix);
+        "too many quarantined files in %s; delete the files that end in %s", dir, suffix);
 }
 
-/* A file that was prepared and never used: there are no data, only reserved space. */
+/* Returns true if the file was preallocated but never written to. */
 static bool
 is_empty(const char *path)
 {
@@ -81,21 +82,21 @@ quarantine_segment(const char *dir, int64_t base_offset)
     if (rc == 0 && !is_empty(from)) {
         rc = quarantine_path(dir, base_offset, &to);
         if (rc == 0 && rename(from, to) < 0)
-            rc = err_sys(errno, "set %s aside", from);
-        /* From now on its time tells when it was set aside. */
+            rc = err_sys(errno, "cannot quarantine %s", from);
+        /* From now on, the modification time is the time of quarantine. */
         if (rc == 0 && utimensat(AT_FDCWD, to, NULL, 0) < 0)
-            rc = err_sys(errno, "set the time of %s", to);
+            rc = err_sys(errno, "cannot set the modification time of %s", to);
     }
     free(from);
     free(to);
     return rc < 0 ? rc : files_remove_segment(dir, base_offset);
 }
 
-/* ---- the bounds ----------------------------------------------------------------------------- */
+/* ---- pruning --------------------------------------------------------------------------------- */
 
 struct quarantined_file {
     char name[FILES_NAME_BYTES_MAX];
-    int64_t bytes; /* on disk */
+    int64_t bytes; /* allocated on disk */
     int64_t time_ms;
 };
 
@@ -132,7 +133,7 @@ newest_first(const void *a, const void *b)
 }
 
 struct age_cutoffs {
-    int64_t max_ms, min_ms; /* of DAYS_MAX and DAYS_MIN */
+    int64_t max_ms, min_ms; /* for DAYS_MAX and DAYS_MIN */
 };
 
 static bool
@@ -159,8 +160,8 @@ quarantine_prune(const char *dir, const struct age_clock *clock)
         if (should_delete(file, i, bytes, &cutoffs)) {
             rc = files_remove(dir, file->name);
             if (rc == 0)
-                trace(TRACE_NOTICE, "%s/%s, which recovery had set aside, was removed", dir,
-                    file->name);
+                trace(TRACE_NOTICE, "deleted quarantined file %s/%s (age or size limit reached)",
+                    dir, file->name);
         }
         bytes += file->bytes;
     }

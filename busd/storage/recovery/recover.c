@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Recovers a log when it is opened: resumes the existing shm generation if its control page is
+ * consistent with the files, and otherwise verifies the tail and starts a new one.
+ */
 #include "base/check.h"
 #include "base/err.h"
 #include "base/trace.h"
@@ -14,12 +17,13 @@
 #include <sys/file.h>
 #include <unistd.h>
 
-/* ---- taking over a living generation -------------------------------------------------------- */
+/* ---- adopting an existing shm generation ----------------------------------------------------- */
 
 static int
 inconsistent_error(const char *what)
 {
-    return err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page does not fit the files: %s", what);
+    return err_set(BUS_ERR_CORRUPT_MESSAGE,
+        "the control page is inconsistent with the segment files: %s", what);
 }
 
 static const struct files_entry *
@@ -31,7 +35,7 @@ find_file(const struct files_list *list, bool spare, int64_t number)
     return NULL;
 }
 
-/* Files beyond the active segment are of a generation that never began. */
+/* Files after the active segment belong to a shm generation that was never started. */
 static int
 quarantine_segments_after(struct log *log, int64_t base_offset)
 {
@@ -45,8 +49,10 @@ quarantine_segments_after(struct log *log, int64_t base_offset)
     return 0;
 }
 
-/* The segment before the active one must be closed where that begins; slots are not used again so
- * soon that it could be gone. */
+/*
+ * The previous segment must be sealed at the base offset of the active one. Its slot cannot have
+ * been reused yet.
+ */
 static int
 check_roll(const struct shm_control *control, const struct shm_tail *tail)
 {
@@ -55,11 +61,11 @@ check_roll(const struct shm_control *control, const struct shm_tail *tail)
         return 0;
     if (!shm_slot_read(control, tail->seq - 1, &closed) || !closed.sealed ||
         closed.end_offset != tail->base_offset)
-        return inconsistent_error("the active segment does not continue the one before");
+        return inconsistent_error("the active segment does not start where the previous one ends");
     return 0;
 }
 
-/* The active segment may still have the name that it had as the spare. */
+/* The active segment may still have its spare name. */
 static int
 add_activated_spare(struct log *log, const struct files_list *list, const struct shm_tail *tail)
 {
@@ -86,13 +92,14 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
     struct segment *active = segments_active(log);
     MUST(active && active->base_offset == tail->base_offset);
     if (tail->limit > active->allocated)
-        return inconsistent_error("the active segment is shorter than its reservation");
+        return inconsistent_error("the active segment is smaller than its write limit");
     if (tail->end_offset < log->checkpoint.durable_offset)
-        return inconsistent_error("it ends before the checkpoint");
-    /* Relaxed: a hint, checked here. Clients mapped at least so much of the active segment. */
+        return inconsistent_error("the log ends before its checkpoint");
+    /* Relaxed: only a hint, validated below. Clients have mapped at least this much of the segment.
+     */
     uint32_t bytes = atomic_load_explicit(&control->segment_bytes, memory_order_relaxed);
     if (bytes == 0 || bytes > SHM_SEGMENT_BYTES_MAX)
-        return inconsistent_error("its segment.bytes is out of range");
+        return inconsistent_error("segment.bytes is out of range");
     active->seq = tail->seq;
     active->next_offset = active->end = -1;
     active->allocated = tail->limit;
@@ -102,7 +109,7 @@ adopt_active(struct log *log, const struct shm_control *control, const struct sh
     return 0;
 }
 
-/* Closed segments of this generation: writers and flushes know them by number. */
+/* Restores the sequence numbers of closed segments, by which writers and flushes refer to them. */
 static void
 adopt_closed(struct log *log, const struct shm_control *control, const struct shm_tail *tail)
 {
@@ -148,11 +155,11 @@ adopt_files(struct log *log, struct generation *generation, const struct files_l
 {
     const struct shm_control *control = generation->view.control;
     struct shm_tail tail;
-    /* Read before the end, which may move on meanwhile. */
+    /* Load this before the tail, which may advance concurrently. */
     int64_t durable = shm_durable_offset(&generation->view);
     int rc = shm_partition_tail(&generation->view, &tail);
     if (rc == 0 && (durable < 0 || durable > tail.end_offset))
-        rc = inconsistent_error("more is durable than there is");
+        rc = inconsistent_error("the durable offset is out of range");
     if (rc == 0)
         rc = check_roll(control, &tail);
     if (rc == 0)
@@ -200,19 +207,19 @@ log_writers_alive(struct log *log, bool *alive)
 {
     int fd = open(log->writers_lock_path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (fd < 0)
-        return err_sys(errno, "open %s", log->writers_lock_path);
+        return err_sys(errno, "cannot open %s", log->writers_lock_path);
     int rc = 0;
     *alive = false;
     if (flock(fd, LOCK_EX | LOCK_NB) < 0) {
         *alive = errno == EWOULDBLOCK;
         if (!*alive)
-            rc = err_sys(errno, "lock %s", log->writers_lock_path);
+            rc = err_sys(errno, "cannot lock %s", log->writers_lock_path);
     }
     close(fd);
     return rc;
 }
 
-/* Scans and starts a new generation. */
+/* Verifies the log and starts a new shm generation. */
 static int
 verify_and_roll(struct log *log, bool alive, bool rewrite)
 {
@@ -221,38 +228,39 @@ verify_and_roll(struct log *log, bool alive, bool rewrite)
     int rc = log_verify_tail(log, &options, &end);
     if (rc < 0)
         return rc;
-    /* The scan has flushed all, which after a failure proves nothing. */
+    /* Verification flushed everything, but that proves nothing after a failed flush. */
     int64_t durable_offset =
         log->flush_failed ? log_get_checkpoint(log).durable_offset : end.offset;
     return generation_roll(log, end.reusable, durable_offset);
 }
 
-/* A page that is in our hands, in whatever state. */
+/* Recovers from an existing control page in any state. Consumes the reference to `found`. */
 static int
 recover_with_control_page(struct log *log, struct generation *found)
 {
     /* Acquire: pairs with shm_fence(). */
     uint32_t state = atomic_load_explicit(&found->view.control->state, memory_order_acquire);
-    /* busd may have died before it had sealed the slots, where a writer could still publish. */
+    /* busd may have died before sealing the slots, so a writer could still publish. */
     if (state == SHM_STATE_FENCED)
         shm_fence(&found->view, SHM_STATE_FENCED);
     int rc = state == SHM_STATE_OPEN || state == SHM_STATE_FENCED
                  ? log_adopt(log, found)
-                 : err_set(BUS_ERR_CORRUPT_MESSAGE, "its state is %" PRIu32, state);
+                 : err_set(BUS_ERR_CORRUPT_MESSAGE, "the control page is in state %" PRIu32, state);
     if (rc == 0 && state == SHM_STATE_OPEN)
         return 0;
     if (rc == 0)
-        /* busd died while it was replacing this one. */
+        /* busd died while replacing this shm generation. */
         return generation_roll(log, false, log->checkpoint.durable_offset);
     if (rc != -BUS_ERR_CORRUPT_MESSAGE) {
         generation_unref(&found);
         return rc;
     }
     trace(state == SHM_STATE_OFFLINE ? TRACE_NOTICE : TRACE_WARNING,
-        "%s-%" PRId32 ": generation %" PRIu32 " is not continued: %s", log->topic,
-        log->options.partition, found->number, err_text());
-    /* What could not be flushed is written once more. If busd is killed before that is done, the
-     * next one has to know of it. */
+        "%s-%" PRId32 ": cannot resume shm generation %" PRIu32
+        ", recovering from the segment files: %s",
+        log->topic, log->options.partition, found->number, err_text());
+    /* Data that failed to flush is rewritten. The page stays OFFLINE until then, so that the next
+     * start repeats this if busd is killed. */
     bool failed = state == SHM_STATE_OFFLINE, alive;
     shm_fence(&found->view, failed ? SHM_STATE_OFFLINE : SHM_STATE_FENCED);
     rc = log_writers_alive(log, &alive);
@@ -273,14 +281,17 @@ recover_without_control_page(struct log *log, bool corrupt)
         return rc;
     if (alive && !corrupt)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s-%" PRId32 ": its shared memory is gone while processes that write to it are still "
-            "running: it comes back when they end (see: fuser %s)",
+            "%s-%" PRId32
+            ": its shared memory was deleted while direct producers are still running; the "
+            "partition is offline until they exit (list them with: fuser %s)",
             log->topic, log->options.partition, log->writers_lock_path);
     return verify_and_roll(log, alive, false);
 }
 
-/* Looks for the pages of the generation that the checkpoint names, then of the one before: the
- * checkpoint is saved before the new pages are there. */
+/*
+ * Tries the shm generation in the checkpoint and then the previous one, because the checkpoint is
+ * saved before the new pages are created.
+ */
 int
 log_recover(struct log *log)
 {
@@ -301,12 +312,13 @@ log_recover(struct log *log)
             return recover_with_control_page(log, found);
         if (rc != -BUS_ERR_CORRUPT_MESSAGE)
             return rc;
-        trace(TRACE_WARNING, "%s-%" PRId32 ": generation %" PRIu32 " is not continued: %s",
+        trace(TRACE_WARNING, "%s-%" PRId32 ": cannot resume shm generation %" PRIu32 ": %s",
             log->topic, log->options.partition, number, err_text());
         generation_fence(log, number, SHM_STATE_FENCED);
         corrupt = true;
     }
-    /* A new partition begins with number 1; where something was before, that one was given. */
+    /* A new partition starts with number 1. If any file or page exists, that number has been used.
+     */
     log->generation_number = newest;
     if (log->checkpoint.generation == 0 && !corrupt) {
         struct files_list list;

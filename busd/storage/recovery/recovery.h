@@ -7,60 +7,82 @@
 
 #include "storage/log/log_internal.h"
 
-/** Creates the folder of the partition. One that belongs to another topic is set aside first. */
+/**
+ * Creates the partition directory and its partition.metadata file. An existing directory with
+ * another topic id is first moved to <data>/stray. Returns 0 or an error.
+ */
 int partition_metadata_ensure(struct log *log);
 
-/** Whether the folder is there and belongs to another topic than `log`, whose id goes to `owner`.
+/**
+ * Sets *mismatch if the partition directory exists and has another topic id than `log`. That id is
+ * stored in `topic_id`. Returns 0 or an error.
  */
 int partition_metadata_check(
     const struct log *log, bool *mismatch, uint8_t topic_id[STORAGE_ID_BYTES]);
 
 /* ---- recover.c, verify_tail.c: the caller holds both locks of the log ------------------------ */
 
-/** Whether a writer of this or an earlier generation is still alive: each holds a shared lock. */
+/**
+ * Sets *alive if a writer of any shm generation still holds its shared lock on writers.lock.
+ * Returns 0 or an error.
+ */
 int log_writers_alive(struct log *log, bool *alive);
 
-/** Builds the table and the generation from what is on disk and in shared memory. */
+/**
+ * Builds the segment table and the shm generation from the files and from shared memory. Returns 0
+ * or an error.
+ */
 int log_recover(struct log *log);
 
-/** What a scan found: the log ends here. */
+/** The end of the log, as found by log_verify_tail(). */
 struct recovery_result {
     int64_t offset;
-    bool reusable; /* the last segment in the table is open at its end and nobody else has it */
+    bool reusable; /* the last segment can stay active: no old writer has it mapped */
 };
 
 struct recovery_options {
     bool writers_alive; /* evicted writers may still have the files mapped */
-    bool rewrite;       /* a flush failed: write what is verified once more, to be flushed again */
+    bool rewrite;       /* a flush failed: rewrite the verified data to flush it again */
 };
 
 /**
- * Builds the table from the folder and verifies everything behind the checkpoint; cuts at the first
- * batch that is not right. What is kept was flushed, or log->flush_failed is set.
+ * Builds the segment table from the directory, verifies all data after the checkpoint, and
+ * truncates the log at the first invalid batch. Afterwards the remaining data is flushed, or
+ * log->flush_failed is set. Returns 0 or an error.
  */
 int log_verify_tail(
     struct log *log, const struct recovery_options *options, struct recovery_result *end);
 
-/** How much of a segment file can be in use: a writer may have made it longer than that. */
+/**
+ * Returns the file size, capped at the maximum segment size; a writer may have extended the file.
+ */
 int64_t segment_usable_bytes(const struct files_entry *entry);
 
-/** Builds the table from the segment files in `list`. */
+/** Builds the segment table from the files in `list`. Returns 0 or NO_MEMORY. */
 int log_load_segments(struct log *log, const struct files_list *list);
 
-/** Takes over a generation of this boot (a reference). CORRUPT_MESSAGE: it does not fit the files;
- * the generation is then the caller's. */
+/**
+ * Resumes a shm generation from this boot, taking over the caller's reference. Returns 0,
+ * CORRUPT_MESSAGE if the page is inconsistent with the files, or another error. On error the caller
+ * keeps the reference.
+ */
 int log_adopt(struct log *log, struct generation *generation);
 
-/** Discards a damaged generation: fences, scans, starts a new one. */
+/**
+ * Replaces a corrupt shm generation: fences it, verifies the log and starts a new one. Returns 0 or
+ * an error.
+ */
 int log_rebuild(struct log *log);
 
 /* ---- quarantine.c: corrupt data that recovery removes from a log --------------------------- */
 
-/** A path for what is cut from a segment, which no file has yet. Owned by the caller. */
+/** Sets *path to an unused quarantine file name for a segment. The caller frees it. */
 int quarantine_path(const char *dir, int64_t base_offset, char **path);
 
-/** Sets a segment aside under such a name and removes its indexes: nobody reads it any more. One in
- * which nothing was ever written is removed. */
+/**
+ * Renames a segment to a quarantine name and deletes its indexes, which removes it from the log. A
+ * segment that was never written to is deleted instead. Returns 0 or an error.
+ */
 int quarantine_segment(const char *dir, int64_t base_offset);
 
 /** Removes what was set aside long ago, and the oldest of what takes up too much space: see

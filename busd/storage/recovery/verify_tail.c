@@ -1,4 +1,7 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Crash recovery: verifies the batches after the checkpoint and truncates the log at the first
+ * invalid one.
+ */
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -14,16 +17,16 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-/* A scan on its way through the segments. */
+/* State of a recovery scan. */
 struct scan {
     struct log *log;
     const struct recovery_options *options;
     const struct files_list *list;
-    size_t at;        /* index of the segment in the table */
-    int64_t position; /* verified up to here in it */
-    int64_t offset;   /* next offset there */
-    int64_t verified; /* bytes in all */
-    size_t first;     /* where it began */
+    size_t at;        /* index of the current segment */
+    int64_t position; /* verified up to this position in it */
+    int64_t offset;   /* next offset at `position` */
+    int64_t verified; /* total bytes verified */
+    size_t first;     /* index of the first segment scanned */
     struct log_checkpoint checkpoint;
 };
 
@@ -53,8 +56,10 @@ log_load_segments(struct log *log, const struct files_list *list)
     return 0;
 }
 
-/* Where the checkpoint says that all before was verified and flushed. Without one the last segment
- * is looked at, since older ones were closed and flushed long ago. */
+/*
+ * Starts the scan at the checkpoint, before which everything is verified and flushed. Without a
+ * checkpoint, only the last segment is scanned, since older ones were closed and flushed long ago.
+ */
 static void
 find_checkpoint(struct scan *scan)
 {
@@ -89,7 +94,7 @@ batch_continues_log(
     return batch->base_offset == scan->offset || (gaps && batch->base_offset > scan->offset);
 }
 
-/* Verifies one segment from scan->position on; stops where it ends or where it is not right. */
+/* Verifies a segment from scan->position up to its end or the first invalid batch. */
 static int
 verify_segment(struct scan *scan, struct segment *segment)
 {
@@ -114,8 +119,10 @@ verify_segment(struct scan *scan, struct segment *segment)
     return rc == -BUS_ERR_CORRUPT_MESSAGE ? 0 : rc < 0 ? rc : 0;
 }
 
-/* The segments behind the present one do not continue it: they are set aside, not deleted, for
- * they may hold what somebody wants to look at. */
+/*
+ * The segments after the current one do not continue the log. They are quarantined rather than
+ * deleted, since an operator may want to inspect them.
+ */
 static int
 quarantine_later_segments(struct scan *scan)
 {
@@ -124,7 +131,8 @@ quarantine_later_segments(struct scan *scan)
         struct segment *last = log->segments[--log->count];
         trace(TRACE_ERROR,
             "%s-%" PRId32 ": segment %020" PRId64
-            ".log does not continue the log, which ends at offset %" PRId64 ": set aside as .cut",
+            ".log does not continue the log, which ends at offset %" PRId64
+            "; quarantining it as a .cut file",
             log->topic, log->options.partition, last->base_offset, scan->offset);
         int rc = quarantine_segment(log->dir, last->base_offset);
         segment_free(&last);
@@ -158,7 +166,7 @@ verify_segments(struct scan *scan)
     }
 }
 
-/* Whether a spare was written to as the continuation of the log. */
+/* Sets *continues if the spare starts with a valid batch at the end offset of the log. */
 static int
 spare_continues(struct scan *scan, const struct files_entry *entry, bool *continues)
 {
@@ -180,7 +188,7 @@ spare_continues(struct scan *scan, const struct files_entry *entry, bool *contin
     return rc == -BUS_ERR_CORRUPT_MESSAGE || rc > 0 ? 0 : rc;
 }
 
-/* Closes the last segment and goes on in the spare, under its final name. */
+/* Closes the last segment, renames the spare, and continues the scan in it. */
 static int
 activate_spare(struct scan *scan, const struct files_entry *entry)
 {
@@ -205,7 +213,7 @@ activate_spare(struct scan *scan, const struct files_entry *entry)
     return verify_segments(scan);
 }
 
-/* A spare that was activated while busd was away still has its name. */
+/* A spare that writers activated while busd was down still has its spare name. */
 static int
 scan_spares(struct scan *scan)
 {
@@ -223,8 +231,10 @@ scan_spares(struct scan *scan)
     return 0;
 }
 
-/* Writes the verified bytes over themselves: after a failed flush the kernel may hold pages that it
- * takes for clean although the disk never got them. */
+/*
+ * Rewrites the verified bytes in place. After a failed flush, the kernel may consider pages clean
+ * that never reached the disk.
+ */
 static int
 rewrite_range(int fd, int64_t from, int64_t to)
 {
@@ -234,15 +244,18 @@ rewrite_range(int fd, int64_t from, int64_t to)
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
         if (rc == 0 && pwrite(fd, bytes, n, from) != (ssize_t)n)
-            rc = err_sys(errno, "write at position %" PRId64, from);
+            rc = err_sys(errno, "cannot write at position %" PRId64, from);
         from += (int64_t)n;
     }
     free(bytes);
     return rc;
 }
 
-/* Zeros everything behind the end, so that it can never be taken for batches, and reserves a little
- * of it again; how long the file is was for its writers to say, so never more than a segment. */
+/*
+ * Zeroes everything after the end, so that it is never mistaken for batches, and preallocates a
+ * minimum step again. Writers control the file size, so the preallocation is capped at
+ * segment.bytes.
+ */
 static int
 zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
 {
@@ -258,17 +271,18 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
         request.target = segment->allocated;
     rc = files_preallocate(fd, &request, &segment->allocated, &full);
     if (rc == 0 && full && segment->allocated == end)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": the disk is full: nothing can be appended",
+        trace(TRACE_WARNING,
+            "%s-%" PRId32 ": the disk is full; no records can be appended until space is freed",
             log->topic, log->options.partition);
     return rc;
 }
 
-/* Copies the bytes [from, to) into a new file. */
+/* Copies bytes [from, to) to a new file and syncs it. */
 static int
 copy_out(int fd, int64_t from, int64_t to, const char *path)
 {
     int out = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    int rc = out < 0 ? err_sys(errno, "create %s", path) : 0;
+    int rc = out < 0 ? err_sys(errno, "cannot create %s", path) : 0;
     uint8_t *bytes = malloc(READER_WINDOW_BYTES);
     if (rc == 0 && !bytes)
         rc = err_no_memory();
@@ -276,18 +290,21 @@ copy_out(int fd, int64_t from, int64_t to, const char *path)
         size_t n = to - from < READER_WINDOW_BYTES ? (size_t)(to - from) : READER_WINDOW_BYTES;
         rc = pread_exact(fd, bytes, n, from);
         if (rc == 0 && write(out, bytes, n) != (ssize_t)n)
-            rc = err_sys(errno, "write %s", path);
+            rc = err_sys(errno, "cannot write %s", path);
         from += (int64_t)n;
     }
     if (rc == 0 && fdatasync(out) < 0)
-        rc = err_sys(errno, "flush %s", path);
+        rc = err_sys(errno, "cannot sync %s", path);
     free(bytes);
     if (out >= 0)
         close(out);
     return rc;
 }
 
-/* Whether sound batches follow the one at which the log is cut, up to the first hole. */
+/*
+ * Returns READER_BATCH if a valid batch follows the truncation point. Searches up to the first file
+ * hole, whose position is stored in *to.
+ */
 static int
 find_valid_remainder(struct scan *scan, int fd, int64_t *to)
 {
@@ -298,7 +315,7 @@ find_valid_remainder(struct scan *scan, int fd, int64_t *to)
     int rc = batch_reader_init(&reader, fd, scan->position, *to);
     if (rc == 0)
         rc = batch_reader_next(&reader);
-    /* Zeros are the ordinary end. */
+    /* Zeros mark the normal end of the log. */
     if (rc == READER_BATCH || rc == -BUS_ERR_CORRUPT_MESSAGE) {
         struct offset_bounds range = {.min_offset = scan->offset, .end_offset = INT64_MAX};
         int64_t from;
@@ -309,7 +326,9 @@ find_valid_remainder(struct scan *scan, int fd, int64_t *to)
     return rc;
 }
 
-/* What is cut may be more than what a power loss tore: it is kept for whoever wants to look at it.
+/*
+ * Valid batches after the truncation point suggest more than a torn write, so save them for
+ * inspection.
  */
 static int
 quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
@@ -325,20 +344,20 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
         rc = copy_out(fd, scan->position, to, path);
     if (rc < 0 && path)
         unlink(path);
-    /* Before the original is zeroed. */
+    /* The copy must be durable before the original is zeroed. */
     if (rc == 0 && !log->in_memory)
         rc = file_sync_dir(log->dir);
     if (rc == 0)
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": segment %020" PRId64 ".log is damaged at position %" PRId64
-            ": the log is cut there, at offset %" PRId64 ", and what followed was set aside in %s",
+            "%s-%" PRId32 ": segment %020" PRId64 ".log is corrupt at position %" PRId64
+            "; truncated the log at offset %" PRId64 " and saved the removed data in %s",
             log->topic, log->options.partition, segment->base_offset, scan->position, scan->offset,
             path);
     free(path);
     return rc;
 }
 
-/* The indexes of what was written last may have lost more in a power cut than can be seen. */
+/* After a power loss, recently written indexes may be missing entries in undetectable ways. */
 static int
 remove_indexes(struct log *log, const struct segment *segment)
 {
@@ -349,7 +368,7 @@ remove_indexes(struct log *log, const struct segment *segment)
     return rc < 0 ? rc : files_remove(log->dir, name);
 }
 
-/* Brings one scanned segment to stable storage. */
+/* Truncates a scanned segment if it is the last one, and syncs it. */
 static int
 sync_segment(struct scan *scan, size_t at)
 {
@@ -358,7 +377,7 @@ sync_segment(struct scan *scan, size_t at)
     bool last = at + 1 == log->count;
     char *path = segment_path(log, segment);
     int fd = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
-    int rc = fd < 0 ? path ? err_sys(errno, "open %s", path) : err_no_memory() : 0;
+    int rc = fd < 0 ? path ? err_sys(errno, "cannot open %s", path) : err_no_memory() : 0;
     free(path);
     int64_t from = at == scan->first && scan->checkpoint.segment_base == segment->base_offset
                        ? scan->checkpoint.position
@@ -370,7 +389,7 @@ sync_segment(struct scan *scan, size_t at)
     if (rc == 0 && last && !scan->options->writers_alive)
         rc = zero_after_end(log, segment, fd, scan->position);
     if (rc == 0 && !log->in_memory && fdatasync(fd) < 0) {
-        rc = err_sys(errno, "flush segment %020" PRId64 ".log", segment->base_offset);
+        rc = err_sys(errno, "cannot sync segment %020" PRId64 ".log", segment->base_offset);
         log->flush_failed = true;
     }
     if (fd >= 0)
@@ -389,7 +408,7 @@ sync_segments(struct scan *scan)
             rc = sync_segment(scan, at);
     }
     if (rc < 0 && log->flush_failed) {
-        trace(TRACE_ERROR, "%s-%" PRId32 ": %s: the partition is offline", log->topic,
+        trace(TRACE_ERROR, "%s-%" PRId32 ": %s; the partition is offline", log->topic,
             log->options.partition, err_text());
         rc = 0;
     }
@@ -398,7 +417,7 @@ sync_segments(struct scan *scan)
     return rc;
 }
 
-/* Offsets are never given twice, so the log goes on behind what is known to have existed. */
+/* Offsets are never reused, so the log resumes after the highest offset known to have existed. */
 static void
 set_log_end(struct scan *scan, struct recovery_result *end)
 {
@@ -413,11 +432,12 @@ set_log_end(struct scan *scan, struct recovery_result *end)
         end->reusable = false;
         if (log->count > 0 || !log->in_memory)
             trace(TRACE_ERROR,
-                "%s-%" PRId32 ": the data of offsets %" PRId64 " to %" PRId64 " is missing",
+                "%s-%" PRId32 ": data loss: offsets %" PRId64 " to %" PRId64
+                " are missing from the segment files",
                 log->topic, log->options.partition, scan->offset, min_end_offset - 1);
     }
     if (log->count == 0)
-        log->start_offset = end->offset; /* so that readers do not look for what is gone */
+        log->start_offset = end->offset; /* so that readers skip the lost range */
     log->end_offset = end->offset;
     log->end_position = scan->position;
 }

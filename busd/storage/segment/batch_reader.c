@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Sequential batch reader: buffering, header checks and resynchronization after corruption.
+ */
 #include "storage/segment/batch_reader.h"
 
 #include "base/bytes.h"
@@ -14,8 +16,8 @@
 
 enum {
     SMALL_WINDOW_BYTES = 512,
-    WINDOW_GROWTH = 8, /* so that the second one holds what lies between two index entries */
-    RESYNC_BYTES_MAX = 256 * 1024 * 1024, /* in vain, until walk_resync() gives up */
+    WINDOW_GROWTH = 8,                    /* the second window then spans a whole index interval */
+    RESYNC_BYTES_MAX = 256 * 1024 * 1024, /* find_valid_batch() gives up after this many */
 };
 
 int
@@ -54,9 +56,10 @@ pread_exact(int fd, void *to, size_t bytes, int64_t position)
         if (got < 0 && errno == EINTR)
             continue;
         if (got < 0)
-            return err_sys(errno, "read at position %" PRId64, position);
+            return err_sys(errno, "cannot read at position %" PRId64, position);
         if (got == 0)
-            return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file ends at position %" PRId64, position);
+            return err_set(
+                BUS_ERR_CORRUPT_MESSAGE, "unexpected end of file at position %" PRId64, position);
         at += got;
         bytes -= (size_t)got;
         position += got;
@@ -64,7 +67,7 @@ pread_exact(int fd, void *to, size_t bytes, int64_t position)
     return 0;
 }
 
-/* Bytes of the window from `position` on. */
+/* Returns the number of buffered bytes at and after `position`. */
 static size_t
 window_available(const struct batch_reader *reader, int64_t position)
 {
@@ -78,7 +81,7 @@ window_at(const struct batch_reader *reader, int64_t position)
     return reader->window + (position - reader->window_position);
 }
 
-/* Fills the window from `position` with at most `bytes`. */
+/* Reads up to `bytes` at `position` into the window. */
 static int
 window_fill(struct batch_reader *reader, int64_t position, size_t bytes)
 {
@@ -96,7 +99,7 @@ window_fill(struct batch_reader *reader, int64_t position, size_t bytes)
     return 0;
 }
 
-/* The header of the next batch into the window; a run of large batches reads little else. */
+/* Buffers the next batch header. In a run of large batches, little else is read. */
 static int
 load_header(struct batch_reader *reader)
 {
@@ -105,14 +108,14 @@ load_header(struct batch_reader *reader)
         want = (size_t)(reader->end - reader->position);
     if (window_available(reader, reader->position) >= want)
         return 0;
-    /* Of the first batch nothing is known, and most walks are short: a window too many costs more
-     * than a call too many, so it grows step by step. */
+    /* The size of the first batch is unknown and most scans are short. Reading too much costs more
+     * than an extra system call, so the window grows gradually. */
     bool large = reader->batch.length == 0 || reader->batch.length >= READER_LARGE_BATCH_BYTES;
     size_t ahead = large ? 0 : WINDOW_GROWTH * reader->window_bytes;
     return window_fill(reader, reader->position, SMALL_WINDOW_BYTES + ahead);
 }
 
-/* The offsets are not covered by the CRC, so they must fit each other. */
+/* The CRC does not cover the base offset, so check it against the previous batch. */
 static bool
 offset_is_valid(const struct batch_reader *reader, int64_t base_offset)
 {
@@ -137,11 +140,11 @@ batch_reader_next(struct batch_reader *reader)
         return READER_END;
     if (rc == BATCH_SHORT)
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "position %" PRId64 ": the batch is cut off at %" PRId64, reader->position,
+            "position %" PRId64 ": batch is truncated at position %" PRId64, reader->position,
             reader->end);
     if (!offset_is_valid(reader, header.base_offset))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "position %" PRId64 ": base offset %" PRId64 " where %" PRId64 " belongs",
+            "position %" PRId64 ": found base offset %" PRId64 ", expected %" PRId64,
             reader->position, header.base_offset, reader->expected_offset);
     reader->batch = header;
     reader->expected_offset = batch_next_offset(&header);
@@ -170,7 +173,10 @@ batch_reader_crc_ok(struct batch_reader *reader)
     return crc == reader->batch.crc;
 }
 
-/* Whether a batch with these offsets could begin at `position`, where the magic fits. */
+/*
+ * Returns true if the header at `position`, whose magic byte matches, has a plausible base offset
+ * and length.
+ */
 static bool
 header_is_plausible(
     const struct batch_reader *reader, int64_t position, int64_t min_offset, int64_t end_offset)
@@ -183,7 +189,7 @@ header_is_plausible(
            length <= reader->end - position - BATCH_OVERHEAD_BYTES;
 }
 
-/* Tries the batch at `position` completely. */
+/* Returns 1 if a valid batch starts at `position`, 0 if not, or a read error. */
 static int
 try_batch(struct batch_reader *reader, int64_t position, int64_t end_offset)
 {
@@ -194,8 +200,10 @@ try_batch(struct batch_reader *reader, int64_t position, int64_t end_offset)
     return batch_reader_crc_ok(reader);
 }
 
-/* From `position` on, the first place in the window where a batch could have its magic; behind the
- * last whole header in it when there is none. */
+/*
+ * Returns the first position in the window, at or after `position`, whose magic byte matches. If
+ * there is none, returns the first position whose header is not fully buffered.
+ */
 static int64_t
 next_magic(const struct batch_reader *reader, int64_t position)
 {

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * File operations in a partition directory.
+ */
 #include "storage/segment/files.h"
 
 #include "base/array.h"
@@ -20,7 +22,7 @@
 
 enum {
     BASE_DIGITS = 20,
-    DROP_CACHE_STEP_BYTES = 128 << 10, /* some 25 us */
+    DROP_CACHE_STEP_BYTES = 128 << 10, /* about 25 us per step */
 };
 
 int
@@ -32,7 +34,7 @@ log_file_open(const char *path, struct log_file **file)
     atomic_init(&new_file->references, 1);
     new_file->fd = open(path, O_RDONLY | O_CLOEXEC);
     if (new_file->fd < 0) {
-        int rc = err_sys(errno, "open %s", path);
+        int rc = err_sys(errno, "cannot open %s", path);
         free(new_file);
         return rc;
     }
@@ -43,7 +45,7 @@ log_file_open(const char *path, struct log_file **file)
 struct log_file *
 log_file_ref(struct log_file *file)
 {
-    /* Relaxed: whoever adds a reference has one already. */
+    /* Relaxed: the caller already holds a reference. */
     atomic_fetch_add_explicit(&file->references, 1, memory_order_relaxed);
     return file;
 }
@@ -53,7 +55,7 @@ log_file_unref(struct log_file **file)
 {
     struct log_file *old = *file;
     *file = NULL;
-    /* Acq_rel: the last one to leave sees the end of everybody else's use. */
+    /* Acq_rel: pairs with the decrements of other threads, so that their use precedes the close. */
     if (!old || atomic_fetch_sub_explicit(&old->references, 1, memory_order_acq_rel) > 1)
         return;
     close(old->fd);
@@ -90,16 +92,16 @@ files_make_dir(const char *path)
     if (mkdir(path, 0700) == 0)
         return file_sync_parent(path);
     if (errno != EEXIST)
-        return err_sys(errno, "create the folder %s", path);
+        return err_sys(errno, "cannot create directory %s", path);
     struct stat status;
     if (stat(path, &status) < 0)
-        return err_sys(errno, "look at %s", path);
+        return err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(status.st_mode))
-        return err_sys(ENOTDIR, "use the folder %s", path);
+        return err_sys(ENOTDIR, "cannot use %s as a directory", path);
     return 0;
 }
 
-/* A decimal number of `digits` digits (0: one or more) up to `suffix`, which ends the name. */
+/* Parses a decimal number of exactly `digits` digits (any length if 0) followed by `suffix`. */
 static bool
 parse_number(const char *text, int digits, const char *suffix, int64_t *number)
 {
@@ -170,7 +172,7 @@ list_add(struct files_list *list, int dir_fd, const char *name)
     if (kind != FILES_LOG && kind != FILES_SPARE)
         return 0;
     if (fstatat(dir_fd, name, &status, AT_SYMLINK_NOFOLLOW) < 0)
-        return err_sys(errno, "look at %s", name);
+        return err_sys(errno, "cannot stat %s", name);
     if (!S_ISREG(status.st_mode))
         return err_set(BUS_ERR_SYSTEM, "%s is not a regular file", name);
     if (!ARRAY_RESERVE(list->entries, list->capacity, list->count + 1))
@@ -186,14 +188,14 @@ files_for_each(
 {
     DIR *stream = opendir(dir);
     if (!stream)
-        return err_sys(errno, "open the folder %s", dir);
+        return err_sys(errno, "cannot open directory %s", dir);
     int rc = 0;
     while (rc == 0) {
         errno = 0;
         struct dirent *entry = readdir(stream);
         if (!entry) {
             if (errno != 0)
-                rc = err_sys(errno, "read the folder %s", dir);
+                rc = err_sys(errno, "cannot read directory %s", dir);
             break;
         }
         if (strcmp(entry->d_name, ".") != 0 && strcmp(entry->d_name, "..") != 0)
@@ -225,7 +227,7 @@ visit_orphan(void *context, int dir_fd, const char *name)
     if (files_parse_name(name, &number) != FILES_INDEX || has_segment(context, number))
         return 0;
     if (unlinkat(dir_fd, name, 0) < 0 && errno != ENOENT)
-        return err_sys(errno, "remove %s", name);
+        return err_sys(errno, "cannot delete %s", name);
     return 0;
 }
 
@@ -252,7 +254,10 @@ files_list_fini(struct files_list *list)
     *list = (struct files_list){0};
 }
 
-/* What to try after the disk had no `bytes` to add: half of it, at last the least; 0: nothing. */
+/*
+ * Returns the size to try after `bytes` did not fit: half, but at least the minimum. Returns 0 if
+ * the minimum has already been tried.
+ */
 static int64_t
 next_smaller_size(const struct prealloc_request *request, int64_t bytes)
 {
@@ -280,7 +285,7 @@ preallocate(int fd, const struct prealloc_request *request, int64_t *allocated, 
         if (errno == EINTR)
             continue;
         if (errno != ENOSPC && errno != EDQUOT)
-            return err_sys(errno, "reserve %" PRId64 " bytes of disk space", bytes);
+            return err_sys(errno, "cannot preallocate %" PRId64 " bytes", bytes);
         *full = true;
         bytes = next_smaller_size(request, bytes);
     }
@@ -292,8 +297,8 @@ files_preallocate(int fd, const struct prealloc_request *request, int64_t *alloc
 {
     int rc = preallocate(fd, request, allocated, full);
     if (rc == 0 && *full)
-        /* ext4 leaves the file what there was, and the disk nothing. Who cannot give it back has it
-         * for the next time. */
+        /* After a failed fallocate(), ext4 leaves the remaining free space allocated to the file.
+         * Release it. If that fails, the next preallocation uses those blocks. */
         (void)files_punch_hole(fd, *allocated, request->target);
     return rc;
 }
@@ -303,7 +308,7 @@ files_punch_hole(int fd, int64_t from, int64_t to)
 {
     MUST(from >= 0);
     if (to > from && fallocate(fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, from, to - from) < 0)
-        return err_sys(errno, "give %" PRId64 " bytes of disk space back", to - from);
+        return err_sys(errno, "cannot deallocate %" PRId64 " bytes", to - from);
     return 0;
 }
 
@@ -315,7 +320,7 @@ files_remove(const char *dir, const char *name)
         return err_no_memory();
     int rc = 0;
     if (unlink(path) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "remove %s", path);
+        rc = err_sys(errno, "cannot delete %s", path);
     free(path);
     return rc;
 }
@@ -329,13 +334,13 @@ files_drop_cache(const char *path)
     if (fd < 0)
         return;
     off_t end = fstat(fd, &status) == 0 && S_ISREG(status.st_mode) ? status.st_size : 0;
-    /* Over holes at once: whoever may write to a segment can make it a terabyte long. */
+    /* Skip holes: any writer can extend a segment into a sparse file of a terabyte. */
     for (off_t at = 0; at < end && (at = lseek(fd, at, SEEK_DATA)) >= 0;
          at += DROP_CACHE_STEP_BYTES) {
         (void)posix_fadvise(fd, at, DROP_CACHE_STEP_BYTES, POSIX_FADV_DONTNEED);
         cpu_yield_adaptive(&yield_state);
     }
-    /* The steps pass over large pages that reach beyond them. Those are few, and go quickly. */
+    /* The loop misses large folios that cross a step boundary. They are few and quick to drop. */
     (void)posix_fadvise(fd, 0, 0, POSIX_FADV_DONTNEED);
     close(fd);
 }
@@ -359,7 +364,7 @@ visit_unlink(void *context, int dir_fd, const char *name)
 {
     (void)context;
     if (unlinkat(dir_fd, name, 0) < 0 && errno != ENOENT)
-        return err_sys(errno, "remove %s", name);
+        return err_sys(errno, "cannot delete %s", name);
     return 0;
 }
 
@@ -368,11 +373,11 @@ files_remove_dir(const char *path)
 {
     struct stat status;
     if (lstat(path, &status) < 0)
-        return errno == ENOENT ? 0 : err_sys(errno, "look at %s", path);
+        return errno == ENOENT ? 0 : err_sys(errno, "cannot stat %s", path);
     if (!S_ISDIR(status.st_mode))
-        return unlink(path) < 0 ? err_sys(errno, "remove %s", path) : 0;
+        return unlink(path) < 0 ? err_sys(errno, "cannot delete %s", path) : 0;
     int rc = files_for_each(path, visit_unlink, NULL);
     if (rc == 0 && rmdir(path) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "remove the folder");
+        rc = err_sys(errno, "cannot delete the directory");
     return err_prefix(rc, "%s", path);
 }

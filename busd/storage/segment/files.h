@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The files of a partition's folder: names, creation, reservation, removal.
+ * File operations in a partition directory: naming, listing, preallocation and deletion.
  */
 #ifndef STORAGE_SEGMENT_FILES_H
 #define STORAGE_SEGMENT_FILES_H
@@ -9,74 +9,78 @@
 #include <stdint.h>
 
 enum {
-    FILES_NAME_BYTES_MAX = 48,       /* of a file in a partition's folder, with its NUL */
-    FILES_PREALLOC_MIN = 256 * 1024, /* on a full disk no smaller step is tried */
+    FILES_NAME_BYTES_MAX = 48,       /* longest file name, including the NUL */
+    FILES_PREALLOC_MIN = 256 * 1024, /* smallest size to try on a nearly full disk */
 };
 
-/** An open file that slices share. */
+/** A reference-counted open file, shared by log slices. */
 struct log_file {
     _Atomic int references;
     int fd; /* owned, O_RDONLY */
 };
 
-/** Opens `path` for reading. Gives *file with one reference. */
+/** Opens `path` for reading and returns it in *file with one reference. Returns 0 or an error. */
 int log_file_open(const char *path, struct log_file **file);
 
-/** Another reference. Thread: any. */
+/** Adds a reference and returns `file`. Thread: any. */
 struct log_file *log_file_ref(struct log_file *file);
 
-/** Drops a reference, the last one closes; nulls the pointer, which may be NULL before. */
+/**
+ * Drops a reference and sets *file to NULL; the last reference closes the file. *file may be NULL.
+ */
 void log_file_unref(struct log_file **file);
 
-/** "<20 digits><suffix>", as ".log". */
+/** Formats a segment file name: the base offset as 20 digits, then `suffix` (such as ".log"). */
 void files_name(char name[FILES_NAME_BYTES_MAX], int64_t base_offset, const char *suffix);
 
-/** "spare-<n>.log". */
+/** Formats the name of a spare (preallocated next) segment: "spare-<n>.log". */
 void files_spare_name(char name[FILES_NAME_BYTES_MAX], int64_t n);
 
-/** "<folder>/<name>"; owned by the caller, NULL without memory. */
+/** Returns "<dir>/<name>", which the caller frees, or NULL if out of memory. */
 char *files_path(const char *dir, const char *name);
 
-/** Creates a folder, mode 0700, if it is missing, and makes its name durable. 0 or a failure. */
+/** Durably creates a directory with mode 0700, unless it exists. Returns 0 or an error. */
 int files_make_dir(const char *path);
 
-/** When a file was made, ms of the wall clock; INT64_MAX when the file system does not tell. */
+/** Returns the creation time of a file in wall-clock ms, or INT64_MAX if it is not available. */
 int64_t files_birth_time_ms(const char *path);
 
-/** When a file was last written to; as files_born_ms(). */
+/**
+ * Returns the modification time of a file in wall-clock ms, or INT64_MAX if it is not available.
+ */
 int64_t files_mtime_ms(const char *path);
 
-/** What kind of file a name is. */
+/** The kinds of file in a partition directory. */
 enum files_kind {
     FILES_OTHER,
-    FILES_LOG,   /* number: base offset */
-    FILES_INDEX, /* .index and .timeindex; number: base offset */
-    FILES_SPARE, /* number: n */
+    FILES_LOG,   /* number is the base offset */
+    FILES_INDEX, /* .index or .timeindex; number is the base offset */
+    FILES_SPARE, /* number is the n of spare-<n>.log */
 };
 
-/** Reads a name back. */
+/** Parses a file name. Returns its kind and, except for FILES_OTHER, sets *number. */
 enum files_kind files_parse_name(const char *name, int64_t *number);
 
-/** One segment file that was found. */
+/** A segment file in a directory listing. */
 struct files_entry {
-    int64_t number; /* base offset, or n of a spare */
-    int64_t bytes;  /* size */
+    int64_t number; /* base offset, or the number of a spare */
+    int64_t bytes;  /* file size */
     bool spare;
 };
 
-/** The segment files of a folder: segments by rising base offset, then spares by rising n. */
+/** A directory listing: segments in order of base offset, then spares in order of number. */
 struct files_list {
     struct files_entry *entries; /* owned */
     size_t count, capacity;
 };
 
-/** Lists a folder; index files without a segment are removed. 0 or a failure. */
+/** Lists the segment files in `dir` and deletes orphaned index files. Returns 0 or an error. */
 int files_list_read(const char *dir, struct files_list *list);
 
-/** Releases the list. */
+/** Frees the entries of a listing. */
 void files_list_fini(struct files_list *list);
 
-/** What a file has, should have, and needs. */
+/** File sizes in bytes: already allocated, desired, and the smallest that is useful. */
 struct prealloc_request {
     int64_t current;
     int64_t target;
@@ -84,36 +88,38 @@ struct prealloc_request {
 };
 
 /**
- * Reserves disk blocks for bytes [0, wanted) of a file whose first `have` bytes have them. When the
- * disk is too full for that, less, down to `least`. *reserved is what the file has now. Returns 0,
- * also when nothing could be added (*reserved is `have`); *full tells whether the disk was too
- * full for `wanted`. A failure is any other error. Blocks: for the disk.
+ * Allocates disk blocks for bytes [current, target) of a file. If the disk is too full, allocates
+ * less, down to `min`. Sets *allocated to the resulting size, and *full if `target` did not fit.
+ *
+ * A full disk is not an error: the function returns 0 even if it could add nothing. Any other
+ * failure returns an error. Blocks: on disk I/O.
  */
 int files_preallocate(
     int fd, const struct prealloc_request *request, int64_t *allocated, bool *full);
 
-/** Gives the blocks of [from, to) back; the bytes read as zeros, the size stays. */
+/** Deallocates bytes [from, to), which then read as zeros. The file size does not change. */
 int files_punch_hole(int fd, int64_t from, int64_t to);
 
 /**
- * Takes what is on disk of a file out of memory, for a file that is about to go. Removing a file
- * frees its pages in one piece, 1 ms for 10 MiB, and a kernel without preemption lets nobody else
- * onto that CPU meanwhile; this frees them in small steps. Pages that are mapped somewhere stay.
- * Nothing fails.
+ * Drops the clean pages of a file from the page cache in small steps, before the file is deleted.
+ * unlink() would free them all at once (1 ms per 10 MiB), and a non-preemptible kernel runs nothing
+ * else on that CPU in the meantime. Mapped pages stay cached. Errors are ignored.
  */
 void files_drop_cache(const char *path);
 
-/** Removes a file; an absent one is no failure. */
+/** Deletes a file. Returns 0, also if it does not exist, or an error. */
 int files_remove(const char *dir, const char *name);
 
-/** Removes a segment file and its indexes. */
+/** Deletes a segment file and its indexes. Returns 0 or an error. */
 int files_remove_segment(const char *dir, int64_t base_offset);
 
-/** Removes a folder and the files in it (no subfolders), or a file or link of that name. An absent
- * one is no failure. */
+/**
+ * Deletes a directory and the files in it; subdirectories are not supported. If `path` is a file or
+ * a symbolic link, deletes that. Returns 0, also if `path` does not exist, or an error.
+ */
 int files_remove_dir(const char *path);
 
-/** Calls `visit` for each name in a folder until one call does not return 0, and returns that. */
+/** Calls `visit` for each entry of `dir`. Stops at the first nonzero result and returns it. */
 int files_for_each(
     const char *dir, int (*visit)(void *context, int dir_fd, const char *name), void *context);
 

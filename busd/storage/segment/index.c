@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Offset and time indexes: loading, validation, appending and binary search.
+ */
 #include "storage/segment/index.h"
 
 #include "base/bytes.h"
@@ -30,7 +32,10 @@ index_reset(struct index *index)
         .indexed_timestamp = -1};
 }
 
-/* The fd of one of the two files, or -1 with *rc 0 when it is missing and may be. */
+/*
+ * Opens an index file and returns its descriptor, or -1 with the error in *rc. A missing file is
+ * not an error (*rc is 0) unless O_CREAT is set.
+ */
 static int
 open_file(const struct index_files *files, const char *suffix, int flags, int *rc)
 {
@@ -45,7 +50,7 @@ open_file(const struct index_files *files, const char *suffix, int flags, int *r
     }
     int fd = open(path, flags | O_CLOEXEC, 0600);
     if (fd < 0 && !(errno == ENOENT && !(flags & O_CREAT)))
-        *rc = err_sys(errno, "open %s", path);
+        *rc = err_sys(errno, "cannot open %s", path);
     free(path);
     return fd;
 }
@@ -64,18 +69,18 @@ decode_time_entry(const uint8_t *p, int64_t base_offset)
         .timestamp = bytes_get_i64(p), .offset = base_offset + bytes_get_i32(p + 8)};
 }
 
-/* What index_load() knows while it reads. */
+/* State of index_load(). */
 struct index_loader {
     struct index *index;
     int64_t base_offset;
     int64_t end_offset;
     int64_t end_position;
-    int64_t time_offset; /* of the last time entry */
-    bool incomplete;     /* the file did not end with its last good entry, or was missing */
-    bool truncated;      /* entries of either file were cut off */
+    int64_t time_offset; /* offset of the last time entry */
+    bool incomplete;     /* the current file was missing or had to be truncated */
+    bool truncated;      /* either file had to be truncated */
 };
 
-/* Takes an entry when it is good; false ends the good part of the file. */
+/* Accepts a valid entry. Returns false at the first invalid one. */
 static bool
 accept_entry(struct index_loader *loader, const uint8_t *p)
 {
@@ -104,14 +109,14 @@ accept_time_entry(struct index_loader *loader, const uint8_t *p)
     return true;
 }
 
-/* Offers the entries of a file one by one and cuts the file behind the last one taken. */
+/* Passes each entry to `accept_fn` and truncates the file after the last accepted entry. */
 static int
 load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
     bool (*accept_fn)(struct index_loader *loader, const uint8_t *p))
 {
     struct stat status;
     if (fstat(fd, &status) < 0)
-        return err_sys(errno, "look at an index");
+        return err_sys(errno, "cannot stat the file");
     int64_t count = status.st_size / (int64_t)entry_bytes;
     uint8_t *chunk = malloc(CHUNK_ENTRIES * entry_bytes);
     if (!chunk)
@@ -131,7 +136,7 @@ load_entries(struct index_loader *loader, int fd, size_t entry_bytes,
     loader->incomplete = rc == 0 && accepted * (int64_t)entry_bytes < status.st_size;
     loader->truncated |= loader->incomplete;
     if (loader->incomplete && ftruncate(fd, accepted * (int64_t)entry_bytes) < 0)
-        rc = err_sys(errno, "cut an index");
+        rc = err_sys(errno, "cannot truncate the file");
     return rc;
 }
 
@@ -161,8 +166,9 @@ index_load(
         .end_position = end_position,
         .time_offset = -1};
     int rc = load_file(&loader, files, ".timeindex", INDEX_TIME_ENTRY_BYTES, accept_time_entry);
-    /* Entries behind what is left of the time index would promise more than it holds. An empty one
-     * belongs to records without time, or was emptied: it costs little to write both again. */
+    /* Discard offset entries past the end of a truncated time index, since they would imply that it
+     * is complete. An empty time index means that the records have no timestamps or that the file
+     * was emptied; rebuilding both indexes is cheap either way. */
     if ((loader.incomplete || loaded.time_entries == 0) &&
         loader.time_offset + 1 < loader.end_offset)
         loader.end_offset = loader.time_offset + 1;
@@ -172,8 +178,7 @@ index_load(
         return rc;
     if (loader.truncated)
         trace(TRACE_NOTICE,
-            "%s/%020lld.index or .timeindex does not fit its segment: it "
-            "is written again",
+            "%s/%020lld.index or .timeindex does not match its segment; rebuilding the indexes",
             files->dir, (long long)files->base_offset);
     loaded.position = loaded.last.position;
     loaded.max_timestamp = loaded.indexed_timestamp;
@@ -190,7 +195,7 @@ write_all(int fd, const uint8_t *bytes, size_t n, int64_t position)
         if (put < 0 && errno == EINTR)
             continue;
         if (put < 0)
-            return err_sys(errno, "write an index");
+            return err_sys(errno, "cannot write the file");
         bytes += put;
         n -= (size_t)put;
         position += put;
@@ -208,9 +213,9 @@ append_bytes(const struct index_files *files, const char *suffix, const uint8_t 
     int fd = open_file(files, suffix, O_WRONLY | O_CREAT, &rc);
     if (fd < 0)
         return rc;
-    /* An index that was reset starts over in a file that may still hold what was wrong. */
+    /* After index_reset(), the file may still contain the invalid entries. */
     if (position == 0 && ftruncate(fd, 0) < 0)
-        rc = err_sys(errno, "cut an index");
+        rc = err_sys(errno, "cannot truncate the file");
     if (rc == 0)
         rc = write_all(fd, bytes, n, position);
     close(fd);
@@ -225,7 +230,7 @@ sync_file(const struct index_files *files, const char *suffix)
     if (fd < 0)
         return rc;
     if (fdatasync(fd) < 0)
-        rc = err_sys(errno, "flush the index of segment %lld", (long long)files->base_offset);
+        rc = err_sys(errno, "cannot sync the index of segment %lld", (long long)files->base_offset);
     close(fd);
     return rc;
 }
@@ -277,7 +282,7 @@ index_add_batch(struct index *index, struct index_batch *batch, const struct bat
     int64_t position, int64_t interval)
 {
     int64_t last_offset = batch_next_offset(header) - 1;
-    /* What compaction has emptied keeps its time, but nobody finds a record by that. */
+    /* A batch emptied by compaction keeps its timestamp, but has no record to find. */
     if (header->count > 0 && header->max_timestamp > index->max_timestamp) {
         index->max_timestamp = header->max_timestamp;
         index->max_offset = last_offset;
@@ -292,15 +297,17 @@ index_add_batch(struct index *index, struct index_batch *batch, const struct bat
     index->offset = last_offset + 1;
 }
 
-/* A binary search in a file: how many of the first `count` entries satisfy `below`, which holds for
- * a first part of them only. */
+/*
+ * Binary search in an index file. `precedes` must hold for a prefix of the `count` entries; the
+ * search finds the length of that prefix.
+ */
 struct search {
     int fd;
     size_t entry_bytes;
     uint32_t count;
     int64_t base_offset;
     int64_t key;
-    int64_t position; /* of the offset index, a second key */
+    int64_t position; /* secondary key, for the offset index only */
     bool (*precedes)(const struct search *search, const uint8_t *p);
 };
 
@@ -337,7 +344,9 @@ time_below(const struct search *search, const uint8_t *p)
     return decode_time_entry(p, search->base_offset).timestamp < search->key;
 }
 
-/* Runs a search and reads the entry before the border; *p is valid when *found. */
+/*
+ * Reads the last entry that satisfies search->precedes into `p`; *found is false if there is none.
+ */
 static int
 find_last_match(const struct index_files *files, const char *suffix, struct search *search,
     uint8_t p[INDEX_TIME_ENTRY_BYTES], bool *found)

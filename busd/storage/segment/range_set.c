@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A fixed-size set of byte ranges.
+ */
 #include "storage/segment/range_set.h"
 
 #include "base/check.h"

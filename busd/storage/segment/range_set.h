@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which bytes of a file something was done to: a few stretches of it. Some may be forgotten, none
- * is made up.
+ * A small, fixed-size set of byte ranges. It may forget a range that was added, but never reports
+ * one that was not.
  */
 #ifndef STORAGE_SEGMENT_RANGE_SET_H
 #define STORAGE_SEGMENT_RANGE_SET_H
@@ -10,20 +10,22 @@
 
 enum { RANGE_SET_CAPACITY = 8 };
 
-/** All zero: none. */
+/** A zeroed struct is the empty set. */
 struct range_set {
     struct byte_range {
-        int64_t from, to; /* without `to` */
+        int64_t from, to; /* `to` is exclusive */
     } ranges[RANGE_SET_CAPACITY];
 };
 
-/** Whether all from `from` up to `to` is there. */
+/** Returns true if the set contains all of [from, to). */
 bool range_set_contains(const struct range_set *set, int64_t from, int64_t to);
 
-/** Up to where all is there from `from` on; `from` itself when nothing is. */
+/** Returns the end of the range that contains `from`, or `from` if there is no such range. */
 int64_t range_set_covered_end(const struct range_set *set, int64_t from);
 
-/** Adds a stretch, and joins what it touches. Without a place for it the shortest one is forgotten.
+/**
+ * Adds [from, to), merging it with ranges that it overlaps or touches. If the set is full, the
+ * shortest range is dropped.
  */
 void range_set_add(struct range_set *set, int64_t from, int64_t to);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The sink's minimal implementation of ApiVersions, Metadata and Produce.
+ */
 #include "bench/lib/kafka_sink.h"
 
 #include "base/bytes.h"
@@ -15,16 +17,16 @@
 #include <unistd.h>
 
 enum {
-    HEAD_BYTES = 12,            /* the size; key, version and correlation id of the request */
-    SCRATCH_BYTES = 128 * 1024, /* stays in the cache */
+    HEAD_BYTES = 12,            /* size, API key, version and correlation id */
+    SCRATCH_BYTES = 128 * 1024, /* small enough to stay in the cache */
 };
 
 static const char *topic_name;
 static uint16_t own_port;
 
-/* ---- answers -------------------------------------------------------------------------------- */
+/* ---- Responses ------------------------------------------------------------------------------- */
 
-/* Without Fetch a client takes us for one that knows no batches of today. */
+/* Fetch must be advertised, or clients assume that the broker does not support batch format 2. */
 static int
 encode_versions(int16_t version, struct buf *out)
 {
@@ -81,7 +83,7 @@ encode(const struct api_info *api, int16_t version, struct buf *out)
     }
 }
 
-/* ---- requests ------------------------------------------------------------------------------- */
+/* ---- Requests -------------------------------------------------------------------------------- */
 
 static bool
 skip(int fd, size_t bytes)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A broker that throws away what is produced: what a producer reaches with it is all that it can.
+ * A broker that discards all produced records, to measure the upper bound for a producer.
  */
 #ifndef BENCH_LIB_KAFKA_SINK_H
 #define BENCH_LIB_KAFKA_SINK_H
@@ -8,9 +8,9 @@
 #include <sys/types.h>
 
 /**
- * Starts a process that accepts Produce for partition 0 of `topic` on loopback, reads the bytes and
- * says that they are written. Fills `*port`. Returns its id, which the caller ends and waits for;
- * -1 with errno set. Thread: the only one of its process. Blocks: no.
+ * Starts a process that listens on loopback, reads Produce requests for partition 0 of `topic` and
+ * acknowledges them. Stores the port in `*port`. Returns the pid, which the caller kills and waits
+ * for, or -1 with errno set. Thread: the process must be single-threaded. Blocks: no.
  */
 pid_t kafka_sink_start(const char *topic, uint16_t *port);
 

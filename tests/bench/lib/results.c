@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * CPU pinning, waiting and statistics for the benchmarks.
+ */
 #include "bench/lib/results.h"
 
 #include <sched.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the programs of this folder that run two pinned processes have in common.
+ * Helpers shared by the benchmarks: CPU pinning, waiting and statistics.
  */
 #ifndef BENCH_LIB_RESULTS_H
 #define BENCH_LIB_RESULTS_H
@@ -7,16 +7,16 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-/** Keeps this process on one CPU. Where there is no such CPU it stays where it is. */
+/** Pins the calling process to `cpu`. Does nothing if there is no such CPU. */
 void pin_to_cpu(int cpu);
 
-/** Returns when a process sleeps; ends the program when there is none. */
+/** Waits until process `pid` is asleep. Exits the program if it does not exist. */
 void wait_until_asleep(pid_t pid);
 
-/** Prints median, 99th and 99.9th percentile of `count` > 0 times in ns; sorts them. */
+/** Sorts `count` > 0 times in nanoseconds and prints their p50, p99 and p99.9. */
 void results_report(const char *name, int64_t *ns, int count);
 
-/** The median of `count` > 0 figures; sorts them. */
+/** Sorts `count` > 0 values and returns their median. */
 double results_median(double *values, int count);
 
 #endif

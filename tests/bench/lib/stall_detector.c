@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The per-CPU monitoring processes of the stall detector.
+ */
 #include "bench/lib/stall_detector.h"
 
 #include "base/clock.h"
@@ -20,22 +22,22 @@ enum {
     CPUS_MAX = 8,
     STALLS_MAX = 1 << 16,
     SLEEP_MS = 1,
-    STALL_NS_MIN = 2000000, /* with the sleep */
-    QUOTA_PERIOD_MS = 100,  /* the default of cgroups */
-    CATCH_UP_NS = 5000000,  /* what came in the meantime is worked off */
+    STALL_NS_MIN = 2000000, /* including the sleep */
+    QUOTA_PERIOD_MS = 100,  /* the cgroup default */
+    CATCH_UP_NS = 5000000,  /* time to clear the backlog after a stall */
 };
 
 struct stall_detector {
     int cpus;
     pid_t pids[CPUS_MAX];
-    _Atomic int ready; /* processes that watch */
+    _Atomic int ready; /* monitoring processes that have started */
     _Atomic int count;
     struct stall {
         int64_t from_ns, until_ns;
     } stalls[STALLS_MAX];
 };
 
-/* How long this process has been ready without a CPU, from its file "schedstat". */
+/* Returns the total time that this process has spent on a run queue, from its schedstat file. */
 static int64_t
 queued_ns(int schedstat)
 {
@@ -57,7 +59,7 @@ monitor_cpu(struct stall_detector *detector, int cpu)
     CPU_SET((size_t)cpu, &set);
     if (sched_setaffinity(0, sizeof set, &set) < 0 ||
         sched_setscheduler(0, SCHED_FIFO, &priority) < 0) {
-        perror("a witness on each CPU");
+        perror("cannot start the stall detector");
         _exit(1);
     }
     int schedstat = open("/proc/self/schedstat", O_RDONLY | O_CLOEXEC);
@@ -67,7 +69,7 @@ monitor_cpu(struct stall_detector *detector, int cpu)
         poll(NULL, 0, SLEEP_MS);
         int64_t now_ns = clock_mono_ns(), queued_now_ns = queued_ns(schedstat);
         if (now_ns - before_ns - (queued_now_ns - queued_before_ns) > STALL_NS_MIN) {
-            /* Two may write at once: each has a place of its own. */
+            /* Processes may write concurrently, so each reserves its own slot. */
             int at = atomic_fetch_add(&detector->count, 1);
             if (at < STALLS_MAX)
                 detector->stalls[at] = (struct stall){before_ns, now_ns};

@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
+ * Compares shmbus with other message buses. For each, it measures pipelined publishing, reading
+ * everything back, the latency of one acknowledged record, and the wake-up latency of a sleeping
+ * reader. The other protocols are implemented by hand, so that their client libraries are not part
+ * of the measurement.
  *
- * shmbus beside buses that others run for the same job, in turn: one program that sends many
- * records at a time, one that reads them all, one that waits for each record to be taken, and how
- * long a sleeping reader takes to get one. Nothing of the others' clients is measured: what they
- * are asked for is written by hand.
- *
- * bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT      "-" leaves one out
+ *     bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT      "-" skips one
  */
 #include "bench/lib/results.h"
 #include "bench/peers/peers.h"
@@ -21,10 +20,10 @@
 
 enum { RUNS = 5, SINGLES = 2000, WAKES = 300, VALUE_MAX = 1024 };
 
-/* What both ends of a wake-up see. */
+/* Shared by the two processes of the wake-up measurement. */
 struct shared {
     _Atomic int64_t sent_ns;
-    _Atomic int reads; /* records that the reader was given */
+    _Atomic int reads; /* records received by the reader */
     double took_us[WAKES];
 };
 
@@ -69,14 +68,14 @@ read_when_woken(const struct peer *peer, const char *address, struct shared *sha
     _exit(0);
 }
 
-/* From before a record is sent until another process, which slept, has it. */
+/* Returns the median microseconds from before a send until a sleeping process has the record. */
 static double
 wake(const struct peer *peer, const char *address, size_t size)
 {
     struct shared *shared =
         mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (shared == MAP_FAILED)
-        peer_fail("mmap", "no memory");
+        peer_fail("mmap", "out of memory");
     void *link = peer->open(address, true);
     pid_t child = fork();
     if (child == 0)
@@ -113,7 +112,7 @@ measure(const struct peer *peer, const char *address, size_t size, int count)
         peer->close(link);
         woken[i] = wake(peer, address, size);
     }
-    printf("%-16s %4zu B  %8.0f k/s published  %8.0f k/s read  %7.1f us an acknowledged record  "
+    printf("%-16s %4zu B  %8.0f k/s published  %8.0f k/s read  %7.1f us per acknowledged record  "
            "%7.1f us to a sleeping reader\n",
         peer->name, size, results_median(published, RUNS), results_median(read, RUNS),
         results_median(single, RUNS), results_median(woken, RUNS));
@@ -124,10 +123,10 @@ main(int argc, char **argv)
 {
     static const struct {
         const struct peer *peer;
-        int count; /* records of a run: some seconds at most */
+        int count; /* records per run, sized for a few seconds at most */
     } peers[] = {{&peer_bus, 2000000}, {&peer_redis, 200000}, {&peer_nats, 200000}};
     if (argc != 4) {
-        fprintf(stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT; - leaves one out\n");
+        fprintf(stderr, "usage: bench_peers BUS_SOCKET REDIS_SOCKET NATS_PORT ('-' skips one)\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);

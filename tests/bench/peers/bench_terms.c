@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A peer to measure beside: the log buffer of terms that message buses for one host are built on,
- * as its papers describe it. A writer claims room by fetch-and-add and commits a frame by storing
- * its length; memory is used again and again. Nothing is kept, nothing has a checksum, and a writer
- * that dies inside a frame stops everybody. So what shmbus takes more is the price of a log.
+ * A point of comparison: the term-based log buffer on which single-host message buses are built, as
+ * described in the literature. A writer claims space with fetch-and-add and commits a frame by
+ * storing its length, and memory is reused. Nothing is retained or checksummed, and a writer that
+ * dies inside a frame blocks all others. The extra cost of shmbus is therefore the price of a
+ * persistent log.
  *
- *     bench_terms        no arguments; two CPUs
+ *     bench_terms        takes no arguments; needs two CPUs
  */
 #include "base/clock.h"
 #include "bench/lib/results.h"
@@ -24,21 +25,21 @@ enum {
     BUFFER_BYTES = TERM_BYTES * TERMS,
     WINDOW_BYTES = TERM_BYTES / 2, /* how far a writer may be ahead of the reader */
     HEADER_BYTES = 32,
-    FRAMES_PER_READ = 64, /* between two reports of the reader's position */
+    FRAMES_PER_READ = 64, /* between updates of the reader's position */
     ROUNDS = 300000,
     WARM_UP = 50000,
     RUNS = 5,
-    STALL_NS_MIN = 3000, /* far above two readings of the clock */
+    STALL_NS_MIN = 3000, /* far longer than two clock reads */
 };
 
 struct frame {
-    _Atomic int32_t length; /* with the header; 0: not there yet, negative: padding */
+    _Atomic int32_t length; /* including the header; 0: not committed; negative: padding */
     uint8_t unused[HEADER_BYTES - sizeof(int32_t)];
     uint8_t value[];
 };
 
 struct terms {
-    _Alignas(128) _Atomic int64_t tail; /* bytes claimed since the beginning */
+    _Alignas(128) _Atomic int64_t tail; /* total bytes claimed */
     _Alignas(128) _Atomic int64_t read; /* bytes read */
     _Alignas(128) uint8_t bytes[BUFFER_BYTES];
 };
@@ -67,7 +68,7 @@ frame_bytes(int size)
     return (HEADER_BYTES + size + 31) & ~31;
 }
 
-/* A frame does not cross the end of a term: what was claimed on both sides of it is padding. */
+/* A frame must not cross the end of a term, so the space claimed on both sides becomes padding. */
 static void
 pad(struct terms *terms, int64_t start, int64_t end)
 {
@@ -85,7 +86,7 @@ terms_write(struct terms *terms, const void *value, int size)
 {
     int64_t bytes = frame_bytes(size);
     for (;;) {
-        /* Acquire: pairs with the release in terms_read(): what was read has been zeroed. */
+        /* Acquire: pairs with the release in terms_read(), which zeroes what it has read. */
         while (atomic_load_explicit(&terms->tail, memory_order_relaxed) + bytes -
                    atomic_load_explicit(&terms->read, memory_order_acquire) >
                WINDOW_BYTES) {
@@ -103,7 +104,7 @@ terms_write(struct terms *terms, const void *value, int size)
     }
 }
 
-/* Reads what is there, `most` frames at the most. Returns how many, padding not counted. */
+/* Reads up to `max` available frames. Returns their number, excluding padding. */
 static int
 terms_read(struct terms *terms, int max, uint64_t *sum)
 {
@@ -120,7 +121,7 @@ terms_read(struct terms *terms, int max, uint64_t *sum)
             *sum += frame->value[0];
             count++;
         }
-        memset(frame, 0, (size_t)bytes); /* for the next one who claims it */
+        memset(frame, 0, (size_t)bytes); /* for the next writer to claim it */
         position += bytes;
     }
     if (position != start)
@@ -135,7 +136,7 @@ receive(struct terms *terms)
     uint64_t sum = 0;
     while (terms_read(terms, 1, &sum) == 0) {
     }
-    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+    __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
 }
 
 static void
@@ -165,7 +166,7 @@ round_trip(void)
     munmap(pong, sizeof *pong);
 }
 
-/* Records a second from one writer to one reader. */
+/* Returns the records per second from one writer to one reader. */
 static double
 stream(int size, int count)
 {
@@ -183,14 +184,16 @@ stream(int size, int count)
     for (int left = count; left > 0;)
         left -= terms_read(terms, left < FRAMES_PER_READ ? left : FRAMES_PER_READ, &sum);
     double seconds = (double)(clock_mono_ns() - start) / 1e9;
-    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+    __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
     waitpid(child, NULL, 0);
     munmap(terms, sizeof *terms);
     return count / seconds;
 }
 
-/* How often the machine takes the CPU from a program that only looks at the clock, and for how
- * long. A round trip on two CPUs meets twice as many. */
+/*
+ * Measures how often and for how long a program that only reads the clock loses its CPU. A round
+ * trip over two CPUs sees twice as many stalls.
+ */
 static void
 measure_stalls(void)
 {
@@ -203,9 +206,9 @@ measure_stalls(void)
         if (now - before > STALL_NS_MIN)
             ns[count++] = now - before;
     }
-    printf("a CPU is away %14d times a second\n", count);
+    printf("CPU stalls    %14d per second\n", count);
     if (count > 0)
-        results_report("each time", ns, count);
+        results_report("stall duration", ns, count);
 }
 
 int

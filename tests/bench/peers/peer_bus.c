@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * shmbus itself, through libbus, as the others are: what was sent survives the end of the server,
+ * shmbus through libbus, with the same guarantee as the others: records survive a server crash, but
  * not a power loss.
  */
 #include "bench/peers/peers.h"
@@ -31,7 +31,7 @@ link_open(const char *address, bool recreate)
     struct link *link = calloc(1, sizeof *link);
     struct bus_config *config = bus_config_new();
     if (!link || !config)
-        peer_fail(address, "no memory");
+        peer_fail(address, "out of memory");
     need(bus_config_set(config, "socket.path", address), address);
     need(bus_config_set(config, "acks", "1"), "acks");
     need(bus_open(config, &link->bus), address);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * NATS JetStream, a stream in files: publishing with acknowledgements that come later, and a
- * consumer to which the server sends by itself.
+ * NATS JetStream with a file-backed stream, asynchronous acknowledgements and a push consumer.
  */
 #include "bench/peers/peers.h"
 
@@ -13,11 +12,11 @@ enum { BATCH_RECORDS = 1000, HEAD_BYTES = 512, LINKS_MAX = 100 };
 
 struct nats {
     struct text_link *text;
-    int id; /* answers come to told.<id>, records to records.<id> */
+    int id; /* suffix of the subjects for responses and records */
     bool consumes;
 };
 
-/* Passes over a message and returns its size; the answer to a ping counts as none. */
+/* Reads the header of the next message and returns its payload size. Responds to pings. */
 static size_t
 next_message(struct nats *nats)
 {
@@ -32,7 +31,7 @@ next_message(struct nats *nats)
     return strtoul(size + 1, NULL, 10);
 }
 
-/* A request to JetStream; `may_fail`: a stream that is not there cannot be deleted. */
+/* Sends a JetStream API request. `may_fail` tolerates an error, such as a missing stream. */
 static void
 call_api(struct nats *nats, const char *subject, const char *json, bool may_fail)
 {
@@ -53,8 +52,9 @@ nats_open(const char *address, bool recreate)
     char hello[HEAD_BYTES];
     struct nats *nats = calloc(1, sizeof *nats);
     if (!nats)
-        peer_fail(address, "no memory");
-    /* The consumer of an earlier link lives for some seconds, and would send to a new one. */
+        peer_fail(address, "out of memory");
+    /* Use unique subjects: an earlier link's consumer lingers for seconds and would deliver here.
+     */
     nats->id = getpid() * LINKS_MAX + links++ % LINKS_MAX;
     nats->text = text_open(address);
     text_line(nats->text);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Redis Streams: XADD, many commands at a time, and XREAD.
+ * Redis Streams, with pipelined XADD and XREAD.
  */
 #include "bench/peers/peers.h"
 
@@ -11,7 +11,7 @@ enum { BATCH_RECORDS = 1000, ID_BYTES = 48, HEAD_BYTES = 128 };
 
 struct redis {
     struct text_link *text;
-    char seen[ID_BYTES]; /* the id of the record read last */
+    char seen[ID_BYTES]; /* id of the last record read */
 };
 
 static void *
@@ -19,7 +19,7 @@ redis_open(const char *address, bool recreate)
 {
     struct redis *redis = calloc(1, sizeof *redis);
     if (!redis)
-        peer_fail(address, "no memory");
+        peer_fail(address, "out of memory");
     redis->text = text_open(address);
     memcpy(redis->seen, "0", 2);
     if (recreate) {
@@ -40,7 +40,7 @@ redis_publish(void *link, const char *value, size_t size, int count)
     size_t bytes;
     char *commands = text_repeat(head, value, size, per_batch, &bytes);
     for (int sent = 0, acked = 0; acked < count; acked += per_batch) {
-        /* One lot is on its way while the answers to the one before come. */
+        /* Keep one batch in flight while reading the responses to the previous one. */
         for (; sent < count && sent <= acked + per_batch; sent += per_batch)
             text_send(redis->text, commands, bytes);
         for (int i = 0; i < per_batch; i++) {
@@ -53,7 +53,7 @@ redis_publish(void *link, const char *value, size_t size, int count)
     free(commands);
 }
 
-/* A string of the answer. */
+/* Reads a bulk string from the response. */
 static char *
 text_of(struct redis *redis)
 {

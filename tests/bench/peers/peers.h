@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Buses that bench_peers measures in the same way. A server that is not there, or answers otherwise
- * than it should, ends the program.
+ * The interface to the buses that bench_peers measures. An unavailable server or an unexpected
+ * response terminates the program.
  */
 #ifndef BENCH_PEERS_PEERS_H
 #define BENCH_PEERS_PEERS_H
@@ -11,13 +11,15 @@
 struct peer {
     const char *name;
 
-    /** Connects to a server. `fresh`: makes the stream of the bench anew. */
+    /** Connects to a server. With `recreate`, deletes and recreates the benchmark's stream. */
     void *(*open)(const char *address, bool recreate);
 
-    /** Sends records with this value, many at once; returns when the server has all of them. */
+    /**
+     * Sends `count` records with this value, pipelined. Returns when the server has all of them.
+     */
     void (*publish)(void *link, const char *value, size_t size, int count);
 
-    /** Takes the next `count` records, the first ones first. Blocks: until they come. */
+    /** Reads the next `count` records in order. Blocks: until they arrive. */
     void (*read)(void *link, int count);
 
     void (*close)(void *link);
@@ -29,29 +31,31 @@ extern const struct peer peer_redis; /* the Unix socket of a redis-server */
 
 /* ---- text_link.c ---- */
 
-/** A connection to a server that speaks in lines. */
+/** A connection to a server with a line-based protocol. */
 struct text_link;
 
 /** Connects to a Unix socket ("/...") or a port of 127.0.0.1. */
 struct text_link *text_open(const char *address);
 
-/** A command `count` times, each with its head, the value and the end of a line: *bytes in all. The
- * caller frees it. */
+/**
+ * Returns `count` copies of a command made of `head`, the value and CRLF, and stores the total size
+ * in *bytes. The caller frees the result.
+ */
 char *text_repeat(const char *head, const char *value, size_t size, int count, size_t *bytes);
 
-/** Sends all of it. */
+/** Sends all `size` bytes. */
 void text_send(struct text_link *link, const void *bytes, size_t size);
 
-/** The next line without its end; good until the next call. */
+/** Returns the next line without its terminator. It is valid until the next call. */
 char *text_line(struct text_link *link);
 
-/** Passes over bytes that follow. */
+/** Skips the next `size` bytes. */
 void text_skip(struct text_link *link, size_t size);
 
-/** Closes it. */
+/** Closes the connection and frees `link`. */
 void text_close(struct text_link *link);
 
-/** Ends the program, with what a server said. */
+/** Prints `what` and `reason`, and exits the program. */
 _Noreturn void peer_fail(const char *what, const char *reason);
 
 #endif

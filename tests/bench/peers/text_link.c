@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * A buffered client for line-based protocols.
+ */
 #include "bench/peers/peers.h"
 
 #include <arpa/inet.h>
@@ -15,7 +17,7 @@ enum { BUFFER_BYTES = 1 << 18 };
 
 struct text_link {
     int fd;
-    size_t at, end; /* what is in the buffer and was not read */
+    size_t at, end; /* the unread part of the buffer */
     char buffer[BUFFER_BYTES + 1];
 };
 
@@ -51,7 +53,7 @@ text_open(const char *address)
 {
     struct text_link *link = calloc(1, sizeof *link);
     if (!link)
-        peer_fail(address, "no memory");
+        peer_fail(address, "out of memory");
     link->fd = address[0] == '/' ? connect_unix(address) : connect_tcp(address);
     if (link->fd < 0)
         peer_fail(address, strerror(errno));
@@ -64,7 +66,7 @@ text_repeat(const char *head, const char *value, size_t size, int count, size_t 
     size_t head_size = strlen(head), one = head_size + size + 2;
     char *commands = malloc(one * (size_t)count);
     if (!commands)
-        peer_fail(head, "no memory");
+        peer_fail(head, "out of memory");
     for (int i = 0; i < count; i++) {
         char *to = commands + one * (size_t)i;
         memcpy(to, head, head_size);
@@ -88,7 +90,7 @@ text_send(struct text_link *link, const void *bytes, size_t size)
     }
 }
 
-/* Adds what has come to the buffer. */
+/* Receives more data into the buffer. */
 static void
 fill(struct text_link *link)
 {
@@ -99,7 +101,7 @@ fill(struct text_link *link)
     }
     ssize_t got = recv(link->fd, link->buffer + link->end, BUFFER_BYTES - link->end, 0);
     if (got <= 0)
-        peer_fail("receive", got < 0 ? strerror(errno) : "the server has closed the connection");
+        peer_fail("receive", got < 0 ? strerror(errno) : "the server closed the connection");
     link->end += (size_t)got;
 }
 

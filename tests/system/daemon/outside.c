@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A program of somebody else, in C and in C++ alike: it knows what `make install` installed, no
- * more. It writes and reads one record, and prints what libbus says to a few mistakes.
+ * A third-party program, valid as both C and C++, that uses only what `make install` installs. It
+ * produces and consumes one record, and prints libbus's errors for a few invalid calls.
  */
 #include <bus/bus.h>
 #include <stdio.h>

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fault F14: a client that means harm, with all the rights that busd gave it. hostile.py runs it
- * beside honest ones and judges what became of them.
+ * Fault F14: a malicious client that abuses all the access that busd grants it. hostile.py runs it
+ * next to well-behaved clients and checks the effect on them.
  *
  *   hostile SOCKET TOPIC MODE SEED ROUNDS
  *
- * Everything that it does follows from SEED. It attaches partition 0 of the topic through the real
- * protocol as often as it is thrown out, and writes one line "done MODE …" at its end. MODE is a
- * row of `modes` below.
+ * SEED determines all its actions. It attaches partition 0 of the topic through the real protocol,
+ * attaches again whenever it is evicted, and prints "done MODE …" on exit. MODE is an entry of
+ * `modes` below.
  */
 #include "base/buf.h"
 #include "protocol/apis.h"
@@ -36,15 +36,15 @@ enum {
     FDS_MAX = 16,
     RESPONSE_BYTES_MAX = 1 << 16,
     ARENA_BYTES_MAX = 1 << 20,
-    WAIT_MS = 20000, /* an answer that does not come by then fails the test */
+    WAIT_MS = 20000, /* a slower response fails the test */
     ACCESS_READ = 1,
     ACCESS_WRITE = 2,
-    STORES = 4000, /* of one round of scribbling */
-    FLOOD = 3000,  /* requests whose answers nobody reads */
+    STORES = 4000, /* random stores per round */
+    FLOOD = 3000,  /* requests whose responses are never read */
     SOCKETS_MAX = 64,
 };
 
-/* The fds of an answer to AttachPartition, in this order; segments follow. */
+/* The order of the fds in an AttachPartition response. The segments come last. */
 enum { FD_CONTROL, FD_DOORBELL, FD_KICK, FD_WRITERS, FD_SEGMENTS };
 
 static const char *socket_path, *topic;
@@ -74,7 +74,7 @@ die(const char *what)
     exit(1);
 }
 
-/* ---- talking to busd ------------------------------------------------------------------------- */
+/* ---- requests to busd ------------------------------------------------------------------------ */
 
 static int
 connect_to_busd(void)
@@ -110,7 +110,7 @@ put_attach(struct buf *out, int8_t access)
     put_request(out, API_ATTACH_PARTITION, &request);
 }
 
-/* Sends without waiting for room; how many bytes went, -1 when the connection is over. */
+/* Sends without blocking. Returns the number of bytes sent, or -1 if the connection is closed. */
 static ssize_t
 send_now(int fd, const void *bytes, size_t n)
 {
@@ -137,7 +137,7 @@ collect_fds(struct msghdr *message, struct response *response)
     }
 }
 
-/* Reads one frame; false when busd hung up. */
+/* Reads one frame. Returns false if busd closed the connection. */
 static bool
 receive(int fd, struct response *response)
 {
@@ -156,7 +156,7 @@ receive(int fd, struct response *response)
             .msg_controllen = sizeof control.space};
         ssize_t n = recvmsg(fd, &message, MSG_CMSG_CLOEXEC);
         if (n < 0 && errno == EAGAIN)
-            die("busd does not answer");
+            die("busd does not respond");
         if (n <= 0)
             return false;
         collect_fds(&message, response);
@@ -165,7 +165,7 @@ receive(int fd, struct response *response)
             frame_bytes += (size_t)response->bytes[0] << 24 | (size_t)response->bytes[1] << 16 |
                            (size_t)response->bytes[2] << 8 | (size_t)response->bytes[3];
         if (frame_bytes > sizeof response->bytes)
-            die("an answer is too large");
+            die("a response is too large");
     }
     return true;
 }
@@ -173,7 +173,7 @@ receive(int fd, struct response *response)
 struct attached_partition {
     int socket;
     struct response response;
-    uint8_t *maps[FDS_MAX]; /* NULL: no file */
+    uint8_t *maps[FDS_MAX]; /* NULL if the fd is not a mappable file */
     size_t sizes[FDS_MAX];
 };
 
@@ -204,7 +204,7 @@ map_files(struct attached_partition *a)
     }
 }
 
-/* Whether the last answer grants the access; else the reason is told. */
+/* Returns true if the response grants `access`. Stores the response's error code in `*error`. */
 static bool
 is_granted(const struct response *response, int8_t access, int16_t *error)
 {
@@ -218,14 +218,14 @@ is_granted(const struct response *response, int8_t access, int16_t *error)
     arena_init(&arena, ARENA_BYTES_MAX);
     if (body < 0 ||
         wire_decode(api->response, api->max, frame + body, n - (size_t)body, &decoded, &arena) < 0)
-        die("an answer cannot be understood");
+        die("cannot decode a response");
     *error = decoded.error_code;
     bool granted = decoded.error_code == 0 && decoded.access == access;
     arena_fini(&arena);
     return granted;
 }
 
-/* Attaches anew until busd lets it, for a partition that is being repaired refuses meanwhile. */
+/* Retries until the attach succeeds: busd rejects it while the partition is being repaired. */
 static void
 attach(struct attached_partition *a, int8_t access)
 {
@@ -251,7 +251,7 @@ attach(struct attached_partition *a, int8_t access)
     die("attaching");
 }
 
-/* ---- scribbling ------------------------------------------------------------------------------ */
+/* ---- attacks on shared memory ---------------------------------------------------------------- */
 
 static const uint64_t boundary_values[] = {0, 1, 2, 3, 4, 5, 7, 8, 4095, 4096, 0xffff, INT32_MAX,
     UINT64_C(0x80000000), UINT32_MAX, UINT64_C(0x7fffffff00000000), UINT64_C(0x7fffffffffffffff),
@@ -282,7 +282,7 @@ random_value(void)
     }
 }
 
-/* One store of 1, 2, 4 or 8 bytes, aligned or not, somewhere in [0, size). */
+/* Stores 1, 2, 4 or 8 bytes, aligned or not, at a random position in [0, size). */
 static void
 store_at_random(volatile uint8_t *map, size_t size)
 {
@@ -302,7 +302,7 @@ store_at_random(volatile uint8_t *map, size_t size)
             map[at + i] = (uint8_t)(value >> 8 * i);
 }
 
-/* One store, in half of the cases near the beginning; survives a file that was cut. */
+/* Makes one random store, half of the time near the start. Survives a truncated file. */
 static void
 overwrite_once(struct attached_partition *a, int which)
 {
@@ -313,7 +313,7 @@ overwrite_once(struct attached_partition *a, int which)
         a->maps[which] = NULL;
 }
 
-/* Stores into the maps from..until. */
+/* Makes random stores into the mappings with index in [from, until). */
 static void
 overwrite_mappings(struct attached_partition *a, int from, int until)
 {
@@ -348,7 +348,7 @@ attack_everything(struct attached_partition *a)
     overwrite_mappings(a, 0, a->response.fd_count);
 }
 
-/* Field by field: each word of the control page gets each nasty value, alone. */
+/* Sets each word of the control page to each boundary value in turn. */
 static void
 attack_words(struct attached_partition *a)
 {
@@ -369,10 +369,10 @@ attack_sizes(struct attached_partition *a)
         0, 1, 61, 4095, 4096, 4097, 65536, 1 << 20, (1 << 20) + 1, (off_t)1 << 31, (off_t)1 << 40};
     int fd = a->response.fds[random_below((uint64_t)a->response.fd_count)];
     int rc = ftruncate(fd, sizes[random_below(sizeof sizes / sizeof sizes[0])]);
-    (void)rc; /* an eventfd has no size */
+    (void)rc; /* fails for the eventfd */
 }
 
-/* Says what an honest client says whose flush failed. */
+/* Marks the partition offline, as a well-behaved client does after a failed flush. */
 static void
 attack_offline(struct attached_partition *a)
 {
@@ -381,7 +381,7 @@ attack_offline(struct attached_partition *a)
         atomic_store_explicit(&control->state, SHM_STATE_OFFLINE, memory_order_release);
 }
 
-/* Both locks in the hands of nobody, of somebody else, of itself; never given back. */
+/* Sets both locks to a bogus owner, another process or this process, and never releases them. */
 static void
 attack_locks(struct attached_partition *a)
 {
@@ -392,12 +392,14 @@ attack_locks(struct attached_partition *a)
     flock(a->response.fds[FD_WRITERS], LOCK_EX | LOCK_NB);
     if (!control)
         return;
-    /* Relaxed: no order makes this better or worse. */
+    /* Relaxed: ordering is irrelevant to the attack. */
     atomic_store_explicit(&control->append_lock, owner, memory_order_relaxed);
     atomic_store_explicit(&control->flush_lock, owner, memory_order_relaxed);
 }
 
-/* The eventfd's flags belong to both ends: without O_NONBLOCK, a reader who comes second hangs. */
+/*
+ * Both ends share the eventfd's flags. Without O_NONBLOCK, the second of two readers would block.
+ */
 static void
 attack_kick(struct attached_partition *a)
 {
@@ -409,7 +411,7 @@ attack_kick(struct attached_partition *a)
         word = 1;
         ssize_t n = write(fd, &word, sizeof word);
         if (random_below(4) != 0)
-            n = preadv2(fd, &iov, 1, -1, RWF_NOWAIT); /* before busd does, every now and then */
+            n = preadv2(fd, &iov, 1, -1, RWF_NOWAIT); /* races with busd's read */
         (void)n;
     }
 }
@@ -421,14 +423,14 @@ repeat_attached(void (*attack)(struct attached_partition *a))
     for (long i = 0; i < rounds; i++) {
         attach(&a, ACCESS_WRITE);
         attack(&a);
-        /* Some rounds leave while the damage is fresh, some stay for a while. */
+        /* Some rounds detach right after the attack; others stay attached for a while. */
         if (random_below(4) == 0)
             poll(NULL, 0, (int)random_below(150));
         detach(&a);
     }
 }
 
-/* ---- on the socket --------------------------------------------------------------------------- */
+/* ---- attacks on the socket ------------------------------------------------------------------- */
 
 static void
 flood_without_reading(void)
@@ -466,7 +468,7 @@ put_i32(uint8_t *to, uint32_t value)
         to[i] = (uint8_t)(value >> (24 - 8 * i));
 }
 
-/* A frame that is wrong in one way or another. Returns its size. */
+/* Builds a randomly malformed frame. Returns its size. */
 static size_t
 make_frame(uint8_t *bytes, size_t capacity, const struct buf *good)
 {
@@ -476,13 +478,13 @@ make_frame(uint8_t *bytes, size_t capacity, const struct buf *good)
     for (size_t i = 0; i < n; i++)
         bytes[i] = (uint8_t)random_next();
     switch (random_below(5)) {
-    case 0: /* garbage with a size that fits */
+    case 0: /* garbage with a correct size */
         put_i32(bytes, (uint32_t)(n - 4));
         return n;
-    case 1: /* a size that does not */
+    case 1: /* a wrong size */
         put_i32(bytes, sizes[random_below(sizeof sizes / sizeof sizes[0])]);
         return n;
-    case 2: /* a known API of some version, and garbage */
+    case 2: /* a known API key, a random version and garbage */
         put_i32(bytes, (uint32_t)(n - 4));
         if (n >= 8) {
             const struct api_info *api = &api_table[random_below(api_table_count)];
@@ -492,10 +494,10 @@ make_frame(uint8_t *bytes, size_t capacity, const struct buf *good)
             bytes[7] = (uint8_t)random_below(20);
         }
         return n;
-    case 3: /* half of a good one */
+    case 3: /* a prefix of a valid frame */
         memcpy(bytes, good->data, good->length);
         return 1 + random_below(good->length - 1);
-    default: /* a good one with some bytes changed */
+    default: /* a valid frame with some bytes changed */
         memcpy(bytes, good->data, good->length);
         for (int i = 0; i < 3; i++)
             bytes[4 + random_below(good->length - 4)] = (uint8_t)random_next();
@@ -522,7 +524,7 @@ send_garbage(void)
     buf_fini(&good);
 }
 
-/* Leaves at every byte of a request, and with every part of the answer unread. */
+/* Disconnects after every prefix of a request, and with part of the response unread. */
 static void
 disconnect_at_every_byte(void)
 {
@@ -537,7 +539,7 @@ disconnect_at_every_byte(void)
             send_now(fd, good.data, n);
             if (n == good.length && random_below(2) == 0) {
                 ssize_t got = recv(fd, partial, 1 + random_below(32), 0);
-                (void)got; /* without room for fds: the kernel drops them */
+                (void)got; /* no control buffer, so the kernel drops the fds */
             }
             if (random_below(3) == 0)
                 shutdown(fd, random_below(2) == 0 ? SHUT_WR : SHUT_RDWR);
@@ -567,7 +569,7 @@ send_fds(int to, const int *fds, size_t count, const void *bytes, size_t n)
     sendmsg(to, &message, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
-/* Descriptors that nobody asked for, sockets to busd among them. */
+/* Sends unsolicited file descriptors, including sockets connected to busd. */
 static void
 send_rights(void)
 {
@@ -588,9 +590,9 @@ send_rights(void)
     buf_fini(&good);
 }
 
-/* ---- a reader -------------------------------------------------------------------------------- */
+/* ---- read-only access ------------------------------------------------------------------------ */
 
-/* What a reader may not do with control page and segments, says the kernel: a line for each try. */
+/* Tries to modify each file of a read-only attachment. Prints the errno values, one line per fd. */
 static void
 try_to_write(void)
 {
@@ -622,7 +624,8 @@ try_to_write(void)
 
 static const struct {
     const char *name;
-    void (*attack)(struct attached_partition *a); /* after each attachment for writing, or */
+    /* Runs after each attach for writing; if NULL, `run` is used. */
+    void (*attack)(struct attached_partition *a);
     void (*run)(void);
 } modes[] = {
     {"bell", attack_doorbell, NULL},
@@ -646,7 +649,8 @@ main(int argc, char **argv)
 {
     struct sigaction action = {.sa_handler = on_bus_error};
     if (argc != 6) {
-        fprintf(stderr, "hostile: see the head of hostile.c\n");
+        fprintf(stderr,
+            "hostile: wrong number of arguments; see the comment at the top of hostile.c\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
@@ -665,6 +669,6 @@ main(int argc, char **argv)
         printf("done %s %" PRIu64 " %ld\n", argv[3], seed, rounds);
         return 0;
     }
-    fprintf(stderr, "hostile: no mode %s\n", argv[3]);
+    fprintf(stderr, "hostile: unknown mode %s\n", argv[3]);
     return 2;
 }

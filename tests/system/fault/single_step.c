@@ -1,20 +1,21 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Faults F3 and F4: a producer dies, or is stopped and evicted, at every instruction of an append,
- * of a roll, of a loan with its commit, and of a flush.
+ * Faults F3 and F4: a producer is killed, or stopped and evicted, at every instruction of an
+ * append, a roll, a loan with its commit, and a flush.
  *
- * The processor's trap flag gives the victim a signal behind each of its instructions. For n = 0,
- * 1, 2, … it stops itself n instructions into the operation. When it gets to the end of it, every
- * instruction has had its turn. That is ten times as fast as stepping it by ptrace().
+ * The processor's trap flag sends the victim a signal after each instruction. For n = 0, 1, 2, …,
+ * the victim stops itself n instructions into the operation. Once it reaches the end of the
+ * operation, every instruction has been covered. This is ten times faster than single-stepping with
+ * ptrace().
  *
- * Killed there: this process, which has the same partition mapped, appends and flushes with a short
- * deadline and reads everything back. It must get the locks, no batch may be torn, and the victim's
- * batch is there as a whole or not at all.
+ * Kill: this process, which maps the same partition, then appends and flushes with a short deadline
+ * and reads everything back. It must get the locks, no batch may be torn, and the victim's batch
+ * must be either complete or absent.
  *
- * Evicted there: the generation is fenced, then the victim goes on to the end. What is published no
- * longer moves, and the victim believes that it appended exactly if its batch is there.
+ * Eviction: the shm generation is fenced, then the victim runs to the end. The published position
+ * must not change, and the victim must see success if and only if its batch is in the log.
  *
- * Overtaken there: the victim looks at the tail while the log and its reservation grow. What it
- * sees must make sense.
+ * Concurrent append: the victim reads the tail while the log and its preallocated space grow. It
+ * must see a consistent tail.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -36,8 +37,8 @@
 #ifdef __x86_64__
 
 enum {
-    SEGMENT_BYTES = 16 * 1024, /* small: rolls are among the instructions */
-    MARGIN_NS = 2000000000,    /* far longer than a hand-over takes; a lost lock takes for ever */
+    SEGMENT_BYTES = 16 * 1024, /* small, so that the operations include rolls */
+    MARGIN_NS = 2000000000,    /* far longer than a lock handover takes */
     STEPS_MAX = 200000,
     TRAP_FLAG = 0x100, /* in EFLAGS */
 };
@@ -47,13 +48,13 @@ static struct shm_partition view;
 static struct cursor cursor;
 static struct batch_builder builder;
 static int64_t own_batches,
-    victim_batches;      /* batches that the log must hold; that the victims got into it */
-static int64_t survived; /* victims' batches in all set-ups */
+    victim_batches;      /* batches in the log, from this process and from victims */
+static int64_t survived; /* victims' batches, summed over all fixtures */
 
 /* Shared with the victim. */
 static struct {
-    int result;    /* what the operation returned to it */
-    bool finished; /* it came to the end of the operation */
+    int result;    /* the operation's return value */
+    bool finished; /* the victim completed the operation */
 } * victim_state;
 
 _Noreturn static void
@@ -63,7 +64,9 @@ fail(const char *what, int64_t step)
     exit(1);
 }
 
-/* A batch whose value names who wrote it, so that a torn one cannot look whole: the CRC tells. */
+/*
+ * Builds a batch whose value identifies its writer, so that the CRC detects a mix of two batches.
+ */
 static struct append_batch
 build_batch(char writer_tag)
 {
@@ -87,7 +90,7 @@ victim_append(const struct append_batch *batch)
     victim_state->result = shm_append(&view, batch, INT64_MAX, &result);
 }
 
-/* The way that goes through pwrite(). */
+/* Appends through the pwrite() path. */
 static void
 victim_write(const struct append_batch *batch)
 {
@@ -137,7 +140,7 @@ victim_read_tail(const struct append_batch *batch)
     victim_state->result = shm_partition_tail(&view, &tail);
 }
 
-/* ---- steps ---------------------------------------------------------------------------------- */
+/* ---- single-stepping ------------------------------------------------------------------------- */
 
 static volatile int64_t steps_left; /* instructions until the victim stops */
 
@@ -152,7 +155,7 @@ on_step(int signal, siginfo_t *info, void *context)
     raise(SIGSTOP);
 }
 
-/* The first signal comes behind the instruction that follows. */
+/* The first signal arrives after the next instruction. */
 static void
 begin_steps(void)
 {
@@ -175,7 +178,7 @@ await_stop(pid_t victim, int64_t at)
         fail("the victim did not stop", at);
 }
 
-/* Starts a victim that stops behind so many instructions, or at the end of the operation. */
+/* Starts a victim that stops after `steps` instructions or at the end of the operation. */
 static pid_t
 start_victim(void (*operation)(const struct append_batch *), int64_t steps)
 {
@@ -195,22 +198,22 @@ start_victim(void (*operation)(const struct append_batch *), int64_t steps)
     return victim;
 }
 
-/* ---- killed --------------------------------------------------------------------------------- */
+/* ---- kill and eviction ----------------------------------------------------------------------- */
 
 static void
 ensure_spare(int64_t at)
 {
     struct shm_tail tail;
     if (shm_partition_tail(&view, &tail) < 0)
-        fail("the tail", at);
+        fail("reading the tail", at);
     shm_fixture_close(&fixture, tail.seq, &tail);
     fixture.segments[tail.seq].next_offset = -1;
     if (!tail.has_spare && fixture.segment_count < FIXTURE_SEGMENTS_MAX &&
         shm_fixture_spare(&fixture, &view) < 0)
-        fail("the spare", at);
+        fail("creating the spare segment", at);
 }
 
-/* Another producer goes on at once, and every batch is whole. */
+/* Checks that another producer can continue at once, and that every batch is intact. */
 static void
 append_and_check(int64_t at)
 {
@@ -236,9 +239,9 @@ append_and_check(int64_t at)
         own_batches += is_ours;
     }
     if (rc != CURSOR_EMPTY || seen_ours != 1 || cursor.offset != own_batches + victim_batches)
-        fail("a batch is missing or double", at);
+        fail("a batch is missing or duplicated", at);
     if (shm_flush(&view, cursor.offset, clock_mono_ns() + MARGIN_NS) != FLUSH_DONE)
-        fail("the flush was not handed over", at);
+        fail("the flush lock was not handed over", at);
     ensure_spare(at);
 }
 
@@ -271,14 +274,14 @@ kill_at_every_instruction(const char *name, void (*operation)(const struct appen
     int64_t steps = 0;
     survived = 0;
     set_up();
-    append_and_check(0); /* the pages are in, so that stepping is not spent on page faults */
+    append_and_check(0); /* faults the pages in before stepping starts */
     while (!finished && steps < STEPS_MAX) {
         if (fixture.segment_count >= FIXTURE_SEGMENTS_MAX - 1) {
             tear_down();
             set_up();
             append_and_check(steps);
         }
-        /* There is something to flush. */
+        /* Make sure that there is something to flush. */
         atomic_store(&view.control->durable_offset, cursor.offset - 1);
         pid_t victim = start_victim(operation, steps);
         finished = victim_state->finished;
@@ -287,12 +290,12 @@ kill_at_every_instruction(const char *name, void (*operation)(const struct appen
         append_and_check(steps);
         steps++;
     }
-    printf("%s - %s: killed at each of %lld instructions, the others went on\n",
+    printf("%s - %s: killed at each of %lld instructions, other producers continued\n",
         finished && (survived > 0 || !appends) ? "ok" : "not ok", name, (long long)steps);
     tear_down();
 }
 
-/* Lets the victim go on to the end of its operation, and ends it there. */
+/* Lets the victim complete its operation, then kills it. */
 static void
 finish_victim(pid_t victim, int64_t at)
 {
@@ -304,7 +307,7 @@ finish_victim(pid_t victim, int64_t at)
     waitpid(victim, NULL, 0);
 }
 
-/* Reads the whole generation; true when the victim's batch is in it. */
+/* Reads the whole shm generation. Returns true if it contains the victim's batch. */
 static bool
 read_until_fenced(int64_t at)
 {
@@ -318,11 +321,11 @@ read_until_fenced(int64_t at)
         found |= bytes[BATCH_HEADER_BYTES + 20] == 'v';
     }
     if (rc != CURSOR_FENCED)
-        fail("the generation has no end", at);
+        fail("the cursor did not reach the fence", at);
     return found;
 }
 
-/* One eviction, in a generation of its own. True when the victim had finished before. */
+/* Runs one eviction in a new shm generation. Returns true if the victim had already finished. */
 static bool
 evict_at(void (*operation)(const struct append_batch *), int64_t at)
 {
@@ -338,10 +341,10 @@ evict_at(void (*operation)(const struct append_batch *), int64_t at)
     finish_victim(victim, at);
     for (int i = 0; i < SHM_SLOTS; i++)
         if (atomic_load(&view.control->slots[i].published) != published[i])
-            fail("the published end moved behind the fence", at);
+            fail("the published position changed after the fence", at);
     bool found = read_until_fenced(at);
     if (operation != victim_roll && found != (victim_state->result == APPEND_DONE))
-        fail("the victim was told something else than what happened", at);
+        fail("the victim's result does not match the log", at);
     survived += found;
     tear_down();
     return finished;
@@ -355,7 +358,7 @@ evict_at_every_instruction(const char *name, void (*operation)(const struct appe
     while (!evict_at(operation, steps) && steps < STEPS_MAX)
         steps++;
     bool both = operation == victim_roll || (survived > 0 && survived <= steps);
-    printf("%s - %s: evicted at each of %lld instructions, late writes reached nobody\n",
+    printf("%s - %s: evicted at each of %lld instructions, no late write was visible\n",
         steps < STEPS_MAX && both ? "ok" : "not ok", name, (long long)steps);
 }
 
@@ -375,11 +378,11 @@ append_at_every_instruction(void)
         atomic_store(&slot->published, SHM_PUBLISHED(2000, 20));
         finish_victim(victim, steps);
         if (victim_state->result != 0)
-            fail("a tail that moved on was taken for damage", steps);
+            fail("an advancing tail was reported as corrupt", steps);
         steps++;
     }
-    printf("%s - look: overtaken at each of %lld instructions\n", finished ? "ok" : "not ok",
-        (long long)steps);
+    printf("%s - read the tail: concurrent append at each of %lld instructions\n",
+        finished ? "ok" : "not ok", (long long)steps);
     tear_down();
 }
 
@@ -389,7 +392,7 @@ main(void)
     setvbuf(stdout, NULL, _IOLBF, 0);
     const char *sanitized = getenv("SANITIZED");
     if (sanitized && strcmp(sanitized, "yes") == 0) {
-        puts("the steps of a sanitizer between our own are too many");
+        puts("a sanitizer adds too many instructions to step through");
         return 77;
     }
     victim_state =
@@ -414,7 +417,7 @@ main(void)
 int
 main(void)
 {
-    puts("only a program for x86-64 can set its own trap flag");
+    puts("setting the trap flag requires x86-64");
     return 77;
 }
 

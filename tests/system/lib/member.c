@@ -1,26 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A consumer that does what its input tells it, so that a test can put it into any situation.
+ * A consumer controlled through standard input, so that a test can put it into any state.
  *
  *   member SOCKET [name=value…]
  *
- * One command a line; what happened comes line by line, then "= ERROR TEXT", "= NONE" when all went
- * well:
+ * It reads one command per line and prints one line per event. The last line of a command's output
+ * is "= ERROR TEXT", or "= NONE" on success. Commands:
  *
  *   subscribe TOPIC…           assign TOPIC PARTITION OFFSET     unsubscribe
- *   poll MS                    "read TOPIC PARTITION OFFSET" for each record
- *   wait MS                    for the fd; "readable" or "silent"
- *   wake COUNT                 so many polls without an end, each ended by bus_wakeup()
+ *   poll MS                    prints "read TOPIC PARTITION OFFSET" for each record
+ *   wait MS                    polls the consumer's fd; prints "readable" or "silent"
+ *   wake COUNT                 runs COUNT polls without a timeout, each ended by bus_wakeup()
  *   commit [TOPIC PARTITION OFFSET]      async [TOPIC PARTITION OFFSET]
- *   faithful                   from now on what is revoked is committed: "committed ERROR TEXT"
- *   hang                       the next callback says "hangs" and waits for a line
+ *   faithful                   commits on every later revocation; prints "committed ERROR TEXT"
+ *   hang                       makes the next callback print "hangs" and wait for an input line
  *   committed TOPIC PARTITION  position TOPIC PARTITION          end TOPIC PARTITION
- *                              "offset OFFSET"
+ *                              each prints "offset OFFSET"
  *   seek TOPIC PARTITION OFFSET          pause TOPIC PARTITION   resume TOPIC PARTITION
- *   member                     "member GENERATION ID"
- *   link                       "connected" or "disconnected"
+ *   member                     prints "member GENERATION ID"
+ *   link                       prints "connected" or "disconnected"
  *   close
  *
- * Callbacks tell "assigned|revoked|lost TOPIC PARTITION OFFSET" and "stored COUNT ERROR TEXT".
+ * Callbacks print "assigned|revoked|lost TOPIC PARTITION OFFSET" and "stored COUNT ERROR TEXT".
  */
 #include <bus/bus.h>
 #include <inttypes.h>
@@ -100,7 +100,7 @@ do_wait(int timeout_ms)
     return 0;
 }
 
-static _Atomic int polls_returned; /* polls that have returned */
+static _Atomic int polls_returned; /* number of polls that have returned */
 
 static void *
 wakeup_thread(void *arg)
@@ -173,7 +173,7 @@ do_partition_command(
         return bus_commit_async(consumer, has_partition ? &assignment : NULL, 1, on_commit, NULL);
     if (strcmp(verb, "committed") == 0 || strcmp(verb, "position") == 0 || strcmp(verb, "end") == 0)
         return do_offset_query(verb, topic, partition);
-    fprintf(stderr, "member: no such command: %s\n", verb);
+    fprintf(stderr, "member: unknown command: %s\n", verb);
     exit(2);
 }
 
@@ -244,7 +244,7 @@ main(int argc, char **argv)
         return 2;
     setvbuf(stdout, NULL, _IOLBF, 0);
     if (bus_config_set(config, "socket.path", argv[1]) < 0)
-        fail("the socket");
+        fail("set socket.path");
     for (int i = 2; i < argc; i++) {
         char *value = strchr(argv[i], '=');
         if (!value)

@@ -1,35 +1,38 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A producer or a consumer for system tests; it tells what it did, line by line, so that
- * checker.py can judge the history.
+ * A producer or consumer for system tests. It prints one line per event, and checker.py validates
+ * the resulting history.
  *
- *   worker produce SOCKET TOPIC ID COUNT [name=value…]
- *   worker stream  SOCKET TOPIC ID COUNT [name=value…]     as produce, but does not wait for each
- *   worker consume SOCKET TOPIC ID COUNT [name=value…]
- *   worker group   SOCKET TOPIC ID COUNT [name=value…]     as consume, as a member of group.id;
- *                                                          tells "assigned|revoked|lost
- *                                                          PARTITION OFFSET", and "generation
- *                                                          NUMBER" before what it reads in one
- *   worker loan    SOCKET TOPIC ID 1     [name=value…]     takes a loan, tells, and waits for a
- *                                                          line on its input before it commits
- *   worker script  SOCKET TOPIC ID 0     [name=value…]     sends the records that its input tells
- *   worker cut     SOCKET TOPIC PARTITION OFFSET           deletes the records below; tells "start
- *                                                          OFFSET"
- *   worker link    SOCKET TOPIC ID 0                       tells "connected" and "disconnected"
+ *   worker produce SOCKET TOPIC ID COUNT [name=value…]   sends synchronously
+ *   worker stream  SOCKET TOPIC ID COUNT [name=value…]   sends asynchronously
+ *   worker consume SOCKET TOPIC ID COUNT [name=value…]   consumes with manual assignment
+ *   worker group   SOCKET TOPIC ID COUNT [name=value…]   consumes as a member of group.id; prints
+ *                                                        "assigned|revoked|lost PARTITION OFFSET",
+ *                                                        and "generation NUMBER" before the first
+ *                                                        record of each generation
+ *   worker loan    SOCKET TOPIC ID 1     [name=value…]   takes a loan, prints "lent", and commits
+ *                                                        it after reading an input line
+ *   worker script  SOCKET TOPIC ID 0     [name=value…]   sends the records described by its input
+ *   worker cut     SOCKET TOPIC PARTITION OFFSET         deletes the records before OFFSET; prints
+ *                                                        "start OFFSET"
+ *   worker link    SOCKET TOPIC ID 0                     prints "connected" and "disconnected"
  *
- * COUNT 0: until SIGTERM. name=value are settings of libbus, and of the worker itself:
- *   worker.partition=N (produce: -1, by key; consume: all), worker.size=BYTES (the largest value),
- *   worker.pause_us=US (produce: between two records, to keep the history short),
- *   worker.from=OFFSET, worker.give_up_ms=MS (consume: ends when nothing came for so long),
- *   worker.on_damage=N (consume: what follows CORRUPT_MESSAGE; 0 the end, 1 another poll, 2 a seek
- *   over the record that it stands at, in worker.partition, told as "skip PARTITION OFFSET").
+ * With COUNT 0, the worker runs until SIGTERM. name=value is a libbus setting or one of:
  *
- * A line of a script is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, bytes in hexadecimal, "-" for
- * null, "." for empty. An empty line flushes, so that what follows is in another batch.
+ *   worker.partition=N     the partition; -1 produces by key, or consumes all partitions
+ *   worker.size=BYTES      the maximum value size
+ *   worker.pause_us=US     produce: the pause between records, which keeps the history short
+ *   worker.from=OFFSET     consume: the start offset
+ *   worker.give_up_ms=MS   consume: exit after this long without a record
+ *   worker.on_corruption=N     consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks
+ * one offset ahead in worker.partition and prints "skip PARTITION OFFSET"
  *
- * A value is "ID SEQ LENGTH CRC" and padding; the CRC covers all of it, so that a torn value is
- * known. Lines of a producer: "send ID SEQ", then "ack ID SEQ PARTITION OFFSET" or "fail ID SEQ
- * ERROR"; of a consumer: "read PARTITION OFFSET ID SEQ" or "torn PARTITION OFFSET", "error ERROR
- * TEXT", and "end PARTITION OFFSET" (the position) when it ends.
+ * Each script line is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, with bytes in hexadecimal, "-"
+ * for null and "." for empty. An empty line flushes the producer, which starts a new batch.
+ *
+ * A value is "ID SEQ LENGTH CRC" plus padding. The CRC covers the whole value, to detect torn
+ * writes. A producer prints "send ID SEQ", then "ack ID SEQ PARTITION OFFSET" or "fail ID SEQ
+ * ERROR". A consumer prints "read PARTITION OFFSET ID SEQ", "torn PARTITION OFFSET" or "error ERROR
+ * TEXT", and on exit its position as "end PARTITION OFFSET".
  */
 #include "record/crc32c.h"
 
@@ -116,7 +119,7 @@ set_option(const char *text)
         die(text);
 }
 
-/* Different sizes, so that batches do not line up by chance; the same for the same number. */
+/* The size depends only on `seq`. It varies so that batches do not line up by accident. */
 static size_t
 value_fill(char *value, long seq)
 {
@@ -149,7 +152,7 @@ value_check(const void *bytes, size_t size, int *id, long *seq)
     return crc32c(copy, size) == crc;
 }
 
-/* A poll of nothing: it ends early when a signal comes. */
+/* Uses ppoll() without descriptors, so that a signal ends the pause early. */
 static void
 pause_between_records(void)
 {
@@ -167,7 +170,7 @@ open_topic(struct bus *bus, struct bus_producer **producer, struct bus_topic **t
         die("open a producer");
 }
 
-/* Message number `seq`, told before it is sent; good until the next one. */
+/* Prints the "send" line and returns message `seq`, which is valid until the next call. */
 static struct bus_message
 next_message(long seq)
 {
@@ -242,7 +245,7 @@ stream(struct bus *bus)
 
 /* ---- script ---------------------------------------------------------------------------------- */
 
-/* The word as bytes, in place; NULL for "-". */
+/* Decodes a hexadecimal word in place. Returns NULL for "-". */
 static char *
 unhex(char *word, size_t *size)
 {
@@ -317,11 +320,11 @@ run_loan(struct bus *bus)
         bus_loan(topic, 0, NULL, 0, (size_t)options.size, &loan) < 0)
         die("take a loan");
     value_fill(loan.value, 0);
-    memset(loan.value, 'L', loan.value_size); /* never valid: a reader that sees it reports it */
+    memset(loan.value, 'L', loan.value_size); /* invalid on purpose: a consumer reports it */
     printf("lent\n");
     ssize_t got = read(STDIN_FILENO, line, sizeof line);
     (void)got;
-    memset(loan.value, 'M', loan.value_size); /* when the loan was taken away: a late write */
+    memset(loan.value, 'M', loan.value_size); /* a late write, if the loan was revoked */
     int rc = bus_loan_commit(&loan, &delivery);
     printf("commit %s %s\n", rc < 0 ? bus_err_name(rc) : "NONE", rc < 0 ? bus_error() : "");
     bus_producer_close(&producer, 10000);
@@ -344,7 +347,7 @@ assign(struct bus *bus, struct bus_consumer *consumer)
     struct bus_topics *topics;
     struct bus_assignment assignments[256];
     if (bus_topics_fetch(bus, options.topic, &topics) < 0)
-        die("look at the topic");
+        die("fetch topic metadata");
     int32_t partitions = bus_topics_partitions(topics, 0);
     bus_topics_free(&topics);
     int count = 0;
@@ -364,7 +367,7 @@ now_ms(void)
     return now.tv_sec * INT64_C(1000) + now.tv_nsec / 1000000;
 }
 
-/* Whether to go on after a poll that failed. */
+/* Reports a failed poll. Returns true if the consumer should continue. */
 static bool
 handle_poll_error(struct bus_consumer *consumer, int rc)
 {
@@ -431,7 +434,7 @@ consume(struct bus *bus, bool in_group)
         for (int i = 0; i < got; i++)
             print_record(&records[i]);
         seen += got > 0 ? got : 0;
-        if (got != 0) { /* over damage it steps offset by offset, which may take long */
+        if (got != 0) { /* skipping corrupt data offset by offset can take long */
             last_ms = now_ms();
         } else if (options.idle_timeout_ms >= 0 && now_ms() - last_ms > options.idle_timeout_ms) {
             break;
@@ -454,7 +457,7 @@ delete_records(struct bus *bus)
     printf("start %" PRId64 "\n", start);
 }
 
-/** Tells each change; it looks every millisecond, to leave the CPU to others. */
+/** Prints each change of the connection state. Checks once per millisecond, to save CPU time. */
 static void
 watch_connection(struct bus *bus)
 {
@@ -472,7 +475,7 @@ main(int argc, char **argv)
 {
     struct bus *bus;
     if (argc < 6) {
-        fprintf(stderr, "worker: see the head of worker.c\n");
+        fprintf(stderr, "worker: too few arguments; see the comment at the top of worker.c\n");
         return 2;
     }
     setvbuf(stdout, NULL, _IOLBF, 0);
@@ -482,7 +485,7 @@ main(int argc, char **argv)
     options.count = strtol(argv[5], NULL, 10);
     options.config = bus_config_new();
     if (bus_config_set(options.config, "socket.path", argv[2]) < 0)
-        die("the socket");
+        die("set socket.path");
     for (int i = 6; i < argc; i++)
         set_option(argv[i]);
     if (bus_open(options.config, &bus) < 0)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * AttachPartition, OpenSegment, DetachPartition, ReportStall, and what ends attachments.
+ * AttachPartition, OpenSegment, DetachPartition, ReportStall, and the end of attachments.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -189,8 +189,7 @@ test_detaches(void)
     tear_down();
 }
 
-/* ---- a writer's view, made of an answer --------------------------------------------------------
- */
+/* ---- a writer's mapping, built from a response ----------------------------------------------- */
 
 static int
 no_source(
@@ -201,10 +200,10 @@ no_source(
     (void)offset;
     (void)segment;
     (void)position;
-    return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "this test asks for no more segments");
+    return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "this test does not open further segments");
 }
 
-/* Takes the fds of the answer that peer `who` got for an attachment. */
+/* Maps a partition, taking over the fds of the client's AttachPartition response. */
 static void
 map_response(
     int client, const struct attach_partition_response *response, struct shm_partition *view)
@@ -279,7 +278,7 @@ test_deletion_ends_writers(void)
     tear_down();
 }
 
-/* Clients need not let go of what was deleted. */
+/* Clients are not required to detach deleted topics. */
 static void
 test_deleted_do_not_count(void)
 {
@@ -389,7 +388,7 @@ report(int client, int32_t generation)
     return api_fixture_send(&f, client, API_REPORT_STALL, 0, &request);
 }
 
-/* Looks until the report is answered; the store's own clock says when a lock was held too long. */
+/* Ticks until the response arrives. Storage uses the real clock to time out the lock. */
 static const struct report_stall_response *
 await_report(int client)
 {
@@ -442,21 +441,21 @@ test_stall_rejects(void)
 }
 
 static const struct unit_case cases[] = {
-    {"gives a direct writer everything for writing", test_writes},
-    {"gives a reader nothing that can be written", test_reads},
-    {"tells a mediated writer to go through busd", test_via_broker},
-    {"tells a writer with other thread ids to go through busd", test_other_pids},
-    {"refuses with a text that names topic and user", test_rejects},
-    {"charges attachments to the peer", test_quota},
-    {"detaches once for all", test_detaches},
-    {"shares one log between writers in place and through busd", test_appends_directly},
-    {"ends the writers of a deleted topic", test_deletion_ends_writers},
-    {"deleted topics count no more", test_deleted_do_not_count},
-    {"gives room after a kick", test_kick_preallocates},
-    {"opens segments by offset and by number", test_opens_segments},
-    {"refuses segments that are not there or not for the peer", test_rejects_segments},
-    {"evicts a writer that stopped with the lock", test_evicts},
-    {"evicts nobody without a reason", test_stall_rejects},
+    {"a direct writer gets writable fds", test_writes},
+    {"a reader cannot write to the log", test_reads},
+    {"a writer without direct access is sent via the broker", test_via_broker},
+    {"a writer in another PID namespace is sent via the broker", test_other_pids},
+    {"a rejection names the topic and the user", test_rejects},
+    {"attachments are charged to the session", test_quota},
+    {"one detach ends a repeated attachment", test_detaches},
+    {"direct writers and Produce share one log", test_appends_directly},
+    {"deleting a topic stops its direct writers", test_deletion_ends_writers},
+    {"deleted topics do not count towards the limit", test_deleted_do_not_count},
+    {"a kick triggers preallocation", test_kick_preallocates},
+    {"opens segments by offset and by sequence number", test_opens_segments},
+    {"rejects missing and unauthorized segments", test_rejects_segments},
+    {"evicts a writer that stalled while holding the lock", test_evicts},
+    {"does not evict without a stall", test_stall_rejects},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * CompactTopic, and the effect of max.compaction.lag.ms on segment rolls.
+ */
 #include "api/request/request.h"
 #include "partition/log_cache.h"
 #include "storage/log/log_internal.h"
@@ -48,7 +50,7 @@ test_rejected(void)
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_POLICY_VIOLATION);
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "cleanup.policy"));
     CU_ASSERT_EQUAL(compact(0, "plain", false)->error_code, 0);
-    /* Nobody waits for a cleaner that is switched off. */
+    /* With the cleaner disabled, the client would wait forever. */
     static const char *const settings[] = {"cleanup.policy=compact", NULL};
     api_fixture_create_topic(&f, "t", 1, settings);
     CU_ASSERT_EQUAL(settings_set(&f.controller.image.settings, BROKER_LOG_CLEANER_THREADS, "0"), 0);
@@ -59,8 +61,7 @@ test_rejected(void)
     api_fixture_fini(&f);
 }
 
-/* The segment that is written would never be compacted: it is closed when its records wait for long
- * enough. */
+/* The active segment is never compacted, so it must roll within the maximum lag. */
 static void
 test_closed_in_time(void)
 {
@@ -86,9 +87,9 @@ void
 register_api_compact(void)
 {
     static const struct unit_case cases[] = {
-        {"started, and its status", test_start_and_status},
-        {"refused", test_rejected},
-        {"the segment that is written is closed in time", test_closed_in_time},
+        {"starts compaction and reports its status", test_start_and_status},
+        {"rejects topics that cannot be compacted", test_rejected},
+        {"the active segment rolls within max.compaction.lag.ms", test_closed_in_time},
         {NULL, NULL},
     };
     unit_register("api_compact", cases);

@@ -144,7 +144,7 @@ alter(int16_t version, const struct change *c)
     return response->responses[0].error_code;
 }
 
-/* kafka-configs sets again all that it reads there, beside what it is told to set. */
+/* kafka-configs writes back everything it reads there, along with the requested change. */
 static void
 test_cluster_default(void)
 {
@@ -163,7 +163,7 @@ test_cluster_default(void)
     api_fixture_fini(&f);
 }
 
-/* As Kafka has it, but for busctl, whose user should hear of a wrong name. */
+/* Ignored as in Kafka, except on the Unix socket, where a busctl user should learn of a typo. */
 static void
 test_delete_unknown_setting(void)
 {
@@ -336,7 +336,7 @@ test_replaces(void)
     api_fixture_fini(&f);
 }
 
-/** Has the api look again until the request is answered; gives how often that was. */
+/** Ticks until the response arrives and returns the number of ticks. */
 static int
 count_time_slices(int rc)
 {
@@ -347,7 +347,7 @@ count_time_slices(int rc)
     return count;
 }
 
-/* Each change waits for the disk: others have their turn between two of them. */
+/* Each change waits for the disk, so the request yields between them. */
 static void
 test_time_slices(void)
 {
@@ -386,7 +386,7 @@ test_time_slices(void)
     api_fixture_fini(&f);
 }
 
-/** A look-up of many names takes long: there is an end to it, and others have their turn. */
+/** Looking up many names is slow, so their number is limited and the request yields. */
 static void
 test_many_names(void)
 {
@@ -436,7 +436,7 @@ alter_quota(int client, const struct quota_change *c, bool validate_only)
     return a->entries[0].error_code;
 }
 
-/** The entries that a filter of one component finds; without a type there is none. */
+/** Describes quotas with a one-component filter, or with no filter if `type` is NULL. */
 static const struct describe_client_quotas_response *
 find_quotas(const char *type, int8_t match, bool strict)
 {
@@ -512,11 +512,11 @@ test_quotas_rejected(void)
     api_fixture_fini(&f);
 }
 
-/** Each has an answer of some kilobytes. */
+/** Each resource adds several kilobytes to the response. */
 static void
 test_too_many_resources(void)
 {
-    enum { LIMIT = 102 }; /* 100, and one topic twice */
+    enum { LIMIT = 102 }; /* 100, plus 2 for the one topic */
     struct describe_configs_request_resource resources[LIMIT + 1];
     struct describe_configs_request request = {.resources = resources, .resources_count = LIMIT};
     api_fixture_init(&f);
@@ -532,23 +532,23 @@ test_too_many_resources(void)
 }
 
 static const struct unit_case cases[] = {
-    {"more resources than make sense are refused", test_too_many_resources},
+    {"rejects an excessive number of resources", test_too_many_resources},
     {"describes a topic with synonyms and documentation", test_describes_topic},
-    {"tells which layer a value comes from", test_layers},
-    {"describes busd by its id and by no name", test_describes_busd},
-    {"tells Kafka's clients what all nodes were given", test_cluster_default},
-    {"has nothing against the end of a setting that nobody knows", test_delete_unknown_setting},
-    {"refuses to describe what is not there", test_describe_rejects},
-    {"changes a topic by each operation", test_alters_topic},
-    {"changes no resource that is named twice", test_duplicate_resources},
-    {"brings changes to open logs at once", test_reaches_open_logs},
-    {"refuses changes that make no sense", test_alter_rejects},
-    {"makes all changes of a resource or none", test_all_or_none},
-    {"replaces what was set", test_replaces},
-    {"changes many resources in turns", test_time_slices},
-    {"looks up many names in turns", test_many_names},
-    {"quotas as Kafka's tools know them", test_quotas},
-    {"quotas that there are not", test_quotas_rejected},
+    {"reports the source of each value", test_layers},
+    {"describes the broker by node id and by the empty name", test_describes_busd},
+    {"Kafka clients get the cluster-wide defaults for the empty name", test_cluster_default},
+    {"deleting an unknown setting is ignored for Kafka clients", test_delete_unknown_setting},
+    {"rejects unknown and unauthorized resources", test_describe_rejects},
+    {"alters a topic with each operation", test_alters_topic},
+    {"does not alter a resource that is listed twice", test_duplicate_resources},
+    {"applies changes to open logs immediately", test_reaches_open_logs},
+    {"rejects invalid changes", test_alter_rejects},
+    {"applies the changes to a resource atomically", test_all_or_none},
+    {"AlterConfigs replaces all overrides", test_replaces},
+    {"yields while altering many resources", test_time_slices},
+    {"yields while looking up many names", test_many_names},
+    {"describes and alters the default user quota", test_quotas},
+    {"rejects unsupported and invalid quotas", test_quotas_rejected},
     {NULL, NULL},
 };
 

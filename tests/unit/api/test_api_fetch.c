@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fetch: what is given, what is waited for, and what wakes it.
+ * Fetch: what it returns, when it waits, and what wakes it.
  */
 #include "api/request/request.h"
 #include "base/clock.h"
@@ -111,13 +111,13 @@ fetch(const struct fetch_args *a)
     return partition_result(a->client);
 }
 
-/* From the socket into the log, past the keeper and out again. */
+/* One CRC pass covers the produce, the indexing and the fetch. */
 static void
 test_crc_computed_once(void)
 {
     enum { RECORDS = 300 };
     set_up();
-    produce(1); /* the first use of a log reads metadata, which has checksums too */
+    produce(1); /* opening a log reads metadata, which also has checksums */
     for (int codec = 0; codec < CODEC_COUNT; codec++) {
         if (!codec_available(codec))
             continue;
@@ -132,7 +132,7 @@ test_crc_computed_once(void)
     tear_down();
 }
 
-/* Who waits for more than he takes would have the log read again and again. */
+/* Otherwise the request would reread the log until it timed out. */
 static void
 test_min_bytes_above_max_bytes(void)
 {
@@ -147,7 +147,7 @@ test_min_bytes_above_max_bytes(void)
     tear_down();
 }
 
-/* An answer has records of one segment: the last ones of an old segment are given at once. */
+/* A response covers one segment, so the end of an old segment is returned without waiting. */
 static void
 test_end_of_a_segment(void)
 {
@@ -172,7 +172,7 @@ test_end_of_a_segment(void)
     tear_down();
 }
 
-/* The offsets in the whole batches of an answer: the first, and the one behind the last. */
+/* Finds the first offset of the batches in a response and the offset after the last. */
 static void
 range_of(const struct bytes *records, int64_t *first, int64_t *next)
 {
@@ -315,7 +315,7 @@ test_rejects(void)
     tear_down();
 }
 
-/* Each partition named is looked for; nobody needs one a hundred thousand times. */
+/* Each listed partition costs a lookup, so their number is limited. */
 static void
 test_too_many(void)
 {
@@ -360,7 +360,7 @@ test_whole_request_rejected(void)
         .replica_id = -1, .isolation_level = 3, .session_epoch = -1, .rack_id = ""};
     response = api_fixture_call(&f, 0, API_FETCH, 12, &request);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_INVALID_REQUEST);
-    /* Old versions have no room for such an error; "nothing there" would be a lie. */
+    /* Old versions have no field for this error, and an empty response would be misleading. */
     CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_FETCH, 6, &request), -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     request.isolation_level = 0;
@@ -386,7 +386,7 @@ test_divergence(void)
     CU_ASSERT_EQUAL(p->diverging_epoch->epoch, 0);
     CU_ASSERT_EQUAL(p->diverging_epoch->end_offset, 3);
     a = from(3);
-    a.last_epoch = 4; /* nobody here knows it */
+    a.last_epoch = 4; /* an unknown epoch */
     p = fetch(&a);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_PTR_NULL(p->diverging_epoch);
@@ -474,7 +474,7 @@ test_wakes(void)
     tear_down();
 }
 
-/** Who has looked for long rests for longer, whatever he is told meanwhile. */
+/** A request whose reads are slow backs off, even if it is woken. */
 static void
 test_backs_off(void)
 {
@@ -492,7 +492,7 @@ test_backs_off(void)
     api_fixture_advance(&f, 100 * 50);
     CU_ASSERT_EQUAL(f.clients[1].response_count, 1);
 
-    /* A look that took nothing, just when a ms ended. */
+    /* A trivial read that happens to span a clock tick causes no backoff. */
     a.offset = 2;
     f.mono_step_ms = 1;
     CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
@@ -582,7 +582,7 @@ no_source(
     (void)offset;
     (void)segment;
     (void)position;
-    return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "this test asks for no more segments");
+    return err_set(BUS_ERR_DAEMON_UNAVAILABLE, "this test does not open further segments");
 }
 
 static void
@@ -617,7 +617,7 @@ append_directly_to_parked_fetches(void)
     for (int i = 0; i < 50; i++) {
         struct append_result result;
         struct fetch_args a = from(i);
-        a.wait_ms = 5000; /* of a clock that stands still */
+        a.wait_ms = 5000; /* never expires, because the clock is frozen */
         CU_ASSERT_EQUAL(send_fetch(&a), API_PARKED);
         struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
         struct append_batch append = {
@@ -678,7 +678,8 @@ test_deletion_wakes_waiters(void)
     struct produce_request_topic_partition entry = {0, api_fixture_batch(&builder, 1, 1, 0)};
     struct produce_request_topic to = {"t", &entry, 1};
     struct produce_request put = {NULL, -1, 30000, &to, 1};
-    api_fixture_send(&f, 1, API_PRODUCE, 9, &put); /* its flush may be out when the topic goes */
+    /* Its flush may still be running at the deletion. */
+    api_fixture_send(&f, 1, API_PRODUCE, 9, &put);
     struct metadata_record record = {
         .type = METADATA_TOPIC_DELETE, .id = api_fixture_topic_id(&f, "t")};
     CU_ASSERT_EQUAL(controller_propose(&f.controller, &record), 0);
@@ -806,27 +807,27 @@ test_direct_append_wakes_only_its_partition(void)
 }
 
 static const struct unit_case cases[] = {
-    {"gives records in every version", test_versions},
-    {"gives what was produced without a second look at its CRC", test_crc_computed_once},
-    {"keeps to limits, but gives one batch in any case", test_limits},
-    {"waits for no more than would be taken", test_min_bytes_above_max_bytes},
-    {"nor at the end of a segment", test_end_of_a_segment},
+    {"returns records in every version", test_versions},
+    {"does not recompute the CRC of produced batches", test_crc_computed_once},
+    {"honours the size limits but returns at least one batch", test_limits},
+    {"does not wait for more than max_bytes", test_min_bytes_above_max_bytes},
+    {"does not wait at the end of a segment", test_end_of_a_segment},
     {"leaves later partitions empty when nothing fits", test_later_partitions_stay_empty},
-    {"refuses what is not there or not allowed, at once", test_rejects},
-    {"refuses sessions, followers and unknown isolation", test_whole_request_rejected},
-    {"refuses to look for more partitions than there are", test_too_many},
-    {"tells a reader that its log was cut off", test_divergence},
-    {"gives no zstd to clients that do not know it", test_zstd_for_old_clients},
-    {"waits as long as it is told", test_times_out},
-    {"but no longer than fetch.max.wait.ms", test_longest_wait},
-    {"answers when records come", test_wakes},
-    {"but rests when looking takes long", test_backs_off},
+    {"rejects missing and unauthorized partitions immediately", test_rejects},
+    {"rejects fetch sessions, replicas and invalid isolation levels", test_whole_request_rejected},
+    {"rejects far more partitions than exist", test_too_many},
+    {"reports a diverging epoch after truncation", test_divergence},
+    {"does not return zstd to old clients", test_zstd_for_old_clients},
+    {"waits for max_wait_ms", test_times_out},
+    {"waits no longer than fetch.max.wait.ms", test_longest_wait},
+    {"responds when records arrive", test_wakes},
+    {"backs off when reading is slow", test_backs_off},
     {"waits for min.bytes", test_min_bytes},
     {"waits for stable storage with read_durable", test_durable},
-    {"ends with the peer or the topic", test_ends_early},
-    {"is told of records that were appended in place", test_direct_producer_wakes},
-    {"acks=all is answered after the flusher", test_flusher_responses},
-    {"deletion reaches those who wait", test_deletion_wakes_waiters},
+    {"stops waiting on disconnect or topic deletion", test_ends_early},
+    {"is woken by direct appends", test_direct_producer_wakes},
+    {"acks=all completes after the flush", test_flusher_responses},
+    {"topic deletion wakes waiting requests", test_deletion_wakes_waiters},
     {"a produced append and its flush run no request parked on another partition",
         test_produce_wakes_only_its_partition},
     {"a direct append runs no request parked on another partition",

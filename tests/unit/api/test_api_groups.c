@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Consumer groups through the api: FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup,
- * ListGroups, DescribeGroups, DeleteGroups. The rules themselves are tested with
- * coordinator/group/group.h.
+ * Consumer groups through the API: FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup,
+ * ListGroups, DescribeGroups and DeleteGroups. The state machine in coordinator/group/group.h has
+ * its own tests.
  */
 #include "api/request/request.h"
 #include "base/bytes.h"
@@ -16,17 +16,17 @@
 
 static struct api_fixture f;
 
-/** A member at one of the world's peers. */
+/** The group member on one of the fixture's clients. */
 struct test_member {
     char id[128];
     const char *instance_id;
     int32_t generation;
-    int16_t version; /* of JoinGroup; 0: 9 */
+    int16_t version; /* JoinGroup version; 0 means 9 */
 };
 
 static struct test_member members[API_FIXTURE_CLIENTS];
 
-/** Time passes from deadline to deadline, as with a loop. */
+/** Advances the time from deadline to deadline, as an event loop would. */
 static void
 advance(int64_t ms)
 {
@@ -44,7 +44,7 @@ set_up(void)
     api_fixture_create_topic(&f, "t", 2, NULL);
 }
 
-/** A subscription of version 0 to one topic. */
+/** Returns a version 0 subscription to one topic. */
 static struct bytes
 subscription(const char *topic)
 {
@@ -90,7 +90,7 @@ take_join(int client)
     return response;
 }
 
-/** The client becomes a member of "g" as far as it can alone. */
+/** Obtains a member id and joins group "g", leaving the JoinGroup parked. */
 static void
 join_new_member(int client)
 {
@@ -141,7 +141,7 @@ heartbeat(int client)
     return response->error_code;
 }
 
-/** Clients 0 … count-1 are members, stable in one generation. */
+/** Makes the first `count` clients members of a stable group. */
 static void
 make_stable(int count)
 {
@@ -309,7 +309,7 @@ test_clock_jumps(void)
         CU_ASSERT_EQUAL(heartbeat(0), 0);
         CU_ASSERT_EQUAL(heartbeat(1), 0);
     }
-    f.mono_ms += 3600000; /* busd itself had stopped for an hour */
+    f.mono_ms += 3600000; /* busd was paused for an hour */
     api_fixture_advance(&f, 0);
     CU_ASSERT_EQUAL(heartbeat(0), 0);
     CU_ASSERT_EQUAL(heartbeat(1), 0);
@@ -337,7 +337,7 @@ test_restart(void)
     api_fixture_fini(&f);
 }
 
-/** What is cut off of a name is whole characters. */
+/** The name is truncated at a character boundary. */
 static void
 test_long_name(void)
 {
@@ -355,7 +355,7 @@ test_long_name(void)
     api_fixture_fini(&f);
 }
 
-/** An assignment that fits into no batch will not do so the next time either. */
+/** An assignment that does not fit into a batch never will, so the error is not retriable. */
 static void
 test_too_large(void)
 {
@@ -527,7 +527,7 @@ test_describe(void)
     api_fixture_fini(&f);
 }
 
-/** What is told of a member is what it was, also when it has left before the answer is complete. */
+/** The description of a member stays valid if it leaves while the request has yielded. */
 static void
 test_describe_yields(void)
 {
@@ -611,7 +611,7 @@ test_delete(void)
     api_fixture_fini(&f);
 }
 
-/** Takes a group's part of the offsets away from the next start, until it is given back. */
+/** Makes the group's offsets partition unreadable until bad_inode is cleared. */
 static void
 hide_offsets(const char *group)
 {
@@ -623,18 +623,18 @@ hide_offsets(const char *group)
     fixture_disk.bad_inode = status.st_ino;
 }
 
-/** Groups go on although a start could not read them at first, whatever comes first then. */
+/** A group that could not be read at startup recovers, whichever request comes first. */
 static void
 test_read_later(void)
 {
     for (int first = 0; first < 2; first++) {
         set_up();
-        f.broker.offsets->snapshot.broken = true; /* LMDB knows nothing */
+        f.broker.offsets->snapshot.broken = true; /* so LMDB has no copy */
         make_stable(1);
         hide_offsets("g");
         api_fixture_restart(&f);
         CU_ASSERT_EQUAL(delete_group(0, "g"), BUS_ERR_COORDINATOR_LOAD_IN_PROGRESS);
-        /* Kafka's own consumer ends when it hears the same from here. */
+        /* Kafka's Java consumer fails if SyncGroup returns that error. */
         CU_ASSERT_EQUAL(send_sync(0, 0), API_RESPONDED);
         const struct sync_group_response *synced = api_fixture_response(&f, 0);
         CU_ASSERT_EQUAL(synced->error_code, BUS_ERR_REBALANCE_IN_PROGRESS);
@@ -649,25 +649,25 @@ test_read_later(void)
 }
 
 static const struct unit_case cases[] = {
-    {"every version finds this node", test_find},
-    {"two members get a generation and their shares", test_generation},
-    {"every version of a join is understood", test_versions},
-    {"a peer that goes while it waits leaves a member for its session", test_disconnect},
-    {"a peer that goes before it joins with its new id holds nobody up",
+    {"FindCoordinator returns this node in every version", test_find},
+    {"two members get a generation and their assignments", test_generation},
+    {"JoinGroup works in every version", test_versions},
+    {"a member that disconnects stays until its session times out", test_disconnect},
+    {"a client that disconnects with a pending member id does not delay the rebalance",
         test_disconnect_with_new_id},
-    {"no clock that jumps and no pause of busd ends a session", test_clock_jumps},
-    {"members go on in their generation after a restart", test_restart},
-    {"an assignment may be too large", test_too_large},
-    {"a long name is cut between characters", test_long_name},
-    {"a static member returns under a new id, also after a restart", test_static},
+    {"clock jumps and pauses of busd do not expire sessions", test_clock_jumps},
+    {"members keep their generation across a restart", test_restart},
+    {"rejects an assignment that is too large", test_too_large},
+    {"a long name is truncated at a character boundary", test_long_name},
+    {"a static member rejoins under a new id, also across a restart", test_static},
     {"several members leave at once", test_leave},
-    {"changed settings count at once", test_settings},
-    {"who may not read what a group reads stays outside", test_access},
-    {"a group is described", test_describe},
-    {"a member that leaves while groups are described", test_describe_yields},
-    {"groups are listed by state and type", test_list},
-    {"an empty group is deleted", test_delete},
-    {"groups that a start could not read go on", test_read_later},
+    {"changed settings take effect immediately", test_settings},
+    {"a client needs read access to the group's topics", test_access},
+    {"describes a group", test_describe},
+    {"a member can leave while groups are being described", test_describe_yields},
+    {"lists groups by state and type", test_list},
+    {"deletes an empty group", test_delete},
+    {"groups that were unreadable at startup recover", test_read_later},
     {NULL, NULL},
 };
 

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Requests that nobody should send: each API with strange values, and with damaged frames. What is
- * checked is that the api stays itself: one answer or a closed connection, and good requests served
- * afterwards.
+ * Hostile requests: every API with odd values and with corrupt frames. Each must lead to one
+ * response or a closed connection, and valid requests must still work afterwards.
  */
 #include "base/err.h"
 #include "unit/fixture/api.h"
@@ -9,7 +8,7 @@
 
 #include <string.h>
 
-enum { MUTATIONS = 60 }; /* of each frame */
+enum { MUTATIONS = 60 }; /* per frame */
 
 static struct api_fixture f;
 
@@ -32,7 +31,7 @@ encode(struct buf *frame, const struct api_info *api, int16_t version, const voi
     CU_ASSERT_EQUAL_FATAL(wire_encode(api->request, version, message, frame), 0);
 }
 
-/* Dispatches bytes as they are; whatever waits afterwards ends with its peer. */
+/* Dispatches raw bytes, then closes the session to cancel anything that was parked. */
 static void
 offer(const uint8_t *bytes, size_t n)
 {
@@ -115,7 +114,7 @@ test_corrupt_frames(void)
     api_fixture_fini(&f);
 }
 
-/* A parked request is paid for by its peer, and one too many ends the connection. */
+/* A parked request is charged to its session, and exceeding the limit closes the connection. */
 static void
 test_parking_is_charged(void)
 {
@@ -145,9 +144,9 @@ test_parking_is_charged(void)
 }
 
 static const struct unit_case cases[] = {
-    {"survives strange values in every API", test_strange_values},
-    {"survives damaged frames of every API", test_corrupt_frames},
-    {"charges what waits to its peer", test_parking_is_charged},
+    {"survives odd values in every API", test_strange_values},
+    {"survives corrupt frames of every API", test_corrupt_frames},
+    {"charges parked requests to their session", test_parking_is_charged},
     {NULL, NULL},
 };
 

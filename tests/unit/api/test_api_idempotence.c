@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Idempotent producers through the API: ids, duplicate detection, snapshots and expiry.
+ */
 #include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/err.h"
@@ -12,7 +14,7 @@
 static struct api_fixture f;
 static struct batch_builder builder;
 
-/** Creates the producer trackers again after producings_free(), and hands them to the api. */
+/** Creates the producer trackers again after trackers_free(), and hands them to the api. */
 static int
 recreate_trackers(void)
 {
@@ -69,7 +71,7 @@ produce(int64_t id, int16_t epoch, int32_t sequence, int count, int64_t *offset)
     return api_fixture_produce(&f, 0, "t", make_batch(id, epoch, sequence, count), offset);
 }
 
-/** As a direct producer does it: busd is not asked. */
+/** Appends like a direct producer, bypassing the API. */
 static void
 append(int64_t id, int32_t sequence, int count)
 {
@@ -160,14 +162,14 @@ test_restart(void)
     trackers_free(&f.broker.trackers);
     CU_ASSERT_EQUAL(metastore_table_clear(f.metastore, METASTORE_PRODUCERS), 0);
     CU_ASSERT_EQUAL(recreate_trackers(), 0);
-    CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* from the log alone */
+    CU_ASSERT_EQUAL(produce(5, 0, 6, 1, &offset), 0); /* rebuilt from the log alone */
     CU_ASSERT_EQUAL(offset, 6);
     CU_ASSERT_EQUAL(produce(6, 0, 0, 1, &offset), 0);
     CU_ASSERT_EQUAL(offset, 7);
     tear_down();
 }
 
-/** What was learned outlives the records it was learned from. */
+/** Producer state outlives the records that it was derived from. */
 static void
 test_records_deleted(void)
 {
@@ -189,7 +191,7 @@ test_records_deleted(void)
     tear_down();
 }
 
-/** What LMDB has of the partition, while busd is away. */
+/** Writes a snapshot of the partition to LMDB while the trackers are stopped. */
 static void
 save_by_hand(const struct producer_state *state, int64_t end_offset, int64_t durable_offset)
 {
@@ -208,7 +210,7 @@ save_by_hand(const struct producer_state *state, int64_t end_offset, int64_t dur
     buf_fini(&value);
 }
 
-/** What was saved knows a batch that a power loss took, and another one lies in its place. */
+/** The snapshot contains a batch that was lost in a power failure and replaced by another. */
 static void
 test_diverged_snapshot(void)
 {
@@ -232,7 +234,7 @@ test_diverged_snapshot(void)
     tear_down();
 }
 
-/** What lies behind the durable end is read again: it may have been lost and written anew. */
+/** The log past the durable offset is reread, because it may have been lost and rewritten. */
 static void
 test_read_again(void)
 {
@@ -254,7 +256,7 @@ test_read_again(void)
     tear_down();
 }
 
-/** Direct producers go on while busd does not look, and retention removes what they wrote. */
+/** Direct producers append while the trackers are stopped, and those records are then deleted. */
 static void
 test_gap(void)
 {
@@ -284,7 +286,9 @@ delete_records(void)
     return start;
 }
 
-/** What direct producers wrote is taken in before it goes, though nobody had asked for it. */
+/**
+ * Batches of direct producers are applied before they are deleted, even if no check needed them.
+ */
 static void
 test_direct_deleted(void)
 {
@@ -305,7 +309,7 @@ test_direct_deleted(void)
     tear_down();
 }
 
-/** The same where busd had died, and the indexes know more of the log than what was saved. */
+/** That also holds after a crash that left the indexes ahead of the snapshot. */
 static void
 test_direct_deleted_later(void)
 {
@@ -340,7 +344,7 @@ saved_snapshots(void)
     return entries;
 }
 
-/** Up to which offset the row in LMDB is, and how much of that was flushed then; -1 none. */
+/** Reads the end offset and the durable offset of a snapshot. */
 static int
 read_snapshot(void *context, const struct metastore_entry *entry)
 {
@@ -350,7 +354,7 @@ read_snapshot(void *context, const struct metastore_entry *entry)
     return 0;
 }
 
-/** After a power loss a row that is ahead of its log would have all of the log read again. */
+/** After a power loss, a snapshot that is ahead of its log would force a full reread. */
 static void
 test_saved_after_flush(void)
 {
@@ -358,7 +362,7 @@ test_saved_after_flush(void)
     set_up(NULL);
     for (int i = 0; i < 6; i++) {
         CU_ASSERT_EQUAL(produce(5, 0, i, 1, NULL), 0);
-        /* Somebody always writes between the flush and the save. */
+        /* There is always a write between the flush and the save. */
         CU_ASSERT_EQUAL(log_manager_flush(f.manager), 0);
         CU_ASSERT_EQUAL(produce(6, 0, i, 1, NULL), 0);
         api_fixture_advance(&f, 5000);
@@ -375,7 +379,7 @@ test_saved_after_flush(void)
     tear_down();
 }
 
-/** Invented producers do not take the room of everything else in LMDB. */
+/** Invented producer ids cannot crowd everything else out of LMDB. */
 static void
 test_too_many_to_save(void)
 {
@@ -393,15 +397,15 @@ test_too_many_to_save(void)
         int64_t entry[2] = {-1, -1};
         CU_ASSERT_EQUAL(
             metastore_table_each(f.metastore, METASTORE_PRODUCERS, read_snapshot, entry), 0);
-        CU_ASSERT_EQUAL(entry[0], 101); /* of the first hundred, also at the end */
+        CU_ASSERT_EQUAL(entry[0], 101); /* still the snapshot of the first hundred */
     }
-    /* What is not saved is read from the log. */
+    /* State that was not saved is rebuilt from the log. */
     api_fixture_restart(&f);
     CU_ASSERT_EQUAL(produce(12000, 0, 5, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     tear_down();
 }
 
-/** A disk that fails once: what was to be saved then is saved later, though nobody writes. */
+/** A save that fails is retried, even without further writes. */
 static void
 test_saved_later(void)
 {
@@ -417,12 +421,14 @@ test_saved_later(void)
     tear_down();
 }
 
-/** A producer is known for so long, and until the next look for silent ones. */
+/**
+ * Checks that a producer is remembered for `expiration_ms` and removed by the next expiry check.
+ */
 static void
 check_expiry(int64_t expiration_ms)
 {
     CU_ASSERT_EQUAL(produce(5, 0, 0, 1, NULL), 0);
-    f.wall_ms += INT64_C(30) * 86400000; /* somebody sets the clock */
+    f.wall_ms += INT64_C(30) * 86400000; /* the wall clock jumps */
     api_fixture_advance(&f, expiration_ms - 1);
     CU_ASSERT_EQUAL(produce(5, 0, 9, 1, NULL), BUS_ERR_OUT_OF_ORDER_SEQUENCE_NUMBER);
     api_fixture_advance(&f, 600000);
@@ -443,7 +449,7 @@ test_expiry(void)
     tear_down();
 }
 
-/** Also of a partition that busd has long left to LMDB. */
+/** Producers also expire in a partition whose tracker was evicted from memory. */
 static void
 test_expiry_of_all(void)
 {
@@ -460,8 +466,7 @@ test_expiry_of_all(void)
     tear_down();
 }
 
-/** What was not flushed when its producer was saved is read again by the next busd, and makes
- * nobody younger. */
+/** Rereading unflushed records after a restart does not reset the age of their producer. */
 static void
 test_expiry_over_restart(void)
 {
@@ -474,7 +479,7 @@ test_expiry_over_restart(void)
     tear_down();
 }
 
-/** Nor does it in this one. */
+/** Nor do unflushed records keep a producer alive without a restart. */
 static void
 test_expiry_unflushed(void)
 {
@@ -517,25 +522,26 @@ test_log_append_time(void)
 }
 
 static const struct unit_case cases[] = {
-    {"ids are given once", test_ids},
-    {"a repetition is answered with the first offset", test_duplicates},
-    {"what direct producers append counts", test_direct},
-    {"a restart forgets nothing", test_restart},
-    {"nor does the end of old records", test_records_deleted},
-    {"what was saved of another history does not count", test_diverged_snapshot},
-    {"what may have been written anew is read again", test_read_again},
-    {"who wrote what was never seen is not known", test_gap},
-    {"what direct producers wrote outlives its records", test_direct_deleted},
-    {"also when busd had died meanwhile", test_direct_deleted_later},
-    {"what could not be saved is saved later", test_saved_later},
-    {"and nothing before it is flushed", test_saved_after_flush},
-    {"nor more than there is room for", test_too_many_to_save},
-    {"silence ends the memory, no wall clock does", test_expiry},
-    {"also where nobody writes any more", test_expiry_of_all},
-    {"over a restart", test_expiry_over_restart},
-    {"or nothing was flushed", test_expiry_unflushed},
-    {"a topic made anew knows nobody", test_topic_recreated},
-    {"with the time of the log", test_log_append_time},
+    {"producer ids are never reused", test_ids},
+    {"a duplicate gets the offset of the original", test_duplicates},
+    {"batches of direct producers are tracked", test_direct},
+    {"producer state survives a restart", test_restart},
+    {"producer state survives the deletion of records", test_records_deleted},
+    {"a snapshot that diverges from the log is discarded", test_diverged_snapshot},
+    {"records past the durable offset are reread", test_read_again},
+    {"state is reset if records were deleted unseen", test_gap},
+    {"the state of direct producers outlives their records", test_direct_deleted},
+    {"the state of direct producers outlives their records after a crash",
+        test_direct_deleted_later},
+    {"a failed save is retried", test_saved_later},
+    {"a snapshot is not saved before its records are flushed", test_saved_after_flush},
+    {"snapshots stay within their space limit", test_too_many_to_save},
+    {"idle producers expire, regardless of the wall clock", test_expiry},
+    {"producers expire in idle partitions", test_expiry_of_all},
+    {"producers expire across a restart", test_expiry_over_restart},
+    {"producers with unflushed records expire", test_expiry_unflushed},
+    {"a recreated topic has no producer state", test_topic_recreated},
+    {"duplicates are detected with LogAppendTime", test_log_append_time},
     {NULL, NULL},
 };
 

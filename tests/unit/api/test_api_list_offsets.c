@@ -227,14 +227,14 @@ test_delete_rejects(void)
 }
 
 static const struct unit_case cases[] = {
-    {"tells both ends in every version", test_ends},
-    {"finds offsets by time", test_times},
-    {"refuses times that the version does not know", test_old_versions_know_less},
-    {"tells the durable end to those who ask for it", test_durable_end},
-    {"refuses to list what is not there", test_list_rejects},
-    {"tells where epochs end", test_epochs},
-    {"deletes records for good", test_deletes},
-    {"refuses to delete what it should not", test_delete_rejects},
+    {"returns the start and end offsets in every version", test_ends},
+    {"finds offsets by timestamp", test_times},
+    {"rejects special timestamps that the version lacks", test_old_versions_know_less},
+    {"returns the durable end offset with read_durable", test_durable_end},
+    {"rejects missing and unauthorized partitions", test_list_rejects},
+    {"returns the end offsets of leader epochs", test_epochs},
+    {"deleted records stay deleted after a restart", test_deletes},
+    {"rejects unauthorized deletion and compacted topics", test_delete_rejects},
     {NULL, NULL},
 };
 

@@ -22,7 +22,7 @@ set_up(void)
 
 /* ---- requests ------------------------------------------------------------------------------- */
 
-/** Who commits: a member, or by default nobody in particular. */
+/** The identity in a commit: a group member, or a client outside the group. */
 struct committer {
     const char *group, *id;
     int32_t generation;
@@ -85,7 +85,7 @@ fetched(const char *topic, int32_t partition)
     return response->topics[0].partitions[0].committed_offset;
 }
 
-/** Below what the records of t-0 are on stable storage. */
+/** Returns the durable offset of t-0. */
 static int64_t
 durable(void)
 {
@@ -98,7 +98,7 @@ durable(void)
 
 static const uint8_t reads_t[] = {0, 0, 0, 0, 0, 1, 0, 1, 't', 255, 255, 255, 255};
 
-/** A member of the group "g" with this subscription, in its generation. */
+/** Joins group "g" with this subscription and returns the member's identity. */
 static struct committer
 become_member(const void *subscription, size_t n)
 {
@@ -215,7 +215,7 @@ test_commit_rejected(void)
     api_fixture_fini(&f);
 }
 
-/* kafkajs does so to begin anew after OFFSET_OUT_OF_RANGE. */
+/* kafkajs does this to reset its position after OFFSET_OUT_OF_RANGE. */
 static void
 test_commit_negative_offset(void)
 {
@@ -263,7 +263,7 @@ test_disconnect_while_committing(void)
     api_fixture_fini(&f);
 }
 
-/** Produces three records to t-0, which are not on stable storage then. */
+/** Produces three records to t-0 without flushing them. */
 static void
 produce_three(void)
 {
@@ -274,7 +274,7 @@ produce_three(void)
     CU_ASSERT_EQUAL(durable(), 0);
 }
 
-/** After a power loss no group may be ahead of the records that are left. */
+/** After a power loss, no group may be ahead of the surviving records. */
 static void
 test_records_first(void)
 {
@@ -282,7 +282,7 @@ test_records_first(void)
     produce_three();
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 2, NULL), 0);
     CU_ASSERT(durable() >= 2);
-    /* What is ahead of the log anyway waits for nothing more. */
+    /* An offset past the log end waits only for the records that exist. */
     CU_ASSERT_EQUAL(commit(0, 8, &simple, "t", 0, 1000, NULL), 0);
     CU_ASSERT_EQUAL(durable(), 3);
     api_fixture_fini(&f);
@@ -296,7 +296,7 @@ static const struct offset_commit_request commit_of_three = {.group_id = "g",
     .topics = &topic_of_three,
     .topics_count = 1};
 
-/** The same while others are served. */
+/** With a flusher thread, the commit is parked until the flush completes. */
 static void
 test_records_flushed_beside(void)
 {
@@ -316,7 +316,7 @@ wait_at(void *barrier)
     pthread_barrier_wait(barrier);
 }
 
-/** A disk that stands still keeps no member from its heartbeats. */
+/** A commit times out on a stalled disk, so that it does not block the member's heartbeats. */
 static void
 test_records_not_flushed(void)
 {
@@ -379,7 +379,7 @@ test_topic_deleted(void)
     api_fixture_fini(&f);
 }
 
-/** While a group has members, what they do not read ages from its commit. */
+/** In an active group, offsets of unsubscribed topics expire relative to their commit time. */
 static void
 test_expiry_beside_members(void)
 {
@@ -445,7 +445,7 @@ test_delete_of_members(void)
     api_fixture_fini(&f);
 }
 
-/** Of a subscription that cannot be read nobody knows what it does not name. */
+/** An unparsable subscription might include any topic. */
 static void
 test_delete_unreadable(void)
 {
@@ -461,7 +461,7 @@ test_delete_unreadable(void)
     }
 }
 
-/** To hold each name against each would keep the loop for minutes. */
+/** Comparing all pairs of names would block the event loop for minutes. */
 static void
 test_delete_of_many_names(void)
 {
@@ -511,7 +511,7 @@ test_delete_groups_yields(void)
     api_fixture_fini(&f);
 }
 
-/** A few bytes would ask for all offsets of a large group, again and again. */
+/** Otherwise a small request could ask for all offsets of a large group many times over. */
 static void
 test_fetch_all_duplicate(void)
 {
@@ -530,25 +530,25 @@ test_fetch_all_duplicate(void)
 }
 
 static const struct unit_case cases[] = {
-    {"what one version commits every version fetches", test_versions},
-    {"nothing committed is -1, not an error", test_nothing_committed},
-    {"all offsets of a group are fetched, also after a restart", test_fetch_all},
-    {"commits that make no sense are refused one by one", test_commit_rejected},
-    {"negative offsets are kept for who commits them", test_commit_negative_offset},
-    {"while there are members only they commit", test_commit_of_members},
-    {"a commit counts though its client is gone", test_disconnect_while_committing},
-    {"what lies below an offset is on stable storage first", test_records_first},
-    {"also when the flush takes its time", test_records_flushed_beside},
-    {"but no longer than commits may take", test_records_not_flushed},
-    {"who may not read a topic has no business with its offsets", test_access},
-    {"with a topic its offsets go", test_topic_deleted},
-    {"of a group with members only what they do not read expires", test_expiry_beside_members},
-    {"offsets are deleted", test_delete},
-    {"offsets that members use are not deleted", test_delete_of_members},
-    {"offsets of members that cannot be understood are not deleted", test_delete_unreadable},
-    {"long lists of topics on both sides", test_delete_of_many_names},
-    {"groups are deleted in turns with other requests", test_delete_groups_yields},
-    {"all offsets of a group are not told twice", test_fetch_all_duplicate},
+    {"offsets round-trip between all versions", test_versions},
+    {"an uncommitted offset is -1, not an error", test_nothing_committed},
+    {"fetches all offsets of a group, also after a restart", test_fetch_all},
+    {"rejects invalid commits per partition", test_commit_rejected},
+    {"stores negative offsets as given", test_commit_negative_offset},
+    {"only members can commit to an active group", test_commit_of_members},
+    {"a commit completes after its client disconnects", test_disconnect_while_committing},
+    {"records below a committed offset are flushed first", test_records_first},
+    {"a commit waits for an asynchronous flush", test_records_flushed_beside},
+    {"a commit times out if the flush stalls", test_records_not_flushed},
+    {"offsets require read access to their topic", test_access},
+    {"deleting a topic deletes its offsets", test_topic_deleted},
+    {"an active group expires only offsets of unsubscribed topics", test_expiry_beside_members},
+    {"deletes offsets", test_delete},
+    {"does not delete offsets of subscribed topics", test_delete_of_members},
+    {"does not delete offsets if a subscription is unparsable", test_delete_unreadable},
+    {"handles long topic lists in both request and subscription", test_delete_of_many_names},
+    {"yields while deleting groups", test_delete_groups_yields},
+    {"rejects a repeated request for all offsets of a group", test_fetch_all_duplicate},
     {NULL, NULL},
 };
 

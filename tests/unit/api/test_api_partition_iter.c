@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Requests that name many partitions: others have their turn in between.
+ * Requests that list many partitions yield to other requests.
  */
 #include "base/err.h"
 #include "unit/fixture/api.h"
@@ -26,7 +26,7 @@ tear_down(void)
     api_fixture_fini(&f);
 }
 
-/* How many turns the request of peer 0 takes; peer 1 is answered after each of them. */
+/* Returns how many time slices client 0's request takes, serving client 1 after each. */
 static int
 count_time_slices(int16_t key, int16_t version, const void *request)
 {
@@ -125,7 +125,7 @@ test_commit(void)
     tear_down();
 }
 
-/* Opening the logs takes turns; then one look finds what is there. */
+/* Opening the logs yields; then a single pass reads them all. */
 static void
 test_fetch(void)
 {
@@ -153,7 +153,7 @@ test_fetch(void)
     tear_down();
 }
 
-/* Somebody deletes the topic while its partitions are looked at. */
+/* The topic is deleted in the middle of the iteration. */
 static void
 test_topic_deleted(void)
 {
@@ -178,7 +178,7 @@ test_topic_deleted(void)
     tear_down();
 }
 
-/* A commit that let others in looks once more at what it may do. */
+/* A commit that has yielded is validated again. */
 static void
 test_commit_is_late(void)
 {
@@ -212,7 +212,7 @@ static struct list_offsets_request_topic all_of_t = {"t", each, MANY};
 static const struct list_offsets_request long_one = {
     .replica_id = -1, .topics = &all_of_t, .topics_count = 1};
 
-/* Two of them share one tick, not one after the other its whole turn. */
+/* Two requests share the time slice of a tick, instead of getting a full one each. */
 static void
 test_two_at_once(void)
 {
@@ -228,14 +228,14 @@ test_two_at_once(void)
         api_fixture_advance(&f, 0);
         CU_ASSERT(f.armed_ms == 0 || f.clients[0].response_count + f.clients[1].response_count > 0);
     }
-    /* Each tick had one visit of one of them. */
+    /* Each tick visited one partition of one request. */
     CU_ASSERT(ticks >= 2 * (MANY - 1));
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 0));
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 1));
     tear_down();
 }
 
-/* What a request takes in later turns is charged as well. */
+/* Memory that a request allocates in later time slices is charged too. */
 static void
 test_growth_is_charged(void)
 {
@@ -292,11 +292,11 @@ test_many_groups(void)
     tear_down();
 }
 
-/* The loop looks for all names at once, so there are no more than make sense. */
+/* All names are looked up without yielding, so their number is limited. */
 static void
 test_too_many_topics(void)
 {
-    enum { NAMES = 10005 }; /* 10000, and each of two topics twice */
+    enum { NAMES = 10005 }; /* one more than 10000 plus 2 per topic */
     struct metadata_request_topic *topics = calloc(NAMES, sizeof *topics);
     CU_ASSERT_PTR_NOT_NULL_FATAL(topics);
     for (int i = 0; i < NAMES; i++)
@@ -311,7 +311,7 @@ test_too_many_topics(void)
     free(topics);
 }
 
-/* To read a request takes the loop's time as well. */
+/* Decoding a request also blocks the event loop. */
 static void
 test_more_names_than_fit(void)
 {
@@ -330,19 +330,19 @@ test_more_names_than_fit(void)
 }
 
 static const struct unit_case cases[] = {
-    {"ListOffsets of many partitions lets others in", test_list_offsets},
-    {"OffsetForLeaderEpoch of many partitions lets others in", test_epochs},
-    {"DeleteRecords of many partitions lets others in", test_delete_records},
-    {"OffsetCommit opens many partitions in turns", test_commit},
-    {"Fetch opens many partitions in turns", test_fetch},
-    {"a topic deleted between two turns is missing from there on", test_topic_deleted},
-    {"a commit of many partitions is judged when it is stored", test_commit_is_late},
-    {"two long requests share the loop's time", test_two_at_once},
-    {"what a long request takes on its way is charged", test_growth_is_charged},
-    {"many groups and members let others in", test_many_groups},
-    {"Metadata of more topics than make sense is refused", test_too_many_topics},
-    {"a request that would take too long to read is refused", test_more_names_than_fit},
-    {"Metadata of a topic named over and over is refused", test_metadata_over_and_over},
+    {"ListOffsets yields between partitions", test_list_offsets},
+    {"OffsetForLeaderEpoch yields between partitions", test_epochs},
+    {"DeleteRecords yields between partitions", test_delete_records},
+    {"OffsetCommit yields while opening partitions", test_commit},
+    {"Fetch yields while opening partitions", test_fetch},
+    {"a topic deleted during a request is missing from then on", test_topic_deleted},
+    {"a commit that yielded is validated again before it is stored", test_commit_is_late},
+    {"two long requests share one time slice", test_two_at_once},
+    {"memory allocated after parking is charged", test_growth_is_charged},
+    {"DescribeGroups and LeaveGroup yield", test_many_groups},
+    {"Metadata rejects an excessive number of topics", test_too_many_topics},
+    {"rejects a request that is too large to decode", test_more_names_than_fit},
+    {"Metadata rejects a topic that is repeated excessively", test_metadata_over_and_over},
     {NULL, NULL},
 };
 

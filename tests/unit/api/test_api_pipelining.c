@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Requests of one peer that wait only for their flush: others are handled meanwhile, and all are
- * answered in order.
+ * Pipelining: while a request waits only for its flush, later requests of the session are handled,
+ * and all responses are sent in order.
  */
 #include "api/request/request.h"
 #include "base/bytes.h"
@@ -17,9 +17,9 @@ static struct batch_builder builder;
 static sem_t flusher_gate;
 static int32_t sent;
 
-/* What the door was told. */
+/* Calls of the session callbacks. */
 static int pipeline_calls, responses, closes;
-static int32_t correlation_ids[RESPONSES_MAX]; /* the correlation ids */
+static int32_t correlation_ids[RESPONSES_MAX]; /* in response order */
 static char closed_why[ERR_TEXT_BYTES_MAX];
 
 static void
@@ -53,7 +53,7 @@ wait_for_test(void *context)
     sem_wait(&flusher_gate);
 }
 
-/* The flusher stands still until it is let go. */
+/* Sets up a fixture whose flusher is blocked until release_flusher(). */
 static void
 set_up(void)
 {
@@ -76,7 +76,7 @@ tear_down(void)
     sem_destroy(&flusher_gate);
 }
 
-/* Lets the flusher go, and waits for so many answers in all. */
+/* Unblocks the flusher and waits until there are `count` responses in total. */
 static void
 release_flusher(int count)
 {
@@ -87,7 +87,7 @@ release_flusher(int count)
     CU_ASSERT_EQUAL_FATAL(responses, count);
 }
 
-/* Sends a request, whose correlation id is how many there were before. */
+/* Sends a request with the next correlation id. */
 static int
 post(int16_t key, int16_t version, const void *request)
 {
@@ -128,7 +128,7 @@ test_pipelines(void)
         CU_ASSERT_EQUAL(produce("t", -1), API_PARKED);
         CU_ASSERT_EQUAL(pipeline_calls, i);
     }
-    /* This one is done, and has to wait for its turn. */
+    /* This request completes at once, but its response must wait for the earlier ones. */
     CU_ASSERT_EQUAL(produce("t", 1), API_PARKED);
     CU_ASSERT_EQUAL(pipeline_calls, 4);
     CU_ASSERT_EQUAL(responses, 0);
@@ -153,7 +153,7 @@ test_pipeline_limit(void)
     tear_down();
 }
 
-/* A refusal with acks=0 ends the connection, but not before the others have their answers. */
+/* A rejection with acks=0 closes the connection, but only after the earlier responses. */
 static void
 test_end_is_last(void)
 {
@@ -179,7 +179,7 @@ run_out_of_memory(struct api_request *r)
     return err_no_memory();
 }
 
-/* Nothing follows the answer that is missing: the client counts them. */
+/* No response may follow a missing one, because the client matches them by order. */
 static void
 test_no_gap(void)
 {
@@ -195,7 +195,7 @@ test_no_gap(void)
     tear_down();
 }
 
-/* A request that keeps much in memory would do so thirty times. */
+/* Pipelining would multiply the memory of a large request by the pipeline depth. */
 static void
 test_large(void)
 {
@@ -228,7 +228,7 @@ test_disconnect(void)
     tear_down();
 }
 
-/* Who may produce only so much in a second is not to be ahead of that by thirty requests. */
+/* A client with a quota must not get a whole pipeline ahead of it. */
 static void
 test_limited(void)
 {
@@ -240,7 +240,7 @@ test_limited(void)
     tear_down();
 }
 
-/* What is kept for a peer is at his expense. */
+/* Pipelined requests and held responses are charged to the session. */
 static void
 test_charged(void)
 {
@@ -260,14 +260,14 @@ test_charged(void)
 }
 
 static const struct unit_case cases[] = {
-    {"others are handled meanwhile, and answered behind", test_pipelines},
-    {"only so many", test_pipeline_limit},
-    {"an answer that ends the connection comes last", test_end_is_last},
-    {"nothing follows an answer that cannot be given", test_no_gap},
-    {"a large one lets nobody pass", test_large},
-    {"nothing is left of a peer that goes", test_disconnect},
-    {"who may produce only so much waits for each", test_limited},
-    {"those that wait are charged", test_charged},
+    {"later requests are handled meanwhile, and responses stay in order", test_pipelines},
+    {"the pipeline depth is limited", test_pipeline_limit},
+    {"a response that closes the connection comes last", test_end_is_last},
+    {"no response follows a failed one", test_no_gap},
+    {"a large request is not pipelined", test_large},
+    {"a disconnect frees all pipelined requests", test_disconnect},
+    {"a client with a quota is not pipelined", test_limited},
+    {"pipelined requests are charged to the session", test_charged},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Produce: what is accepted, what is refused, and the three acks.
+ * Produce: validation, authorization and the three values of acks.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -108,9 +108,9 @@ test_codecs(void)
     tear_down();
 }
 
-/* ---- batches that are refused --------------------------------------------------------------- */
+/* ---- rejected batches ------------------------------------------------------------------------ */
 
-/* A copy of a good batch that a test may spoil. */
+/* Returns a copy of a valid batch that the test may corrupt. */
 static struct bytes
 mutable_batch(uint8_t *buffer, size_t capacity)
 {
@@ -270,7 +270,7 @@ test_log_append_time(void)
     tear_down();
 }
 
-/* ---- where to, and who ---------------------------------------------------------------------- */
+/* ---- topics and authorization ---------------------------------------------------------------- */
 
 static void
 test_targets(void)
@@ -442,7 +442,7 @@ test_waits_for_lock(void)
     CU_ASSERT_EQUAL(post(&s), API_PARKED);
     CU_ASSERT_EQUAL(f.clients[0].response_count, 0);
     CU_ASSERT(f.armed_ms > f.mono_ms);
-    api_fixture_batch(&builder, 9, 1, 0); /* what was sent has to be kept elsewhere */
+    api_fixture_batch(&builder, 9, 1, 0); /* overwrite the batch: busd must have copied it */
     lock_holder_release(&holder);
     api_fixture_advance(&f, LOG_RETRY_MS);
     CU_ASSERT_EQUAL(result(0)->error_code, 0);
@@ -500,9 +500,9 @@ test_deleted_meanwhile(void)
     tear_down_held();
 }
 
-/* ---- others have their turn ----------------------------------------------------------------- */
+/* ---- yielding -------------------------------------------------------------------------------- */
 
-/** One record of 3 MiB that compresses to nearly nothing. */
+/** Builds a batch with one 3 MiB record that compresses to almost nothing. */
 static struct bytes
 highly_compressed_batch(void)
 {
@@ -538,7 +538,7 @@ post_with_busy_validator(const struct produce_args *s)
     return status;
 }
 
-/** Another thread unpacks it, also when nobody waits for it any more. */
+/** The validator thread decompresses it, and copes with a cancelled request. */
 static void
 test_large_compressed(void)
 {
@@ -553,13 +553,13 @@ test_large_compressed(void)
         CU_ASSERT_EQUAL(result(0)->error_code, 0);
         CU_ASSERT_EQUAL(result(0)->base_offset, i);
     }
-    /* The loop had begun with it, and the CRC is not looked at again. */
+    /* The event loop already checked the CRC, so the validator does not repeat that. */
     CU_ASSERT_EQUAL(crc_spy_take_bytes(), (size_t)s.records.len - BATCH_AT_ATTRIBUTES);
     CU_ASSERT_EQUAL(post_with_busy_validator(&s), API_PARKED);
     tear_down();
 }
 
-/* The frame is gone when the second one is looked at: there is nothing of it to keep. */
+/* The second partition is validated after the frame is freed, and has no records to copy. */
 static void
 test_null_records(void)
 {
@@ -605,28 +605,28 @@ test_time_slices(void)
 
 static const struct unit_case cases[] = {
     {"appends in every version", test_versions},
-    {"takes every codec that the version knows", test_codecs},
-    {"refuses damaged batches", test_corrupt},
-    {"refuses batches against the rules", test_rules},
-    {"takes max.message.bytes and not a byte more", test_sizes},
-    {"refuses a batch that no segment holds", test_larger_than_segment},
-    {"wants keys in a compacted topic and names the records without", test_compacted},
-    {"keeps timestamps within their bounds", test_timestamps},
-    {"tells the time of the append", test_log_append_time},
-    {"refuses wrong targets", test_targets},
-    {"treats each partition on its own", test_independent_partitions},
-    {"acks=0 has no answer, and a failure ends the connection", test_acks_0},
-    {"acks=all is on stable storage", test_acks_all},
-    {"acks=all where the topic wants no flush", test_acks_all_relaxed},
-    {"flush.messages flushes whatever the acks", test_flush_messages},
-    {"acks=all wants enough replicas", test_min_insync},
-    {"waits for the append lock without the loop", test_waits_for_lock},
-    {"gives up in time, or when the peer goes", test_gives_up},
-    {"takes the lock away from one who stopped with it", test_evicts},
-    {"tells that the topic was deleted meanwhile", test_deleted_meanwhile},
-    {"has large batches checked by another thread", test_large_compressed},
-    {"checks many batches in turns", test_time_slices},
-    {"refuses a partition without records, and no other", test_null_records},
+    {"accepts every codec that the version supports", test_codecs},
+    {"rejects corrupt batches", test_corrupt},
+    {"rejects invalid batch headers", test_rules},
+    {"accepts exactly max.message.bytes", test_sizes},
+    {"rejects a batch larger than a segment", test_larger_than_segment},
+    {"a compacted topic rejects and lists records without keys", test_compacted},
+    {"enforces timestamp bounds", test_timestamps},
+    {"returns the log append time", test_log_append_time},
+    {"rejects invalid topics, partitions and parameters", test_targets},
+    {"handles each partition independently", test_independent_partitions},
+    {"acks=0 has no response, and an error closes the connection", test_acks_0},
+    {"acks=all flushes", test_acks_all},
+    {"acks=all does not flush if the topic disables it", test_acks_all_relaxed},
+    {"flush.messages flushes regardless of acks", test_flush_messages},
+    {"acks=all requires min.insync.replicas", test_min_insync},
+    {"waits for the append lock without blocking the event loop", test_waits_for_lock},
+    {"stops waiting on timeout or disconnect", test_gives_up},
+    {"evicts a writer that stalled while holding the lock", test_evicts},
+    {"reports a topic deleted while waiting", test_deleted_meanwhile},
+    {"validates large batches on another thread", test_large_compressed},
+    {"yields while validating many batches", test_time_slices},
+    {"null records fail only their own partition", test_null_records},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A peer at a listener with SASL: what it may do before, how it comes in, what ends it.
+ * SASL: what a client may do before authenticating, the exchange, and session expiry.
  */
 #include "base/bytes.h"
 #include "base/err.h"
@@ -12,7 +12,7 @@
 static struct api_fixture f;
 static struct listener_info listener;
 
-/* A salted password of "pencil", and what proves it. */
+/* The salted form of the password "pencil", and its salt. */
 static uint8_t salted[CRYPTO_BYTES_MAX];
 static const uint8_t salt[] = "0123456789abcdef";
 
@@ -74,7 +74,7 @@ authenticate(const char *token, size_t n)
     return rc == API_PARKED ? NULL : api_fixture_response(&f, 1);
 }
 
-/** The client's side of the last message, from what both have said. */
+/** Builds the client-final message from the earlier messages of the exchange. */
 static void
 prove(const char *bare, const char *challenge, const uint8_t *with, struct buf *last)
 {
@@ -93,7 +93,7 @@ prove(const char *bare, const char *challenge, const uint8_t *with, struct buf *
     base64_encode(last, key, 32);
 }
 
-/** The exchange of tokens; the answer to the last one, or NULL while it is held back. */
+/** Runs a SCRAM exchange. Returns the last response, or NULL if it is being delayed. */
 static const struct sasl_authenticate_response *
 exchange(const char *user, const uint8_t *with)
 {
@@ -140,7 +140,7 @@ test_login_succeeds(void)
     api_fixture_fini(&f);
 }
 
-/** Bad news come late and are the last. */
+/** A failure is reported after a delay, and closes the connection. */
 static void
 test_login_fails(void)
 {
@@ -200,7 +200,7 @@ test_no_login(void)
     CU_ASSERT_EQUAL(authenticate(token, sizeof token)->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
     f.clients[1].session.listener = NULL;
     f.clients[1].session.address = "";
-    /* More than may fail: these are no logins that would have to be told of. */
+    /* Exceed the limit on failed logins; these requests must not count as such. */
     for (int i = 0; i < 30; i++)
         CU_ASSERT_EQUAL(authenticate(token, sizeof token)->error_code, BUS_ERR_ILLEGAL_SASL_STATE);
     api_fixture_fini(&f);
@@ -229,7 +229,7 @@ hold(void *context)
     pthread_barrier_wait(context);
 }
 
-/** A comparison takes long, so another thread does it, also when nobody waits for it any more. */
+/** Verification is slow, so it runs on the auth worker, which copes with a cancelled request. */
 static void
 test_auth_worker(void)
 {
@@ -256,7 +256,7 @@ test_auth_worker(void)
     pthread_barrier_destroy(&over);
 }
 
-/** After many failures the next login from there has to wait, but not one that is renewed. */
+/** After many failures, the next login from the same network is delayed. */
 static void
 test_guesses(void)
 {
@@ -276,7 +276,7 @@ test_guesses(void)
     api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL_FATAL(f.clients[1].response_count, 1);
     CU_ASSERT_EQUAL(authenticate("\0anna\0pencil", 12)->error_code, 0);
-    /* Others are not concerned. */
+    /* Other networks are unaffected. */
     api_session_closed(f.api, &f.clients[1].session);
     f.clients[1].session.authenticated = false;
     CU_ASSERT_EQUAL(api_fixture_send(&f, 1, API_SASL_HANDSHAKE, 1, &request), API_RESPONDED);
@@ -287,7 +287,7 @@ test_guesses(void)
     api_fixture_fini(&f);
 }
 
-/** SaslHandshake 0: what follows has no header. */
+/** After SaslHandshake version 0, tokens have no header. */
 static void
 test_raw(void)
 {
@@ -304,7 +304,7 @@ test_raw(void)
     CU_ASSERT_EQUAL(send_metadata(), API_RESPONDED);
     CU_ASSERT_PTR_NOT_NULL(api_fixture_response(&f, 1));
     api_fixture_fini(&f);
-    /* A wrong one: closed without a word, later. */
+    /* A wrong password closes the connection after a delay, without a response. */
     set_up(true);
     set_broker("sasl.enabled.mechanisms", "PLAIN");
     CU_ASSERT_EQUAL(handshake(0, "PLAIN")->error_code, 0);
@@ -334,7 +334,7 @@ test_expires(void)
     api_fixture_advance(&f, 1);
     CU_ASSERT_EQUAL(send_metadata(), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     api_fixture_fini(&f);
-    /* Not again and again, either. */
+    /* Reauthentication is rate-limited. */
     set_up(false);
     CU_ASSERT_EQUAL(handshake(1, "SCRAM-SHA-256")->error_code, 0);
     CU_ASSERT_EQUAL(exchange("anna", salted)->error_code, 0);
@@ -343,7 +343,7 @@ test_expires(void)
     api_fixture_fini(&f);
 }
 
-/** Rules know it by the name that it has proved, and by its address. */
+/** ACLs match the authenticated name and the client's address. */
 static void
 test_acls(void)
 {
@@ -364,7 +364,7 @@ test_acls(void)
     CU_ASSERT_EQUAL(added->results[0].error_code, 0);
     a = api_fixture_call(&f, 1, API_LIST_OFFSETS, 5, &request);
     CU_ASSERT_EQUAL(a->topics[0].partitions[0].error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    /* A user of this name is no administrator because root is one. */
+    /* A SASL user has no administrative rights by default. */
     struct create_topics_request_topic topic = {
         .name = "x", .num_partitions = 1, .replication_factor = 1};
     struct create_topics_request create = {.topics = &topic, .topics_count = 1};
@@ -374,16 +374,16 @@ test_acls(void)
 }
 
 static const struct unit_case cases[] = {
-    {"who proves to be somebody comes in", test_login_succeeds},
-    {"who does not is told so late, and goes", test_login_fails},
-    {"handshakes that lead to nothing", test_handshakes},
-    {"tokens where no login is asked for", test_no_login},
-    {"PLAIN only where nobody listens", test_plain},
-    {"a password is compared on another thread", test_auth_worker},
-    {"who guesses has to wait", test_guesses},
-    {"tokens without headers", test_raw},
-    {"an authentication ends and is renewed", test_expires},
-    {"rules and access lists know who came in", test_acls},
+    {"valid credentials authenticate", test_login_succeeds},
+    {"invalid credentials fail after a delay and close the connection", test_login_fails},
+    {"rejects invalid handshakes", test_handshakes},
+    {"rejects tokens on a listener without SASL", test_no_login},
+    {"PLAIN requires TLS", test_plain},
+    {"passwords are verified on another thread", test_auth_worker},
+    {"repeated failures delay further logins", test_guesses},
+    {"accepts tokens without headers", test_raw},
+    {"a session expires and can reauthenticate", test_expires},
+    {"ACLs and access lists use the authenticated identity", test_acls},
     {NULL, NULL},
 };
 

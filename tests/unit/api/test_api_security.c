@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Access rules through the api: who may change them, what they change for others, and what happens
- * to those who have a log mapped. Peer 0 is busd's own user, peer 1 a stranger.
+ * ACLs through the API: which clients may change them, what they restrict, and their effect on
+ * attached logs. Client 0 is busd's own user and client 1 is unprivileged.
  */
 #include "base/err.h"
 #include "unit/fixture/api.h"
@@ -29,7 +29,7 @@ tear_down(void)
     api_fixture_fini(&f);
 }
 
-/* ---- rules ---------------------------------------------------------------------------------- */
+/* ---- ACLs ------------------------------------------------------------------------------------ */
 
 static int16_t
 add_acl(int client, struct acl_binding rule)
@@ -46,7 +46,7 @@ add_acl(int client, struct acl_binding rule)
     return response->results[0].error_code;
 }
 
-/** A literal rule about a topic, for the stranger. */
+/** Adds a literal topic ACL for the unprivileged user. */
 static void
 rule(enum acl_permission permission, enum acl_operation operation, const char *topic)
 {
@@ -55,7 +55,7 @@ rule(enum acl_permission permission, enum acl_operation operation, const char *t
         0);
 }
 
-/** Removes what matches; tells how many did. */
+/** Deletes the matching ACLs and returns their number. */
 static int32_t
 remove_acls(int client, enum acl_operation operation, int16_t *error)
 {
@@ -166,7 +166,7 @@ list_test_offsets(int client)
     return list_offsets_of(client, "t");
 }
 
-/** The error code of a topic in Metadata by name; `*listed`: how many topics are in the list. */
+/** Returns a topic's error code in Metadata, and in `*listed` the number of visible topics. */
 static int16_t
 metadata(int client, const char *name, int32_t *listed)
 {
@@ -197,7 +197,7 @@ test_topics(void)
     CU_ASSERT_EQUAL(list_test_offsets(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(listed, 0);
-    /* Nor does it learn which topics there are. */
+    /* Nor can the client learn which topics exist. */
     CU_ASSERT_EQUAL(metadata(1, "none", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(0, "none", &listed), BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     rule(ACL_DENY, ACL_ALL, "t");
@@ -291,7 +291,7 @@ compact(int client, const char *name)
     return a->error_code;
 }
 
-/** A topic that somebody may not describe does not exist for him: no error tells otherwise. */
+/** No error reveals whether a topic exists to a client that may not describe it. */
 static void
 test_hidden_topic(void)
 {
@@ -322,7 +322,7 @@ offset_of(int client, const char *topic)
     return a->topics[0].partitions[0].error_code;
 }
 
-/** What is not there has committed nothing, which is no error for who may know it. */
+/** A missing topic simply has no offsets, provided that the client may describe it. */
 static void
 test_hidden_offsets(void)
 {
@@ -336,7 +336,7 @@ test_hidden_offsets(void)
     tear_down();
 }
 
-/** What only administrators may do, others may by a rule. */
+/** An ACL can grant what otherwise only super users may do. */
 static void
 test_delegated(void)
 {
@@ -352,7 +352,7 @@ test_delegated(void)
     tear_down();
 }
 
-/** Whoever may create waits until the files of the topic before are gone; nobody else does. */
+/** Only an authorized CreateTopics waits for the deletion of the previous topic's files. */
 static void
 test_creates_again(void)
 {
@@ -406,7 +406,7 @@ test_defaults(void)
     tear_down();
 }
 
-/** The subject of a certificate has commas of its own. */
+/** Certificate subjects contain commas. */
 static void
 test_super_certificates(void)
 {
@@ -427,7 +427,7 @@ test_super_certificates(void)
     tear_down();
 }
 
-/** Who may change settings does not become a super user by that. */
+/** Permission to change settings does not allow a client to make itself a super user. */
 static void
 test_no_promotion(void)
 {
@@ -505,7 +505,7 @@ test_groups(void)
     tear_down();
 }
 
-/** What each request about a group says to who may not. */
+/** Every group request rejects an unauthorized client. */
 static void
 test_every_group_request(void)
 {
@@ -569,7 +569,7 @@ listed_groups(int client)
     return a->groups_count;
 }
 
-/** A group that is there is hidden from who may not see it, and kept. */
+/** An unauthorized client can neither list nor delete an existing group. */
 static void
 test_hidden_group(void)
 {
@@ -604,7 +604,7 @@ test_hidden_group(void)
     tear_down();
 }
 
-/* ---- mapped logs ---------------------------------------------------------------------------- */
+/* ---- attached logs --------------------------------------------------------------------------- */
 
 static const struct attach_partition_response *
 attach(int client, int8_t access)
@@ -625,7 +625,7 @@ alter_topic(const char *name, const char *value)
     CU_ASSERT_EQUAL(a->responses[0].error_code, 0);
 }
 
-/** Makes the stranger one of those who may write in place. */
+/** Gives the unprivileged user direct write access. */
 static void
 trust(void)
 {
@@ -641,7 +641,7 @@ test_evicts_writers(void)
     const struct attach_partition_response *response = attach(1, WRITE);
     CU_ASSERT_EQUAL(response->access, WRITE);
     int32_t generation = response->generation;
-    /* What does not concern it leaves it alone. */
+    /* An unrelated ACL does not affect the attachment. */
     rule(ACL_ALLOW, ACL_READ, "other");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation);
     rule(ACL_ALLOW, ACL_WRITE, "t");
@@ -649,7 +649,7 @@ test_evicts_writers(void)
     rule(ACL_DENY, ACL_WRITE, "t");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
     CU_ASSERT_EQUAL(attach(1, WRITE)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    /* Once is enough. */
+    /* Access is revoked only once. */
     rule(ACL_DENY, ACL_ALTER, "t");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 1);
     tear_down();
@@ -666,7 +666,7 @@ test_evicts_readers(void)
     tear_down();
 }
 
-/** The settings access.* as well. */
+/** The access.* settings also revoke attachments. */
 static void
 test_narrowed_settings(void)
 {
@@ -680,14 +680,14 @@ test_narrowed_settings(void)
     const struct attach_partition_response *response = attach(1, WRITE);
     CU_ASSERT_EQUAL(response->access, 0);
     CU_ASSERT(response->mediated);
-    /* As a reader it may come again, and is put out again. */
+    /* The client can attach again as a reader, and is revoked again. */
     CU_ASSERT_EQUAL(attach(1, READ)->access, READ);
     alter_topic("access.read", "self");
     CU_ASSERT_EQUAL(attach(0, WRITE)->generation, generation + 2);
     tear_down();
 }
 
-/** What only busd can keep to binds those who would append in place as well. */
+/** Constraints that only busd can enforce disable direct writes. */
 static void
 test_broker_only_constraints(void)
 {
@@ -711,24 +711,24 @@ test_broker_only_constraints(void)
 }
 
 static const struct unit_case cases[] = {
-    {"rules are added, described and removed, and survive a restart", test_acls},
-    {"rules are changed by whom a rule about the cluster allows it", test_acl_administration},
-    {"rules about topics bind producers, readers and lists", test_topics},
-    {"a topic that may not be described does not exist", test_hidden_topic},
-    {"so do its offsets not, there or not", test_hidden_offsets},
-    {"a rule lets others create and delete", test_delegated},
-    {"who may create waits for the files of a deleted topic", test_creates_again},
-    {"without a rule: the default, and super users", test_defaults},
-    {"super users by certificate", test_super_certificates},
-    {"who may change settings makes nobody a super user", test_no_promotion},
-    {"who may write somewhere may be idempotent", test_idempotence},
-    {"rules about groups", test_groups},
-    {"rules about groups bind every request", test_every_group_request},
-    {"groups are hidden by rules, and not deleted against them", test_hidden_group},
-    {"who may no more write has its pages taken", test_evicts_writers},
-    {"who may no more read has its pages taken", test_evicts_readers},
-    {"narrowed settings take pages too", test_narrowed_settings},
-    {"nobody appends beside rules that busd has to keep", test_broker_only_constraints},
+    {"ACLs are created, described and deleted, and survive a restart", test_acls},
+    {"changing ACLs requires Alter on the cluster", test_acl_administration},
+    {"topic ACLs apply to producing, reading and listing", test_topics},
+    {"a topic is hidden without Describe", test_hidden_topic},
+    {"offsets of a hidden topic are hidden, whether or not it exists", test_hidden_offsets},
+    {"an ACL can grant topic creation and deletion", test_delegated},
+    {"an authorized creation waits for a pending deletion", test_creates_again},
+    {"without ACLs, the default and super.users apply", test_defaults},
+    {"super.users accepts certificate subjects", test_super_certificates},
+    {"AlterConfigs permission cannot change super.users", test_no_promotion},
+    {"write access to any topic allows idempotence", test_idempotence},
+    {"group ACLs apply to FindCoordinator and Heartbeat", test_groups},
+    {"group ACLs apply to every group request", test_every_group_request},
+    {"ACLs hide groups and prevent their deletion", test_hidden_group},
+    {"losing write access revokes the attachment", test_evicts_writers},
+    {"losing read access revokes the attachment", test_evicts_readers},
+    {"narrowing access settings revokes attachments", test_narrowed_settings},
+    {"broker-enforced constraints disable direct writes", test_broker_only_constraints},
     {NULL, NULL},
 };
 

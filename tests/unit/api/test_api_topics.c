@@ -323,7 +323,7 @@ test_admins_only(void)
     topic.name = "u";
     CU_ASSERT_EQUAL(create(2, 5, &topic, false)->error_code, 0);
     topic.name = "v";
-    /* Over TCP as well, as long as the kernel tells who it is. */
+    /* This also works over TCP, as long as the kernel identifies the user. */
     f.clients[0].session.listener_kind = API_LISTENER_TCP;
     CU_ASSERT_EQUAL(create(0, 5, &topic, true)->error_code, 0);
     f.clients[0].session.uid = (uid_t)-1;
@@ -409,7 +409,7 @@ test_delete_duplicate(void)
     api_fixture_fini(&f);
 }
 
-/** Has the api look again until the request is answered; gives how often that was. */
+/** Ticks until the response arrives and returns the number of ticks. */
 static int
 count_time_slices(int rc)
 {
@@ -420,7 +420,7 @@ count_time_slices(int rc)
     return count;
 }
 
-/* What waits for the disk again and again lets others in between. */
+/* Requests that repeatedly wait for the disk yield in between. */
 static void
 test_time_slices(void)
 {
@@ -553,25 +553,25 @@ test_grow_rejects(void)
 }
 
 static const struct unit_case cases[] = {
-    {"metadata of all topics in every layout", test_metadata_all},
-    {"metadata of no topic", test_metadata_none},
-    {"metadata by name and by id", test_metadata_named},
-    {"metadata creates what both sides want created", test_auto_create},
-    {"metadata hides what a peer may not see", test_metadata_hides},
+    {"Metadata lists all topics in every version", test_metadata_all},
+    {"Metadata with an empty topic list returns no topics", test_metadata_none},
+    {"Metadata finds topics by name and by id", test_metadata_named},
+    {"Metadata creates topics if both client and broker allow it", test_auto_create},
+    {"Metadata hides unauthorized topics", test_metadata_hides},
     {"creates a topic in every version", test_create_versions},
-    {"creates with settings and tells all of them", test_create_settings},
+    {"creates a topic with settings and reports all of them", test_create_settings},
     {"validates without creating", test_create_validates},
-    {"refuses to create what cannot be", test_create_rejects},
-    {"creates by an assignment of replicas", test_create_assignments},
-    {"refuses a topic named twice in one request", test_create_duplicate},
-    {"lets administrators create and nobody else", test_admins_only},
+    {"rejects invalid topics", test_create_rejects},
+    {"creates a topic from a replica assignment", test_create_assignments},
+    {"rejects a topic that is listed twice", test_create_duplicate},
+    {"only super users can create topics", test_admins_only},
     {"deletes by name and by id", test_delete},
-    {"refuses to delete what it should not", test_delete_rejects},
-    {"deletes nothing that is named twice", test_delete_duplicate},
-    {"takes turns over many topics", test_time_slices},
-    {"gives a topic a new id when it is created again", test_new_id_each_time},
+    {"rejects invalid and unauthorized deletions", test_delete_rejects},
+    {"does not delete a topic that is listed twice", test_delete_duplicate},
+    {"yields between topics", test_time_slices},
+    {"a recreated topic gets a new id", test_new_id_each_time},
     {"adds partitions in every version", test_grow},
-    {"refuses to add partitions wrongly", test_grow_rejects},
+    {"rejects invalid requests to add partitions", test_grow_rejects},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Users with passwords through the api. Peer 0 is busd's own user, peer 1 a stranger.
+ * SCRAM users through the API. Client 0 is busd's own user and client 1 is unprivileged.
  */
 #include "unit/fixture/api.h"
 
@@ -53,7 +53,7 @@ test_users(void)
     api_fixture_fini(&f);
 }
 
-/** All changes of a user or none; others are not concerned. */
+/** An invalid change fails all changes to that user, but not those to other users. */
 static void
 test_several_users(void)
 {
@@ -87,8 +87,8 @@ test_several_users(void)
 }
 
 static const struct unit_case cases[] = {
-    {"users are set, listed and kept", test_users},
-    {"several users in one request", test_several_users},
+    {"users are created, listed and persisted", test_users},
+    {"each user in a request succeeds or fails independently", test_several_users},
     {NULL, NULL},
 };
 

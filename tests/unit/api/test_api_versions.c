@@ -81,7 +81,7 @@ test_software_words(void)
     api_fixture_fini(&f);
 }
 
-/* A frame with nothing but a header, whose last byte is the tagged fields of version 2. */
+/* Sends a frame with only a header; the last byte is the tagged fields of header version 2. */
 static int
 send_header(int16_t key, int16_t version)
 {
@@ -128,7 +128,7 @@ test_rejects_frames(void)
     api_fixture_fini(&f);
 }
 
-/* Who has not said who it is may ask what is served, and no more. */
+/* An unauthenticated client may send ApiVersions, but no ordinary request. */
 static void
 test_unauthenticated(void)
 {
@@ -200,13 +200,13 @@ test_describe_cluster(void)
 }
 
 static const struct unit_case cases[] = {
-    {"announces what has a handler, sorted, in every version", test_announces},
-    {"keeps the private APIs to the Unix door", test_tcp_listener},
-    {"refuses odd names of client software from version 3 on", test_software_words},
-    {"answers a newer ApiVersions in version 0", test_newer_than_ours},
-    {"ends the connection for frames that it does not know", test_rejects_frames},
-    {"serves nobody before authentication where that is asked for", test_unauthenticated},
-    {"tells its status", test_status},
+    {"advertises all handlers, sorted, in every version", test_announces},
+    {"offers the shmbus extensions only on the Unix socket", test_tcp_listener},
+    {"rejects invalid client software names from version 3 on", test_software_words},
+    {"responds to a newer ApiVersions in version 0", test_newer_than_ours},
+    {"closes the connection on unsupported or malformed frames", test_rejects_frames},
+    {"rejects requests before a required authentication", test_unauthenticated},
+    {"reports the daemon status", test_status},
     {"describes the cluster", test_describe_cluster},
     {NULL, NULL},
 };

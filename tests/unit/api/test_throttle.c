@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Quotas of users: what is counted, who shares it, and what the answers and the door are told.
+ * Per-user quotas: what is counted, which connections share a quota, and how throttling is
+ * reported.
  */
 #include "base/err.h"
 #include "record/codec.h"
@@ -26,7 +27,7 @@ tear_down(void)
     api_fixture_fini(&f);
 }
 
-/** Sends a batch; gives throttle_time_ms, which is also what the door is told. */
+/** Produces a batch and returns throttle_time_ms, which must equal the connection's mute time. */
 static int32_t
 produce(int client, int records)
 {
@@ -76,11 +77,12 @@ test_producer(void)
         pause_ms = produce(1, 1000);
         sent++;
     }
-    /* Some 10 kB each: about ten in the first second, and then a pause for a part of one. */
+    /* At about 10 kB each, roughly ten fit into the first second; the excess causes a short delay.
+     */
     CU_ASSERT(sent > 5 && sent < 15);
     CU_ASSERT(pause_ms > 0 && pause_ms < 200);
     CU_ASSERT_EQUAL(fetch(1), 0);
-    CU_ASSERT_EQUAL(produce(0, 1000), 0); /* somebody else */
+    CU_ASSERT_EQUAL(produce(0, 1000), 0); /* another user */
     api_fixture_advance(&f, 2000);
     CU_ASSERT_EQUAL(produce(1, 1000), 0);
     tear_down();
@@ -97,7 +99,7 @@ test_consumer(void)
     tear_down();
 }
 
-/** A user has one allowance for all his connections, also for those to come. */
+/** All connections of a user, including later ones, share one quota. */
 static void
 test_shared(void)
 {
@@ -114,7 +116,7 @@ test_shared(void)
     api_session_closed(f.api, &f.clients[1].session);
     api_session_closed(f.api, &f.clients[2].session);
     CU_ASSERT(produce(1, 1) > second_ms);
-    /* Who has no name is known by his address. */
+    /* Anonymous clients are distinguished by their address. */
     f.clients[2].session.address = "/10.0.0.2";
     CU_ASSERT_EQUAL(produce(2, 1), 0);
     tear_down();
@@ -125,7 +127,7 @@ test_time(void)
 {
     set_up("quota.request.default", "10");
     struct metadata_request request = {.topics_count = -1};
-    f.mono_step_ms = 20; /* of the 100 ms in each second */
+    f.mono_step_ms = 20; /* out of a quota of 100 ms per second */
     int32_t pause_ms = 0;
     for (int i = 0; i < 50 && pause_ms == 0; i++) {
         const struct metadata_response *a = api_fixture_call(&f, 1, API_METADATA, 9, &request);
@@ -141,10 +143,10 @@ test_time(void)
 
 static const struct unit_case cases[] = {
     {"nothing is counted without a limit", test_unlimited},
-    {"a producer is told to pause", test_producer},
-    {"a consumer is told to pause", test_consumer},
-    {"connections of a user share what he may", test_shared},
-    {"so does the time of the loop", test_time},
+    {"throttles a producer", test_producer},
+    {"throttles a consumer", test_consumer},
+    {"connections of a user share one quota", test_shared},
+    {"throttles by event loop time", test_time},
     {NULL, NULL},
 };
 

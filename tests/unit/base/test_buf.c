@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the growable byte buffer.
+ */
 #include "base/buf.h"
 #include "base/err.h"
 #include "unit/unit.h"
@@ -96,10 +98,10 @@ test_failure_is_sticky(void)
 
 static const struct unit_case cases[] = {
     {"an empty buffer owns nothing", test_empty},
-    {"bytes survive growth", test_keeps_bytes_while_growing},
-    {"reserve moves only past the capacity", test_reserve_at_the_edge},
-    {"extend gives zeroes over old bytes", test_extend_zeroes},
-    {"an impossible size is refused and remembered", test_failure_is_sticky},
+    {"contents are preserved when the buffer grows", test_keeps_bytes_while_growing},
+    {"reserve reallocates only beyond the capacity", test_reserve_at_the_edge},
+    {"extend zeroes previously used bytes", test_extend_zeroes},
+    {"an impossible size fails, and the failure is sticky", test_failure_is_sticky},
     {NULL, NULL},
 };
 

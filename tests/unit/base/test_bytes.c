@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the big-endian accessors.
+ */
 #include "base/bytes.h"
 #include "unit/unit.h"
 
@@ -34,8 +36,8 @@ test_signs(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the highest byte is first, at any address", test_order},
-    {"the extremes of signed integers survive", test_signs},
+    {"integers are big-endian at any alignment", test_order},
+    {"signed extremes round-trip", test_signs},
     {NULL, NULL},
 };
 

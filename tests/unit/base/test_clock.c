@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the clock functions.
+ */
 #include "base/clock.h"
 #include "unit/unit.h"
 
@@ -30,7 +32,7 @@ test_wall_is_time(void)
     int64_t before = (int64_t)time(NULL) * 1000;
     int64_t between = clock_wall_ms();
     int64_t after = ((int64_t)time(NULL) + 1) * 1000;
-    /* time() reads the coarse clock, so the second may lag behind by a tick. */
+    /* time() reads the coarse clock, so it may lag by one tick. */
     CU_ASSERT(before <= between && between <= after + 1000);
     int64_t coarse = clock_wall_coarse_ms();
     CU_ASSERT(before <= coarse && coarse <= clock_wall_ms());
@@ -38,7 +40,7 @@ test_wall_is_time(void)
 
 static const struct unit_case cases[] = {
     {"the monotonic clock never goes back", test_mono_never_goes_back},
-    {"milliseconds are nanoseconds divided", test_units_agree},
+    {"the millisecond and nanosecond clocks agree", test_units_agree},
     {"the wall clock agrees with time()", test_wall_is_time},
     {NULL, NULL},
 };

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of error codes and the thread-local error message.
+ */
 #include "base/err.h"
 #include "unit/unit.h"
 
@@ -18,7 +20,7 @@ static void
 test_sys(void)
 {
     CU_ASSERT_EQUAL(err_sys(ENOSPC, "grow %s", "x.log"), -BUS_ERR_DISK_FULL);
-    CU_ASSERT_STRING_EQUAL(err_text(), "grow x.log: No space left on device: make space there");
+    CU_ASSERT_STRING_EQUAL(err_text(), "grow x.log: No space left on device: free some disk space");
     CU_ASSERT_EQUAL(err_from_errno(ENOMEM), BUS_ERR_NO_MEMORY);
     CU_ASSERT_EQUAL(err_from_errno(EACCES), BUS_ERR_PERMISSION);
     CU_ASSERT_EQUAL(err_from_errno(EPERM), BUS_ERR_PERMISSION);
@@ -43,9 +45,9 @@ test_prefix(void)
     CU_ASSERT_STRING_EQUAL(err_text(), "topic a: below");
     err_prefix(rc, "top");
     CU_ASSERT_STRING_EQUAL(err_text(), "top: topic a: below");
-    rc = err_set(BUS_ERR_SYSTEM, "topic %s has no more room", "a");
+    rc = err_set(BUS_ERR_SYSTEM, "topic %s is full", "a");
     CU_ASSERT_EQUAL(err_prefix(rc, "topic %s", "a"), rc);
-    CU_ASSERT_STRING_EQUAL(err_text(), "topic a has no more room");
+    CU_ASSERT_STRING_EQUAL(err_text(), "topic a is full");
 }
 
 static void
@@ -83,8 +85,8 @@ test_names(void)
     CU_ASSERT_STRING_EQUAL(bus_err_name(-BUS_ERR_TOPIC_ALREADY_EXISTS), "TOPIC_ALREADY_EXISTS");
     CU_ASSERT_STRING_EQUAL(bus_err_name(0), "NONE");
     CU_ASSERT_STRING_EQUAL(bus_err_name(999), "UNKNOWN");
-    CU_ASSERT_STRING_EQUAL(bus_err_text(999), "an unknown error");
-    CU_ASSERT_STRING_EQUAL(bus_err_text(-BUS_ERR_TIMED_OUT), "the time given ran out");
+    CU_ASSERT_STRING_EQUAL(bus_err_text(999), "unknown error");
+    CU_ASSERT_STRING_EQUAL(bus_err_text(-BUS_ERR_TIMED_OUT), "the timeout expired");
     CU_ASSERT(bus_err_retriable(-BUS_ERR_QUEUE_FULL));
     CU_ASSERT_FALSE(bus_err_retriable(BUS_ERR_INVALID_ARGUMENT));
     CU_ASSERT_FALSE(bus_err_retriable(999));
@@ -99,7 +101,7 @@ test_wire(void)
     CU_ASSERT_EQUAL(err_from_wire(0), 0);
     CU_ASSERT_EQUAL(err_from_wire(1), -BUS_ERR_OFFSET_OUT_OF_RANGE);
     CU_ASSERT_EQUAL(err_from_wire(-1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
-    /* No number of any table: still a failure, and negative. */
+    /* An undefined negative code must still map to a failure. */
     CU_ASSERT_EQUAL(err_from_wire(-5), -BUS_ERR_UNKNOWN_SERVER_ERROR);
 }
 
@@ -123,7 +125,7 @@ test_a_text_per_thread(void)
     CU_ASSERT_STRING_EQUAL(err_text(), "here");
 }
 
-/* Codes are the keys of the table, and a row without words tells a person nothing. */
+/* Every code must be unique and have a description. */
 static void
 test_table(void)
 {
@@ -147,15 +149,15 @@ test_table(void)
 }
 
 static const struct unit_case cases[] = {
-    {"set keeps the text and negates the code", test_set},
-    {"sys appends the words of errno", test_sys},
-    {"prefix speaks only on failure", test_prefix},
-    {"puts what helps behind", test_hint},
-    {"a text at the limit is cut, never overrun", test_long_text_is_truncated},
+    {"err_set stores the message and negates the code", test_set},
+    {"err_sys appends the description of errno", test_sys},
+    {"a prefix is added only on failure, and only once", test_prefix},
+    {"a hint is appended only on failure", test_hint},
+    {"a long message is truncated without overflow", test_long_text_is_truncated},
     {"names, texts and retriable take either sign", test_names},
     {"the unknown error is -1 on the wire", test_wire},
-    {"each thread has its own text", test_a_text_per_thread},
-    {"every row has one number and a text", test_table},
+    {"each thread has its own message", test_a_text_per_thread},
+    {"every error has a unique number and a description", test_table},
     {NULL, NULL},
 };
 

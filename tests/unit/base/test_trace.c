@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of logging.
+ */
 #include "base/trace.h"
 #include "unit/unit.h"
 
@@ -12,11 +14,11 @@
 enum { CAPTURE_BYTES_MAX = 4096 };
 
 struct capture {
-    int memory;       /* stands in for stderr */
+    int memory;       /* replaces stderr */
     int saved_stderr; /* the real stderr */
 };
 
-/* Puts `fd` in the place of stderr, which is given back. */
+/* Redirects stderr to `fd`. Returns a duplicate of the original stderr. */
 static int
 redirect_stderr(int fd)
 {
@@ -33,7 +35,7 @@ capture_open(struct capture *capture)
     capture->saved_stderr = redirect_stderr(capture->memory);
 }
 
-/* Gives stderr back and fills `text` with what was written meanwhile. */
+/* Restores stderr and copies the captured output to `text`. */
 static size_t
 capture_close(struct capture *capture, char text[CAPTURE_BYTES_MAX])
 {
@@ -82,7 +84,7 @@ test_long_lines(void)
     }
 }
 
-/* Names of topics, groups and users come from strangers. */
+/* Topic, group and user names are untrusted input. */
 static void
 test_one_line(void)
 {
@@ -96,7 +98,7 @@ test_one_line(void)
     CU_ASSERT_STRING_EQUAL(text, "<6>group g?<3>?[2Jmade up? \xc3\xa4\n");
 }
 
-/* Who reads it there wants the time, and no number of journald's. */
+/* A terminal gets a timestamp instead of journald's priority prefix. */
 static void
 test_terminal(void)
 {
@@ -133,9 +135,9 @@ test_log_limit(void)
 
 static const struct unit_case cases[] = {
     {"lines above the level are not written", test_levels},
-    {"a line that is too long is cut and ends", test_long_lines},
-    {"a line stays one whatever is in it", test_one_line},
-    {"a terminal gets the time instead of priorities", test_terminal},
+    {"a long line is truncated and still ends in a newline", test_long_lines},
+    {"control characters cannot split a line", test_one_line},
+    {"a terminal gets timestamps instead of priorities", test_terminal},
     {"a log limit allows a number of lines per second and counts the others", test_log_limit},
     {NULL, NULL},
 };

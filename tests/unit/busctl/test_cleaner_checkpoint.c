@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests busctl's parser for the cleaner-checkpoint file.
+ */
 #include "busctl/log/cleaner_checkpoint.h"
 
 #include "base/err.h"
@@ -25,7 +27,7 @@ test_reads(void)
     CU_ASSERT_EQUAL(file.swap_bytes, 4096);
 }
 
-/* Of a damaged file offsets may be missing everywhere, as busd takes it. */
+/* A corrupt file allows offset gaps everywhere, as it does in busd. */
 static void
 test_rejects(void)
 {
@@ -70,9 +72,9 @@ test_path(void)
 }
 
 static const struct unit_case cases[] = {
-    {"reads what compaction has noted", test_reads},
-    {"takes nothing from a damaged file", test_rejects},
-    {"lies beside the segments", test_path},
+    {"parses a valid checkpoint", test_reads},
+    {"rejects a corrupt checkpoint", test_rejects},
+    {"is located in the segment's directory", test_path},
     {NULL, NULL},
 };
 

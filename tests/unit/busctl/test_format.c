@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests record formats, number parsing, suggestions, escaping and input splitting.
+ */
 #include "busctl/records/format.h"
 
 #include "base/err.h"
@@ -24,7 +26,7 @@ static const struct bus_record plain = {.topic = "orders",
 static const struct bus_record empty = {
     .topic = "t", .offset = 0, .timestamp_ms = -1, .value = "", .value_size = 0};
 
-/** What the format makes of the record; the caller frees it. */
+/** Returns the record formatted with `text`. The caller frees the result. */
 static char *
 formatted(const char *text, const struct bus_record *record, size_t *size)
 {
@@ -65,7 +67,7 @@ test_tokens(void)
     assert_format("%t-%p@%o:%k\\n", &plain, "orders-3@1234567890123:k1\n", 26);
 }
 
-/* Whoever may write to a topic could set the title of a reader's window, and worse. */
+/* Without escaping, any producer could send escape sequences to a reader's terminal. */
 static void
 test_for_a_terminal(void)
 {
@@ -192,7 +194,7 @@ test_visible_text(void)
     CU_ASSERT_EQUAL(text_columns("a\xc3\xa4z"), 3);
 }
 
-/** Cuts what comes through a pipe; `pieces` end with NULL and are written one at a read. */
+/** Splits input from a pipe. Each of the NULL-terminated `pieces` arrives in a separate read. */
 static void
 assert_input(const char *separator, const char *const *chunks, const char *const *expected)
 {
@@ -262,17 +264,17 @@ test_input_grows(void)
 }
 
 static const struct unit_case cases[] = {
-    {"tokens", test_tokens},
-    {"null and empty values", test_null_and_empty},
-    {"a terminal gets no control characters of records", test_for_a_terminal},
-    {"escapes", test_escapes},
-    {"refuses unknown tokens and escapes", test_rejects_formats},
-    {"parts are limited", test_parts_are_limited},
-    {"numbers", test_numbers},
-    {"suggestions", test_suggestions},
-    {"visible text", test_visible_text},
-    {"input is cut at separators", test_input_is_split},
-    {"input grows with a record", test_input_grows},
+    {"expands every token", test_tokens},
+    {"distinguishes null from empty values", test_null_and_empty},
+    {"escapes control characters on a terminal", test_for_a_terminal},
+    {"expands escapes", test_escapes},
+    {"rejects unknown tokens and escapes", test_rejects_formats},
+    {"limits the number of parts", test_parts_are_limited},
+    {"parses numbers strictly", test_numbers},
+    {"suggests the closest word", test_suggestions},
+    {"escapes unprintable text", test_visible_text},
+    {"splits input at separators", test_input_is_split},
+    {"grows the input buffer for a large record", test_input_grows},
     {NULL, NULL},
 };
 

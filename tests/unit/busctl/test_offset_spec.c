@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the parsing and resolution of offset specifications.
+ */
 #include "busctl/cli/offset_spec.h"
 
 #include "base/err.h"
@@ -40,7 +42,7 @@ test_parses_specs(void)
     expect("time", "@-1h", OFFSET_SPEC_TIME, NOW_MS - 3600000);
     expect("@-1h", NULL, OFFSET_SPEC_TIME, NOW_MS - 3600000);
     expect("time 2026-08-01T12:00:00Z", NULL, OFFSET_SPEC_TIME, NOW_MS);
-    /* Before 1970; -1 to -3 would be places for busd. */
+    /* Times before 1970 are clamped, because busd treats -1 to -3 as special offsets. */
     expect("time", "-9999w", OFFSET_SPEC_TIME, 0);
     CU_ASSERT(offset_spec_needs_value("offset") && offset_spec_needs_value("time"));
     CU_ASSERT(offset_spec_needs_value("shift") && !offset_spec_needs_value("offset 1"));
@@ -115,16 +117,16 @@ test_missing_offsets(void)
         .committed = -1, .log_start = 20, .log_end = 100, .at_time = -1};
     resolves("time now", bare, OFFSET_SPEC_NO_RECORD, 100);
     resolves("shift 0", bare, OFFSET_SPEC_NO_COMMIT, -1);
-    /* What was committed has been deleted since. */
+    /* The record at the committed offset has been deleted. */
     const struct partition_offsets old = {.committed = 5, .log_start = 20, .log_end = 100};
     resolves("shift 0", old, OFFSET_SPEC_BEFORE_START, 20);
 }
 
 static const struct unit_case cases[] = {
-    {"places in their long and short forms", test_parses_specs},
-    {"refuses what is no place", test_rejects},
-    {"an offset of the log comes of every place", test_resolves},
-    {"no record, nothing committed, a start that has moved", test_missing_offsets},
+    {"parses the long and short forms", test_parses_specs},
+    {"rejects invalid specifications", test_rejects},
+    {"resolves to an offset within the log", test_resolves},
+    {"handles a missing record, a missing commit and an advanced log start", test_missing_offsets},
     {NULL, NULL},
 };
 

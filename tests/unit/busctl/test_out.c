@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the text and JSON formatters.
+ */
 #include "busctl/output/out.h"
 
 #include "unit/unit.h"
@@ -7,7 +9,7 @@
 #include <string.h>
 #include <time.h>
 
-/** Lets `say` speak through both fillings and compares. */
+/** Runs `emit` with both formatters and compares the output with `text` and `json`. */
 static void
 assert_out(void (*emit)(struct out *), const char *text, const char *json)
 {
@@ -192,12 +194,12 @@ test_long_table_has_one_header(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a table", test_table},
-    {"an object with lists", test_object},
-    {"an empty table is nothing", test_empty_table},
-    {"bytes and pairs", test_bytes},
-    {"times", test_times},
-    {"a long table has one head", test_long_table_has_one_header},
+    {"formats a table", test_table},
+    {"formats an object with lists", test_object},
+    {"an empty table prints nothing", test_empty_table},
+    {"formats bytes and pairs", test_bytes},
+    {"formats times", test_times},
+    {"a long table has only one header", test_long_table_has_one_header},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the merge heap of `replay` against a linear scan.
+ */
 #include "busctl/records/replay_merge.h"
 
 #include "unit/unit.h"
@@ -7,7 +9,7 @@
 
 enum { SEQUENCES = 5, LENGTH = 40 };
 
-/** Looks at every head each time: the lowest timestamp, of these the lowest sequence. */
+/** The reference: scans all heads for the lowest timestamp, then the lowest sequence. */
 static size_t
 linear_first(int64_t table[SEQUENCES][LENGTH], const int at[SEQUENCES])
 {
@@ -49,7 +51,7 @@ test_matches_linear_scan(void)
     for (int round = 0; round < 50; round++) {
         for (size_t i = 0; i < SEQUENCES; i++)
             for (int j = 0; j < LENGTH; j++)
-                table[i][j] = rand() % 50 - 1; /* also equal ones, and some that go back */
+                table[i][j] = rand() % 50 - 1; /* includes equal and decreasing timestamps */
         merge_all(table);
     }
 }
@@ -65,8 +67,8 @@ test_nothing(void)
 }
 
 static const struct unit_case cases[] = {
-    {"gives the order that looking at all heads gives", test_matches_linear_scan},
-    {"nothing to merge", test_nothing},
+    {"yields the same order as a linear scan", test_matches_linear_scan},
+    {"handles zero sequences", test_nothing},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the timing arithmetic of `replay`.
+ */
 #include "busctl/records/replay_pace.h"
 
 #include "base/err.h"
@@ -64,7 +66,7 @@ test_waits(void)
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 2 * second_ns - 1), 1);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 2 * second_ns), 0);
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 2000, NOW_NS + 9 * second_ns), 0);
-    /* A day is a day. */
+    /* Long gaps are not shortened. */
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 86400000, NOW_NS), 86400 * second_ns);
 }
 
@@ -88,7 +90,7 @@ test_going_back(void)
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS - 5000, NOW_NS - second_ns), 0);
     CU_ASSERT_EQUAL(pace_stamp_ms(&pace, OLD_MS - 5000), WALL_MS - 5000);
     CU_ASSERT_EQUAL(pace_length_ms(&pace, OLD_MS - 5000), 0);
-    /* One that goes back does not make those behind it wait longer. */
+    /* An out-of-order record does not delay the records after it. */
     CU_ASSERT_EQUAL(pace_wait_ns(&pace, OLD_MS + 1000, NOW_NS + second_ns), 0);
 }
 
@@ -129,13 +131,13 @@ test_extremes(void)
 }
 
 static const struct unit_case cases[] = {
-    {"reads speeds and nothing else", test_speeds},
-    {"a record waits for its distance from the first", test_waits},
-    {"distances are divided by the speed", test_divides_by_the_speed},
-    {"timestamps that go back do not wait", test_going_back},
-    {"records without a timestamp do not wait", test_without_timestamp},
-    {"max does not wait and gives no timestamps", test_max},
-    {"no timestamp overflows", test_extremes},
+    {"parses valid speeds and rejects others", test_speeds},
+    {"a record is delayed by its distance from the first", test_waits},
+    {"delays are divided by the speed", test_divides_by_the_speed},
+    {"records older than the first are not delayed", test_going_back},
+    {"records without a timestamp are not delayed", test_without_timestamp},
+    {"speed max neither waits nor assigns timestamps", test_max},
+    {"extreme timestamps do not overflow", test_extremes},
     {NULL, NULL},
 };
 

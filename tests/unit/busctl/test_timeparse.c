@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the parsing of times, start positions and ranges.
+ */
 #include "busctl/cli/timeparse.h"
 
 #include "base/err.h"
@@ -13,7 +15,7 @@
 
 static const int64_t hour_ms = 3600000;
 
-/** Runs the test's clock in a zone without daylight saving, two hours east. */
+/** Switches to a time zone two hours east of UTC, without daylight saving time. */
 static void
 zone_east(void)
 {
@@ -101,7 +103,7 @@ test_clock_times_are_in_the_past(void)
     zone_back();
 }
 
-/* The 25th of October 2026 in Berlin: from 03:00 the clocks went back to 02:00. */
+/* On 25 October 2026 in Berlin, the clocks go back from 03:00 to 02:00. */
 static void
 test_clocks_go_back(void)
 {
@@ -110,7 +112,7 @@ test_clocks_go_back(void)
     setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3", 1);
     tzset();
     CU_ASSERT_EQUAL(time_parse("02:30", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
-    CU_ASSERT_EQUAL(time_ms, midnight_ms + hour_ms / 2); /* it is 02:45 for the first time */
+    CU_ASSERT_EQUAL(time_ms, midnight_ms + hour_ms / 2); /* it is the first 02:45 */
     CU_ASSERT_EQUAL(time_parse("02:50", midnight_ms + hour_ms * 3 / 4, &time_ms), 0);
     CU_ASSERT_EQUAL(time_ms, midnight_ms - hour_ms * 23 - hour_ms / 6);
     int64_t afternoon_ms = midnight_ms + 13 * hour_ms; /* 14:00 */
@@ -211,7 +213,7 @@ test_ranges(void)
     assert_range("@13:00:@13:59:30", START_TIME, NOON_MS - hour_ms, START_TIME, NOON_MS - 30000);
     assert_range("@2026-08-01T10:00:00Z:@2026-08-01T14:00:00+02:00", START_TIME,
         NOON_MS - 2 * hour_ms, START_TIME, NOON_MS);
-    /* It is 14:00 now. A half hour under way ends at a time that is to come. */
+    /* It is 14:00, so a half hour that is in progress ends in the future. */
     assert_range(
         "@13:45:@14:15", START_TIME, NOON_MS - hour_ms / 4, START_TIME, NOON_MS + hour_ms / 4);
     assert_range("@23:00:@01:30", START_TIME, NOON_MS - 15 * hour_ms, START_TIME,
@@ -238,18 +240,18 @@ test_rejects_ranges(void)
 }
 
 static const struct unit_case cases[] = {
-    {"spans before now", test_relative_times},
-    {"epochs in seconds and milliseconds", test_epochs},
-    {"dates with a zone", test_dates_with_a_zone},
-    {"dates in local time", test_local_dates},
-    {"a time of day is the latest that was", test_clock_times_are_in_the_past},
-    {"on the day when the clocks go back, too", test_clocks_go_back},
-    {"a range over midnight that is under way", test_over_midnight},
-    {"refuses what is no time", test_rejects},
-    {"starting points", test_starts},
-    {"refuses what is no starting point", test_rejects_starts},
-    {"ranges", test_ranges},
-    {"refuses what is no range", test_rejects_ranges},
+    {"parses relative times", test_relative_times},
+    {"parses Unix times in seconds and milliseconds", test_epochs},
+    {"parses dates with a time zone", test_dates_with_a_zone},
+    {"parses dates in local time", test_local_dates},
+    {"a time of day means its most recent occurrence", test_clock_times_are_in_the_past},
+    {"handles the end of daylight saving time", test_clocks_go_back},
+    {"handles a range in progress that spans midnight", test_over_midnight},
+    {"rejects invalid times", test_rejects},
+    {"parses start positions", test_starts},
+    {"rejects invalid start positions", test_rejects_starts},
+    {"parses ranges", test_ranges},
+    {"rejects invalid ranges", test_rejects_ranges},
     {NULL, NULL},
 };
 

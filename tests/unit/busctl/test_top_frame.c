@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the screen layout of `top`.
+ */
 #include "busctl/top/frame.h"
 
 #include "busctl/output/text.h"
@@ -43,7 +45,7 @@ make_input(size_t topic_count, size_t group_count, int width, int height)
         .height = height};
 }
 
-/** The first line that has the words; NULL: none has. */
+/** Returns the first line that contains `words`, or NULL. */
 static const char *
 line_with(const struct top_frame *frame, const char *words)
 {
@@ -108,7 +110,7 @@ test_narrow(void)
     struct top_frame frame;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     const char *title = line_with(&frame, "TOPIC");
-    /* What matters most stays. */
+    /* The most important columns remain. */
     CU_ASSERT(all_words(title, (const char *const[]){"RECORDS/S", "BYTES/S", NULL}));
     CU_ASSERT_PTR_NULL(strstr(title, "PARTITIONS"));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "topic-00"));
@@ -118,7 +120,7 @@ test_narrow(void)
 static void
 test_scrolls(void)
 {
-    /* 12 lines: 3 of the head, one empty, title, 6 of the table, help. */
+    /* 12 lines: 3 header lines, an empty line, the table header, 6 table lines, and the help. */
     struct top_frame_input s = make_input(TOPICS, GROUPS, 100, 12);
     struct top_frame frame;
     s.show = TOP_SHOW_TOPICS;
@@ -153,7 +155,7 @@ test_groups_get_space(void)
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more groups"));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "more topics"));
     top_frame_fini(&frame);
-    /* What the topics do not need, the groups get. */
+    /* The groups get the lines that the topics do not need. */
     s = make_input(1, GROUPS, 100, 24);
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_PTR_NOT_NULL(line_with(&frame, "group-07"));
@@ -166,13 +168,13 @@ test_unavailable(void)
 {
     struct top_frame_input s = make_input(1, 0, 100, 10);
     struct top_frame frame;
-    s.error = "it went home";
+    s.error = "connection lost";
     view.records_per_s = TOP_UNKNOWN;
     topics[0].records_per_s = topics[0].bytes_per_s = TOP_UNKNOWN;
     CU_ASSERT_TRUE_FATAL(top_frame_init(&frame, &s));
     CU_ASSERT_EQUAL(frame.lines[0].style, TOP_ALERT);
     CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "no news since"));
-    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "it went home"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[0].text, "connection lost"));
     CU_ASSERT_PTR_NOT_NULL(strstr(frame.lines[2].text, "all: - records/s"));
     CU_ASSERT_PTR_NOT_NULL(strstr(line_with(&frame, "topic-00"), "         -          -"));
     top_frame_fini(&frame);
@@ -197,13 +199,13 @@ test_strange_names(void)
 }
 
 static const struct unit_case cases[] = {
-    {"shows everything where there is room", test_whole},
-    {"fills any window and no more", test_every_size},
-    {"a narrow window keeps what matters", test_narrow},
-    {"scrolls as far as there are rows", test_scrolls},
-    {"groups have room below many topics", test_groups_get_space},
-    {"tells that there is no news", test_unavailable},
-    {"names cannot move the cursor", test_strange_names},
+    {"shows everything in a large window", test_whole},
+    {"fills a window of any size exactly", test_every_size},
+    {"a narrow window keeps the most important columns", test_narrow},
+    {"scrolling stops at the last row", test_scrolls},
+    {"groups remain visible below many topics", test_groups_get_space},
+    {"reports that the data is stale", test_unavailable},
+    {"escapes control characters in names", test_strange_names},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests the rates, totals and sort order of `top`.
+ */
 #include "busctl/top/rates.h"
 
 #include "unit/unit.h"
@@ -7,7 +9,7 @@
 
 #define SECOND_NS INT64_C(1000000000)
 
-/** Two topics, "a" with two partitions and "b" with one, and two groups, as seen at a moment. */
+/** A snapshot with two topics, "a" with two partitions and "b" with one, and two groups. */
 struct fixture {
     struct top_partition parts[3];
     struct top_topic topics[2];
@@ -59,7 +61,7 @@ test_sums(void)
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes, 3000);
     CU_ASSERT_EQUAL(v.bytes, 3500);
     CU_ASSERT_EQUAL(v.lag, 60);
-    /* Without a look before there is no rate. */
+    /* Without a previous snapshot there are no rates. */
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, TOP_UNKNOWN);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, TOP_UNKNOWN);
     CU_ASSERT_EQUAL(v.groups[0].records_per_s, TOP_UNKNOWN);
@@ -73,7 +75,7 @@ test_real_time(void)
     struct fixture before, now;
     struct top_view v;
     init_fixture(&before, SECOND_NS);
-    /* Two and a half seconds, though it was to be one. */
+    /* The sample is late: 2.5 seconds instead of one. */
     init_fixture(&now, SECOND_NS * 7 / 2);
     now.parts[0].end += 200;
     now.parts[0].bytes += 4000;
@@ -89,7 +91,7 @@ test_real_time(void)
     CU_ASSERT_EQUAL(v.groups[0].records_per_s, 10);
     CU_ASSERT_EQUAL(v.groups[1].records_per_s, 0);
     top_view_fini(&v);
-    /* A clock that stands still gives no rates, and divides by nothing. */
+    /* If no time has passed, the rates are unknown; nothing is divided by zero. */
     now.snapshot.at_ns = before.snapshot.at_ns;
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, TOP_UNKNOWN);
@@ -103,14 +105,14 @@ test_retention(void)
     struct top_view v;
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
-    /* Half of partition 0 went, while 100 records came: 10 bytes each, as those kept are. */
+    /* 100 records were deleted and 100 appended, estimated at the average of 10 bytes each. */
     now.parts[0] = (struct top_partition){100, 200, 1000};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->records, 200);
     CU_ASSERT_EQUAL(topic(&v, "a")->records_per_s, 100);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 1000);
     top_view_fini(&v);
-    /* Compacted: smaller, from the same start. Nothing came, so no bytes did. */
+    /* Compaction shrank the log without moving its start. No records were appended. */
     now.parts[0] = (struct top_partition){0, 100, 200};
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "a")->bytes_per_s, 0);
@@ -130,9 +132,9 @@ test_new_topics(void)
     struct top_view v;
     init_fixture(&before, 0);
     init_fixture(&now, SECOND_NS);
-    /* Deleted and made anew: another topic, that began empty. */
+    /* Deleted and recreated: a different topic, which started out empty. */
     now.topics[1].id[0] = 'x';
-    /* A partition more. */
+    /* A partition was added. */
     before.topics[0].partitions = 1;
     view(&v, &now, &before);
     CU_ASSERT_EQUAL(topic(&v, "b")->records_per_s, 10);
@@ -155,7 +157,7 @@ test_unknown(void)
     init_fixture(&now, SECOND_NS);
     now.parts[0] = (struct top_partition){-1, -1, -1};
     before.parts[1] = (struct top_partition){-1, -1, -1};
-    /* A group that was reset backwards, and one that reads other partitions now. */
+    /* One group was reset to earlier offsets, and the other now reads different partitions. */
     now.groups[0].committed = 5;
     now.groups[1].partitions = 2;
     view(&v, &now, &before);
@@ -197,12 +199,12 @@ test_order(void)
 }
 
 static const struct unit_case cases[] = {
-    {"adds up partitions", test_sums},
-    {"rates are over the time that it really was", test_real_time},
-    {"what goes does not look like what comes", test_retention},
-    {"new topics and partitions began empty", test_new_topics},
-    {"what is not known counts for nothing", test_unknown},
-    {"orders", test_order},
+    {"sums over partitions", test_sums},
+    {"rates use the actual elapsed time", test_real_time},
+    {"retention and compaction do not distort rates", test_retention},
+    {"new topics and partitions start out empty", test_new_topics},
+    {"unknown values are ignored", test_unknown},
+    {"sorts by every key, in both directions", test_order},
     {NULL, NULL},
 };
 

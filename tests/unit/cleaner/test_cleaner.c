@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Compaction against a plain model. Swaps that fail: test_clean_swap.c, test_clean_crashes.c.
+ * Tests of compaction against a model. For failing swaps, see test_segment_swap.c and
+ * test_cleaner_crashes.c.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -41,7 +42,7 @@ test_last_value(void)
     CU_ASSERT(cleaner_fixture_check(&fixture, true) < 60);
     CU_ASSERT(fixture_count(&fixture.storage, ".log") < files);
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".clean"), 0);
-    /* Once more: nothing is dirty. */
+    /* Nothing is dirty, so there is no second run. */
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     cleaner_fixture_fini(&fixture);
@@ -60,7 +61,7 @@ test_tombstones_take_two_passes(void)
     cleaner_fixture_check(&fixture, true);
     CU_ASSERT_FALSE(fixture.records[0].present);
     CU_ASSERT_TRUE(fixture.records[1].present);
-    /* Just before the horizon it stays, and at it it goes. */
+    /* The tombstone is kept just before its horizon and removed at it. */
     fixture.now_ms += 999;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
@@ -109,7 +110,7 @@ test_last_producer_batch_is_kept(void)
     /* One for each producer, and perhaps one at the end of the segment. */
     int empty = cleaner_fixture_empty_batches(&fixture);
     CU_ASSERT(empty == 2 || empty == 3);
-    /* Nothing is known of the batches' checksums then, and a read may look at one batch only. */
+    /* After a restart no batch is verified, and the budget allows verifying only one. */
     cleaner_fixture_restart(&fixture);
     size_t check_bytes;
     struct log_read_options options = {
@@ -122,14 +123,14 @@ test_last_producer_batch_is_kept(void)
         CU_ASSERT_EQUAL(slice.has_records, options.skip_empty);
         log_slice_release(&slice);
     }
-    /* Their records may have times of long ago: what counts is when they were written. */
+    /* Producer expiration goes by the time of writing, not by the record timestamps. */
     fixture.storage.manager->options.clock.cutoff =
         NULL; /* the wall clock, which dates the files */
     fixture.config.producer_expiration_ms = 86400000;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
     CU_ASSERT(cleaner_fixture_empty_batches(&fixture) >= 2);
-    /* Producers that are silent for too long are forgotten. */
+    /* Producers that are inactive for too long expire. */
     fixture.config.producer_expiration_ms = 0;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
@@ -159,19 +160,19 @@ test_codecs(void)
         cleaner_fixture_run(&fixture);
         cleaner_fixture_check(&fixture, true);
         CU_ASSERT(cleaner_fixture_status(&fixture).records_dropped > 300);
-        /* The last one stays as it was, those before it lost records. */
+        /* The last batch is unchanged; the earlier ones were rewritten with fewer records. */
         CU_ASSERT(cleaner_fixture_codec_batches(&fixture, codec) > 1);
         cleaner_fixture_fini(&fixture);
     }
 }
 
-/* More keys than the map holds: several passes, the same end. */
+/* With more keys than the map holds, several passes reach the same result. */
 static void
 test_several_passes(void)
 {
     struct cleaner_fixture fixture;
     cleaner_fixture_init(&fixture, 6);
-    fixture.config.dedupe_bytes = 1; /* the least that there is: 57 keys */
+    fixture.config.dedupe_bytes = 1; /* the minimum size, which holds 57 keys */
     log_manager_configure(fixture.storage.manager, &fixture.config);
     cleaner_fixture_open(&fixture);
     for (int i = 0; i < 400; i++) {
@@ -184,14 +185,13 @@ test_several_passes(void)
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT(status.runs > 1);
     CU_ASSERT(status.clean_offset > 1100);
-    /* The figures are those of all passes. */
+    /* The totals cover all passes. */
     CU_ASSERT_EQUAL(status.records_dropped, fixture.count - cleaner_fixture_check(&fixture, true));
     CU_ASSERT(status.bytes_before > 1200 * 60);
     cleaner_fixture_fini(&fixture);
 }
 
-/* No key comes twice, and no two segments fit into one: there is nothing to write, so it takes no
- * space either. */
+/* With no duplicate keys and no segments to merge, nothing is written and no space is needed. */
 static void
 test_nothing_changes(void)
 {
@@ -207,7 +207,7 @@ test_nothing_changes(void)
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_STRING_EQUAL(status.failure, "");
     CU_ASSERT_EQUAL(status.clean_offset, 4 * 9);
-    /* The last record of the first segment is written anew. */
+    /* Supersede the last record of the first segment. */
     cleaner_fixture_append_key(&fixture, 3, 4000);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
@@ -252,7 +252,7 @@ test_requested(void)
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).state, LOG_COMPACTION_IDLE);
-    /* The active segment was closed for it. */
+    /* The request rolled the active segment. */
     CU_ASSERT_EQUAL(cleaner_fixture_check(&fixture, true), 1);
     CU_ASSERT_EQUAL(log_request_compaction(fixture.storage.log), 0);
     cleaner_fixture_run(&fixture);
@@ -264,7 +264,7 @@ test_requested(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Who asks while a run is under way is not told that it was his. */
+/* A run that is already in progress does not satisfy a new request. */
 static void
 test_requested_meanwhile(void)
 {
@@ -287,7 +287,7 @@ test_requested_meanwhile(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* What cannot be begun has failed, and says why: nobody waits for it. */
+/* A request that cannot be started fails with a reason, so that the client stops waiting. */
 static void
 test_impossible_request(void)
 {
@@ -307,7 +307,7 @@ test_impossible_request(void)
     cleaner_fixture_run(&fixture);
     CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
     CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
-    /* Offline: nothing is closed any more. */
+    /* An offline partition cannot be rolled. */
     fixture_disk.flush_fails = true;
     cleaner_fixture_append_key(&fixture, 3, 100);
     CU_ASSERT(log_manager_flush(fixture.storage.manager) <= 0);
@@ -338,7 +338,7 @@ test_request_after_policy_change(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* What has to be flushed first is flushed for it, once, and the keeper hears of it. */
+/* A request wakes the flusher once, and the flush wakes maintenance. */
 static void
 test_request_wakes_flusher(void)
 {
@@ -363,7 +363,7 @@ test_request_wakes_flusher(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The rest between two compactions is for when there is nothing to do. */
+/* The backoff between compactions applies only when there is nothing to do. */
 static void
 test_requests_for_several_logs(void)
 {
@@ -388,7 +388,7 @@ test_requests_for_several_logs(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Whichever is looked at first. */
+/* This must hold whichever log is evaluated first. */
 static void
 test_one_cannot_be_compacted(void)
 {
@@ -423,7 +423,7 @@ test_one_cannot_be_compacted(void)
     }
 }
 
-/* Offsets stay missing when a topic is no longer compacted, and clients know. */
+/* Offset gaps remain when a topic is no longer compacted, and clients are told so. */
 static void
 test_policy_changes(void)
 {
@@ -454,7 +454,7 @@ test_policy_changes(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* A world in which most records have a newer one of their key. */
+/* Sets up a log in which most records are superseded. */
 static void
 set_up_superseded(struct cleaner_fixture *fixture, uint64_t seed)
 {
@@ -464,7 +464,7 @@ set_up_superseded(struct cleaner_fixture *fixture, uint64_t seed)
         cleaner_fixture_append_key(fixture, i % 5, 300);
 }
 
-/* A run that has written its first segment. */
+/* Sets up a job that has written its first segment. */
 static void
 set_up_running_job(struct cleaner_fixture *fixture, uint64_t seed)
 {
@@ -477,7 +477,7 @@ set_up_running_job(struct cleaner_fixture *fixture, uint64_t seed)
     CU_ASSERT_EQUAL(fixture->storage.manager->job->phase, CLEANER_INSTALLING);
 }
 
-/* Somebody has set cleanup.policy by mistake, and sets it back. */
+/* An operator sets cleanup.policy by mistake and then reverts it. */
 static void
 test_policy_change_during_run(void)
 {
@@ -492,7 +492,7 @@ test_policy_change_during_run(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* What is removed from the start is not compacted, and all else is. */
+/* Segments deleted during a run are skipped, and the others are compacted. */
 static void
 test_removed_meanwhile(void)
 {
@@ -504,11 +504,12 @@ test_removed_meanwhile(void)
             cleaner_fixture_maintain(&fixture);
         int64_t offset = fixture.storage.log->segments[late ? 1 : 3]->base_offset;
         CU_ASSERT_EQUAL(log_delete_records(fixture.storage.log, offset, &start), 0);
-        for (bool more = true; more;) /* before the keeper looks at the run */
+        for (bool more = true; more;) /* before maintenance handles the job */
             CU_ASSERT_EQUAL(log_apply_retention(fixture.storage.log, &more), 0);
         log_manager_maintain(fixture.storage.manager, true);
         CU_ASSERT_PTR_NOT_NULL_FATAL(fixture.storage.manager->job);
-        CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_REWRITING); /* it goes on */
+        /* The job continues. */
+        CU_ASSERT_EQUAL(fixture.storage.manager->job->phase, CLEANER_REWRITING);
         cleaner_fixture_run(&fixture);
         CU_ASSERT_EQUAL(cleaner_fixture_status(&fixture).runs, 1);
         CU_ASSERT_STRING_EQUAL(cleaner_fixture_status(&fixture).failure, "");
@@ -518,7 +519,7 @@ test_removed_meanwhile(void)
     }
 }
 
-/* All that a run reads counts, at the least. A slow machine takes longer still. */
+/* The bytes read give a lower bound on the duration; a slow machine takes longer. */
 static void
 test_rate(void)
 {
@@ -544,17 +545,18 @@ test_corrupt_segment_is_skipped(void)
     cleaner_fixture_append_key(&fixture, 7, -1);
     cleaner_fixture_roll(&fixture);
     int64_t size = fixture_size(&fixture.storage, first_log);
-    /* A byte of a value in the first segment. */
+    /* Corrupt one byte of a value in the first segment. */
     fixture_corrupt(&fixture.storage, first_log, 5000, 1);
     cleaner_fixture_run(&fixture);
     struct log_compaction_status status = cleaner_fixture_status(&fixture);
     CU_ASSERT_EQUAL(status.runs, 1);
     CU_ASSERT_EQUAL(fixture_size(&fixture.storage, first_log), size);
     CU_ASSERT(status.records_dropped > 100);
-    /* What lies before and behind the damage can be read. */
+    /* The data before the corruption is readable, and the corruption is reported. */
     CU_ASSERT(fixture_read(&fixture.storage, 0) > 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture.storage, 0), -BUS_ERR_CORRUPT_MESSAGE);
-    /* The deletion stays for ever: the damaged segment may hold what it deletes. */
+    /* The tombstone is kept indefinitely, since the corrupt segment may hold the record it deletes.
+     */
     fixture.now_ms += 100000;
     cleaner_fixture_roll(&fixture);
     cleaner_fixture_run(&fixture);
@@ -585,7 +587,7 @@ test_unreadable_segment_is_skipped(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Whether a key that was deleted has its value back. */
+/* Returns true if a deleted key has its old value again. */
 static bool
 is_resurrected(struct cleaner_fixture *fixture, int64_t value, int64_t tombstone)
 {
@@ -593,8 +595,10 @@ is_resurrected(struct cleaner_fixture *fixture, int64_t value, int64_t tombstone
     return fixture->records[value].present && !fixture->records[tombstone].present;
 }
 
-/* A disk that cannot read a segment may do so again later: what was deleted or written anew behind
- * it meanwhile is not forgotten by then. */
+/*
+ * An unreadable segment may become readable again. Deletions and updates made in the meantime must
+ * still apply to it.
+ */
 static void
 test_readable_again(void)
 {
@@ -627,7 +631,7 @@ test_readable_again(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* What a reader has open or mapped stays as it was. */
+/* A file that a reader has open or mapped does not change. */
 static void
 test_readers_keep_their_files(void)
 {
@@ -688,30 +692,32 @@ void
 register_cleaner(void)
 {
     static const struct unit_case cases[] = {
-        {"the last value of each key stays", test_last_value},
-        {"deletions take two passes", test_tombstones_take_two_passes},
-        {"records without a key go", test_keyless_records_are_removed},
-        {"producers leave their last batch", test_last_producer_batch_is_kept},
+        {"the latest value of each key is kept", test_last_value},
+        {"tombstones are removed by a second run after their horizon",
+            test_tombstones_take_two_passes},
+        {"records without a key are removed", test_keyless_records_are_removed},
+        {"the last batch of each producer is kept", test_last_producer_batch_is_kept},
         {"batches keep their codec", test_codecs},
-        {"more keys than the map holds", test_several_passes},
-        {"segments in which nothing changes are not written", test_nothing_changes},
-        {"min.compaction.lag.ms", test_lag},
-        {"somebody asks for it", test_requested},
-        {"and waits for no time", test_request_wakes_flusher},
-        {"of several partitions", test_requests_for_several_logs},
-        {"and while it runs", test_requested_meanwhile},
-        {"and in vain", test_impossible_request},
-        {"and the topic is no longer compacted before its turn", test_request_after_policy_change},
-        {"a topic that is no longer compacted", test_policy_changes},
-        {"nor in the middle of a run", test_policy_change_during_run},
-        {"segments are removed while it runs", test_removed_meanwhile},
-        {"it reads and writes no faster than it may", test_rate},
-        {"a damaged segment is left alone", test_corrupt_segment_is_skipped},
-        {"and one that cannot be read", test_unreadable_segment_is_skipped},
-        {"until it can be read again", test_readable_again},
-        {"a log that cannot be compacted keeps no other one waiting", test_one_cannot_be_compacted},
+        {"several passes handle more keys than the map holds", test_several_passes},
+        {"unchanged segments are not rewritten", test_nothing_changes},
+        {"records younger than min.compaction.lag.ms are not compacted", test_lag},
+        {"a request compacts regardless of the dirty ratio", test_requested},
+        {"a request does not wait for the flush interval", test_request_wakes_flusher},
+        {"requests for several partitions run without a backoff", test_requests_for_several_logs},
+        {"a request during a run causes another run", test_requested_meanwhile},
+        {"an impossible request fails with a reason", test_impossible_request},
+        {"a pending request fails if the topic is no longer compacted",
+            test_request_after_policy_change},
+        {"offset gaps remain readable after a policy change", test_policy_changes},
+        {"a policy change cancels the running job", test_policy_change_during_run},
+        {"a run continues when segments are deleted", test_removed_meanwhile},
+        {"the cleaner respects its I/O rate limit", test_rate},
+        {"a corrupt segment is skipped", test_corrupt_segment_is_skipped},
+        {"an unreadable segment is skipped", test_unreadable_segment_is_skipped},
+        {"a skipped segment is compacted once it is readable", test_readable_again},
+        {"a failing log does not starve the others", test_one_cannot_be_compacted},
         {"readers keep their files", test_readers_keep_their_files},
-        {"closed while it runs", test_closed_while_it_runs},
+        {"a log can be closed during a run", test_closed_while_it_runs},
         {NULL, NULL},
     };
     unit_register("cleaner", cases);

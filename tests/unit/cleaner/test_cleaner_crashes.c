@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Compaction that is cut off at any point, against a plain model.
+ * Tests of compaction that crashes at any point, against a model.
  */
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
@@ -12,7 +12,9 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-/* Cleans in a child that ends after so many changes of files; whether it did. */
+/*
+ * Compacts in a child process that exits at file operation number `after`. Returns true if it did.
+ */
 static bool
 crash_in_child(struct cleaner_fixture *fixture, int after)
 {
@@ -35,7 +37,7 @@ crash_in_child(struct cleaner_fixture *fixture, int after)
     return WEXITSTATUS(status) == 77;
 }
 
-/* The model judges what the cleaner says that it has compacted: so that must be all. */
+/* The model checks only up to the reported clean offset, so require that it covers everything. */
 static void
 compact_all(struct cleaner_fixture *fixture)
 {
@@ -45,7 +47,7 @@ compact_all(struct cleaner_fixture *fixture)
     cleaner_fixture_check(fixture, true);
 }
 
-/* Deletions get their horizon in one run, and go in the first one behind it. */
+/* One run sets the horizon of the tombstones, and the first run after the horizon removes them. */
 static void
 check_tombstones_expire(struct cleaner_fixture *fixture)
 {
@@ -59,7 +61,7 @@ check_tombstones_expire(struct cleaner_fixture *fixture)
         CU_ASSERT(fixture->records[i].value_size >= 0 || !fixture->records[i].present);
 }
 
-/* A crash at each point of a compaction, one after the other. */
+/* Crashes at each file operation of a compaction in turn. */
 static void
 test_crash_at_every_point(void)
 {
@@ -90,7 +92,7 @@ test_crash_at_every_point(void)
     }
 }
 
-/* One random history with random crashes, restarts and passes of time; how many crashes. */
+/* Runs one random history of appends, crashes, restarts and time steps. Returns the crash count. */
 static int
 run_history(uint64_t seed)
 {
@@ -141,7 +143,7 @@ test_random_histories(void)
     CU_ASSERT(crashes >= 15);
 }
 
-/* Whoever reads the log now has no value of a key that was deleted. */
+/* Checks that no deleted key has a value again. */
 static void
 check_deleted(struct cleaner_fixture *fixture)
 {
@@ -151,7 +153,7 @@ check_deleted(struct cleaner_fixture *fixture)
         if (fixture->records[i].key >= 0)
             last[fixture->records[i].key] = i;
         if (fixture->records[i].value_size < 0)
-            fixture->records[i].seen_ms = 0; /* it may be gone */
+            fixture->records[i].seen_ms = 0; /* allow it to have been removed */
     }
     cleaner_fixture_check(fixture, false);
     for (int64_t i = 0; i < fixture->count; i++) {
@@ -162,7 +164,7 @@ check_deleted(struct cleaner_fixture *fixture)
     }
 }
 
-/* Now and then the disk cannot read some segment, and the run in which it can is cut off. */
+/* Makes random segments temporarily unreadable, and crashes random runs. */
 static void
 run_on_bad_disk(uint64_t seed)
 {
@@ -205,7 +207,7 @@ static void
 test_bad_disk(void)
 {
     unsigned failures = CU_get_number_of_failures();
-    run_on_bad_disk(95); /* such a segment is joined with another, and the run is cut off then */
+    run_on_bad_disk(95); /* merges a skipped segment with another and then crashes */
     for (uint64_t seed = 1; seed <= 15; seed++) {
         run_on_bad_disk(seed);
         if (CU_get_number_of_failures() > failures) {
@@ -219,9 +221,9 @@ void
 register_cleaner_crashes(void)
 {
     static const struct unit_case cases[] = {
-        {"a crash at every point", test_crash_at_every_point},
-        {"random histories, with crashes", test_random_histories},
-        {"and with a disk that cannot always read", test_bad_disk},
+        {"compaction survives a crash at every point", test_crash_at_every_point},
+        {"random histories with crashes match the model", test_random_histories},
+        {"random histories with read errors match the model", test_bad_disk},
         {NULL, NULL},
     };
     unit_register("cleaner_crashes", cases);

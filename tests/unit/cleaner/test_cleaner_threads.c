@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Keeper, flusher, cleaner, writers and readers of one log, each in a thread of its own, as in
- * busd: for the thread sanitizer above all.
+ * Runs maintenance, flusher, cleaner, writer and reader on one log in separate threads, as busd
+ * does. These tests are mainly for ThreadSanitizer.
  */
 #include "base/err.h"
 #include "record/builder.h"
@@ -55,7 +55,7 @@ cleaner_thread(void *context)
     return NULL;
 }
 
-/* Asks for compaction and looks how far it is. */
+/* Requests compaction and polls its status. */
 static void *
 status_thread(void *context)
 {
@@ -71,7 +71,7 @@ status_thread(void *context)
     return NULL;
 }
 
-/* Reads from the start to the end; the offset behind what was read. */
+/* Reads the whole log. Returns the offset after the last batch, or -1 on an error. */
 static int64_t
 read_log(int64_t *records)
 {
@@ -179,7 +179,7 @@ test_all_at_once(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Segments go at one end while they come at the other. */
+/* Segments are deleted at the start of the log while new ones are added at the end. */
 static void
 test_retention(void)
 {
@@ -206,8 +206,8 @@ test_retention(void)
 }
 
 static const struct unit_case cases[] = {
-    {"keeper, flusher, cleaner, writer and reader at once", test_all_at_once},
-    {"keeper, flusher and writer, with retention", test_retention},
+    {"maintenance, flusher, cleaner, writer and reader run concurrently", test_all_at_once},
+    {"retention runs concurrently with flushes and appends", test_retention},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The cleaner beside a stream: short steps, and when it keeps its pace.
+ * Tests of the cleaner while producers are active: small I/O steps and throttling.
  */
 #include "base/clock.h"
 #include "storage/log/log_internal.h"
@@ -9,7 +9,7 @@
 
 enum { LARGE_BYTES = 150000 };
 
-/* One of two batches, each of LARGE_BYTES and more, will be left. */
+/* Appends two batches larger than LARGE_BYTES, one of which survives compaction. */
 static void
 set_up_large(struct cleaner_fixture *fixture, uint64_t seed)
 {
@@ -23,8 +23,7 @@ set_up_large(struct cleaner_fixture *fixture, uint64_t seed)
     cleaner_fixture_roll(fixture);
 }
 
-/* A kernel without preemption keeps a reader that wakes up waiting for the call that is under way.
- */
+/* On a non-preemptible kernel, a consumer that wakes up must wait for the running system call. */
 static void
 test_large_batches_in_short_steps(void)
 {
@@ -38,7 +37,7 @@ test_large_batches_in_short_steps(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The keeper has seen the appends; from now on it is as if they never ended. */
+/* Maintenance has seen the appends; from now on, pretend that they never stop. */
 static void
 set_up_under_load(struct cleaner_fixture *fixture, int64_t rate)
 {
@@ -50,7 +49,7 @@ set_up_under_load(struct cleaner_fixture *fixture, int64_t rate)
     fixture->config.busy_bytes_per_second = rate;
 }
 
-/* All is read twice, and that counts. A slow machine takes longer still. */
+/* Everything is read twice, which gives a lower bound on the duration. */
 static void
 test_throttled_under_load(void)
 {
@@ -65,7 +64,7 @@ test_throttled_under_load(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* At a byte a second it would take two days. */
+/* At one byte per second, a throttled run would take two days. */
 static void
 test_request_is_not_throttled(void)
 {
@@ -83,8 +82,10 @@ test_request_is_not_throttled(void)
     }
 }
 
-/* The map is full within the first read, and nothing else is waited for: at a byte a second the
- * next one would be due in hours. */
+/*
+ * The map fills up during the first read, which lifts the throttle. At one byte per second, the
+ * next read would otherwise wait for hours.
+ */
 static void
 test_full_map_is_not_throttled(void)
 {
@@ -113,10 +114,10 @@ void
 register_cleaner_under_load(void)
 {
     static const struct unit_case cases[] = {
-        {"large batches are written in short steps", test_large_batches_in_short_steps},
-        {"beside a stream it stands back", test_throttled_under_load},
-        {"unless somebody asks for it", test_request_is_not_throttled},
-        {"or there are more keys than it can take at once", test_full_map_is_not_throttled},
+        {"large batches are written in small steps", test_large_batches_in_short_steps},
+        {"the cleaner is throttled while producers are active", test_throttled_under_load},
+        {"a requested compaction is not throttled", test_request_is_not_throttled},
+        {"a compaction whose map is full is not throttled", test_full_map_is_not_throttled},
         {NULL, NULL},
     };
     unit_register("cleaner_under_load", cases);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of clock jump detection and cutoff timestamps.
+ */
 #include "storage/cleaner/clock_jump.h"
 
 #include "unit/unit.h"
@@ -8,7 +10,7 @@
 enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
 #define NOW INT64_C(1700000000000)
 
-/* Two clocks that run side by side until one is set. */
+/* A simulated wall clock and boot clock. */
 struct clocks {
     struct clock_history history;
     int64_t wall_ms, boot_ms;
@@ -31,7 +33,7 @@ start(struct clocks *clocks)
     CU_ASSERT_EQUAL(advance(clocks, 0, 0), CLOCK_JUMP_NONE);
 }
 
-/* Whether a record of this time counts as at least so old. */
+/* Returns true if a record with `timestamp` counts as at least `age_ms` old. */
 static bool
 is_old(const struct clocks *clocks, int64_t timestamp, int64_t age_ms)
 {
@@ -61,7 +63,7 @@ test_corrections_are_no_jumps(void)
     CU_ASSERT_EQUAL(advance(&clocks, 1000, MINUTE), CLOCK_JUMP_NONE);
     CU_ASSERT_EQUAL(advance(&clocks, 1000, -2 * MINUTE), CLOCK_JUMP_NONE);
     CU_ASSERT_EQUAL(clocks.history.count, 0);
-    /* Many small ones add up to a jump. */
+    /* Small corrections add up to a jump. */
     CU_ASSERT_EQUAL(advance(&clocks, 1000, 2 * MINUTE), CLOCK_JUMP_NONE);
     CU_ASSERT_EQUAL(advance(&clocks, 1000, 1), CLOCK_JUMP_FORWARD);
 }
@@ -75,7 +77,7 @@ test_a_day_forward(void)
     advance(&clocks, HOUR, 0);
     CU_ASSERT_EQUAL(advance(&clocks, 1000, DAY), CLOCK_JUMP_FORWARD);
     int64_t after = clocks.wall_ms;
-    /* Written an hour before the jump, by the clock of then; by that of now it is a day old. */
+    /* Written an hour before the jump; the wall clock now makes it look a day old. */
     CU_ASSERT_FALSE(is_old(&clocks, before, 2 * HOUR));
     advance(&clocks, HOUR, 0);
     CU_ASSERT_TRUE(is_old(&clocks, before, 2 * HOUR));
@@ -84,7 +86,7 @@ test_a_day_forward(void)
     CU_ASSERT_FALSE(is_old(&clocks, after, HOUR));
     advance(&clocks, 1, 0);
     CU_ASSERT_TRUE(is_old(&clocks, after, HOUR));
-    /* At no time is anything older than the time that has passed. */
+    /* The computed age never exceeds the elapsed time. */
     for (int hour = 2; hour < 60; hour++) {
         int64_t elapsed_ms = clocks.boot_ms - 5000;
         CU_ASSERT_FALSE(is_old(&clocks, before, elapsed_ms + 1000));
@@ -122,13 +124,13 @@ test_there_and_back(void)
     CU_ASSERT_EQUAL(clocks.history.count, 0);
     CU_ASSERT_TRUE(is_old(&clocks, before, 3 * HOUR - 1));
     CU_ASSERT_FALSE(is_old(&clocks, before, 3 * HOUR));
-    /* What is left of the jump is no more than a correction. */
+    /* The remainder of the jump is within the tolerance. */
     advance(&clocks, HOUR, DAY);
     advance(&clocks, HOUR, MINUTE / 2 - DAY);
     CU_ASSERT_EQUAL(clocks.history.count, 0);
 }
 
-/* From a board without a battery: 1970 until somebody tells the time. */
+/* A machine without a clock battery runs in 1970 until its time is set. */
 static void
 test_from_1970(void)
 {
@@ -142,7 +144,7 @@ test_from_1970(void)
     CU_ASSERT_TRUE(is_old(&clocks, 2000, 2 * HOUR - MINUTE));
 }
 
-/* More jumps than there is room for: never older than it is, whatever melts. */
+/* When the history overflows and jumps are merged, ages are still never overestimated. */
 static void
 test_many_jumps(void)
 {
@@ -163,13 +165,13 @@ void
 register_clock_jump(void)
 {
     static const struct unit_case cases[] = {
-        {"steady clocks", test_steady},
-        {"small corrections are no jumps", test_corrections_are_no_jumps},
-        {"a day forward makes nothing older", test_a_day_forward},
-        {"a day back makes nothing older", test_back},
-        {"a jump that is taken back is forgotten", test_there_and_back},
-        {"from 1970 to now", test_from_1970},
-        {"more jumps than there is room for", test_many_jumps},
+        {"steady clocks give the plain cutoff", test_steady},
+        {"small corrections are not jumps", test_corrections_are_no_jumps},
+        {"a forward jump does not age records", test_a_day_forward},
+        {"a backward jump does not age records", test_back},
+        {"a reverted jump is forgotten", test_there_and_back},
+        {"a jump from 1970 does not age records", test_from_1970},
+        {"merging jumps never overestimates an age", test_many_jumps},
         {NULL, NULL},
     };
     unit_register("clock_jump", cases);

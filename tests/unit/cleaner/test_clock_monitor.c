@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The rules that busd gives the store, when the wall clock jumps (fault F11).
+ * Tests of the compaction policy when the wall clock jumps (fault F11).
  */
 #include "storage/manager/clock_monitor.h"
 
@@ -13,7 +13,7 @@
 
 enum { MINUTE = 60000, HOUR = 60 * MINUTE, DAY = 24 * HOUR };
 
-/** What is to be done with a segment whose newest record, and whose file, are of these times. */
+/** Evaluates one segment with the given largest timestamp and modification time. */
 static struct cleanable_range
 assess_file(struct clock_monitor *monitor, const struct cleanup_config *limits, int64_t newest_ms,
     int64_t closed_ms)
@@ -35,7 +35,7 @@ assess(struct clock_monitor *monitor, const struct cleanup_config *limits, int64
     return assess_file(monitor, limits, newest_ms, newest_ms);
 }
 
-/* A record of ten minutes ago, which after a jump by a day looks as if it were older than that. */
+/* A record written ten minutes ago must not look older after the clock jumps forward by a day. */
 static void
 test_compaction(void)
 {
@@ -51,7 +51,7 @@ test_compaction(void)
     struct cleanup_config urgent = lazy;
     urgent.min_lag_ms = 0;
     urgent.max_lag_ms = HOUR;
-    urgent.dirty_ratio = 2; /* never by itself */
+    urgent.dirty_ratio = 2; /* never due by ratio */
     CU_ASSERT_PTR_NOT_NULL_FATAL(mkdtemp(dir));
     CU_ASSERT_EQUAL_FATAL(clock_monitor_init(&monitor, dir), 0);
     int64_t now_ms = clock_wall_ms();
@@ -60,20 +60,20 @@ test_compaction(void)
     CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - 2 * HOUR).due);
     CU_ASSERT_TRUE(assess(&monitor, &urgent, now_ms - 2 * HOUR).due);
     CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms > now_ms - HOUR);
-    /* A record from the future is as old as its file, or it would hold up all behind it. */
+    /* A future timestamp is replaced by the file's time, or it would block all later segments. */
     CU_ASSERT_TRUE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 2 * HOUR).due);
     CU_ASSERT_FALSE(assess_file(&monitor, &lazy, now_ms + DAY, now_ms - 10 * MINUTE).due);
     CU_ASSERT_TRUE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 2 * HOUR).due);
     CU_ASSERT_FALSE(assess_file(&monitor, &urgent, now_ms + DAY, now_ms - 10 * MINUTE).due);
-    /* So is one without a time. */
+    /* The same applies to a record without a timestamp. */
     CU_ASSERT_TRUE(assess_file(&monitor, &urgent, -1, now_ms - 2 * HOUR).due);
     CU_ASSERT_FALSE(assess_file(&monitor, &urgent, -1, now_ms - 10 * MINUTE).due);
-    /* At the last look it was a day earlier by the wall clock, and as late as now by the other. */
+    /* Simulate a forward jump of one day since the last sample. */
     monitor.history.wall_ms -= DAY;
     CU_ASSERT_FALSE(assess(&monitor, &lazy, now_ms - DAY - 10 * MINUTE).due);
     CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms - DAY - 2 * HOUR).due);
     CU_ASSERT_FALSE(assess(&monitor, &urgent, now_ms - DAY - 10 * MINUTE).due);
-    /* The horizon of a deletion that was seen before the jump has not passed. */
+    /* The horizon of a tombstone seen before the jump has not passed. */
     CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms < now_ms - DAY + HOUR);
     unlink(monitor.path);
     clock_monitor_fini(&monitor);
@@ -81,7 +81,7 @@ test_compaction(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a jump of the wall clock makes nothing older for compaction", test_compaction},
+    {"a clock jump does not age records for compaction", test_compaction},
     {NULL, NULL},
 };
 

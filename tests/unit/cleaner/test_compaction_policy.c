@@ -1,11 +1,13 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the compaction policy.
+ */
 #include "storage/cleaner/compaction_policy.h"
 
 #include "unit/unit.h"
 
 enum { COUNT = 4 };
 
-/* Segments of ten offsets and a hundred bytes each; their times are 1000, 2000, … */
+/* Creates segments of 10 offsets and 100 bytes each, with timestamps 1000, 2000, and so on. */
 static void
 fill(struct compaction_policy *policy, struct segment_stats segments[COUNT])
 {
@@ -68,7 +70,7 @@ test_ratio(void)
     CU_ASSERT_EQUAL(decision.end_offset, 40);
 }
 
-/* A pass whose map was full ends in the middle of a segment, which is dirty then. */
+/* A pass with a full map ends inside a segment, which then counts as dirty. */
 static void
 test_inside_a_segment(void)
 {
@@ -91,11 +93,11 @@ test_young(void)
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 10);
     policy.min_lag_cutoff_ms = 2001;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 20);
-    /* What lies behind a young segment waits as well. */
+    /* Segments after a young one must wait too. */
     segments[0].max_timestamp = 5000;
     CU_ASSERT_EQUAL(evaluate(&policy, segments).end_offset, 0);
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
-    /* Who asks does not break the promise. */
+    /* A request does not override the minimum lag. */
     policy.requested = true;
     CU_ASSERT_FALSE(evaluate(&policy, segments).due);
 }
@@ -154,14 +156,14 @@ void
 register_compaction_policy(void)
 {
     static const struct unit_case cases[] = {
-        {"only with the policy compact", test_policy},
-        {"min.cleanable.dirty.ratio", test_ratio},
-        {"a dirty part that begins inside a segment", test_inside_a_segment},
-        {"min.compaction.lag.ms", test_young},
-        {"what is not on stable storage waits", test_limit},
-        {"max.compaction.lag.ms", test_overdue},
-        {"somebody asks", test_requested},
-        {"the delete horizon", test_horizon},
+        {"compaction requires cleanup.policy compact", test_policy},
+        {"compaction is due above min.cleanable.dirty.ratio", test_ratio},
+        {"the dirty range can start inside a segment", test_inside_a_segment},
+        {"min.compaction.lag.ms limits the cleanable range", test_young},
+        {"unflushed segments are not cleanable", test_limit},
+        {"compaction is due after max.compaction.lag.ms", test_overdue},
+        {"a request makes compaction due", test_requested},
+        {"the delete horizon does not overflow", test_horizon},
         {NULL, NULL},
     };
     unit_register("compaction_policy", cases);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the cleaner's offset map.
+ */
 #include "storage/cleaner/offset_map.h"
 
 #include "unit/unit.h"
@@ -6,7 +8,9 @@
 #include <stdio.h>
 #include <string.h>
 
-/* The vectors that the authors of SipHash publish: secret and input are 0, 1, 2, … */
+/*
+ * The reference test vectors of SipHash: the secret and the input are the bytes 0, 1, 2, and so on.
+ */
 static void
 test_vectors(void)
 {
@@ -71,7 +75,7 @@ test_full(void)
     while (put(&map, keys, keys))
         keys++;
     CU_ASSERT_EQUAL(keys, 900);
-    /* Keys that it has can still move on. */
+    /* Existing keys can still be updated. */
     CU_ASSERT_TRUE(put(&map, 0, 5000));
     for (int i = 1; i < keys; i++)
         CU_ASSERT_EQUAL(get(&map, i), i);
@@ -80,7 +84,7 @@ test_full(void)
     offset_map_fini(&map);
 }
 
-/* Small logs take little memory, whatever is allowed. */
+/* A small log needs little memory, however high the limit is. */
 static void
 test_size(void)
 {
@@ -96,10 +100,10 @@ void
 register_offset_map(void)
 {
     static const struct unit_case cases[] = {
-        {"SipHash-2-4-128", test_vectors},
-        {"the last offset of a key", test_last_offset},
-        {"a full map", test_full},
-        {"no larger than needed", test_size},
+        {"SipHash-2-4-128 matches the reference vectors", test_vectors},
+        {"the map returns the latest offset of a key", test_last_offset},
+        {"a full map rejects only new keys", test_full},
+        {"the map is no larger than needed", test_size},
         {NULL, NULL},
     };
     unit_register("offset_map", cases);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Retention carried out: the start of the log and the files.
+ * Tests of retention on a real log: the start offset and the deletion of files.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -14,7 +14,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-/* A world that removes and does not compact, with `segments` closed segments. */
+/* Sets up a log with cleanup.policy=delete and `segments` closed segments. */
 static void
 set_up(struct cleaner_fixture *fixture, int segments)
 {
@@ -34,7 +34,7 @@ configure(struct cleaner_fixture *fixture)
 {
     fixture->storage.options.cleanup = fixture->cleanup;
     log_configure(fixture->storage.log, &fixture->storage.options);
-    /* The next look of the keeper is due. */
+    /* Make the next retention check due. */
     fixture->storage.log->retention_checked_ms = -1;
 }
 
@@ -70,7 +70,7 @@ test_by_size(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** Nor does it when the disk cannot read a segment: that one goes as well when it is its turn. */
+/** An unreadable segment does not stop retention, and is deleted in its turn. */
 static void
 test_unreadable(void)
 {
@@ -91,8 +91,7 @@ test_unreadable(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** A topic that nobody writes to any more is emptied, too: what is left in its last segment is
- * closed when all of it is too old. */
+/** An idle topic is emptied too: its active segment is rolled once all its records have expired. */
 static void
 test_idle(void)
 {
@@ -107,7 +106,7 @@ test_idle(void)
     CU_ASSERT_EQUAL(fixture.storage.log->count, 1);
     fixture.cleanup.retention_ms = 1000;
     fixture.now_ms += 2000;
-    for (int checks = 0; checks < 2; checks++) { /* one closes it, the next one removes it */
+    for (int checks = 0; checks < 2; checks++) { /* one check rolls it, the next deletes it */
         configure(&fixture);
         cleaner_fixture_maintain(&fixture);
     }
@@ -127,7 +126,7 @@ roll_unflushed(struct cleaner_fixture *fixture)
     }
 }
 
-/** Segments that were never flushed go: they do not stand in the way of those behind them. */
+/** Deleting segments that were never flushed does not block the flush of later ones. */
 static void
 test_faster_than_flush(void)
 {
@@ -147,8 +146,10 @@ test_faster_than_flush(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** A flush that was kept waiting asks for a segment long behind the tail, and must not be told that
- * it is gone while it is there: it would pass over it. */
+/**
+ * A delayed flush may request a segment far before the tail. It must find that segment as long as
+ * it exists, or it would skip it.
+ */
 static void
 test_flush_finds_old_segments(void)
 {
@@ -190,7 +191,7 @@ test_by_age(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The start is on disk before a file goes: without it nothing goes. */
+/* No file is deleted unless the new start offset has been saved. */
 static void
 test_checkpoint_fails(void)
 {
@@ -210,7 +211,7 @@ test_checkpoint_fails(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* On a full disk no index can be written, and it is retention that makes space. */
+/* On a full disk no index can be written, but retention must still run to free space. */
 static void
 test_without_indexes(void)
 {
@@ -233,7 +234,7 @@ test_without_indexes(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* One file that stays does not keep the others. */
+/* A file that cannot be deleted does not prevent the deletion of others. */
 static void
 test_undeletable_file(void)
 {
@@ -246,13 +247,13 @@ test_undeletable_file(void)
     fixture.cleanup.retention_bytes = 0;
     configure(&fixture);
     fixture_maintain(&fixture.storage);
-    /* It, the active segment, and a spare if there is one. */
+    /* That file, the active segment, and possibly a spare. */
     CU_ASSERT_EQUAL(fixture_count(&fixture.storage, ".log"), fixture.storage.log->spare ? 3 : 2);
     rmdir(fixture_path(&fixture.storage, name));
     cleaner_fixture_fini(&fixture);
 }
 
-/* A reader that holds a removed segment goes on with it. */
+/* A reader can keep using a deleted segment that it has open. */
 static void
 test_reader_keeps_its_file(void)
 {
@@ -274,7 +275,7 @@ test_reader_keeps_its_file(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* compact,delete: both work on one log. */
+/* With cleanup.policy=compact,delete, both policies apply to the same log. */
 static void
 test_both_policies(void)
 {
@@ -330,7 +331,7 @@ nothing_is_old(void *context, int64_t age_ms)
     return INT64_MIN;
 }
 
-/* How old the only segment of a closed log is, say the rules: the wall clock may have jumped. */
+/* The age of a closed log's only segment must be corrected for clock jumps. */
 static void
 test_closed_log_and_the_clock(void)
 {
@@ -351,7 +352,7 @@ test_closed_log_and_the_clock(void)
 
 enum { DAY_MS = 86400000, SLACK_MS = 600000 };
 
-/* The partitions of a topic get their first records at the same time. */
+/* The partitions of a topic get their first records together, but should not roll together. */
 static void
 test_jitter(void)
 {
@@ -366,7 +367,7 @@ test_jitter(void)
     }
     CU_ASSERT(min_ms > 7 * DAY_MS && min_ms < 8 * DAY_MS);
     CU_ASSERT(max_ms <= 9 * DAY_MS && max_ms > 8 * DAY_MS);
-    /* More than the whole is the whole. */
+    /* The jitter is capped at segment.ms. */
     options.segment_jitter_ms = INT64_MAX;
     CU_ASSERT(log_segment_ms(&options, 0) > 0);
 }
@@ -394,7 +395,7 @@ test_jitter_closes(void)
     fixture_fini(&fixture);
 }
 
-/* Every reader gets the bell to write to. */
+/* Every reader has write access to the doorbell. */
 static void
 test_doorbell_grows(void)
 {
@@ -417,22 +418,22 @@ void
 register_retention(void)
 {
     static const struct unit_case cases[] = {
-        {"by size, and across restarts", test_by_size},
-        {"also of what cannot be read", test_unreadable},
-        {"the last segment of an idle topic", test_idle},
-        {"it may be faster than the flush", test_faster_than_flush},
-        {"what is there is found by a flush", test_flush_finds_old_segments},
-        {"by age, and never the active segment", test_by_age},
-        {"nothing goes before the start is saved", test_checkpoint_fails},
-        {"it goes on where indexes cannot be written", test_without_indexes},
-        {"a file that cannot be removed stays alone", test_undeletable_file},
+        {"retention by size persists across restarts", test_by_size},
+        {"unreadable segments are deleted too", test_unreadable},
+        {"the last segment of an idle topic is deleted", test_idle},
+        {"retention may overtake the flush", test_faster_than_flush},
+        {"a delayed flush finds old segments", test_flush_finds_old_segments},
+        {"retention by age never deletes the active segment", test_by_age},
+        {"nothing is deleted before the start offset is saved", test_checkpoint_fails},
+        {"retention runs even if indexes cannot be written", test_without_indexes},
+        {"an undeletable file does not block the others", test_undeletable_file},
         {"a reader keeps its file", test_reader_keeps_its_file},
-        {"compact,delete", test_both_policies},
-        {"what a reader adds to the bell is given back", test_doorbell_grows},
-        {"whether there is something to retain", test_closed_segments},
-        {"a closed log is as old as the rules say", test_closed_log_and_the_clock},
-        {"segment.jitter.ms spreads the ages", test_jitter},
-        {"and a segment is closed at its own", test_jitter_closes},
+        {"compaction and retention work together", test_both_policies},
+        {"a doorbell enlarged by a reader is truncated", test_doorbell_grows},
+        {"a log with a closed segment is due for cleanup", test_closed_segments},
+        {"the age of a closed log is corrected for clock jumps", test_closed_log_and_the_clock},
+        {"segment.jitter.ms spreads the roll times", test_jitter},
+        {"a segment rolls at its jittered age", test_jitter_closes},
         {NULL, NULL},
     };
     unit_register("retention", cases);

@@ -1,12 +1,14 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the retention policy.
+ */
 #include "storage/cleaner/retention_policy.h"
 
 #include "unit/unit.h"
 
 enum { COUNT = 5, BYTES = 100 };
-#define ALL (COUNT * BYTES + 30) /* with the segment being written */
+#define ALL (COUNT * BYTES + 30) /* including the active segment */
 
-/* Segments of ten offsets and a hundred bytes each; their times are 1000, 2000, … */
+/* Creates segments of 10 offsets and 100 bytes each, with timestamps 1000, 2000, and so on. */
 static void
 fill(struct retention_policy *policy, struct segment_stats segments[COUNT])
 {
@@ -64,7 +66,7 @@ test_future(void)
     struct retention_policy policy;
     struct segment_stats segments[COUNT];
     fill(&policy, segments);
-    /* A producer whose clock is wrong by years keeps nothing alive. */
+    /* A producer whose clock is years ahead cannot keep a segment alive. */
     segments[0].max_timestamp = INT64_MAX;
     segments[1].max_timestamp = -1;
     policy.cutoff_ms = 4000;
@@ -85,7 +87,7 @@ test_size(void)
     fill(&policy, segments);
     policy.retention_bytes = ALL;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
-    /* A segment goes only when what is left is still as large as was asked for. */
+    /* A segment is deleted only if at least retention.bytes remain. */
     policy.retention_bytes = ALL - BYTES + 1;
     CU_ASSERT_EQUAL(retention_count_deletable(&policy, segments, COUNT, ALL), 0);
     policy.retention_bytes = ALL - BYTES;
@@ -128,13 +130,13 @@ void
 register_retention_policy(void)
 {
     static const struct unit_case cases[] = {
-        {"no limit keeps everything", test_nothing},
-        {"by age", test_age},
-        {"a segment that stays keeps those behind it", test_oldest_first},
-        {"times in the future, and none", test_future},
-        {"by size", test_size},
-        {"both limits, each on its own", test_both},
-        {"the log start and the high watermark", test_bounds},
+        {"without limits nothing is deleted", test_nothing},
+        {"segments are deleted by age", test_age},
+        {"deletion stops at the first segment that is kept", test_oldest_first},
+        {"future and missing timestamps fall back to the file time", test_future},
+        {"segments are deleted by size", test_size},
+        {"the age and size limits apply independently", test_both},
+        {"the start offset and the high watermark override the limits", test_bounds},
         {NULL, NULL},
     };
     unit_register("retention_policy", cases);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Swaps of segments that do not go as planned. Crashes at every step: test_clean_crashes.c.
+ * Tests of segment swaps that fail. For crashes at every step, see test_cleaner_crashes.c.
  */
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
@@ -13,8 +13,10 @@
 
 static const char first_log[] = "00000000000000000000.log";
 
-/* A world whose first segments were written anew and wait for the keeper; the first of those that
- * go with them. */
+/*
+ * Rewrites the first segments and stops before the swap. Returns the base offset of the second
+ * segment, which the swap will delete.
+ */
 static int64_t
 prepare_swap(struct cleaner_fixture *fixture)
 {
@@ -30,7 +32,7 @@ prepare_swap(struct cleaner_fixture *fixture)
     return fixture->storage.log->segments[1]->base_offset;
 }
 
-/* There is one cleaner for all partitions. */
+/* One cleaner serves all partitions, so the job of a corrupt log must be dropped. */
 static void
 test_corrupt_page_during_run(void)
 {
@@ -54,7 +56,7 @@ test_corrupt_page_during_run(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The old segments cannot be removed for a while. */
+/* The old segments temporarily cannot be deleted. */
 static void
 test_swap_ends_later(void)
 {
@@ -77,7 +79,7 @@ test_swap_ends_later(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The file that commits the swap has its name when the flush of the folder fails. */
+/* The directory sync fails after the commit record has been renamed into place. */
 static void
 test_commit_fails_half_way(void)
 {
@@ -95,7 +97,7 @@ test_commit_fails_half_way(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* All that is left of the swap is to note that it is over. */
+/* The only step left is to record that the swap is finished. */
 static void
 test_disk_full_at_the_start(void)
 {
@@ -119,8 +121,7 @@ test_disk_full_at_the_start(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* The next start brings back a segment whose records have been deleted since, and those behind it.
- */
+/* Recovery installs a segment whose records, and later ones, have been deleted in the meantime. */
 static void
 test_deleted_before_it_is_finished(void)
 {
@@ -144,7 +145,7 @@ test_deleted_before_it_is_finished(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* With the same keys and values of one size, a compacted log is as large as the one before. */
+/* With the same keys and fixed-size values, successive compacted segments have the same size. */
 static void
 test_old_segment_of_the_new_size(void)
 {
@@ -159,7 +160,7 @@ test_old_segment_of_the_new_size(void)
             .bytes = fixture_size(&fixture.storage, first_log)};
     CU_ASSERT_EQUAL(cleaner_state_save(log), 0);
     segment_swap_discard(log);
-    /* Nor does it take space to find that out. */
+    /* Detecting this must not need disk space. */
     CU_ASSERT_EQUAL(
         symlink("/dev/full", fixture_path(&fixture.storage, "cleaner-checkpoint.new")), 0);
     cleaner_fixture_restart(&fixture);
@@ -171,12 +172,13 @@ void
 register_segment_swap(void)
 {
     static const struct unit_case cases[] = {
-        {"ruined while it runs", test_corrupt_page_during_run},
-        {"old segments that cannot be removed yet", test_swap_ends_later},
-        {"a commit that fails half-way is left to the next start", test_commit_fails_half_way},
-        {"which may find the disk full", test_disk_full_at_the_start},
-        {"also when its records are deleted before that", test_deleted_before_it_is_finished},
-        {"an old segment does not pass for the new one", test_old_segment_of_the_new_size},
+        {"a corrupt control page cancels the job", test_corrupt_page_during_run},
+        {"a swap finishes once the old segments can be deleted", test_swap_ends_later},
+        {"recovery finishes a partly committed swap", test_commit_fails_half_way},
+        {"recovery finishes a swap on a full disk", test_disk_full_at_the_start},
+        {"recovery finishes a swap whose records were deleted", test_deleted_before_it_is_finished},
+        {"an old segment of the same size is not mistaken for the new one",
+            test_old_segment_of_the_new_size},
         {NULL, NULL},
     };
     unit_register("segment_swap", cases);

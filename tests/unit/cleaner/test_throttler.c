@@ -1,25 +1,27 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the cleaner's I/O throttler.
+ */
 #include "storage/cleaner/throttler.h"
 
 #include "unit/unit.h"
 
 enum { RATE = 1000000, PER_MS = RATE / 1000, CHUNK = 100, BEGIN_MS = 5000 };
 
-/* A cleaner that takes no time but for its rests, and producers. */
+/* Simulates producers and a cleaner that takes no time except when it sleeps. */
 struct simulation {
     struct throttler throttler;
     struct append_traffic traffic;
     int64_t rate, now_ms;
     int64_t stream_ends_ms;
     int64_t compacted_per_ms;
-    int64_t sleep_ms; /* what a rest of 1 ms takes */
+    int64_t sleep_ms; /* actual duration of a 1 ms sleep */
 };
 
-/* A stream has just begun, on a bus that was quiet. */
+/* Starts a simulation in which producers have just become active after an idle period. */
 static struct simulation
 simulation_start(int64_t rate, int64_t compacted_per_ms)
 {
-    struct simulation sim = {.traffic.compacted_bytes = INT64_C(1) << 40, /* which earns nothing */
+    struct simulation sim = {.traffic.compacted_bytes = INT64_C(1) << 40, /* earns no credit */
         .rate = rate,
         .now_ms = BEGIN_MS,
         .stream_ends_ms = INT64_MAX,
@@ -72,8 +74,10 @@ test_under_load(void)
     CU_ASSERT_EQUAL(takes_ms(&slow, 10 * RATE), 10000);
 }
 
-/* Each run has for its dirty part what came during the run before. Also where runs are short, and
- * where rests take twice as long as they should. */
+/*
+ * Each run must clean what was appended during the previous one. This must also hold for short
+ * runs, and if sleeps take twice as long as requested.
+ */
 static void
 test_keeps_up(void)
 {
@@ -109,11 +113,11 @@ void
 register_throttler(void)
 {
     static const struct unit_case cases[] = {
-        {"alone, or without a rate, the cleaner does not rest", test_idle},
-        {"beside a stream it keeps to its rate", test_under_load},
-        {"but does not fall behind the producers", test_keeps_up},
-        {"it makes up for a second, at twice its rate", test_makes_up_evenly},
-        {"and goes on at once when the stream has ended", test_stream_ends},
+        {"the cleaner is not throttled when idle or without a rate", test_idle},
+        {"the cleaner keeps to its rate under load", test_under_load},
+        {"the cleaner does not fall behind the producers", test_keeps_up},
+        {"up to a second is made up at twice the rate", test_makes_up_evenly},
+        {"throttling ends when producers stop", test_stream_ends},
         {NULL, NULL},
     };
     unit_register("throttler", cases);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The assignors: the examples of Kafka's documentation, bytes as Kafka has them, and what holds for
- * any group.
+ * Tests for the assignors: the examples in Kafka's documentation, Kafka's wire format, and
+ * invariants of random groups.
  */
 #include "base/bytes.h"
 #include "group/assignor.h"
@@ -53,7 +53,7 @@ solve(struct fixture *fixture, enum assign_strategy strategy)
         0);
 }
 
-/* "t0-0 t0-1", in the order of topics. */
+/* Compares the assignment with text such as "t0-0 t0-1", in topic order. */
 static void
 expect(const struct assign_member *member, const char *text)
 {
@@ -65,7 +65,7 @@ expect(const struct assign_member *member, const char *text)
     CU_ASSERT_STRING_EQUAL(out, text);
 }
 
-/* The members own what they got. */
+/* Makes each member own its current assignment. */
 static void
 next_generation(struct fixture *fixture, int32_t generation)
 {
@@ -95,7 +95,7 @@ test_round_robin(void)
     expect(&fixture.members[0], "t0-0 t0-2 t1-1");
     expect(&fixture.members[1], "t0-1 t1-0 t1-2");
     arena_fini(&fixture.arena);
-    /* Topics of 1, 2, 3 partitions; C0 wants the first, C1 two, C2 all. */
+    /* Topics with 1, 2 and 3 partitions. C0 subscribes to the first, C1 to two, C2 to all. */
     set_up(&fixture, 3, 1, 3);
     fixture.topics[1].partitions = 2;
     fixture.topics[2].partitions = 3;
@@ -167,7 +167,7 @@ test_old_claims(void)
     arena_fini(&fixture.arena);
 }
 
-/* To say that one has a partition is no way past who has it, or may have it. */
+/* Claiming a partition does not take it from a member that owns it or may own it. */
 static void
 test_disputed_claims(void)
 {
@@ -237,7 +237,7 @@ check_assigned_once(struct fixture *fixture, size_t m)
     }
 }
 
-/* Each partition of a topic that anybody wants is one member's, and of one who wants it. */
+/* Each partition of a subscribed topic is assigned to exactly one of its subscribers. */
 static void
 check_complete(struct fixture *fixture)
 {
@@ -311,7 +311,7 @@ test_subscription_bytes(void)
     buf_fini(&out);
 }
 
-/* Kafka's StickyAssignor: the previous assignment by topics, and the generation behind it. */
+/* As in Kafka's StickyAssignor: the previous assignment by topic, then the generation. */
 static void
 test_sticky_bytes(void)
 {
@@ -340,7 +340,7 @@ test_sticky_bytes(void)
     buf_fini(&out);
 }
 
-/* What Kafka's members of all versions write. */
+/* Subscriptions as written by Kafka clients of each version. */
 static void
 test_versions_read(void)
 {
@@ -398,7 +398,7 @@ test_subscription_read(void)
         struct bytes truncated = {out.data, n};
         CU_ASSERT_TRUE(assign_decode_subscription(ASSIGN_STICKY, truncated, &arena, &member) < 0);
     }
-    /* Fields that a version of some day has behind ours. */
+    /* A future version with extra trailing fields. */
     bytes_put_i16(out.data, 9);
     buf_put(&out, "more", 4);
     data = (struct bytes){out.data, (int32_t)out.length};
@@ -444,21 +444,21 @@ test_names(void)
 }
 
 static const struct unit_case cases[] = {
-    {"range: runs of neighbours", test_range},
-    {"roundrobin: in turn, also with different subscriptions", test_round_robin},
-    {"sticky: what is left goes where it is wanted", test_sticky},
-    {"sticky: everybody keeps what he had", test_sticky_keeps},
-    {"sticky: the younger generation is right", test_old_claims},
-    {"cooperative: what two claim is given up before it moves", test_disputed_claims},
-    {"cooperative: given up in one generation, given out in the next", test_cooperative},
+    {"range: assigns contiguous ranges", test_range},
+    {"roundrobin: alternates, even with different subscriptions", test_round_robin},
+    {"sticky: unowned partitions go to their subscribers", test_sticky},
+    {"sticky: members keep their partitions", test_sticky_keeps},
+    {"sticky: the newer generation's claim wins", test_old_claims},
+    {"cooperative: a disputed partition is revoked before it moves", test_disputed_claims},
+    {"cooperative: revokes in one generation and assigns in the next", test_cooperative},
     {"static members come first", test_static_first},
-    {"each partition is one member's, whatever the group", test_random},
-    {"a subscription has Kafka's bytes", test_subscription_bytes},
-    {"sticky's user data has Kafka's bytes", test_sticky_bytes},
-    {"subscriptions of all versions", test_versions_read},
-    {"old and cut subscriptions", test_subscription_read},
-    {"a share has Kafka's bytes", test_assignment_bytes},
-    {"the names of strategies", test_names},
+    {"each partition has exactly one owner in random groups", test_random},
+    {"a subscription matches Kafka's encoding", test_subscription_bytes},
+    {"sticky user data matches Kafka's encoding", test_sticky_bytes},
+    {"decodes subscriptions of all versions", test_versions_read},
+    {"handles old, truncated and future subscriptions", test_subscription_read},
+    {"an assignment matches Kafka's encoding", test_assignment_bytes},
+    {"parses strategy names", test_names},
     {NULL, NULL},
 };
 

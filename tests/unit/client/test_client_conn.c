@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The connection against a server that plays by the rules, and against one that does not.
+ * Tests for the connection, against well-behaved and misbehaving servers.
  */
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -30,7 +30,7 @@ settings_for(const char *path)
     settings_from_config(NULL, &settings);
     memcpy(settings.socket_path, path, strlen(path) + 1);
     settings.reconnect_backoff_ms = 1;
-    settings.reconnect_backoff_max_ms = 500; /* five times this is what a new connection may take */
+    settings.reconnect_backoff_max_ms = 500; /* a restart may take five times this long */
     return settings;
 }
 
@@ -101,7 +101,7 @@ test_reconnect(void)
     set_up();
     fake_busd_stop(&fake);
     struct conn_response *response = NULL;
-    /* Until the thread notices, a call may still be sent: it is lost then. */
+    /* Until the thread notices the disconnect, a request may still be sent and then lost. */
     int rc = call_metadata(0, &response);
     CU_ASSERT(rc == -BUS_ERR_DAEMON_UNAVAILABLE || rc == -BUS_ERR_NETWORK_EXCEPTION);
     CU_ASSERT_EQUAL(
@@ -114,7 +114,7 @@ test_reconnect(void)
     tear_down();
 }
 
-/* Goes away once in the middle of an answer. */
+/* Closes the first connection in the middle of a response. */
 static bool
 half_response(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -154,7 +154,7 @@ test_retry(void)
     tear_down();
 }
 
-/* What must not be done twice is not asked twice, and who asked is told so. */
+/* A non-idempotent request is not retried, and the error says that its result is unknown. */
 static void
 test_indeterminate(void)
 {
@@ -170,7 +170,7 @@ test_indeterminate(void)
     tear_down();
 }
 
-/* Dies as soon as it is asked, and stays away. */
+/* Goes down on the first request and stays down. */
 static bool
 die(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -179,7 +179,7 @@ die(struct fake_busd *busd, const struct fake_request *request)
     return true;
 }
 
-/* A busd that does not come back is not waited for until the deadline. */
+/* If busd does not restart, the call fails long before its deadline. */
 static void
 test_restart(void)
 {
@@ -250,7 +250,7 @@ test_garbage(void)
     tear_down();
 }
 
-/* File descriptors with an answer that has no use for them. */
+/* Attaches descriptors to a response that should have none. */
 static bool
 unwanted_fds(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -278,14 +278,14 @@ test_unwanted_fds(void)
         conn_response_free(&response);
     }
     fake.hook = NULL;
-    /* The thread closes what is left over before it reads the next answer. */
+    /* The thread closes leftover descriptors before it reads the next response. */
     CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0);
     conn_response_free(&response);
     CU_ASSERT_EQUAL(open_fds(), before);
     tear_down();
 }
 
-/* An attachment that promises fds and brings none. */
+/* Sends an AttachPartition response without its descriptors. */
 static bool
 missing_fds(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -322,7 +322,7 @@ test_fds(void)
     fake.hook = missing_fds;
     int connections = fake.connections;
     CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_NETWORK_EXCEPTION);
-    /* That ends the connection, so that who asks again does so with the pauses between two. */
+    /* That closes the connection, so retries are subject to the reconnect backoff. */
     struct attach_partition_request request = {
         .topic_name = "t", .access = 1, .layout_version = SHM_LAYOUT_VERSION};
     CU_ASSERT(conn_call(conn, API_ATTACH_PARTITION, &request, CONN_WAIT | CONN_RETRY,
@@ -390,7 +390,7 @@ test_pipelined(void)
             conn_start(conn, API_METADATA, &request, on_done, &calls[i], &ids[i]), 0);
     }
     struct conn_response *response;
-    CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0); /* behind all of them */
+    CU_ASSERT_EQUAL_FATAL(call_metadata(0, &response), 0); /* completes after all of them */
     conn_response_free(&response);
     CU_ASSERT_EQUAL_FATAL(done.count, 32);
     for (int i = 0; i < 32; i++)
@@ -412,20 +412,20 @@ test_close_with_calls(void)
 }
 
 static const struct unit_case cases[] = {
-    {"calls and gets the answer", test_call},
-    {"says what to do when nobody listens", test_no_listener},
-    {"reconnects when busd is back", test_reconnect},
-    {"survives a close in the middle of an answer", test_closed_in_the_middle},
-    {"asks again what may be asked again", test_retry},
-    {"tells when the outcome is not known", test_indeterminate},
-    {"waits for a restart, not for ever", test_restart},
-    {"drops a connection that answers something else", test_wrong_correlation},
-    {"drops a connection that sends garbage", test_garbage},
-    {"closes fds that nobody wants", test_unwanted_fds},
-    {"hands out the fds of an answer", test_fds},
-    {"gives up at the deadline", test_no_response},
-    {"tells pipelined calls in order", test_pipelined},
-    {"ends the calls under way when it closes", test_close_with_calls},
+    {"a call returns the response", test_call},
+    {"the error has a hint when busd is not running", test_no_listener},
+    {"reconnects after busd restarts", test_reconnect},
+    {"survives a disconnect in the middle of a response", test_closed_in_the_middle},
+    {"retries an idempotent request", test_retry},
+    {"reports when a request's result is unknown", test_indeterminate},
+    {"waits for a restart, but not forever", test_restart},
+    {"disconnects on a wrong correlation id", test_wrong_correlation},
+    {"disconnects on a malformed response", test_garbage},
+    {"closes unexpected descriptors", test_unwanted_fds},
+    {"returns the descriptors of a response", test_fds},
+    {"times out at the deadline", test_no_response},
+    {"completes pipelined calls in order", test_pipelined},
+    {"closing fails the calls in flight", test_close_with_calls},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The consumer on a partition without busd.
+ * Tests for the consumer, against a fake busd.
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
@@ -59,7 +59,7 @@ tear_down(void)
     fake_busd_fini(&fake);
 }
 
-/* Appends a batch of `count` records with the values "<number>", compressed or not. */
+/* Appends a batch of `count` records whose values start with consecutive numbers from `number`. */
 static void
 append(int count, int number, int codec)
 {
@@ -90,7 +90,7 @@ append(int count, int number, int codec)
     builder_fini(&builder);
 }
 
-/* Polls until `count` records from offset `first` have come, and checks each. */
+/* Polls for `count` records starting at offset `first`, and checks each one. */
 static void
 expect(int64_t first, int count, int max)
 {
@@ -161,7 +161,7 @@ test_middle_of_a_batch(void)
     tear_down();
 }
 
-/* Record n has the time 1000 + n. */
+/* Record n has timestamp 1000 + n. */
 static bool
 find_by_time(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -265,7 +265,7 @@ start_at(int64_t offset)
     atomic_store_explicit(&control->log_start_offset, offset, memory_order_relaxed);
 }
 
-/* Retention or DeleteRecords, while somebody reads. */
+/* Retention or DeleteRecords advances the log start while the consumer is reading. */
 static void
 test_start_moves_on(void)
 {
@@ -395,7 +395,7 @@ handle_commit(const struct fake_request *request)
     fake_respond(request, &response, NULL, 0);
 }
 
-/* Answers a commit when the test has nothing else to do than to wait for it. */
+/* Responds to a commit only once the closing thread is blocked waiting for it. */
 static bool
 respond_late(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -408,7 +408,7 @@ respond_late(struct fake_busd *busd, const struct fake_request *request)
     return true;
 }
 
-/* Answers a commit when request.timeout.ms, 1, is long over. */
+/* Responds to a commit long after request.timeout.ms (1 ms) has expired. */
 static bool
 respond_after_20_ms(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -499,7 +499,7 @@ test_busd_down(void)
     tear_down();
 }
 
-/* Without busd's index a seek goes through the mapped segment from its start. */
+/* Without busd's index, a seek scans the mapped segment from its start. */
 static void
 test_seek_while_busd_is_down(void)
 {
@@ -518,7 +518,7 @@ test_seek_while_busd_is_down(void)
     tear_down();
 }
 
-/* Who polls without waiting has the spare before busd goes, as one who waits has. */
+/* Non-blocking polls prefetch the spare segment, just as blocking ones do. */
 static void
 test_roll_while_busd_is_down(void)
 {
@@ -529,7 +529,7 @@ test_roll_while_busd_is_down(void)
     int before = fake.requests;
     CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fake.fixture, &fake.view), 0);
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
-    /* An answer behind that of the spare: the next poll takes it in. */
+    /* This response arrives after the spare's, so the next poll maps the spare. */
     struct bus_status status;
     CU_ASSERT_EQUAL(bus_status(bus, &status), 0);
     CU_ASSERT_EQUAL(fake.requests - before, 2);
@@ -547,7 +547,7 @@ test_roll_while_busd_is_down(void)
     tear_down();
 }
 
-/* The fd tells of what a seek, a resume or an assignment brings, not only of what is published. */
+/* The fd also signals records that a seek, resume or assignment makes available. */
 static void
 test_event_fd_after_changes(void)
 {
@@ -556,7 +556,7 @@ test_event_fd_after_changes(void)
     CU_ASSERT_EQUAL_FATAL(assign_at(0), 0);
     int fd = bus_consumer_fd(consumer);
     CU_ASSERT_FATAL(readable(fd, 10000));
-    CU_ASSERT(readable(fd, 10000)); /* it stays so until a poll gives nothing */
+    CU_ASSERT(readable(fd, 10000)); /* stays readable until a poll is empty */
     expect(0, 5, 10);
     CU_ASSERT(readable(fd, 0));
     CU_ASSERT_EQUAL(bus_poll(consumer, records, 10, 0), 0);
@@ -578,7 +578,7 @@ test_event_fd_after_changes(void)
     tear_down();
 }
 
-/* The log rolls: the next segment comes from busd, ahead if there is time. */
+/* After a roll, the consumer gets the next segment from busd. */
 static void
 test_roll(void)
 {
@@ -594,7 +594,7 @@ test_roll(void)
     tear_down();
 }
 
-/* A writer scribbles on the number of the active segment, while the consumer waits. */
+/* A writer overwrites the active segment number while the consumer waits. */
 static void
 test_invalid_active_seq(void)
 {
@@ -614,7 +614,7 @@ test_invalid_active_seq(void)
     tear_down();
 }
 
-/* As busd does while it replaces a damaged control page. */
+/* Rejects two attach requests, as busd does while it replaces a corrupt control page. */
 static bool
 reject_twice(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -680,30 +680,30 @@ test_deleted(void)
 }
 
 static const struct unit_case cases[] = {
-    {"reads what was appended", test_read},
-    {"gives no more than max.poll.records", test_max_poll_records},
+    {"reads appended records", test_read},
+    {"returns at most max.poll.records", test_max_poll_records},
     {"starts in the middle of a batch", test_middle_of_a_batch},
-    {"seeks to a time, or to the end when no record is that young", test_seek_time},
-    {"gives headers", test_headers},
-    {"refuses calls that cannot be", test_bad_calls},
-    {"follows auto.offset.reset", test_out_of_range},
-    {"follows it when the log begins later now", test_start_moves_on},
-    {"leaves paused partitions out", test_pause},
+    {"seeks to a timestamp, or to the end if no record is that recent", test_seek_time},
+    {"returns record headers", test_headers},
+    {"rejects invalid calls", test_bad_calls},
+    {"applies auto.offset.reset", test_out_of_range},
+    {"applies auto.offset.reset when the log start advances", test_start_moves_on},
+    {"skips paused partitions", test_pause},
     {"waits for the flush with read_durable", test_durable},
-    {"stays at damage until a seek", test_corruption},
-    {"is woken", test_wakeup},
-    {"has a time of its own for its calls", test_own_timeout},
-    {"waits at its end for commits under way", test_close_waits_for_commits},
-    {"has an fd for event loops", test_event_fd},
-    {"tells by the fd what a change brings", test_event_fd_after_changes},
-    {"reads on while busd is away", test_busd_down},
-    {"seeks while busd is away", test_seek_while_busd_is_down},
-    {"follows a roll while busd is away", test_roll_while_busd_is_down},
-    {"follows a roll", test_roll},
-    {"waits on while the number of the active segment is mad", test_invalid_active_seq},
-    {"waits until a damaged control page is replaced", test_page_replaced},
-    {"tells that busd is of another version", test_other_layout},
-    {"tells that the topic was deleted", test_deleted},
+    {"stays at a corrupt batch until a seek", test_corruption},
+    {"bus_wakeup() interrupts a poll", test_wakeup},
+    {"default.api.timeout.ms overrides request.timeout.ms", test_own_timeout},
+    {"closing waits for commits in flight", test_close_waits_for_commits},
+    {"the fd signals new records", test_event_fd},
+    {"the fd signals after a seek, resume or assignment", test_event_fd_after_changes},
+    {"keeps reading while busd is down", test_busd_down},
+    {"seeks while busd is down", test_seek_while_busd_is_down},
+    {"reads across a roll while busd is down", test_roll_while_busd_is_down},
+    {"reads across a roll", test_roll},
+    {"survives an invalid active segment number", test_invalid_active_seq},
+    {"waits until a corrupt control page is replaced", test_page_replaced},
+    {"reports a layout version mismatch", test_other_layout},
+    {"reports a deleted topic", test_deleted},
     {NULL, NULL},
 };
 

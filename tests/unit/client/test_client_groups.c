@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Groups and committed offsets as the library tells them, of answers that keep to the rules and of
- * answers that do not.
+ * Tests for the admin calls on groups and committed offsets, with valid and invalid responses.
  */
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -33,13 +32,13 @@ tear_down(void)
     fake_busd_fini(&fake);
 }
 
-/* ---- members and what they have ------------------------------------------------------------- */
+/* ---- members and their assignments ----------------------------------------------------------- */
 
-/* What the members of the next answer have. */
+/* The members' assignments in the next response. */
 static struct bytes assignments[8];
 static int32_t assignment_count;
 static const char *protocol_type = "consumer";
-static int loading; /* answers that still say so */
+static int loading; /* remaining responses that report loading */
 
 static bool
 handle_groups(struct fake_busd *busd, const struct fake_request *request)
@@ -94,7 +93,7 @@ partitions_of(struct bus_groups *groups, size_t member)
     return state.partitions;
 }
 
-/* Topics "u" with 7 and 3, and "t" with 1: not in order. */
+/* Topic "u" with partitions 7 and 3, and "t" with partition 1; deliberately unsorted. */
 static const uint8_t good_assignment[] = {0, 1, 0, 0, 0, 2, 0, 1, 'u', 0, 0, 0, 2, 0, 0, 0, 7, 0, 0,
     0, 3, 0, 1, 't', 0, 0, 0, 1, 0, 0, 0, 1, 255, 255, 255, 255};
 
@@ -131,7 +130,7 @@ test_members(void)
     tear_down();
 }
 
-/* Whatever a leader wrote down for its members: it is read, or it is not, and nothing else. */
+/* A malformed assignment from the leader is reported as unreadable, with no other effect. */
 static void
 test_bad_assignments(void)
 {
@@ -175,7 +174,7 @@ test_bad_assignments(void)
     tear_down();
 }
 
-/* A busd that has just started is asked until it knows. */
+/* Requests are retried while a newly started busd is loading. */
 static void
 test_loading(void)
 {
@@ -193,7 +192,7 @@ test_loading(void)
     tear_down();
 }
 
-/* ---- answers about something else ----------------------------------------------------------- */
+/* ---- invalid responses ----------------------------------------------------------------------- */
 
 enum fault { FAULT_NOTHING, FAULT_OTHER, FAULT_ERROR, FAULT_MANY, FAULT_COUNT };
 
@@ -348,12 +347,12 @@ test_mismatched_responses(void)
         CU_ASSERT_EQUAL(bus_commits_delete(bus, "a", &change, 1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
         CU_ASSERT_EQUAL(bus_offsets_find(bus, &query, 1), -BUS_ERR_UNKNOWN_SERVER_ERROR);
         CU_ASSERT_EQUAL(bus_group_delete(bus, "a"), -BUS_ERR_UNKNOWN_SERVER_ERROR);
-        CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "does not speak of it"));
+        CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "has no result for"));
     }
     tear_down();
 }
 
-/* More rows than asked for, and numbers that are none. */
+/* More results than requested, and nonsensical numbers. */
 static void
 test_extra_results(void)
 {
@@ -371,7 +370,7 @@ test_extra_results(void)
     CU_ASSERT_EQUAL_FATAL(bus_groups_fetch(bus, "a", &groups), 0);
     CU_ASSERT_EQUAL(bus_groups_count(groups), 1);
     bus_groups_free(&groups);
-    /* ListOffsets speaks of the partition asked for then: of -5, as OffsetFetch told. */
+    /* ListOffsets now echoes the requested partition, the -5 that OffsetFetch returned. */
     fault = FAULT_COUNT;
     CU_ASSERT_EQUAL_FATAL(bus_commits_fetch(bus, &name, 1, &commits), 0);
     struct bus_commit_state state;
@@ -417,18 +416,18 @@ static void
 test_rejected(void)
 {
     set_up(faulty_busd);
-    expect_rejected(
-        BUS_ERR_GROUP_ID_NOT_FOUND, BUS_ERR_GROUP_ID_NOT_FOUND, "no group a: busctl group list");
+    expect_rejected(BUS_ERR_GROUP_ID_NOT_FOUND, BUS_ERR_GROUP_ID_NOT_FOUND,
+        "group a does not exist: see busctl group list");
     expect_rejected(
         BUS_ERR_NON_EMPTY_GROUP, BUS_ERR_NON_EMPTY_GROUP, "group a has members: stop them");
-    expect_rejected(BUS_ERR_INVALID_GROUP_ID, BUS_ERR_INVALID_GROUP_ID, "'a' cannot be the name");
+    expect_rejected(BUS_ERR_INVALID_GROUP_ID, BUS_ERR_INVALID_GROUP_ID, "invalid group name 'a'");
     expect_rejected(
         BUS_ERR_GROUP_AUTHORIZATION_FAILED, BUS_ERR_GROUP_AUTHORIZATION_FAILED, "access.read");
     expect_rejected(-1, BUS_ERR_UNKNOWN_SERVER_ERROR, "group a");
-    /* No number of any table. */
+    /* Undefined error codes. */
     expect_rejected(-77, BUS_ERR_UNKNOWN_SERVER_ERROR, "group a");
     expect_rejected(999, 999, "group a");
-    /* Nobody in particular commits: it is somebody else whom busd knows as a member. */
+    /* A non-member's commit gets UNKNOWN_MEMBER_ID if the group has members. */
     struct bus_commit_change change = {.topic = "t"};
     fault_code = BUS_ERR_UNKNOWN_MEMBER_ID;
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_NON_EMPTY_GROUP);
@@ -439,7 +438,7 @@ test_rejected(void)
     CU_ASSERT_EQUAL(query.error, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(query.offset, -1);
     CU_ASSERT_EQUAL(bus_commits_set(bus, "a", &change, 1), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "topic t has no partition 0"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "topic t does not exist or has no partition 0"));
     tear_down();
 }
 
@@ -447,7 +446,7 @@ test_rejected(void)
 
 static int rounds, named;
 
-/* Offset 1000 * partition + what the time was; a partition that is named twice is told off. */
+/* Returns offset 1000 * partition + timestamp. Fails the test if a request repeats a partition. */
 static bool
 handle_list_offsets(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -486,7 +485,7 @@ test_many_partitions(void)
     static struct bus_offset_query queries[COUNT];
     set_up(handle_list_offsets);
     rounds = named = 0;
-    /* Topic by topic downwards, and of each partition two times. */
+    /* Alternating topics and descending partitions, with two timestamps for each partition. */
     for (int32_t i = 0; i < COUNT; i++)
         queries[i] = (struct bus_offset_query){.topic = i % 2 ? "t" : "u",
             .partition = (COUNT - i) / 4,
@@ -509,13 +508,13 @@ test_many_partitions(void)
 }
 
 static const struct unit_case cases[] = {
-    {"groups, members and what they have", test_members},
-    {"shares that cannot be read", test_bad_assignments},
-    {"a busd that is still loading is asked again", test_loading},
-    {"answers that do not speak of what was asked", test_mismatched_responses},
-    {"answers with more than was asked", test_extra_results},
-    {"refusals name the group and the remedy", test_rejected},
-    {"offsets of many partitions, each once in a request", test_many_partitions},
+    {"lists groups, members and assignments", test_members},
+    {"malformed assignments are reported as unreadable", test_bad_assignments},
+    {"retries while busd is loading", test_loading},
+    {"rejects responses that do not match the request", test_mismatched_responses},
+    {"handles responses with extra results", test_extra_results},
+    {"errors name the group and give a hint", test_rejected},
+    {"lists offsets of many partitions, naming each once per request", test_many_partitions},
     {NULL, NULL},
 };
 

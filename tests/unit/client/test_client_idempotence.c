@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A producer whose batches go to a busd that judges them by the rules, and that loses some.
+ * Tests for the idempotent producer, against a fake busd that checks sequence numbers with the real
+ * code and loses some batches and responses.
  */
 #include "lib/fake_busd.h"
 #include "partition/producer_state.h"
@@ -15,11 +16,11 @@ enum { RECORDS = 40 };
 
 enum fault {
     FAULT_NONE,
-    FAULT_FIRST,    /* the first batch has to come again, and the first answer to one is lost */
-    FAULT_RESPONSE, /* the third batch is in the log, and the answer is that it took too long */
-    FAULT_REPAIR,   /* the same, and the log is being repaired when the batch comes again */
-    FAULT_REJECT,   /* the third batch is refused for good */
-    FAULT_FORGET,   /* busd does not know the third batch's predecessors as they are */
+    FAULT_FIRST,    /* the first batch is rejected once, then its response is lost */
+    FAULT_RESPONSE, /* the third batch is appended, but reported as timed out */
+    FAULT_REPAIR,   /* likewise, and the log is under repair during the retry */
+    FAULT_REJECT,   /* the third batch is rejected permanently */
+    FAULT_FORGET,   /* busd's producer state changes before the third batch */
 };
 
 static struct fake_busd fake;
@@ -29,7 +30,7 @@ static int64_t end_offset, producer_id;
 static int batches, appended, rejected, duplicates, last_epoch;
 static int delivered, failed;
 static int64_t last_delivered;
-/* Held while records are queued: the troubles need batches behind the one that they strike. */
+/* Held while records are queued, so that more batches follow the one that gets the fault. */
 static pthread_mutex_t queueing = PTHREAD_MUTEX_INITIALIZER;
 
 static void
@@ -174,7 +175,7 @@ test_sequence_numbers(void)
     CU_ASSERT_EQUAL(rejected + duplicates, 0);
 }
 
-/* The second batch would be the first that busd knows of the producer. */
+/* The second batch must not become the first that busd sees from this producer. */
 static void
 test_first_rejected(void)
 {
@@ -195,7 +196,7 @@ test_response_lost(void)
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
-/* A log that is offline for good fails a batch at once, but not one that it may have. */
+/* PARTITION_OFFLINE normally fails a batch at once, but not one that may already be in the log. */
 static void
 test_response_lost_in_repair(void)
 {
@@ -226,7 +227,7 @@ test_forgotten(void)
     CU_ASSERT_EQUAL(last_epoch, 1);
 }
 
-/* What was lent goes through busd as any other batch. */
+/* A loan is sent via the broker like any other batch. */
 static void
 test_loans(void)
 {
@@ -248,7 +249,7 @@ test_loans(void)
     CU_ASSERT_EQUAL(last_epoch, 0);
 }
 
-/* A batch that cannot go to busd at all leaves no gap in the numbers. */
+/* A batch that is never sent leaves no sequence gap. */
 static void
 test_not_sent(void)
 {
@@ -270,7 +271,7 @@ test_not_sent(void)
     CU_ASSERT_EQUAL(appended, 2);
 }
 
-/* An id has 32768 epochs, and a full disk can use them up: then there is another id. */
+/* A full disk can exhaust an id's 32768 epochs. The producer then gets a new id. */
 static void
 test_epochs_exhausted(void)
 {
@@ -303,7 +304,7 @@ test_sequences_wrap(void)
     CU_ASSERT_EQUAL(writer.sequence, 3);
 }
 
-/* The disk is full for the first batch that busd is asked to append, which is closed up then. */
+/* Fails the first batch with DISK_FULL, and rejects later ones of that epoch as out of order. */
 static bool
 full_at_first(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -323,8 +324,10 @@ full_at_first(struct fake_busd *busd, const struct fake_request *request)
     return true;
 }
 
-/* A producer that appends in place finds no room: what follows a batch that failed goes through
- * busd with numbers of its own. */
+/*
+ * A direct producer runs out of preallocated space. The batch after the failed one is sent via the
+ * broker with a new epoch.
+ */
 static void
 test_log_full(void)
 {
@@ -379,18 +382,18 @@ test_settings(void)
 }
 
 static const struct unit_case cases[] = {
-    {"batches are numbered", test_sequence_numbers},
-    {"a lost answer doubles nothing", test_response_lost},
-    {"nor when the first batch had to come again", test_first_rejected},
-    {"nor while the log is being repaired", test_response_lost_in_repair},
-    {"what follows a refused batch is numbered anew", test_rejected},
-    {"and what follows one that was never sent", test_not_sent},
-    {"and when busd has lost its memory", test_forgotten},
-    {"and when there is no room to append in place", test_log_full},
-    {"loans too", test_loans},
-    {"epochs that are used up", test_epochs_exhausted},
+    {"batches carry sequence numbers", test_sequence_numbers},
+    {"a lost response causes no duplicate", test_response_lost},
+    {"retrying the first batch causes no duplicate", test_first_rejected},
+    {"a retry during log repair causes no duplicate", test_response_lost_in_repair},
+    {"resequences after a rejected batch", test_rejected},
+    {"resequences after a batch that was never sent", test_not_sent},
+    {"resequences when busd has lost the producer state", test_forgotten},
+    {"resequences when a direct append finds the log full", test_log_full},
+    {"loans are idempotent", test_loans},
+    {"gets a new id when the epochs are exhausted", test_epochs_exhausted},
     {"sequences wrap around as busd expects", test_sequences_wrap},
-    {"settings that do not fit", test_settings},
+    {"rejects incompatible settings", test_settings},
     {NULL, NULL},
 };
 

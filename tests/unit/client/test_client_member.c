@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A member whose group rebalances: it reads on, and when it goes it commits, to a coordinator that
- * does not take that at once.
+ * Tests for a consumer in a rebalancing group: it keeps reading, and commits on leaving even if the
+ * coordinator rejects that at first.
  */
 #include "base/buf.h"
 #include "consumer/commit.h"
@@ -16,15 +16,15 @@ enum { RECORDS = 5 };
 static struct fake_busd fake;
 static struct bus *bus;
 static struct bus_consumer *consumer;
-static pthread_mutex_t slow_disk = PTHREAD_MUTEX_INITIALIZER; /* commits wait for it */
+static pthread_mutex_t slow_disk = PTHREAD_MUTEX_INITIALIZER; /* blocks commits */
 
-/* Written by the thread of fake_busd. */
+/* Written by the fake busd's thread. */
 static int16_t rejection;
-static _Atomic int rejections; /* to come */
+static _Atomic int rejections; /* remaining */
 static _Atomic int commits;
 static _Atomic int64_t committed;
 static _Atomic bool left;
-static _Atomic bool rebalancing; /* no member gets a share */
+static _Atomic bool rebalancing; /* no member gets an assignment */
 static _Atomic int joins;
 
 static void
@@ -34,7 +34,7 @@ handle_join(const struct fake_request *request)
     struct join_group_response response = {.generation_id = 1,
         .protocol_type = "consumer",
         .protocol_name = body->protocols[0].name,
-        .leader = "somebody else",
+        .leader = "another member",
         .member_id = "me"};
     CU_ASSERT_EQUAL(body->rebalance_timeout_ms, 300000); /* max.poll.interval.ms (KIP-62) */
     fake_respond(request, &response, NULL, 0);
@@ -146,7 +146,7 @@ read_records(void)
     }
 }
 
-/* A member that has read all there is. */
+/* Sets up a member that has read all records. */
 static void
 set_up(void)
 {
@@ -178,7 +178,7 @@ tear_down(void)
     fake_busd_fini(&fake);
 }
 
-/* Its next `count` commits are refused with `error`. */
+/* Closes a member whose next `count` commits are rejected with `error`. */
 static void
 leave_rejected(int16_t error, int count)
 {
@@ -189,7 +189,7 @@ leave_rejected(int16_t error, int count)
     tear_down();
 }
 
-/* With a cooperative strategy only partitions that move are without a reader for a while. */
+/* With a cooperative strategy, only partitions that move are temporarily unread. */
 static void
 test_reads_on(void)
 {
@@ -207,8 +207,10 @@ test_reads_on(void)
     tear_down();
 }
 
-/* busd takes no commits between joining and the new shares, before it has read the offsets, and
- * while the disk is slow. Who goes just then asks again. */
+/*
+ * busd rejects commits between JoinGroup and SyncGroup, while it loads offsets, and while the disk
+ * is slow. A member that leaves at such a time retries.
+ */
 static void
 test_rejected_temporarily(void)
 {
@@ -222,7 +224,7 @@ test_rejected_temporarily(void)
     }
 }
 
-/* What does not pass is no reason to stay. */
+/* A permanent error does not delay leaving. */
 static void
 test_rejected_permanently(void)
 {
@@ -231,7 +233,9 @@ test_rejected_permanently(void)
     CU_ASSERT_EQUAL(committed, -1);
 }
 
-/* In the member's place a consumer that has read all, and commits with each poll. */
+/*
+ * Replaces the member with a standalone consumer that has read everything and commits on each poll.
+ */
 static void
 set_up_each_poll(void)
 {
@@ -249,7 +253,7 @@ set_up_each_poll(void)
     CU_ASSERT_EQUAL_FATAL(bus_assign(consumer, &all, 1), 0);
 }
 
-/* The answer to a commit wakes the poll, which must not take that for another poll. */
+/* A commit response wakes the poll, which must not count that as a new poll. */
 static void
 test_rejected_with_each_poll(void)
 {
@@ -259,11 +263,11 @@ test_rejected_with_each_poll(void)
     rejections = INT32_MAX;
     CU_ASSERT_EQUAL(bus_poll(consumer, &record, 1, 200), 0);
     bus_consumer_close(&consumer);
-    CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* by retry.backoff.ms, and the last */
+    CU_ASSERT(commits >= 2 && commits <= 200 / 50 + 2); /* per retry.backoff.ms, plus the last */
     tear_down();
 }
 
-/* Polls come faster than answers. */
+/* Polls arrive faster than commit responses. */
 static void
 test_in_flight_with_each_poll(void)
 {
@@ -283,11 +287,11 @@ test_in_flight_with_each_poll(void)
 }
 
 static const struct unit_case cases[] = {
-    {"what stays is read while the group rebalances", test_reads_on},
-    {"the last commit is repeated until the group takes it", test_rejected_temporarily},
-    {"a last commit that is refused for good is not repeated", test_rejected_permanently},
-    {"automatic commits that are refused do not chase each other", test_rejected_with_each_poll},
-    {"a position that is on its way is not sent again", test_in_flight_with_each_poll},
+    {"keeps reading retained partitions during a rebalance", test_reads_on},
+    {"retries the final commit until the group accepts it", test_rejected_temporarily},
+    {"does not retry a final commit that fails permanently", test_rejected_permanently},
+    {"backs off after a rejected automatic commit", test_rejected_with_each_poll},
+    {"does not resend a position that is in flight", test_in_flight_with_each_poll},
     {NULL, NULL},
 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What becomes of a producer's partitions: when the topic is made anew or grows, when busd is away,
- * when one of several fails, when the producer closes.
+ * Tests for partition writers: when the topic is recreated or gains partitions, when busd is down,
+ * when one partition of several fails, and when the producer closes.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -81,10 +81,12 @@ send_to(int32_t partition, int64_t *offset)
     return rc;
 }
 
-/* ---- the topic is another ------------------------------------------------------------------- */
+/* ---- the topic is recreated ------------------------------------------------------------------ */
 
-/* The topic is deleted and made anew: the old page says so, and names, ids and pages are new. Its
- * first generation has the number that the old one had. */
+/*
+ * Deletes and recreates the topic: the old page is marked deleted, and the names, id and pages are
+ * new. The new shm generation has the same number as the old one.
+ */
 static void
 recreate_topic_with(uint32_t flags)
 {
@@ -120,7 +122,7 @@ test_recreated(void)
     int64_t next = rc == 0 ? 1 : 0;
     CU_ASSERT_EQUAL_FATAL(send_to(0, &offset), 0);
     CU_ASSERT_EQUAL(offset, next);
-    /* What was durable in the old log says nothing about the new one. */
+    /* The old log's durable offset must not carry over to the new one. */
     CU_ASSERT_EQUAL(shm_durable_offset(&fake.view), next + 1);
     CU_ASSERT_EQUAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(bus_producer_close(&producer, 10000), 0);
@@ -170,7 +172,7 @@ await_busd(void)
         CU_ASSERT_FATAL(clock_mono_ns() < until_ns);
 }
 
-/* The page that the producer has when the record comes tells of the topic before. */
+/* When the record is sent, the producer still has the previous topic's control page. */
 static void
 check_key_policy(int (*without_key)(void))
 {
@@ -204,7 +206,7 @@ check_new_partition(const char *direct)
     int64_t deadline_ns = test_deadline();
     while (bus_topic_partitions(topic) == 1 && clock_mono_ns() < deadline_ns) {
         CU_ASSERT_EQUAL_FATAL(send_to(0, NULL), 0);
-        CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* time for an answer */
+        CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* lets the refresh complete */
     }
     CU_ASSERT_EQUAL(bus_topic_partitions(topic), 2);
     CU_ASSERT_EQUAL(send_to(1, NULL), 0);
@@ -218,7 +220,7 @@ test_partitions_added(void)
     check_new_partition("never");
 }
 
-/* ---- busd is away --------------------------------------------------------------------------- */
+/* ---- busd is down ---------------------------------------------------------------------------- */
 
 static void
 test_attached_early(void)
@@ -246,7 +248,7 @@ reject_attach(struct fake_busd *busd, const struct fake_request *request)
     return true;
 }
 
-/* Who wants no waiting does not wait for a busd that is away either. */
+/* With max.block.ms=0, a send does not wait for busd to come back either. */
 static void
 test_does_not_block(void)
 {
@@ -262,13 +264,13 @@ test_does_not_block(void)
     tear_down();
 }
 
-/* ---- several partitions, one in trouble ----------------------------------------------------- */
+/* ---- one of several partitions fails --------------------------------------------------------- */
 
 struct seen {
     int callbacks;
     int failed;
     int last_error;
-    int resent_rc; /* of the send from within the callback */
+    int resent_rc; /* result of the send inside the callback */
     bool resend;
     char text[ERR_TEXT_BYTES_MAX];
 };
@@ -291,7 +293,7 @@ on_delivery(void *context, void *opaque, const struct bus_delivery *delivery)
     }
 }
 
-/* Partition 1 goes through the socket, and the first batch of it is lost with the connection. */
+/* Sends partition 1 via the broker, and drops the connection on its first batch. */
 static bool
 lose_first(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -333,7 +335,7 @@ test_flush_goes_on(void)
     tear_down();
 }
 
-/* A partition whose flush fails at once must not cost the other its time. */
+/* A partition whose flush fails at once must not cut short the wait for the other. */
 static void
 test_flush_of_one_fails(void)
 {
@@ -358,7 +360,7 @@ test_flush_of_one_fails(void)
 
 static int stall_pipe[2];
 
-/* busd hangs: its thread reads nothing more until the test lets it. */
+/* Simulates a hung busd: its thread reads nothing until the test releases it. */
 static bool
 hang(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -369,7 +371,7 @@ hang(struct fake_busd *busd, const struct fake_request *request)
     return false;
 }
 
-/* What busd has not answered takes memory, with every acks. */
+/* Unacknowledged batches count against buffer.memory, whatever acks is. */
 static void
 test_in_flight_is_bounded(void)
 {
@@ -409,7 +411,7 @@ hold_flush_lock(void *arg)
     return n < 0 ? arg : NULL;
 }
 
-/* What waits for its flush takes memory for its callback. */
+/* Batches that await a flush use buffer.memory for their callbacks. */
 static void
 test_unflushed_is_bounded(void)
 {
@@ -440,7 +442,7 @@ test_unflushed_is_bounded(void)
     close(held_pipe[1]);
 }
 
-/* busd has made room when it is asked to append. */
+/* Preallocates the rest of the segment when a Produce request arrives. */
 static bool
 preallocate(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -490,7 +492,7 @@ test_loan_of_deleted(void)
     tear_down();
 }
 
-/* busd is slow with the next generation: it is asked again, but not without a pause. */
+/* busd is slow to start the next shm generation. The producer retries, with a backoff. */
 static void
 test_loan_of_fenced(void)
 {
@@ -503,9 +505,9 @@ test_loan_of_fenced(void)
     tear_down();
 }
 
-/* ---- the end -------------------------------------------------------------------------------- */
+/* ---- closing --------------------------------------------------------------------------------- */
 
-/* A callback that sends again what has failed: at the close there is an end to it. */
+/* A callback that resends failed records cannot keep the producer from closing. */
 static void
 test_resends_at_close(void)
 {
@@ -525,7 +527,7 @@ test_resends_at_close(void)
     tear_down();
 }
 
-/* A callback sends while the close still flushes: that record is told of as well. */
+/* A record that a callback sends during the closing flush also gets a callback. */
 static void
 test_sends_during_close(void)
 {
@@ -543,7 +545,7 @@ test_sends_during_close(void)
     tear_down();
 }
 
-/* The text of the call that failed is not that of a callback which ran before it returned. */
+/* A callback that runs inside a failing call must not overwrite that call's error text. */
 static void
 test_text_is_kept(void)
 {
@@ -591,22 +593,22 @@ test_limit_changes(void)
     CU_ASSERT_EQUAL(send_to(0, NULL), -BUS_ERR_INVALID_RECORD);
     atomic_fetch_and_explicit(&control->flags, ~SHM_FLAG_COMPACTED, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_to(0, NULL), 0);
-    /* One that is made anew has rules of its own, which the old page does not tell. */
+    /* A recreated topic has its own limits, which the old control page does not show. */
     atomic_store_explicit(&control->max_message_bytes, 200, memory_order_relaxed);
     CU_ASSERT_EQUAL(send_sized(1000), -BUS_ERR_MESSAGE_TOO_LARGE);
     recreate_topic();
     int64_t until_ns = test_deadline();
     while (send_sized(1000) < 0 && clock_mono_ns() < until_ns) {
-        /* The new busd is found meanwhile. */
+        /* Retry until the client has reconnected. */
     }
     CU_ASSERT_EQUAL(send_sized(1000), 0);
     tear_down();
 }
 
-/* What busd allows, and what it tells: the largest batch of the topic, and the largest request. */
+/* The fake's limits for batches and requests, and whether it reports them. */
 static _Atomic int32_t largest, largest_request;
 static _Atomic bool reports_limits = true;
-static _Atomic int closed; /* connections, for a request that was larger */
+static _Atomic int closed; /* connections closed for oversized requests */
 
 static void
 report_limits(const struct fake_request *request)
@@ -649,7 +651,7 @@ enforce_limits(struct fake_busd *busd, const struct fake_request *request)
     return true;
 }
 
-/* Five records, in as many batches as the limit asks for. Returns what failed. */
+/* Sends five records in as many batches as the limit requires. Returns the flush result. */
 static int
 send_batched(size_t size)
 {
@@ -685,7 +687,7 @@ test_limit_changes_via_broker(void)
 
 enum { SMALL_REQUEST = 65536, LARGER_THAN_THAT = 100000 };
 
-/* A lane that began in place has never heard how large a request may be. */
+/* A writer that started out direct has never fetched the request limit. */
 static void
 test_fetches_limit_on_fallback(void)
 {
@@ -699,7 +701,7 @@ test_fetches_limit_on_fallback(void)
     fake.via_broker = true;
     fake.hook = enforce_limits;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
+    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* waits for the reconnect */
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
     CU_ASSERT_EQUAL(closed, 0);
@@ -719,13 +721,13 @@ keep_limit(const char *acks)
         "acks", acks, "batch.size", "200000", "delivery.timeout.ms", "10000", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), 0);
-    /* That it is less now shows itself by the connection only, as if an answer had been lost. */
+    /* The lower limit shows only as a disconnect, which looks like a lost response. */
     largest_request = SMALL_REQUEST;
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_REQUEST_TIMED_OUT);
     CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "socket.request.max.bytes"));
     CU_ASSERT_EQUAL(closed, 1);
     CU_ASSERT_EQUAL(send_batched(30000), 0);
-    /* A busd that does not tell has not taken the limit away. */
+    /* The known limit still applies if busd stops reporting it. */
     reports_limits = false;
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_EQUAL(send_sized(LARGER_THAN_THAT), -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -738,14 +740,14 @@ static void
 test_keeps_limit(void)
 {
     keep_limit("all");
-    keep_limit("1"); /* batches have no numbers */
+    keep_limit("1"); /* no sequence numbers */
 }
 
-/* ---- the way into the log changes ----------------------------------------------------------- */
+/* ---- switching between direct and via-broker writes ------------------------------------------ */
 
-static _Atomic int attached; /* how often a producer has asked */
+static _Atomic int attached; /* attach requests received */
 
-/* Who asks first has to go through busd, and from then on all may append in place. */
+/* Denies direct access to the first attach request and grants it to later ones. */
 static bool
 deny_first_attach(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -754,7 +756,7 @@ deny_first_attach(struct fake_busd *busd, const struct fake_request *request)
     return false;
 }
 
-/* The lane gets its view then, but whoever flushes for it gets none. */
+/* Grants the writer's second attach request, but rejects the one for the flush view. */
 static bool
 reject_third(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -782,14 +784,14 @@ test_stays_with_busd(void)
     tear_down();
 }
 
-/* A record that is too large has the lane look for its way, and leaves nothing to be flushed. */
+/* Oversized records make the writer retry direct access without appending anything. */
 static void
 test_flushes_after_fallback(void)
 {
     struct bus_status status;
     struct bus_message message = message_to(0);
     CU_ASSERT_EQUAL_FATAL(fake_busd_init(&fake, &flushed), 0);
-    recreate_topic(); /* with an id that is not the one of no topic */
+    recreate_topic(); /* so that the topic id is not zero */
     open_bus((const char *const[]){"acks", "all", "metadata.max.age.ms", "1", NULL});
     CU_ASSERT_EQUAL_FATAL(bus_producer_topic(producer, "t", &topic), 0);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0); /* in the log, not flushed */
@@ -797,7 +799,7 @@ test_flushes_after_fallback(void)
     attached = 0;
     fake.hook = deny_first_attach;
     CU_ASSERT_EQUAL_FATAL(fake_busd_start(&fake), 0);
-    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* there is a connection again */
+    CU_ASSERT_EQUAL(bus_status(bus, &status), 0); /* waits for the reconnect */
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     CU_ASSERT_EQUAL(attached, 1);
     int64_t until_ns = test_deadline();
@@ -810,28 +812,28 @@ test_flushes_after_fallback(void)
 }
 
 static const struct unit_case cases[] = {
-    {"finds a topic that was made anew", test_recreated},
-    {"lends room in a topic that was made anew", test_recreated_for_loans},
-    {"needs keys as the topic does that was made anew", test_recreated_compacted},
+    {"writes to a recreated topic", test_recreated},
+    {"loans work in a recreated topic", test_recreated_for_loans},
+    {"applies the key requirement of a recreated topic", test_recreated_compacted},
     {"notices new partitions", test_partitions_added},
-    {"has all partitions before busd goes", test_attached_early},
-    {"does not wait for busd without max.block.ms", test_does_not_block},
-    {"flushes every partition beside one that fails to append", test_flush_goes_on},
-    {"flushes every partition beside one that fails to flush", test_flush_of_one_fails},
-    {"bounds what busd does not read", test_in_flight_is_bounded},
-    {"bounds what waits for its flush", test_unflushed_is_bounded},
-    {"goes on in order after a full log with acks=0", test_log_full_without_acks},
-    {"lends nothing in a deleted topic", test_loan_of_deleted},
-    {"asks for a new generation with pauses", test_loan_of_fenced},
-    {"takes nothing more while it closes", test_resends_at_close},
-    {"tells of what a callback sent during the close", test_sends_during_close},
-    {"keeps the text of the call", test_text_is_kept},
-    {"follows a topic that is altered", test_limit_changes},
-    {"and does so through busd", test_limit_changes_via_broker},
-    {"asks how large a request may be when its way changes", test_fetches_limit_on_fallback},
-    {"hears of a new limit and keeps the one it knows", test_keeps_limit},
-    {"stays with busd when it gets no view to flush by", test_stays_with_busd},
-    {"flushes what it appended before it had to go through busd", test_flushes_after_fallback},
+    {"attaches all partitions before busd goes down", test_attached_early},
+    {"does not wait for busd with max.block.ms=0", test_does_not_block},
+    {"flushes the other partitions when an append fails", test_flush_goes_on},
+    {"flushes the other partitions when a flush fails", test_flush_of_one_fails},
+    {"limits the memory of unacknowledged batches", test_in_flight_is_bounded},
+    {"limits the memory of batches that await a flush", test_unflushed_is_bounded},
+    {"continues in order after a full log with acks=0", test_log_full_without_acks},
+    {"a loan fails in a deleted topic", test_loan_of_deleted},
+    {"backs off while waiting for a new shm generation", test_loan_of_fenced},
+    {"rejects sends while closing", test_resends_at_close},
+    {"reports records that a callback sent during the close", test_sends_during_close},
+    {"callbacks preserve the caller's error text", test_text_is_kept},
+    {"applies changed topic limits", test_limit_changes},
+    {"applies changed topic limits via the broker", test_limit_changes_via_broker},
+    {"fetches the request limit when it falls back to the broker", test_fetches_limit_on_fallback},
+    {"learns a new request limit and keeps a known one", test_keeps_limit},
+    {"stays via the broker when it gets no flush view", test_stays_with_busd},
+    {"flushes direct appends made before a fallback to the broker", test_flushes_after_fallback},
     {NULL, NULL},
 };
 

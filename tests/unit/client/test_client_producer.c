@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The producer on a partition without busd, and through a socket to one that is a fake.
+ * Tests for the producer, with direct appends and with Produce requests to a fake busd.
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
@@ -127,11 +127,11 @@ test_via_broker(void)
 }
 
 struct seen {
-    _Atomic int count; /* goes up when the rest is written */
+    _Atomic int count; /* incremented after the other fields are written */
     int failed;
     int64_t next_offset;
     bool in_order;
-    struct bus_topic *again; /* sends once more from within the callback */
+    struct bus_topic *again; /* the callback sends one more record here */
 };
 
 static void
@@ -206,10 +206,10 @@ send_next(void *context, void *opaque, const struct bus_delivery *delivery)
         chain->caller_callbacks++;
     struct bus_message message = message_of("next");
     if (delivery->error == 0 && atomic_fetch_sub(&chain->left, 1) > 1)
-        bus_send_async(topic, &message); /* fails when the producer is closed */
+        bus_send_async(topic, &message); /* fails once the producer is closing */
 }
 
-/* Each record sends the next one when it is done: whoever sent the first does not wait for all. */
+/* Each callback sends the next record. The first send must not wait for the whole chain. */
 static void
 test_chain(void)
 {
@@ -222,7 +222,7 @@ test_chain(void)
     while (atomic_load(&chain.left) > 0)
         CU_ASSERT_EQUAL_FATAL(bus_flush(producer, 10000), 0);
     CU_ASSERT_EQUAL(end_offset(), 2000);
-    /* Nor does it keep a close. */
+    /* The chain must not block a close either. */
     atomic_store(&chain.left, INT_MAX);
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
     bus_producer_close(&producer, 10000);
@@ -231,7 +231,7 @@ test_chain(void)
     fake_busd_fini(&fake);
 }
 
-/* With acks=0 a refusal is told of as with any other, also when busd is who refuses. */
+/* With acks=0, a rejection by busd is still reported. */
 static void
 test_rejected_without_acks(void)
 {
@@ -257,7 +257,7 @@ test_linger_alone(void)
     struct bus_message message = message_of("a");
     message.opaque = (void *)0;
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
-    /* Nobody flushes: the sender does it in time. */
+    /* There is no flush: the sender sends the batch when linger.ms expires. */
     int64_t deadline_ns = clock_mono_ns() + INT64_C(10000000000);
     while (end_offset() == 0 && clock_mono_ns() < deadline_ns) {
     }
@@ -309,7 +309,7 @@ set_up_partitions(
 static void
 test_keys(void)
 {
-    /* Where Kafka's Java client sends them: the hash without its sign, modulo the partitions. */
+    /* As in Kafka's Java client: the hash without its sign bit, modulo the partition count. */
     static const struct {
         const char *key;
         int32_t partition;
@@ -359,8 +359,7 @@ struct writing {
     int32_t number;
 };
 
-/* A thread of the application; gives the number of calls that failed, since CUnit is for one thread
- * only. */
+/* An application thread. Returns the number of failed calls, since CUnit is not thread-safe. */
 static void *
 write_many(void *writer)
 {
@@ -380,7 +379,7 @@ write_many(void *writer)
     return (void *)failed;
 }
 
-/* A writer goes round the partitions: in each, its numbers come in steps of PARTITIONS. */
+/* Each thread writes round-robin, so within a partition its numbers increase by PARTITIONS. */
 static void
 read_all_writings(void)
 {
@@ -449,7 +448,7 @@ test_threads(void)
     write_together(true, true, "1");
 }
 
-/* ---- what else may be asked, and what goes wrong -------------------------------------------- */
+/* ---- other features and failures ------------------------------------------------------------- */
 
 static int32_t
 outside(void *context, const char *name, int32_t partitions, const void *key, size_t key_size)
@@ -615,17 +614,17 @@ test_log_full(void)
     int rc = 0, taken = 0;
     for (; taken < 1000 && rc == 0; taken += rc == 0)
         rc = bus_send_async(topic, &message);
-    /* Without patience each batch fails as soon as the sender looks, or the buffer is full. */
+    /* With max.block.ms=0, each batch fails on the sender's first attempt, or the buffer fills. */
     CU_ASSERT(rc == 0 || rc == -BUS_ERR_QUEUE_FULL);
     int flushed = bus_flush(producer, 10000);
     CU_ASSERT_EQUAL(flushed, -BUS_ERR_DISK_FULL);
-    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "no room"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "no preallocated log space"));
     CU_ASSERT_EQUAL(seen.count, taken);
     CU_ASSERT_EQUAL(seen.count - seen.failed, (int)end_offset());
     tear_down();
 }
 
-/* busd has evicted somebody: the page is fenced, and an attachment gets the next generation. */
+/* Simulates an eviction: the page is fenced, and the next attach gets a new shm generation. */
 static bool
 next_generation(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -662,7 +661,7 @@ test_fenced(void)
     tear_down();
 }
 
-/* As busd does when it is told of a lock that does not move. */
+/* Evicts on a stall report, as busd does. */
 static bool
 evict_on_report(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -737,7 +736,7 @@ test_close_late(void)
     struct seen seen = {.in_order = true};
     set_up(true, (const char *const[]){"acks", "1", NULL});
     bus_producer_on_delivery(producer, on_delivery, &seen);
-    send_one("a", 0); /* so that the producer knows how the partition is written */
+    send_one("a", 0); /* so that the writer is open */
     fake_busd_stop(&fake);
     struct bus_message message = message_of("b");
     CU_ASSERT_EQUAL(bus_send_async(topic, &message), 0);
@@ -749,28 +748,28 @@ test_close_late(void)
 }
 
 static const struct unit_case cases[] = {
-    {"sends straight into the log", test_direct},
-    {"sends through the socket", test_via_broker},
-    {"tells each record once and in order", test_callbacks},
-    {"a callback that sends on and on does not keep the caller", test_chain},
-    {"tells what busd refused without acks", test_rejected_without_acks},
-    {"sends when linger.ms is over", test_linger_alone},
+    {"appends directly to the log", test_direct},
+    {"sends via the broker", test_via_broker},
+    {"reports each record once and in order", test_callbacks},
+    {"a callback that keeps sending does not block the caller", test_chain},
+    {"reports a rejection by busd with acks=0", test_rejected_without_acks},
+    {"sends when linger.ms expires", test_linger_alone},
     {"chooses partitions", test_partitions},
-    {"sends keys where Kafka's Java client does", test_keys},
-    {"stays in a partition for a batch of records without key", test_sticky},
-    {"serves several threads at once", test_threads},
-    {"asks the application's partitioner", test_partitioner},
-    {"and sends where that says for the key", test_partitioner_decides},
-    {"refuses records that cannot be", test_bad_records},
-    {"wants keys for a compacted topic", test_keys_of_compacted},
-    {"lends room in the log", test_loans},
-    {"goes on while busd is away", test_busd_down},
-    {"waits for busd where it needs it", test_via_broker_busd_down},
-    {"reports a log without room", test_log_full},
-    {"follows to the next generation", test_fenced},
-    {"has a stopped writer evicted", test_evicts},
+    {"partitions keys as Kafka's Java client does", test_keys},
+    {"keeps a batch of keyless records in one partition", test_sticky},
+    {"supports concurrent sends", test_threads},
+    {"calls the application's partitioner", test_partitioner},
+    {"sends to the partition that the partitioner returns", test_partitioner_decides},
+    {"rejects invalid records", test_bad_records},
+    {"requires keys for a compacted topic", test_keys_of_compacted},
+    {"loans can be committed and aborted", test_loans},
+    {"keeps appending while busd is down", test_busd_down},
+    {"via-broker sends wait for busd", test_via_broker_busd_down},
+    {"reports a log without preallocated space", test_log_full},
+    {"moves to the next shm generation", test_fenced},
+    {"gets a stalled writer evicted", test_evicts},
     {"reports a deleted topic", test_deleted},
-    {"gives up at close", test_close_late},
+    {"fails undelivered records on close", test_close_late},
     {NULL, NULL},
 };
 

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How long and how often a producer tries: the settings that bound it, and an append of which it
- * does not know what came.
+ * Tests for producer retries: the settings that limit them, and appends with an unknown result.
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
@@ -14,13 +13,13 @@
 
 #define SETTINGS(...) ((const char *const[]){__VA_ARGS__, NULL})
 
-enum { BATCH_BYTES = 60000 }; /* of a value that has a batch for itself */
+enum { BATCH_BYTES = 60000 }; /* a value that fills a batch by itself */
 
 static struct fake_busd fake;
 static struct bus *bus;
 static struct bus_producer *producer;
 static struct bus_topic *topic;
-static _Atomic int batches; /* that have come to busd */
+static _Atomic int batches; /* received by the fake busd */
 
 static bool
 keep_silent(struct fake_busd *busd, const struct fake_request *request)
@@ -138,7 +137,7 @@ test_in_flight(void)
     CU_ASSERT_EQUAL(batches, 2);
 }
 
-/* Room comes only by batches that are given up. */
+/* Buffer space is freed only by batches that time out. */
 static void
 test_blocks(void)
 {
@@ -151,7 +150,7 @@ test_blocks(void)
     tear_down();
 }
 
-/* ---- an append that may have counted -------------------------------------------------------- */
+/* ---- an indeterminate append ----------------------------------------------------------------- */
 
 enum { FOUND_AT = 77 };
 
@@ -163,7 +162,7 @@ fence(void)
     shm_fence(&fake.view, SHM_STATE_FENCED);
 }
 
-/* As a busd that has repaired the log, and found the batch in it. */
+/* Acts like a busd that has repaired the log and found the batch in it. */
 static bool
 report_duplicate(struct fake_busd *busd, const struct fake_request *request)
 {
@@ -196,12 +195,13 @@ test_indeterminate_append(void)
 }
 
 static const struct unit_case cases[] = {
-    {"gives up after delivery.timeout.ms", test_delivery_timeout},
-    {"tries again as often as retries says", test_retries},
-    {"and not before retry.backoff.ms", test_backoff},
-    {"has no more batches on their way than it may", test_in_flight},
-    {"waits for room, but for max.block.ms only", test_blocks},
-    {"asks busd by the same numbers when it was fenced in an append", test_indeterminate_append},
+    {"fails after delivery.timeout.ms", test_delivery_timeout},
+    {"retries as often as configured", test_retries},
+    {"waits retry.backoff.ms before a retry", test_backoff},
+    {"limits the batches in flight", test_in_flight},
+    {"waits for buffer space for at most max.block.ms", test_blocks},
+    {"resends with the same sequence number when fenced during an append",
+        test_indeterminate_append},
     {NULL, NULL},
 };
 

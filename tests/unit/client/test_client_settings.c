@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The table of client settings: parsing, ranges, rows.
+ * Tests for the client settings: parsing, ranges and definitions.
  */
 #include "client/settings.h"
 #include "unit/unit.h"
@@ -117,7 +117,7 @@ test_definitions(void)
     bus_config_free(&config);
 }
 
-/** What Kafka's documentation promises to whoever sets nothing. */
+/** The defaults in Kafka's documentation. */
 static void
 test_promised_defaults(void)
 {
@@ -165,13 +165,13 @@ test_parsed(void)
 }
 
 static const struct unit_case cases[] = {
-    {"reads numbers with units", test_numbers},
-    {"refuses numbers out of range or malformed", test_number_limits},
-    {"knows the choices", test_choices},
-    {"takes strings up to their length", test_strings},
-    {"tells its rows", test_definitions},
-    {"gives the defaults promised", test_promised_defaults},
-    {"gives the values parsed", test_parsed},
+    {"parses numbers with units", test_numbers},
+    {"rejects malformed and out-of-range numbers", test_number_limits},
+    {"accepts only the listed choices", test_choices},
+    {"limits the length of strings", test_strings},
+    {"lists the setting definitions", test_definitions},
+    {"has Kafka's defaults", test_promised_defaults},
+    {"exposes the parsed values", test_parsed},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The member of a group against a coordinator of three lines and a clock that the test moves.
+ * Tests for the group member state machine, with scripted responses and a simulated clock.
  */
 #include "base/err.h"
 #include "group/member.h"
@@ -18,7 +18,7 @@ next(struct member *member, int64_t now_ms)
     return member_next(member, now_ms, &until_ms);
 }
 
-/* Joined, as generation 1, and the assignment taken, at time 0. */
+/* Joins generation 1 and applies the assignment, all at time 0. */
 static void
 join_group(struct member *member, const struct member_config *config)
 {
@@ -77,7 +77,7 @@ test_leader(void)
     CU_ASSERT_EQUAL(next(&member, 100), MEMBER_SEND_JOIN);
 }
 
-/* The coordinator has dropped it by then, and whoever made the question fail may be gone. */
+/* By then the coordinator has removed it, and the member that broke the request may have left. */
 static void
 test_leader_gives_up(void)
 {
@@ -243,7 +243,7 @@ test_session(void)
     CU_ASSERT_STRING_EQUAL(member.id, "m-1");
 }
 
-/* A process that was stopped: the application is back before the thread, or while it waits. */
+/* After a suspension, the application may resume before the thread does, or while it waits. */
 static void
 test_session_in_poll(void)
 {
@@ -259,7 +259,7 @@ test_session_in_poll(void)
     CU_ASSERT_EQUAL(member.state, MEMBER_JOIN);
 }
 
-/* While busd holds the join back it knows the member; when it is away it does not. */
+/* The session stays alive while busd has the JoinGroup parked, but not after a disconnect. */
 static void
 test_session_in_join(void)
 {
@@ -281,7 +281,7 @@ test_session_in_join(void)
     CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_LOST);
 }
 
-/* The leader has stopped before its sync, and is sent away when its session is over. */
+/* The leader stops before its SyncGroup, and is removed when its session expires. */
 static void
 test_session_in_sync(void)
 {
@@ -302,7 +302,7 @@ test_session_in_sync(void)
     CU_ASSERT_EQUAL(member_lease_ms(&member), 21000);
 }
 
-/* A static member with a new id, whose sync is under way. */
+/* Joins as a static member with a new id, leaving the SyncGroup in flight. */
 static void
 begin_static(struct member *member, const char *id, int64_t now_ms)
 {
@@ -312,7 +312,7 @@ begin_static(struct member *member, const char *id, int64_t now_ms)
     CU_ASSERT_EQUAL(next(member, now_ms), MEMBER_SEND_SYNC);
 }
 
-/* The busd that comes back knows the instance by the id of the process before this one. */
+/* The restarted busd still maps the instance id to the previous process's member id. */
 static void
 test_static_id_is_forgotten(void)
 {
@@ -332,11 +332,11 @@ test_static_id_is_forgotten(void)
             begin_static(&member, "third", 200);
             member_on_sync_response(&member, 200, BUS_ERR_FENCED_INSTANCE_ID);
         }
-        CU_ASSERT_EQUAL(member.state, MEMBER_FAILED); /* now there is another one indeed */
+        CU_ASSERT_EQUAL(member.state, MEMBER_FAILED); /* now it really was replaced */
     }
 }
 
-/* busd knew its id after the break: who fences it now has come later. */
+/* busd recognized the id after the disconnect, so any later fencing is real. */
 static void
 test_static_id_is_known(void)
 {
@@ -366,7 +366,7 @@ test_long_poll(void)
     for (now_ms = 1000; now_ms < 100000; now_ms += 1000)
         heartbeat(&member, now_ms, 0);
     CU_ASSERT_EQUAL(member_next(&member, 99000, &until_ms), MEMBER_SEND_NOTHING);
-    member.polled_ms = 99000; /* it ended */
+    member.polled_ms = 99000; /* the poll ended */
     for (; now_ms < 129000; now_ms += 1000)
         heartbeat(&member, now_ms, 0);
     CU_ASSERT_EQUAL(next(&member, 129000), MEMBER_SEND_LEAVE);
@@ -378,7 +378,7 @@ test_topic_check(void)
     struct member member;
     int64_t until_ms;
     join_group(&member, &eager);
-    CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_HEARTBEAT); /* who does not lead never looks */
+    CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_HEARTBEAT); /* only leaders check topics */
     member_on_heartbeat_response(&member, 5000, 0);
     CU_ASSERT_EQUAL(next(&member, 5000), MEMBER_SEND_NOTHING);
     member_init(&member, &eager);
@@ -403,7 +403,7 @@ test_topic_check(void)
     CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
 }
 
-/* Leads from 0 on, and has its share. */
+/* Becomes the leader at time 0 and applies the assignment. */
 static void
 lead(struct member *member, bool topic_missing)
 {
@@ -419,7 +419,7 @@ lead(struct member *member, bool topic_missing)
     member_on_assigned(member, 0, false);
 }
 
-/** Who subscribes to a topic that is not there yet does not miss its first minutes. */
+/** A subscription to a topic that does not exist yet picks it up promptly. */
 static void
 test_missing_topic(void)
 {
@@ -434,7 +434,7 @@ test_missing_topic(void)
     CU_ASSERT_EQUAL(next(&member, 5999), MEMBER_SEND_NOTHING);
 }
 
-/** Without a coordinator nobody else gets the partitions. */
+/** Without a coordinator, the partitions cannot be reassigned. */
 static void
 test_coordinator_down(void)
 {
@@ -470,10 +470,10 @@ test_commits(void)
     member_on_commit_response(&member, 10, 1, 0);
     CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
     member_on_commit_response(
-        &member, 10, 0, BUS_ERR_ILLEGAL_GENERATION); /* of one that has passed */
+        &member, 10, 0, BUS_ERR_ILLEGAL_GENERATION); /* from a past generation */
     CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
     member_on_commit_response(
-        &member, 10, 1, BUS_ERR_REBALANCE_IN_PROGRESS); /* which is over by now */
+        &member, 10, 1, BUS_ERR_REBALANCE_IN_PROGRESS); /* that rebalance has ended */
     CU_ASSERT_EQUAL(member.state, MEMBER_STABLE);
     CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_NONE);
     member_on_commit_response(&member, 10, 1, BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -489,7 +489,7 @@ test_resubscribe(void)
     CU_ASSERT_EQUAL(member.pending_action, MEMBER_ACTION_REVOKE);
     member_on_revoked(&member, 10);
     CU_ASSERT_EQUAL(next(&member, 10), MEMBER_SEND_JOIN);
-    member_subscribe(&member, 11); /* the join under way tells the old topics */
+    member_subscribe(&member, 11); /* the JoinGroup in flight has the old topics */
     member_on_join_response(&member, 12, 0, "m-1", 2, false);
     CU_ASSERT_EQUAL(next(&member, 12), MEMBER_SEND_SYNC);
     member_on_sync_response(&member, 12, 0);
@@ -498,30 +498,30 @@ test_resubscribe(void)
 }
 
 static const struct unit_case cases[] = {
-    {"joins with the id that it gets, and heartbeats", test_heartbeats},
-    {"a leader that misses a topic looks for it", test_missing_topic},
-    {"keeps what it has while there is no coordinator", test_coordinator_down},
-    {"the leader asks for the topics first", test_leader},
-    {"and joins again when it gets none for a session", test_leader_gives_up},
-    {"an eager member gives up before it joins again", test_eager},
-    {"a cooperative member keeps, and joins again if it had to give up", test_cooperative},
-    {"unknown member or generation: lost, and joins again", test_unknown},
-    {"what is for good", test_fatal},
-    {"a coordinator that is not ready is asked later", test_later},
+    {"joins with the assigned id and sends heartbeats", test_heartbeats},
+    {"the leader checks more often for a missing topic", test_missing_topic},
+    {"keeps its partitions while there is no coordinator", test_coordinator_down},
+    {"the leader fetches metadata before SyncGroup", test_leader},
+    {"the leader rejoins if metadata fails for a whole session", test_leader_gives_up},
+    {"an eager member revokes before it rejoins", test_eager},
+    {"a cooperative member keeps its partitions, and rejoins after revoking", test_cooperative},
+    {"an unknown member or generation loses its partitions and rejoins", test_unknown},
+    {"fatal errors end the membership", test_fatal},
+    {"retries when the coordinator is not ready", test_later},
     {"a restart of busd keeps the generation", test_restart},
-    {"an application that does not poll is out until it does", test_no_poll},
+    {"leaves when the application does not poll, and rejoins when it does", test_no_poll},
     {"a static member does not leave", test_static},
-    {"all is lost when busd is not heard for the session's time", test_session},
-    {"the application notices that too", test_session_in_poll},
-    {"a join that busd holds back keeps the session", test_session_in_join},
-    {"and so does a sync", test_session_in_sync},
-    {"a static member whose id busd has not stored gets another one", test_static_id_is_forgotten},
-    {"but not once busd has known it", test_static_id_is_known},
-    {"a poll that lasts long is a poll", test_long_poll},
-    {"the leader looks for changes of the topics", test_topic_check},
-    {"a share is taken again, and a rebalance waits for that", test_retry_assign},
-    {"a commit tells that the member is out, too", test_commits},
-    {"a new subscription joins again", test_resubscribe},
+    {"loses its partitions when the session expires", test_session},
+    {"a poll detects an expired session", test_session_in_poll},
+    {"a parked JoinGroup keeps the session alive", test_session_in_join},
+    {"a parked SyncGroup keeps the session alive", test_session_in_sync},
+    {"a static member whose id was not stored gets a new one", test_static_id_is_forgotten},
+    {"a static member is fenced once busd has recognized its id", test_static_id_is_known},
+    {"a long poll does not exceed max.poll.interval.ms", test_long_poll},
+    {"the leader checks for topic changes", test_topic_check},
+    {"a rebalance waits for a retried assignment", test_retry_assign},
+    {"a commit response can reveal lost membership", test_commits},
+    {"a new subscription triggers a rejoin", test_resubscribe},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the configuration file, the command line, and reloading.
+ */
 #include "config/config_file.h"
 
 #include "storage/manager/clock_monitor.h"
@@ -8,7 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/** Reads `text` as a file; the layer is to be ended. */
+/** Parses `text` as a configuration file. The caller must call settings_fini(). */
 static int
 read_text(const char *text, struct settings *settings)
 {
@@ -89,7 +91,7 @@ parse(struct config_flags *flags, int argc, const char *const *args)
     CU_ASSERT_FATAL(argc < 16);
     for (int i = 0; i < argc; i++)
         argv[i] = (char *)(uintptr_t)args[i];
-    optind = 0; /* getopt_long() starts anew */
+    optind = 0; /* reset getopt_long() */
     opterr = 0;
     return config_parse_flags(argc, argv, flags);
 }
@@ -185,7 +187,7 @@ test_long_paths(void)
     free(saved);
 }
 
-/** No value is a default, or that of another setting. */
+/** Every value is distinct and differs from its default, so that mix-ups are detected. */
 static void
 test_maintenance_settings(void)
 {
@@ -213,13 +215,13 @@ test_maintenance_settings(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a good file is read", test_good_file},
-    {"a bad file is refused with its line", test_bad_files},
-    {"a line that is too long is refused", test_long_line},
-    {"flags stand above the file", test_flags},
-    {"reading again takes what may change", test_reload},
-    {"a path that is too long is refused", test_long_paths},
-    {"retention and compaction go by their settings", test_maintenance_settings},
+    {"a valid file is parsed", test_good_file},
+    {"an invalid file is rejected with its line number", test_bad_files},
+    {"an overlong line is rejected", test_long_line},
+    {"flags override the file", test_flags},
+    {"reloading applies only dynamic settings", test_reload},
+    {"an overlong path is rejected", test_long_paths},
+    {"retention and compaction settings reach the storage layer", test_maintenance_settings},
     {NULL, NULL},
 };
 

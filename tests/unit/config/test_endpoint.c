@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the parsing and formatting of listener endpoints.
+ */
 #include "config/endpoint.h"
 
 #include "unit/unit.h"
@@ -72,9 +74,9 @@ test_lists(void)
 }
 
 static const struct unit_case cases[] = {
-    {"reads protocol, host and port", test_accepts},
-    {"refuses what is none", test_rejects},
-    {"reads lists", test_lists},
+    {"protocol, host and port are parsed", test_accepts},
+    {"invalid endpoints are rejected", test_rejects},
+    {"lists of endpoints are parsed", test_lists},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the settings tables, value parsing, and layering.
+ */
 #include "config/settings.h"
 
 #include "unit/unit.h"
@@ -28,8 +30,7 @@ test_defaults_are_canonical(void)
     }
 }
 
-/** What Kafka's documentation promises to whoever sets nothing; of the partitions of
- * __consumer_offsets, what shmbus does. */
+/** The defaults in Kafka's documentation, except for the partition count of __consumer_offsets. */
 static void
 test_documented_defaults(void)
 {
@@ -92,7 +93,7 @@ test_tables_agree(void)
                 setting_table_broker.defs[i].name, setting_table_broker.defs[j].name);
 }
 
-/** Sets the row at its limits and just outside. */
+/** Sets a setting to its limits and to the values just outside them. */
 static void
 try_limits(struct settings *layer, unsigned i)
 {
@@ -338,18 +339,18 @@ test_topic_consistency(void)
 }
 
 static const struct unit_case cases[] = {
-    {"every default is its own canonical text", test_defaults_are_canonical},
-    {"defaults are as promised", test_documented_defaults},
-    {"the tables of topic and busd fit together", test_tables_agree},
+    {"every default is in canonical form", test_defaults_are_canonical},
+    {"defaults match the documented values", test_documented_defaults},
+    {"the topic and broker tables agree", test_tables_agree},
     {"numbers are checked at their limits", test_numbers_at_their_limits},
-    {"sizes and durations are understood", test_units},
-    {"words, booleans and reals are understood", test_words_and_reals},
-    {"lists are cleaned, added to and taken from", test_lists},
-    {"long values are refused", test_long_values},
-    {"a topic falls back on busd, by run time, file and table", test_layers},
+    {"size and duration suffixes are parsed", test_units},
+    {"enums, booleans and doubles are parsed", test_words_and_reals},
+    {"lists are normalized and support append and subtract", test_lists},
+    {"overlong values are rejected", test_long_values},
+    {"a topic inherits dynamic, then static, then default values", test_layers},
     {"layers are copied and swapped", test_copy_and_swap},
-    {"an unknown name is answered with the nearest", test_unknown_names},
-    {"the values of a topic must fit together", test_topic_consistency},
+    {"the error for an unknown name suggests the closest one", test_unknown_names},
+    {"the settings of a topic must be consistent", test_topic_consistency},
     {NULL, NULL},
 };
 

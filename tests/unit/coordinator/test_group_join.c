@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * JoinGroup: ids, protocols, leaders, sizes; each rule of Kafka's classic protocol.
+ * Tests of JoinGroup in Kafka's classic protocol: member ids, protocols, leaders and limits.
  */
 #include "unit/fixture/group.h"
 
@@ -8,7 +8,7 @@
 
 static struct group_fixture fx;
 
-/** A JoinGroup beside those that gw_join() makes; its answer goes to client 11. */
+/** Sends a JoinGroup with custom fields. The response is recorded in client 11. */
 static enum bus_err
 try_join(const char *group, const char *id, const char *type, int32_t session_ms, int32_t count)
 {
@@ -118,7 +118,7 @@ test_initial_wait_grows(void)
     group_fx_fini(&fx);
 }
 
-/* A service is stopped, and its members come back one by one. */
+/* A service is stopped, and its members return one by one. */
 static void
 test_initial_wait_grows_again(void)
 {
@@ -212,7 +212,7 @@ test_size(void)
     fx.groups.config.size_max = 1;
     fx.clients[0].instance_id = "i";
     group_fx_stable(&fx, 1);
-    fx.clients[0].id[0] = '\0'; /* a static member takes its own place */
+    fx.clients[0].id[0] = '\0'; /* a static member replaces itself */
     group_fx_join(&fx, 0, "range");
     CU_ASSERT_EQUAL(fx.clients[0].error, 0);
     group_fx_fini(&fx);
@@ -234,7 +234,7 @@ test_size_shrinks(void)
     group_fx_fini(&fx);
 }
 
-/** It was given its id while there was room. */
+/** The client received its id before the group became full. */
 static void
 test_rejected_is_not_waited_for(void)
 {
@@ -270,7 +270,7 @@ test_members_are_not_forgotten(void)
     group_fx_fini(&fx);
 }
 
-/** A group that has only given an id ends with its session, whichever began first. */
+/** A group that has only a pending id is freed when that id expires, in deadline order. */
 static void
 test_timers_of_many(void)
 {
@@ -337,7 +337,7 @@ test_full_memory_keeps_members(void)
     group_fx_fini(&fx);
 }
 
-/** Names take memory as metadata do. */
+/** Protocol names are charged like metadata. */
 static void
 test_names_take_memory(void)
 {
@@ -410,7 +410,9 @@ test_many_members(void)
         group_cancel(&fx.groups, fx.now_ms, &waiters[i]);
         struct group_member_ref ref = {"g", ids[i], i % 2 ? m->instance_id : NULL, 0};
         CU_ASSERT_EQUAL(group_leave(&fx.groups, fx.now_ms, &ref),
-            i % 2 ? BUS_ERR_NONE : BUS_ERR_UNKNOWN_MEMBER_ID); /* who never knew its id is gone */
+            i % 2 ? BUS_ERR_NONE
+                  : BUS_ERR_UNKNOWN_MEMBER_ID); /* a dynamic member that never learned its id was
+                                                   already removed */
     }
     CU_ASSERT_EQUAL(group_fx_group(&fx)->member_count, 0);
     group_fx_fini(&fx);
@@ -477,7 +479,7 @@ test_join_twice(void)
     struct group_waiter first = {0};
     group_fx_join_with_id(&fx, 0, "range");
     struct group_member *member = fx.clients[0].join.member;
-    /* The client comes again on another connection, its first request still waits. */
+    /* The client rejoins on another connection while its first request is still parked. */
     first.member = member;
     fx.clients[0].join.member = NULL;
     member->join = &fx.clients[1].join;
@@ -527,32 +529,36 @@ test_saved_when_empty(void)
 }
 
 static const struct unit_case cases[] = {
-    {"terms of a join are checked", test_join_validation},
-    {"a new member is told its id first", test_handshake},
-    {"an old client is a member at once", test_old_version},
-    {"newcomers make the initial wait longer, within their patience", test_initial_wait_grows},
-    {"also in a group that has had members", test_initial_wait_grows_again},
-    {"without delay the first member goes on alone", test_no_initial_wait},
-    {"the members vote for a protocol that all know", test_vote},
-    {"who has no protocol in common stays outside", test_protocols_disagree},
-    {"and so does who speaks another type of protocol", test_types_disagree},
-    {"an empty group takes another type", test_empty_group_takes_another_type},
-    {"a full group takes nobody", test_size},
-    {"a group that is too large now loses who comes last", test_size_shrinks},
-    {"who is refused by a full group is not waited for", test_rejected_is_not_waited_for},
-    {"groups and bytes are limited", test_other_limits},
-    {"who is in stays in though the memory is full", test_full_memory_keeps_members},
-    {"names of protocols take memory", test_names_take_memory},
-    {"the type of a group takes memory, also when it is empty", test_type_takes_memory},
+    {"the fields of a join are validated", test_join_validation},
+    {"a new member first receives its id", test_handshake},
+    {"an old client becomes a member immediately", test_old_version},
+    {"new members extend the initial delay, up to the rebalance timeout", test_initial_wait_grows},
+    {"the initial delay also applies to a group that has become empty",
+        test_initial_wait_grows_again},
+    {"without an initial delay the first member proceeds alone", test_no_initial_wait},
+    {"members vote for a protocol that all support", test_vote},
+    {"a client without a common protocol is rejected", test_protocols_disagree},
+    {"a client with another protocol type is rejected", test_types_disagree},
+    {"an empty group accepts a new protocol type", test_empty_group_takes_another_type},
+    {"a full group rejects new members", test_size},
+    {"after group.max.size is lowered, the last member to rejoin is removed", test_size_shrinks},
+    {"a rebalance does not wait for a rejected client", test_rejected_is_not_waited_for},
+    {"groups.max and groups.max.bytes are enforced", test_other_limits},
+    {"existing members can rejoin when the memory limit is reached",
+        test_full_memory_keeps_members},
+    {"protocol names count toward the memory limit", test_names_take_memory},
+    {"the protocol type counts toward the memory limit, even in an empty group",
+        test_type_takes_memory},
     {"a member is found among many", test_many_members},
-    {"only changed metadata rebalances a stable group", test_rejoin_stable},
-    {"a leader that joins again rebalances", test_leader_rejoins},
-    {"a join repeated before the sync gets the same answer", test_rejoin_completing},
-    {"of two joins of a member the first is told to come again", test_join_twice},
-    {"another member leads when the leader has left", test_new_leader},
-    {"an emptied group is saved and can be forgotten", test_saved_when_empty},
-    {"one with members cannot", test_members_are_not_forgotten},
-    {"each of many groups ends in its own time", test_timers_of_many},
+    {"a follower's join rebalances a stable group only if its metadata changed",
+        test_rejoin_stable},
+    {"a leader's join triggers a rebalance", test_leader_rejoins},
+    {"a join repeated before the sync gets the same response", test_rejoin_completing},
+    {"a second join of a member fails the first with REBALANCE_IN_PROGRESS", test_join_twice},
+    {"another member becomes the leader when the leader leaves", test_new_leader},
+    {"a group that becomes empty is saved and can be deleted", test_saved_when_empty},
+    {"a group with members cannot be deleted", test_members_are_not_forgotten},
+    {"each of many groups expires at its own deadline", test_timers_of_many},
     {NULL, NULL},
 };
 

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A group under seeded random histories: clients that join, sync, die, come back, lie about their
- * generation; saves that are late or fail; time that passes. After every step what must always hold
- * is checked.
+ * Runs a group through seeded random histories. Clients join, sync, die, return and send wrong
+ * generations; saves are delayed or fail; time passes. The invariants are checked after each step.
  */
 #include "unit/fixture/group.h"
 
@@ -13,7 +12,7 @@
 enum {
     SEEDS = 60,
     STEPS = 1500,
-    SLOTS = 4096, /* generations that are watched */
+    SLOTS = 4096, /* number of generations tracked */
 };
 
 struct sim {
@@ -21,8 +20,8 @@ struct sim {
     uint64_t random;
     int sent_joins[GROUP_FX_CLIENTS], sent_syncs[GROUP_FX_CLIENTS];
     int lost_joins[GROUP_FX_CLIENTS], lost_syncs[GROUP_FX_CLIENTS]; /* cancelled */
-    char leaders[SLOTS][GROUP_FX_TEXT];                  /* generation -> who was told to lead */
-    bool replaced[SLOTS];                                /* … or a static member led on */
+    char leaders[SLOTS][GROUP_FX_TEXT];                             /* generation -> its leader */
+    bool replaced[SLOTS]; /* … unless a static leader was replaced */
     char owners[SLOTS][GROUP_FX_CLIENTS][GROUP_FX_TEXT]; /* generation, slot -> member */
     int32_t top;                                         /* the highest generation seen */
 };
@@ -36,7 +35,7 @@ pick(struct sim *s, uint32_t below)
     return (uint32_t)(s->random >> 20) % below;
 }
 
-/* ---- what must hold ------------------------------------------------------------------------- */
+/* ---- invariants ------------------------------------------------------------------------------ */
 
 static void
 check_member(const struct group *group, const struct group_member *m)
@@ -98,7 +97,7 @@ check_group(const struct sim *s, const struct group *group)
     CU_ASSERT(group->generation >= s->top);
 }
 
-/** Every request is answered once, is lost with its connection, or still waits. */
+/** Every request has exactly one response, was cancelled, or is still parked. */
 static void
 check_responses(const struct sim *s, int client)
 {
@@ -116,7 +115,8 @@ check_owner(struct sim *s, const struct group_fx_client *c)
     if (slot < 0 || c->generation >= SLOTS)
         return;
     char *owner = s->owners[c->generation][slot];
-    if (owner[0] == '\0' || c->instance_id) /* a static member keeps its share under a new id */
+    /* A static member keeps its assignment under a new id. */
+    if (owner[0] == '\0' || c->instance_id)
         memcpy(owner, c->id, GROUP_FX_TEXT);
     CU_ASSERT_STRING_EQUAL(owner, c->id);
 }
@@ -151,7 +151,7 @@ check_all(struct sim *s)
     CU_ASSERT(groups_deadline_ms(&s->fx.groups) > s->fx.now_ms);
 }
 
-/* ---- what happens --------------------------------------------------------------------------- */
+/* ---- actions --------------------------------------------------------------------------------- */
 
 static void
 disconnect(struct sim *s, int client)
@@ -239,7 +239,7 @@ step(struct sim *s)
     case 9:
         disconnect(s, client);
         return;
-    case 10: /* the process ends and another one starts */
+    case 10: /* the process restarts */
         disconnect(s, client);
         c->id[0] = '\0';
         return;
@@ -261,7 +261,7 @@ step(struct sim *s)
     }
 }
 
-/** What the last step told the clients. */
+/** Checks the responses that the last step produced. */
 static void
 check_new_responses(struct sim *s, const int *joins, const int *syncs)
 {
@@ -362,8 +362,8 @@ test_many_groups(void)
 }
 
 static const struct unit_case cases[] = {
-    {"what must hold does, in any history", test_histories},
-    {"timers of many groups come in order", test_many_groups},
+    {"the invariants hold in random histories", test_histories},
+    {"the timers of many groups fire in order", test_many_groups},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * SyncGroup, Heartbeat, LeaveGroup, the check of commits, and groups that come back from storage.
+ * Tests of SyncGroup, Heartbeat, LeaveGroup, commit validation, and restoring saved groups.
  */
 #include "unit/fixture/group.h"
 
@@ -251,7 +251,7 @@ test_commit_keeps_alive(void)
     group_fx_fini(&fx);
 }
 
-/* ---- from storage --------------------------------------------------------------------------- */
+/* ---- restoring ------------------------------------------------------------------------------- */
 
 static const struct group_image_member saved_members[] = {
     {"one", NULL, "client", "host", 10000, 60000, {(const uint8_t *)"s1", 2},
@@ -324,20 +324,20 @@ test_restore_invalid(void)
 }
 
 static const struct unit_case cases[] = {
-    {"members get their shares once these are saved", test_assignments},
-    {"a failed save sends everybody back", test_save_fails},
-    {"a save that a rebalance overtook counts for nothing", test_save_overtaken},
-    {"a leader that syncs again does not change its word", test_leader_syncs_twice},
-    {"strangers and old generations get no share", test_sync_rejected},
-    {"assignments are limited too", test_assignment_too_large},
-    {"a heartbeat tells of a rebalance", test_heartbeat},
-    {"leaving makes a rebalance", test_leave},
-    {"who leaves while waiting is answered", test_leave_while_parked},
-    {"a commit needs the right generation", test_commit},
-    {"a commit is a sign of life", test_commit_keeps_alive},
-    {"a stored group goes on in its generation", test_restore},
-    {"a stored empty group counts on", test_restore_empty},
-    {"a stored group that makes no sense is refused", test_restore_invalid},
+    {"members receive their assignments once these are saved", test_assignments},
+    {"a failed save makes all members rejoin", test_save_fails},
+    {"a save overtaken by a rebalance is ignored", test_save_overtaken},
+    {"a leader's second sync does not change the assignment", test_leader_syncs_twice},
+    {"unknown members and old generations receive no assignment", test_sync_rejected},
+    {"assignments count toward the memory limit", test_assignment_too_large},
+    {"a heartbeat reports a rebalance", test_heartbeat},
+    {"leaving triggers a rebalance", test_leave},
+    {"the parked request of a leaving member is completed", test_leave_while_parked},
+    {"a commit needs the current generation", test_commit},
+    {"a commit counts as a heartbeat", test_commit_keeps_alive},
+    {"a restored group continues in its generation", test_restore},
+    {"a restored empty group continues its generation count", test_restore_empty},
+    {"an invalid saved group is rejected", test_restore_invalid},
     {NULL, NULL},
 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What time does to groups: sessions, patience, pending ids, clients that are gone, a busd that had
- * stopped; and static members, whose point is that time passes.
+ * Tests of group timers: sessions, rebalance timeouts, pending ids, disconnected clients, stalls of
+ * busd, and static members.
  */
 #include "unit/fixture/group.h"
 
@@ -61,7 +61,7 @@ test_pending_is_waited_for(void)
     group_fx_fini(&fx);
 }
 
-/** Nobody comes back with an id whose connection is gone: the others go on at once. */
+/** A pending id is dropped when its connection closes, and the rebalance proceeds at once. */
 static void
 test_pending_goes_with_connection(void)
 {
@@ -76,7 +76,7 @@ test_pending_goes_with_connection(void)
     group_fx_join(&fx, 1, "range");
     CU_ASSERT_EQUAL(fx.clients[1].error, BUS_ERR_UNKNOWN_MEMBER_ID);
     group_fx_fini(&fx);
-    /* With it goes a group that nobody else knows. */
+    /* A group that consists only of that id is freed with it. */
     group_fx_init(&fx);
     group_fx_join(&fx, 0, "range");
     group_drop_pending_ids(&fx.groups, fx.now_ms, &fx.clients[0].pending_ids);
@@ -84,7 +84,7 @@ test_pending_goes_with_connection(void)
     group_fx_fini(&fx);
 }
 
-/** So nobody fills the memory or the table of groups with ids that he does not need. */
+/** This keeps a client from filling the memory or the group table with unused ids. */
 static void
 test_few_pending_a_connection(void)
 {
@@ -167,7 +167,7 @@ test_new_member_timeout(void)
     group_fx_fini(&fx);
 }
 
-/** Its first connection got lost: on the second one it may wait as long as on the first. */
+/** A new member that reconnects may wait as long as on its first connection. */
 static void
 test_new_member_joins_again(void)
 {
@@ -183,7 +183,9 @@ test_new_member_joins_again(void)
     group_fx_fini(&fx);
 }
 
-/** It is gone before its return is saved: its session counts from when it was there. */
+/**
+ * The client disconnects before its replacement is saved. Its session counts from the disconnect.
+ */
 static void
 test_disconnect_during_save(void)
 {
@@ -248,7 +250,7 @@ test_leader_does_not_sync(void)
     group_fx_fini(&fx);
 }
 
-/* ---- clients that are gone ------------------------------------------------------------------ */
+/* ---- disconnected clients -------------------------------------------------------------------- */
 
 static void
 test_disconnect_during_join(void)
@@ -322,7 +324,7 @@ test_rebalance_timeout_v0(void)
     group_fx_fini(&fx);
 }
 
-/* ---- busd itself had stopped ---------------------------------------------------------------- */
+/* ---- stalls of busd -------------------------------------------------------------------------- */
 
 static void
 test_stall(void)
@@ -340,8 +342,10 @@ test_stall(void)
     group_fx_fini(&fx);
 }
 
-/** busd stands still until `end_ms` after the end of two sessions. One member's heartbeat waits in
- * the socket, the other member is gone. Returns how late it is dropped. */
+/**
+ * Stalls busd until `end_ms` after two sessions would expire. One member's heartbeat is waiting in
+ * its socket and the other member is dead. Returns how late the dead one is removed.
+ */
 static int64_t
 stall_until(int64_t end_ms)
 {
@@ -360,8 +364,10 @@ stall_until(int64_t end_ms)
     return late_ms;
 }
 
-/** Whenever the stall ends; and who is gone is dropped within a second, unless busd was away for as
- * long itself. */
+/**
+ * Whenever the stall ends, the live member stays. The dead one is removed within a second, unless
+ * the stall itself is that long.
+ */
 static void
 test_short_stall(void)
 {
@@ -372,7 +378,7 @@ test_short_stall(void)
     }
 }
 
-/** busd stands still in the last moments of a session, in which a heartbeat has come. */
+/** busd stalls in the last moments of a session, during which a heartbeat arrives. */
 static void
 test_late_stall(void)
 {
@@ -387,9 +393,9 @@ test_late_stall(void)
     }
 }
 
-/* ---- the last one leaves -------------------------------------------------------------------- */
+/* ---- the last member leaves ------------------------------------------------------------------ */
 
-/** As long as storage says that there are members, what they have committed does not age. */
+/** Offsets do not expire while the stored group has members, so this save must be retried. */
 static void
 test_empty_is_stored(void)
 {
@@ -422,7 +428,7 @@ make_static(int client, const char *instance_id)
     fx.clients[client].session_timeout_ms = 60000;
 }
 
-/** The process of a static member ends and comes back without its id. */
+/** Restarts the process of a static member, which rejoins without its member id. */
 static void
 restart_member(int client, int version)
 {
@@ -579,34 +585,38 @@ test_no_member_rejoins(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a member that is silent too long is gone", test_session},
-    {"an id that nobody came back for expires", test_pending_expires},
-    {"a rebalance waits for who was given an id", test_pending_is_waited_for},
-    {"an id goes with the connection that asked for it", test_pending_goes_with_connection},
-    {"a connection has a few ids to come back with, the newest", test_few_pending_a_connection},
-    {"a rebalance waits as long as the most patient member", test_rebalance_timeout},
-    {"and as long as the session of those who do not say", test_rebalance_timeout_v0},
-    {"who waits for an answer is alive", test_parked_member_stays},
-    {"a new member is told after five minutes", test_new_member_timeout},
-    {"a new member that joins again waits as long", test_new_member_joins_again},
-    {"a client that died before its return was saved has its session", test_disconnect_during_save},
-    {"who does not fetch its share is dropped", test_no_sync},
-    {"a leader that does not assign is dropped", test_leader_does_not_sync},
-    {"a client that died while joining has its session to return", test_disconnect_during_join},
-    {"a client that died before it knew its id is gone", test_disconnect_without_id},
-    {"a client that died while syncing has its session to return", test_disconnect_during_sync},
-    {"nobody expires because busd had stopped", test_stall},
-    {"nobody expires because busd had stopped for a moment", test_short_stall},
-    {"nor because it stopped at the last moment", test_late_stall},
-    {"that a group is empty is stored in the end", test_empty_is_stored},
+    {"a member is removed when its session expires", test_session},
+    {"an unused pending id expires", test_pending_expires},
+    {"a rebalance waits for a pending id", test_pending_is_waited_for},
+    {"a pending id is dropped with its connection", test_pending_goes_with_connection},
+    {"a connection keeps only its newest pending ids", test_few_pending_a_connection},
+    {"a rebalance waits for the largest rebalance timeout", test_rebalance_timeout},
+    {"the session timeout is used if a client sends no rebalance timeout",
+        test_rebalance_timeout_v0},
+    {"a member with a parked request does not expire", test_parked_member_stays},
+    {"the join of a new member times out after five minutes", test_new_member_timeout},
+    {"a new member that repeats its join keeps the long timeout", test_new_member_joins_again},
+    {"a save does not extend the session of a disconnected static member",
+        test_disconnect_during_save},
+    {"a member that does not sync is removed", test_no_sync},
+    {"a leader that does not assign is removed", test_leader_does_not_sync},
+    {"a client that disconnects while joining may return within its session",
+        test_disconnect_during_join},
+    {"a client that disconnects before it knows its id is removed", test_disconnect_without_id},
+    {"a client that disconnects while syncing may return within its session",
+        test_disconnect_during_sync},
+    {"a long stall of busd does not expire live members", test_stall},
+    {"a short stall of busd does not expire live members", test_short_stall},
+    {"a stall at the end of a session does not expire a live member", test_late_stall},
+    {"saving the empty state is retried until it succeeds", test_empty_is_stored},
     {"a static member returns without a rebalance", test_static_returns},
-    {"a static leader returns and assigns nothing", test_static_leader_returns},
-    {"a static member whose return is not saved tries again", test_static_save_fails},
-    {"a static member with another protocol makes a rebalance", test_static_changes_protocol},
-    {"a static member that returns between join and sync makes a rebalance",
+    {"a returning static leader skips the assignment", test_static_leader_returns},
+    {"a static member can retry if its replacement is not saved", test_static_save_fails},
+    {"a static member with a new protocol triggers a rebalance", test_static_changes_protocol},
+    {"a static member that returns between join and sync triggers a rebalance",
         test_static_returns_while_completing},
     {"an absent static member stays for one generation", test_static_stays_in_a_rebalance},
-    {"a rebalance that nobody joins ends with the sessions", test_no_member_rejoins},
+    {"a rebalance that no member joins ends when the sessions expire", test_no_member_rejoins},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets: commits, removals, trouble.
+ * Tests of committed offsets: commits, deletions and failures.
  */
 #include "base/bytes.h"
 #include "base/err.h"
@@ -111,7 +111,7 @@ test_one_batch(void)
     offsets_fx_tear_down();
 }
 
-/** The only record of the batch at `offset`. */
+/** Reads the only record of the batch at `offset`. */
 static void
 one_record(const char *group, int64_t offset, struct buf *bytes, struct record *record)
 {
@@ -160,10 +160,10 @@ static void
 test_partition(void)
 {
     offsets_fx_set_up();
-    offsets_fx_commit("g", "t", 0, 1); /* makes the topic */
+    offsets_fx_commit("g", "t", 0, 1); /* creates the topic */
     static const struct {
         const char *group;
-        int64_t hash; /* by Java */
+        int64_t hash; /* as computed by Java */
     } known[] = {{"", 0}, {"hello", 99162322}, {"group-1", 506361743},
         {"polygenelubricants", 0 /* |MIN_VALUE| */}, {"\xc3\xa9", 233}, {"\xe2\x82\xac", 8364},
         {"\xf0\x9f\x98\x80", 1772899}, {"a\xff", 97 * 31 + 0xfffd}};
@@ -174,7 +174,7 @@ test_partition(void)
     offsets_fx_tear_down();
 }
 
-/** The name of a group that nobody needs. */
+/** Returns the name of a throwaway group. */
 static const char *
 unused_group_name(int number)
 {
@@ -185,7 +185,7 @@ unused_group_name(int number)
     return name;
 }
 
-/** Commits for invented groups until there is no room; how many there are then. */
+/** Commits for throwaway groups until space runs out. Returns the number of groups. */
 static int
 fill_up(bool at_once)
 {
@@ -207,7 +207,7 @@ fill_up(bool at_once)
     return added;
 }
 
-/** Whoever invents groups does not take the room of everything else. */
+/** A client that creates many groups cannot use up the space of other metadata. */
 static void
 test_no_space(void)
 {
@@ -218,15 +218,15 @@ test_no_space(void)
     int count = fill_up(false);
     CU_ASSERT(count > 80 && count < 128);
     api_fixture_restart(&offsets_fx);
-    CU_ASSERT_EQUAL(fill_up(false), count); /* all of them are there, and none is added */
-    /* Those who have an offset go on, and what is deleted makes room. */
+    CU_ASSERT_EQUAL(fill_up(false), count); /* all were loaded, and no more fit */
+    /* Existing offsets can still be updated, and deletions free space. */
     offsets_fx_commit("old", "t", 0, 6);
     for (int i = 0; i < count; i++) {
         CU_ASSERT_EQUAL(
             offsets_delete_group(offsets_fx_offsets(), unused_group_name(i), NULL, NULL), 0);
         offsets_run(offsets_fx_offsets());
     }
-    /* Those that are under way count as well. */
+    /* Pending commits count too. */
     CU_ASSERT_EQUAL(fill_up(true), count);
     offsets_fx_tear_down();
 }
@@ -247,7 +247,7 @@ test_too_large(void)
     struct offsets_commit large = {"g", items, MANY, -1};
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL),
         -BUS_ERR_INVALID_COMMIT_OFFSET_SIZE);
-    large.count = 348; /* too large only with what a record has around its texts */
+    large.count = 348; /* too large only once the record overhead is included */
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
     offsets_run(offsets_fx_offsets());
@@ -287,7 +287,7 @@ test_nul_is_one_byte(void)
     offsets_fx_tear_down();
 }
 
-/* ---- removals ------------------------------------------------------------------------------- */
+/* ---- deletions ------------------------------------------------------------------------------- */
 
 static void
 test_delete(void)
@@ -311,7 +311,7 @@ test_delete(void)
 
 enum { LONG_NAME_BYTES = 32000, LONG_NAME_OFFSETS = 40 };
 
-/* Each record has the name of its group, so 40 of these are more than a batch. */
+/* Every record contains the group name, so 40 of these records exceed a batch. */
 static const char *
 commit_under_a_long_name(struct offsets_item items[LONG_NAME_OFFSETS])
 {
@@ -356,7 +356,7 @@ limit_batches(const char *bytes)
     CU_ASSERT_EQUAL_FATAL(controller_propose(&offsets_fx.controller, &alter), 0);
 }
 
-/* Its last batch would fit, those before it do not. */
+/* The last batch of the deletion would fit, but the earlier ones do not. */
 static void
 test_delete_group_fails_early(void)
 {
@@ -398,7 +398,7 @@ test_delete_group(void)
     offsets_fx_tear_down();
 }
 
-/** What was asked for before the group was deleted goes with it. */
+/** Deleting a group also deletes the commits queued before the deletion. */
 static void
 test_delete_group_with_commits(void)
 {
@@ -418,7 +418,7 @@ test_topic_deleted(void)
     offsets_fx_set_up();
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_commit("g", "u", 0, 2);
-    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 3, NULL), 0); /* still on its way */
+    CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 1, 3, NULL), 0); /* still pending */
     offsets_fx_delete_topic("t");
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     api_fixture_create_topic(&offsets_fx, "t", 4, NULL);
@@ -435,7 +435,7 @@ test_topic_deleted(void)
     offsets_fx_tear_down();
 }
 
-/** The topic goes while busd is away from its offsets: as after a crash in between. */
+/** The offsets store misses the deletion of a topic, as it would after a crash. */
 static void
 test_topic_deleted_unseen(void)
 {
@@ -475,7 +475,7 @@ test_own_topic_deleted(void)
     offsets_fx_tear_down();
 }
 
-/* ---- trouble -------------------------------------------------------------------------------- */
+/* ---- failures -------------------------------------------------------------------------------- */
 
 static void
 test_no_topic(void)
@@ -521,7 +521,7 @@ test_lock_held(void)
     api_fixture_lock_timeout_ms = 100;
 }
 
-/** A commit larger than what is left of the room in the log; the next one has to wait for more. */
+/** Builds a commit that exceeds the preallocated space, so that the next one must wait for more. */
 static size_t
 fill_items(struct offsets_item *items, size_t count, const char *text)
 {
@@ -530,7 +530,7 @@ fill_items(struct offsets_item *items, size_t count, const char *text)
     return count;
 }
 
-/** The disk fails while a commit waits for room. */
+/** The disk fails while a commit waits for preallocation. */
 static void
 test_offline(void)
 {
@@ -545,7 +545,7 @@ test_offline(void)
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, NULL, NULL), 0);
     offsets_fx_result = 99;
     CU_ASSERT_EQUAL(offsets_commit(offsets_fx_offsets(), &large, &offsets_fx_waiter, NULL), 0);
-    pthread_mutex_lock(&log->maintenance_lock); /* as the keeper has it at times */
+    pthread_mutex_lock(&log->maintenance_lock); /* as the maintenance thread does at times */
     fixture_disk.flush_fails = true;
     offsets_run(offsets_fx_offsets());
     fixture_disk.flush_fails = false;
@@ -557,7 +557,7 @@ test_offline(void)
     offsets_fx_tear_down();
 }
 
-/** Each commit fits, all of a turn together do not. */
+/** Each commit fits in a batch, but the commits of one loop iteration together do not. */
 static void
 test_small_batches(void)
 {
@@ -623,29 +623,29 @@ test_topic_is_protected(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a commit is in force when it is safe", test_commit},
-    {"whoever waits may go away", test_cancel_wait},
+    {"a commit becomes visible once it is durable", test_commit},
+    {"a commit completes after its waiter is cancelled", test_cancel_wait},
     {"offsets are listed in order", test_each},
-    {"commits of a turn are one batch", test_one_batch},
-    {"records are Kafka's", test_kafka_records},
-    {"groups are spread as Kafka does", test_partition},
-    {"a commit has to fit into a batch", test_too_large},
-    {"where a NUL takes one byte", test_nul_is_one_byte},
-    {"invented groups leave room for others", test_no_space},
+    {"the commits of one loop iteration form one batch", test_one_batch},
+    {"records use Kafka's format", test_kafka_records},
+    {"groups are mapped to partitions as in Kafka", test_partition},
+    {"a commit must fit in a batch", test_too_large},
+    {"a NUL in the metadata counts as one byte", test_nul_is_one_byte},
+    {"many groups cannot use up the space of other metadata", test_no_space},
     {"offsets are deleted", test_delete},
     {"groups are deleted", test_delete_group},
-    {"whatever their names take, and they expire", test_long_name},
-    {"a deletion that fails in any batch is told as failed", test_delete_group_fails_early},
-    {"a deleted group takes its commits along", test_delete_group_with_commits},
-    {"a deleted topic takes its offsets along", test_topic_deleted},
-    {"offsets of a topic that went meanwhile", test_topic_deleted_unseen},
-    {"their own topic is deleted", test_own_topic_deleted},
-    {"why their topic cannot be made is told", test_no_topic},
-    {"a held lock delays, and does not block", test_lock_held},
-    {"the disk fails while a commit waits for room", test_offline},
-    {"commits that fit one by one", test_small_batches},
-    {"nobody else writes to the topic, or changes it", test_topic_is_protected},
-    {"strange records are passed over", test_invalid_records},
+    {"a group with a long name can be deleted and can expire", test_long_name},
+    {"a group deletion fails if any of its batches fails", test_delete_group_fails_early},
+    {"deleting a group deletes its pending commits", test_delete_group_with_commits},
+    {"deleting a topic deletes its offsets", test_topic_deleted},
+    {"offsets of a topic deleted before a crash are purged at start-up", test_topic_deleted_unseen},
+    {"deleting __consumer_offsets discards all offsets", test_own_topic_deleted},
+    {"the error explains why __consumer_offsets cannot be created", test_no_topic},
+    {"a held append lock delays commits without blocking", test_lock_held},
+    {"a disk failure fails a commit that waits for preallocation", test_offline},
+    {"commits that do not fit together are split into batches", test_small_batches},
+    {"clients cannot write to __consumer_offsets or add partitions to it", test_topic_is_protected},
+    {"invalid records are skipped", test_invalid_records},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets that expire.
+ * Tests of the expiration of committed offsets.
  */
 #include "coordinator/offsets/offsets_internal.h"
 #include "lib/offsets_count.h"
@@ -68,7 +68,7 @@ test_ages_over_restarts(void)
     offsets_fx_commit("g", "t", 0, 1);
     offsets_fx_advance(WEEK_MS / 2);
     api_fixture_restart(&offsets_fx);
-    offsets_fx.wall_ms += INT64_C(100) * WEEK_MS; /* somebody sets the clock */
+    offsets_fx.wall_ms += INT64_C(100) * WEEK_MS; /* the wall clock jumps */
     offsets_fx_advance(CHECK_MS);
     offsets_fx_advance(1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), 1);
@@ -123,7 +123,7 @@ test_requested_retention(void)
 
 static int usage_calls;
 
-/* Group g reads t, and what is no topic; h reads nothing. */
+/* Group g subscribes to t and to some invalid names; group h subscribes to nothing. */
 static enum offsets_usage
 report_usage(void *context, const char *group, offsets_topic_read *each, void *each_context)
 {
@@ -163,11 +163,11 @@ test_subscriptions_are_read_once(void)
 
 static const struct unit_case cases[] = {
     {"offsets expire", test_expires},
-    {"a commit at the last moment counts", test_commit_at_the_last_moment},
-    {"ages are counted over restarts, by no wall clock", test_ages_over_restarts},
+    {"a pending commit keeps its offset from expiring", test_commit_at_the_last_moment},
+    {"age accumulates across restarts and ignores the wall clock", test_ages_over_restarts},
     {"groups without members expire", test_group_ages},
-    {"a client asks for a retention", test_requested_retention},
-    {"what a group reads is asked once for all its offsets", test_subscriptions_are_read_once},
+    {"a retention time requested by the client is honored", test_requested_retention},
+    {"subscriptions are queried once per group, not per offset", test_subscriptions_are_read_once},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets under random histories, against a plain model.
+ * Compares committed offsets with a simple model under random histories.
  */
 #include "coordinator/offsets/offsets_internal.h"
 #include "unit/fixture/offsets.h"
@@ -12,7 +12,7 @@ static const char *const group_names[GROUPS] = {"a", "bb", "ccc", "d4", "e"};
 static const char *const topic_names[TOPICS] = {"t", "u"};
 
 struct model {
-    int64_t offset[GROUPS][TOPICS][PARTITIONS]; /* -1 none */
+    int64_t offset[GROUPS][TOPICS][PARTITIONS]; /* -1 if none */
     bool metadata[GROUPS];
 };
 
@@ -80,8 +80,7 @@ static void
 model_group(struct model *model)
 {
     int g = pick(GROUPS);
-    offsets_run(
-        offsets_fx_offsets()); /* what is on its way is not seen by a removal of the group */
+    offsets_run(offsets_fx_offsets()); /* apply pending changes before the group operation */
     if (pick(2)) {
         offsets_fx_store_group(group_names[g], pick(2));
         model->metadata[g] = true;
@@ -142,7 +141,7 @@ test_model(void)
 }
 
 static const struct unit_case cases[] = {
-    {"random histories against a plain model", test_model},
+    {"random histories match a simple model", test_model},
     {NULL, NULL},
 };
 

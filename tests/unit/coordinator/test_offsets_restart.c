@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Committed offsets over restarts: what LMDB and the topic have, whichever is behind, lost or
- * damaged.
+ * Tests of committed offsets across restarts, with a snapshot that is stale, missing, corrupt, or
+ * ahead of the log.
  */
 #include "base/bytes.h"
 #include "coordinator/offsets/offsets_internal.h"
@@ -16,7 +16,7 @@ test_restart(void)
     offsets_fx_set_up();
     offsets_fx_store_group("g", 1);
     CU_ASSERT_EQUAL(offsets_fx_submit("g", "t", 0, 7, "note"), 0);
-    api_fixture_restart(&offsets_fx); /* the end waits for what is on its way */
+    api_fixture_restart(&offsets_fx); /* shutdown completes pending commits */
     CU_ASSERT_EQUAL(offsets_fx_result, 0);
     struct offsets_position position;
     CU_ASSERT_TRUE_FATAL(offsets_find(offsets_fx_offsets(), "g", "t", 0, &position));
@@ -75,7 +75,7 @@ find_entry(void *context, const struct metastore_entry *stored)
     return 0;
 }
 
-/* What is in LMDB is not read from the topic once more: what is taken out there stays away. */
+/* Records covered by the snapshot are not replayed, so an entry removed from it stays missing. */
 static void
 test_topic_is_not_read_again(void)
 {
@@ -87,7 +87,7 @@ test_topic_is_not_read_again(void)
         metastore_table_each(offsets_fx.metastore, METASTORE_OFFSETS, find_entry, NULL), 0);
     CU_ASSERT_PTR_NOT_NULL_FATAL(entry.key);
     CU_ASSERT_EQUAL(metastore_table_save(offsets_fx.metastore, METASTORE_OFFSETS, &entry, 1), 0);
-    offsets_fx_commit("g", "t", 1, 2); /* and only this one is read */
+    offsets_fx_commit("g", "t", 1, 2); /* only this one is replayed */
     api_fixture_restart(&offsets_fx);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 0), -1);
     CU_ASSERT_EQUAL(offsets_fx_committed("g", "t", 1), 2);
@@ -96,7 +96,7 @@ test_topic_is_not_read_again(void)
 
 enum { WIDE = 1000, MANY_GROUPS = 20 };
 
-/* Far more than one transaction takes. */
+/* Commits far more offsets than one snapshot transaction holds. */
 static void
 commit_many(int64_t offset)
 {
@@ -122,7 +122,7 @@ add_applied(void *context, const struct metastore_entry *stored)
     return 0;
 }
 
-/* There is always something that is not saved yet; still a start reads only the last of it. */
+/* There are always unsaved changes, yet a restart replays only the most recent ones. */
 static void
 test_commits_never_end(void)
 {
@@ -148,7 +148,7 @@ test_commits_never_end(void)
     offsets_fx_tear_down();
 }
 
-/* Whatever other topics do. */
+/* __consumer_offsets is on disk regardless of the default storage type. */
 static void
 test_on_disk(void)
 {
@@ -197,7 +197,7 @@ test_lmdb_corrupt(void)
     }
 }
 
-/** LMDB knows more than the log has: what the log lacks is not believed. */
+/** The snapshot claims a position beyond the end of the log, so it must not be trusted. */
 static void
 test_snapshot_ahead(void)
 {
@@ -220,14 +220,14 @@ test_snapshot_ahead(void)
 }
 
 static const struct unit_case cases[] = {
-    {"all is there after a restart", test_restart},
-    {"for which the topic is not read again", test_topic_is_not_read_again},
-    {"also when commits never end", test_commits_never_end},
-    {"the topic is on disk", test_on_disk},
-    {"LMDB lags behind", test_snapshot_lags},
-    {"LMDB is lost", test_lmdb_lost},
-    {"LMDB is damaged", test_lmdb_corrupt},
-    {"LMDB is ahead of the log", test_snapshot_ahead},
+    {"offsets survive a restart", test_restart},
+    {"records covered by the snapshot are not replayed", test_topic_is_not_read_again},
+    {"the snapshot advances under continuous commits", test_commits_never_end},
+    {"__consumer_offsets is always stored on disk", test_on_disk},
+    {"a stale snapshot is completed from the log", test_snapshot_lags},
+    {"a missing snapshot is rebuilt from the log", test_lmdb_lost},
+    {"a corrupt snapshot is rebuilt from the log", test_lmdb_corrupt},
+    {"a snapshot that is ahead of the log is discarded", test_snapshot_ahead},
     {NULL, NULL},
 };
 

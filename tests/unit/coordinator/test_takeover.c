@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Members of libbus with their default settings in a group of busd, and one clock for all: how
- * long it takes until others have the partitions of a member that died.
+ * Measures how long it takes to reassign the partitions of a dead member. libbus members with
+ * default settings run against busd's group state machine on a shared simulated clock.
  */
 #include "client/settings.h"
 #include "group/member.h"
@@ -10,15 +10,15 @@
 
 enum {
     MEMBERS = 3,
-    VICTIM = 0, /* leads, so another one has to */
+    VICTIM = 0, /* the leader, so that a new one is needed */
     LATE_STEP_MS = 100,
     TIMEOUT_MS = 100000,
-    PROMISED_MS = 1000, /* beyond the session */
+    PROMISED_MS = 1000, /* allowed beyond the session timeout */
 };
 
 static struct group_fixture fx;
 static struct member members[MEMBERS];
-static int joins[MEMBERS], syncs[MEMBERS]; /* answers that were taken */
+static int joins[MEMBERS], syncs[MEMBERS]; /* responses handled so far */
 
 static void
 handle_response(int client)
@@ -35,7 +35,7 @@ handle_response(int client)
     syncs[client] = c->syncs;
 }
 
-/* The application polls all the time. */
+/* The application polls continuously. */
 static void
 run_pending_action(struct member *member)
 {
@@ -78,7 +78,7 @@ run_member(int client)
     send_request(client);
 }
 
-/* A millisecond for busd and the members from `first` on. */
+/* Advances busd, and the members starting at `first`, by one millisecond. */
 static void
 advance(int first)
 {
@@ -117,7 +117,10 @@ start(const struct settings *settings)
         advance(0);
 }
 
-/* From a death right behind a heartbeat, the others' being `late_ms` away from it, to the end. */
+/*
+ * Returns the time from a death just after a heartbeat until the reassignment. The heartbeats of
+ * the other members are offset by `late_ms`.
+ */
 static int64_t
 takeover_ms(const struct settings *settings, int64_t late_ms)
 {
@@ -150,7 +153,8 @@ test_death(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a dead member's partitions are others' a second after its session", test_death},
+    {"a dead member's partitions are reassigned within a second of its session timeout",
+        test_death},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Rules and users in the cluster's state: commands there and back as bytes, rows, refusals.
+ * Tests of ACLs and users in the metadata image: record encoding, stored entries, and validation.
  */
 #include "metadata/image.h"
 
@@ -25,7 +25,7 @@ credential_of(enum scram_mechanism mechanism)
 
 static struct metadata_image image, copy;
 
-/** Applies a command that went through its bytes; the row goes to the copy. */
+/** Encodes, decodes and applies a record, and loads the resulting entry into `copy`. */
 static int
 run(const struct metadata_record *record)
 {
@@ -85,7 +85,7 @@ test_acls(void)
     const struct acl *loaded = copy.acls.items[0];
     CU_ASSERT_EQUAL(loaded->id.b[0], 9);
     CU_ASSERT_PTR_EQUAL(acl_set_find(&copy.acls, &binding), loaded);
-    /* The same rule again, and another one under the same id. */
+    /* The same ACL under a new id, then a different ACL under the same id. */
     struct metadata_record again = add_acl;
     again.id.b[0] = 10;
     CU_ASSERT_EQUAL(run(&again), -BUS_ERR_DUPLICATE_RESOURCE);
@@ -96,7 +96,7 @@ test_acls(void)
     CU_ASSERT_EQUAL(run(&again), -BUS_ERR_INVALID_REQUEST);
     again.id = (struct uuid){{0}};
     CU_ASSERT_EQUAL(run(&again), -BUS_ERR_INVALID_REQUEST);
-    /* Prepared and dropped: nothing happens. */
+    /* A delta that is prepared but not committed has no effect. */
     struct metadata_delta delta;
     struct metadata_record removal = {.type = METADATA_ACL_REMOVE, .id = {{9}}};
     CU_ASSERT_EQUAL(image_prepare(&image, &removal, &delta), 0);
@@ -144,7 +144,7 @@ test_users(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(entry);
     CU_ASSERT_EQUAL(memcmp(&entry->credential, &credential, sizeof credential), 0);
     CU_ASSERT_PTR_NULL(user_set_find(&copy.users, "anna", SCRAM_SHA_256));
-    /* The same mechanism replaces, another one stands beside it. */
+    /* A credential replaces one of the same mechanism, and coexists with one of another. */
     credential.iterations = 4096;
     CU_ASSERT_EQUAL(run(&set), 0);
     CU_ASSERT_EQUAL(image.users.count, 1);
@@ -181,10 +181,10 @@ test_long_names(void)
 }
 
 static const struct unit_case cases[] = {
-    {"rules come and go, as bytes and as rows", test_acls},
-    {"no more rules and users than allowed", test_limits},
-    {"users come, change and go", test_users},
-    {"names of users at their limits", test_long_names},
+    {"ACLs are added, stored and removed", test_acls},
+    {"acls.max and users.max are enforced", test_limits},
+    {"credentials are added, replaced and removed", test_users},
+    {"user names are checked at their limits", test_long_names},
     {NULL, NULL},
 };
 

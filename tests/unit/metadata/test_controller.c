@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the controller with a real metastore.
+ */
 #include "controller/controller.h"
 
 #include "unit/unit.h"
@@ -126,7 +128,7 @@ test_listeners(void)
     end(&fixture);
 }
 
-/** A command that cannot be stored changes nothing. */
+/** A record that cannot be stored changes nothing. */
 static void
 test_full_disk(void)
 {
@@ -158,9 +160,9 @@ test_full_disk(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the state is there again after a restart", test_state_persists},
-    {"listeners are told in order, of what was committed", test_listeners},
-    {"what cannot be stored changes nothing", test_full_disk},
+    {"the image survives a restart", test_state_persists},
+    {"listeners are notified in order, and only of committed changes", test_listeners},
+    {"a record that cannot be stored changes nothing", test_full_disk},
     {NULL, NULL},
 };
 

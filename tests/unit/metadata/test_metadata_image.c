@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the metadata image: applying records, lookups, and stored entries.
+ */
 #include "metadata/image.h"
 
 #include "lib/metadata_apply.h"
@@ -14,7 +16,7 @@ id_of(unsigned number)
 {
     struct uuid id = {{0}};
     id.b[0] = 0x77;
-    id.b[1] = (uint8_t)(number * 37); /* another order than that of names */
+    id.b[1] = (uint8_t)(number * 37); /* so that ids and names sort differently */
     id.b[2] = (uint8_t)number;
     return id;
 }
@@ -258,7 +260,7 @@ test_broker_and_ids(void)
     image_fini(&image);
 }
 
-/** Prepares a command, loads its row into `copy`, commits it. */
+/** Prepares a record, loads its entry into `copy`, and commits it. */
 static void
 apply_and_load(
     struct metadata_image *image, struct metadata_image *copy, const struct metadata_record *record)
@@ -272,7 +274,7 @@ apply_and_load(
     CU_ASSERT_EQUAL(image_load_entry(copy, &entry), 0);
     image_commit(image, &delta);
     metadata_delta_fini(&delta);
-    /* No prefix of the row is taken for a row, and the second row of a topic is refused. */
+    /* Every truncation of the entry must be rejected. */
     size_t bytes = entry.value_bytes;
     for (entry.value_bytes = 0; entry.value_bytes < bytes; entry.value_bytes++)
         CU_ASSERT(image_load_entry(copy, &entry) < 0);
@@ -319,7 +321,7 @@ test_entries(void)
     image_fini(&copy);
 }
 
-/* The first boot that is known changes nothing: nobody has been told anything before. */
+/* The first recorded boot does not raise the epoch, because no client has seen an earlier one. */
 static void
 test_boots(void)
 {
@@ -377,15 +379,15 @@ test_deletion_entry(void)
 
 static const struct unit_case cases[] = {
     {"names are checked at their limits", test_names},
-    {"topics are found by name, id and order", test_create_and_find},
-    {"what cannot be created is refused", test_create_rejections},
-    {"a deleted topic is handed to the changes", test_delete},
-    {"partitions only grow and keep their state", test_add_partitions},
-    {"settings change all or none", test_alter},
-    {"settings of busd, producer ids and nodes", test_broker_and_ids},
-    {"rows bring the state back", test_entries},
-    {"leader epochs rise with each start of a machine", test_boots},
-    {"a deletion removes its row, newer rows are refused", test_deletion_entry},
+    {"topics are found by name, id and index", test_create_and_find},
+    {"invalid topic creations are rejected", test_create_rejections},
+    {"the delta takes ownership of a deleted topic", test_delete},
+    {"partitions can only be added, and existing ones keep their state", test_add_partitions},
+    {"settings change atomically", test_alter},
+    {"broker settings, producer ids and nodes are applied", test_broker_and_ids},
+    {"stored entries reproduce the image", test_entries},
+    {"leader epochs increase with each reboot", test_boots},
+    {"a deletion removes its entry, and newer formats are rejected", test_deletion_entry},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the encoding of metadata records.
+ */
 #include "metadata/record.h"
 
 #include "unit/unit.h"
@@ -68,7 +70,7 @@ test_round_trip(void)
     buf_fini(&bytes);
 }
 
-/** Every prefix of a command, and a command with a byte behind it, is refused. */
+/** Every truncation of a record is rejected, as is a record with a trailing byte. */
 static void
 test_wrong_length(void)
 {
@@ -90,7 +92,7 @@ test_wrong_length(void)
     buf_fini(&bytes);
 }
 
-/** Each byte set to each of some values: refused or read, never worse. */
+/** Sets each byte to several values. Decoding may succeed or fail, but must not crash. */
 static void
 test_hostile_bytes(void)
 {
@@ -142,10 +144,10 @@ test_limits(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a command comes back as it was", test_round_trip},
-    {"a cut or longer command is refused", test_wrong_length},
-    {"hostile bytes are refused", test_hostile_bytes},
-    {"too much for one command is refused", test_limits},
+    {"a record survives a round trip", test_round_trip},
+    {"a truncated or overlong record is rejected", test_wrong_length},
+    {"corrupt bytes are handled safely", test_hostile_bytes},
+    {"a record that exceeds the limits is rejected", test_limits},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the metastore: commits, checkpoints, the backup, and corrupt files.
+ */
 #include "metastore/metastore.h"
 
 #include "unit/unit.h"
@@ -53,7 +55,7 @@ commit(struct metastore *metastore, const char *key, const char *value, int64_t 
     return metastore_commit(metastore, &change, index);
 }
 
-/** Joins all rows as "key=value;". */
+/** Appends an entry to the text as "key=value;". */
 static int
 join(void *context, const struct metastore_entry *entry)
 {
@@ -174,7 +176,7 @@ test_log_is_trimmed(void)
     CU_ASSERT_EQUAL(last, 4099);
     CU_ASSERT_EQUAL(first, 4);
     metastore_close(&metastore);
-    CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0); /* lists of free pages were walked, too */
+    CU_ASSERT_EQUAL_FATAL(open_metastore(&metastore), 0); /* also verifies the free-page lists */
     metastore_close(&metastore);
     remove_dir();
 }
@@ -245,7 +247,10 @@ write_file(const char *name, const uint8_t *bytes, size_t n)
     close(fd);
 }
 
-/* busd was killed between a commit and its backup: the next one makes up for it, changes or not. */
+/*
+ * If busd is killed between a commit and its backup, the next run updates the backup even without
+ * further changes.
+ */
 static void
 test_late_backup(void)
 {
@@ -295,13 +300,13 @@ test_corrupt_backup(void)
     }
     write_file("backup", good, n);
     CU_ASSERT_EQUAL_FATAL(
-        open_metastore(&metastore), 0); /* a failed attempt left nothing that is in the way */
+        open_metastore(&metastore), 0); /* the failed attempts left nothing behind */
     CU_ASSERT_STRING_EQUAL(all_entries(metastore), "a=1;");
     metastore_close(&metastore);
     remove_dir();
 }
 
-/** An environment with branch pages, large values and free pages. */
+/** Creates an environment with branch, overflow and free pages, and reads its file. */
 static size_t
 make_large(uint8_t *bytes, size_t n)
 {
@@ -322,7 +327,7 @@ make_large(uint8_t *bytes, size_t n)
     return read_file("data.mdb", bytes, n);
 }
 
-/** Opens a damaged file and, when it is let in, looks at and writes everything. */
+/** Opens a corrupt file. If that succeeds, exercises it with reads and writes. */
 static void
 try_corrupt(unsigned *rejected)
 {
@@ -359,7 +364,7 @@ test_bit_flips(void)
         state = state * 1103515245 + 12345;
         size_t page = (state >> 8) % (n / 4096);
         state = state * 1103515245 + 12345;
-        /* Most of the structure lies in the heads of pages: they get half of the flips. */
+        /* Half of the flips target the start of a page, where most of the structure is. */
         size_t at = page * 4096 + (state >> 8) % (i % 2 ? 160 : 4096);
         bad[at] = (uint8_t)(i % 3 == 0 ? 0xff : bad[at] ^ 1u << (i % 8));
         write_file("data.mdb", bad, n);
@@ -438,7 +443,7 @@ test_large_pages(void)
     remove_dir();
 }
 
-/* ---- beside the logs ------------------------------------------------------------------------ */
+/* ---- within a data directory ----------------------------------------------------------------- */
 
 static int
 remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
@@ -449,7 +454,7 @@ remove_entry(const char *path, const struct stat *st, int type, struct FTW *ftw)
     return remove(path);
 }
 
-/** Opens <data>/meta, which must fail and say `words`. */
+/** Opens <data>/meta, which must fail with an error that contains `message`. */
 static void
 expect_open_failure(const char *data, const char *message)
 {
@@ -462,7 +467,7 @@ expect_open_failure(const char *data, const char *message)
     metastore_close(&metastore);
 }
 
-/* Whoever has moved the metadata to another disk is warned of logs without metadata, too. */
+/* Logs without metadata are detected even if meta is a symlink to another disk. */
 static void
 test_linked_dir(void)
 {
@@ -476,7 +481,7 @@ test_linked_dir(void)
     nftw(dir, remove_entry, 16, FTW_DEPTH | FTW_PHYS);
 }
 
-/* The commands that bring it back are told in full, however long the path is. */
+/* The recovery commands are not truncated, however long the path is. */
 static void
 test_long_dir(void)
 {
@@ -504,20 +509,20 @@ test_long_dir(void)
 }
 
 static const struct unit_case cases[] = {
-    {"commits change rows and log, and stay", test_entries_and_log},
-    {"the identity is made once", test_identity},
-    {"checkpoints are kept and removed", test_checkpoints},
-    {"the log keeps its young end", test_log_is_trimmed},
-    {"a full map is a clean failure", test_full},
-    {"a lost environment comes back from the backup", test_backup},
-    {"a backup that was not written in time is made up for", test_late_backup},
-    {"a damaged backup is refused", test_corrupt_backup},
-    {"flipped bits are refused or harmless", test_bit_flips},
-    {"a cut file is refused with a remedy", test_truncated_file},
-    {"newer formats are refused", test_newer_versions},
+    {"commits update the entries and the log, and persist", test_entries_and_log},
+    {"the identity is generated only once", test_identity},
+    {"checkpoints are stored and deleted", test_checkpoints},
+    {"the log keeps only its newest records", test_log_is_trimmed},
+    {"a full map causes a clean failure", test_full},
+    {"a missing environment is restored from the backup", test_backup},
+    {"a stale backup is updated on the next start", test_late_backup},
+    {"a corrupt backup is rejected", test_corrupt_backup},
+    {"flipped bits are rejected or harmless", test_bit_flips},
+    {"a truncated file is rejected with recovery instructions", test_truncated_file},
+    {"newer formats are rejected", test_newer_versions},
     {"a file with 16 KiB pages is accepted", test_large_pages},
-    {"logs without metadata are noticed beside a link", test_linked_dir},
-    {"the remedy is told in full for a long path", test_long_dir},
+    {"logs without metadata are detected when meta is a symlink", test_linked_dir},
+    {"recovery instructions are complete even for a long path", test_long_dir},
     {NULL, NULL},
 };
 

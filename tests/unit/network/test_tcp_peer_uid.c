@@ -14,7 +14,7 @@
 
 enum { OTHER_UID = 65534 };
 
-/** A connection within this machine: what was accepted, and the client's end. */
+/** Both ends of a loopback connection. */
 struct pair {
     int accepted;
     int client;
@@ -97,7 +97,7 @@ knows_own_user(void)
     }
 }
 
-/** A child connects as somebody else, and stays until it is told to go. */
+/** Forks a child that connects as another user and stays connected until `stay` is closed. */
 static pid_t
 connect_as(uid_t uid, const struct sockaddr_storage *name, socklen_t bytes, int stay)
 {
@@ -136,7 +136,7 @@ knows_another_user(void)
     close(listener);
 }
 
-/** Whoever is gone must not be taken for root, as whom the kernel tells sockets without owner. */
+/** The kernel reports orphaned sockets with uid 0, which must not be mistaken for root. */
 static void
 trusts_no_closed_socket(void)
 {
@@ -156,7 +156,7 @@ trusts_no_closed_socket(void)
     close(pair.accepted);
 }
 
-/** Who closes only his half still reads the answers to what he has sent. */
+/** A client that has shut down only its sending side still reads its responses. */
 static void
 knows_half_closed(void)
 {
@@ -182,11 +182,11 @@ rejects_other_sockets(void)
 }
 
 static const struct unit_case cases[] = {
-    {"knows the own user, over IPv4, IPv6 and both", knows_own_user},
-    {"knows another user", knows_another_user},
-    {"trusts no closed socket", trusts_no_closed_socket},
-    {"knows who has closed one half", knows_half_closed},
-    {"refuses other sockets", rejects_other_sockets},
+    {"identifies our own user over IPv4, IPv6 and dual stack", knows_own_user},
+    {"identifies another user", knows_another_user},
+    {"does not identify a closed socket", trusts_no_closed_socket},
+    {"identifies a half-closed socket", knows_half_closed},
+    {"does not identify non-TCP sockets", rejects_other_sockets},
     {NULL, NULL},
 };
 

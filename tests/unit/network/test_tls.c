@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Streams with TLS against a client in this process that does what no honest one would.
+ * TLS streams, tested against a hostile client in the same process.
  */
 #include "network/socket/tls.h"
 #include "unit/unit.h"
@@ -17,16 +17,16 @@
 #include <unistd.h>
 
 static struct {
-    char path[40]; /* of certificate and key */
+    char path[40]; /* certificate and key file */
     struct settings settings;
     struct tls *tls;
     struct tls_events events;
     struct stream stream;
-    int client; /* its end */
+    int client; /* the client's socket */
     int established, failed;
 } t;
 
-/** A certificate that signs itself, with its key, in one file. */
+/** Writes a self-signed certificate and its key to one file. */
 static void
 make_certificate(void)
 {
@@ -100,7 +100,7 @@ waiting(void)
     return bytes;
 }
 
-/** One call of the loop, which has nothing to give but its time. */
+/** Checks that one receive call returns no data. */
 static void
 expect_nothing(void)
 {
@@ -109,7 +109,7 @@ expect_nothing(void)
     CU_ASSERT_EQUAL(errno, EAGAIN);
 }
 
-/** A heap of messages without any data is not looked through in one call. */
+/** A flood of messages without application data is not processed in a single call. */
 static void
 test_key_updates(void)
 {
@@ -142,7 +142,7 @@ test_key_updates(void)
     tear_down();
 }
 
-/** Nor is a greeting that comes byte by byte, each in a record of its own. */
+/** Neither is a ClientHello that is sent as one record per byte. */
 static void
 test_fragmented_handshake(void)
 {
@@ -159,7 +159,7 @@ test_fragmented_handshake(void)
     CU_ASSERT_FATAL(n > 100);
     size_t bytes = 0;
     for (int i = 5; i < n; i++) {
-        const uint8_t record[] = {22, 3, 1, 0, 1, hello[i]}; /* of one byte */
+        const uint8_t record[] = {22, 3, 1, 0, 1, hello[i]}; /* one byte of payload */
         memcpy(fragments + bytes, record, sizeof record);
         bytes += sizeof record;
     }
@@ -170,15 +170,15 @@ test_fragmented_handshake(void)
         expect_nothing();
     CU_ASSERT_EQUAL(t.failed, 0);
     CU_ASSERT(read(t.client, hello, sizeof hello) > 5);
-    CU_ASSERT_EQUAL(hello[0], 22); /* it was understood, and is answered */
+    CU_ASSERT_EQUAL(hello[0], 22); /* the server replied with a handshake record */
     SSL_free(client);
     SSL_CTX_free(context);
     tear_down();
 }
 
 static const struct unit_case cases[] = {
-    {"new keys without end do not keep the loop", test_key_updates},
-    {"nor does a greeting in drops", test_fragmented_handshake},
+    {"endless key updates do not block the event loop", test_key_updates},
+    {"a fragmented handshake does not block the event loop", test_fragmented_handshake},
     {NULL, NULL},
 };
 

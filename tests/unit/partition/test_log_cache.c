@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The table of open logs, as requests see it.
+ * The cache of open logs, tested through requests.
  */
 #include "api/request/request.h"
 #include "base/clock.h"
@@ -90,7 +90,7 @@ test_keeps_what_is_used(void)
     tear_down();
 }
 
-/** Kafka's own consumer comes again after one error, and ends with another. */
+/** Kafka's Java consumer retries NOT_LEADER_OR_FOLLOWER, but fails on LEADER_NOT_AVAILABLE. */
 static void
 test_retriable_error(void)
 {
@@ -113,7 +113,7 @@ test_retriable_error(void)
     tear_down();
 }
 
-/** Nobody would flush it any more. */
+/** A closed log would not be flushed. */
 static void
 test_keeps_what_is_not_flushed(void)
 {
@@ -155,7 +155,7 @@ flush_timer(const char *flush_ms)
     return log_cache_find(&f.broker.cache, id.b, 0)->flush.timer;
 }
 
-/** Nothing else flushes in this world. */
+/** Nothing else flushes in this fixture. */
 static void
 test_flush_ms(void)
 {
@@ -178,12 +178,12 @@ test_flush_ms(void)
 }
 
 static const struct unit_case cases[] = {
-    {"closes the log that was not used for longest", test_closes_the_oldest},
-    {"never closes what is attached", test_keeps_what_is_used},
-    {"consumers are told to come again", test_retriable_error},
-    {"closes what is flushed before what is not", test_keeps_what_is_not_flushed},
-    {"finds its logs after a restart", test_survives_restart},
-    {"flush.ms is kept where it is shorter than for all", test_flush_ms},
+    {"evicts the least recently used log", test_closes_the_oldest},
+    {"never evicts an attached log", test_keeps_what_is_used},
+    {"consumers get a retriable error when the cache is full", test_retriable_error},
+    {"evicts flushed logs first", test_keeps_what_is_not_flushed},
+    {"reopens logs after a restart", test_survives_restart},
+    {"honours a flush.ms shorter than flush.interval.ms", test_flush_ms},
     {NULL, NULL},
 };
 

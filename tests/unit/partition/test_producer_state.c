@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Idempotent producer state: sequence checks, expiry and serialization.
+ */
 #include "partition/producer_state.h"
 
 #include "base/err.h"
@@ -169,7 +171,7 @@ test_bytes(void)
         (void)producer_state_unpack(&copy, corrupt.data, corrupt.length, 0);
         producer_state_fini(&copy);
     }
-    /* The first sequence, and the last delta, of the first batch are below zero. */
+    /* Make the first batch's sequence, and then its last delta, negative. */
     for (size_t n = 5 + 19; n <= 5 + 19 + 4; n += 4) {
         bytes.data[n] ^= 0x80;
         producer_state_init(&copy);
@@ -178,7 +180,7 @@ test_bytes(void)
         producer_state_fini(&copy);
         bytes.data[n] ^= 0x80;
     }
-    /* One producer, which has written nothing. */
+    /* A producer without batches is invalid. */
     static const uint8_t silent[5 + 19] = {1, 0, 0, 0, 1};
     producer_state_init(&copy);
     CU_ASSERT_EQUAL(
@@ -199,11 +201,11 @@ test_bytes(void)
     producer_state_fini(&state);
 }
 
-/* ---- against a plain model ------------------------------------------------------------------ */
+/* ---- comparison with a reference model ------------------------------------------------------- */
 
 enum { IDS = 3, HISTORY = 4000 };
 
-/** All that was appended, and no cleverness. */
+/** The reference model: every batch that was appended. */
 static struct batch_metadata history[HISTORY];
 static int history_count;
 
@@ -248,7 +250,7 @@ pick(int n)
     return (int)((random_state >> 33) % (uint64_t)n);
 }
 
-/** A batch that is new, repeated, or wrong, near to what the producer wrote last. */
+/** Generates a new, duplicate or invalid batch close to the producer's recent ones. */
 static struct batch_metadata
 invent(void)
 {
@@ -304,7 +306,7 @@ test_model(void)
             }
             if (pick(50) == 0)
                 pass_through_bytes();
-            if (pick(50) == 0) /* the log is read once more */
+            if (pick(50) == 0) /* simulate rereading the log */
                 for (int i = history_count > 30 ? history_count - 30 : 0; i < history_count; i++)
                     CU_ASSERT_EQUAL_FATAL(producer_state_update(&state, &history[i], 1000), 0);
         }
@@ -324,7 +326,7 @@ test_newest(void)
     CU_ASSERT_TRUE_FATAL(producer_state_newest(&state, &newest));
     other = batch(8, 3, 5, 4, 110);
     CU_ASSERT_TRUE(batch_metadata_equal(&newest, &other));
-    other.append_time_ms = 77; /* what a broker writes into it makes no other batch */
+    other.append_time_ms = 77; /* the append time is not part of the identity */
     CU_ASSERT_TRUE(batch_metadata_equal(&newest, &other));
     struct batch_metadata wrong[] = {batch(7, 3, 5, 4, 110), batch(8, 2, 5, 4, 110),
         batch(8, 3, 6, 4, 110), batch(8, 3, 5, 3, 110), batch(8, 3, 5, 4, 111)};
@@ -355,18 +357,18 @@ test_truncate(void)
 }
 
 static const struct unit_case cases[] = {
-    {"batches follow each other", test_order},
-    {"of an unknown producer any sequence is right", test_unknown},
-    {"five batches are recognised", test_window},
-    {"epochs", test_epochs},
+    {"sequence numbers must be consecutive", test_order},
+    {"an unknown producer may start at any sequence", test_unknown},
+    {"the last five batches are recognized", test_window},
+    {"a newer epoch fences older ones", test_epochs},
     {"sequences wrap around", test_wraps},
-    {"a batch noted twice counts once", test_applied_twice},
-    {"silent producers are forgotten", test_expires},
-    {"there are not more than so many", test_limit},
-    {"a state survives as bytes", test_bytes},
-    {"random histories against a plain model", test_model},
-    {"the newest batch tells whose log it is", test_newest},
-    {"what the log has lost is forgotten", test_truncate},
+    {"applying a batch twice has no effect", test_applied_twice},
+    {"idle producers expire", test_expires},
+    {"the number of producers is limited", test_limit},
+    {"state survives serialization", test_bytes},
+    {"random histories match a reference model", test_model},
+    {"the newest batch identifies the log", test_newest},
+    {"truncation forgets lost batches", test_truncate},
     {NULL, NULL},
 };
 

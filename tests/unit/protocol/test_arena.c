@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the arena allocator.
+ */
 #include "base/err.h"
 #include "protocol/arena.h"
 #include "unit/unit.h"
@@ -98,9 +100,9 @@ test_texts(void)
 }
 
 static const struct unit_case cases[] = {
-    {"pieces are zeroed, aligned and apart", test_allocations},
-    {"the limit holds to the byte", test_limit},
-    {"an array that overflows is refused", test_array_overflow},
+    {"allocations are zeroed, aligned and disjoint", test_allocations},
+    {"the limit is exact", test_limit},
+    {"an array size that overflows is rejected", test_array_overflow},
     {"a reset keeps one small chunk", test_reset_keeps_one_chunk},
     {"strings are copied and formatted", test_texts},
     {NULL, NULL},

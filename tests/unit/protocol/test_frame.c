@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of framing, request and response headers, and the frame reader.
+ */
 #include "base/bytes.h"
 #include "base/err.h"
 #include "lib/frame_feed.h"
@@ -64,11 +66,11 @@ test_request_header(void)
     CU_ASSERT_STRING_EQUAL(header.client_id, "me");
     CU_ASSERT_EQUAL(DECODE("\0\3\0\1\0\0\0\7\xff\xff", &header, &arena), 10);
     CU_ASSERT_PTR_NULL(header.client_id);
-    /* Flexible: the client id stays as it was, tags follow; one of them has a payload. */
+    /* In a flexible version, the client id is unchanged and tagged fields follow it. */
     CU_ASSERT_EQUAL(DECODE("\0\3\0\11\0\0\0\7\0\2me\0*", &header, &arena), 13);
     CU_ASSERT_STRING_EQUAL(header.client_id, "me");
     CU_ASSERT_EQUAL(DECODE("\0\3\0\11\0\0\0\7\0\2me\1\5\3abc*", &header, &arena), 18);
-    /* A key or a version that nobody serves is for the caller to judge. */
+    /* An unsupported key or version is left for the caller to reject. */
     CU_ASSERT_EQUAL(DECODE("\x7f\xff\0\11\0\0\0\7\0\0", &header, &arena), 10);
     CU_ASSERT_EQUAL(header.api_key, INT16_MAX);
     CU_ASSERT_EQUAL(DECODE("\0\22\0\x63\0\0\0\7\0\0\0", &header, &arena), 11);
@@ -153,7 +155,7 @@ test_reader(void)
     expect(&reader, "");
     expect(&reader, "three");
     CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
-    /* Byte by byte: a frame is there with its last byte and not before. */
+    /* Feed one byte at a time: a frame is ready exactly when its last byte arrives. */
     unsigned frames = 0;
     for (size_t i = 0; i < sizeof stream - 1; i++) {
         CU_ASSERT_EQUAL(frame_reader_feed(&reader, stream + i, 1), 0);
@@ -178,13 +180,13 @@ test_reader_limit(void)
     expect(&reader, "fives");
     CU_ASSERT_EQUAL(frame_reader_feed(&reader, "\0\0\0\6", 4), 0);
     CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "a frame of 6 bytes; at most 5"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "frame of 6 bytes exceeds the limit of 5"));
     frame_reader_fini(&reader);
     frame_reader_init(&reader, FRAME_BYTES_MAX);
     CU_ASSERT_EQUAL(frame_reader_feed(&reader, "\xff\xff\xff\xff", 4), 0);
     CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), -BUS_ERR_INVALID_REQUEST);
     frame_reader_fini(&reader);
-    /* The largest frame is announced: nothing is taken for it until its bytes come. */
+    /* Announcing the largest frame allocates nothing until its bytes arrive. */
     CU_ASSERT_EQUAL(frame_reader_feed(&reader, "\x06\x40\0\0", 4), 0);
     CU_ASSERT_EQUAL(frame_reader_next(&reader, &frame, &n), FRAME_INCOMPLETE);
     CU_ASSERT_PTR_NOT_NULL(frame_reader_space(&reader, &n));
@@ -218,7 +220,7 @@ test_reader_large(void)
     CU_ASSERT_EQUAL_FATAL(frame_reader_next(&reader, &frame, &n), FRAME_READY);
     CU_ASSERT_EQUAL_FATAL(n, LARGE);
     CU_ASSERT_EQUAL(memcmp(frame, bytes + FRAME_PREFIX_BYTES, LARGE), 0);
-    /* Once the large frame is gone, its memory goes too. */
+    /* The buffer shrinks once the large frame has been consumed. */
     CU_ASSERT_PTR_NOT_NULL(frame_reader_space(&reader, &available));
     CU_ASSERT(reader.capacity <= 65536);
     free(bytes);
@@ -226,12 +228,12 @@ test_reader_large(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a frame gets its size", test_frame},
-    {"request headers of all forms", test_request_header},
-    {"malformed request headers are refused", test_malformed_headers},
+    {"a frame is prefixed with its size", test_frame},
+    {"request headers are decoded in all formats", test_request_header},
+    {"malformed request headers are rejected", test_malformed_headers},
     {"headers of every API and version survive a round trip", test_headers_round_trip},
-    {"the reader cuts a stream at any place", test_reader},
-    {"the reader refuses sizes above its limit", test_reader_limit},
+    {"the reader handles a stream split at any byte", test_reader},
+    {"the reader rejects sizes above its limit", test_reader_limit},
     {"the reader grows with a large frame and shrinks again", test_reader_large},
     {NULL, NULL},
 };

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Goal: what we send is what Kafka's layout says. The round trips of test_wire.c cannot see an
- * error that encoder and decoder share, so messages are compared with bytes written by hand here.
+ * Checks the wire format against Kafka's specification. The round trips in test_wire.c cannot
+ * detect a bug that the encoder and decoder share, so these tests compare with hand-encoded bytes.
  */
 #include "base/buf.h"
 #include "base/err.h"
@@ -19,7 +19,7 @@
         (const uint8_t *)(literal), sizeof(literal) - 1                                            \
     }
 
-/* Reads pairs of hexadecimal digits and 'quoted text', with spaces between. */
+/* Parses pairs of hexadecimal digits and 'quoted text', separated by spaces. */
 static void
 put_notation(struct buf *out, const char *text)
 {
@@ -51,7 +51,7 @@ show(const char *what, const struct buf *buf)
     fprintf(stderr, "\n");
 }
 
-/* The message is encoded as `notation`, and `notation` is decoded as the message. */
+/* Checks that the message encodes to `notation`, and that `notation` decodes to the message. */
 static void
 check(const struct schema *schema, int16_t version, const void *message, const char *notation)
 {
@@ -363,7 +363,7 @@ test_defaults(void)
     arena_fini(&arena);
 }
 
-/* The versions that the reference tells to announce, and from which on they are flexible. */
+/* The versions that each API should advertise, and its first flexible version. */
 static const struct {
     int16_t key, min, max, flexible;
 } announced[] = {
@@ -454,10 +454,10 @@ static const struct unit_case cases[] = {
     {"Produce responses v7, v9, v10", test_produce_response},
     {"Fetch requests v11, v12, v15", test_fetch_request},
     {"Fetch responses v11, v12", test_fetch_response},
-    {"a struct that may be null", test_nullable_struct},
+    {"a nullable struct", test_nullable_struct},
     {"AttachPartition", test_attach},
     {"fields start with their defaults", test_defaults},
-    {"the table of APIs is the one of the reference", test_api_table},
+    {"the API table has the expected versions", test_api_table},
     {NULL, NULL},
 };
 

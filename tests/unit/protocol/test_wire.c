@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the message codec: round trips of every message and version, and malformed input.
+ */
 #include "base/buf.h"
 #include "base/err.h"
 #include "protocol/apis.h"
@@ -25,7 +27,7 @@ each_message(void (*check)(const struct schema *schema, int16_t version))
     }
 }
 
-/* Fails the case, telling which message it was, unless `holds`. */
+/* Asserts `holds`, and names the message on failure. */
 static void
 holds_for(bool holds, const struct schema *schema, int16_t version, const char *what)
 {
@@ -34,7 +36,7 @@ holds_for(bool holds, const struct schema *schema, int16_t version, const char *
     CU_ASSERT(holds);
 }
 
-/* Decodes a copy that is exactly as large as the message, so that a sanitizer sees the end. */
+/* Decodes from an exactly sized copy, so that a sanitizer catches any overrun. */
 static int
 decode_copy(const struct schema *schema, int16_t version, const uint8_t *p, size_t n, void *out,
     struct arena *arena)
@@ -126,7 +128,7 @@ test_zeroed_and_initial(void)
     each_message(check_zeroed);
 }
 
-/* Encodes the filled message; the caller ends buffer and arena. */
+/* Encodes a fully populated message. The caller frees the buffer and the arena. */
 static void
 encode_full(const struct schema *schema, int16_t version, struct buf *buf, struct arena *arena)
 {
@@ -148,12 +150,12 @@ check_truncated(const struct schema *schema, int16_t version)
     arena_init(&scratch, ARENA_BYTES);
     for (size_t n = 0; n < buf.length; n++) {
         int rc = decode_copy(schema, version, buf.data, n, got, &scratch);
-        holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "cut off is refused");
+        holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "is rejected when truncated");
         arena_reset(&scratch);
     }
     buf_put(&buf, "", 1);
     int rc = decode_copy(schema, version, buf.data, buf.length, got, &scratch);
-    holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "with one more byte is refused");
+    holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "is rejected with a trailing byte");
     arena_fini(&scratch);
     buf_fini(&buf);
     arena_fini(&arena);
@@ -165,7 +167,7 @@ test_truncated_anywhere(void)
     each_message(check_truncated);
 }
 
-/* A damaged message is refused, or it is another message: then it survives a round trip. */
+/* A corrupted message is either rejected or is another valid message, which must round-trip. */
 static void
 check_corrupt(const struct schema *schema, int16_t version)
 {
@@ -185,7 +187,7 @@ check_corrupt(const struct schema *schema, int16_t version)
                         wire_decode(schema, version, again.data, again.length, got, &scratch) == 0;
             holds_for(good, schema, version, "survives");
         } else {
-            holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "damaged is refused");
+            holds_for(rc == -BUS_ERR_INVALID_REQUEST, schema, version, "is rejected when corrupt");
         }
         arena_reset(&scratch);
         buf.data[i] ^= 0xff;
@@ -202,7 +204,7 @@ test_corrupt_anywhere(void)
     each_message(check_corrupt);
 }
 
-/* Decodes bytes given as a string literal; its final NUL is no part of them. */
+/* Decodes the bytes of a string literal, excluding its final NUL. */
 #define DECODE(schema, version, literal, out, arena)                                               \
     decode_copy(&(schema), (version), (const uint8_t *)(literal), sizeof(literal) - 1, (out), arena)
 
@@ -223,7 +225,7 @@ test_huge_counts(void)
         DECODE(metadata_request_schema, 9, "\xff\xff\xff\xff\xff\1\1\0", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(arena.used, 0);
-    /* Two strings take four bytes at least. */
+    /* Two strings need at least four bytes. */
     CU_ASSERT_EQUAL(DECODE(metadata_request_schema, 1, "\0\0\0\2\0\1", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     arena_fini(&arena);
@@ -245,7 +247,7 @@ test_arena_limit(void)
     arena_init(&arena, needed - 1);
     CU_ASSERT_EQUAL(wire_decode(&metadata_request_schema, 1, names, sizeof names, &request, &arena),
         -BUS_ERR_NO_MEMORY);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "bytes of memory"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "memory limit"));
     arena_fini(&arena);
 }
 
@@ -262,7 +264,7 @@ test_unknown_tags(void)
         0);
     CU_ASSERT_EQUAL(heartbeat.throttle_time_ms, 7);
     CU_ASSERT_EQUAL(heartbeat.error_code, 27);
-    /* A known one (1: the epoch) between unknown ones (0 is of the wrong version in v2). */
+    /* A known tag (1, the epoch) followed by an unknown one. */
     CU_ASSERT_EQUAL(DECODE(api_versions_response_schema, 3,
                         "\0\0\1\0\0\0\0\2\1\10\0\0\0\0\0\0\0\x2a\x09\1x", &versions, &arena),
         0);
@@ -281,18 +283,18 @@ test_malformed_tags(void)
     CU_ASSERT_EQUAL(
         DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\2\5\0\5\0", &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "tag does not ascend"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "tag is not in ascending order"));
     CU_ASSERT_EQUAL(
         DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\1\5\2x", &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_EQUAL(DECODE(heartbeat_response_schema, 4, "\0\0\0\7\0\x1b\xff\xff\xff\xff\x0f",
                         &heartbeat, &arena),
         -BUS_ERR_INVALID_REQUEST);
-    /* The epoch takes eight bytes; here its size says nine, and seven. */
+    /* The epoch has eight bytes, but its size is given as nine and then as seven. */
     CU_ASSERT_EQUAL(DECODE(api_versions_response_schema, 3,
                         "\0\0\1\0\0\0\0\1\1\11\0\0\0\0\0\0\0\x2a\0", &versions, &arena),
         -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "ends before its tagged field"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "is shorter than its tagged field"));
     CU_ASSERT_EQUAL(DECODE(api_versions_response_schema, 3,
                         "\0\0\1\0\0\0\0\1\1\7\0\0\0\0\0\0\0\x2a", &versions, &arena),
         -BUS_ERR_INVALID_REQUEST);
@@ -309,7 +311,8 @@ test_rejected_strings(void)
     CU_ASSERT_STRING_EQUAL(request.key, "abc");
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\0\3a\0c", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "FindCoordinatorRequest v0: key has a NUL byte"));
+    CU_ASSERT_PTR_NOT_NULL(
+        strstr(err_text(), "FindCoordinatorRequest v0: key contains a NUL byte"));
     CU_ASSERT_EQUAL(DECODE(find_coordinator_request_schema, 0, "\xff\xff", &request, &arena),
         -BUS_ERR_INVALID_REQUEST);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "key is null"));
@@ -339,7 +342,7 @@ test_longest_string(void)
             0);
         CU_ASSERT_STRING_EQUAL(got.key, key);
     }
-    /* One byte more, by hand: the length is a varint of three bytes in front. */
+    /* Add one byte by hand. The string is preceded by a three-byte varint length. */
     uint8_t *longer = buf_extend(&buf, 1);
     CU_ASSERT_PTR_NOT_NULL_FATAL(longer);
     memmove(buf.data + 4, buf.data + 3, buf.length - 4);
@@ -377,7 +380,7 @@ test_unknown_versions(void)
     arena_fini(&arena);
 }
 
-/* What left the codec with gaps, put together again, is what it writes without. */
+/* Filling in the gaps must give the same bytes as encoding without gaps. */
 static void
 check_gaps(const struct schema *schema, int16_t version)
 {
@@ -468,19 +471,19 @@ test_uvarints(void)
 
 static const struct unit_case cases[] = {
     {"every message of every version survives a round trip", test_round_trips},
-    {"zeroed and initial structs are valid messages", test_zeroed_and_initial},
-    {"a message cut off at any byte is refused", test_truncated_anywhere},
-    {"a message damaged at any byte is refused or another one", test_corrupt_anywhere},
-    {"a count beyond the message takes no memory", test_huge_counts},
-    {"the arena bounds what a message may take", test_arena_limit},
+    {"zeroed and initialized structs are valid messages", test_zeroed_and_initial},
+    {"a message truncated at any byte is rejected", test_truncated_anywhere},
+    {"a message corrupted at any byte is rejected or still valid", test_corrupt_anywhere},
+    {"a count that exceeds the message allocates nothing", test_huge_counts},
+    {"the arena limits a message's memory", test_arena_limit},
     {"unknown tags are skipped", test_unknown_tags},
-    {"malformed tags are refused", test_malformed_tags},
-    {"NUL bytes, nulls and negative lengths are refused", test_rejected_strings},
-    {"strings have a longest length", test_longest_string},
-    {"unknown versions are refused", test_unknown_versions},
+    {"malformed tags are rejected", test_malformed_tags},
+    {"NUL bytes, nulls and negative lengths are rejected", test_rejected_strings},
+    {"the maximum string length is enforced", test_longest_string},
+    {"unknown versions are rejected", test_unknown_versions},
     {"record payloads can be left out", test_gaps},
-    {"a failed encode leaves buffer and gaps alone", test_gaps_after_failure},
-    {"varints at their edges", test_uvarints},
+    {"a failed encode leaves the buffer and gaps unchanged", test_gaps_after_failure},
+    {"varints are correct at their size boundaries", test_uvarints},
     {NULL, NULL},
 };
 

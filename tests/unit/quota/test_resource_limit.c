@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of hierarchical resource limits.
+ */
 #include "quota/resource_limit.h"
 
 #include "unit/unit.h"
@@ -64,9 +66,9 @@ test_lowered_limit(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a charge past the limit is refused and changes nothing", test_limit},
-    {"parents are charged as well, or nobody is", test_parents},
-    {"what is in use survives a lowered limit", test_lowered_limit},
+    {"a charge over the limit is rejected and changes nothing", test_limit},
+    {"a charge applies to all ancestors or to none", test_parents},
+    {"lowering a limit keeps the current usage", test_lowered_limit},
     {NULL, NULL},
 };
 

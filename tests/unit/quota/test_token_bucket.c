@@ -1,9 +1,11 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the token bucket.
+ */
 #include "quota/token_bucket.h"
 
 #include "unit/unit.h"
 
-static const struct token_rate thousand = {1000, 1000, 10000}; /* one a ms */
+static const struct token_rate thousand = {1000, 1000, 10000}; /* one token per ms */
 
 static void
 test_burst(void)
@@ -16,15 +18,15 @@ test_burst(void)
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 600, 5000), 0);
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 0, 5000), 0);
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 250, 5000), 250);
-    /* Half of the pause is over; then all of it, and nothing is left. */
+    /* Halfway through the delay, then at its end, when the bucket is exactly empty. */
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 0, 5125), 125);
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 0, 5250), 0);
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 1, 5250), 1);
-    /* A long rest gives no more than one window. */
+    /* A long idle period accumulates no more than one window of tokens. */
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &thousand, 1001, 1000000), 1);
 }
 
-/** Whoever pauses as told uses what he may, however large his bites are. */
+/** A client that honors the delays achieves the configured rate, whatever its request size. */
 static void
 test_rate(void)
 {
@@ -53,12 +55,12 @@ test_delay_is_capped(void)
     CU_ASSERT_EQUAL(token_bucket_take(&bucket, &fastest, INT64_MAX, 1000), 0);
 }
 
-/** Tokens so cheap that one costs less than the clock's step still count. */
+/** Tokens that cost less than the clock's resolution are still counted. */
 static void
 test_small_costs(void)
 {
     struct token_bucket bucket = {0};
-    struct token_rate size = {1000000, 1000, 10000}; /* one a us */
+    struct token_rate size = {1000000, 1000, 10000}; /* one token per microsecond */
     int64_t wait_ms = 0;
     for (int i = 0; i < 1200000; i++)
         wait_ms = token_bucket_take(&bucket, &size, 1, 1000);
@@ -66,10 +68,10 @@ test_small_costs(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a window's worth at once, then a pause", test_burst},
-    {"who pauses as told keeps the rate", test_rate},
-    {"nobody waits longer than the most", test_delay_is_capped},
-    {"what costs less than the clock's step counts", test_small_costs},
+    {"a burst of one window is allowed, then the client is delayed", test_burst},
+    {"a client that honors the delays achieves the rate", test_rate},
+    {"the delay never exceeds the maximum", test_delay_is_capped},
+    {"costs below the clock's resolution are counted", test_small_costs},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of batch headers, record iteration and batch validation.
+ */
 #include "base/bytes.h"
 #include "base/err.h"
 #include "record/batch.h"
@@ -10,8 +12,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* Written by hand from the format; the CRC by a program of a few lines that shares nothing with
- * ours. Offsets 100 to 102, leader epoch 7, CreateTime, no producer id. */
+/*
+ * Encoded by hand from the format specification, with the CRC from an independent implementation.
+ * Offsets 100 to 102, leader epoch 7, CreateTime, no producer id.
+ */
 static const uint8_t golden[] = {
     0x00,
     0x00,
@@ -119,7 +123,7 @@ static const uint8_t golden[] = {
 
 enum { RAW_BYTES_MAX = 4096, LIMIT_BYTES = 1 << 20 };
 
-/* A batch that a test damages. */
+/* A batch that a test can modify. */
 struct raw {
     uint8_t bytes[RAW_BYTES_MAX];
     size_t n;
@@ -132,7 +136,7 @@ raw_golden(struct raw *raw)
     raw->n = sizeof golden;
 }
 
-/* Length and CRC after a change. */
+/* Updates the length and CRC after a change. */
 static void
 raw_seal(struct raw *raw)
 {
@@ -140,7 +144,7 @@ raw_seal(struct raw *raw)
     batch_seal(raw->bytes, raw->n);
 }
 
-/* A batch of `count` records, given encoded, the last with offset delta `last`. */
+/* Builds a batch from `count` encoded records, with last offset delta `last`. */
 static void
 raw_make(struct raw *raw, const void *records, size_t n, int32_t count, int32_t last)
 {
@@ -226,7 +230,7 @@ test_header_short(void)
     for (size_t n = 0; n < sizeof golden; n++) {
         uint8_t *truncated = malloc(n + 1);
         CU_ASSERT_PTR_NOT_NULL_FATAL(truncated);
-        memcpy(truncated + 1, golden, n); /* odd addresses as well */
+        memcpy(truncated + 1, golden, n); /* also tests an unaligned address */
         CU_ASSERT_EQUAL(batch_header_read(truncated + 1, n, &h), BATCH_SHORT);
         CU_ASSERT_EQUAL(h.length, n < BATCH_HEADER_BYTES ? 0 : 87);
         CU_ASSERT_EQUAL(h.base_offset, n < BATCH_HEADER_BYTES ? 0 : 100);
@@ -244,7 +248,7 @@ test_header_end(void)
     CU_ASSERT_EQUAL(batch_header_read(zeroes, sizeof zeroes, &h), BATCH_END);
 }
 
-/* The golden batch with one field changed. */
+/* Reads the header of the golden batch with one field changed. */
 static int
 read_with(size_t at, size_t width, int64_t value)
 {
@@ -387,8 +391,10 @@ test_iterate(void)
     CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
 }
 
-/* Every value of every byte of the records: whatever comes out lies within the batch. The memory
- * is exactly as large as the batch, so that a sanitizer sees the first byte beyond it. */
+/*
+ * Tries every value of every record byte and checks that all results lie within the batch. The
+ * allocation is exactly the size of the batch, so that a sanitizer catches any overrun.
+ */
 static void
 test_iterate_corrupt(void)
 {
@@ -449,7 +455,7 @@ test_iterate_truncated(void)
     CU_ASSERT_EQUAL(batch_iter_next(&it, &record), 0);
 }
 
-/* One record, `offset` and all lengths as given: key "", value "v". */
+/* One encoded record with the given offset delta, key "" and value "v". */
 #define RECORD(offset) "\x0e\0\0" offset "\0\2v\0"
 
 static void
@@ -460,7 +466,7 @@ test_verify_accepts(void)
     CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
     static const char two[] = RECORD("\0") RECORD("\2");
     CU_ASSERT_EQUAL(verify_records(two, 16, 2, 1, BATCH_VERIFY_PRODUCE | BATCH_VERIFY_KEYS), 0);
-    /* What compaction leaves: holes, a last record gone, all records gone. */
+    /* Compaction can leave offset gaps, remove the last record, or remove all records. */
     static const char gaps[] = RECORD("\2") RECORD("\10");
     CU_ASSERT_EQUAL(verify_records(gaps, 16, 2, 9, 0), 0);
     CU_ASSERT_EQUAL(verify_records(gaps, 16, 2, 9, BATCH_VERIFY_PRODUCE), -BUS_ERR_INVALID_RECORD);
@@ -499,19 +505,19 @@ test_verify_lengths(void)
     CU_ASSERT_EQUAL(verify_records("\x0c\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\0\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\1\0\0\0\0\2v\0", 8, 1, 0, 0), corrupt);
-    /* Key and value of a length below -1, and beyond the record. */
+    /* Key and value lengths below -1, and beyond the end of the record. */
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\3\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\x08\2v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\3v\0", 8, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\x06v\0", 8, 1, 0, 0), corrupt);
-    /* A value up to the very end, with no room for the header count. */
+    /* A value that extends to the end and leaves no space for the header count. */
     CU_ASSERT_EQUAL(verify_records("\x0e\0\0\0\0\4vv", 8, 1, 0, 0), corrupt);
     /* A length of 2^31 - 1 and one of 33 bits. */
     CU_ASSERT_EQUAL(verify_records("\xfe\xff\xff\xff\x0f\0\0\0\0\0\0", 11, 1, 0, 0), corrupt);
     CU_ASSERT_EQUAL(verify_records("\xfe\xff\xff\xff\x1f\0\0\0\0\0\0", 11, 1, 0, 0), corrupt);
 }
 
-/* A record with these header bytes, count first. */
+/* Verifies a record with these encoded headers, which begin with the count. */
 static int
 verify_headers(const char *headers, size_t n)
 {
@@ -594,7 +600,7 @@ test_verify_timestamps(void)
     CU_ASSERT_EQUAL(raw_verify(&raw, 0), 0);
 }
 
-/* The golden batch with its records compressed. */
+/* Builds the golden batch with its records compressed. */
 static void
 raw_compressed(struct raw *raw, int codec)
 {
@@ -666,24 +672,24 @@ test_skip_crc(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the header of a batch written by hand is read and written", test_header_fields},
-    {"a cut header or batch is short at every byte", test_header_short},
-    {"zeroes are the end of the log", test_header_end},
-    {"impossible header fields are refused", test_header_rejects},
-    {"a checksum that was right is not worked out again", test_skip_crc},
+    {"a hand-encoded header is decoded and re-encoded", test_header_fields},
+    {"a batch truncated at any byte is reported as short", test_header_short},
+    {"zeroes mark the end of the log", test_header_end},
+    {"invalid header fields are rejected", test_header_rejects},
+    {"a verified CRC is not computed again", test_skip_crc},
     {"the CRC covers all but offset, length, epoch and magic", test_crc},
     {"patching sets offset and epoch only", test_patch},
-    {"LogAppendTime holds for every record", test_log_append},
-    {"the records of a batch written by hand are read", test_iterate},
-    {"damaged records give nothing outside the batch", test_iterate_corrupt},
-    {"cut records are refused", test_iterate_truncated},
-    {"verify accepts what producers and compaction make", test_verify_accepts},
-    {"verify refuses wrong offsets and counts", test_verify_structure},
-    {"verify refuses lengths that do not nest", test_verify_lengths},
-    {"verify refuses malformed headers", test_verify_headers},
-    {"verify knows a producer's rules", test_verify_produce},
-    {"verify misses keys", test_verify_keys},
-    {"verify compares timestamps with the largest", test_verify_timestamps},
+    {"LogAppendTime applies to every record", test_log_append},
+    {"the records of a hand-encoded batch are decoded", test_iterate},
+    {"corrupt records never point outside the batch", test_iterate_corrupt},
+    {"truncated records are rejected", test_iterate_truncated},
+    {"verify accepts the output of producers and compaction", test_verify_accepts},
+    {"verify rejects wrong offsets and counts", test_verify_structure},
+    {"verify rejects lengths that do not nest", test_verify_lengths},
+    {"verify rejects malformed headers", test_verify_headers},
+    {"verify enforces the rules for producers", test_verify_produce},
+    {"verify rejects missing keys when keys are required", test_verify_keys},
+    {"verify checks timestamps against the batch's maximum", test_verify_timestamps},
     {"compressed records are read within a limit", test_compressed},
     {NULL, NULL},
 };

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the batch builder and of single-record batches.
+ */
 #include "base/err.h"
 #include "record/batch.h"
 #include "record/builder.h"
@@ -10,7 +12,7 @@
 
 enum { CAPACITY = 1000, BYTES_MAX = 4000, LIMIT_BYTES = 1 << 20 };
 
-/* The records of the batch written by hand in test_batch.c, with length, attributes and deltas. */
+/* The encoded records of the golden batch in test_batch.c. */
 static const char golden_records[] = "\x18\0\0\0\2k\x0ahello\0"
                                      "\x14\0\x0a\2\1\1\2\2h\2v"
                                      "\x1a\0\1\4\0\2x\4\2a\1\2b\0";
@@ -24,7 +26,7 @@ value_of(const void *value, size_t n)
         .ts = 5, .key_bytes = -1, .value = value, .value_bytes = (int32_t)n};
 }
 
-/* Finishes and verifies; the header in *h. */
+/* Finishes and verifies the batch, and stores its header in *h. */
 static int
 finish(struct batch_builder *b, struct batch_header *h)
 {
@@ -92,7 +94,7 @@ test_init_limits(void)
     builder_fini(&b);
 }
 
-/* A value so that a second record, of overhead 7 or 8, ends `off` bytes before the capacity. */
+/* Appends two records, sized so that the second ends `off` bytes before the capacity. */
 static int
 second_append(struct batch_builder *b, size_t first, size_t off, size_t *bytes)
 {
@@ -162,7 +164,7 @@ test_single_large(void)
     builder_fini(&b);
 }
 
-/* Sizes around those where a length takes one byte more, in key and value. */
+/* Tests key and value sizes around the points where a length needs another byte. */
 static void
 test_sizes(void)
 {
@@ -320,7 +322,7 @@ test_compression(void)
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
         CU_ASSERT_EQUAL(batch_codec(&h), options.codec);
         CU_ASSERT(batch_bytes(&h) < builder_bytes(&b));
-        /* What does not shrink is not compressed. */
+        /* Records that do not shrink are left uncompressed. */
         builder_reset(&b, &options);
         CU_ASSERT_EQUAL(builder_append(&b, &plain), BUILDER_OK);
         CU_ASSERT_EQUAL(finish(&b, &h), 0);
@@ -334,7 +336,7 @@ test_compression(void)
     builder_fini(&b);
 }
 
-/* Written in place, value last, it is the batch that the builder makes. */
+/* Checks that a batch built in place, value last, equals the builder's output. */
 static void
 single_like_builder(struct batch_builder *b, int32_t key_bytes, int32_t value_bytes, bool append)
 {
@@ -386,18 +388,18 @@ test_single(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the batch written by hand comes out", test_golden},
-    {"sizes out of range are refused", test_init_limits},
+    {"the builder reproduces the hand-encoded batch", test_golden},
+    {"sizes out of range are rejected", test_init_limits},
     {"a batch is full at its capacity", test_capacity},
     {"a single record may exceed the capacity up to a limit", test_single_large},
-    {"keys and values of every length class survive", test_sizes},
-    {"offset deltas of every length class survive", test_many_offsets},
-    {"timestamps survive in any order", test_timestamps},
-    {"headers are written or refused", test_headers},
-    {"options reach the header", test_options},
+    {"keys and values round-trip at every varint length", test_sizes},
+    {"offset deltas round-trip at every varint length", test_many_offsets},
+    {"timestamps round-trip in any order", test_timestamps},
+    {"valid headers are written and invalid ones rejected", test_headers},
+    {"options are stored in the header", test_options},
     {"a batch may be finished again", test_finish},
     {"compression is used where it helps", test_compression},
-    {"a batch written in place is the same", test_single},
+    {"a batch built in place equals the builder's", test_single},
     {NULL, NULL},
 };
 

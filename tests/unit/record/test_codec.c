@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the compression codecs.
+ */
 #ifdef HAVE_CONFIG_H
 #include "config.h"
 #endif
@@ -41,7 +43,7 @@ fill_noise(uint8_t *bytes, size_t n)
     }
 }
 
-/* Whether `bytes` survive, behind what the buffers held before. */
+/* Returns true if `bytes` round-trip and the buffers' existing contents are preserved. */
 static bool
 round_trips(int codec, int level, const uint8_t *bytes, size_t n)
 {
@@ -107,7 +109,7 @@ test_level_check(void)
         CU_ASSERT_EQUAL(codec_level_check(codec, ranges[i].below), -BUS_ERR_INVALID_CONFIG);
         CU_ASSERT_EQUAL(codec_level_check(codec, ranges[i].max + 1), -BUS_ERR_INVALID_CONFIG);
     }
-    CU_ASSERT_STRING_EQUAL(err_text(), "level 23 of zstd is outside -50 to 22");
+    CU_ASSERT_STRING_EQUAL(err_text(), "level 23 is out of range for zstd: expected -50 to 22");
     CU_ASSERT_EQUAL(codec_level_check(CODEC_NONE, 0), 0);
     CU_ASSERT_EQUAL(codec_level_check(CODEC_NONE, 1), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_EQUAL(codec_level_check(CODEC_COUNT, 0), -BUS_ERR_UNSUPPORTED_CODEC);
@@ -147,7 +149,7 @@ test_limit(void)
     free(zeroes);
 }
 
-/* A prefix of a stream never gives the whole; how it ends does not matter, nor does its memory. */
+/* A truncated stream must never decompress successfully or be read past its end. */
 static void
 test_truncated(void)
 {
@@ -169,7 +171,8 @@ test_truncated(void)
             memcpy(truncated, compressed.data, n);
             buf_clear(&out);
             int rc = codec_decompress(codec, truncated, n, sizeof text, &out);
-            /* snappy's frame may end behind each block; here there is but one, and its header. */
+            /* A snappy frame may end after any block, so the bare frame header is valid and empty.
+             */
             whole += rc == 0 && out.length > 0;
             whole += rc != 0 && rc != -BUS_ERR_CORRUPT_MESSAGE && rc != -BUS_ERR_MESSAGE_TOO_LARGE;
             free(truncated);
@@ -180,7 +183,7 @@ test_truncated(void)
     buf_fini(&out);
 }
 
-/* Behind its blocks a frame of snappy has one to three bytes more; nothing behind those is read. */
+/* One to three bytes after the last snappy block are rejected without reading past them. */
 static void
 test_snappy_trailing_bytes(void)
 {
@@ -289,7 +292,7 @@ expect_text(int codec, const void *bytes, size_t n, const char *text)
     buf_fini(&out);
 }
 
-/* Bytes written by hand from the formats: raw literals, so that no compressor is involved. */
+/* Hand-encoded blocks of plain literals, so that no compressor is involved. */
 static void
 test_snappy_formats(void)
 {
@@ -311,7 +314,7 @@ test_snappy_formats(void)
     static const char too_long[] = "\x82SNAPPY\0\0\0\0\1\0\0\0\1\xff\xff\xff\xff\x05\x10hello";
     CU_ASSERT_EQUAL(codec_decompress(CODEC_SNAPPY, too_long, sizeof too_long - 1, 1000, &out),
         -BUS_ERR_CORRUPT_MESSAGE);
-    /* Announces 4 GiB. */
+    /* The block claims to hold 4 GiB. */
     CU_ASSERT_EQUAL(codec_decompress(CODEC_SNAPPY, "\xff\xff\xff\xff\x0f\x00x", 7, 1000, &out),
         -BUS_ERR_MESSAGE_TOO_LARGE);
     buf_fini(&out);
@@ -334,7 +337,7 @@ test_zstd_frames(void)
         -BUS_ERR_CORRUPT_MESSAGE);
     CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, unsized, sizeof unsized - 1, 4, &out),
         -BUS_ERR_MESSAGE_TOO_LARGE);
-    /* A size of 2^63 in the frame header, and nothing behind it. */
+    /* The frame header claims a size of 2^63, and no data follows. */
     CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, "\x28\xb5\x2f\xfd\xe0\0\0\0\0\0\0\0\x80\x01\0\0",
                         16, SIZE_MAX, &out),
         -BUS_ERR_MESSAGE_TOO_LARGE);
@@ -365,7 +368,7 @@ test_lz4_frame(void)
     CU_ASSERT_EQUAL(codec_compress(CODEC_LZ4, 0, "hello", 5, &compressed), 0);
     CU_ASSERT_FATAL(compressed.length > 7);
     CU_ASSERT_EQUAL(memcmp(compressed.data, "\x04\x22\x4d\x18", 4), 0);
-    /* Version 1 and independent blocks, which Kafka's Java client insists on. */
+    /* Version 1 and independent blocks, as Kafka's Java client requires. */
     CU_ASSERT_EQUAL(compressed.data[4] & 0xe0, 0x60);
     buf_fini(&compressed);
 }
@@ -407,21 +410,21 @@ test_thread_fini(void)
 }
 
 static const struct unit_case cases[] = {
-    {"text and noise survive every codec", test_round_trip},
+    {"text and noise round-trip through every codec", test_round_trip},
     {"levels are clamped", test_levels},
-    {"levels out of range are refused by the check", test_level_check},
-    {"output beyond the limit is refused", test_limit},
-    {"a stream cut short is refused at every byte", test_truncated},
-    {"snappy reads no rest of a length", test_snappy_trailing_bytes},
-    {"damage is refused or harmless", test_corrupt},
+    {"the level check rejects levels out of range", test_level_check},
+    {"output beyond the limit is rejected", test_limit},
+    {"a stream truncated at any byte is rejected", test_truncated},
+    {"snappy does not read past a partial block length", test_snappy_trailing_bytes},
+    {"corrupt input is rejected or harmless", test_corrupt},
     {"names and numbers agree", test_names},
-    {"unknown codecs are refused", test_unknown_codec},
+    {"unknown codecs are rejected", test_unknown_codec},
     {"snappy is read raw and framed, written framed", test_snappy_formats},
     {"zstd frames with and without a size are read", test_zstd_frames},
-    {"gzip members are joined", test_gzip_members},
+    {"gzip members are concatenated", test_gzip_members},
     {"lz4 frames have independent blocks", test_lz4_frame},
-    {"threads compress side by side", test_threads},
-    {"what a thread keeps can be released at any time", test_thread_fini},
+    {"threads compress concurrently", test_threads},
+    {"a thread's contexts can be freed at any time", test_thread_fini},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of CRC-32C.
+ */
 #include "record/crc32c.h"
 #include "unit/unit.h"
 
@@ -77,10 +79,10 @@ test_every_bit_counts(void)
 }
 
 static const struct unit_case cases[] = {
-    {"known checksums come out", test_known},
-    {"the table gives the same at every length", test_table_agrees},
-    {"a checksum can be extended at every place", test_extend},
-    {"a flipped bit changes it", test_every_bit_counts},
+    {"checksums match the known values", test_known},
+    {"the table-driven CRC agrees at every length", test_table_agrees},
+    {"a checksum can be extended at any position", test_extend},
+    {"any flipped bit changes the checksum", test_every_bit_counts},
     {NULL, NULL},
 };
 

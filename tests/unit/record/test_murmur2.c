@@ -1,10 +1,12 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the partitioner's hash.
+ */
 #include "record/murmur2.h"
 #include "unit/unit.h"
 
 #include <string.h>
 
-/* The values that Kafka's Java client gives. */
+/* The expected values are those of Kafka's Java client. */
 static void
 test_known(void)
 {

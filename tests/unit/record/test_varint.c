@@ -1,10 +1,12 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of variable-length integers.
+ */
 #include "record/varint.h"
 #include "unit/unit.h"
 
 #include <string.h>
 
-/* Numbers and their bytes, from the definition of the format. */
+/* Values and their encodings, derived from the format's definition. */
 static const struct {
     int64_t value;
     const char *bytes;
@@ -120,7 +122,7 @@ test_padded(void)
     CU_ASSERT_EQUAL(narrow, 5);
 }
 
-/* Around every power of two, where sizes change. */
+/* Tests values around every power of two, where the encoded size changes. */
 static void
 test_round_trip(void)
 {
@@ -147,10 +149,10 @@ test_round_trip(void)
 static const struct unit_case cases[] = {
     {"known numbers are written", test_put},
     {"known numbers are read", test_get},
-    {"a number cut short is refused at every byte", test_truncated},
-    {"numbers of more than 32 and 64 bits are refused", test_too_long},
-    {"a number with superfluous bytes is read", test_padded},
-    {"numbers survive around every size", test_round_trip},
+    {"a varint truncated at any byte is rejected", test_truncated},
+    {"varints wider than 32 or 64 bits are rejected", test_too_long},
+    {"a varint with redundant bytes is accepted", test_padded},
+    {"values round-trip at every size boundary", test_round_trip},
     {NULL, NULL},
 };
 

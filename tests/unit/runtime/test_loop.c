@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The event loop: timers, file descriptors, async handles and signals.
+ */
 #include "runtime/loop.h"
 
 #include "unit/unit.h"
@@ -72,7 +74,7 @@ test_timers(void)
     tear_down(&fixture);
 }
 
-/** Two timers are due in one turn; the first frees both. */
+/** Two timers are due in the same iteration, and the first frees both. */
 static void
 test_free_inside(void)
 {
@@ -115,7 +117,7 @@ test_file_descriptors(void)
     loop_fd_set_events(fixture.watch, LOOP_BROKEN);
     fixture.count = 0;
     loop_run_once(fixture.loop);
-    CU_ASSERT_EQUAL(fixture.count, 0); /* the byte is still there, but was not asked for */
+    CU_ASSERT_EQUAL(fixture.count, 0); /* still readable, but not polled for that */
     close(pair[1]);
     loop_run(fixture.loop);
     CU_ASSERT(fixture.what & LOOP_BROKEN);
@@ -175,8 +177,8 @@ test_signals(void)
 static const struct unit_case cases[] = {
     {"timers fire, repeat and stop", test_timers},
     {"a callback frees its own and another due timer", test_free_inside},
-    {"file descriptors tell what they were asked for", test_file_descriptors},
-    {"another thread reaches the loop", test_async},
+    {"file descriptors report the requested events", test_file_descriptors},
+    {"another thread can wake the loop", test_async},
     {"a signal reaches the loop", test_signals},
     {NULL, NULL},
 };

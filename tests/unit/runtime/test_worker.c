@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Worker threads: the job queue, ticks and shutdown.
+ */
 #include "runtime/worker.h"
 
 #include "unit/unit.h"
@@ -94,7 +96,7 @@ test_full_queue(void)
     CU_ASSERT(posted <= 2);
     sem_post(&fixture.gate);
     worker_stop(&fixture.worker);
-    CU_ASSERT_EQUAL(jobs(&fixture), posted); /* what was taken is run before the end */
+    CU_ASSERT_EQUAL(jobs(&fixture), posted); /* queued jobs run before the worker stops */
     tear_down(&fixture);
 }
 
@@ -147,9 +149,9 @@ test_inline(void)
 
 static const struct unit_case cases[] = {
     {"every job runs", test_jobs},
-    {"a full queue refuses", test_full_queue},
-    {"ticks come by time and by wake", test_ticks},
-    {"one that has ended may be woken", test_late_wake},
+    {"a full queue rejects jobs", test_full_queue},
+    {"ticks run periodically and when woken", test_ticks},
+    {"a joined worker may still be woken", test_late_wake},
     {"the inline worker runs a job before worker_post() returns", test_inline},
     {NULL, NULL},
 };

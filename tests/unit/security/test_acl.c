@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of ACL validation, authorization and filters.
+ */
 #include "security/acl.h"
 
 #include "base/err.h"
@@ -58,7 +60,7 @@ test_deny_wins(void)
     add_topic_acl(ACL_DENY, "User:anna", ACL_WRITE, ACL_PREFIXED, "or");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "orders"), ACL_DENIED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "orders"), ACL_ALLOWED);
-    /* To deny writing is not to deny describing. */
+    /* Denying Write does not deny Describe. */
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_DESCRIBE, "orders"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_WRITE, "o"), ACL_ALLOWED);
     CU_ASSERT_EQUAL(authorize("User:bert", ACL_WRITE, "orders"), ACL_ALLOWED);
@@ -86,7 +88,7 @@ test_implied(void)
     acl_set_fini(&set);
 }
 
-/** Prefixes of "abcdef" among patterns that sort between them and are none. */
+/** Looks for the prefixes of "abcdef" among other patterns that sort between them. */
 static void
 test_prefixes(void)
 {
@@ -110,7 +112,7 @@ test_prefixes(void)
         CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abcdef"), ACL_NO_MATCH);
     }
     acl_set_fini(&set);
-    /* A star in a prefix is a letter. */
+    /* An asterisk in a prefix is not a wildcard. */
     add_topic_acl(ACL_ALLOW, "User:anna", ACL_READ, ACL_PREFIXED, "*");
     CU_ASSERT_EQUAL(authorize("User:anna", ACL_READ, "abc"), ACL_NO_MATCH);
     acl_set_fini(&set);
@@ -251,16 +253,15 @@ test_host_checks(void)
 }
 
 static const struct unit_case cases[] = {
-    {"says nothing where no rule is about the resource, and denies where none allows",
-        test_no_match},
-    {"denies what any rule denies", test_deny_wins},
-    {"allows what is implied", test_implied},
-    {"finds each prefix of a name", test_prefixes},
-    {"tells hosts apart", test_hosts},
-    {"finds that something of a kind is allowed", test_any},
-    {"matches filters", test_filters},
-    {"checks rules and filters", test_checks},
-    {"refuses hosts that no client can have", test_host_checks},
+    {"a resource without ACLs has no match; one with ACLs is denied unless allowed", test_no_match},
+    {"Deny overrides Allow", test_deny_wins},
+    {"implied operations are allowed", test_implied},
+    {"every prefix of a name is found", test_prefixes},
+    {"hosts are distinguished", test_hosts},
+    {"an action can be authorized for any resource of a type", test_any},
+    {"filters match the right ACLs", test_filters},
+    {"bindings and filters are validated", test_checks},
+    {"hosts that could never match a client are rejected", test_host_checks},
     {NULL, NULL},
 };
 

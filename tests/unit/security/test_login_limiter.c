@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the rate limit on failed logins.
+ */
 #include "security/login_limiter.h"
 
 #include "unit/unit.h"
@@ -18,12 +20,12 @@ test_waits(void)
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS + 1000), 2000);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 8, FREE, START_MS), 0);
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS + 3000), 0);
-    /* After a quiet minute all are free again. */
+    /* After a minute without failures, the full allowance is available again. */
     for (int i = 0; i < FREE; i++)
         CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, 7, FREE, START_MS + 63000), 0);
 }
 
-/** Who shares the address of a guesser gets in all the same. */
+/** A client that shares its address with an attacker can still log in. */
 static void
 test_no_ban(void)
 {
@@ -42,14 +44,14 @@ test_bounded(void)
         login_limiter_record_failure(&limiter, 7, FREE, START_MS);
     for (uint64_t network = 100; network < 100 + 10 * LOGIN_SOURCES_MAX; network++)
         CU_ASSERT_EQUAL(login_limiter_record_failure(&limiter, network, FREE, START_MS), 0);
-    /* The worst one is still known. */
+    /* The source with the longest delay was not evicted. */
     CU_ASSERT_EQUAL(login_limiter_wait_ms(&limiter, 7, FREE, START_MS), LOGIN_WAIT_MS_MAX);
 }
 
 static const struct unit_case cases[] = {
-    {"many failures in a minute have to be waited for", test_waits},
-    {"nobody waits for long, whatever others do", test_no_ban},
-    {"many addresses do not push out the worst", test_bounded},
+    {"too many failures in a minute delay further logins", test_waits},
+    {"the delay is bounded however often logins fail", test_no_ban},
+    {"many new addresses do not evict the worst offender", test_bounded},
     {NULL, NULL},
 };
 

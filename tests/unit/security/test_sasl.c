@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * SCRAM with the example of RFC 7677 (and one of SHA-512 that another program has worked out),
- * PLAIN, and the order of things.
+ * Tests of SASL: SCRAM with the example of RFC 7677 (and a SHA-512 vector computed by an
+ * independent program), PLAIN, and the order of messages.
  */
 #include "security/base64.h"
 #include "security/sasl.h"
@@ -115,7 +115,7 @@ test_example(void)
     CU_ASSERT(output_is(signature_256));
     CU_ASSERT(t.sasl.authenticated);
     CU_ASSERT_STRING_EQUAL(t.sasl.user, "user");
-    /* Renewed by the same mechanism and the same user. */
+    /* Reauthentication requires the same mechanism and the same user. */
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-512"), -BUS_ERR_ILLEGAL_SASL_STATE);
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(step(first_256), SASL_MORE);
@@ -135,7 +135,7 @@ test_example_512(void)
     end();
 }
 
-/** One exchange with these two messages, from the start. */
+/** Runs a complete exchange with these two client messages. */
 static int
 exchange(const char *first, const char *last)
 {
@@ -159,7 +159,7 @@ test_invalid_messages(void)
     static const char head[] = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     char text[300];
     CU_ASSERT_EQUAL(exchange(first_256, final_256), 0);
-    /* A proof that is wrong in its last bits, too short, too long, no Base64, missing. */
+    /* Proofs that are wrong in the last bits, too short, too long, not Base64, or missing. */
     static const char *const proofs[] = {"p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVU=",
         "p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndQ==",
         "p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQA",
@@ -168,7 +168,7 @@ test_invalid_messages(void)
         snprintf(text, sizeof text, "%s,%s", head, proofs[i]);
         CU_ASSERT_EQUAL(exchange(first_256, text), wrong);
     }
-    /* Another nonce, another header, another order. */
+    /* A wrong nonce, a wrong header, and a wrong attribute order. */
     static const char *const lasts[] = {
         "c=biws,r=rOprNGfwEbeRWgbNEkqO,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
         "c=eSws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,"
@@ -187,7 +187,7 @@ test_invalid_messages(void)
         CU_ASSERT_EQUAL(exchange(firsts[i], final_256), wrong);
 }
 
-/** Each byte of both messages changed in turn, and each prefix: never somebody. */
+/** Changing any byte of the final message, or truncating either message, fails the exchange. */
 static void
 test_corruption(void)
 {
@@ -207,7 +207,7 @@ test_corruption(void)
     }
 }
 
-/** librdkafka before 2.6.1 says its nonce twice; nothing else that is signed rightly counts. */
+/** librdkafka before 2.6.1 sends its nonce twice. Other nonces fail even if correctly signed. */
 static void
 test_nonces(void)
 {
@@ -238,7 +238,7 @@ test_lengths(void)
     CU_ASSERT_EQUAL(
         step_bytes(long_token, SASL_TOKEN_BYTES_MAX + 1), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
     end();
-    /* A name of 255 bytes is somebody unknown, one of 256 is none. */
+    /* A 255-byte name is merely unknown; a 256-byte name is malformed. */
     for (size_t n = USER_NAME_BYTES_MAX; n <= USER_NAME_BYTES_MAX + 1; n++) {
         memset(long_token + 5, 'x', n);
         memcpy(long_token + 5 + n, ",r=abc", 7);
@@ -250,7 +250,7 @@ test_lengths(void)
     }
 }
 
-/** The challenge for somebody, and a proof that fails. */
+/** Stores the challenge for `first` in `text`, then sends an invalid proof. */
 static void
 challenge(const char *mechanism, const char *first, char text[200])
 {
@@ -264,8 +264,7 @@ challenge(const char *mechanism, const char *first, char text[200])
     CU_ASSERT_EQUAL(step(final_256), -BUS_ERR_SASL_AUTHENTICATION_FAILED);
 }
 
-/** Who is unknown gets a salt too, each time the same, another than others, and one that looks like
- * those of others. */
+/** An unknown user gets a salt that is stable, unique to the name, and resembles real salts. */
 static void
 test_unknown(void)
 {
@@ -285,7 +284,7 @@ test_unknown(void)
     end();
 }
 
-/** The salt of an unknown user, which has to be of digits to the base of 36. */
+/** Gets the salt of an unknown user, which must consist of base-36 digits. Returns its length. */
 static size_t
 text_salt(const char *first, char salt[40])
 {
@@ -305,8 +304,7 @@ text_salt(const char *first, char salt[40])
     return strlen(salt);
 }
 
-/** Kafka's own tools take a number of 130 bits for a salt: of 26 digits, the first a 1, or of
- * fewer. */
+/** Kafka's tools use a 130-bit number as the salt: 26 base-36 digits starting with 1, or fewer. */
 static void
 test_unknown_with_text(void)
 {
@@ -386,7 +384,7 @@ test_order(void)
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), 0);
     CU_ASSERT_EQUAL(handshake("SCRAM-SHA-256"), -BUS_ERR_ILLEGAL_SASL_STATE);
     end();
-    /* Another user cannot take over. */
+    /* Reauthentication cannot change the user. */
     begin();
     CU_ASSERT_EQUAL(handshake("PLAIN"), 0);
     CU_ASSERT_EQUAL(step_bytes("\0user\0pencil", 12), SASL_DONE);
@@ -443,19 +441,19 @@ test_credentials(void)
 }
 
 static const struct unit_case cases[] = {
-    {"SCRAM-SHA-256 as in RFC 7677, and once more", test_example},
+    {"SCRAM-SHA-256 matches RFC 7677 and allows reauthentication", test_example},
     {"SCRAM-SHA-512", test_example_512},
-    {"who lies is not admitted", test_invalid_messages},
-    {"messages with a changed byte, or cut, admit nobody", test_corruption},
-    {"the nonce of an older librdkafka", test_nonces},
-    {"long tokens and names", test_lengths},
-    {"unknown users cannot be told from others", test_unknown},
-    {"nor where Kafka's tools have made those", test_unknown_with_text},
-    {"names with commas and equals signs", test_names},
+    {"invalid proofs and malformed messages are rejected", test_invalid_messages},
+    {"corrupt or truncated messages never authenticate", test_corruption},
+    {"the doubled nonce of older librdkafka versions is accepted", test_nonces},
+    {"overlong tokens and names are rejected", test_lengths},
+    {"unknown users are indistinguishable from known ones", test_unknown},
+    {"mock salts imitate those created by Kafka's tools", test_unknown_with_text},
+    {"names may contain commas and equals signs", test_names},
     {"PLAIN", test_plain},
-    {"what comes out of turn is refused", test_order},
-    {"Base64 has one form", test_base64},
-    {"credentials are checked", test_credentials},
+    {"messages out of order are rejected", test_order},
+    {"only canonical Base64 is accepted", test_base64},
+    {"credentials are validated", test_credentials},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the access.* settings of a topic.
+ */
 #include "security/topic_access.h"
 
 #include "config/setting_value.h"
@@ -24,7 +26,7 @@ gid_of(void *context, const char *name, uint32_t *gid)
 
 static const struct user_resolver resolver = {.uid_of = uid_of, .gid_of = gid_of};
 
-/** "rwd" as far as the peer may; '-' where it may not. */
+/** Returns the client's rights as "rwd", with '-' for each right that it lacks. */
 static const char *
 access_text(const struct settings *topic, const struct access_client *client)
 {
@@ -95,9 +97,9 @@ test_words(void)
 }
 
 static const struct unit_case cases[] = {
-    {"by default all read and write, and the trusted append in place", test_default},
-    {"lists admit whom they name", test_lists},
-    {"words of lists are checked", test_words},
+    {"by default all users read and write, and trusted users append directly", test_default},
+    {"access lists admit the users and groups they name", test_lists},
+    {"items of access lists are validated", test_words},
     {NULL, NULL},
 };
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Append, roll, loans, fencing and the cursor, on a partition without busd.
+ * Tests of appends, rolls, loans, fencing and cursors, on a partition without busd.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -49,7 +49,7 @@ tear_down(void)
     shm_fixture_fini(&fixture);
 }
 
-/* A batch of `count` records "<number>" padded to `size` bytes each, in `builder`. */
+/* Builds a batch of `count` records, each with its number as the value, padded to `size` bytes. */
 static struct append_batch
 build(struct batch_builder *builder, int count, int number, int32_t size)
 {
@@ -138,7 +138,7 @@ static void
 test_size_limits(void)
 {
     set_up(0, 0);
-    int32_t overhead = BATCH_HEADER_BYTES + 9; /* a record of this size, without key */
+    int32_t overhead = BATCH_HEADER_BYTES + 9; /* for a record of this size without a key */
     CU_ASSERT_EQUAL(append(1, 0, MESSAGE_BYTES_MAX - overhead), APPEND_DONE);
     CU_ASSERT_EQUAL(append(1, 1, MESSAGE_BYTES_MAX), -BUS_ERR_MESSAGE_TOO_LARGE);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "max.message.bytes"));
@@ -183,7 +183,7 @@ test_roll_to_the_spare(void)
     for (int i = 0; i < number; i++)
         expect_batch(i, 1);
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
-    /* Without another spare the second segment fills up and no more. */
+    /* Without another spare, appends stop when the second segment is full. */
     while (append(1, number, 1000) == APPEND_DONE)
         number++;
     CU_ASSERT_EQUAL(append(1, number, 1000), APPEND_NO_SPACE);
@@ -200,7 +200,7 @@ test_roll_on_demand(void)
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     struct shm_tail tail;
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
-    CU_ASSERT_EQUAL(tail.seq, 0); /* an empty segment stays */
+    CU_ASSERT_EQUAL(tail.seq, 0); /* an empty segment is not rolled */
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     CU_ASSERT_EQUAL(shm_partition_tail(&writer, &tail), 0);
@@ -217,7 +217,7 @@ test_half_done_roll_is_finished(void)
 {
     set_up(0, 0);
     CU_ASSERT_EQUAL(append(3, 0, 10), APPEND_DONE);
-    /* As a writer leaves it that dies between the seal and the step to the spare. */
+    /* Simulate a writer that died between sealing the segment and activating the spare. */
     atomic_fetch_or(&writer.control->slots[0].published, SHM_SEALED);
     CU_ASSERT_EQUAL(append(1, 3, 10), APPEND_NO_SPACE);
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
@@ -265,7 +265,7 @@ test_offline_and_deleted(void)
     CU_ASSERT_EQUAL(append(2, 0, 10), APPEND_DONE);
     shm_fence(&writer, SHM_STATE_OFFLINE);
     CU_ASSERT_EQUAL(append(1, 2, 10), -BUS_ERR_PARTITION_OFFLINE);
-    expect_batch(0, 2); /* what is there can be read */
+    expect_batch(0, 2); /* existing records are still readable */
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
     shm_fence(&writer, SHM_STATE_DELETED);
@@ -282,7 +282,7 @@ test_publish_after_fence_fails(void)
     CU_ASSERT_EQUAL(append(1, 0, 10), APPEND_DONE);
     CU_ASSERT_EQUAL(shm_loan_begin(&writer, 200, long_deadline(), &loan), APPEND_DONE);
     memset(loan.bytes, 'z', loan.size_bytes);
-    shm_fence(&writer, SHM_STATE_FENCED); /* the eviction, while the lock is held */
+    shm_fence(&writer, SHM_STATE_FENCED); /* evict the writer while it holds the lock */
     CU_ASSERT_EQUAL(shm_loan_commit(&writer, &loan, 1), -BUS_ERR_EVICTED);
     expect_batch(0, 1);
     CU_ASSERT_EQUAL(next_status(), CURSOR_FENCED);
@@ -425,8 +425,8 @@ test_overwritten_control_page(void)
     struct shm_control saved = *writer.control;
     static uint8_t log[4096];
     memcpy(log, writer.segments[0]->bytes, sizeof log);
-    /* Every word of the page in turn, with values that hurt: nothing crashes, hangs or reads
-     * outside the mapping. The partition itself is at the mercy of who may write it. */
+    /* Overwrite each word of the page with extreme values. Nothing may crash, hang or read outside
+     * the mapping. The log's contents cannot be protected from a client with write access. */
     static const uint64_t values[] = {0, 1, UINT64_MAX, UINT64_C(0x7fffffff7fffffff),
         UINT64_C(0x8000000000000000), UINT64_C(0x00ffffff00000010), INT64_MAX};
     for (size_t at = 64; at < sizeof saved; at += 8) {
@@ -451,7 +451,7 @@ test_overwritten_control_page(void)
     tear_down();
 }
 
-/* The page that was missing took the bytes, and they are nowhere else. */
+/* The bytes went to the guard's replacement page, so they are not in the file. */
 static void
 test_batch_into_a_missing_page(void)
 {
@@ -490,7 +490,7 @@ truncate_object(const char *object)
     close(fd);
 }
 
-/* Publishing into the page that the guard put there would be told as a success. */
+/* A publish into the guard's replacement page must not be reported as a success. */
 static void
 test_control_page_truncated_during_loan(void)
 {
@@ -502,7 +502,7 @@ test_control_page_truncated_during_loan(void)
     tear_down();
 }
 
-/* Every reader may write the bell. */
+/* Every reader has write access to the doorbell. */
 static void
 test_doorbell_tampering_is_harmless(void)
 {
@@ -526,7 +526,7 @@ test_doorbell_tampering_is_harmless(void)
     tear_down();
 }
 
-/* busd prepares a spare while a client, whose flush failed, ends the generation. */
+/* busd prepares a spare while a client whose flush failed ends the shm generation. */
 static void
 test_spare_after_fence(void)
 {
@@ -539,7 +539,7 @@ test_spare_after_fence(void)
     tear_down();
 }
 
-/* Else the one who waits for it would spin. */
+/* Otherwise a reader that is waiting for the batch would spin. */
 static void
 test_not_ready_before_it_is_visible(void)
 {
@@ -551,7 +551,7 @@ test_not_ready_before_it_is_visible(void)
     atomic_store(&writer.control->durable_offset, 2); /* within the batch */
     CU_ASSERT_EQUAL(next_status(), CURSOR_EMPTY);
     CU_ASSERT_FALSE(cursor_ready(&cursor));
-    /* The same in a segment that is known to be closed. */
+    /* Repeat with a segment that is known to be closed. */
     CU_ASSERT_EQUAL(shm_fixture_spare(&fixture, &writer), 0);
     CU_ASSERT_EQUAL(shm_roll(&writer, long_deadline()), 0);
     CU_ASSERT(shm_slot_read(writer.control, 0, &tail));
@@ -625,31 +625,31 @@ test_concurrent_writers(void)
 }
 
 static const struct unit_case cases[] = {
-    {"what was appended is read", test_append_then_read},
-    {"batches above the limits are refused", test_size_limits},
-    {"an append never passes the reservation", test_limit_is_never_exceeded},
+    {"appended batches can be read", test_append_then_read},
+    {"batches above the size limits are rejected", test_size_limits},
+    {"an append never exceeds the preallocated space", test_limit_is_never_exceeded},
     {"a full segment rolls to the spare", test_roll_to_the_spare},
     {"a segment rolls on demand", test_roll_on_demand},
-    {"a roll left half done is finished", test_half_done_roll_is_finished},
+    {"an interrupted roll is completed", test_half_done_roll_is_finished},
     {"a late reader learns where a segment ends", test_late_reader_finds_segment_ends},
     {"a fence ends the generation", test_fence_ends_the_generation},
-    {"offline reads, deleted does not", test_offline_and_deleted},
-    {"a late publish reaches nobody", test_publish_after_fence_fails},
-    {"a loan is published or given back", test_loan},
-    {"a busy lock is an outcome", test_busy_lock},
+    {"an offline partition is readable, and a deleted one is not", test_offline_and_deleted},
+    {"a publish after a fence fails", test_publish_after_fence_fails},
+    {"a loan can be committed or aborted", test_loan},
+    {"a held lock gives APPEND_BUSY", test_busy_lock},
     {"LogAppendTime is stamped under the lock", test_log_append_time},
     {"seek finds the batch of an offset", test_seek},
     {"readers stop at the durable offset and the high watermark", test_isolation},
-    {"damaged batches are refused", test_corrupt_batches_are_rejected},
-    {"a scribbled control page harms nobody", test_overwritten_control_page},
-    {"a truncated segment is damage, not death", test_truncated_segment},
-    {"a batch that met a missing page is not published", test_batch_into_a_missing_page},
-    {"a loan that met a missing page is not published", test_loan_of_a_missing_page},
-    {"a control page cut off under a loan", test_control_page_truncated_during_loan},
-    {"what readers do to the bell harms nobody", test_doorbell_tampering_is_harmless},
-    {"a spare that comes behind the fence is sealed", test_spare_after_fence},
-    {"what is not visible makes no reader ready", test_not_ready_before_it_is_visible},
-    {"writers side by side make one log", test_concurrent_writers},
+    {"corrupt batches are rejected", test_corrupt_batches_are_rejected},
+    {"an overwritten control page causes no crash or hang", test_overwritten_control_page},
+    {"a truncated segment is reported as corrupt without a crash", test_truncated_segment},
+    {"a batch written to a missing page is not published", test_batch_into_a_missing_page},
+    {"a loan on a missing page is not published", test_loan_of_a_missing_page},
+    {"a loan fails if the control page is truncated", test_control_page_truncated_during_loan},
+    {"tampering with the doorbell is harmless", test_doorbell_tampering_is_harmless},
+    {"a spare prepared after a fence is sealed", test_spare_after_fence},
+    {"a cursor is not ready until the batch is visible", test_not_ready_before_it_is_visible},
+    {"concurrent writers produce one contiguous log", test_concurrent_writers},
     {NULL, NULL},
 };
 

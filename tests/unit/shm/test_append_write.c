@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The two ways of a batch into the log, and zeros ahead of it.
+ * Tests of the two write paths, memcpy() and pwritev(), and of zero-filling.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -51,7 +51,7 @@ tear_down(void)
     shm_fixture_fini(&fixture);
 }
 
-/* Appends one record whose value is `size` times `letter`. */
+/* Appends one record whose value is `size` copies of `letter`. */
 static int
 append(char letter, size_t size, bool flush, struct append_result *result)
 {
@@ -71,7 +71,7 @@ append(char letter, size_t size, bool flush, struct append_result *result)
     return rc;
 }
 
-/* Reads the next batch: one record at `offset`, `size` times `letter`. */
+/* Expects the next batch to be one record at `offset` with `size` copies of `letter`. */
 static void
 expect(int64_t offset, char letter, size_t size)
 {
@@ -167,7 +167,7 @@ test_failed_write(void)
     tear_down();
 }
 
-/* The kernel would kill a process that writes beyond its limit. */
+/* Writing beyond RLIMIT_FSIZE would kill the process with SIGXFSZ. */
 static void
 test_limit_on_file_sizes(void)
 {
@@ -201,7 +201,7 @@ test_zero_fill_preserves_records(void)
     for (size_t i = tail.position; i < range.until; i++)
         CU_ASSERT_EQUAL_FATAL(bytes[i], 0);
     CU_ASSERT_EQUAL(bytes[range.until], 'x');
-    range.from = range.until + PAGE_BYTES / 2; /* a range of its own, behind a gap */
+    range.from = range.until + PAGE_BYTES / 2; /* a separate range, after a gap */
     range.until = 4 * PAGE_BYTES;
     CU_ASSERT_EQUAL(shm_zero_fill(&writer, &range, in_ms(10000)), ZERO_FILL_DONE);
     CU_ASSERT_EQUAL(bytes[range.from - 1], 'x');
@@ -233,13 +233,14 @@ test_zero_fill_skipped(void)
 }
 
 static const struct unit_case cases[] = {
-    {"large batches, and those to be flushed, go by a system call", test_write_paths},
-    {"nothing is written that way for a flush that does not come", test_no_flush_no_write},
-    {"LogAppendTime is stamped on that way too", test_log_append_time},
+    {"large batches and batches to be flushed use pwritev", test_write_paths},
+    {"pwritev is not used for a topic that is not flushed", test_no_flush_no_write},
+    {"LogAppendTime is also stamped with pwritev", test_log_append_time},
     {"a write that fails publishes nothing", test_failed_write},
-    {"a limit on file sizes kills nobody", test_limit_on_file_sizes},
-    {"zeros spare what was appended", test_zero_fill_preserves_records},
-    {"zeros only ahead of the tail, below the limit, under the lock", test_zero_fill_skipped},
+    {"a file size limit does not kill the writer", test_limit_on_file_sizes},
+    {"zero-filling preserves appended records", test_zero_fill_preserves_records},
+    {"zero-filling needs the active segment, the lock and preallocated space",
+        test_zero_fill_skipped},
     {NULL, NULL},
 };
 

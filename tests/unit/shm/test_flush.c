@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Flush and sleep, on a partition without busd.
+ * Tests of flushing and waiting, on a partition without busd.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -21,7 +21,7 @@ static struct shm_fixture fixture;
 static struct shm_partition writer;
 static int syncfs_calls;
 
-/* In the place of the C library's, to see the calls. */
+/* Overrides the C library's syncfs() to count calls. */
 int
 syncfs(int fd)
 {
@@ -75,7 +75,8 @@ test_flush_raises_the_durable_offset(void)
     append_one(&writer);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), FLUSH_DONE);
-    CU_ASSERT_EQUAL(shm_durable_offset(&writer), 2); /* the whole log, not only what was asked */
+    /* The whole log, not just the requested offset. */
+    CU_ASSERT_EQUAL(shm_durable_offset(&writer), 2);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_lock), 0);
     tear_down();
 }
@@ -93,7 +94,7 @@ test_flush_covers_rolled_segments(void)
     tear_down();
 }
 
-/* Whoever holds a closed segment holds its disk space, too, when retention removes it. */
+/* Holding a closed segment would keep its disk space allocated after retention deletes it. */
 static void
 test_view_releases_flushed_segments(void)
 {
@@ -105,7 +106,7 @@ test_view_releases_flushed_segments(void)
     CU_ASSERT_FALSE(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]); /* a flush would need it */
     CU_ASSERT_EQUAL(shm_flush(&writer, 2, in_ms(10000)), FLUSH_DONE);
-    CU_ASSERT_FALSE(shm_partition_release_segments(&writer, 0)); /* a reader is still there */
+    CU_ASSERT_FALSE(shm_partition_release_segments(&writer, 0)); /* a reader is still in it */
     CU_ASSERT_PTR_NOT_NULL(writer.segments[0]);
     CU_ASSERT(shm_partition_release_segments(&writer, INT64_MAX));
     CU_ASSERT_PTR_NULL(writer.segments[0]);
@@ -114,7 +115,7 @@ test_view_releases_flushed_segments(void)
     tear_down();
 }
 
-/* The first segments have lost their slots when somebody flushes at last. */
+/* By the time of the flush, the slots of the first segments have been reused. */
 static void
 test_flush_covers_segments_without_a_slot(void)
 {
@@ -133,7 +134,7 @@ test_flush_covers_segments_without_a_slot(void)
     tear_down();
 }
 
-/* A record that a rebuilt log does not have any more: its producer must hear of it. */
+/* If a recovered log has lost a record, its producer must get an error. */
 static void
 test_flush_beyond_the_end(void)
 {
@@ -144,7 +145,7 @@ test_flush_beyond_the_end(void)
     tear_down();
 }
 
-/* What the page says about those who may come is a guess, or a lie. */
+/* flush_expected is only an estimate, and a hostile writer can set it to anything. */
 static void
 test_flush_ignores_bad_estimate(void)
 {
@@ -156,7 +157,7 @@ test_flush_ignores_bad_estimate(void)
         CU_ASSERT_EQUAL(shm_flush(&writer, i + 1, in_ms(10000)), FLUSH_DONE);
         CU_ASSERT_EQUAL(shm_durable_offset(&writer), i + 1);
         CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_seq), (uint32_t)i + 1);
-        CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_expected), 0); /* nobody was woken */
+        CU_ASSERT_EQUAL(atomic_load(&writer.control->flush_expected), 0); /* no waiter was woken */
     }
     tear_down();
 }
@@ -164,7 +165,7 @@ test_flush_ignores_bad_estimate(void)
 static struct shm_source real_source;
 static enum shm_state fence_state;
 
-/* The generation ends while the flush waits for a segment; the one that comes may be another. */
+/* Ends the shm generation while the flush opens a segment, which may then be a different one. */
 static int
 open_after_fence(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
@@ -203,12 +204,12 @@ roll_thread(void *unused)
     return unused;
 }
 
-/* The log rolls on while the flush waits for a segment, and retention takes the segment away. */
+/* While the flush opens a segment, the log rolls and retention deletes that segment. */
 static int
 open_deleted_segment(
     void *context, int64_t seq, int64_t offset, struct shm_segment **segment, uint32_t *position)
 {
-    pthread_t other; /* this thread holds the lock for flushes, and may hold one only */
+    pthread_t other; /* this thread holds the flush lock and cannot take a second lock */
     if (seq > 0)
         return real_source.open(context, seq, offset, segment, position);
     CU_ASSERT_EQUAL(pthread_create(&other, NULL, roll_thread, NULL), 0);
@@ -233,7 +234,7 @@ test_tail_deleted_during_flush(void)
 }
 
 enum { FLUSHES = 300 };
-static _Atomic uint32_t watched; /* flushes that were looked at */
+static _Atomic uint32_t watched; /* flushes checked so far */
 
 static void *
 watch_the_lock(void *taken)
@@ -248,7 +249,10 @@ watch_the_lock(void *taken)
     return NULL;
 }
 
-/* Whoever is woken can take the lock: else nobody would flush what came during the flush. */
+/*
+ * A woken waiter must find the lock free, or records appended during the flush would not be
+ * flushed.
+ */
 static void
 test_woken_when_the_lock_is_free(void)
 {
@@ -269,7 +273,7 @@ test_woken_when_the_lock_is_free(void)
     tear_down();
 }
 
-/* Who reads what is durable sleeps on the bell, as all readers do. */
+/* Readers of durable records use the doorbell like all other readers. */
 static void
 test_flush_wakes_readers(void)
 {
@@ -296,7 +300,7 @@ test_flush_waits_for_lock_holder(void)
 {
     set_up(0);
     append_one(&writer);
-    atomic_store(&writer.control->flush_lock, 1); /* somebody else is at it, and never ends */
+    atomic_store(&writer.control->flush_lock, 1); /* another thread holds the lock forever */
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(30)), FLUSH_TIMED_OUT);
     atomic_store(&writer.control->durable_offset, 1);
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, 0), FLUSH_DONE);
@@ -308,14 +312,14 @@ test_failed_flush_is_final(void)
 {
     set_up(0);
     append_one(&writer);
-    /* fdatasync() on a pipe fails with EINVAL: a stand-in for a disk that fails. */
+    /* Simulate a disk failure: fdatasync() on a pipe fails with EINVAL. */
     int ends[2];
     CU_ASSERT_EQUAL_FATAL(pipe2(ends, O_CLOEXEC), 0);
     int file = writer.segments[0]->fd;
     writer.segments[0]->fd = ends[0];
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), -BUS_ERR_KAFKA_STORAGE_ERROR);
     writer.segments[0]->fd = file;
-    /* The disk works again, but the kernel may have dropped the pages: no second try. */
+    /* The disk works again, but the kernel may have dropped the pages, so there is no retry. */
     CU_ASSERT_EQUAL(shm_flush(&writer, 1, in_ms(10000)), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(shm_durable_offset(&writer), 0);
     CU_ASSERT_EQUAL(atomic_load(&writer.control->state), SHM_STATE_OFFLINE);
@@ -373,7 +377,7 @@ append_later(void *go)
     struct shm_partition view;
     if (shm_fixture_view(&fixture, true, &view) < 0)
         return NULL;
-    /* Until the sleeper has raised its flag. */
+    /* Wait until the reader has set the doorbell flag. */
     while (atomic_load(&view.doorbell->sleeping) == 0) {
     }
     append_one(&view);
@@ -443,23 +447,23 @@ test_no_sleeper_no_call(void)
 
 static const struct unit_case cases[] = {
     {"a flush raises the durable offset to the tail", test_flush_raises_the_durable_offset},
-    {"the segment of the tail may go during a flush", test_tail_deleted_during_flush},
+    {"the tail segment may be deleted during a flush", test_tail_deleted_during_flush},
     {"a flush covers segments that were rolled", test_flush_covers_rolled_segments},
-    {"a view lets go of closed segments that are flushed", test_view_releases_flushed_segments},
+    {"a view releases closed segments once they are flushed", test_view_releases_flushed_segments},
     {"a flush covers segments without a slot", test_flush_covers_segments_without_a_slot},
-    {"a flush beyond the end is refused", test_flush_beyond_the_end},
-    {"a flush does not wait for those who never come", test_flush_ignores_bad_estimate},
-    {"a flush in a generation that ends meanwhile is void", test_end_during_a_flush},
-    {"those who wait are woken when the lock is free", test_woken_when_the_lock_is_free},
-    {"a flush wakes readers of what is durable", test_flush_wakes_readers},
+    {"a flush beyond the end is rejected", test_flush_beyond_the_end},
+    {"a flush does not wait for writers that never append", test_flush_ignores_bad_estimate},
+    {"a flush does not count if the generation ends during it", test_end_during_a_flush},
+    {"waiters are woken after the lock is released", test_woken_when_the_lock_is_free},
+    {"a flush wakes readers of durable records", test_flush_wakes_readers},
     {"a memory topic needs no flush", test_memory_needs_no_flush},
-    {"those who wait do so until their deadline", test_flush_waits_for_lock_holder},
+    {"a waiter times out at its deadline", test_flush_waits_for_lock_holder},
     {"a failed flush is final", test_failed_flush_is_final},
-    {"an ended generation is an outcome", test_flush_of_an_ended_generation},
-    {"a group commits together", test_group_commit},
-    {"a sleeper is woken", test_sleeper_is_woken},
-    {"one sleep watches many partitions", test_sleep_on_many},
-    {"without a sleeper nobody is called", test_no_sleeper_no_call},
+    {"a flush of an ended generation gives FLUSH_FENCED", test_flush_of_an_ended_generation},
+    {"concurrent writers all reach durability", test_group_commit},
+    {"an append wakes a sleeping reader", test_sleeper_is_woken},
+    {"one wait covers many partitions", test_sleep_on_many},
+    {"no wakeup is sent if no reader is sleeping", test_no_sleeper_no_call},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the SIGBUS guard.
+ */
 #include "base/err.h"
 #include "shm/guard.h"
 #include "unit/unit.h"
@@ -36,7 +38,7 @@ test_truncated_file_reads_as_zeros(void)
     CU_ASSERT_EQUAL(ftruncate(fd, 0), 0);
     CU_ASSERT_EQUAL(bytes[PAGE + 7], 0);
     CU_ASSERT(corrupt);
-    bytes[0] = 'y'; /* writes go nowhere, and hurt nobody */
+    bytes[0] = 'y'; /* writes go to private pages and are harmless */
     CU_ASSERT_EQUAL(bytes[0], 'y');
     guard_remove((void *)bytes);
     munmap((void *)bytes, 2 * PAGE);
@@ -65,7 +67,7 @@ test_unguarded_fault_kills(void)
     close(fd);
 }
 
-/* The sender of a signal fills its words as he likes, the address among them. */
+/* The sender of a signal controls its siginfo, including the address. */
 static void
 test_sent_signal_is_no_fault(void)
 {
@@ -77,7 +79,7 @@ test_sent_signal_is_no_fault(void)
     CU_ASSERT_EQUAL(guard_add(bytes, PAGE, corrupt), 0);
     pid_t child = fork();
     if (child == 0) {
-        close(STDERR_FILENO); /* a sanitizer tells of it */
+        close(STDERR_FILENO); /* a sanitizer would report the signal */
         siginfo_t info = {.si_signo = SIGBUS, .si_code = SI_QUEUE};
         info.si_addr = bytes;
         syscall(SYS_rt_sigqueueinfo, getpid(), SIGBUS, &info);
@@ -102,7 +104,7 @@ test_many_regions(void)
         CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);
     for (int i = 0; i < REGIONS; i++)
         guard_remove(regions[i]);
-    /* The places are free again. */
+    /* The registry entries can be reused. */
     for (int i = 0; i < REGIONS; i++)
         CU_ASSERT_EQUAL(guard_add(regions[i], sizeof regions[i], &corrupt), 0);
     for (int i = 0; i < REGIONS; i++)
@@ -111,9 +113,9 @@ test_many_regions(void)
 
 static const struct unit_case cases[] = {
     {"a truncated file reads as zeros", test_truncated_file_reads_as_zeros},
-    {"outside the regions the signal does what it did", test_unguarded_fault_kills},
-    {"a signal that was sent is no fault", test_sent_signal_is_no_fault},
-    {"many regions come and go", test_many_regions},
+    {"a fault outside the guarded regions still kills the process", test_unguarded_fault_kills},
+    {"a SIGBUS sent by a process is not treated as a fault", test_sent_signal_is_no_fault},
+    {"many regions can be added and removed", test_many_regions},
     {NULL, NULL},
 };
 

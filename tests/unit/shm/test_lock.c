@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the robust shared-memory lock.
+ */
 #include "base/clock.h"
 #include "shm/lock.h"
 #include "unit/unit.h"
@@ -58,7 +60,7 @@ test_any_value_times_out(void)
         _Atomic uint32_t word = values[i];
         CU_ASSERT_EQUAL(shm_lock_try(&word), SHM_LOCK_TIMED_OUT);
         CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1)), SHM_LOCK_TIMED_OUT);
-        /* A lock that was not taken is not released either. */
+        /* Unlocking a lock that this thread does not hold has no effect. */
         shm_unlock(&word);
         CU_ASSERT_EQUAL(word & FUTEX_TID_MASK, values[i] & FUTEX_TID_MASK);
     }
@@ -72,7 +74,7 @@ test_lock_stolen(void)
     word = 4711;
     shm_unlock(&word);
     CU_ASSERT_EQUAL(word, 4711);
-    /* The thread itself is free to lock again. */
+    /* The thread can take a lock again. */
     word = 0;
     CU_ASSERT_EQUAL(shm_lock(&word, in_ms(1000)), SHM_LOCK_TAKEN);
     shm_unlock(&word);
@@ -80,7 +82,7 @@ test_lock_stolen(void)
 
 static struct {
     _Atomic uint32_t word;
-    int64_t counter; /* plain: the lock is what makes the additions right */
+    int64_t counter; /* not atomic: only the lock protects it */
 } shared;
 
 static void *
@@ -176,7 +178,7 @@ test_forked_child_holds_no_locks(void)
     if (child == 0) {
         bool taken = shm_lock(&other, in_ms(1000)) == SHM_LOCK_TAKEN;
         shm_unlock(&other);
-        shm_unlock(&held); /* not the child's: no effect */
+        shm_unlock(&held); /* not held by the child, so this has no effect */
         _exit(taken && held != 0 ? 0 : 1);
     }
     CU_ASSERT_EQUAL(waitpid(child, &status, 0), child);
@@ -185,7 +187,7 @@ test_forked_child_holds_no_locks(void)
     CU_ASSERT_EQUAL(held, 0);
 }
 
-/* As in a sandbox, or under an emulator that does not know the call. */
+/* Makes get_robust_list() fail, as it does in some sandboxes and emulators. */
 static void
 block_get_robust_list(void)
 {
@@ -198,7 +200,7 @@ block_get_robust_list(void)
     struct sock_fprog program = {.len = sizeof filter / sizeof filter[0], .filter = filter};
     prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
     if (prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) < 0)
-        _exit(0); /* no filters here either: nothing to test */
+        _exit(0); /* seccomp is unavailable: nothing to test */
 }
 
 static void
@@ -221,14 +223,14 @@ test_kernel_without_robust_lists(void)
 static const struct unit_case cases[] = {
     {"the owner's thread id is in the word", test_take_and_release},
     {"a thread holds one lock at a time", test_one_at_a_time},
-    {"whatever the word holds, the call returns", test_any_value_times_out},
-    {"a lock that was taken away is left alone", test_lock_stolen},
-    {"threads exclude each other", test_excludes},
-    {"the lock of an ended thread goes on", test_owner_thread_ends},
-    {"the lock of a killed process goes on", test_owner_process_is_killed},
-    {"the child of a fork locks under its own id", test_forked_child_uses_own_tid},
-    {"the child of a fork has none of its parent's locks", test_forked_child_holds_no_locks},
-    {"a kernel without robust lists is no reason to stop", test_kernel_without_robust_lists},
+    {"locking times out whatever the word contains", test_any_value_times_out},
+    {"unlocking leaves a stolen lock unchanged", test_lock_stolen},
+    {"the lock provides mutual exclusion", test_excludes},
+    {"the lock of an exited thread can be acquired", test_owner_thread_ends},
+    {"the lock of a killed process can be acquired", test_owner_process_is_killed},
+    {"a forked child locks with its own thread id", test_forked_child_uses_own_tid},
+    {"a forked child holds none of its parent's locks", test_forked_child_holds_no_locks},
+    {"the lock works without robust lists", test_kernel_without_robust_lists},
     {NULL, NULL},
 };
 

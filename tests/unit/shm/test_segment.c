@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of segment prefaulting.
+ */
 #include "shm/segment.h"
 #include "unit/unit.h"
 
@@ -19,7 +21,7 @@ open_segment(void)
     return segment;
 }
 
-/* Memory that the file takes. */
+/* Returns the bytes allocated to the file. */
 static size_t
 allocated_bytes(const struct shm_segment *segment)
 {
@@ -39,7 +41,7 @@ test_prefault_follows_use(void)
         calls += shm_segment_prefault(segment, end, CAPACITY);
         size_t allocated = allocated_bytes(segment);
         if (allocated < end || allocated > end + MIB + PAGE || allocated > 2 * end + 3 * PAGE)
-            CU_FAIL_FATAL("too little or too much is there");
+            CU_FAIL_FATAL("too few or too many pages are allocated");
     }
     CU_ASSERT(calls < 30);
     shm_segment_unref(&segment);
@@ -56,8 +58,8 @@ test_prefault_stops_at_limit(void)
 }
 
 static const struct unit_case cases[] = {
-    {"pages come as they are used", test_prefault_follows_use},
-    {"pages end with the room", test_prefault_stops_at_limit},
+    {"prefaulting grows with use", test_prefault_follows_use},
+    {"prefaulting stops at the limit", test_prefault_stops_at_limit},
     {NULL, NULL},
 };
 

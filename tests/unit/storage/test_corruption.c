@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A control page or a segment that somebody has ruined, and generations that end half-way.
+ * Tests of control pages and segments that a client has corrupted, and of interrupted changes of
+ * shm generation.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -23,7 +24,7 @@ deadline(void)
     return clock_mono_ns() + 10 * INT64_C(1000000000);
 }
 
-/* One way to ruin a control page. */
+/* One way to corrupt a control page. */
 struct corruption {
     const char *name;
     void (*apply)(struct shm_control *control);
@@ -131,7 +132,7 @@ test_corrupt_page_at_start(void)
 {
     for (size_t i = 0; i < sizeof corruptions / sizeof corruptions[0]; i++) {
         if (corruptions[i].apply == corrupt_published)
-            continue; /* a plausible lie: seen only when its batches are looked at */
+            continue; /* plausible, so detected only when the batches are read */
         struct storage_fixture fixture;
         struct shm_partition view;
         int writers;
@@ -150,7 +151,7 @@ test_corrupt_page_at_start(void)
         CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 10);
         CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 10);
         CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 11);
-        /* A lock that nobody will ever give back is not waited for. */
+        /* Do not wait for a lock that will never be released. */
         CU_ASSERT_NOT_EQUAL(storage_client_append_until(&view, 10, 0), APPEND_DONE);
         munmap(control, SHM_PAGE_BYTES);
         shm_partition_fini(&view);
@@ -194,7 +195,7 @@ test_crash_during_eviction(void)
     uint32_t generation = fixture_bounds(&fixture).generation;
     CU_ASSERT_EQUAL(log_manager_flush(fixture.manager), 0);
     log_close(&fixture.log);
-    /* The number is saved and the page fenced, but no new page exists. */
+    /* The new number is saved and the old page fenced, but no new page exists. */
     fixture.checkpoints[0].generation = generation + 1;
     shm_fence(&view, SHM_STATE_FENCED);
     fixture_restart(&fixture);
@@ -228,7 +229,7 @@ test_number_saved_only(void)
     fixture_fini(&fixture);
 }
 
-/* A writer may make the file as long as he likes. */
+/* A writer can extend the file to any size. */
 static void
 test_extended_file(void)
 {
@@ -263,7 +264,7 @@ test_extended_file(void)
     fixture_fini(&fixture);
 }
 
-/* The repair of a ruined page fails for a while, and meanwhile settings change. */
+/* The rebuild of a corrupt page fails for a while, during which the settings change. */
 static void
 test_failed_rebuild(void)
 {
@@ -288,7 +289,7 @@ test_failed_rebuild(void)
     fixture_fini(&fixture);
 }
 
-/* That a flush failed must not be forgotten with the page that says it. */
+/* A failed flush must be remembered even if the page that records it is corrupted. */
 static void
 test_failed_flush_and_corrupt_page(void)
 {
@@ -321,14 +322,15 @@ test_failed_flush_and_corrupt_page(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a ruined page is replaced while running", test_corrupt_page_while_running},
-    {"a ruined page is replaced at start", test_corrupt_page_at_start},
-    {"published garbage is cut off", test_published_garbage},
-    {"busd dies in the middle of an eviction", test_crash_during_eviction},
-    {"busd dies with a number saved only", test_number_saved_only},
-    {"a file that a writer made longer", test_extended_file},
-    {"a repair that fails for a while", test_failed_rebuild},
-    {"a failed flush is not forgotten with its page", test_failed_flush_and_corrupt_page},
+    {"a corrupt control page is replaced at run time", test_corrupt_page_while_running},
+    {"a corrupt control page is replaced at startup", test_corrupt_page_at_start},
+    {"published garbage is truncated", test_published_garbage},
+    {"recovery completes after a crash during an eviction", test_crash_during_eviction},
+    {"recovery completes if only the generation number was saved", test_number_saved_only},
+    {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
+    {"a failed rebuild is retried", test_failed_rebuild},
+    {"a failed flush is remembered if the control page is corrupted",
+        test_failed_flush_and_corrupt_page},
     {NULL, NULL},
 };
 

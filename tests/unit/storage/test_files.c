@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of segment file operations and the batch reader.
+ */
 #include "base/err.h"
 #include "record/batch.h"
 #include "storage/segment/batch_reader.h"
@@ -80,7 +82,7 @@ test_list(void)
         CU_ASSERT_EQUAL(list.entries[i].spare, expected[i].spare);
     }
     files_list_fini(&list);
-    /* Indexes without a segment went away, those with one stayed. */
+    /* Orphaned indexes were deleted, and the others kept. */
     char *path = files_path(dir, "00000000000000000031.index");
     CU_ASSERT_EQUAL(access(path, F_OK), -1);
     free(path);
@@ -153,7 +155,7 @@ test_preallocate_full_disk(void)
     CU_ASSERT_EQUAL(files_preallocate(fd, &request, &allocated, &full), 0);
     CU_ASSERT_EQUAL(allocated, 0);
     CU_ASSERT(full);
-    /* 64 MiB, then halves down to FILES_RESERVE_MIN. */
+    /* 64 MiB, then halved down to FILES_PREALLOC_MIN. */
     CU_ASSERT_EQUAL(fixture_disk.fallocate_calls, 9);
     fixture_disk.fallocate_calls = 0;
     request.min = 32 << 20;
@@ -165,7 +167,7 @@ test_preallocate_full_disk(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
-/* 800 KiB are there and 700 are needed, so neither 1 MiB nor half of it will do. */
+/* 800 KiB are free and 700 are needed: 1 MiB is too much, and half of it too little. */
 static void
 test_preallocate_minimum(void)
 {
@@ -211,7 +213,7 @@ test_shared_file(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
-/* How many pages of the file are in memory. */
+/* Returns the number of the file's pages that are in the page cache. */
 static int
 pages_in_memory(int fd, size_t bytes)
 {
@@ -243,7 +245,7 @@ test_drop_cache(void)
     CU_ASSERT(pages_in_memory(fd, BYTES) > 0);
     files_drop_cache(path);
     CU_ASSERT_EQUAL(statfs(path, &kind), 0);
-    if (kind.f_type != TMPFS_MAGIC) /* which has nothing but memory */
+    if (kind.f_type != TMPFS_MAGIC) /* tmpfs cannot drop its pages */
         CU_ASSERT_EQUAL(pages_in_memory(fd, BYTES), 0);
     CU_ASSERT_EQUAL(pread(fd, written, BYTES, 0), BYTES);
     free(path);
@@ -251,7 +253,7 @@ test_drop_cache(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
-/* A writer can make a segment longer than anybody could walk through. */
+/* A writer can extend a segment to a size that could never be scanned. */
 static void
 test_drop_cache_sparse_file(void)
 {
@@ -264,7 +266,7 @@ test_drop_cache_sparse_file(void)
     close(fd);
 }
 
-/* Batches of several sizes, one of them larger than the window, then zeros. */
+/* Writes batches of several sizes, one larger than the read window, followed by zeros. */
 static int
 make_log(const char *dir, int64_t positions[6])
 {
@@ -330,7 +332,7 @@ test_reader_resync(void)
     struct offset_bounds range = {.min_offset = 0, .end_offset = 10};
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), -BUS_ERR_CORRUPT_MESSAGE);
-    /* Batch 2 has a bad CRC, so batch 3 is the next sound one. */
+    /* Batch 2 has a bad CRC, so batch 3 is the next valid one. */
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(from, 2);
     CU_ASSERT_EQUAL(reader.batch.base_offset, 6);
@@ -344,7 +346,7 @@ test_reader_resync(void)
     range.end_offset = 10;
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(reader.batch.base_offset, 8);
-    /* A file that is shorter than it should be. */
+    /* A truncated file. */
     CU_ASSERT_EQUAL(ftruncate(fd, positions[3] + 5), 0);
     batch_reader_seek(&reader, positions[3], -1);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), -BUS_ERR_CORRUPT_MESSAGE);
@@ -353,7 +355,7 @@ test_reader_resync(void)
     CU_ASSERT_EQUAL(files_remove_dir(dir), 0);
 }
 
-/* Damage that leaves every header plausible. */
+/* Corruption that leaves every header plausible. */
 static void
 test_reader_plausible_corruption(void)
 {
@@ -366,7 +368,7 @@ test_reader_plausible_corruption(void)
     make_dir(dir);
     int fd = make_log(dir, positions);
     CU_ASSERT_EQUAL_FATAL(batch_reader_init(&reader, fd, 0, 1 << 20), 0);
-    /* The length of batch 1 is a little off: batch 2 begins before where it seems to end. */
+    /* The length of batch 1 is slightly off, so that it overlaps batch 2. */
     CU_ASSERT_EQUAL(pread(fd, &byte, 1, positions[1] + 11), 1);
     byte ^= 2;
     CU_ASSERT_EQUAL(pwrite(fd, &byte, 1, positions[1] + 11), 1);
@@ -378,7 +380,7 @@ test_reader_plausible_corruption(void)
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(from, 2);
     CU_ASSERT_EQUAL(reader.batch.base_offset, 4);
-    /* The base offset of batch 3 is wrong, which no CRC tells. */
+    /* The base offset of batch 3 is wrong, which the CRC does not detect. */
     CU_ASSERT_EQUAL(pwrite(fd, "\x08", 1, positions[3] + 7), 1);
     batch_reader_seek(&reader, positions[2], 4);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
@@ -386,7 +388,7 @@ test_reader_plausible_corruption(void)
     CU_ASSERT_EQUAL(batch_reader_resync(&reader, &range, &from), READER_BATCH);
     CU_ASSERT_EQUAL(from, 6);
     CU_ASSERT_EQUAL(reader.batch_position, positions[4]);
-    /* Where compaction leaves holes it passes. */
+    /* It is accepted if offset gaps are allowed. */
     reader.allow_gaps = true;
     batch_reader_seek(&reader, positions[2], 4);
     CU_ASSERT_EQUAL(batch_reader_next(&reader), READER_BATCH);
@@ -397,18 +399,18 @@ test_reader_plausible_corruption(void)
 }
 
 static const struct unit_case cases[] = {
-    {"names are told apart", test_names},
-    {"a folder is listed in order", test_list},
-    {"foreign files are refused", test_foreign_files},
-    {"space is reserved and given back", test_preallocate},
-    {"a full disk gives less or nothing", test_preallocate_full_disk},
-    {"or just what is needed", test_preallocate_minimum},
-    {"a file lives as long as its last reference", test_shared_file},
-    {"a file that is about to go leaves the memory", test_drop_cache},
-    {"holes are passed over, however long they are", test_drop_cache_sparse_file},
-    {"a walk gives every batch", test_reader},
-    {"a walk finds its way behind damage", test_reader_resync},
-    {"a walk believes no header", test_reader_plausible_corruption},
+    {"file names are formatted and parsed", test_names},
+    {"a directory is listed in order", test_list},
+    {"files of the wrong type are rejected", test_foreign_files},
+    {"space is preallocated and released", test_preallocate},
+    {"preallocation on a full disk retries with smaller sizes", test_preallocate_full_disk},
+    {"preallocation falls back to the minimum size", test_preallocate_minimum},
+    {"a file stays open until its last reference is dropped", test_shared_file},
+    {"a file's pages are dropped from the page cache", test_drop_cache},
+    {"dropping the cache skips holes of any size", test_drop_cache_sparse_file},
+    {"the batch reader returns every batch", test_reader},
+    {"the batch reader resynchronizes after corruption", test_reader_resync},
+    {"the batch reader detects corrupt but plausible headers", test_reader_plausible_corruption},
     {NULL, NULL},
 };
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the offset and time index files.
+ */
 #include "base/bytes.h"
 #include "storage/segment/files.h"
 #include "storage/segment/index.h"
@@ -164,7 +166,7 @@ test_load_keeps_valid_entries(void)
     CU_ASSERT_EQUAL(index.position, 1000);
     CU_ASSERT_EQUAL(index.last.offset, BASE + 109);
     CU_ASSERT_EQUAL(index.max_timestamp, 1100);
-    /* The end of the segment is right behind, at, and before the last entry. */
+    /* The segment ends just after, at, and before the last entry. */
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 110, 1001), 0);
     CU_ASSERT_EQUAL(index.entries, 10);
     CU_ASSERT_EQUAL(index_load(&index, &fixture.files, BASE + 110, 1000), 0);
@@ -213,7 +215,8 @@ test_time_index_bounds_the_other(void)
     index_fixture_init(&fixture);
     index_reset(&index);
     add_entries(&index, &fixture, 1, 10);
-    /* Cut in the middle of an entry: nothing behind what is left may be promised. */
+    /* Truncated inside an entry: the offset index must not extend past the remaining time entries.
+     */
     char path[128];
     snprintf(path, sizeof path, "%s/00000000000000000500.timeindex", fixture.dir);
     CU_ASSERT_EQUAL(truncate(path, 4 * INDEX_TIME_ENTRY_BYTES + 1), 0);
@@ -259,13 +262,13 @@ test_lost_file_is_an_error(void)
 
 static const struct unit_case cases[] = {
     {"missing files are empty indexes", test_missing_files_are_empty},
-    {"the layout is Kafka's", test_layout_is_kafkas},
-    {"lookups at the edges", test_lookups_at_the_edges},
-    {"load keeps what lies in the segment", test_load_keeps_valid_entries},
-    {"load cuts what makes no sense", test_load_truncates_invalid_entries},
-    {"a cut time index takes the offset index with it", test_time_index_bounds_the_other},
-    {"a reset starts the files over", test_reset_truncates_files},
-    {"a file that was lost is an error", test_lost_file_is_an_error},
+    {"the file format matches Kafka's", test_layout_is_kafkas},
+    {"lookups are correct at entry boundaries", test_lookups_at_the_edges},
+    {"loading keeps the entries that lie within the segment", test_load_keeps_valid_entries},
+    {"loading truncates invalid entries", test_load_truncates_invalid_entries},
+    {"a truncated time index truncates the offset index", test_time_index_bounds_the_other},
+    {"appending after a reset truncates the files", test_reset_truncates_files},
+    {"a lookup in an emptied file fails", test_lost_file_is_an_error},
     {NULL, NULL},
 };
 

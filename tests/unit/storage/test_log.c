@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the operations on a single log.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
@@ -263,12 +265,12 @@ append_times(struct storage_fixture *fixture, const int64_t *times, uint32_t cou
     builder_fini(&builder);
 }
 
-/* The header of a batch tells of records that were deleted, too. */
+/* A batch header's maximum timestamp may belong to a deleted record. */
 static void
 test_max_time_ignores_deleted_records(void)
 {
     static const int64_t times[] = {300, 100, 200, 200, 120}, later[] = {150};
-    static const int64_t newest[] = {0, 2, 2, 3, 5, 5, -1}; /* by the start of the log */
+    static const int64_t newest[] = {0, 2, 2, 3, 5, 5, -1}; /* indexed by log start offset */
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -514,7 +516,7 @@ test_segment_by_offset_and_number(void)
     fixture_fini(&fixture);
 }
 
-/* A writer that holds the lock, in a thread of its own, until it is told to go on. */
+/* A writer thread that holds the append lock until the test releases it. */
 struct holder {
     struct shm_partition *view;
     pthread_barrier_t barrier;
@@ -714,7 +716,7 @@ test_data_dir(void)
     fixture_fini(&fixture);
 }
 
-/* Everybody who works on a log at the same time, until the appender is done. */
+/* State shared by the threads that use a log concurrently until the appender is done. */
 struct stress {
     struct storage_fixture *fixture;
     _Atomic bool done;
@@ -755,7 +757,7 @@ stress_waiter(void *context)
     return NULL;
 }
 
-/* Reads everything in order, then starts over. */
+/* Reads the whole log in order, repeatedly. */
 static void *
 stress_reader(void *context)
 {
@@ -785,7 +787,7 @@ test_stress(void)
     for (int i = 0; i < 4; i++)
         pthread_create(&threads[i], NULL, workers[i], &stress);
     for (int i = 0; i < BATCHES; i++) {
-        int64_t offset = -1; /* as long as the keeper makes room just now */
+        int64_t offset = -1; /* retry while maintenance is preallocating */
         for (int64_t until_ns = deadline(); offset == -1 && clock_mono_ns() < until_ns;)
             offset = fixture_append(&fixture, 1, 9000, 1000 + i);
         CU_ASSERT_EQUAL(offset, i);
@@ -802,29 +804,29 @@ test_stress(void)
 }
 
 static const struct unit_case cases[] = {
-    {"an empty log", test_empty},
-    {"what is appended is read", test_append_and_read},
-    {"a read keeps its limits", test_read_limits},
-    {"batches that are too large are refused", test_sizes_rejected},
-    {"a full segment is rolled, named, indexed and trimmed", test_rolls},
-    {"an old segment is rolled", test_roll_by_age},
-    {"records are found by time", test_find_by_time},
-    {"late records do not hide others", test_find_time_after_late_records},
-    {"the newest record is none that was deleted", test_max_time_ignores_deleted_records},
-    {"leader epochs are known", test_epochs},
-    {"records are deleted from the start", test_delete_records},
-    {"reading the durable part only", test_durable_and_isolation},
-    {"the high watermark bounds readers", test_high_watermark},
-    {"the kernel keeps readers from writing", test_attach},
+    {"a new log is empty", test_empty},
+    {"appended batches can be read", test_append_and_read},
+    {"a read respects max_bytes", test_read_limits},
+    {"oversized batches are rejected", test_sizes_rejected},
+    {"a full segment is rolled, renamed, indexed and trimmed", test_rolls},
+    {"a segment is rolled by age", test_roll_by_age},
+    {"records are found by timestamp", test_find_by_time},
+    {"timestamp lookups handle out-of-order records", test_find_time_after_late_records},
+    {"the max-timestamp lookup ignores deleted records", test_max_time_ignores_deleted_records},
+    {"leader epochs are tracked and persisted", test_epochs},
+    {"DeleteRecords advances the log start offset", test_delete_records},
+    {"a durable read stops at the durable offset", test_durable_and_isolation},
+    {"reads stop at the high watermark", test_high_watermark},
+    {"readers get read-only descriptors", test_attach},
     {"a direct writer appends and rolls", test_direct_writer},
-    {"segments are given by offset and by number", test_segment_by_offset_and_number},
-    {"a stuck writer is evicted and its late write reaches nobody", test_evicts_a_stuck_writer},
-    {"a mediated append evicts a stuck writer", test_broker_append_evicts},
-    {"a deleted partition is gone for its clients", test_delete},
-    {"a memory topic survives busd and not a reboot", test_memory_topic},
+    {"segments are opened by offset and by sequence number", test_segment_by_offset_and_number},
+    {"a stalled writer is evicted and its late write is never visible", test_evicts_a_stuck_writer},
+    {"an append via the broker evicts a stalled writer", test_broker_append_evicts},
+    {"clients see that a partition was deleted", test_delete},
+    {"a memory topic survives a restart but not a reboot", test_memory_topic},
     {"a watch sees an append", test_watch},
-    {"keeper, flusher, readers and appender at once", test_stress},
-    {"the data folder is locked and versioned", test_data_dir},
+    {"maintenance, flushes, reads and appends run concurrently", test_stress},
+    {"the data directory is locked and versioned", test_data_dir},
     {NULL, NULL},
 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The data folder beside others: what other users left, what a crash left, and whose files these
- * are.
+ * Tests of the data directory: files of other users and other topics, quarantine, and contention
+ * with maintenance.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -27,8 +27,10 @@ touch(const char *path)
     close(fd);
 }
 
-/* Everybody may create names in /dev/shm, and the name of our folder there is no secret: what
- * somebody else put there must not lead us to files that he could not remove himself. */
+/*
+ * Any user can create entries in /dev/shm, and our directory's name is predictable. A planted link
+ * must not trick busd into deleting files that the attacker could not.
+ */
 static void
 test_untrusted_memory_dir(void)
 {
@@ -43,7 +45,7 @@ test_untrusted_memory_dir(void)
     CU_ASSERT_EQUAL(mkdir(path, 0700), 0);
     snprintf(path, sizeof path, "%s/t-3/precious", victim);
     touch(path);
-    /* The folder itself is a link; then it is ours, and what is in it is a link. */
+    /* First the directory itself is a symbolic link; then it is ours but contains one. */
     for (int round = 0; round < 2; round++) {
         char inner[256];
         if (round == 0) {
@@ -75,12 +77,12 @@ test_untrusted_memory_dir(void)
     fixture_fini(&fixture);
 }
 
-/* Somebody who is faster than busd to create an object of the next name would own its page. */
+/* A user who creates the next shared-memory object before busd does would own the control page. */
 static void
 test_untrusted_shm_object(void)
 {
     if (geteuid() != 0)
-        return; /* only root can make what belongs to somebody else */
+        return; /* only root can change a file's owner */
     struct storage_fixture fixture;
     fixture_init(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
@@ -100,8 +102,10 @@ test_untrusted_shm_object(void)
     fixture_fini(&fixture);
 }
 
-/* busd dies between the decision to delete a topic and the removal of its files, and then a topic
- * of the same name is created. */
+/*
+ * busd dies after a topic is deleted but before its files are removed. Then a topic with the same
+ * name is created.
+ */
 static void
 test_topic_name_reused(void)
 {
@@ -118,14 +122,14 @@ test_topic_name_reused(void)
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 0);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
-    /* What was found is not ours to destroy: its topic may have been lost, not deleted. */
+    /* The old files must be kept: their topic may have been lost rather than deleted. */
     snprintf(stray, sizeof stray,
         "%s/stray/07070700000000000000000000000000-3/00000000000000000000.log", fixture.data_dir);
     CU_ASSERT_EQUAL(access(stray, F_OK), 0);
     fixture_restart(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 1);
-    /* To delete the one must not remove the files of the other. */
+    /* Deleting one topic must not remove the files of the other. */
     log_close(&fixture.log);
     fixture.options.topic_id[0] = 9;
     CU_ASSERT_EQUAL(log_remove(fixture.manager, &fixture.options), 0);
@@ -135,8 +139,7 @@ test_topic_name_reused(void)
     fixture_fini(&fixture);
 }
 
-/* Kafka's tools read whose a folder is. One whose note is damaged is believed to be what its name
- * says. */
+/* Kafka's tools read partition.metadata. If it is corrupt, the directory name is trusted. */
 static void
 test_partition_metadata(void)
 {
@@ -158,9 +161,9 @@ test_partition_metadata(void)
     fixture_fini(&fixture);
 }
 
-/* ---- what recovery sets aside --------------------------------------------------------------- */
+/* ---- quarantine ------------------------------------------------------------------------------ */
 
-/* Makes `count` files that were set aside so many hours ago. */
+/* Creates `count` files that were quarantined `hours` ago. */
 static void
 create_quarantined(const struct storage_fixture *fixture, int first, int count, int hours)
 {
@@ -195,7 +198,7 @@ test_quarantine_expires(void)
     create_quarantined(&fixture, 0, 3, 169);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 13);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000002.log.cut"), -1);
-    /* Too many: the oldest go, but none that is younger than a day. */
+    /* With too many files, the oldest are deleted, but none younger than a day. */
     create_quarantined(&fixture, 20, 4, 25);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 16);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "00000000000000000003.log.cut"), -1);
@@ -203,14 +206,14 @@ test_quarantine_expires(void)
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 20);
     create_quarantined(&fixture, 100, 50, 1);
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 64);
-    /* Nobody else's. */
+    /* Unrelated files are not touched. */
     touch(fixture_path(&fixture, "notes.txt"));
     CU_ASSERT_EQUAL(count_after_pruning(&fixture), 64);
     CU_ASSERT_EQUAL(fixture_size(&fixture, "notes.txt"), 0);
     fixture_fini(&fixture);
 }
 
-/* The rules know that the wall clock was set; who goes by it alone would remove these. */
+/* Simulates a known forward jump. By the wall clock alone, the files would have expired. */
 static int64_t
 cutoff_after_jump(void *context, int64_t age_ms)
 {
@@ -227,7 +230,7 @@ test_quarantine_and_the_clock(void)
     create_quarantined(&fixture, 0, 20, 300 * 24);
     fixture.manager->options.clock.cutoff = cutoff_after_jump;
     for (int round = 0; round < 2; round++) {
-        fixture.log->pruned_ms = 0; /* it is time to look */
+        fixture.log->pruned_ms = 0; /* make pruning due */
         fixture_maintain(&fixture);
         CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), round == 0 ? 20 : 0);
         fixture.manager->options.clock.cutoff = NULL;
@@ -255,7 +258,7 @@ test_quarantine_by_size(void)
     fixture_fini(&fixture);
 }
 
-/* The same segment is damaged again and again: one piece does not take the place of another. */
+/* The same segment is corrupted repeatedly; each quarantined file gets its own name. */
 static void
 test_quarantine_twice(void)
 {
@@ -274,7 +277,7 @@ test_quarantine_twice(void)
     fixture_fini(&fixture);
 }
 
-/* busd dies while it starts a generation: the segment that was to be next is no evidence. */
+/* busd dies while starting a shm generation. The unused next segment holds nothing to inspect. */
 static void
 test_nothing_to_quarantine(void)
 {
@@ -300,8 +303,7 @@ test_nothing_to_quarantine(void)
     fixture_fini(&fixture);
 }
 
-/* The keeper is at work on the log, for as long as its disk likes: the thread that serves everybody
- * does not wait for it. */
+/* Maintenance can hold a log's lock for as long as the disk takes. The event loop must not wait. */
 static void
 test_maintenance_busy(void)
 {
@@ -330,8 +332,10 @@ test_maintenance_busy(void)
     fixture_fini(&fixture);
 }
 
-/* Somebody finds the keeper at work, and does not come back: the keeper's next pass ended the wait.
- * What it put off for him is done all the same. */
+/*
+ * A thread finds maintenance busy but never retries, because the next pass solved its problem. The
+ * work that was deferred for it must still be done.
+ */
 static void
 test_waiter_never_retries(void)
 {
@@ -348,7 +352,7 @@ test_waiter_never_retries(void)
     fixture_fini(&fixture);
 }
 
-/* One call for all of it would keep a processor for as long as it takes. */
+/* A single writeback call for all the data would occupy a CPU until it finished. */
 static void
 test_background_flush_in_steps(void)
 {
@@ -368,7 +372,7 @@ test_background_flush_in_steps(void)
     fixture_fini(&fixture);
 }
 
-/* Whatever stands in the way of the next segment is no matter for who has room in this one. */
+/* A failure to create the spare does not affect writers that fit in the active segment. */
 static void
 test_spare_creation_fails(void)
 {
@@ -390,19 +394,19 @@ test_spare_creation_fails(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a memory folder of somebody else is not entered", test_untrusted_memory_dir},
-    {"an object of somebody else is not used", test_untrusted_shm_object},
-    {"a topic does not get the records of an older one", test_topic_name_reused},
-    {"whose folder it is stands beside the segments", test_partition_metadata},
-    {"what was set aside goes after a while", test_quarantine_expires},
-    {"whatever the wall clock says", test_quarantine_and_the_clock},
-    {"what was set aside takes up bounded space", test_quarantine_by_size},
-    {"what was set aside is not overwritten", test_quarantine_twice},
-    {"a segment that was never used is not set aside", test_nothing_to_quarantine},
-    {"nobody waits for the keeper", test_maintenance_busy},
-    {"who does not come back stops nothing", test_waiter_never_retries},
-    {"a spare that cannot be made", test_spare_creation_fails},
-    {"the flush that nobody waits for goes in steps", test_background_flush_in_steps},
+    {"a memory directory planted by another user is not used", test_untrusted_memory_dir},
+    {"a shared-memory object of another user is not used", test_untrusted_shm_object},
+    {"a topic does not inherit records from an older one of the same name", test_topic_name_reused},
+    {"partition.metadata records the topic id", test_partition_metadata},
+    {"quarantined files expire", test_quarantine_expires},
+    {"a clock jump does not expire quarantined files", test_quarantine_and_the_clock},
+    {"quarantined files are limited in total size", test_quarantine_by_size},
+    {"quarantined files are not overwritten", test_quarantine_twice},
+    {"an unused segment is not quarantined", test_nothing_to_quarantine},
+    {"requests do not block on maintenance", test_maintenance_busy},
+    {"a waiter that never retries does not stall maintenance", test_waiter_never_retries},
+    {"appends continue if the spare cannot be created", test_spare_creation_fails},
+    {"a background flush starts writeback in small steps", test_background_flush_in_steps},
     {NULL, NULL},
 };
 

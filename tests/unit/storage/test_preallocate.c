@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How much disk space is held ahead of a log, with the settings that topics have by themselves.
+ * Tests of how much disk space is preallocated ahead of a log, with the default topic settings.
  */
 #include "base/clock.h"
 #include "base/err.h"
@@ -40,7 +40,7 @@ set_up(void)
     set_up_for(MIB / 2);
 }
 
-/* Disk space that a file takes up. */
+/* Returns the disk space allocated to a file. */
 static int64_t
 allocated_bytes(const char *name)
 {
@@ -54,14 +54,14 @@ bytes_ahead(void)
     return segments_active(fixture.log)->allocated - fixture.log->end_position;
 }
 
-/* Takes the last growth for one that many ms ago. */
+/* Pretends that the preallocation step was last adjusted `ms` ago. */
 static void
 backdate_step(int64_t ms)
 {
     fixture.log->prealloc_step_ns = clock_mono_ns() - ms * 1000000;
 }
 
-/* Appends as fast as it goes, whatever this machine makes of it. */
+/* Appends at what counts as the highest rate, however fast this machine is. */
 static void
 write_fast(int64_t bytes)
 {
@@ -131,7 +131,7 @@ test_grows_with_need(void)
     fixture_fini(&fixture);
 }
 
-/* They ask when half of the step is used, once, and before they have to wait. */
+/* Writers request space once, when half the step is used, before they would have to wait. */
 static void
 test_writers_request_space(void)
 {
@@ -151,7 +151,7 @@ test_writers_request_space(void)
     fixture_fini(&fixture);
 }
 
-/* Who asks too early, as in a page that busd has not looked at yet, keeps others from asking. */
+/* An early request, as on a page that busd has not updated yet, blocks later ones until handled. */
 static void
 test_early_request(void)
 {
@@ -166,8 +166,7 @@ test_early_request(void)
     fixture_fini(&fixture);
 }
 
-/* After a full disk busd asks for little. A batch that is larger than what is left tells its size.
- */
+/* After a full disk the step is small. A writer whose batch does not fit reports its size. */
 static void
 test_large_batch(void)
 {
@@ -188,7 +187,7 @@ test_large_batch(void)
     fixture_fini(&fixture);
 }
 
-/* busd may go at any time after it has served a log, and the next batch may be the largest. */
+/* busd may stop after any maintenance pass, and the next batch may be of the maximum size. */
 static void
 test_largest_batch(void)
 {
@@ -202,7 +201,7 @@ test_largest_batch(void)
     fixture_fini(&fixture);
 }
 
-/* Somebody writes fast while busd is started anew, perhaps not for the last time. */
+/* busd restarts while a client is writing fast, and may restart again. */
 static void
 test_restart(void)
 {
@@ -241,7 +240,7 @@ test_idle_log(void)
     fixture_fini(&fixture);
 }
 
-/* Who holds the lock is appending. */
+/* A held append lock means that a writer is appending. */
 static void
 test_idle_log_with_a_writer(void)
 {
@@ -316,7 +315,7 @@ test_spare(void)
     fixture_fini(&fixture);
 }
 
-/* Nobody was seen to write since busd has started, and yet somebody has to. */
+/* busd has seen no write since it started, but a writer is waiting for space. */
 static void
 test_found_full(void)
 {
@@ -337,7 +336,7 @@ test_found_full(void)
     fixture_fini(&fixture);
 }
 
-/* What there is is taken before the disk is called full. */
+/* The remaining space is used before the disk is reported as full. */
 static void
 test_nearly_full_disk(void)
 {
@@ -352,21 +351,21 @@ test_nearly_full_disk(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the next step follows from how long the last one lasted", test_step},
-    {"a log with a record takes little, and nobody asks for more", test_small_log},
-    {"the more is written the more is reserved", test_grows_with_need},
-    {"writers ask once, when half of it is used", test_writers_request_space},
-    {"an early question is answered", test_early_request},
-    {"a large batch gets the room that it lacks", test_large_batch},
-    {"there is always room for the largest batch", test_largest_batch},
-    {"busd goes on with the room that it finds", test_restart},
-    {"what is not needed goes back to the disk", test_idle_log},
-    {"but not while somebody appends", test_idle_log_with_a_writer},
-    {"so does what a closed log holds, unless it is written to", test_closed_log},
-    {"and what a crash has left", test_after_a_reboot},
-    {"a spare comes when half of the segment is used", test_spare},
-    {"a log that busd finds full gets one too", test_found_full},
-    {"on a short disk a smaller piece will do", test_nearly_full_disk},
+    {"the next step depends on how long the last one lasted", test_step},
+    {"a nearly empty log uses little space and requests no more", test_small_log},
+    {"preallocation grows with the write rate", test_grows_with_need},
+    {"writers request space once, when half is used", test_writers_request_space},
+    {"an early request for space is handled", test_early_request},
+    {"a large batch gets the space it needs", test_large_batch},
+    {"the largest batch always fits", test_largest_batch},
+    {"a restart keeps the existing preallocation", test_restart},
+    {"an idle log releases its excess preallocation", test_idle_log},
+    {"nothing is released during an append", test_idle_log_with_a_writer},
+    {"closing a log releases the excess unless it has writers", test_closed_log},
+    {"recovery releases the excess left by a crash", test_after_a_reboot},
+    {"a spare is created when half of the segment is used", test_spare},
+    {"a log that is full at startup gets a spare", test_found_full},
+    {"a nearly full disk is preallocated in smaller steps", test_nearly_full_disk},
     {NULL, NULL},
 };
 

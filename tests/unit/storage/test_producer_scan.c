@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Whoever keeps the states of producers is told who wrote a log, before any of it is removed.
+ * Tests that the producer state receives every batch header before the batch is deleted.
  */
 #include "record/batch_header.h"
 #include "storage/log/log_internal.h"
@@ -12,11 +12,11 @@
 #include <string.h>
 #include <sys/stat.h>
 
-/* What was heard, in memory and on stable storage. */
+/* Records what was reported to the producer state, and how much of it was persisted. */
 struct state_spy {
     int64_t scanned, persisted;
-    int64_t reported[MODEL_RECORDS_MAX]; /* by base offset of a batch: its producer + 1 */
-    int64_t expected[MODEL_RECORDS_MAX]; /* what it should be */
+    int64_t reported[MODEL_RECORDS_MAX]; /* producer id + 1, indexed by the batch's base offset */
+    int64_t expected[MODEL_RECORDS_MAX]; /* the same, as appended */
     int persist_calls;
 };
 
@@ -82,7 +82,7 @@ append(int64_t producer_id)
     spy.expected[base] = producer_id + 1;
 }
 
-/** All below `known` was heard as it was written. */
+/** Checks that everything below `scanned` was reported as it was appended. */
 static void
 check_reported(void)
 {
@@ -100,7 +100,7 @@ remove_below(int64_t offset)
     return start;
 }
 
-/** busd dies: what it had heard since it last kept it is gone, the indexes are not. */
+/** Simulates a crash: producer state that was not persisted is lost, but the indexes are not. */
 static void
 crash(void)
 {
@@ -125,7 +125,7 @@ run_history(uint64_t seed)
         else
             append((int64_t)cleaner_fixture_random(&fixture, 4) - 1);
     }
-    /* The keeper may have come to the older segments last; then it goes on with the next record. */
+    /* If the older segments were indexed last, the scan continues with the next append. */
     cleaner_fixture_maintain(&fixture);
     append(1);
     cleaner_fixture_maintain(&fixture);
@@ -160,7 +160,7 @@ test_retention(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** What lies behind a damaged place is heard nonetheless. */
+/** Batches after a corrupt range are still reported. */
 static void
 test_corruption(void)
 {
@@ -175,7 +175,7 @@ test_corruption(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** So is a segment that the disk cannot read; others are not. */
+/** An unreadable segment is skipped, and the others are reported. */
 static void
 test_unreadable(void)
 {
@@ -198,7 +198,7 @@ test_unreadable(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/** Compaction leaves holes, also at the end of a segment. */
+/** Compaction leaves offset gaps, also at the end of a segment. */
 static void
 test_gaps(void)
 {
@@ -216,11 +216,11 @@ test_gaps(void)
 }
 
 static const struct unit_case cases[] = {
-    {"each batch once, in order, before it goes", test_histories},
-    {"retention tells, too", test_retention},
-    {"damage is passed over", test_corruption},
-    {"and what cannot be read", test_unreadable},
-    {"holes are, too", test_gaps},
+    {"every batch is reported once, in order, before it is deleted", test_histories},
+    {"retention persists the producer state first", test_retention},
+    {"corrupt batches are skipped", test_corruption},
+    {"unreadable segments are skipped", test_unreadable},
+    {"offset gaps are skipped", test_gaps},
     {NULL, NULL},
 };
 

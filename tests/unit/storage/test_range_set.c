@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of the fixed-size set of byte ranges.
+ */
 #include "storage/segment/range_set.h"
 #include "unit/unit.h"
 
@@ -18,7 +20,7 @@ test_merge(void)
     CU_ASSERT_FALSE(range_set_contains(&set, -1, 30));
 }
 
-/* One grows on while others stay where they are. */
+/* One range keeps growing while the others stay the same. */
 static void
 test_drops_shortest(void)
 {
@@ -35,8 +37,8 @@ test_drops_shortest(void)
 }
 
 static const struct unit_case cases[] = {
-    {"what touches is joined", test_merge},
-    {"the shortest is forgotten", test_drops_shortest},
+    {"adjacent ranges are merged", test_merge},
+    {"a full set drops its shortest range", test_drops_shortest},
     {NULL, NULL},
 };
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Slices of many small batches: they end where they must, though little of them is read.
+ * Tests that slices of many small batches end at the right place, although most of their data is
+ * not read.
  */
 #include "base/bytes.h"
 #include "base/clock.h"
@@ -12,15 +13,15 @@
 #include <unistd.h>
 
 enum {
-    BATCHES = 2000, /* of one record */
+    BATCHES = 2000, /* one record each */
     VALUE_BYTES = 400,
     SEGMENT_BYTES = 2 << 20,
-    FEW_BYTES = 16 * 1024, /* what lies between two index entries at either end, and some more */
+    FEW_BYTES = 16 * 1024, /* one index interval at each end, plus some slack */
 };
 
 static const char first_log[] = "00000000000000000000.log";
 static struct storage_fixture fixture;
-static int64_t size; /* of a batch */
+static int64_t size; /* of each batch */
 
 static void
 append(int batches)
@@ -41,8 +42,7 @@ set_up(void)
     append(BATCHES);
 }
 
-/** A read gives the batches from its offset up to `end`; returns how many bytes it has looked at.
- */
+/** Checks that a read returns the batches up to offset `end`. Returns the bytes read from disk. */
 static int64_t
 expect_slice(struct log_read_options options, int64_t end)
 {
@@ -133,7 +133,7 @@ test_unverified(void)
     fixture_fini(&fixture);
 }
 
-/** Adds to the position in each entry of the index. */
+/** Adds `bytes` to the position of every index entry. */
 static void
 shift_index(int64_t bytes)
 {
@@ -153,7 +153,7 @@ test_wrong_index(void)
     set_up_partly_durable();
     shift_index(1);
     expect_slice(read_options(0, 1000 * size), 1000);
-    /* Now it names real batches, but later ones: some that this reader may not see. */
+    /* Now the entries point to real but later batches, some of them beyond the read limit. */
     shift_index(100 * size - 1);
     expect_slice(durable, BATCHES);
     fixture_fini(&fixture);
@@ -174,13 +174,13 @@ test_truncated_file(void)
 }
 
 static const struct unit_case cases[] = {
-    {"up to the end of the log it needs no index", test_to_the_end},
-    {"ends with a closed segment", test_closed_segment},
-    {"keeps to max_bytes", test_max_bytes},
-    {"keeps to what the reader may see", test_bound},
-    {"passes over nothing that was not verified", test_unverified},
-    {"does not believe a wrong index", test_wrong_index},
-    {"gives nothing behind the end of a file that was cut", test_truncated_file},
+    {"a read to the end of the log needs no index", test_to_the_end},
+    {"a slice ends at the end of a closed segment", test_closed_segment},
+    {"a slice respects max_bytes", test_max_bytes},
+    {"a slice respects the isolation level", test_bound},
+    {"unverified batches are never skipped", test_unverified},
+    {"a wrong index is not trusted", test_wrong_index},
+    {"a slice does not extend past the end of a truncated file", test_truncated_file},
     {NULL, NULL},
 };
 

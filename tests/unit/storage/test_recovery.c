@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Tests of log recovery after restarts, reboots, corruption and disk errors.
+ */
 #include "base/bytes.h"
 #include "base/clock.h"
 #include "base/err.h"
@@ -82,7 +84,7 @@ test_reboot_takes_the_activated_spare(void)
     fixture_fini(&fixture);
 }
 
-/* Where each of `count` batches of the same size lies. */
+/* Returns the size of a batch with one record. */
 static size_t
 batch_size(size_t value_bytes)
 {
@@ -95,7 +97,7 @@ static void
 test_truncates_torn_tail(void)
 {
     int64_t bytes = (int64_t)batch_size(500);
-    /* Damage in the header, in the CRC, at the start and in the last byte of batch 7. */
+    /* Corrupt batch 7 in its header, its CRC, its first record and its last byte. */
     const int64_t positions[] = {0, 8, 17, 61, bytes - 1};
     for (size_t i = 0; i < sizeof positions / sizeof positions[0]; i++) {
         struct storage_fixture fixture;
@@ -130,7 +132,7 @@ test_scans_from_the_checkpoint_only(void)
     CU_ASSERT_EQUAL(fixture.checkpoints[0].position, 20 * bytes);
     for (int n = 0; n < 5; n++)
         fixture_append(&fixture, 1, 500, 1);
-    /* One body and one header below the checkpoint: damage there is never cut. */
+    /* Corrupt one body and one header before the checkpoint, where recovery never truncates. */
     fixture_corrupt(&fixture, first_log, 5 * bytes + 100, 1);
     fixture_corrupt(&fixture, first_log, 10 * bytes + 16, 1);
     fixture_reboot(&fixture);
@@ -169,7 +171,7 @@ test_segments_that_do_not_continue(void)
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 4);
-    /* The later segments, and what was behind the damage in the first; a spare is no data. */
+    /* The later segments and the rest of the first one are quarantined; the spare is not. */
     CU_ASSERT_EQUAL(fixture_count(&fixture, ".cut"), files - 1);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 20000, 1), 4);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 5);
@@ -189,14 +191,14 @@ test_missing_files(void)
     unlink(fixture_path(&fixture, first_log));
     fixture_reboot(&fixture);
     CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
-    /* An offset that was given is not given again. */
+    /* Offsets are never reused. */
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).end_offset, 5);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 5);
     CU_ASSERT_EQUAL(fixture_read_all(&fixture, 5), 6);
     fixture_fini(&fixture);
 }
 
-/* Damages one index file in some way and checks that everything is found and written again. */
+/* Corrupts one index file, then checks that all lookups work and that the file is rebuilt. */
 static void
 check_index_rebuild(const char *name, void (*corrupt)(const struct storage_fixture *, const char *))
 {
@@ -264,7 +266,7 @@ index_zeroed(const struct storage_fixture *fixture, const char *name)
 static void
 index_shifted(const struct storage_fixture *fixture, const char *name)
 {
-    /* Entries that rise and lie within the segment, but point between batches. */
+    /* The entries still increase and lie within the segment, but one points between batches. */
     uint8_t bytes[8];
     int fd = open(fixture_path(fixture, name), O_RDWR);
     CU_ASSERT_EQUAL(pread(fd, bytes, 8, 16), 8);
@@ -273,7 +275,7 @@ index_shifted(const struct storage_fixture *fixture, const char *name)
     close(fd);
 }
 
-/* Changes the timestamp of a time entry: 12 bytes each, the time first. */
+/* Shifts the timestamp of a time index entry, which is the first 8 of its 12 bytes. */
 static void
 shift_time(const struct storage_fixture *fixture, int64_t entry, int64_t by_ms)
 {
@@ -285,14 +287,14 @@ shift_time(const struct storage_fixture *fixture, int64_t entry, int64_t by_ms)
     close(fd);
 }
 
-/* Retention goes by this one, too, and would keep the segment for too long. */
+/* Retention also uses this entry, and would keep the segment too long. */
 static void
 last_time_later(const struct storage_fixture *fixture, const char *name)
 {
     shift_time(fixture, fixture_size(fixture, name) / 12 - 1, 5000);
 }
 
-/* All entries still rise, but one would hide its batch from who looks for its time. */
+/* The entries still increase, but one would hide its batch from a timestamp lookup. */
 static void
 time_earlier(const struct storage_fixture *fixture, const char *name)
 {
@@ -350,7 +352,7 @@ check_offline(struct storage_fixture *fixture)
     CU_ASSERT_EQUAL(log_flush(fixture->log, 1, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
 }
 
-/* The kernel tells of it once: a flush of the next generation would succeed, and prove nothing. */
+/* The kernel reports the error only once, so a flush of the next shm generation would succeed. */
 static void
 test_failed_flush_of_previous_generation(void)
 {
@@ -367,7 +369,7 @@ test_failed_flush_of_previous_generation(void)
             by_client ? shm_flush(&view, 1, deadline()) : log_flush(fixture.log, 1, deadline());
         CU_ASSERT_EQUAL(rc, -BUS_ERR_KAFKA_STORAGE_ERROR);
         CU_ASSERT_EQUAL(
-            view.late_flush_failure, by_client); /* libbus tells the next generation then */
+            view.late_flush_failure, by_client); /* libbus reports it to the next generation */
         if (!by_client)
             check_offline(&fixture);
         fixture_disk.flush_fails = false;
@@ -377,7 +379,7 @@ test_failed_flush_of_previous_generation(void)
     }
 }
 
-/* Nor does it help that the pages were ruined as well. */
+/* The log must stay offline even if its control page is also corrupt. */
 static void
 test_failed_flush_and_corruption(void)
 {
@@ -391,7 +393,7 @@ test_failed_flush_and_corruption(void)
     CU_ASSERT_FALSE(view.late_flush_failure);
     fixture_disk.flush_fails = false;
     fixture.log->corrupt = true;
-    /* Whoever flushes for others does not wait for the keeper. */
+    /* A flushing thread does not wait for the rebuild. */
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, INT64_MAX), LOG_FLUSH_TIMED_OUT);
     fixture_maintain(&fixture);
     CU_ASSERT_EQUAL(fixture.log->rebuilds, 1);
@@ -401,7 +403,7 @@ test_failed_flush_and_corruption(void)
     fixture_fini(&fixture);
 }
 
-/* busd is killed behind the first word of an eviction. */
+/* busd is killed right after the first store of an eviction. */
 static void
 test_interrupted_eviction(void)
 {
@@ -433,7 +435,7 @@ test_failed_flush(void)
     fixture_disk.flush_fails = true;
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
     fixture_disk.flush_fails = false;
-    /* It is never retried into a success. */
+    /* A retry must never succeed. */
     CU_ASSERT_EQUAL(log_flush(fixture.log, 2, deadline()), -BUS_ERR_KAFKA_STORAGE_ERROR);
     CU_ASSERT_EQUAL(log_flush(fixture.log, 1, deadline()), LOG_FLUSHED);
     CU_ASSERT_EQUAL(fixture_bounds(&fixture).state, SHM_STATE_OFFLINE);
@@ -529,8 +531,7 @@ test_log_without_checkpoint(void)
     fixture_fini(&fixture);
 }
 
-/* A closed segment that the disk does not give back stops neither indexes nor checkpoints of what
- * follows it. */
+/* An unreadable closed segment blocks neither the indexes nor the checkpoints of later ones. */
 static void
 test_unreadable_segment(void)
 {
@@ -557,8 +558,10 @@ test_unreadable_segment(void)
     fixture_fini(&fixture);
 }
 
-/* The log rolls between each pass of the keeper and the next one of the flusher. Compaction waits
- * for the checkpoint, and a recovery reads all behind it. */
+/*
+ * The log rolls between every maintenance pass and the next flush. The checkpoint must still
+ * advance, because compaction waits for it and recovery reads everything after it.
+ */
 static void
 test_checkpoint_after_roll(void)
 {
@@ -580,8 +583,10 @@ test_checkpoint_after_roll(void)
     fixture_fini(&fixture);
 }
 
-/* The keeper has stepped over the damaged end of a closed segment, and not yet looked at the next
- * one. What that holds continues the log all the same. */
+/*
+ * The indexer has skipped the corrupt end of a closed segment, but has not reached the next one.
+ * That segment still continues the log.
+ */
 static void
 test_checkpoint_after_corruption(void)
 {
@@ -608,8 +613,10 @@ test_checkpoint_after_corruption(void)
     fixture_fini(&fixture);
 }
 
-/* Checkpoints follow the indexes, so these must keep up with a writer: the keeper comes back as
- * long as there is work, not with its next tick. */
+/*
+ * Checkpoints depend on the indexes, so indexing must keep up with writers. Maintenance continues
+ * while there is work instead of waiting for its next tick.
+ */
 static void
 test_maintenance_continues(void)
 {
@@ -657,7 +664,7 @@ test_many_segments(void)
     fixture_fini(&fixture);
 }
 
-/* What the time indexes know is not looked for in the segments. */
+/* Timestamp lookups use the time indexes instead of scanning the segments. */
 static void
 test_time_after_a_start(void)
 {
@@ -683,7 +690,7 @@ test_time_after_a_start(void)
     fixture_fini(&fixture);
 }
 
-/* The epoch of a batch is written by whoever writes it. */
+/* A direct writer can put any epoch in its batches. */
 static void
 test_forged_epochs(void)
 {
@@ -714,8 +721,7 @@ test_forged_epochs(void)
     fixture_fini(&fixture);
 }
 
-/* A later epoch begins with a start of the machine. busd may be killed again before it saves what
- * was written since. */
+/* A new epoch starts with each boot. busd may be killed again before it saves anything else. */
 static void
 test_start_of_an_epoch(void)
 {
@@ -741,30 +747,32 @@ test_start_of_an_epoch(void)
 }
 
 static const struct unit_case cases[] = {
-    {"the start of an epoch is known before its first record", test_start_of_an_epoch},
-    {"a restart trusts the pages of this boot", test_restart_adopts_generation},
-    {"a spare that was written to is taken", test_reboot_takes_the_activated_spare},
-    {"a torn tail is cut and zeroed", test_truncates_torn_tail},
-    {"damage below the checkpoint is withheld and not cut", test_scans_from_the_checkpoint_only},
-    {"segments that do not continue the log are set aside", test_segments_that_do_not_continue},
-    {"missing data gives no offset twice", test_missing_files},
-    {"damaged indexes are written anew", test_corrupt_indexes},
-    {"writers of a lost page keep the partition offline", test_writers_of_a_lost_page},
-    {"a failed flush is final until a restart writes again", test_failed_flush},
-    {"and one of the generation before is known to the next",
+    {"the start of an epoch is saved before its first record", test_start_of_an_epoch},
+    {"a restart adopts the control page of this boot", test_restart_adopts_generation},
+    {"recovery activates a spare that was written to", test_reboot_takes_the_activated_spare},
+    {"a torn tail is truncated and zeroed", test_truncates_torn_tail},
+    {"corruption before the checkpoint is reported but not truncated",
+        test_scans_from_the_checkpoint_only},
+    {"segments that do not continue the log are quarantined", test_segments_that_do_not_continue},
+    {"offsets are not reused after data loss", test_missing_files},
+    {"corrupt indexes are rebuilt", test_corrupt_indexes},
+    {"writers of a lost control page keep the partition offline", test_writers_of_a_lost_page},
+    {"a failed flush is permanent until a restart rewrites the data", test_failed_flush},
+    {"a failed flush carries over to the next shm generation",
         test_failed_flush_of_previous_generation},
-    {"also when its pages were ruined", test_failed_flush_and_corruption},
-    {"an eviction that busd did not end is ended", test_interrupted_eviction},
-    {"a full disk is an error that passes", test_full_disk},
-    {"checkpoints that cannot be saved", test_full_table_of_checkpoints},
+    {"a failed flush survives a rebuild", test_failed_flush_and_corruption},
+    {"recovery completes an interrupted eviction", test_interrupted_eviction},
+    {"a full disk is a transient error", test_full_disk},
+    {"the start offset does not move if its checkpoint cannot be saved",
+        test_full_table_of_checkpoints},
     {"a log that has just rolled gets a checkpoint", test_checkpoint_after_roll},
-    {"a checkpoint behind the damaged end of a segment", test_checkpoint_after_corruption},
-    {"a log without checkpoint", test_log_without_checkpoint},
-    {"a segment that cannot be read stops no checkpoint", test_unreadable_segment},
-    {"the keeper comes back while there is work", test_maintenance_continues},
+    {"the checkpoint advances past the corrupt end of a segment", test_checkpoint_after_corruption},
+    {"a log without a checkpoint is recovered", test_log_without_checkpoint},
+    {"an unreadable segment does not block checkpoints", test_unreadable_segment},
+    {"maintenance continues while there is work", test_maintenance_continues},
     {"many segments need few file descriptors", test_many_segments},
-    {"times are looked up in the indexes of a start", test_time_after_a_start},
-    {"an epoch that nobody gave is not believed", test_forged_epochs},
+    {"timestamp lookups use the indexes after a restart", test_time_after_a_start},
+    {"a forged leader epoch is ignored", test_forged_epochs},
     {NULL, NULL},
 };
 

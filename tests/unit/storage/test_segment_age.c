@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How old segments are for retention and compaction, and when retention looks at them.
+ * Tests of segment ages for retention and compaction, and of when retention first runs.
  */
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
@@ -11,7 +11,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
-/* What is told of a record with an impossible time is when its segment was closed. */
+/* A record with an implausible timestamp takes the modification time of its segment. */
 static void
 test_age_outlives_a_restart(void)
 {
@@ -40,8 +40,10 @@ test_age_outlives_a_restart(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Nor does it count as written when the log is opened: with records from the future, of which none
- * is as old as its time says, a partition would never get rid of it. */
+/*
+ * Opening a log must not update modification times. Otherwise a segment with future timestamps
+ * would never expire.
+ */
 static void
 test_open_keeps_age(void)
 {
@@ -52,7 +54,7 @@ test_open_keeps_age(void)
     cleaner_fixture_init(&fixture, 17);
     cleaner_fixture_open(&fixture);
     cleaner_fixture_append_key(&fixture, 1, 300);
-    /* A full one would have no space to give back, neither now nor later. */
+    /* Roll by age: a full segment would have no preallocated space to release. */
     fixture.storage.options.segment_ms = 1;
     fixture.storage.manager->options.clock.cutoff = NULL; /* the wall clock, until the restart */
     log_configure(fixture.storage.log, &fixture.storage.options);
@@ -75,7 +77,7 @@ test_open_keeps_age(void)
     cleaner_fixture_fini(&fixture);
 }
 
-/* Not at a log that was empty when it was opened, and not before the delay. */
+/* Retention skips a log that was empty when opened, and does not run before the initial delay. */
 static void
 test_first_retention_check(void)
 {
@@ -101,9 +103,9 @@ void
 register_segment_age(void)
 {
     static const struct unit_case cases[] = {
-        {"the age of a segment outlives a restart", test_age_outlives_a_restart},
-        {"a segment does not get younger when it is opened", test_open_keeps_age},
-        {"when retention looks for the first time", test_first_retention_check},
+        {"compaction and restarts preserve the age of a segment", test_age_outlives_a_restart},
+        {"opening a log preserves the age of its segments", test_open_keeps_age},
+        {"the first retention check is delayed", test_first_retention_check},
         {NULL, NULL},
     };
     unit_register("segment_age", cases);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Removed segments on their way out: who frees them, and when not.
+ * Tests of when deleted segments are freed, and by which thread.
  */
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
@@ -17,10 +17,10 @@ static const char first[] = "00000000000000000000.log";
 
 struct trash_fixture {
     struct cleaner_fixture fixture;
-    int path_fd; /* the first segment, by O_PATH, which is no use of it */
+    int path_fd; /* the first segment; O_PATH does not count as open */
 };
 
-/* One closed segment, whose file has several pieces. */
+/* Creates one closed segment whose file spans several chunks. */
 static void
 set_up(struct trash_fixture *test)
 {
@@ -78,7 +78,7 @@ expire_all(struct trash_fixture *test)
     CU_ASSERT_EQUAL(fixture_size(fixture, first), -1);
 }
 
-/* The remover, until it would rest. Whether nothing is left for later. */
+/* Runs the deleter until it would sleep. Returns true if nothing is left to retry. */
 static bool
 empty_trash(struct trash_fixture *test)
 {
@@ -231,15 +231,15 @@ void
 register_trash(void)
 {
     static const struct unit_case cases[] = {
-        {"what retention removes is freed by the remover, in pieces", test_retention},
-        {"and what compaction replaces", test_compaction},
-        {"and what an opening finds below the start", test_opening},
-        {"not under a reader, nor by him", test_reader},
-        {"a reader who stays for long keeps all of it", test_slow_reader},
-        {"a backup by hard links stays whole", test_hard_link},
-        {"so does what a symbolic link leads to", test_symbolic_link},
-        {"neither the end nor the start waits for it", test_restart},
-        {"a full disk gets its space at once", test_full_disk},
+        {"the deleter frees expired segments in chunks", test_retention},
+        {"the deleter frees segments replaced by compaction", test_compaction},
+        {"the deleter frees segments found below the start offset on open", test_opening},
+        {"a file is freed only after its reader closes it, and not by the reader", test_reader},
+        {"a slow reader keeps its file intact", test_slow_reader},
+        {"a hard-linked backup stays intact", test_hard_link},
+        {"the target of a symbolic link stays intact", test_symbolic_link},
+        {"neither shutdown nor startup waits for the trash", test_restart},
+        {"the trash is bypassed on a full disk", test_full_disk},
         {NULL, NULL},
     };
     unit_register("trash", cases);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Which logs get zeros ahead of their tail.
+ * Tests of which logs are zero-filled ahead of their tail.
  */
 #include "base/clock.h"
 #include "shm/control.h"
@@ -14,9 +14,9 @@
 
 enum {
     SEGMENT_BYTES = 16 * 1024 * 1024,
-    MARK = 1024 * 1024, /* where rubbish lies, behind the tail */
+    MARK = 1024 * 1024, /* position of a garbage byte past the tail */
     FAST_BYTES = 100000,
-    FREQUENT = 100, /* flushes a second, for those who wait */
+    FREQUENT = 100, /* flushes per second */
 };
 
 static const char segment_name[] = "00000000000000000000.log";
@@ -46,7 +46,7 @@ maintain_once(void)
     return more;
 }
 
-/* Somebody appends, and the log was flushed so many times in the last second. */
+/* Appends a record and pretends that the log was flushed `times` in the last second. */
 static void
 append_and_flush(uint32_t times)
 {
@@ -77,7 +77,7 @@ test_slow_log(void)
     fixture_fini(&fixture);
 }
 
-/* The disk would write all of it twice. */
+/* Filling would make the disk write everything twice. */
 static void
 test_large_flushes(void)
 {
@@ -89,7 +89,7 @@ test_large_flushes(void)
     fixture_fini(&fixture);
 }
 
-/* As busd itself does it once a second, when nobody waits. */
+/* This is the rate of busd's own background flush. */
 static void
 test_rarely_flushed_log(void)
 {
@@ -110,7 +110,7 @@ test_log_that_does_not_flush(void)
     fixture_fini(&fixture);
 }
 
-/* A look that lies ahead: what was appended since counts as growth of the last millisecond. */
+/* Puts the last sample in the future, so that all new data counts as appended within 1 ms. */
 static bool
 fill_as_fast(void)
 {
@@ -129,7 +129,7 @@ test_fast_log(void)
     fixture_fini(&fixture);
 }
 
-/* Memory that the host has taken back comes slowly, and writers would wait for it. */
+/* Memory that the host has reclaimed is slow to fault in, and writers would wait for the fill. */
 static void
 test_slow_zeros(void)
 {
@@ -157,7 +157,7 @@ test_busd_appends_fast(void)
     fixture_fini(&fixture);
 }
 
-/* The keeper's other work goes on. */
+/* The rest of the maintenance pass continues. */
 static void
 test_failure_is_harmless(void)
 {
@@ -176,7 +176,7 @@ test_failure_is_harmless(void)
     fixture_fini(&fixture);
 }
 
-/* The flusher might not be told any more. */
+/* The kernel might not report the error to the flusher again. */
 static void
 test_failed_flush_of_zeros(void)
 {
@@ -190,16 +190,16 @@ test_failed_flush_of_zeros(void)
 }
 
 static const struct unit_case cases[] = {
-    {"a log that is flushed for those who wait gets zeros", test_flushed_log},
-    {"a log that grows slowly goes without", test_slow_log},
-    {"so does one whose flushes are large", test_large_flushes},
-    {"so does one that is flushed now and then", test_rarely_flushed_log},
-    {"so does one whose topic does not flush", test_log_that_does_not_flush},
-    {"a log that grows fast gets zeros", test_fast_log},
-    {"unless they take too long", test_slow_zeros},
-    {"or it is busd that appends for others", test_busd_appends_fast},
-    {"not to get them harms nobody", test_failure_is_harmless},
-    {"a flush of them that fails is final", test_failed_flush_of_zeros},
+    {"a frequently flushed log is filled", test_flushed_log},
+    {"a slowly growing log is not filled", test_slow_log},
+    {"a log with large flushes is not filled", test_large_flushes},
+    {"a rarely flushed log is not filled", test_rarely_flushed_log},
+    {"a log without flush on acknowledgement is not filled", test_log_that_does_not_flush},
+    {"a fast-growing log is filled", test_fast_log},
+    {"filling backs off if it is too slow", test_slow_zeros},
+    {"a log that busd appends to is not filled", test_busd_appends_fast},
+    {"a failed fill is harmless", test_failure_is_harmless},
+    {"a failed flush of the zeros takes the log offline", test_failed_flush_of_zeros},
     {NULL, NULL},
 };
 

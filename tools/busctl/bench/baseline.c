@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Hardware baselines for the benchmarks: cache line round trip, memcpy() and fdatasync().
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/bench/bench.h"
@@ -21,7 +23,7 @@ enum {
 static const int64_t copy_ns = 500000000;
 static const int64_t disk_ns = 1500000000;
 
-/** One side of the exchange: waits for its line, answers on the other. */
+/** Runs one side of the ping-pong: waits on one cache line and responds on the other. */
 static int
 ping_pong(struct bench_worker *worker)
 {
@@ -34,7 +36,7 @@ ping_pong(struct bench_worker *worker)
         return -1;
     int64_t before = clock_mono_ns();
     for (int64_t i = 1; i <= LINE_ROUNDS + LINE_WARM_ROUNDS; i++) {
-        /* Release and acquire: the other side does the same with the words exchanged. */
+        /* Release and acquire: pair with the same operations in the other process. */
         if (first)
             atomic_store_explicit(own, i, memory_order_release);
         while (atomic_load_explicit(other, memory_order_acquire) != i) {
@@ -62,7 +64,8 @@ bench_baseline_cache_line(struct bench *bench, double *p50_ns)
         .run_worker = ping_pong,
         .context = bench};
     if (!bench_may_spin(bench, 2))
-        return ctl_fail(bench->ctl, "this process may use one CPU only: allow two, see taskset(1)");
+        return ctl_fail(bench->ctl,
+            "this benchmark needs two CPUs, but the process may use only one (see taskset(1))");
     int code = bench_run(bench, &workers, &options);
     if (code == CTL_OK) {
         size_t count = workers_sort_samples(&workers, 0, &sorted);
@@ -100,7 +103,7 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
     if (!from || !to) {
         code = ctl_no_memory(bench->ctl);
     } else {
-        /* Touched before, as the log's pages are populated before they are written. */
+        /* Fault the pages in first, just as log pages are populated before they are written. */
         memset(from, 1, block_bytes);
         memset(to, 0, blocks * block_bytes);
         int64_t start = clock_mono_ns(), now;
@@ -108,7 +111,8 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
         do {
             for (size_t i = 0; i < blocks; i++)
                 memcpy(to + i * block_bytes, from, block_bytes);
-            __asm__ volatile("" : : "r"(to) : "memory"); /* keeps the copies */
+            /* Keeps the compiler from dropping the copies. */
+            __asm__ volatile("" : : "r"(to) : "memory");
             bytes += (double)(blocks * block_bytes);
         } while ((now = clock_mono_ns()) - start < copy_ns);
         *bytes_per_s = bytes * 1e9 / (double)(now - start);
@@ -118,17 +122,19 @@ bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per
     return code;
 }
 
-/** A file without a name whose blocks are allocated and written: overwriting them is the fastest
- * that the file system has. */
+/**
+ * Creates an unnamed file whose blocks are allocated and written, because overwriting is the file
+ * system's fastest case. Returns the descriptor or a negative error.
+ */
 static int
 open_disk_file(const char *directory, const uint8_t *bytes)
 {
     int fd = open(directory, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
     if (fd < 0)
-        return err_sys(errno, "a file in %s", directory);
+        return err_sys(errno, "cannot create a file in %s", directory);
     int rc = 0;
     if (pwrite(fd, bytes, DISK_AREA_BYTES, 0) != DISK_AREA_BYTES || fsync(fd) < 0)
-        rc = err_sys(errno, "write to a file in %s", directory);
+        rc = err_sys(errno, "cannot write to a file in %s", directory);
     if (rc < 0)
         close(fd);
     return rc < 0 ? rc : fd;
@@ -193,10 +199,11 @@ bench_baseline_disk(
         code = ctl_no_memory(bench->ctl);
     else if (group_bytes > DISK_AREA_BYTES)
         code = ctl_fail(
-            bench->ctl, "groups of %zu bytes are too large: lower --size or --batch", group_bytes);
+            bench->ctl, "a write of %zu bytes is too large: lower --size or --batch", group_bytes);
     else if (disk_measure(directory, group_bytes, bytes, samples, disk) < 0)
         code = ctl_fail(bench->ctl,
-            "%s: the disk's floor: name a folder on the same file system with --directory",
+            "%s: to measure the disk baseline, pass --directory with a writable directory on the "
+            "same file system",
             bus_error());
     free(bytes);
     free(samples);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Option parsing, temporary topics and statistics for the benchmarks.
+ */
 #include "busctl/bench/bench.h"
 
 #include "base/check.h"
@@ -9,7 +11,7 @@
 #include <string.h>
 #include <unistd.h>
 
-/** "0,1" or "none". */
+/** Parses the value of --pin: "0,1" or "none". */
 static int
 parse_pin(struct bench *bench, struct opts *opts)
 {
@@ -23,7 +25,8 @@ parse_pin(struct bench *bench, struct opts *opts)
         long cpu = strtol(at, &end, 10);
         if (end == at || cpu < 0 || cpu >= BENCH_CPUS_MAX || (*end != ',' && *end != '\0') ||
             bench->cpu_count == BENCH_CPUS_MAX)
-            return ctl_usage(opts->ctl, "--pin %s: CPUs as in 0,1 or none is wanted", opts->value);
+            return ctl_usage(opts->ctl,
+                "invalid --pin '%s': expected a list of CPUs such as 0,1, or none", opts->value);
         bench->cpus[bench->cpu_count++] = (int)cpu;
         at = end + (*end == ',');
     } while (*at);
@@ -92,7 +95,7 @@ bench_parse(struct bench *bench, struct opts *opts)
         code = opts_expect(opts, 0, 0, "");
     if (code == CTL_OK)
         code = ctl_out(bench->ctl);
-    /* A signal ends the processes, and then our topics are deleted. */
+    /* Catch signals so that temporary topics are deleted after the workers have been stopped. */
     if (code == CTL_OK)
         interrupt_catch(NULL);
     return code;
@@ -112,7 +115,8 @@ bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *t
     *topic = (struct bench_topic){.is_temporary = !bench->topic};
     if (bench->topic) {
         if (strlen(bench->topic) >= sizeof topic->name)
-            return ctl_fail(bench->ctl, "--topic %s: the name is too long here", bench->topic);
+            return ctl_fail(
+                bench->ctl, "--topic %s: name is too long for a benchmark", bench->topic);
         memcpy(topic->name, bench->topic, strlen(bench->topic) + 1);
         return CTL_OK;
     }
@@ -168,10 +172,10 @@ bench_run(struct bench *bench, struct workers *workers, const struct workers_opt
     *workers = (struct workers){0};
     if (bench_check_interrupt(bench) != CTL_OK)
         return CTL_FAILED;
-    fflush(stdout); /* else every process would have what waits in the buffer */
+    fflush(stdout); /* or every child would inherit the buffered output */
     if (workers_run(workers, options) == 0)
         return CTL_OK;
-    /* The processes get a terminal's signal as well; how they ended is of no interest then. */
+    /* A signal from the terminal also reaches the workers; their exit status is then irrelevant. */
     int code = bench_check_interrupt(bench);
     return code == CTL_OK ? ctl_fail(bench->ctl, "%s", bus_error()) : code;
 }

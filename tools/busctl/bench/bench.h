@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What the three benchmarks share: options, topics of their own, medians, floors.
+ * Code shared by the three benchmarks: options, temporary topics, statistics and baselines.
  */
 #ifndef BUSCTL_BENCH_BENCH_H
 #define BUSCTL_BENCH_BENCH_H
@@ -13,7 +13,7 @@ enum {
     BENCH_CPUS_MAX = 1024,
 };
 
-/** Keys of the options without a letter. */
+/** Keys of the options that have no short form. */
 enum {
     BENCH_PIN = OPT_LONG,
     BENCH_BASELINE_ONLY,
@@ -22,60 +22,72 @@ enum {
 
 struct bench {
     struct ctl *ctl;
-    int64_t size;      /* bytes of a value */
-    int64_t batch;     /* records of a batch */
-    int64_t count;     /* records, or rounds, of a run; 0: by time */
-    int64_t seconds;   /* of a run; 0: by count */
+    int64_t size;      /* bytes per value */
+    int64_t batch;     /* records per batch */
+    int64_t count;     /* records or round trips per run; 0: limited by time */
+    int64_t seconds;   /* per run; 0: limited by count */
     int64_t producers; /* processes */
     int64_t readers;   /* processes */
     int64_t runs;
-    const char *topic;            /* an existing one; NULL: a new one that is deleted afterwards */
-    struct opt_settings settings; /* of the new topic */
+    const char *topic;            /* an existing topic; NULL: use a temporary one */
+    struct opt_settings settings; /* for the temporary topic */
     bool baseline_only;
-    const char *directory; /* where the floor of the disk is measured; NULL: busd's data folder */
-    bool pin;              /* as told by --pin */
+    const char *directory; /* for the disk baseline; NULL: busd's data directory */
+    bool pin;              /* --pin was specified */
     int cpus[BENCH_CPUS_MAX];
-    int cpu_count; /* 0: nobody is pinned */
+    int cpu_count; /* 0: do not pin */
     int cpus_allowed;
 };
 
-/** Reads the options into `bench`, which holds the defaults. An exit code, or -1: leave with it. */
+/**
+ * Parses the options into `bench`, which holds the defaults on entry. Returns an exit code, or -1
+ * if the command must exit with opts->exit_code.
+ */
 int bench_parse(struct bench *bench, struct opts *opts);
 
-/** Releases what the options took. */
+/** Frees the parsed options and restores the default signal handling. */
 void bench_fini(struct bench *bench);
 
-/** A topic to measure on. */
+/** The topic that a benchmark runs on. */
 struct bench_topic {
     char name[BENCH_TOPIC_BYTES];
-    bool is_temporary; /* to be deleted */
+    bool is_temporary; /* delete it afterwards */
 };
 
-/** Makes a topic for the measurement, or takes that of --topic. Exit code after telling. */
+/**
+ * Creates a temporary topic, or uses the one named by --topic. Reports errors and returns an exit
+ * code.
+ */
 int bench_topic_open(struct bench *bench, const char *purpose, struct bench_topic *topic);
 
-/** Deletes it if it is ours. */
+/** Deletes the topic if it is temporary. */
 void bench_topic_close(struct bench *bench, struct bench_topic *topic);
 
-/** The CPUs for a team of `count`: NULL when it is not to be pinned. Borrowed until the next. */
+/**
+ * Returns the CPUs for `count` workers, or NULL if they are not to be pinned. The array is valid
+ * until the next call.
+ */
 const int *bench_cpus(const struct bench *bench, int count);
 
-/** A team of this size may spin: each process has a CPU of its own. */
+/** Returns true if `count` workers may busy-wait, because each has its own CPU. */
 bool bench_may_spin(const struct bench *bench, int count);
 
-/** Runs a team; tells its failure. Exit code. */
+/** Runs the workers to completion. Reports errors and returns an exit code. */
 int bench_run(struct bench *bench, struct workers *workers, const struct workers_options *options);
 
-/** CTL_OK, or after SIGINT or SIGTERM CTL_FAILED after telling: topics of ours are deleted then. */
+/**
+ * Returns CTL_OK, or reports the interruption and returns CTL_FAILED after SIGINT or SIGTERM. The
+ * caller then deletes its temporary topics.
+ */
 int bench_check_interrupt(const struct bench *bench);
 
-/** The value below which `share` (0.5, 0.99) of the sorted samples lie. */
+/** Returns the value below which `fraction` (0.5, 0.99) of the sorted samples lie. */
 double bench_percentile(const uint32_t *sorted, size_t count, double fraction);
 
-/** The middle one of `count` values; sorts them. */
+/** Sorts `values` and returns their median. */
 double bench_median(double *values, size_t count);
 
-/** A producer or consumer of a member, on a connection of its own. */
+/** A worker's producer or consumer, with its own connection. */
 struct bench_client {
     struct bus *bus;
     struct bus_producer *producer;
@@ -83,29 +95,39 @@ struct bench_client {
     struct bus_consumer *consumer;
 };
 
-/** What a member's producer needs beside the defaults. */
+/** The producer settings that differ from the defaults. */
 struct bench_producer_options {
     const char *topic;
     const char *acks;
     int64_t batch_bytes; /* 0: the default */
 };
 
-/** Opens the connection and a producer (`producing`) or a consumer at the end of partition 0 of
- * `consuming`; either may be NULL. 0, or negative after member_fail(). */
+/**
+ * Connects, then opens a producer with `producer_options` and a consumer at the end of partition 0
+ * of `consume_topic`; either may be NULL. Returns 0, or a negative value after calling
+ * worker_fail().
+ */
 int bench_client_open(struct bench_client *client, struct bench_worker *worker,
     const struct bench_producer_options *producer_options, const char *consume_topic);
 
-/** Closes everything. */
+/** Closes the consumer, the producer and the connection. */
 void bench_client_close(struct bench_client *client);
 
-/** p50 in nanoseconds of a cache line's way there and back between two processes. Exit code. */
+/**
+ * Measures the median round trip of a cache line between two processes, in nanoseconds. Returns an
+ * exit code.
+ */
 int bench_baseline_cache_line(struct bench *bench, double *p50_ns);
 
-/** Bytes per second of memcpy() of blocks of this size into memory out of the cache. */
+/**
+ * Measures the rate of memcpy() of `block_bytes` blocks into uncached memory. Returns an exit code.
+ */
 int bench_baseline_memcpy(struct bench *bench, size_t block_bytes, double *bytes_per_s);
 
-/** Touches so much memory, at most half of what is free, and gives it back: the kernel under a
- * virtual machine takes free memory away, and to get it back costs ten times a first touch. */
+/**
+ * Touches `bytes` of memory, at most half of what is free, and releases it. A hypervisor reclaims a
+ * guest's free memory, and getting it back costs ten times as much as an ordinary first touch.
+ */
 void bench_prefault(int64_t bytes);
 
 struct bench_disk {
@@ -113,7 +135,10 @@ struct bench_disk {
     double p99_us; /* of fdatasync() */
 };
 
-/** Writes of `group_bytes`, each followed by fdatasync(), in the folder. Exit code. */
+/**
+ * Measures writes of `group_bytes` to a file in `directory`, each followed by fdatasync(). Returns
+ * an exit code.
+ */
 int bench_baseline_disk(
     struct bench *bench, const char *directory, size_t group_bytes, struct bench_disk *disk);
 

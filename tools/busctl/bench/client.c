@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Opens the connection, producer and consumer of a benchmark worker.
+ */
 #include "busctl/bench/bench.h"
 
 #include <stdio.h>

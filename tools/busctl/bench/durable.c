@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `bench durable`: throughput and latency of producers that use acks=all.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/bench/bench.h"
@@ -10,25 +12,25 @@
 enum { SAMPLES_MAX = 1 << 20 };
 
 struct durable {
-    struct bench bench; /* first: the members' context */
+    struct bench bench; /* must be first: the workers' context */
     struct bench_topic topic;
     char directory[PATH_MAX];
 };
 
 static const struct opt_def options[] = {
-    {'s', "size", "BYTES", "of a value; default: 1024", OPT_NOTHING},
-    {'b', "batch", "N", "records that a producer sends at once; default: 1", OPT_NOTHING},
-    {'P', "producers", "N", "processes; default: 16", OPT_NOTHING},
-    {'t', "seconds", "N", "of a run; default: 3", OPT_NOTHING},
-    {'r', "runs", "N", "the figures are medians of so many runs; default: 5", OPT_NOTHING},
-    {BENCH_PIN, "pin", "none|CPU,CPU", "CPUs for the producers in turn; default: none",
-        OPT_NOTHING},
-    {'T', "topic", "TOPIC", "use this topic instead of a new one", OPT_TOPIC},
-    {'c', "config", "NAME=VALUE", "a setting of the new topic", OPT_TOPIC_SETTING},
+    {'s', "size", "BYTES", "value size; default: 1024", OPT_NOTHING},
+    {'b', "batch", "N", "records per batch; default: 1", OPT_NOTHING},
+    {'P', "producers", "N", "number of producer processes; default: 16", OPT_NOTHING},
+    {'t', "seconds", "N", "duration of each run; default: 3", OPT_NOTHING},
+    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {BENCH_PIN, "pin", "none|CPU,CPU",
+        "pin the producers to these CPUs, round-robin; default: none", OPT_NOTHING},
+    {'T', "topic", "TOPIC", "use an existing topic instead of a temporary one", OPT_TOPIC},
+    {'c', "config", "NAME=VALUE", "set a setting of the temporary topic", OPT_TOPIC_SETTING},
     {BENCH_DIRECTORY, "directory", "PATH",
-        "where the floor is measured; default: busd's data folder", OPT_FILE},
+        "directory for the disk baseline; default: busd's data directory", OPT_FILE},
     {BENCH_BASELINE_ONLY, "floor-only", NULL,
-        "measure the floor only; needs no busd but --directory", OPT_NOTHING},
+        "measure only the hardware baseline; with --directory, busd is not needed", OPT_NOTHING},
     {0},
 };
 
@@ -39,7 +41,7 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Sends one group and waits until it is on stable storage. */
+/** Sends one batch and waits until it is on stable storage. */
 static int
 send_group(struct bench_client *client, const struct bus_message *message, int64_t batch,
     const struct bus_message *messages)
@@ -143,7 +145,7 @@ measure(struct durable *durable, struct results *results, int64_t run)
     return code;
 }
 
-/** Where to measure the disk: as told, or where busd has its data. */
+/** Chooses the directory for the disk baseline: --directory, or else busd's data directory. */
 static int
 find_directory(struct durable *durable)
 {
@@ -229,8 +231,8 @@ const struct command command_bench_durable = {
     .group = "bench",
     .name = "durable",
     .arguments = "",
-    .text = "Measures producers that wait for stable storage (acks=all), and plain writes with "
-            "fdatasync() of the same groups on the same file system beside them.",
+    .text = "Measure producers that use acks=all, compared with plain writes and fdatasync() on "
+            "the same file system.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `bench latency`: the round trip time of one record between two processes.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/bench/bench.h"
@@ -7,25 +9,26 @@
 #include <string.h>
 
 enum {
-    WARM_ROUNDS = 20000, /* threads have started, pages are there; then the CPUs are settled */
-    WAIT_MS = 100,       /* a poll, where spinning would take the other side's CPU */
+    WARM_ROUNDS = 20000, /* lets threads start and pages fault in before pinning */
+    WAIT_MS = 100,       /* poll timeout when spinning would starve the other side */
 };
 
 struct latency {
-    struct bench bench; /* first: the members' context */
+    struct bench bench; /* must be first: the workers' context */
     struct bench_topic ping;
     struct bench_topic pong;
 };
 
 static const struct opt_def options[] = {
-    {'s', "size", "BYTES", "of a value; default: 32", OPT_NOTHING},
-    {'n', "count", "N", "round trips of a run; default: 200000", OPT_NOTHING},
-    {'r', "runs", "N", "the figures are medians of so many runs; default: 5", OPT_NOTHING},
-    {BENCH_PIN, "pin", "none|CPU,CPU", "CPUs for the two processes; default: the first two",
-        OPT_NOTHING},
-    {'T', "topic", "TOPIC", "send on this topic instead of a new one", OPT_TOPIC},
-    {'c', "config", "NAME=VALUE", "a setting of the new topics", OPT_TOPIC_SETTING},
-    {BENCH_BASELINE_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
+    {'s', "size", "BYTES", "value size; default: 32", OPT_NOTHING},
+    {'n', "count", "N", "round trips per run; default: 200000", OPT_NOTHING},
+    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {BENCH_PIN, "pin", "none|CPU,CPU",
+        "pin the two processes to these CPUs; default: the first two", OPT_NOTHING},
+    {'T', "topic", "TOPIC", "send to an existing topic instead of a temporary one", OPT_TOPIC},
+    {'c', "config", "NAME=VALUE", "set a setting of the temporary topics", OPT_TOPIC_SETTING},
+    {BENCH_BASELINE_ONLY, "floor-only", NULL,
+        "measure only the hardware baseline; busd is not needed", OPT_NOTHING},
     {0},
 };
 
@@ -36,7 +39,7 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Waits for the next record and checks that it is number `round`. */
+/** Waits for the next record and checks that it belongs to round `round`. */
 static int
 receive(struct bench_worker *worker, struct bench_client *client, int64_t round, int wait_ms)
 {
@@ -55,9 +58,9 @@ receive(struct bench_worker *worker, struct bench_client *client, int64_t round,
             memcpy(&seen, record.value, sizeof seen);
         if (seen == round)
             return 0;
-        err_set(BUS_ERR_CORRUPT_MESSAGE, "round %lld came, %lld was sent", (long long)seen,
+        err_set(BUS_ERR_CORRUPT_MESSAGE, "received round %lld, expected %lld", (long long)seen,
             (long long)round);
-        return worker_fail(worker, "a record that is not ours: use another topic");
+        return worker_fail(worker, "unexpected record (use a topic without other producers)");
     }
 }
 
@@ -148,7 +151,7 @@ measure_on_topics(struct latency *latency, struct results *results, int64_t run)
     struct bench *bench = &latency->bench;
     const char *user_topic = bench->topic;
     int code = bench_topic_open(bench, "ping", &latency->ping);
-    bench->topic = NULL; /* the way back has a topic of its own in any case */
+    bench->topic = NULL; /* the return path always uses a temporary topic */
     if (code == CTL_OK) {
         code = bench_topic_open(bench, "pong", &latency->pong);
         if (code == CTL_OK)
@@ -203,8 +206,8 @@ const struct command command_bench_latency = {
     .group = "bench",
     .name = "latency",
     .arguments = "",
-    .text = "Measures the round trip of one record through two topics between two processes that "
-            "spin, and the round trip of a cache line beside it.",
+    .text = "Measure the round trip of a record between two busy-polling processes, compared with "
+            "that of a cache line.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `bench throughput`: the rate of records through one partition.
+ */
 #include "base/clock.h"
 #include "base/err.h"
 #include "busctl/bench/bench.h"
@@ -8,33 +10,38 @@
 
 enum {
     POLL_RECORDS_MAX = 1000,
-    WAIT_MS = 20,              /* a poll of readers without a CPU of their own */
+    WAIT_MS = 20,              /* poll timeout for readers that share a CPU */
     HEADER_BYTES = 61,         /* of a batch */
-    RECORD_OVERHEAD_BYTES = 24 /* more than a record's lengths and deltas take */
+    RECORD_OVERHEAD_BYTES = 24 /* upper bound for a record's lengths and deltas */
 };
 
-static const int64_t default_bytes = INT64_C(1) << 28; /* of values in a run */
+static const int64_t default_bytes = INT64_C(1) << 28; /* value bytes per run */
 static const int64_t default_count_max = 10000000;
 
 struct throughput {
-    struct bench bench; /* first: the members' context */
+    struct bench bench; /* must be first: the workers' context */
     struct bench_topic topic;
 };
 
 static const struct opt_def options[] = {
-    {'s', "size", "BYTES", "of a value; default: 100", OPT_NOTHING},
-    {'b', "batch", "N", "records of a batch; default: 1000, or what fits into 1 MiB", OPT_NOTHING},
-    {'n', "count", "N", "records of a run; default: 256 MiB, at most 10000000", OPT_NOTHING},
-    {'t', "seconds", "N", "send for so long instead", OPT_NOTHING},
-    {'P', "producers", "N", "processes that send to the one partition; default: 1", OPT_NOTHING},
-    {'R', "readers", "N", "processes that read it all, 0: nobody does; default: 1", OPT_NOTHING},
-    {'r', "runs", "N", "the figures are medians of so many runs; default: 5", OPT_NOTHING},
-    {BENCH_PIN, "pin", "none|CPU,CPU",
-        "CPUs for producers, then readers; default: as they come, if there is one for each",
+    {'s', "size", "BYTES", "value size; default: 100", OPT_NOTHING},
+    {'b', "batch", "N", "records per batch; default: 1000, or as many as fit in 1 MiB",
         OPT_NOTHING},
-    {'T', "topic", "TOPIC", "use this topic instead of a new one", OPT_TOPIC},
-    {'c', "config", "NAME=VALUE", "a setting of the new topic", OPT_TOPIC_SETTING},
-    {BENCH_BASELINE_ONLY, "floor-only", NULL, "measure the floor only; needs no busd", OPT_NOTHING},
+    {'n', "count", "N", "records per run; default: 256 MiB worth, at most 10000000", OPT_NOTHING},
+    {'t', "seconds", "N", "run for N seconds instead of a fixed count", OPT_NOTHING},
+    {'P', "producers", "N", "number of producer processes; default: 1", OPT_NOTHING},
+    {'R', "readers", "N",
+        "number of consumer processes, each reading every record; may be 0; default: 1",
+        OPT_NOTHING},
+    {'r', "runs", "N", "report the median of N runs; default: 5", OPT_NOTHING},
+    {BENCH_PIN, "pin", "none|CPU,CPU",
+        "pin the producers, then the readers, to these CPUs; default: one CPU each, if there are "
+        "enough",
+        OPT_NOTHING},
+    {'T', "topic", "TOPIC", "use an existing topic instead of a temporary one", OPT_TOPIC},
+    {'c', "config", "NAME=VALUE", "set a setting of the temporary topic", OPT_TOPIC_SETTING},
+    {BENCH_BASELINE_ONLY, "floor-only", NULL,
+        "measure only the hardware baseline; busd is not needed", OPT_NOTHING},
     {0},
 };
 
@@ -46,7 +53,7 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** The block of values that a batch is made of, as messages. */
+/** Allocates the messages of one batch; their values lie in `*block`. */
 static struct bus_message *
 make_messages(const struct bench *bench, char **block)
 {
@@ -87,7 +94,7 @@ send_all(
             break;
         bool first = worker->report->records == 0;
         rc = send_batch(worker, client, messages, left < bench->batch ? left : bench->batch);
-        /* Threads that the first batch started are not to share our CPU. */
+        /* Pin only now, so that threads started by the first batch do not inherit our CPU. */
         if (first)
             worker_pin(worker);
     }
@@ -116,7 +123,7 @@ produce(struct bench_worker *worker)
         worker->report->end_ns = clock_mono_ns();
     }
     atomic_fetch_add(&worker->shared->sent, worker->report->records);
-    /* Release: whoever sees us finished sees what we sent. */
+    /* Release: pairs with the acquire in has_read_all(), and publishes our part of `sent`. */
     atomic_fetch_add_explicit(&worker->shared->finished, 1, memory_order_release);
     if (messages)
         bench_client_close(&client);
@@ -125,7 +132,7 @@ produce(struct bench_worker *worker)
     return rc;
 }
 
-/** Whether everything that was sent has been seen. */
+/** Returns true if all producers have finished and this reader has seen every record. */
 static bool
 has_read_all(const struct bench_worker *worker)
 {
@@ -154,7 +161,7 @@ read_all(struct bench_worker *worker, struct bench_client *client)
             worker_pin(worker);
         for (int i = 0; i < got; i++) {
             if (next >= 0 && records[i].offset != next) {
-                err_set(BUS_ERR_CORRUPT_MESSAGE, "offset %lld came, %lld was due",
+                err_set(BUS_ERR_CORRUPT_MESSAGE, "received offset %lld, expected %lld",
                     (long long)records[i].offset, (long long)next);
                 return worker_fail(worker, "poll");
             }
@@ -165,7 +172,7 @@ read_all(struct bench_worker *worker, struct bench_client *client)
         if (got > 0)
             worker->report->end_ns = clock_mono_ns();
     }
-    __asm__ volatile("" : : "r"(sum)); /* keeps the reads */
+    __asm__ volatile("" : : "r"(sum)); /* keeps the compiler from dropping the reads */
     return 0;
 }
 
@@ -247,7 +254,7 @@ print_results(struct bench *bench, struct results *results)
     out_end(out);
 }
 
-/** What was not said on the command line. */
+/** Fills in the defaults that depend on other options. */
 static void
 apply_defaults(struct bench *bench)
 {
@@ -289,8 +296,8 @@ const struct command command_bench_throughput = {
     .group = "bench",
     .name = "throughput",
     .arguments = "",
-    .text = "Measures how fast records go through one partition until every reader has the last, "
-            "and memcpy() of the same blocks beside it.",
+    .text = "Measure end-to-end throughput through one partition, compared with memcpy() of the "
+            "same data.",
     .options = options,
     .examples = examples,
     .run = run,

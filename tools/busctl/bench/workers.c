@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Starts and supervises the worker processes of a benchmark.
+ */
 #include "busctl/bench/workers.h"
 
 #include "base/check.h"
@@ -39,7 +41,7 @@ workers_init(struct workers *workers, const struct workers_options *options)
     if (workers->shared && workers->samples_max)
         workers->samples = map_shared(samples_bytes(workers));
     if (!workers->shared || (workers->samples_max && !workers->samples))
-        return err_sys(errno, "shared memory for the benchmark");
+        return err_sys(errno, "cannot map shared memory for the benchmark");
     return 0;
 }
 
@@ -64,7 +66,7 @@ worker_wait_for_start(struct bench_worker *worker)
 {
     struct workers_shared *shared = worker->shared;
     atomic_fetch_add_explicit(&shared->ready, 1, memory_order_acq_rel);
-    /* Acquire: pairs with the release of `go` in let_go(). */
+    /* Acquire: pairs with the release of `go` in supervise(). */
     while (!atomic_load_explicit(&shared->go, memory_order_acquire)) {
         if (worker_should_stop(worker))
             return false;
@@ -88,7 +90,8 @@ int
 worker_fail(struct bench_worker *worker, const char *what)
 {
     int expected = 0;
-    /* The first one may write the text; the parent reads it after this process has ended. */
+    /* Only the first worker to fail writes the text. The parent reads it after that worker exits.
+     */
     if (atomic_compare_exchange_strong(&worker->shared->failed, &expected, 1))
         snprintf(worker->shared->error, sizeof worker->shared->error, "%s: %s", what, bus_error());
     return -1;
@@ -124,7 +127,7 @@ worker_main(struct workers *workers, const struct workers_options *options, int 
     _exit(options->run_worker(&worker) < 0 ? 1 : 0);
 }
 
-/** Takes the exit of one process that is in the list; false while all run. */
+/** Reaps one worker. Returns false if none has exited. */
 static bool
 reap(struct workers *workers, pid_t *pids, int *left, int flags)
 {
@@ -140,7 +143,7 @@ reap(struct workers *workers, pid_t *pids, int *left, int flags)
         int expected = 0;
         if (status != 0 && atomic_compare_exchange_strong(&workers->shared->failed, &expected, 1))
             snprintf(workers->shared->error, sizeof workers->shared->error,
-                "a process of the benchmark ended early (status %d)", status);
+                "a benchmark process exited early (status %d)", status);
     }
     return true;
 }
@@ -155,7 +158,7 @@ kill_all(struct workers *workers, pid_t *pids, int left)
     }
 }
 
-/** Waits for all to be ready, lets them go, waits for all to end. */
+/** Waits until all workers are ready, releases them, and waits for them to exit. */
 static int
 supervise(struct workers *workers, pid_t *pids)
 {
@@ -166,7 +169,7 @@ supervise(struct workers *workers, pid_t *pids)
         if (!reap(workers, pids, &left, WNOHANG))
             sleep_briefly();
     }
-    /* Release: pairs with the acquire in member_ready(). */
+    /* Release: pairs with the acquire in worker_wait_for_start(). */
     if (left == workers->count)
         atomic_store_explicit(&shared->go, 1, memory_order_release);
     bool signalled = false;
@@ -190,7 +193,7 @@ workers_run(struct workers *workers, const struct workers_options *options)
         if (pids[i] == 0)
             worker_main(workers, options, i);
         if (pids[i] < 0) {
-            rc = err_sys(errno, "start process %d of the benchmark", i);
+            rc = err_sys(errno, "cannot start benchmark process %d", i);
             pids[i] = 0;
             kill_all(workers, pids, i);
         }
@@ -208,7 +211,7 @@ by_value(const void *a, const void *b)
 size_t
 workers_sort_samples(struct workers *workers, int first, uint32_t **sorted)
 {
-    /* The gaps between the members' samples are closed in place. */
+    /* Close the gaps between the workers' samples in place. */
     uint32_t *to = workers->samples + (size_t)first * workers->samples_max;
     size_t count = 0;
     for (int i = first; i < workers->count; i++) {

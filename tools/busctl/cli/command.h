@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The commands: each file defines one row, commands.def lists them.
+ * The commands of busctl. Each is defined in its own file and listed in commands.def.
  */
 #ifndef BUSCTL_CLI_COMMAND_H
 #define BUSCTL_CLI_COMMAND_H
@@ -14,37 +14,39 @@ struct command {
     const char *arguments; /* "TOPIC [FILE]..." for the usage line */
     const char *text;      /* one sentence */
     const struct opt_def *options;
-    const char *const *examples; /* command lines with $0 for the program; NULL ends */
-    enum opt_complete first;     /* what the first argument is */
-    enum opt_complete others;    /* what the others are */
-    /** Runs it. `opts` is at the start of the command's own words. Returns an exit code. */
+    const char *const *examples; /* NULL-terminated; $0 stands for the program */
+    enum opt_complete first;     /* completion of the first argument */
+    enum opt_complete others;    /* completion of the other arguments */
+    /** Runs the command. `opts` is positioned at its first word. Returns an exit code. */
     int (*run)(struct ctl *ctl, struct opts *opts);
 };
 
-/** Row number `index` in the order of commands.def; NULL behind the last. */
+/** Returns command number `index` in the order of commands.def, or NULL past the last. */
 const struct command *command_at(size_t index);
 
-/** The command `name` of `group` (NULL: of none); NULL when there is none. */
+/**
+ * Returns the command `name` in `group` (NULL for a top-level command), or NULL if there is none.
+ */
 const struct command *command_find(const char *group, const char *name);
 
-/** Whether commands of this group exist. */
+/** Returns true if `name` is a command group, such as "topic". */
 bool command_is_group(const char *name);
 
 /**
- * The command, or the group when `group` is NULL, whose name comes nearest to `name`; NULL when
- * nothing is near.
+ * Returns the name closest to `name` among the commands of `group`, or among the top-level commands
+ * and groups if `group` is NULL. Returns NULL if nothing is close.
  */
 const char *command_suggest(const char *group, const char *name);
 
-/** Prints what `program` can do, all of it or one group; to stdout or stderr. */
+/** Prints the list of all commands, or of those in `group`, to stdout or stderr. */
 void help_program(const struct ctl *ctl, const char *group, bool to_stderr);
 
 /** Prints the help of one command to stdout. */
 void help_command(const struct ctl *ctl, const struct command *command);
 
 /**
- * The hidden command behind bash completion: prints what may stand in place of the last word of
- * `words`, one a line; the line ":files" asks for the names of files. Returns an exit code.
+ * Implements the hidden command used by bash completion. Prints the candidates for the last of
+ * `words`, one per line; the line ":files" requests file name completion. Returns an exit code.
  */
 int complete_words(struct ctl *ctl, int count, char **words);
 

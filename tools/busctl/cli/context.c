@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Error output, prompts and connection setup for busctl commands.
+ */
 #include "busctl/cli/context.h"
 
 #include "base/clock.h"
@@ -12,7 +14,7 @@
 #include <unistd.h>
 
 enum {
-    STARTUP_GRACE_MS = 300, /* a busd that was started just before may take so long to listen */
+    STARTUP_GRACE_MS = 300, /* how long a newly started busd may take to listen */
     RETRY_INTERVAL_NS = 5 * 1000000,
 };
 
@@ -65,15 +67,16 @@ ctl_usage(const struct ctl *ctl, const char *format, ...)
     return CTL_USAGE;
 }
 
-/** What busctl can add to the words of the library, which name the thing and mostly the remedy. */
+/** Hints that busctl appends to libbus's error messages. */
 static const struct hint {
     int code;
     const char *text;
 } hints[] = {
     {BUS_ERR_DAEMON_UNAVAILABLE, " (--socket)"},
-    {BUS_ERR_OFFSET_OUT_OF_RANGE, ": begin at one of these, at beginning or at end"},
-    {BUS_ERR_PARTITION_OFFLINE, ": the trace of busd tells why"},
-    {BUS_ERR_CORRUPT_MESSAGE, ": 'log verify' shows the extent; what is behind it can be read"},
+    {BUS_ERR_OFFSET_OUT_OF_RANGE, ": start at an offset in that range, at 'beginning' or at 'end'"},
+    {BUS_ERR_PARTITION_OFFLINE, ": see the busd log for the cause"},
+    {BUS_ERR_CORRUPT_MESSAGE,
+        ": run 'log verify' to find the extent; later records can still be read"},
 };
 
 static const struct hint *
@@ -85,7 +88,7 @@ find_hint(int code)
     return NULL;
 }
 
-/** Leaves out "topic NAME: " in front of words that name it once more. */
+/** Skips a leading "topic NAME: " if the remainder of the text also contains the name. */
 static const char *
 strip_topic_prefix(const char *text, const char *subject)
 {
@@ -119,7 +122,7 @@ ctl_fail_bus(const struct ctl *ctl, int rc, const char *subject)
 int
 ctl_no_memory(const struct ctl *ctl)
 {
-    return ctl_fail(ctl, "out of memory: end other programs and try again");
+    return ctl_fail(ctl, "out of memory");
 }
 
 int
@@ -129,7 +132,7 @@ ctl_out(struct ctl *ctl)
     return ctl->out ? CTL_OK : ctl_no_memory(ctl);
 }
 
-/** "busd & busctl …" in a script: who was started a moment ago is given time to listen. */
+/** Connects, retrying briefly so that "busd & busctl …" works in a script. */
 static int
 open_with_retry(const struct bus_config *config, struct bus **bus)
 {
@@ -146,7 +149,7 @@ open_with_retry(const struct bus_config *config, struct bus **bus)
 int
 ctl_connect_with(const struct ctl *ctl, struct bus_config *config, struct bus **bus)
 {
-    /* Others see it in the members of groups. */
+    /* The client id appears in group descriptions. */
     int rc = bus_config_set(config, "client.id", ctl->program);
     if (rc == 0 && ctl->socket)
         rc = bus_config_set(config, "socket.path", ctl->socket);
@@ -196,5 +199,5 @@ ctl_flush(const struct ctl *ctl)
         return CTL_OK;
     if (errno == EPIPE)
         return CTL_OK;
-    return ctl_fail(ctl, "standard output: %s: make room where it goes to", strerror(errno));
+    return ctl_fail(ctl, "cannot write to standard output: %s", strerror(errno));
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The handler for SIGINT and SIGTERM.
+ */
 #include "busctl/cli/interrupt.h"
 
 #include <errno.h>

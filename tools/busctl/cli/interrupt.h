@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * SIGINT and SIGTERM as a wish to end, not as a death.
+ * Graceful shutdown on SIGINT and SIGTERM.
  */
 #ifndef BUSCTL_CLI_INTERRUPT_H
 #define BUSCTL_CLI_INTERRUPT_H
@@ -8,16 +8,16 @@
 #include <stdbool.h>
 
 /**
- * Catches both signals. System calls that wait return with EINTR, and a bus_poll() of `consumer`
- * (may be NULL; borrowed until interrupt_release()) returns. A second signal ends the process.
- * Thread: main.
+ * Installs handlers for both signals. A signal makes blocking system calls fail with EINTR and
+ * wakes a bus_poll() on `consumer` (may be NULL; borrowed until interrupt_release()). A second
+ * signal terminates the process. Thread: main.
  */
 void interrupt_catch(struct bus_consumer *consumer);
 
-/** Lets go of the consumer, before it is closed. Later signals end the process. */
+/** Restores the default signal actions. Must be called before the consumer is closed. */
 void interrupt_release(void);
 
-/** Whether a signal came. Thread: any. */
+/** Returns true if a signal was received. Thread: any. */
 bool interrupted(void);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Strict parsers for integers and decimals.
+ */
 #include "busctl/cli/number.h"
 
 #include "base/err.h"
@@ -36,15 +38,18 @@ number_parse(const char *text, int64_t min, int64_t max, int64_t *number)
         end++;
     long long scaled;
     if (!digit || *end != '\0' || errno || __builtin_mul_overflow(value, 1LL << shift, &scaled))
-        return err_set(BUS_ERR_INVALID_FORMAT, "'%s' is not a whole number", text);
+        return err_set(BUS_ERR_INVALID_FORMAT, "'%s' is not an integer", text);
     if (scaled < min || scaled > max)
-        return err_set(BUS_ERR_INVALID_FORMAT, "%s is not within %lld to %lld", text,
+        return err_set(BUS_ERR_INVALID_FORMAT, "%s is out of range (%lld to %lld)", text,
             (long long)min, (long long)max);
     *number = scaled;
     return 0;
 }
 
-/** "12", "0.5", ".5", "12."; strtod() alone would also take hexadecimal, infinity and blanks. */
+/**
+ * Accepts "12", "0.5", ".5" and "12.". strtod() alone would also accept hexadecimal, infinity and
+ * leading blanks.
+ */
 static bool
 is_decimal(const char *text)
 {
@@ -61,7 +66,7 @@ decimal_parse(const char *text, double min, double max, double *number)
     if (value < 0)
         return err_set(BUS_ERR_INVALID_FORMAT, "'%s' is not a number", text);
     if (value < min || value > max)
-        return err_set(BUS_ERR_INVALID_FORMAT, "%s is not within %g to %g", text, min, max);
+        return err_set(BUS_ERR_INVALID_FORMAT, "%s is out of range (%g to %g)", text, min, max);
     *number = value;
     return 0;
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parses and resolves offset specifications.
+ */
 #include "busctl/cli/offset_spec.h"
 
 #include "base/err.h"
@@ -42,7 +44,7 @@ static int
 invalid_spec(const char *word)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
-        "'%s' is no place: write beginning, end, offset N, time T or shift ±N", word);
+        "invalid position '%s': expected beginning, end, offset N, time T or shift ±N", word);
 }
 
 static int
@@ -50,7 +52,7 @@ parse_value(const char *word, const char *text, int64_t now_ms, struct offset_sp
 {
     if (spec->kind == OFFSET_SPEC_TIME) {
         int rc = time_parse(text + (text[0] == '@'), now_ms, &spec->value);
-        /* Nothing is older than the epoch, and what is below zero are no times for busd. */
+        /* Clamp to the epoch: busd treats negative timestamps as special offsets. */
         spec->value = spec->value < 0 ? 0 : spec->value;
         return rc;
     }
@@ -58,11 +60,11 @@ parse_value(const char *word, const char *text, int64_t now_ms, struct offset_sp
     bool plus = shift && text[0] == '+' && text[1] != '-';
     if (number_parse(text + plus, shift ? -INT64_MAX : 0, INT64_MAX, &spec->value) == 0)
         return 0;
-    return err_set(BUS_ERR_INVALID_FORMAT, "%s %s: a number is wanted, as in %s", word, text,
-        shift ? "shift -100" : "offset 100");
+    return err_set(BUS_ERR_INVALID_FORMAT, "invalid %s '%s': expected a number, as in %s", word,
+        text, shift ? "shift -100" : "offset 100");
 }
 
-/** The short forms. */
+/** Parses the short forms N and @T. */
 static int
 parse_short(const char *word, int64_t now_ms, struct offset_spec *spec)
 {
@@ -86,15 +88,14 @@ offset_spec_parse(const char *word, const char *next_word, int64_t now_ms, struc
     if (!needs_value)
         return word[n] ? invalid_spec(word) : 0;
     if (!next_word || !*next_word)
-        return err_set(BUS_ERR_INVALID_FORMAT, "%s: a value must follow, as in %s",
-            keywords[i].word,
+        return err_set(BUS_ERR_INVALID_FORMAT, "'%s' requires a value, as in %s", keywords[i].word,
             keywords[i].kind == OFFSET_SPEC_OFFSET ? "offset 100"
             : keywords[i].kind == OFFSET_SPEC_TIME ? "time -1h"
                                                    : "shift -100");
     return parse_value(keywords[i].word, next_word, now_ms, spec);
 }
 
-/** The nearest offset that the log has, or its end. */
+/** Clamps `requested` to the range from the log start to the log end. */
 static enum offset_spec_status
 clamp(const struct partition_offsets *offsets, int64_t requested, int64_t *offset)
 {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A place in a partition as people name it: where `group reset` moves offsets to, and
- * `topic delete-records` the start.
+ * Offset specifications: a position in a partition, as written for `group reset --to` and `topic
+ * delete-records --before`.
  */
 #ifndef BUSCTL_CLI_OFFSET_SPEC_H
 #define BUSCTL_CLI_OFFSET_SPEC_H
@@ -12,8 +12,8 @@ enum offset_spec_kind {
     OFFSET_SPEC_BEGINNING,
     OFFSET_SPEC_END,
     OFFSET_SPEC_OFFSET, /* `value` is the offset */
-    OFFSET_SPEC_TIME,   /* `value` is milliseconds since 1970 */
-    OFFSET_SPEC_SHIFT,  /* `value` is added to what is committed */
+    OFFSET_SPEC_TIME,   /* `value` is a Unix time in milliseconds */
+    OFFSET_SPEC_SHIFT,  /* `value` is added to the committed offset */
 };
 
 struct offset_spec {
@@ -21,34 +21,37 @@ struct offset_spec {
     int64_t value;
 };
 
-/** Whether the word is one that a second one must follow: offset, time, shift. */
+/** Returns true if `word` must be followed by a value: offset, time or shift. */
 bool offset_spec_needs_value(const char *word);
 
 /**
- * Reads beginning, end, offset N, time T, shift ±N, or short N and @T. `more` is the second word;
- * NULL: there is none, or it stands behind a blank in the first. Returns 0 or
- * -BUS_ERR_INVALID_FORMAT.
+ * Parses "beginning", "end", "offset N", "time T", "shift ±N", or the short forms N and @T.
+ * `next_word` is the value, or NULL if there is none or it follows a space within `word`. Returns 0
+ * or -BUS_ERR_INVALID_FORMAT.
  */
 int offset_spec_parse(
     const char *word, const char *next_word, int64_t now_ms, struct offset_spec *spec);
 
-/** What is known of a partition that is to be moved; -1 where there is nothing. */
+/** The offsets needed to resolve a specification in one partition; -1 if absent. */
 struct partition_offsets {
     int64_t committed;
     int64_t log_start, log_end;
-    int64_t at_time; /* the first record at or after the time asked for */
+    int64_t at_time; /* the first record at or after the requested time */
 };
 
-/** What came of it. */
+/** How a specification was resolved. */
 enum offset_spec_status {
     OFFSET_SPEC_FOUND,
-    OFFSET_SPEC_BEFORE_START, /* was before the log start, and is that now */
-    OFFSET_SPEC_PAST_END,     /* was past the end, and is that now */
-    OFFSET_SPEC_NO_RECORD,    /* no record is that young: the end */
-    OFFSET_SPEC_NO_COMMIT,    /* nothing is committed that could be shifted */
+    OFFSET_SPEC_BEFORE_START, /* clamped to the log start */
+    OFFSET_SPEC_PAST_END,     /* clamped to the log end */
+    OFFSET_SPEC_NO_RECORD,    /* no record at or after the time: the log end */
+    OFFSET_SPEC_NO_COMMIT,    /* no committed offset to shift */
 };
 
-/** The offset that the target stands for in a partition, always one of the log. */
+/**
+ * Resolves `spec` in one partition. *offset lies between the log start and the log end, except for
+ * OFFSET_SPEC_NO_COMMIT, where it is -1.
+ */
 enum offset_spec_status offset_spec_resolve(
     const struct offset_spec *spec, const struct partition_offsets *offsets, int64_t *offset);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Option parsing on top of getopt_long(), with error messages that suggest corrections.
+ */
 #include "busctl/cli/opt.h"
 
 #include "base/array.h"
@@ -11,11 +13,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { OPTION_NAME_MAX = 63 }; /* of a name that may be meant for one of ours */
+enum { OPTION_NAME_MAX = 63 }; /* no suggestions are made for longer names */
 
 const struct opt_def opt_global[] = {
-    {OPT_SOCKET, "socket", "PATH", "the socket of busd", OPT_FILE},
-    {OPT_JSON, "json", NULL, "print data as JSON, one object a line", OPT_NOTHING},
+    {OPT_SOCKET, "socket", "PATH", "connect to busd at this Unix socket", OPT_FILE},
+    {OPT_JSON, "json", NULL, "print data as JSON, one object per line", OPT_NOTHING},
     {OPT_HELP, "help", NULL, "show this help", OPT_NOTHING},
     {OPT_VERSION, "version", NULL, "show the version", OPT_NOTHING},
     {0},
@@ -46,14 +48,14 @@ opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int ar
     opts->argc = argc;
     opts->argv = argv;
     size_t longs = 0, shorts = 0;
-    /* '+' stops at the first argument; ':' tells a missing value from an unknown option. */
+    /* '+' stops at the first argument; ':' distinguishes a missing value from an unknown option. */
     if (stop_at_argument)
         opts->shorts[shorts++] = '+';
     opts->shorts[shorts++] = ':';
     add_options(opts, defs, &longs, &shorts);
     add_options(opts, opt_global, &longs, &shorts);
     opterr = 0;
-    optind = 0; /* glibc starts anew */
+    optind = 0; /* makes glibc reinitialize */
 }
 
 static int
@@ -63,7 +65,7 @@ request_exit(struct opts *opts, int exit_code)
     return OPTS_EXIT;
 }
 
-/** What is wrong with a word that is, or begins as, a long option. */
+/** Reports an invalid long option. */
 static int
 report_long_option(struct opts *opts, const char *word)
 {
@@ -71,7 +73,7 @@ report_long_option(struct opts *opts, const char *word)
     struct suggest suggest;
     char name[OPTION_NAME_MAX + 1];
     if (length > OPTION_NAME_MAX)
-        return ctl_usage(opts->ctl, "no option %s", word);
+        return ctl_usage(opts->ctl, "unknown option %s", word);
     memcpy(name, word + 2, length);
     name[length] = '\0';
     suggest_init(&suggest, name);
@@ -80,17 +82,16 @@ report_long_option(struct opts *opts, const char *word)
         found += strncmp(option->name, name, length) == 0;
     }
     if (optopt != 0)
-        return ctl_usage(opts->ctl, "option --%s takes no value", name);
+        return ctl_usage(opts->ctl, "option --%s does not take a value", name);
     if (found > 1)
-        return ctl_usage(
-            opts->ctl, "--%s may be short for several options: write more of it", name);
+        return ctl_usage(opts->ctl, "option --%s is ambiguous", name);
     if (!suggest.best)
-        return ctl_usage(opts->ctl, "no option --%s", name);
-    ctl_fail(opts->ctl, "no option --%s: did you mean --%s?", name, suggest.best);
+        return ctl_usage(opts->ctl, "unknown option --%s", name);
+    ctl_fail(opts->ctl, "unknown option --%s: did you mean --%s?", name, suggest.best);
     return CTL_USAGE;
 }
 
-/** Whether getopt complains of a long option: what has no name of ours leaves 0 in optopt. */
+/** Returns true if getopt's error concerns a long option. An unknown one leaves optopt at 0. */
 static bool
 is_long_option_error(const struct opts *opts, const char *word)
 {
@@ -98,14 +99,14 @@ is_long_option_error(const struct opts *opts, const char *word)
         return false;
     if (optopt == 0 || optopt >= OPT_LONG)
         return true;
-    /* A long one that has a letter too. */
+    /* A long option that also has a short form. */
     for (const struct option *option = opts->longs; option->name; option++)
         if (option->val == optopt)
             return strncmp(option->name, word + 2, strcspn(word + 2, "=")) == 0;
     return false;
 }
 
-/** Tells what getopt did not like in a word, as the user wrote it. */
+/** Reports a getopt error, naming the option as the user wrote it. */
 static int
 report_error(struct opts *opts, int error)
 {
@@ -114,10 +115,10 @@ report_error(struct opts *opts, int error)
     char letter[3] = {'-', (char)optopt, '\0'};
     if (error == ':')
         return request_exit(
-            opts, ctl_usage(opts->ctl, "option %s needs a value", is_long ? word : letter));
+            opts, ctl_usage(opts->ctl, "option %s requires a value", is_long ? word : letter));
     if (is_long)
         return request_exit(opts, report_long_option(opts, word));
-    return request_exit(opts, ctl_usage(opts->ctl, "no option %s", letter));
+    return request_exit(opts, ctl_usage(opts->ctl, "unknown option %s", letter));
 }
 
 static void
@@ -137,7 +138,8 @@ opts_next(struct opts *opts)
             return OPTS_END;
         case OPT_SOCKET:
             if (!*optarg)
-                return request_exit(opts, ctl_usage(opts->ctl, "--socket is empty: give a path"));
+                return request_exit(
+                    opts, ctl_usage(opts->ctl, "--socket requires a non-empty path"));
             opts->ctl->socket = optarg;
             continue;
         case OPT_JSON:
@@ -175,9 +177,9 @@ opts_expect(struct opts *opts, int min, int max, const char *what)
 {
     int have = opts->argc - optind;
     if (have < min)
-        return ctl_usage(opts->ctl, "%s is missing", what);
+        return ctl_usage(opts->ctl, "missing %s", what);
     if (max >= 0 && have > max)
-        return ctl_usage(opts->ctl, "'%s' is one argument too many", opts->argv[optind + max]);
+        return ctl_usage(opts->ctl, "unexpected argument '%s'", opts->argv[optind + max]);
     return CTL_OK;
 }
 
@@ -187,10 +189,10 @@ opts_number(const struct opts *opts, const char *name, int64_t min, int64_t max,
     if (number_parse(opts->value, min, max, number) == 0)
         return CTL_OK;
     if (max == INT64_MAX)
-        return ctl_usage(opts->ctl, "%s %s: a number of at least %lld is wanted", name, opts->value,
-            (long long)min);
-    return ctl_usage(opts->ctl, "%s %s: a number from %lld to %lld is wanted", name, opts->value,
-        (long long)min, (long long)max);
+        return ctl_usage(opts->ctl, "invalid %s '%s': expected a number of at least %lld", name,
+            opts->value, (long long)min);
+    return ctl_usage(opts->ctl, "invalid %s '%s': expected a number from %lld to %lld", name,
+        opts->value, (long long)min, (long long)max);
 }
 
 int
@@ -198,7 +200,7 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
 {
     char *value = strchr(argument, '=');
     if (value == argument || (!value && !allow_reset))
-        return ctl_usage(opts->ctl, "'%s' has not the form name=value", argument);
+        return ctl_usage(opts->ctl, "invalid setting '%s': expected name=value", argument);
     if (value)
         *value++ = '\0';
     if (!ARRAY_RESERVE(list->items, list->capacity, list->count + 1))
@@ -207,7 +209,7 @@ opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_set
     return CTL_OK;
 }
 
-/** A name that does not exist for a client; tells what may have been meant. */
+/** Reports an unknown client setting and suggests the closest name. */
 static int
 unknown_setting(const struct opts *opts, const char *name)
 {
@@ -217,10 +219,9 @@ unknown_setting(const struct opts *opts, const char *name)
     for (size_t i = 0; bus_config_info(i, &def) == 0; i++)
         suggest_try(&suggest, def.name);
     if (suggest.best)
-        ctl_fail(opts->ctl, "no setting '%s': did you mean '%s'?", name, suggest.best);
+        ctl_fail(opts->ctl, "unknown setting '%s': did you mean '%s'?", name, suggest.best);
     else
-        ctl_fail(
-            opts->ctl, "no setting '%s': '%s config list' shows all", name, opts->ctl->program);
+        ctl_fail(opts->ctl, "unknown setting '%s': see '%s config list'", name, opts->ctl->program);
     return CTL_USAGE;
 }
 
@@ -239,11 +240,11 @@ opts_config(const struct opts *opts, struct bus_config *config, const char *name
 int
 opts_config_pair(const struct opts *opts, struct bus_config *config)
 {
-    /* The words of argv may be written to. */
+    /* The strings of argv are writable. */
     char *name = (char *)opts->value;
     char *value = strchr(name, '=');
     if (!value)
-        return ctl_usage(opts->ctl, "-X %s: NAME=VALUE is wanted", name);
+        return ctl_usage(opts->ctl, "invalid -X '%s': expected NAME=VALUE", name);
     *value++ = '\0';
     return opts_config(opts, config, name, value);
 }

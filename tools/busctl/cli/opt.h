@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Options: one row feeds getopt_long(), the help and the completion.
+ * Option parsing. One table of definitions feeds getopt_long(), the help and the completion.
  */
 #ifndef BUSCTL_CLI_OPT_H
 #define BUSCTL_CLI_OPT_H
@@ -9,11 +9,11 @@
 #include <getopt.h>
 
 enum {
-    OPT_DEFS_MAX = 32, /* of a command with the global ones */
-    OPT_LONG = 256,    /* first key of options that have no letter */
+    OPT_DEFS_MAX = 32, /* per command, including the global options */
+    OPT_LONG = 256,    /* first key for options without a short form */
 };
 
-/** What can stand in a place, for the completion. */
+/** The kind of value that completion offers for an option or argument. */
 enum opt_complete {
     OPT_NOTHING = 0,
     OPT_TOPIC,
@@ -25,14 +25,14 @@ enum opt_complete {
 };
 
 struct opt_def {
-    int key;           /* the letter, or OPT_LONG and up; 0 ends the table */
+    int key;           /* the short option, or OPT_LONG and up; 0 ends the table */
     const char *name;  /* the long name */
-    const char *value; /* "N", or "none|zstd" for words; NULL: takes no value */
-    const char *text;  /* half a sentence for the help */
+    const char *value; /* "N", or choices as in "none|zstd"; NULL: a flag */
+    const char *text;  /* description for the help */
     enum opt_complete complete;
 };
 
-/** The options that every command takes; ends with key 0. */
+/** The options that every command accepts, terminated by key 0. */
 extern const struct opt_def opt_global[];
 
 /** Keys of the global options. */
@@ -43,10 +43,10 @@ enum {
     OPT_VERSION,
 };
 
-/** What opts_next() returns beside keys. */
+/** The values that opts_next() returns other than option keys. */
 enum {
-    OPTS_END = -1,  /* no more options: the arguments start */
-    OPTS_EXIT = -2, /* the command ends with opts.exit_code */
+    OPTS_END = -1,  /* no more options; the arguments follow */
+    OPTS_EXIT = -2, /* the command must exit with opts.exit_code */
 };
 
 struct opts {
@@ -60,61 +60,61 @@ struct opts {
 };
 
 /**
- * Prepares the options of `rows` (may be NULL) and the global ones over argv, whose first word is
- * skipped. With `stop_at_argument` parsing ends at the first word that is no option.
+ * Prepares to parse argv, skipping its first word, with the options in `defs` (may be NULL) and the
+ * global ones. With `stop_at_argument`, parsing stops at the first word that is not an option.
  */
 void opts_init(struct opts *opts, struct ctl *ctl, const struct opt_def *defs, int argc,
     char **argv, bool stop_at_argument);
 
 /**
- * The key of the next option, its value in opts->value; OPTS_END, or OPTS_EXIT after the help, the
- * version or an error was printed. Global options are taken care of here.
+ * Returns the key of the next option and stores its value in opts->value. Returns OPTS_END after
+ * the last option, or OPTS_EXIT after printing the help, the version or an error. Global options
+ * are handled internally.
  */
 int opts_next(struct opts *opts);
 
-/** The next word of the command line, for an option whose value has two words; NULL: none is left.
- */
+/** Consumes the next word, for an option with a two-word value. Returns NULL if there is none. */
 const char *opts_next_word(struct opts *opts);
 
-/** The arguments behind the options; NULL ends. */
+/** Returns the NULL-terminated arguments that remain after the options. */
 char **opts_arguments(struct opts *opts);
 
 /**
- * Checks that the command has `min` to `max` arguments (-1: any number). Returns CTL_OK, or
- * CTL_USAGE after telling; `what` names the arguments.
+ * Checks that the command has between `min` and `max` arguments (-1: no limit). Returns CTL_OK, or
+ * reports the error and returns CTL_USAGE. `what` names a missing argument.
  */
 int opts_expect(struct opts *opts, int min, int max, const char *what);
 
 /**
- * Reads a whole number of `min` to `max` with an optional k, m, g (1024) suffix from `text`; for
- * the option `name`. Returns CTL_OK, or CTL_USAGE after telling.
+ * Parses opts->value as an integer between `min` and `max`, with an optional suffix k, m or g
+ * (powers of 1024). Returns CTL_OK, or reports an error for option `name` and returns CTL_USAGE.
  */
 int opts_number(
     const struct opts *opts, const char *name, int64_t min, int64_t max, int64_t *number);
 
-/** A table of name=value arguments. */
+/** A list of name=value arguments. */
 struct opt_settings {
     struct bus_setting *items; /* owned; the strings are borrowed from argv */
     size_t count, capacity;
 };
 
 /**
- * Adds "name=value", or with `allow_reset` and no '=' the name alone (value NULL). The argument is
- * cut at the '='. Returns CTL_OK, or an exit code after telling.
+ * Appends "name=value" to `list`, splitting `argument` in place. With `allow_reset`, a bare name is
+ * accepted and gets a NULL value. Reports errors and returns an exit code.
  */
 int opts_setting(struct opts *opts, char *argument, bool allow_reset, struct opt_settings *list);
 
 /**
- * Sets a setting of a client as an option asks. Returns CTL_OK, or CTL_USAGE after telling what is
- * wrong with the name or the value.
+ * Sets a client setting in `config`. Returns CTL_OK, or reports an invalid name or value and
+ * returns CTL_USAGE.
  */
 int opts_config(
     const struct opts *opts, struct bus_config *config, const char *name, const char *value);
 
-/** The same for -X: the option's value is "name=value", and is cut at the '='. */
+/** Like opts_config(), for the "name=value" of -X, which is split in place. */
 int opts_config_pair(const struct opts *opts, struct bus_config *config);
 
-/** Releases the table. */
+/** Frees the list. */
 void opts_settings_fini(struct opt_settings *list);
 
 #endif

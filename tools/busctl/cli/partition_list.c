@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parses partition lists and queries the offsets of their partitions.
+ */
 #include "busctl/cli/partition_list.h"
 
 #include "base/array.h"
@@ -6,7 +8,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/** Reads "3" or "2-5" at *at and moves behind it; false when it is neither. */
+/** Parses "3" or "2-5" at *at and advances past it. Returns false on a syntax error. */
 static bool
 parse_range(const char **at, int64_t *first, int64_t *last)
 {
@@ -31,11 +33,14 @@ partition_list_parse(
     const char *at = list;
     do {
         if (list && !parse_range(&at, &first, &last))
-            return ctl_usage(ctl, "%s%s: partitions as in 0,2-5 are wanted", what, list);
+            return ctl_usage(ctl,
+                "%s%s: invalid partition list: expected numbers and ranges, as in 0,2-5", what,
+                list);
         if (last >= partition_count)
             return ctl_fail(ctl,
-                partition_count == 1 ? "partition %lld: the topic has partition 0 only"
-                                     : "partition %lld: the topic has the partitions 0 to %d",
+                partition_count == 1
+                    ? "partition %lld does not exist: the topic has only partition 0"
+                    : "partition %lld does not exist: the topic has partitions 0 to %d",
                 (long long)last, partition_count - 1);
         for (int64_t i = first; i <= last; i++)
             selected[i] = true;
@@ -69,7 +74,7 @@ grow(struct partition_list *partitions, size_t more)
            ARRAY_RESERVE(partitions->names, partitions->name_capacity, partitions->name_count + 1);
 }
 
-/** Takes the name. */
+/** Adds the selected partitions of a topic. Takes ownership of `name`. */
 static int
 add_partitions(struct ctl *ctl, struct partition_list *partitions, char *name, const bool *selected,
     int32_t partition_count)
@@ -96,7 +101,7 @@ add_partitions(struct ctl *ctl, struct partition_list *partitions, char *name, c
     return CTL_OK;
 }
 
-/** Takes the name. */
+/** Adds the partitions in `list` of topic `name`. Takes ownership of `name`. */
 static int
 add_topic(struct ctl *ctl, struct bus *bus, struct partition_list *partitions, char *name,
     const char *list)
@@ -132,7 +137,7 @@ partition_list_add(
 {
     size_t length = strcspn(text, ":");
     if (length == 0)
-        return ctl_usage(ctl, "'%s' has not the form TOPIC or TOPIC:0,2-5", text);
+        return ctl_usage(ctl, "invalid topic '%s': expected TOPIC or TOPIC:0,2-5", text);
     char *name = strndup(text, length);
     if (!name)
         return ctl_no_memory(ctl);
@@ -160,8 +165,8 @@ partition_list_fetch_offsets(struct ctl *ctl, struct bus *bus,
     const struct partition_list *partitions, const struct offset_spec *spec,
     struct partition_offsets **found)
 {
-    /* The end before the time: it stands in when no record is that young, and must not be past
-     * one that comes in between. */
+    /* Query the end before the time. The end is used if no record matches the time, and it must not
+     * skip a record that is appended between the two queries. */
     const int64_t times[] = {BUS_OFFSET_BEGINNING, BUS_OFFSET_END, spec->value};
     bool by_time = spec->kind == OFFSET_SPEC_TIME;
     size_t count = partitions->count, time_count = by_time ? 3 : 2;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Parsers for times, start positions and ranges.
+ */
 #include "busctl/cli/timeparse.h"
 
 #include "base/err.h"
@@ -9,7 +11,7 @@
 #include <string.h>
 #include <time.h>
 
-/* From here on an epoch is in milliseconds: as seconds it would be the year 5138. */
+/* Unix times from this value on are milliseconds; as seconds they would be in the year 5138. */
 #define EPOCH_MS_MIN INT64_C(100000000000)
 
 #define DAY_MS INT64_C(86400000)
@@ -22,7 +24,7 @@ static const struct unit {
 } units[] = {
     {"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}, {"d", 86400000}, {"w", 604800000}};
 
-/** Reads `min` to `max` digits; false when there are fewer. */
+/** Parses `min` to `max` digits. Returns false if there are fewer than `min`. */
 static bool
 parse_digits(const char **at, int min, int max, int64_t *value)
 {
@@ -32,7 +34,7 @@ parse_digits(const char **at, int min, int max, int64_t *value)
     return count >= min;
 }
 
-/** Reads ".25" as 250 milliseconds; digits beyond the third are dropped. */
+/** Parses ".25" as 250 milliseconds. Digits after the third are dropped. */
 static bool
 parse_fraction(const char **at, int64_t *ms)
 {
@@ -48,7 +50,7 @@ parse_fraction(const char **at, int64_t *ms)
     return true;
 }
 
-/** Reads the unit of a span; the longest name that fits wins. */
+/** Parses the unit of a duration. */
 static bool
 unit(const char **at, int64_t *ms)
 {
@@ -64,7 +66,7 @@ unit(const char **at, int64_t *ms)
     return false;
 }
 
-/** "1h30m" */
+/** Parses "1h30m". */
 static bool
 parse_duration(const char *at, int64_t *ms)
 {
@@ -78,7 +80,7 @@ parse_duration(const char *at, int64_t *ms)
     return true;
 }
 
-/** "14:00", "14:00:05.250" */
+/** Parses "14:00" or "14:00:05.250". */
 static bool
 parse_clock_time(const char **at, struct tm *tm, int64_t *ms)
 {
@@ -97,7 +99,7 @@ parse_clock_time(const char **at, struct tm *tm, int64_t *ms)
     return hour < 24 && minute < 60 && second <= 60;
 }
 
-/** "2026-08-01" */
+/** Parses "2026-08-01". */
 static bool
 parse_date(const char **at, struct tm *tm)
 {
@@ -115,7 +117,7 @@ parse_date(const char **at, struct tm *tm)
     return day <= days[month - 1] + leap;
 }
 
-/** "Z", "+02:00", "-0530": seconds east of Greenwich. */
+/** Parses "Z", "+02:00" or "-0530" as seconds east of UTC. */
 static bool
 parse_zone(const char **at, int64_t *east)
 {
@@ -158,7 +160,7 @@ parse_date_time(const char *at, int64_t *time_ms)
     return true;
 }
 
-/** Today's time of that clock, or yesterday's when it is still to come. */
+/** Parses a time of day as today's, or as yesterday's if today's is still in the future. */
 static bool
 parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
 {
@@ -174,7 +176,7 @@ parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
     *time_ms = (int64_t)mktime(&tm) * 1000 + ms;
     if (*time_ms <= now_ms)
         return true;
-    /* When the clocks go back an hour comes twice, and its first time may have passed. */
+    /* When daylight saving time ends an hour repeats, and its first occurrence may have passed. */
     first.tm_isdst = 1;
     *time_ms = (int64_t)mktime(&first) * 1000 + ms;
     if (*time_ms > now_ms || first.tm_hour != hour || !first.tm_isdst)
@@ -220,7 +222,8 @@ time_parse(const char *text, int64_t now_ms, int64_t *time_ms)
     int64_t found;
     if (!parse_any_form(text, now_ms, &found))
         return err_set(BUS_ERR_INVALID_FORMAT,
-            "'%s' is no time: write -1h30m, now, 14:00, 2026-08-01T14:00:00Z or seconds since 1970",
+            "invalid time '%s': expected -1h30m, now, 14:00, 2026-08-01T14:00:00Z or a Unix "
+            "timestamp",
             text);
     *time_ms = found;
     return 0;
@@ -240,7 +243,7 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
         *start = (struct start_spec){.kind = START_END};
     else if (number_parse(text, -INT64_MAX, INT64_MAX, &number) < 0)
         return err_set(BUS_ERR_INVALID_FORMAT,
-            "'%s' is no start: write beginning, end, N, -N, @TIME or @-1h", text);
+            "invalid position '%s': expected beginning, end, N, -N, @TIME or @-1h", text);
     else if (text[0] == '-')
         *start = (struct start_spec){.kind = START_TAIL, .value = -number};
     else
@@ -248,7 +251,10 @@ start_parse(const char *text, int64_t now_ms, struct start_spec *start)
     return 0;
 }
 
-/** Where TO begins in FROM:TO, or NULL. The ':' in times of day are those without '@' behind. */
+/**
+ * Returns the start of TO in FROM:TO, or NULL. After a time, only ":@" and ":end" separate the two,
+ * since a time of day contains colons itself.
+ */
 static const char *
 find_range_end(const char *text)
 {
@@ -259,7 +265,7 @@ find_range_end(const char *text)
     return colon ? colon + 1 : NULL;
 }
 
-/** Whether `to` is before `from` in every partition, whatever is in it. */
+/** Returns true if `to` precedes `from` regardless of the partition's contents. */
 static bool
 is_reversed(const struct start_spec *from, const struct start_spec *to)
 {
@@ -270,7 +276,7 @@ is_reversed(const struct start_spec *from, const struct start_spec *to)
     return from->kind == START_TAIL ? from->value < to->value : from->value > to->value;
 }
 
-/** Reads a start that is a time of day, "@14:00" or "14:00", as milliseconds since midnight. */
+/** Parses a time of day, "@14:00" or "14:00", as milliseconds since midnight. */
 static bool
 parse_time_of_day(const char *text, int64_t *ms)
 {
@@ -282,7 +288,7 @@ parse_time_of_day(const char *text, int64_t *ms)
     return true;
 }
 
-/** The same time of that clock a day later, which may be 23 or 25 hours. */
+/** Returns the same local time on the next day, which may be 23 or 25 hours later. */
 static int64_t
 next_day(int64_t time_ms)
 {
@@ -301,14 +307,14 @@ range_check_order(struct range_spec *spec, const char *from, const char *to)
     int64_t from_ms, to_ms;
     if (!spec->has_end || !is_reversed(&spec->from, &spec->to))
         return 0;
-    /* From 23:00 to 01:00 is over midnight; from 15:00 to 14:00 is rather a mistake. */
+    /* 23:00 to 01:00 spans midnight, whereas 15:00 to 14:00 is probably a mistake. */
     if (parse_time_of_day(from, &from_ms) && parse_time_of_day(to, &to_ms) &&
         (from_ms < to_ms || from_ms - to_ms > DAY_MS / 2)) {
         spec->to.value = next_day(spec->to.value);
         return 0;
     }
-    return err_set(BUS_ERR_INVALID_FORMAT,
-        "the range ends at %s, before its start %s: write the earlier one first", to, from);
+    return err_set(
+        BUS_ERR_INVALID_FORMAT, "invalid range: the end %s is before the start %s", to, from);
 }
 
 static int
@@ -322,12 +328,16 @@ parse_both(char *from, const char *to, int64_t now_ms, struct range_spec *spec)
     return rc < 0 ? rc : range_check_order(spec, from, to);
 }
 
-/* @TIME:N cannot be allowed: @14:00:30 would be two things. Who has tried it is told the way. */
+/*
+ * @TIME:N is not supported because @14:00:30 would be ambiguous. Add a hint for users who try it.
+ */
 static int
 parse_one(const char *text, int64_t now_ms, struct start_spec *start)
 {
     int rc = start_parse(text, now_ms, start);
-    return strchr(text, ':') ? err_hint(rc, "a range from a time ends with :@TIME or :end") : rc;
+    return strchr(text, ':')
+               ? err_hint(rc, "a range that starts at a time ends with :@TIME or :end")
+               : rc;
 }
 
 int

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Points in time and starting points as people write them.
+ * Parsing of times, start positions and ranges on the command line.
  */
 #ifndef BUSCTL_CLI_TIMEPARSE_H
 #define BUSCTL_CLI_TIMEPARSE_H
@@ -8,15 +8,15 @@
 #include <stdint.h>
 
 /**
- * Reads a point in time; `now_ms` is the present one. Forms:
- *   -1h30m            before now; units ms s m h d w
+ * Parses a point in time; `now_ms` is the current time. The accepted forms are:
+ *   -1h30m            relative to now; units ms s m h d w
  *   now
- *   14:00, 14:00:05   local time: the latest one that is not to come
- *   2026-08-01, 2026-08-01T14:00, 2026-08-01 14:00:05.250, each with Z or +02:00 or +0200 behind;
- *                     without: local time
+ *   14:00, 14:00:05   the most recent occurrence of that local time
+ *   2026-08-01, 2026-08-01T14:00, 2026-08-01 14:00:05.250
+ *                     local time, unless followed by Z, +02:00 or +0200
  *   1754049600, 1754049600.5, 1754049600000
- *                     since 1970: seconds below 100000000000, else milliseconds
- * Returns 0 or -BUS_ERR_INVALID_FORMAT with the forms in the text.
+ *                     Unix time: seconds below 100000000000, otherwise milliseconds
+ * Returns 0, or -BUS_ERR_INVALID_FORMAT with a message that lists the forms.
  */
 int time_parse(const char *text, int64_t now_ms, int64_t *time_ms);
 
@@ -25,37 +25,37 @@ enum start_kind {
     START_END,
     START_OFFSET, /* `value` is the offset */
     START_TAIL,   /* `value` records before the end */
-    START_TIME,   /* `value` is milliseconds since 1970 */
+    START_TIME,   /* `value` is a Unix time in milliseconds */
 };
 
-/** Where to begin reading. */
+/** A position to start reading at. */
 struct start_spec {
     enum start_kind kind;
     int64_t value;
 };
 
-/** Reads beginning, end, N, -N or @TIME. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
+/** Parses beginning, end, N, -N or @TIME. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
 int start_parse(const char *text, int64_t now_ms, struct start_spec *start);
 
-/** What to read: from a place on, or from one up to another. */
+/** The records to read: a start position and an optional end. */
 struct range_spec {
     struct start_spec from;
-    struct start_spec to; /* the first that is not read; valid with `has_end` */
+    struct start_spec to; /* exclusive; valid if `has_end` */
     bool has_end;
 };
 
 /**
- * Reads what start_parse() reads, or two of it as FROM:TO, where a time behind another start is
- * written as ":@TIME". Returns 0, or -BUS_ERR_INVALID_FORMAT also for a TO that is before FROM as
- * far as the text alone can tell.
+ * Parses a start position, or two of them as FROM:TO; a time as TO is written ":@TIME". Returns 0
+ * or -BUS_ERR_INVALID_FORMAT, which includes a TO that precedes FROM if the text alone shows that.
  */
 int range_parse(const char *text, int64_t now_ms, struct range_spec *spec);
 
 /**
- * Looks at the two together, as range_parse() does; `from` and `to` are their words. From 14:00 to
- * 14:30 is half an hour also while that half hour is under way and the latest 14:30 was yesterday;
- * so is a range over midnight of less than twelve hours.
- * Returns 0, or -BUS_ERR_INVALID_FORMAT when TO is before FROM.
+ * Checks the order of the two ends of a range, as range_parse() does; `from` and `to` are their
+ * texts. If both are times of day, TO moves to the next day where that is evidently meant: 14:00 to
+ * 14:30 is half an hour even at 14:10, when the most recent 14:30 was yesterday. The same applies
+ * to a range of less than twelve hours that spans midnight. Returns 0, or -BUS_ERR_INVALID_FORMAT
+ * if TO precedes FROM.
  */
 int range_check_order(struct range_spec *spec, const char *from, const char *to);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `status`: shows the version, uptime and resource usage of busd.
+ */
 #include "busctl/cli/command.h"
 
 static const char *const examples[] = {
@@ -48,7 +50,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_status = {
     .name = "status",
     .arguments = "",
-    .text = "Shows how busd is.",
+    .text = "Show the status of busd.",
     .examples = examples,
     .run = run,
 };

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `config explain`: prints the documentation of settings.
+ */
 #include "base/suggest.h"
 #include "busctl/cli/command.h"
 #include "busctl/config/settings.h"
@@ -35,7 +37,7 @@ print_setting(struct ctl *ctl, const struct setting *setting, bool *first)
     out_end(ctl->out);
 }
 
-/** Explains every setting of that name (topics and clients may share one); NULL: all. */
+/** Explains every setting called `name` (a topic and a client setting may share one); NULL: all. */
 static int
 explain(struct ctl *ctl, const char *name, bool *first)
 {
@@ -54,8 +56,8 @@ explain(struct ctl *ctl, const char *name, bool *first)
     if (found > 0)
         return CTL_OK;
     if (suggest.best)
-        return ctl_fail(ctl, "no setting '%s': did you mean '%s'?", name, suggest.best);
-    return ctl_fail(ctl, "no setting '%s': '%s config list' shows all", name, ctl->program);
+        return ctl_fail(ctl, "unknown setting '%s': did you mean '%s'?", name, suggest.best);
+    return ctl_fail(ctl, "unknown setting '%s': see '%s config list'", name, ctl->program);
 }
 
 static int
@@ -80,7 +82,7 @@ const struct command command_config_explain = {
     .group = "config",
     .name = "explain",
     .arguments = "[NAME]...",
-    .text = "Explains settings of topics, of busd and of clients.",
+    .text = "Explain topic, busd and client settings.",
     .examples = examples,
     .first = OPT_ANY_SETTING,
     .others = OPT_ANY_SETTING,

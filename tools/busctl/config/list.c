@@ -1,19 +1,21 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `config list`: lists the available settings, or the effective values for a topic or busd.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/config/settings.h"
 
 #include <string.h>
 
 struct list_args {
-    const char *scope; /* of the table */
-    const char *topic; /* the values in force of a topic */
-    bool busd;         /* the values in force of busd */
+    const char *scope; /* list only the settings of this scope */
+    const char *topic; /* list the effective values of this topic */
+    bool busd;         /* list the effective values of busd */
 };
 
 static const struct opt_def options[] = {
-    {'t', "topic", "TOPIC", "the values in force of a topic", OPT_TOPIC},
-    {'b', "busd", NULL, "the values in force of busd", OPT_NOTHING},
-    {'s', "scope", "topic|busd|client|producer|consumer", "only the settings of this kind",
+    {'t', "topic", "TOPIC", "show the effective values for this topic", OPT_TOPIC},
+    {'b', "busd", NULL, "show the effective values for busd", OPT_NOTHING},
+    {'s', "scope", "topic|busd|client|producer|consumer", "list only the settings of this scope",
         OPT_NOTHING},
     {0},
 };
@@ -105,9 +107,10 @@ parse(struct opts *opts, struct list_args *args)
             args->busd = true;
     }
     if (args->scope && !scope_exists(args->scope))
-        return ctl_usage(opts->ctl, "-s %s: one of %s is wanted", args->scope, options[2].value);
+        return ctl_usage(
+            opts->ctl, "invalid -s '%s': expected one of %s", args->scope, options[2].value);
     if ((args->topic != NULL) + args->busd + (args->scope != NULL) > 1)
-        return ctl_usage(opts->ctl, "--topic, --busd and --scope exclude each other");
+        return ctl_usage(opts->ctl, "--topic, --busd and --scope are mutually exclusive");
     return opts_expect(opts, 0, 0, "");
 }
 
@@ -132,7 +135,7 @@ const struct command command_config_list = {
     .group = "config",
     .name = "list",
     .arguments = "",
-    .text = "Lists the settings that exist, or the values in force of a topic or of busd.",
+    .text = "List the available settings, or the effective values for a topic or for busd.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Builds the catalog of settings from topic.def, broker.def and libbus's table.
+ */
 #include "busctl/config/settings.h"
 
 #include <bus/client.h>
@@ -27,7 +29,7 @@ static const struct setting_def topic_defs[] = {
 #undef X
 };
 
-/* The settings of busd that are the defaults of topics: the rows of topics under another name. */
+/* The busd settings that provide topic defaults: the topic definitions under their broker names. */
 static const struct setting_def topic_default_defs[] = {
 #define X(name, row, type, standard, min, max, unit, broker_name, text)                            \
     {broker_name, type, standard, (double)(min), (double)(max), unit, name, text},
@@ -35,8 +37,8 @@ static const struct setting_def topic_default_defs[] = {
 #undef X
 };
 
-#define RESTART "takes effect at the next start"
-#define DYNAMIC "takes effect at once"
+#define RESTART "takes effect after a restart"
+#define DYNAMIC "takes effect immediately"
 
 static const struct setting_def busd_defs[] = {
 #define X(name, row, type, standard, min, max, unit, when, text)                                   \
@@ -56,7 +58,7 @@ is_number(const struct setting_def *def)
     return def->type == INT || def->type == LONG || def->type == DOUBLE;
 }
 
-/** The unit column of ENUM and of most LIST rows holds the words allowed. */
+/** Returns true if the unit column lists the allowed values, as for ENUM and most LIST settings. */
 static bool
 has_choices(const struct setting_def *def)
 {

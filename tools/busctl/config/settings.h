@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * All settings that exist: of topics, of busd and of clients. The tables are compiled in, so that
- * they can be explained without busd.
+ * The catalog of topic, busd and client settings. The tables are compiled in, so that settings can
+ * be explained without a running busd.
  */
 #ifndef BUSCTL_CONFIG_SETTINGS_H
 #define BUSCTL_CONFIG_SETTINGS_H
@@ -15,14 +15,16 @@ struct setting {
     const char *scope; /* "topic", "busd", "client", "producer", "consumer" */
     const char *type;  /* "int", "long", "bool", "enum", "list", "double", "string" */
     const char *default_value;
-    char range[SETTING_RANGE_BYTES]; /* "0..3600000" or words between bars, or "" */
+    char range[SETTING_RANGE_BYTES]; /* "0..3600000", "a|b|c" or "" */
     const char *unit;                /* "bytes", "ms", "" */
     const char *text;                /* a sentence */
-    const char *remark;              /* of topics: busd's setting for all; of busd: when; or NULL */
-    const char *topic_setting;       /* of busd: this is the default of that one, or NULL */
+    /* For a topic setting, the busd setting that provides its default; for a busd setting, when a
+     * change takes effect; otherwise NULL. */
+    const char *remark;
+    const char *topic_setting; /* the topic setting whose default this is, or NULL */
 };
 
-/** Setting number `index`; false behind the last. The strings are static. */
+/** Describes setting number `index`. Returns false past the last one. The strings are static. */
 bool settings_at(size_t index, struct setting *setting);
 
 #endif

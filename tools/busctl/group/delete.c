@@ -1,9 +1,11 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group delete`: deletes consumer groups and their committed offsets.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
 static const struct opt_def options[] = {
-    {'y', "yes", NULL, "do not ask", OPT_NOTHING},
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
     {0},
 };
 
@@ -36,12 +38,13 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "the name of a group");
+    int code = opts_expect(opts, 1, -1, "group name");
     if (code != CTL_OK)
         return code;
     if (!yes && ctl_is_interactive() &&
-        !ctl_confirm_names("Delete with all that they have committed:", opts_arguments(opts)))
-        return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
+        !ctl_confirm_names(
+            "Delete these groups and all their committed offsets:", opts_arguments(opts)))
+        return ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
     return delete_all(ctl, opts_arguments(opts));
 }
 
@@ -49,7 +52,7 @@ const struct command command_group_delete = {
     .group = "group",
     .name = "delete",
     .arguments = "GROUP...",
-    .text = "Deletes groups and what they have committed; asks first on a terminal.",
+    .text = "Delete consumer groups and their committed offsets.",
     .options = options,
     .examples = examples,
     .first = OPT_GROUP,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group delete-offsets`: deletes a group's committed offsets for selected partitions.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
@@ -6,7 +8,7 @@
 #include <stdlib.h>
 
 static const struct opt_def options[] = {
-    {'y', "yes", NULL, "do not ask", OPT_NOTHING},
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
     {0},
 };
 
@@ -19,13 +21,15 @@ static const char *const examples[] = {
 static bool
 confirmed(const char *group, const struct bus_commit_change *changes, size_t count)
 {
-    fprintf(stderr, "Forget what group %s has committed for", group);
+    fprintf(stderr, "Delete the committed offsets of group %s for", group);
     for (size_t i = 0; i < count; i++)
         fprintf(stderr, " %s-%d", changes[i].topic, changes[i].partition);
     return ctl_confirm();
 }
 
-/** Those of the places that the group has committed for; how many. */
+/**
+ * Fills `changes` with the listed partitions that have a committed offset. Returns their number.
+ */
 static size_t
 select_commits(const struct bus_commits *commits, const struct partition_list *partitions,
     struct bus_commit_change *changes)
@@ -49,9 +53,10 @@ delete_selected(struct ctl *ctl, struct bus *bus, const char *group,
     size_t count = select_commits(commits, partitions, changes);
     int code = CTL_OK;
     if (count == 0)
-        code = ctl_fail(ctl, "group %s has committed nothing there: see group describe", group);
+        code = ctl_fail(ctl,
+            "group %s has no committed offsets for these partitions: see 'group describe'", group);
     else if (confirm && !confirmed(group, changes, count))
-        code = ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
+        code = ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
     if (code == CTL_OK) {
         int rc = bus_commits_delete(bus, group, changes, count);
         code = rc < 0 ? group_fail(ctl, bus, rc, group, "delete its offsets") : CTL_OK;
@@ -89,7 +94,7 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 2, -1, "the name of a group or a topic");
+    int code = opts_expect(opts, 2, -1, "group or topic name");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
@@ -103,7 +108,7 @@ const struct command command_group_delete_offsets = {
     .group = "group",
     .name = "delete-offsets",
     .arguments = "GROUP TOPIC[:PARTITIONS]...",
-    .text = "Forgets what a group has committed for topics that its members do not read.",
+    .text = "Delete a group's committed offsets for topics that it is not consuming.",
     .options = options,
     .examples = examples,
     .first = OPT_GROUP,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group describe`: shows the offsets, lag and members of consumer groups.
+ */
 #include "base/buf.h"
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
@@ -7,7 +9,7 @@
 #include <string.h>
 
 static const struct opt_def options[] = {
-    {'m', "members", NULL, "also the members, with all that each of them has", OPT_NOTHING},
+    {'m', "members", NULL, "also list the members and their assignments", OPT_NOTHING},
     {0},
 };
 
@@ -42,7 +44,7 @@ put_partitions(struct ctl *ctl, const struct group_view *view)
     out_end(ctl->out);
 }
 
-/** How far a member is behind, in all that it has. */
+/** Returns the total lag of the partitions assigned to a member, or -1 if it is unknown. */
 static int64_t
 lag_of(const struct group_view *view, int32_t member)
 {
@@ -53,7 +55,7 @@ lag_of(const struct group_view *view, int32_t member)
     return lag;
 }
 
-/** What a member has, as "orders:0,2 users:1". */
+/** Outputs a member's assignment in the form "orders:0,2 users:1". */
 static void
 put_assignment(struct ctl *ctl, const struct group_view *view, size_t index, struct buf *line)
 {
@@ -144,7 +146,7 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; members = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "the name of a group");
+    int code = opts_expect(opts, 1, -1, "group name");
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
@@ -160,7 +162,7 @@ const struct command command_group_describe = {
     .group = "group",
     .name = "describe",
     .arguments = "GROUP...",
-    .text = "Shows what groups have committed, how far they are behind, and who reads what.",
+    .text = "Show the committed offsets, lag and partition assignment of consumer groups.",
     .options = options,
     .examples = examples,
     .first = OPT_GROUP,

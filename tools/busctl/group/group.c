@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Builds the per-partition view of a group, and reports groups that still have members.
+ */
 #include "busctl/group/group.h"
 
 #include "base/buf.h"
@@ -7,10 +9,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* In an error. */
+/* Limits on the members named in an error message. */
 enum { MEMBERS_NAMED = 4, NAME_BYTES_MAX = 150 };
 
-/* ---- the rows ------------------------------------------------------------------------------- */
+/* ---- Rows ------------------------------------------------------------------------------------ */
 
 static size_t
 count_assigned(const struct bus_groups *groups)
@@ -45,7 +47,7 @@ by_partition(const void *a, const void *b)
     return partition_list_compare(&one, &other);
 }
 
-/** Partitions that a member has and nothing is committed for. */
+/** Adds the assigned partitions that have no committed offset. */
 static void
 add_assigned(struct group_view *view)
 {
@@ -66,7 +68,10 @@ add_assigned(struct group_view *view)
         }
 }
 
-/** The ends of the partitions for which nothing is committed, so that none came with that. */
+/**
+ * Fetches the log start and end for the rows from `first` on. They have no committed offset, so
+ * bus_commits_fetch() did not provide these.
+ */
 static int
 fetch_log_offsets(struct bus *bus, struct group_view *view, size_t first)
 {
@@ -137,9 +142,12 @@ group_view_fini(struct group_view *view)
     *view = (struct group_view){0};
 }
 
-/* ---- members in the way --------------------------------------------------------------------- */
+/* ---- Errors about active members ------------------------------------------------------------- */
 
-/** Adds what the members are called by; their names came from them, and a terminal obeys bytes. */
+/**
+ * Appends the names of the first members and returns their number. Clients choose these names, so
+ * the caller must escape them for the terminal.
+ */
 static size_t
 put_names(struct buf *names, const struct bus_groups *groups)
 {
@@ -157,7 +165,7 @@ put_names(struct buf *names, const struct bus_groups *groups)
     return count;
 }
 
-/** A static member is in the group for a while after it was stopped. */
+/** Returns true if the group has a static member, which stays in it for a while after stopping. */
 static bool
 has_static(const struct bus_groups *groups)
 {
@@ -184,9 +192,9 @@ group_fail_has_members(struct ctl *ctl, const struct bus_groups *groups, const c
     int code = ctl_fail(ctl, "group %s has %d member%s: %s%s: stop %s%s, then %s", state.group,
         state.members, one ? "" : "s", visible, (size_t)state.members > named ? " and others" : "",
         one ? "it" : "them",
-        has_static(groups) ? " (a static one stays for its session.timeout.ms: see group "
-                             "remove-member)"
-                           : "",
+        has_static(groups)
+            ? " (a static member remains for its session.timeout.ms; see 'group remove-member')"
+            : "",
         action);
     free(visible);
     return code;

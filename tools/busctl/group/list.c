@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group list`: lists the consumer groups with their lag and topics.
+ */
 #include "base/array.h"
 #include "base/buf.h"
 #include "busctl/cli/command.h"
@@ -13,16 +15,16 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** The groups, and what all of them have committed: group after group, in the same order. */
+/** The groups and their committed offsets, both in the same group order. */
 struct listing {
     struct bus_groups *groups;
     struct bus_commits *commits;
-    const char **topics; /* owned; those of a group, each once or more */
+    const char **topics; /* owned; topics of the current group, with duplicates */
     size_t topic_count, capacity;
-    size_t at; /* the next of the commits */
+    size_t at; /* index of the next entry in `commits` */
 };
 
-/* ---- topics --------------------------------------------------------------------------------- */
+/* ---- Topics ---------------------------------------------------------------------------------- */
 
 static int
 by_name(const void *a, const void *b)
@@ -42,7 +44,7 @@ add_topic(struct listing *listing, const char *topic)
     return true;
 }
 
-/** Adds the topics that members have partitions of. */
+/** Adds the topics that are assigned to the group's members. */
 static bool
 add_assigned(struct listing *listing, size_t group)
 {
@@ -56,7 +58,7 @@ add_assigned(struct listing *listing, size_t group)
     return good;
 }
 
-/** Adds the topics that the group has committed for, and sums up its lag; -1: it is not known. */
+/** Adds the topics that the group has committed offsets for, and sums its lag (-1: unknown). */
 static bool
 add_committed(struct listing *listing, const char *group, int64_t *lag)
 {
@@ -74,7 +76,7 @@ add_committed(struct listing *listing, const char *group, int64_t *lag)
     return good;
 }
 
-/** The topics as "a,b"; the caller frees it. NULL: memory is out. */
+/** Returns the topics as "a,b", or NULL if memory runs out. The caller frees the string. */
 static char *
 join_topics(struct listing *listing)
 {
@@ -94,7 +96,7 @@ join_topics(struct listing *listing)
     return text;
 }
 
-/* ---- the table ------------------------------------------------------------------------------ */
+/* ---- Output ---------------------------------------------------------------------------------- */
 
 static int
 put_group(struct ctl *ctl, struct listing *listing, size_t index)
@@ -133,7 +135,7 @@ fetch(struct bus *bus, struct listing *listing)
         names[i] = state.group;
     rc = bus_commits_fetch(bus, names, count, &listing->commits);
     free(names);
-    return listing->commits ? 0 : rc; /* a group that cannot be read has no lag to show */
+    return listing->commits ? 0 : rc; /* an unreadable group is listed without a lag */
 }
 
 static int
@@ -174,7 +176,7 @@ const struct command command_group_list = {
     .group = "group",
     .name = "list",
     .arguments = "",
-    .text = "Lists the consumer groups with their topics, and how far each is behind.",
+    .text = "List the consumer groups with their state, lag and topics.",
     .examples = examples,
     .run = run,
 };

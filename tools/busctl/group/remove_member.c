@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group remove-member`: removes members from a consumer group.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/group/group.h"
 
@@ -25,7 +27,7 @@ run(struct ctl *ctl, struct opts *opts)
     struct bus *bus;
     if (opts_next(opts) == OPTS_EXIT)
         return opts->exit_code;
-    int code = opts_expect(opts, 2, -1, "the name of a group or a member");
+    int code = opts_expect(opts, 2, -1, "group or member name");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
@@ -40,7 +42,7 @@ const struct command command_group_remove_member = {
     .group = "group",
     .name = "remove-member",
     .arguments = "GROUP MEMBER...",
-    .text = "Sends members that will not come back out of a group, before their sessions end.",
+    .text = "Remove members from a group without waiting for their sessions to expire.",
     .examples = examples,
     .first = OPT_GROUP,
     .run = run,

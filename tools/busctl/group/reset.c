@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `group reset`: changes the committed offsets of an inactive consumer group.
+ */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/offset_spec.h"
@@ -11,11 +13,11 @@
 
 enum { OPT_TO = OPT_LONG, OPT_DRY_RUN, OPT_EXECUTE };
 
-/** A partition to be moved. */
+/** The planned change for one partition. */
 struct move {
-    int64_t offset; /* where to; -1: it stays */
+    int64_t offset; /* the new offset; -1: unchanged */
     enum offset_spec_status status;
-    int32_t error; /* why busd did not do it; 0 it did, or was not asked */
+    int32_t error; /* busd's error; 0 if it succeeded or was not requested */
 };
 
 struct reset {
@@ -26,17 +28,18 @@ struct reset {
     struct bus *bus;
     struct bus_commits *commits; /* owned */
     struct partition_list partitions;
-    struct partition_offsets *offsets; /* owned; of each of the places */
-    struct move *moves;                /* owned; the same */
+    struct partition_offsets *offsets; /* owned; one per partition */
+    struct move *moves;                /* owned; one per partition */
 };
 
 static const struct opt_def options[] = {
     {OPT_TO, "to", "beginning|end|offset N|time T|shift ±N",
-        "where to: times as in -1h, 14:00 or 2026-08-01T14:00:00Z; shift counts from what is "
-        "committed",
+        "the new position; T is a time such as -1h, 14:00 or 2026-08-01T14:00:00Z; shift is "
+        "relative to the committed offset",
         OPT_NOTHING},
-    {'n', "dry-run", NULL, "only show what would be done; the default on a terminal", OPT_NOTHING},
-    {OPT_EXECUTE, "execute", NULL, "do it; the default elsewhere", OPT_NOTHING},
+    {'n', "dry-run", NULL, "only show the new offsets; the default on a terminal", OPT_NOTHING},
+    {OPT_EXECUTE, "execute", NULL, "commit the new offsets; the default without a terminal",
+        OPT_NOTHING},
     {0},
 };
 
@@ -48,9 +51,9 @@ static const char *const examples[] = {
     NULL,
 };
 
-/* ---- what is there -------------------------------------------------------------------------- */
+/* ---- Current state --------------------------------------------------------------------------- */
 
-/** A group without members may be moved; one that does not exist is made, if topics are named. */
+/** Checks that the group has no members. A missing group is created if topics were named. */
 static int
 check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
 {
@@ -59,12 +62,12 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     int rc = bus_groups_fetch(reset->bus, reset->group, &groups);
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && reset->spec.kind == OFFSET_SPEC_SHIFT)
         return ctl_fail(
-            ctl, "there is no group %s, so nothing that could be shifted", reset->group);
-    /* Old clients make such a group; here it is a variable of the shell that was not set. */
+            ctl, "group %s does not exist, so it has no offsets to shift", reset->group);
+    /* Old clients do use the empty group name, but here it is likely an unset shell variable. */
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && !*reset->group)
-        return ctl_fail(ctl, "'' cannot be the name of a group that is to be made");
+        return ctl_fail(ctl, "cannot create a group with an empty name");
     if (rc == -BUS_ERR_GROUP_ID_NOT_FOUND && topics_named) {
-        ctl_note(ctl, "there is no group %s yet: a reset makes it", reset->group);
+        ctl_note(ctl, "group %s does not exist; the reset creates it", reset->group);
         return CTL_OK;
     }
     if (rc < 0)
@@ -75,7 +78,7 @@ check_group(struct ctl *ctl, const struct reset *reset, bool topics_named)
     return code;
 }
 
-/** The topics named, or all that the group has committed for. */
+/** Selects the named topics, or else all topics that the group has committed offsets for. */
 static int
 select_partitions(struct ctl *ctl, struct reset *reset, char **topics)
 {
@@ -93,7 +96,7 @@ select_partitions(struct ctl *ctl, struct reset *reset, char **topics)
     }
     if (code == CTL_OK && reset->partitions.count == 0)
         return ctl_fail(
-            ctl, "group %s has committed nothing: name the topics to reset", reset->group);
+            ctl, "group %s has no committed offsets: specify the topics to reset", reset->group);
     return code;
 }
 
@@ -111,9 +114,9 @@ copy_commits(struct reset *reset)
     }
 }
 
-/* ---- what is to be done --------------------------------------------------------------------- */
+/* ---- Planning and committing ----------------------------------------------------------------- */
 
-/** Tells what did not come out as it was asked for. */
+/** Warns about partitions whose new offset differs from the requested one. */
 static void
 print_warnings(struct ctl *ctl, const struct reset *reset)
 {
@@ -123,16 +126,19 @@ print_warnings(struct ctl *ctl, const struct reset *reset)
     if (reset->spec.kind == OFFSET_SPEC_TIME && reset->spec.value > reset->now_ms) {
         char time[TEXT_TIME_BYTES];
         text_time(reset->spec.value, time);
-        ctl_note(ctl, "%s is in the future: what has no record from then goes to the end", time);
+        ctl_note(ctl,
+            "%s is in the future: partitions without a record that recent are reset to the end",
+            time);
     }
     if (counts[OFFSET_SPEC_BEFORE_START] > 0)
-        ctl_note(ctl, "%zu of %zu partitions: the offset is before the log start, which is taken",
+        ctl_note(ctl,
+            "%zu of %zu partitions: the offset is before the log start; using the log start",
             counts[OFFSET_SPEC_BEFORE_START], reset->partitions.count);
     if (counts[OFFSET_SPEC_PAST_END] > 0)
-        ctl_note(ctl, "%zu of %zu partitions: the offset is past the log end, which is taken",
+        ctl_note(ctl, "%zu of %zu partitions: the offset is past the log end; using the log end",
             counts[OFFSET_SPEC_PAST_END], reset->partitions.count);
     if (counts[OFFSET_SPEC_NO_COMMIT] > 0)
-        ctl_note(ctl, "%zu of %zu partitions: nothing is committed that could be shifted",
+        ctl_note(ctl, "%zu of %zu partitions: no committed offset to shift",
             counts[OFFSET_SPEC_NO_COMMIT], reset->partitions.count);
 }
 
@@ -164,7 +170,7 @@ remark(const struct move *move)
         [OFFSET_SPEC_FOUND] = "",
         [OFFSET_SPEC_BEFORE_START] = "log start",
         [OFFSET_SPEC_PAST_END] = "log end",
-        [OFFSET_SPEC_NO_RECORD] = "no record that young",
+        [OFFSET_SPEC_NO_RECORD] = "no record that recent",
         [OFFSET_SPEC_NO_COMMIT] = "nothing committed",
     };
     return move->error ? bus_err_name(move->error) : remarks[move->status];
@@ -190,7 +196,10 @@ put_moves(struct ctl *ctl, const struct reset *reset, bool executed)
     out_end(ctl->out);
 }
 
-/* Any will do: who sends the table through a pager, or errors away, still wants to look first. */
+/*
+ * Any terminal counts: a user who pipes the table into a pager or redirects errors still expects a
+ * preview.
+ */
 static bool
 has_terminal(void)
 {
@@ -227,12 +236,12 @@ reset_offsets(struct ctl *ctl, struct reset *reset, char **topics)
     put_moves(ctl, reset, execute);
     if (!execute && !reset->dry_run) {
         out_flush(ctl->out);
-        ctl_note(ctl, "nothing was changed: give --execute to do it");
+        ctl_note(ctl, "dry run; nothing was changed (use --execute to apply)");
     }
     return code;
 }
 
-/* ---- the command line ----------------------------------------------------------------------- */
+/* ---- Command line ---------------------------------------------------------------------------- */
 
 static int
 parse_spec(struct opts *opts, struct reset *reset)
@@ -260,13 +269,13 @@ parse(struct opts *opts, struct reset *reset)
             reset->dry_run = true;
     }
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, -1, "the name of a group");
+        code = opts_expect(opts, 1, -1, "group name");
     if (code != CTL_OK)
         return code;
     if (!reset->has_spec)
-        return ctl_usage(opts->ctl, "--to is missing: say where to");
+        return ctl_usage(opts->ctl, "missing --to: specify the new position");
     if (reset->dry_run && reset->execute)
-        return ctl_usage(opts->ctl, "--dry-run and --execute: one of them");
+        return ctl_usage(opts->ctl, "--dry-run and --execute are mutually exclusive");
     return CTL_OK;
 }
 
@@ -296,7 +305,7 @@ const struct command command_group_reset = {
     .group = "group",
     .name = "reset",
     .arguments = "GROUP [TOPIC[:PARTITIONS]]...",
-    .text = "Moves what a group without members has committed, in the topics named or in all.",
+    .text = "Reset the committed offsets of an inactive group, for some or all of its topics.",
     .options = options,
     .examples = examples,
     .first = OPT_GROUP,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * An offline parser for the cleaner-checkpoint file.
+ */
 #include "busctl/log/cleaner_checkpoint.h"
 
 #include "base/err.h"
@@ -18,7 +20,7 @@ skip_blanks(const char **at)
     *at += strspn(*at, " \n");
 }
 
-/** Reads a word and behind it a number that is not negative. */
+/** Parses `word` followed by a non-negative number. */
 static bool
 parse_field(const char **at, const char *word, int64_t *number)
 {
@@ -53,7 +55,7 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
                 parse_field(&at, "clean", &clean) &&
                 parse_field(&at, "rewritten", &file->rewritten);
     if (good)
-        (void)parse_field(&at, "left", &left); /* there may be none */
+        (void)parse_field(&at, "left", &left); /* optional */
     skip_blanks(&at);
     if (good && *at)
         good = parse_swap(&at, file);
@@ -61,7 +63,7 @@ cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file)
     if (good && !*at)
         return 0;
     *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
-    return err_set(BUS_ERR_INVALID_FORMAT, "this is no %s", file_name);
+    return err_set(BUS_ERR_INVALID_FORMAT, "not a valid %s file", file_name);
 }
 
 bool
@@ -84,7 +86,7 @@ cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file)
     if (fd < 0 && (errno == ENOENT || errno == ENOTDIR))
         return 0;
     ssize_t n = fd < 0 ? -1 : read(fd, text, sizeof text - 1);
-    int rc = n < 0 ? err_sys(errno, "read it") : cleaner_checkpoint_parse(text, file);
+    int rc = n < 0 ? err_sys(errno, "cannot read the file") : cleaner_checkpoint_parse(text, file);
     if (rc < 0)
         *file = (struct cleaner_checkpoint){.rewritten = INT64_MAX, .swap_base = -1};
     if (fd >= 0)

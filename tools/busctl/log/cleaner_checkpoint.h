@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What compaction has noted in the folder of a partition: cleaner-checkpoint.
+ * Reads the cleaner-checkpoint file, in which compaction records its progress for a partition.
  */
 #ifndef BUSCTL_LOG_CLEANER_CHECKPOINT_H
 #define BUSCTL_LOG_CLEANER_CHECKPOINT_H
@@ -9,24 +9,26 @@
 #include <stdint.h>
 
 struct cleaner_checkpoint {
-    int64_t rewritten; /* below, offsets may be missing; 0: nothing was compacted */
-    int64_t swap_base; /* an exchange that a crash has cut off: of the new segment; -1: none */
-    int64_t swap_end;  /* where the last segment that it replaces ends */
+    int64_t rewritten; /* offset gaps are valid below this; 0: never compacted */
+    int64_t swap_base; /* base of the new segment of an interrupted swap; -1: none */
+    int64_t swap_end;  /* end offset of the last segment that the swap replaces */
     int64_t swap_bytes;
 };
 
 enum { CLEANER_CHECKPOINT_TEXT_MAX = 256 };
 
-/** Reads the text of the file. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
+/** Parses the contents of the file. Returns 0 or -BUS_ERR_INVALID_FORMAT. */
 int cleaner_checkpoint_parse(const char *text, struct cleaner_checkpoint *file);
 
-/** The name of the file in the folder of a segment; false when it is too long. */
+/**
+ * Builds the path of the checkpoint in the directory of `segment`. Returns false if it is too long.
+ */
 bool cleaner_checkpoint_path(const char *segment, char path[PATH_MAX]);
 
 /**
- * Reads the file beside a segment; none means that nothing was compacted. Of a damaged one, or one
- * that cannot be read, offsets may be missing everywhere, as busd takes it, and it returns
- * -BUS_ERR_INVALID_FORMAT or -BUS_ERR_SYSTEM. Else 0.
+ * Reads the checkpoint in the directory of `segment`; a missing file means that nothing was
+ * compacted. Returns 0, or -BUS_ERR_INVALID_FORMAT or -BUS_ERR_SYSTEM if the file is corrupt or
+ * unreadable. In that case `file` allows offset gaps everywhere, as busd does.
  */
 int cleaner_checkpoint_read(const char *segment, struct cleaner_checkpoint *file);
 

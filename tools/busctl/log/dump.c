@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `log dump`: prints the batches, records or index entries of segment files.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/segment_file.h"
@@ -9,15 +11,15 @@
 
 struct dump {
     bool records;
-    int64_t from;  /* offsets below are left out */
+    int64_t from;  /* lower offsets are skipped */
     int64_t count; /* rows to print; -1: no limit */
     bool corrupt;
 };
 
 static const struct opt_def options[] = {
     {'r', "records", NULL, "print records instead of batches", OPT_NOTHING},
-    {'o', "offset", "N", "begin at this offset", OPT_NOTHING},
-    {'c', "count", "COUNT", "end after so many rows", OPT_NOTHING},
+    {'o', "offset", "N", "start at this offset", OPT_NOTHING},
+    {'c', "count", "COUNT", "stop after COUNT rows", OPT_NOTHING},
     {0},
 };
 
@@ -108,17 +110,18 @@ print_records(struct ctl *ctl, struct dump *dump, struct segment_file *file, con
     return CTL_OK;
 }
 
-/** Tells of damage at `position` and finds where to go on; -1: nowhere. */
+/** Reports corruption at `position`. Returns the position of the next valid batch, or -1. */
 static int64_t
 skip_corruption(
     struct ctl *ctl, struct dump *dump, struct segment_file *file, int64_t position, int64_t offset)
 {
     int64_t next = segment_file_resync(file, position + 1, offset);
-    /* Behind the tail of the last segment lies whatever an unfinished append left. */
+    /* Past the tail of the last segment, this may be the remains of an unfinished append. */
     out_flush(ctl->out);
     ctl_fail(ctl, "%s: position %lld, offset %lld: %s: %s", file->path, (long long)position,
         (long long)offset, bus_error(),
-        next < 0 ? "nothing behind it can be read; 'log verify' tells more" : "going on behind it");
+        next < 0 ? "no valid batch follows; run 'log verify' for details"
+                 : "skipping to the next valid batch");
     dump->corrupt = true;
     return next;
 }
@@ -131,7 +134,7 @@ dump_file(struct ctl *ctl, struct dump *dump, const struct segment_entry *entry)
         return ctl_fail(ctl, "%s", bus_error());
     int64_t position = 0, offset = entry->base < 0 ? 0 : entry->base;
     int code = CTL_OK;
-    /* Behind the end of a closed segment may lie what was never published. */
+    /* A closed segment may have unpublished data past its end. */
     while (code == CTL_OK && position >= 0 && !reached_limit(dump) &&
            (entry->next < 0 || offset < entry->next)) {
         const uint8_t *bytes;
@@ -166,7 +169,7 @@ print_entry(struct out *out, enum index_file_kind kind, const struct index_file_
     out_end(out);
 }
 
-/** Offsets are told as they are in the log; of a file without a base in its name, relative. */
+/** Prints index entries with absolute offsets, or relative ones if the name has no base offset. */
 static int
 dump_index(struct ctl *ctl, struct dump *dump, const char *path)
 {
@@ -178,12 +181,12 @@ dump_index(struct ctl *ctl, struct dump *dump, const char *path)
     if (rc < 0)
         code = ctl_fail(ctl, "%s", bus_error());
     else if (rc == INDEX_FILE_MISSING)
-        code = ctl_fail(ctl, "%s: no such file: name one that can be read", path);
+        code = ctl_fail(ctl, "%s: no such file", path);
     for (size_t at = 0; code == CTL_OK && at < index.used && !reached_limit(dump);
          at += index.entry_bytes) {
         if (!index_file_entry(&index, at, &entry)) {
             code = ctl_fail(
-                ctl, "%s: position %zu: the last entry is cut off" INDEX_FILE_HINT, path, at);
+                ctl, "%s: position %zu: the last entry is truncated" INDEX_FILE_HINT, path, at);
             break;
         }
         entry.offset += base < 0 ? 0 : base;
@@ -216,7 +219,7 @@ dump_path(struct ctl *ctl, struct dump *dump, const char *path)
     bool is_index = index_file_kind(path) != INDEX_FILE_NONE;
     if (is_index && dump->records)
         return ctl_fail(
-            ctl, "%s: an index has no records: leave out -r, or name the segment", path);
+            ctl, "%s: an index contains no records: omit -r, or specify the segment file", path);
     out_list(ctl->out, NULL);
     int code = is_index ? dump_index(ctl, dump, path) : dump_segments(ctl, dump, path);
     out_end(ctl->out);
@@ -239,7 +242,7 @@ run(struct ctl *ctl, struct opts *opts)
             code = opts_number(opts, "-c", 0, INT64_MAX, &dump.count);
     }
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, -1, "a segment file or a folder");
+        code = opts_expect(opts, 1, -1, "segment file or directory");
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code != CTL_OK)
@@ -255,8 +258,7 @@ const struct command command_log_dump = {
     .group = "log",
     .name = "dump",
     .arguments = "PATH...",
-    .text = "Prints the batches or the records of segment files, or the entries of their indexes, "
-            "without busd.",
+    .text = "Print the batches, records or index entries of segment files; busd is not needed.",
     .options = options,
     .examples = examples,
     .first = OPT_FILE,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads and decodes index files without busd.
+ */
 #include "busctl/log/index_file.h"
 
 #include "base/bytes.h"
@@ -15,7 +17,7 @@
 
 enum { OFFSET_ENTRY_BYTES = 8, TIME_ENTRY_BYTES = 12 };
 
-/** The last '.' of the last part of the path, or its end. */
+/** Returns the last '.' in the final path component, or the end of the path. */
 static const char *
 suffix_of(const char *path)
 {
@@ -53,7 +55,7 @@ read_all(struct index_file *index, int fd, size_t size)
     return 0;
 }
 
-/** Entries of zeros at the end are room that was not used. */
+/** Drops trailing all-zero entries, which are unused preallocated space. */
 static void
 trim_zero_entries(struct index_file *index)
 {

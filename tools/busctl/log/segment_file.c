@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Buffered offline reading of segment files.
+ */
 #include "busctl/log/segment_file.h"
 
 #include "base/err.h"
@@ -12,7 +14,7 @@
 enum {
     WINDOW_BYTES = 1 << 20,
     NAME_DIGITS = 20,
-    /* Failures share the range of a result with positions, so they stay what they are: small. */
+    /* Positions, this value and negative error codes share one return value. */
     POSITION_NONE = -1,
 };
 
@@ -37,8 +39,8 @@ segment_file_open_error(const char *path, int errnum)
     int rc = err_sys(errnum, "%s", path);
     if (errnum != EACCES || stat(path, &status) < 0)
         return rc;
-    return err_hint(
-        rc, "do it as its owner (uid %u), busd's user, or as root", (unsigned)status.st_uid);
+    return err_hint(rc, "run the command as the file's owner (uid %u), as busd's user or as root",
+        (unsigned)status.st_uid);
 }
 
 int
@@ -53,7 +55,7 @@ segment_file_open(struct segment_file *file, const char *path)
     if (fstat(file->fd, &status) < 0)
         rc = err_sys(errno, "%s", path);
     else if (!S_ISREG(status.st_mode))
-        rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%s: is no file", path);
+        rc = err_set(BUS_ERR_INVALID_ARGUMENT, "%s: not a regular file", path);
     if (rc < 0)
         close(file->fd);
     else
@@ -84,7 +86,8 @@ read_window(struct segment_file *file, int64_t position, size_t want)
         if (n < 0 && errno == EINTR)
             continue;
         if (n < 0)
-            return err_sys(errno, "%s: read at position %lld", file->path, (long long)position);
+            return err_sys(
+                errno, "%s: cannot read at position %lld", file->path, (long long)position);
         if (n == 0)
             break;
         got += (size_t)n;
@@ -94,7 +97,7 @@ read_window(struct segment_file *file, int64_t position, size_t want)
     return 0;
 }
 
-/** Gives at least `want` bytes at `position`, unless the file ends before. */
+/** Makes at least `want` bytes at `position` available, or fewer at the end of the file. */
 static int
 get_bytes(
     struct segment_file *file, int64_t position, size_t want, const uint8_t **bytes, size_t *avail)
@@ -136,7 +139,7 @@ segment_file_read_batch(
         rc = batch_header_read(*bytes, avail, header);
     }
     if (rc == BATCH_SHORT)
-        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file ends within a batch");
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "the file ends in the middle of a batch");
     return rc == BATCH_END ? SEGMENT_FILE_END : rc;
 }
 
@@ -148,7 +151,7 @@ segment_file_verify(
         bytes, batch_bytes(header), header, &file->scratch, SEGMENT_FILE_DECOMPRESSED_MAX, 0);
 }
 
-/** Whether a batch with a right CRC and an offset from `offset` on stands at `position`. */
+/** Returns true if `position` holds a batch with a valid CRC and a base offset >= `offset`. */
 static bool
 is_batch(struct segment_file *file, int64_t position, int64_t offset)
 {
@@ -189,7 +192,8 @@ segment_file_find_nonzero(struct segment_file *file, int64_t position)
     while (position < file->size) {
         const uint8_t *bytes;
         size_t avail;
-        /* What was only reserved need not be read. Without SEEK_DATA everything is data. */
+        /* Skip unwritten preallocated space. Without SEEK_DATA support, everything counts as data.
+         */
         off_t data = lseek(file->fd, (off_t)position, SEEK_DATA);
         if (data < 0 && errno == ENXIO)
             break;
@@ -200,7 +204,7 @@ segment_file_find_nonzero(struct segment_file *file, int64_t position)
             return rc;
         if (avail == 0)
             break;
-        /* Equal to itself moved by one and zero at the start: zero all over. */
+        /* A buffer is all zeros if it starts with zero and equals itself shifted by one byte. */
         bool zero = bytes[0] == 0 && memcmp(bytes, bytes + 1, avail - 1) == 0;
         for (size_t i = 0; i < avail && !zero; i++)
             if (bytes[i])

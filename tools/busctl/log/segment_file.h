@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A segment file read offline, batch by batch, whatever is in it.
+ * Reads a segment file offline, batch by batch, tolerating any corruption.
  */
 #ifndef BUSCTL_LOG_SEGMENT_FILE_H
 #define BUSCTL_LOG_SEGMENT_FILE_H
@@ -12,50 +12,59 @@ enum { SEGMENT_FILE_DECOMPRESSED_MAX = 1 << 30 };
 struct segment_file {
     int fd;
     int64_t size;        /* of the file in bytes */
-    struct buf window;   /* a part of the file */
-    int64_t window_at;   /* where it lies in the file */
+    struct buf window;   /* the buffered part of the file */
+    int64_t window_at;   /* file position of the window */
     struct buf scratch;  /* decompressed records */
     const char *path;    /* borrowed */
-    int64_t base_offset; /* by its name; -1: a spare */
+    int64_t base_offset; /* from the file name; -1 for a spare segment */
 };
 
-/** Outcomes of logfile_batch(). */
+/** Statuses returned by segment_file_read_batch(). */
 enum {
     SEGMENT_FILE_BATCH = 0,
-    SEGMENT_FILE_END = 1, /* the file ends here, or nothing was written from here on */
+    SEGMENT_FILE_END = 1, /* end of file, or the start of unwritten space */
 };
 
-/** The failure of opening a file or folder of logs; who may read it is told where that helps. */
+/**
+ * Sets and returns the error for a log file or directory that cannot be opened. For a permission
+ * error, adds a hint about which user can read it.
+ */
 int segment_file_open_error(const char *path, int errnum);
 
-/** Opens `path` (borrowed). Returns 0 or a failure. */
+/** Opens `path` (borrowed). Returns 0 or a negative error. */
 int segment_file_open(struct segment_file *file, const char *path);
 
-/** Closes it. */
+/** Closes the file and frees its buffers. */
 void segment_file_close(struct segment_file *file);
 
 /**
- * Reads the batch at `position` in bytes: header checked, the rest not. *bytes is valid until the
- * next call. Outcomes; failures: CORRUPT_MESSAGE (no batch stands here, or it is cut off by the
- * end of the file), or of reading. Blocks: for the disk.
+ * Reads the batch at byte `position`, validating only its header. *bytes is valid until the next
+ * call. Returns a status, -BUS_ERR_CORRUPT_MESSAGE if there is no valid header or the batch is
+ * truncated, or a read error. Blocks: on disk I/O.
  */
 int segment_file_read_batch(struct segment_file *file, int64_t position, const uint8_t **bytes,
     struct batch_header *header);
 
-/** Checks CRC and records of the batch that logfile_batch() just gave. 0 or a failure. */
+/**
+ * Validates the CRC and records of the batch just returned by segment_file_read_batch(). Returns 0
+ * or a negative error.
+ */
 int segment_file_verify(
     struct segment_file *file, const uint8_t *bytes, const struct batch_header *header);
 
 /**
- * Looks behind damage for the next batch at or behind `position` whose CRC is right and whose
- * offset is not below `offset`. Returns its position, -1 when there is none, or a failure.
+ * Skips corrupt data: finds the first batch at or after `position` that has a valid CRC and a base
+ * offset of at least `offset`. Returns its position, -1 if there is none, or a negative error.
  */
 int64_t segment_file_resync(struct segment_file *file, int64_t position, int64_t offset);
 
-/** The position of the first byte at or behind `position` that is not zero; -1: none; a failure. */
+/**
+ * Returns the position of the first nonzero byte at or after `position`, -1 if there is none, or a
+ * negative error.
+ */
 int64_t segment_file_find_nonzero(struct segment_file *file, int64_t position);
 
-/** The base offset in a name ("…/00000000000000000042.log": 42), -1 when there is none. */
+/** Returns the base offset in a file name (42 for "…/00000000000000000042.log"), or -1. */
 int64_t segment_file_base_of_name(const char *path);
 
 #endif

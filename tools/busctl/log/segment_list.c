@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Scans directories for segment files, and rescans them if a running busd changes them.
+ */
 #include "busctl/log/segment_list.h"
 
 #include "base/array.h"
@@ -25,7 +27,7 @@ is_segment_name(const char *name)
     return length > 4 && strcmp(name + length - 4, ".log") == 0;
 }
 
-/** In a spare may stand nothing, or what an append left; any other file shows what it is. */
+/** Returns true for a spare segment, the only kind of file that may contain no valid batch. */
 static bool
 is_spare_name(const char *path)
 {
@@ -33,7 +35,7 @@ is_spare_name(const char *path)
     return strncmp(name, "spare-", 6) == 0 && is_segment_name(name);
 }
 
-/** The base offset of a file: of a spare, that of its first batch. */
+/** Determines a file's base offset from its name or, failing that, from its first batch. */
 static int
 base_of(const char *path, int64_t *base)
 {
@@ -50,14 +52,14 @@ base_of(const char *path, int64_t *base)
         *base = header.base_offset;
     else if (!is_spare_name(path) && segment_file_resync(&file, 0, 0) < 0)
         rc = err_set(BUS_ERR_INVALID_ARGUMENT,
-            "%s: there is no batch in it: name a segment (*.log), its .index or .timeindex, a "
-            "partition's folder or busd's data",
+            "%s: contains no record batch: specify a segment (*.log), its .index or .timeindex, a "
+            "partition directory or busd's data directory",
             path);
     segment_file_close(&file);
     return rc;
 }
 
-/** `below` the folder that was named, busd may have taken the file away or renamed it meanwhile. */
+/** Adds a file. If it comes from a directory scan, busd may have deleted or renamed it since. */
 static int
 add_file(struct segment_list *list, const char *path, const struct stat *status, bool from_scan)
 {
@@ -77,7 +79,7 @@ add_file(struct segment_list *list, const char *path, const struct stat *status,
     return rc;
 }
 
-/** By base; empty spares last. */
+/** Orders by base offset, with empty spare segments last. */
 static int
 by_base(const void *a, const void *b)
 {
@@ -86,7 +88,7 @@ by_base(const void *a, const void *b)
     return left < right ? -1 : left > right;
 }
 
-/** Whether a swap that a crash has cut off has its new segment in place. */
+/** Returns true if a swap interrupted by a crash had already installed its new segment. */
 static bool
 is_swapped(
     const struct segment_entry *files, size_t count, const struct cleaner_checkpoint *checkpoint)
@@ -97,7 +99,9 @@ is_swapped(
     return false;
 }
 
-/** Takes out what such a swap has replaced, and only not removed yet; how many are left. */
+/**
+ * Drops the segments that an interrupted swap replaced but did not delete. Returns the new count.
+ */
 static size_t
 drop_replaced(struct segment_entry *files, size_t count)
 {
@@ -115,7 +119,7 @@ drop_replaced(struct segment_entry *files, size_t count)
     return kept;
 }
 
-/** Orders the files of one folder; how many are left of them. */
+/** Sorts and links the files of one directory. Returns how many remain. */
 static size_t
 link_files(struct segment_entry *files, size_t count)
 {
@@ -132,10 +136,9 @@ scan_path(struct segment_list *list, const char *path, int depth)
     struct stat status;
     bool exists = stat(path, &status) == 0;
     if (!exists && errno == ENOENT && depth > 0)
-        return 0; /* busd was faster */
+        return 0; /* busd deleted it during the scan */
     if (!exists)
-        return err_set(BUS_ERR_SYSTEM, "%s: %s: name a file or a folder that can be read", path,
-            strerror(errno));
+        return err_set(BUS_ERR_SYSTEM, "cannot access %s: %s", path, strerror(errno));
     if (!S_ISDIR(status.st_mode))
         return depth == 0 || is_segment_name(path) ? add_file(list, path, &status, depth > 0) : 0;
     list->from_scan = true;
@@ -161,7 +164,7 @@ scan_path(struct segment_list *list, const char *path, int depth)
     return rc;
 }
 
-/** The folder part of a path, in bytes. */
+/** Returns the length of the directory part of `path`. */
 static size_t
 dir_length(const char *path)
 {
@@ -185,7 +188,8 @@ segment_list_init(struct segment_list *list, const char *path)
         return rc;
     if (list->count == 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT,
-            "%s: no segment file (*.log) here: name a file, a partition's folder or busd's data",
+            "%s: no segment files (*.log) found: specify a segment file, a partition directory or "
+            "busd's data directory",
             path);
     size_t kept = 0;
     for (size_t first = 0, end; first < list->count; first = end) {
@@ -199,9 +203,9 @@ segment_list_init(struct segment_list *list, const char *path)
     return 0;
 }
 
-/* ---- beside a busd that goes on ------------------------------------------------------------- */
+/* ---- Concurrent changes by a running busd ---------------------------------------------------- */
 
-/** Behind the last file of the folder of file number `i`. */
+/** Returns the index past the last file in the directory of file `i`. */
 static size_t
 dir_end(const struct segment_list *list, size_t i)
 {
@@ -222,7 +226,7 @@ segment_list_is_stale(const struct segment_list *list, size_t i)
     return old;
 }
 
-/** The files of the folder of `old`, from the one on that has its offsets now. */
+/** Rescans the directory of `old`. *from is the file that now holds its offsets. */
 static int
 list_again(const struct segment_entry *old, struct segment_list *new_list, size_t *from)
 {
@@ -230,7 +234,7 @@ list_again(const struct segment_entry *old, struct segment_list *new_list, size_
     *from = 0;
     snprintf(dir, sizeof dir, "%.*s", (int)dir_length(old->path), old->path);
     int rc = segment_list_init(new_list, dir);
-    /* A topic may have been deleted: then nothing is left to be looked at. */
+    /* If the topic was deleted, there is nothing left to check. */
     bool deleted = access(dir, F_OK) < 0 || (new_list->from_scan && new_list->count == 0);
     if (rc < 0)
         segment_list_fini(new_list);
@@ -266,7 +270,7 @@ segment_list_refresh(struct segment_list *list, size_t i)
     free(list->files);
     list->files = files;
     list->count = list->capacity = i + added + trailing;
-    new_list.count = from; /* the others are the set's now */
+    new_list.count = from; /* the other entries now belong to `list` */
     segment_list_fini(&new_list);
     return 0;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Finds segment files: a file, the folder of a partition, a folder with such folders.
+ * Finds the segment files under a path: a file, a partition directory, or a directory above it.
  */
 #ifndef BUSCTL_LOG_SEGMENT_LIST_H
 #define BUSCTL_LOG_SEGMENT_LIST_H
@@ -11,36 +11,36 @@
 
 /** A segment file. */
 struct segment_entry {
-    char *path; /* owned */
-    int64_t
-        base; /* its first offset: by its name, of a spare by its first batch; -1: empty spare */
-    int64_t next; /* base of the next one in the folder; -1: the last, or not known */
+    char *path;   /* owned */
+    int64_t base; /* The base offset from the name; for a spare segment, from its first batch (-1 if
+                     empty). */
+    int64_t next; /* base of the next segment in the directory; -1: last or unknown */
     int64_t size; /* bytes */
-    ino_t inode;  /* of the file when it was found */
+    ino_t inode;  /* at the time of the scan */
 };
 
 struct segment_list {
-    struct segment_entry *files; /* owned; folder by folder, by base */
+    struct segment_entry *files; /* owned; sorted by directory, then by base offset */
     size_t count, capacity;
-    bool from_scan; /* in folders: busd may exchange and remove files there meanwhile */
+    bool from_scan; /* a directory was scanned; busd may replace or delete its files */
 };
 
 /**
- * Fills the set from `path`. Returns 0 or a failure naming what cannot be read; INVALID_ARGUMENT
- * when there is no segment file.
+ * Lists the segment files under `path`. Returns 0, a negative error whose message names the
+ * unreadable path, or -BUS_ERR_INVALID_ARGUMENT if there is no segment file.
  */
 int segment_list_init(struct segment_list *list, const char *path);
 
-/** Whether busd has exchanged or removed file number `i` since, or the one behind it. */
+/** Returns true if busd has replaced or deleted file `i` or its successor since the scan. */
 bool segment_list_is_stale(const struct segment_list *list, size_t i);
 
 /**
- * Puts in the place of file number `i`, and of those behind it in its folder, what is there now.
- * Returns 0 or NO_MEMORY.
+ * Rescans the directory of file `i`, replacing that entry and the following ones from the same
+ * directory. Returns 0 or a negative error.
  */
 int segment_list_refresh(struct segment_list *list, size_t i);
 
-/** Releases it; also after a failure. */
+/** Frees the list. May be called after a failed segment_list_init(). */
 void segment_list_fini(struct segment_list *list);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Verifies the batches and offsets of a segment file.
+ */
 #include "busctl/log/verify.h"
 
 #include "base/bytes.h"
@@ -9,15 +11,15 @@
 #include <string.h>
 #include <unistd.h>
 
-/** How far the check of a segment has come. */
+/** The progress of the check of one segment. */
 struct segment_check {
     struct verify *verify;
     struct segment_file *file;
     const struct segment_entry *entry;
     int64_t position;  /* bytes */
-    int64_t offset;    /* expected there; -1: any */
-    int64_t rewritten; /* below, compaction may have left offsets out */
-    bool intact;       /* no damage so far */
+    int64_t offset;    /* expected at `position`; -1: any */
+    int64_t rewritten; /* compaction may have left offset gaps below this */
+    bool intact;       /* no corruption so far */
 };
 
 void
@@ -50,7 +52,7 @@ report_problem(struct segment_check *check, int64_t offset, const char *problem)
     verify_report(check->verify, &corruption);
 }
 
-/** What compaction has noted beside the segment; tells once of each file that is damaged. */
+/** Reads the segment's cleaner checkpoint. A corrupt checkpoint is reported only once. */
 static void
 read_checkpoint(struct segment_check *check)
 {
@@ -62,12 +64,16 @@ read_checkpoint(struct segment_check *check)
         strcmp(path, check->verify->checkpoint) == 0)
         return;
     snprintf(check->verify->checkpoint, PATH_MAX, "%s", path);
-    snprintf(problem, sizeof problem, "%s: where offsets may be missing is not known", bus_error());
+    snprintf(problem, sizeof problem,
+        "%s: cannot determine which offset gaps are due to compaction", bus_error());
     struct verify_corruption corruption = {.file = path, .problem = problem};
     verify_report(check->verify, &corruption);
 }
 
-/** Whether the offsets below `offset` may be missing; busd may be compacting at this moment. */
+/**
+ * Returns true if a gap below `offset` is valid. Rereads the checkpoint, because busd may be
+ * compacting right now.
+ */
 static bool
 allows_gap(struct segment_check *check, int64_t offset)
 {
@@ -76,7 +82,7 @@ allows_gap(struct segment_check *check, int64_t offset)
     return check->verify->compacted || offset <= check->rewritten;
 }
 
-/** Whether an offset can be right at all: in this segment, not before what came. */
+/** Returns true if `base` is plausible: within this segment and not below the expected offset. */
 static bool
 is_possible(const struct segment_check *check, int64_t base)
 {
@@ -85,9 +91,9 @@ is_possible(const struct segment_check *check, int64_t base)
 }
 
 /**
- * Judges the first offset of a batch by the one that is due. The base offset is the one field that
- * neither the CRC nor the rest of the batch vouches for: where it cannot be right, the batch counts
- * as the one that is due. Returns the offset to go on from.
+ * Checks a batch's base offset against the expected one. It is the only field that neither the CRC
+ * nor the rest of the batch protects, so an implausible value is replaced by the expected one.
+ * Returns the offset to continue from.
  */
 static int64_t
 check_offset(struct segment_check *check, int64_t base)
@@ -97,14 +103,15 @@ check_offset(struct segment_check *check, int64_t base)
     if (expected < 0 || base == expected)
         return base;
     if (!is_possible(check, base)) {
-        snprintf(problem, sizeof problem, "the batch says offset %lld, which cannot stand here",
+        snprintf(problem, sizeof problem,
+            "the batch has base offset %lld, which is impossible at this position",
             (long long)base);
         report_problem(check, expected, problem);
         return expected;
     }
     if (!allows_gap(check, base)) {
-        snprintf(problem, sizeof problem, "the offsets %lld to %lld are missing",
-            (long long)expected, (long long)base - 1);
+        snprintf(problem, sizeof problem, "offsets %lld to %lld are missing", (long long)expected,
+            (long long)base - 1);
         report_problem(check, expected, problem);
     }
     return base;
@@ -127,9 +134,9 @@ check_batch(struct segment_check *check, const uint8_t *bytes, const struct batc
 }
 
 /**
- * Something stands at the position that is no batch. In the last segment of a partition that may
- * be what an append left that was never published: bytes that do not begin with the offset that is
- * due, with nothing readable behind them. Everything else is damage. False: the file ends here.
+ * Handles bytes that are not a valid batch. In the last segment of a partition they may be the
+ * remains of an unpublished append, if they do not start with the expected offset and no valid
+ * batch follows. Anything else is corruption. Returns false if nothing more can be read.
  */
 static bool
 skip_corruption(struct segment_check *check, const char *problem)
@@ -143,7 +150,7 @@ skip_corruption(struct segment_check *check, const char *problem)
             return false;
     }
     report_problem(check, check->offset, problem);
-    /* Where it goes on, offsets are missing for a reason that was told. */
+    /* Do not report the resulting offset gap as a second problem. */
     check->offset = -1;
     if (next < 0)
         return false;
@@ -157,7 +164,7 @@ check_remainder(struct segment_check *check)
     int64_t at = segment_file_find_nonzero(check->file, check->position);
     if (at < 0 || (check->entry->next < 0 && segment_file_resync(check->file, at, 0) < 0))
         return false;
-    return skip_corruption(check, "a batch header is zero, but the log goes on behind it");
+    return skip_corruption(check, "a batch header is zero, but more data follows");
 }
 
 static void
@@ -168,11 +175,11 @@ check_end(struct segment_check *check)
         return;
     char problem[160];
     snprintf(problem, sizeof problem,
-        "the segment ends here, but the next one begins at offset %lld", (long long)next);
+        "the segment ends here, but the next one starts at offset %lld", (long long)next);
     report_problem(check, check->offset, problem);
 }
 
-/** Behind the end of a closed segment may lie what was never published. */
+/** Returns true at the end of a closed segment, which may be followed by unpublished data. */
 static bool
 is_complete(const struct segment_check *check)
 {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The checks of `log verify`: a segment, then its two indexes.
+ * The checks made by `log verify` on a segment and its two indexes.
  */
 #ifndef BUSCTL_LOG_VERIFY_H
 #define BUSCTL_LOG_VERIFY_H
@@ -13,36 +13,36 @@
 
 struct verify {
     struct ctl *ctl;
-    bool compacted; /* offsets may be missing everywhere */
-    bool quiet;     /* damage is counted, not told */
+    bool compacted; /* allow offset gaps everywhere */
+    bool quiet;     /* count corruption without reporting it */
     struct progress progress;
     int64_t files;
-    int64_t indexes; /* files, too */
+    int64_t indexes; /* index files checked */
     int64_t batches;
     int64_t records;
-    int64_t bytes;             /* of good batches */
-    int64_t bytes_scanned;     /* bytes of the files that were looked at */
-    int64_t corruptions;       /* told */
-    char checkpoint[PATH_MAX]; /* the cleaner-checkpoint that was found damaged last */
+    int64_t bytes;             /* in valid batches */
+    int64_t bytes_scanned;     /* for the progress line */
+    int64_t corruptions;       /* problems found */
+    char checkpoint[PATH_MAX]; /* the last corrupt cleaner-checkpoint reported */
 };
 
-/** Damage that was found. */
+/** A problem found in a file. */
 struct verify_corruption {
     const char *file;
     int64_t position; /* bytes */
-    int64_t offset;   /* of the record there, or that was expected there */
+    int64_t offset;   /* the offset found or expected there */
     const char *problem;
 };
 
-/** Counts damage, and tells of it on stderr, with --json also on stdout. */
+/** Counts a problem and reports it on stderr; with --json, also on stdout. */
 void verify_report(struct verify *verify, const struct verify_corruption *corruption);
 
-/** Checks one segment with its indexes. Returns 0 or a failure of reading. */
+/** Checks one segment and its indexes. Returns 0 or a read error. */
 int verify_segment(struct verify *verify, const struct segment_entry *entry);
 
 /**
- * Checks the .index and .timeindex beside an open segment whose good batches end at `end` bytes.
- * Missing ones are fine. Returns 0 or a failure of reading.
+ * Checks the .index and .timeindex of an open segment whose valid batches end at byte `end`. A
+ * missing index is not an error. Returns 0 or a read error.
  */
 int verify_indexes(struct verify *verify, struct segment_file *file, int64_t end);
 

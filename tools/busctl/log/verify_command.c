@@ -1,12 +1,14 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `log verify`: checks segment files and their indexes for corruption.
+ */
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
 
 static const struct opt_def options[] = {
     {'C', "compacted", NULL,
-        "offsets may be missing everywhere; for compacted segments outside of their folder, which "
-        "tells",
+        "allow offset gaps everywhere; for compacted segments that were moved out of their "
+        "partition directory",
         OPT_NOTHING},
     {0},
 };
@@ -21,8 +23,8 @@ static const char *const examples[] = {
 enum { FILE_MOVED = 1 };
 
 /**
- * Checks one file of a set. Where something is wrong it may be that busd has put another in its
- * place since: FILE_MOVED. Otherwise a second look tells what it is.
+ * Checks one file, quietly at first. If that finds a problem, returns FILE_MOVED if busd has
+ * replaced the file since the scan, and otherwise repeats the check to report the problem.
  */
 static int
 verify_file(struct verify *verify, const struct segment_list *list, size_t i)
@@ -38,7 +40,7 @@ verify_file(struct verify *verify, const struct segment_list *list, size_t i)
     return segment_list_is_stale(list, i) ? FILE_MOVED : verify_segment(verify, &list->files[i]);
 }
 
-/** An index says nothing by itself: it is checked with its segment. */
+/** Checks everything under `path`. An index can only be checked together with its segment. */
 static int
 verify_path(struct ctl *ctl, struct verify *verify, const char *path)
 {
@@ -58,7 +60,7 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
             rc = segment_list_refresh(&list, i);
             listed = rc >= 0;
         } else {
-            verify->corruptions += rc < 0; /* one bad sector tells nothing of the files behind it */
+            verify->corruptions += rc < 0; /* a read error does not stop the other files */
             i++;
         }
         if (rc < 0) {
@@ -90,7 +92,7 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; verify.compacted = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "a segment file or a folder");
+    int code = opts_expect(opts, 1, -1, "segment file or directory");
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code != CTL_OK)
@@ -109,7 +111,7 @@ const struct command command_log_verify = {
     .group = "log",
     .name = "verify",
     .arguments = "PATH...",
-    .text = "Checks segment files and their indexes, without busd; fails when there is damage.",
+    .text = "Check segment files and their indexes for corruption; busd is not needed.",
     .options = options,
     .examples = examples,
     .first = OPT_FILE,

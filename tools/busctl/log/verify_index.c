@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Verifies the offset and time indexes of a segment.
+ */
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
 
@@ -15,7 +17,7 @@ report_problem(struct verify *verify, const struct index_file *index, size_t at,
     verify_report(verify, &corruption);
 }
 
-/** Whether the batch at `position` exists and contains `offset`. */
+/** Returns true if there is a batch at `position` that contains `offset`. */
 static bool
 batch_contains(struct segment_file *file, int64_t position, int64_t offset)
 {
@@ -25,7 +27,7 @@ batch_contains(struct segment_file *file, int64_t position, int64_t offset)
            header.base_offset <= offset && offset < batch_next_offset(&header);
 }
 
-/** What is wrong with an entry behind `last`; NULL: nothing. */
+/** Returns the problem with `entry`, which follows `last`, or NULL if it is valid. */
 static const char *
 check_entry(struct segment_file *file, const struct index_file *index, int64_t end,
     const struct index_file_entry *entry, const struct index_file_entry *last)
@@ -34,12 +36,12 @@ check_entry(struct segment_file *file, const struct index_file *index, int64_t e
                          ? entry->time_ms >= last->time_ms && entry->offset >= last->offset
                          : entry->offset > last->offset && entry->position > last->position;
     if (!ascending)
-        return "the entries do not rise" INDEX_FILE_HINT;
+        return "the entries are not in ascending order" INDEX_FILE_HINT;
     if (index->kind == INDEX_FILE_TIME)
         return NULL;
     if (entry->position >= end ||
         !batch_contains(file, entry->position, file->base_offset + entry->offset))
-        return "the entry leads to no batch with this offset" INDEX_FILE_HINT;
+        return "the entry does not point to a batch containing this offset" INDEX_FILE_HINT;
     return NULL;
 }
 
@@ -49,7 +51,7 @@ check_entries(
 {
     struct index_file_entry entry, last = {-1, -1, INT64_MIN};
     for (size_t at = 0; at < index->used; at += index->entry_bytes, last = entry) {
-        const char *problem = "the last entry is cut off" INDEX_FILE_HINT;
+        const char *problem = "the last entry is truncated" INDEX_FILE_HINT;
         entry = last;
         if (index_file_entry(index, at, &entry))
             problem = check_entry(file, index, end, &entry, &last);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Dispatches output calls to the active formatter.
+ */
 #include "busctl/output/out.h"
 
 #include <string.h>

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Where data goes. A command says what it has, as objects, lists of objects and fields; the text
- * filling makes lines and tables of it, the JSON filling one object a line.
+ * Structured output. A command describes its data as objects, lists of objects and fields. The text
+ * formatter renders them as lines and tables, the JSON formatter as one object per line.
  *
- *     out_list(out, NULL);                  a table            one object a line
+ *     out_list(out, NULL);                  a table, or one JSON object per line
  *     out_object(out, NULL);
  *     out_text(out, "topic", name);
  *     out_end(out);
  *     out_end(out);
  *
- * At the top stands an object or a list; an object may have fields and lists, a list has objects.
- * Fields of the objects of one list have the same keys in the same order. Keys are lower case
- * words joined by '_', static strings.
+ * The top level is an object or a list. An object contains fields and lists; a list contains
+ * objects, all with the same keys in the same order. Keys are static strings of lowercase words
+ * joined by '_'.
  */
 #ifndef BUSCTL_OUTPUT_OUT_H
 #define BUSCTL_OUTPUT_OUT_H
@@ -20,7 +20,7 @@
 #include <stdint.h>
 #include <stdio.h>
 
-/** A name and a value of bytes, as in the headers of a record. */
+/** A name and value of arbitrary bytes, such as a record header. */
 struct out_pair {
     const void *name;
     size_t name_size;
@@ -30,7 +30,7 @@ struct out_pair {
 
 struct out;
 
-/** One filling. */
+/** The operations of a formatter. */
 struct out_ops {
     void (*object)(struct out *out, const char *key);
     void (*list)(struct out *out, const char *key);
@@ -46,59 +46,62 @@ struct out_ops {
     void (*free)(struct out *out);
 };
 
-/** The start of each filling's own struct. */
+/** The first member of each formatter's own struct. */
 struct out {
     const struct out_ops *ops;
     FILE *to;    /* borrowed */
-    bool failed; /* memory ran out: something is missing in the output */
+    bool failed; /* memory ran out, so the output is incomplete */
 };
 
-/** Makes the text filling over `to`; NULL when memory is out. The caller closes it. */
+/** Creates a text formatter that writes to `to`, or returns NULL. Free it with out_close(). */
 struct out *out_text_open(FILE *to);
 
-/** Makes the JSON filling over `to`; NULL when memory is out. The caller closes it. */
+/** Creates a JSON formatter that writes to `to`, or returns NULL. Free it with out_close(). */
 struct out *out_json_open(FILE *to);
 
-/** Begins an object; `key` NULL at the top and in a list. */
+/** Begins an object. `key` is NULL at the top level and in a list. */
 void out_object(struct out *out, const char *key);
 
-/** Begins a list of objects; `key` NULL at the top. */
+/** Begins a list of objects. `key` is NULL at the top level. */
 void out_list(struct out *out, const char *key);
 
-/** Ends what was begun last. */
+/** Ends the innermost object or list. */
 void out_end(struct out *out);
 
-/** A field that is a whole number. */
+/** Adds an integer field. */
 void out_integer(struct out *out, const char *key, int64_t value);
 
-/** As out_integer() for a number that is not known, or that there is not: null. */
+/** Adds a null field in place of a number that is unknown or absent. */
 void out_none(struct out *out, const char *key);
 
-/** As out_integer(); a number below zero is none. */
+/** Adds an integer field, or null if `value` is negative. */
 void out_offset(struct out *out, const char *key, int64_t value);
 
-/** A field with a decimal fraction. */
+/** Adds a floating-point field. */
 void out_real(struct out *out, const char *key, double value);
 
-/** A field that is true or false. */
+/** Adds a boolean field. */
 void out_boolean(struct out *out, const char *key, bool value);
 
-/** A field of text; NULL is null. */
+/** Adds a string field, or null if `value` is NULL. */
 void out_text(struct out *out, const char *key, const char *value);
 
-/** A field of any bytes; NULL is null. JSON: a string, or {"base64":…} when it is not UTF-8. */
+/**
+ * Adds a binary field, or null if `bytes` is NULL. In JSON it is a string if it is valid UTF-8, and
+ * {"base64":…} otherwise.
+ */
 void out_bytes(struct out *out, const char *key, const void *bytes, size_t size);
 
-/** A point in time in milliseconds since 1970; JSON: that number. -1: none. */
+/** Adds a Unix time in milliseconds; -1 means none. In JSON it is that number. */
 void out_time(struct out *out, const char *key, int64_t time_ms);
 
-/** A field of names and values; they are borrowed for the call. */
+/** Adds a field of name-value pairs, which are borrowed for the duration of the call. */
 void out_pairs(struct out *out, const char *key, const struct out_pair *pairs, size_t count);
 
-/** Hands on what is complete, for a reader that follows. */
+/** Writes out all complete rows and objects, so that a reader sees them immediately. */
 void out_flush(struct out *out);
 
-/** Releases it. Returns false when memory had run out. */
+/** Frees the formatter and sets *out to NULL. Returns false if memory ran out at any point. */
 bool out_close(struct out **out);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The JSON formatter: one object per line.
+ */
 #include "base/buf.h"
 #include "base/check.h"
 #include "busctl/output/out.h"
@@ -10,7 +12,7 @@ enum { DEPTH_MAX = 4 };
 
 struct out_json {
     struct out base;
-    json_t *stack[DEPTH_MAX]; /* from the outermost; a list at the top is NULL */
+    json_t *stack[DEPTH_MAX]; /* outermost first; NULL for a top-level list */
     int depth;
 };
 
@@ -20,7 +22,7 @@ json_of(struct out *out)
     return (struct out_json *)out;
 }
 
-/** Puts `value` (takes it) under `key` into what is open. */
+/** Adds `value` to the innermost open container. Takes ownership of `value`. */
 static void
 put(struct out *out, const char *key, json_t *value)
 {
@@ -65,7 +67,7 @@ json_begin_list(struct out *out, const char *key)
     push(out, list);
 }
 
-/** A line leaves when the object that ends has no other object around it. */
+/** Closes the innermost container, and writes it as a line if it is an outermost object. */
 static void
 json_end(struct out *out)
 {
@@ -104,7 +106,7 @@ json_put_boolean(struct out *out, const char *key, bool value)
     put(out, key, json_boolean(value));
 }
 
-/** Base64 of the bytes with padding, as RFC 4648 has it. */
+/** Returns {"base64":…} for the bytes, padded as in RFC 4648. */
 static json_t *
 base64(const uint8_t *bytes, size_t size)
 {

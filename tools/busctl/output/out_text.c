@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The text formatter: objects become "key: value" lines, and lists become tables.
+ */
 #include "base/buf.h"
 #include "base/check.h"
 #include "busctl/output/out.h"
@@ -8,20 +10,18 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    ROWS_BUFFERED = 256
-}; /* a table is written, and its widths are settled, after so many rows */
+enum { ROWS_BUFFERED = 256 }; /* rows buffered to compute the column widths */
 
 enum where { AT_TOP, IN_OBJECT, IN_LIST, IN_ROW };
 
 struct out_text {
     struct out base;
     enum where where;
-    bool has_object; /* the list stands in an object */
-    bool begun;      /* a row of that list was written */
+    bool has_object; /* the list is inside an object */
+    bool begun;      /* a row of the list has been written */
     struct table fields;
     struct table table;
-    size_t column; /* of the row being filled */
+    size_t column; /* next column of the current row */
 };
 
 static struct out_text *
@@ -57,7 +57,7 @@ text_begin_list(struct out *out, const char *key)
     text->where = IN_LIST;
 }
 
-/** Writes the rows that are held; the first ones begin below the title. */
+/** Writes the buffered rows. The first row of a nested list starts below its title. */
 static void
 write_rows(struct out_text *text)
 {
@@ -90,7 +90,7 @@ text_end(struct out *out)
     }
 }
 
-/** Adds a field (takes `value`; NULL: memory was out). */
+/** Adds a field. Takes ownership of `value`, which is NULL if its allocation failed. */
 static void
 text_put(struct out *out, const char *key, char *value, bool right_aligned)
 {

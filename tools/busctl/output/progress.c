@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Draws and erases the progress line.
+ */
 #include "busctl/output/progress.h"
 
 #include "base/clock.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * A line on the terminal that tells how far long work has come; silent elsewhere.
+ * A progress line on stderr for long operations. It is shown only on a terminal.
  */
 #ifndef BUSCTL_OUTPUT_PROGRESS_H
 #define BUSCTL_OUTPUT_PROGRESS_H
@@ -13,22 +13,24 @@ struct progress {
     const char *what; /* "sent", "verified"; borrowed */
     int64_t total;    /* bytes, 0: unknown */
     int64_t started_ms;
-    int64_t next_ms; /* monotonic; when the line is written again */
+    int64_t next_ms; /* monotonic time of the next update */
     bool on;         /* stderr is a terminal */
     bool shown;
-    char note[PROGRESS_NOTE_BYTES]; /* shown behind the rest; "" at the start */
+    char note[PROGRESS_NOTE_BYTES]; /* appended to the line; initially "" */
 };
 
-/** Starts; the line appears when the work takes longer than a second. */
+/** Starts tracking progress. The line appears only after one second. */
 void progress_init(struct progress *progress, const char *what, int64_t total_bytes);
 
-/** Whether progress_show() would write now, so that a note is worth making. */
+/** Returns true if progress_show() would write now, so that it is worth preparing a note. */
 bool progress_due(const struct progress *progress);
 
-/** Shows the state if it is time: `bytes` done and `records` among them. Cheap when silent. */
+/**
+ * Updates the line with the bytes and records done so far, if an update is due. Cheap otherwise.
+ */
 void progress_show(struct progress *progress, int64_t bytes, int64_t records);
 
-/** Removes the line, so that other text may follow. */
+/** Erases the line, so that other output can follow. */
 void progress_clear(struct progress *progress);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Computes column widths and writes aligned tables.
+ */
 #include "busctl/output/table.h"
 
 #include "base/array.h"

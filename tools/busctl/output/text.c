@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Escaping, unescaping and formatting of text for the terminal.
+ */
 #include "busctl/output/text.h"
 
 #include "base/buf.h"
@@ -9,7 +11,7 @@
 #include <string.h>
 #include <time.h>
 
-/** The least code point that may be written with so many bytes. */
+/** The smallest code point that may be encoded in each length; smaller ones are overlong. */
 static const uint32_t min_code_point[5] = {0, 0, 0x80, 0x800, 0x10000};
 
 size_t
@@ -101,7 +103,7 @@ text_size(double bytes, char text[TEXT_SIZE_BYTES])
 {
     static const char *const units[] = {"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"};
     size_t unit = 0;
-    /* What would round to 1024.0 of a unit is 1.0 of the next. */
+    /* A value that would round to 1024.0 is shown as 1.0 of the next unit. */
     for (; bytes >= 1023.95 && unit + 1 < sizeof units / sizeof units[0]; unit++)
         bytes /= 1024;
     if (bytes < 0)
@@ -134,7 +136,7 @@ hex_of(char c)
     return isdigit((unsigned char)c) ? c - '0' : tolower((unsigned char)c) - 'a' + 10;
 }
 
-/** Reads the escape behind a backslash; returns the letters used, 0 when there is no such one. */
+/** Parses the escape after a backslash. Returns the characters consumed, or 0 if it is invalid. */
 static size_t
 unescape_one(const char *at, char *byte)
 {
@@ -163,7 +165,7 @@ text_unescape(char *text, size_t *size)
         size_t used = unescape_one(at + 1, to);
         if (used == 0)
             return err_set(BUS_ERR_INVALID_FORMAT,
-                "'%.2s' is no escape: there are \\n \\t \\r \\0 \\\\ and \\xNN", at);
+                "invalid escape '%.2s': expected \\n \\t \\r \\0 \\\\ or \\xNN", at);
         at += 1 + used;
     }
     *to = '\0';

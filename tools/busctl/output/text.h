@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Bytes and times for the eye.
+ * Human-readable formatting of bytes, sizes and times.
  */
 #ifndef BUSCTL_OUTPUT_TEXT_H
 #define BUSCTL_OUTPUT_TEXT_H
@@ -11,29 +11,32 @@
 enum { TEXT_TIME_BYTES = 48, TEXT_SPAN_BYTES = 32, TEXT_SIZE_BYTES = 32 };
 
 /**
- * A copy of the bytes as a line of UTF-8: what is no printable character becomes \n, \t, \r or
- * \xNN, a backslash is doubled. The caller frees it; NULL when memory is out.
+ * Returns the bytes as one line of UTF-8, with unprintable characters escaped as \n, \t, \r or \xNN
+ * and backslashes doubled. The caller frees the string. Returns NULL if memory runs out.
  */
 char *text_visible(const void *bytes, size_t size);
 
-/** Characters of a UTF-8 text, counted as a column each. */
+/** Returns the number of characters in a UTF-8 string, counting each as one column. */
 size_t text_columns(const char *text);
 
-/** Length of the UTF-8 character at `bytes`, 1 to 4; 0 when that is none. `size` is not 0. */
+/**
+ * Returns the length of the UTF-8 character at `bytes` (1 to 4), or 0 if it is invalid. `size` must
+ * not be 0.
+ */
 size_t text_utf8_length(const uint8_t *bytes, size_t size);
 
-/** The time as "2026-08-01T14:00:00.000+0200" in the local zone; "-" for -1. */
+/** Formats a time as "2026-08-01T14:00:00.000+0200" in the local zone, or "-" for -1. */
 void text_time(int64_t time_ms, char text[TEXT_TIME_BYTES]);
 
-/** Bytes as "999 B", "1.5 KiB", "2.0 GiB"; "-" below 0. */
+/** Formats a size as "999 B", "1.5 KiB" or "2.0 GiB", or "-" if it is negative. */
 void text_size(double bytes, char text[TEXT_SIZE_BYTES]);
 
-/** A span as "250 ms", "12.5 s", "4m 05s", "3h 20m" or "12d 4h". */
+/** Formats a duration as "250 ms", "12.5 s", "4m 05s", "3h 20m" or "12d 4h". */
 void text_span(int64_t span_ms, char text[TEXT_SPAN_BYTES]);
 
 /**
- * Resolves \n \t \r \0 \\ and \xNN in place; *size becomes the length of the result (which may
- * contain NUL). Returns 0, or -BUS_ERR_INVALID_FORMAT naming what is not known.
+ * Expands \n \t \r \0 \\ and \xNN in place and stores the resulting length in *size; the result may
+ * contain NUL. Returns 0, or -BUS_ERR_INVALID_FORMAT with a message that names the invalid escape.
  */
 int text_unescape(char *text, size_t *size);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `consume`: option parsing, and the loop that prints records without a consumer group.
+ */
 #include "busctl/records/consume.h"
 
 #include "base/clock.h"
@@ -12,17 +14,17 @@
 
 enum {
     POLL_RECORDS_MAX = 1000,
-    WAIT_MS = 1000, /* then the ends are looked at again */
+    WAIT_MS = 1000, /* poll timeout, after which the ends are checked again */
 };
 
 enum { OPT_DURABLE = OPT_LONG };
 
 struct consume {
     struct bus_config *config; /* owned */
-    const char *group;         /* NULL: it reads for itself */
+    const char *group;         /* NULL: no consumer group */
     const char *start_text;
-    bool has_start;         /* -o was given */
-    bool has_reset_policy;  /* auto.offset.reset was */
+    bool has_start;         /* -o was specified */
+    bool has_reset_policy;  /* auto.offset.reset was specified */
     const char *partitions; /* NULL: all */
     const char *format_text;
     struct format format;
@@ -36,25 +38,24 @@ struct consume {
 static const char reset_name[] = "auto.offset.reset";
 
 static const struct opt_def options[] = {
-    {'G', "group", "GROUP",
-        "read as a member of this group, which shares partitions out and commits what was printed",
+    {'G', "group", "GROUP", "join this consumer group and commit the offsets of printed records",
         OPT_GROUP},
     {'o', "offset", "beginning|end|N|-N|@TIME|FROM:TO",
-        "where to begin: an offset, N records before the end, a time as in @14:00, @-1h or "
-        "@2026-08-01T14:00:00Z; default: beginning. FROM:TO, as in 10:20 or @-1h:@-30m, ends "
+        "where to start: an offset, N records before the end, or a time such as @14:00, @-1h or "
+        "@2026-08-01T14:00:00Z; default: beginning. A range such as 10:20 or @-1h:@-30m stops "
         "before TO",
         OPT_NOTHING},
-    {'p', "partition", "LIST", "partitions as in 0,2-5; default: all", OPT_NOTHING},
-    {'c', "count", "COUNT", "end after so many records", OPT_NOTHING},
-    {'e', "exit", NULL, "end at the present end of the partitions", OPT_NOTHING},
+    {'p', "partition", "LIST", "read these partitions, as in 0,2-5; default: all", OPT_NOTHING},
+    {'c', "count", "COUNT", "exit after COUNT records", OPT_NOTHING},
+    {'e', "exit", NULL, "exit at the current end of the partitions", OPT_NOTHING},
     {'f', "format", "FORMAT",
-        "how a record is printed: %t topic %p partition %o offset %k key %s value %h headers "
-        "%T timestamp %K %S sizes %% \\n \\t \\xNN; default: %s\\n",
+        "output format: %t topic %p partition %o offset %k key %s value %h headers %T timestamp %K "
+        "%S sizes %% \\n \\t \\xNN; default: %s\\n",
         OPT_NOTHING},
-    {'J', "json-records", NULL, "one JSON object a record, as --json", OPT_NOTHING},
-    {OPT_DURABLE, "durable", NULL, "only what is on stable storage", OPT_NOTHING},
+    {'J', "json-records", NULL, "print one JSON object per record; same as --json", OPT_NOTHING},
+    {OPT_DURABLE, "durable", NULL, "read only records that are on stable storage", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
-        "a setting of the consumer, see 'config list -s consumer'; may be given several times",
+        "set a consumer setting (see 'config list -s consumer'); may be repeated",
         OPT_CLIENT_SETTING},
     {0},
 };
@@ -102,19 +103,20 @@ parse_option(struct opts *opts, struct consume *consume, int key)
     }
 }
 
-/** What a group decides is not for options. */
+/** Rejects options that conflict with a group, and derives auto.offset.reset from -o. */
 static int
 check_group(const struct opts *opts, const struct consume *consume)
 {
     enum start_kind from = consume->spec.from.kind;
     if (!*consume->group)
-        return ctl_usage(opts->ctl, "-G: a group has a name");
+        return ctl_usage(opts->ctl, "-G requires a non-empty group name");
     if (consume->partitions)
-        return ctl_usage(opts->ctl, "-p: a group shares the partitions out itself: leave out -p");
+        return ctl_usage(
+            opts->ctl, "-p cannot be used with -G, because the group assigns the partitions");
     if (consume->spec.has_end || (from != START_BEGINNING && from != START_END))
-        return ctl_usage(opts->ctl,
-            "-o: a group goes on where it has committed: -o can be beginning or end, for where it "
-            "has not; see also group reset");
+        return ctl_usage(
+            opts->ctl, "with -G, -o must be beginning or end, and applies only to partitions "
+                       "without a committed offset; use 'group reset' to move a group");
     if (!consume->has_start && consume->has_reset_policy)
         return CTL_OK;
     return opts_config(
@@ -124,11 +126,12 @@ check_group(const struct opts *opts, const struct consume *consume)
 static int
 expect_topics(struct opts *opts, bool is_member)
 {
-    int code = opts_expect(opts, 1, -1, is_member ? "the names of topics" : "the name of a topic");
+    int code = opts_expect(opts, 1, -1, is_member ? "topic names" : "topic name");
     char **topics = opts_arguments(opts);
     if (code != CTL_OK || is_member || !topics[1])
         return code;
-    return ctl_usage(opts->ctl, "'%s': several topics need a group, -G GROUP", topics[1]);
+    return ctl_usage(
+        opts->ctl, "unexpected argument '%s': reading several topics requires -G GROUP", topics[1]);
 }
 
 static int
@@ -149,7 +152,7 @@ parse(struct opts *opts, struct consume *consume)
     consume->format.for_terminal = isatty(STDOUT_FILENO);
     if (range_parse(consume->start_text, clock_wall_ms(), &consume->spec) < 0)
         return ctl_usage(opts->ctl, "-o: %s", bus_error());
-    /* A range is what there is of it now. */
+    /* A range covers only the records that exist now. */
     consume->exit_at_end |= consume->spec.has_end;
     if (consume->group)
         return check_group(opts, consume);
@@ -157,7 +160,7 @@ parse(struct opts *opts, struct consume *consume)
         consume->spec.from.kind == START_OFFSET ? "none" : "earliest");
 }
 
-/** Prints what one poll gave; takes what was printed off the count. */
+/** Prints the records of one poll and deducts them from the remaining count. */
 static int
 print_records(struct ctl *ctl, struct consume *consume, const struct bus_record *records, int count)
 {
@@ -165,18 +168,18 @@ print_records(struct ctl *ctl, struct consume *consume, const struct bus_record 
     if (consume->exit_at_end)
         range = consume_ranges_find(&consume->ranges, records[0].partition);
     for (int i = 0; i < count && consume->count != 0; i++) {
-        /* What came after the start of this command does not count as the present end. */
+        /* Ignore records that were appended after the command started. */
         if (range && records[i].offset >= range->end)
             break;
         if (consume_print(ctl, &consume->format, &records[i]) != CTL_OK)
             return CTL_FAILED;
         consume->count -= consume->count > 0;
     }
-    /* What is wrong with stdout, ctl_flush() tells at the end. */
+    /* ctl_flush() reports the stdout error later. */
     return ferror(stdout) ? CTL_FAILED : CTL_OK;
 }
 
-/** Whether the work is over: interrupted, counted out, or at the end. */
+/** Returns true if the command was interrupted, or has reached its count or the end. */
 static bool
 is_finished(struct consume *consume, struct consume_range *range)
 {
@@ -195,7 +198,7 @@ consume_loop(struct ctl *ctl, struct consume *consume)
         if (got == 0) {
             if (fflush(stdout) != 0)
                 return CTL_FAILED;
-            /* A partition may end in batches that compaction has emptied. */
+            /* A partition may end with batches that compaction has emptied. */
             if (is_finished(consume, NULL))
                 return CTL_OK;
             got = bus_poll(consume->consumer, records, POLL_RECORDS_MAX, WAIT_MS);
@@ -214,7 +217,7 @@ consume_loop(struct ctl *ctl, struct consume *consume)
 static int
 run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
-    /* Without -G nothing is changed, whatever group.id the settings have. */
+    /* Without -G, never commit offsets, even if the settings include a group.id. */
     int code = opts_config(opts, consume->config, "enable.auto.commit", "false");
     if (code == CTL_OK)
         code = consume_ranges_init(ctl, bus, &consume->ranges, consume->partitions, &consume->spec);
@@ -230,11 +233,14 @@ run_standalone(struct ctl *ctl, struct opts *opts, struct consume *consume, stru
         interrupt_release();
     }
     bus_consumer_close(&consume->consumer);
-    /* A reader of ours that has seen enough is no failure. */
+    /* A reader that closes the pipe early is not an error. */
     return code == CTL_FAILED && ferror(stdout) ? ctl_flush(ctl) : code;
 }
 
-/** libbus does not know what went out to where stdout leads: the commits are not its own. */
+/**
+ * Runs group mode. Auto-commit is disabled because libbus cannot know which records have been
+ * flushed to stdout.
+ */
 static int
 run_group(struct ctl *ctl, struct opts *opts, struct consume *consume, struct bus *bus)
 {
@@ -278,7 +284,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_consume = {
     .name = "consume",
     .arguments = "TOPIC...",
-    .text = "Prints the records of a topic, or with -G a share of those of several.",
+    .text = "Print the records of a topic, or of several topics as a member of a consumer group.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Inside of `consume`: where it reads (partitions, from where, and up to where), how it prints, and
- * its other half, which reads as a member of a group.
+ * Internals of `consume`: the offset ranges to read, record printing, and group mode.
  */
 #ifndef BUSCTL_RECORDS_CONSUME_H
 #define BUSCTL_RECORDS_CONSUME_H
@@ -9,56 +8,61 @@
 #include "busctl/cli/timeparse.h"
 #include "busctl/records/format.h"
 
-/** A partition being read. */
+/** The range of offsets to read from one partition. */
 struct consume_range {
     int32_t partition;
-    bool done;      /* everything below `end` was seen */
-    bool outside;   /* it has nothing of the range asked for */
-    int64_t offset; /* where it begins */
-    int64_t stop;   /* where the range ends; INT64_MAX: it has no end; 0: nothing of it is here */
-    int64_t end;    /* with -e or a range: where it stops */
+    bool done;      /* every record below `end` has been read */
+    bool outside;   /* the partition has no part of the requested range */
+    int64_t offset; /* where reading starts */
+    int64_t stop;   /* requested end; INT64_MAX: unbounded; 0: read nothing */
+    int64_t end;    /* effective end, with -e or a bounded range */
 };
 
 struct consume_ranges {
     const char *topic;           /* borrowed */
-    struct consume_range *items; /* owned; rising partitions */
+    struct consume_range *items; /* owned; sorted by partition */
     size_t count;
     size_t done;
 };
 
 /**
- * Fills the partitions: those of `list` ("0,2-5"; NULL: all of the topic), with their offsets for
- * `range`. Exit code after telling; readings_fini() in any case.
+ * Resolves `spec` to offsets for the partitions in `list` ("0,2-5"; NULL: all partitions of the
+ * topic). Reports errors and returns an exit code. Call consume_ranges_fini() even on failure.
  */
 int consume_ranges_init(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges,
     const char *list, const struct range_spec *spec);
 
-/** Releases the rows. */
+/** Frees the ranges. */
 void consume_ranges_fini(struct consume_ranges *ranges);
 
-/** Assigns them to the consumer, and notes where they stop. Exit code after telling. */
+/**
+ * Assigns the partitions to `consumer` and records their effective ends. Reports errors and returns
+ * an exit code.
+ */
 int consume_ranges_assign(
     struct ctl *ctl, struct bus_consumer *consumer, struct consume_ranges *ranges);
 
-/** The row of a partition that bus_poll() gave; NULL: none of ours. */
+/** Returns the range of a partition, or NULL if the partition is not being read. */
 struct consume_range *consume_ranges_find(struct consume_ranges *ranges, int32_t partition);
 
-/** Looks how far the consumer has come in a row, or in all (NULL), and pauses those that are done.
- * True: all are. */
+/**
+ * Checks the consumer's position in `range`, or in all ranges if it is NULL, and pauses finished
+ * partitions. Returns true if all partitions are finished.
+ */
 bool consume_ranges_done(
     struct consume_ranges *ranges, struct consume_range *range, struct bus_consumer *consumer);
 
 /* ---- consume_print.c ---- */
 
-/** Prints a record, as `format` says or as JSON; the caller looks at ferror(). Exit code. */
+/** Prints a record with `format`, or as JSON. Returns an exit code; the caller checks ferror(). */
 int consume_print(struct ctl *ctl, const struct format *format, const struct bus_record *record);
 
-/** Whether nobody is left to read what we print; a pipe tells without being written to. */
+/** Returns true if stdout is a pipe whose reader has closed it. Does not write to it. */
 bool consume_stdout_is_closed(void);
 
 /* ---- consume_group.c ---- */
 
-/** What `consume -G` shall do. Everything is borrowed. */
+/** The parameters of `consume -G`. All pointers are borrowed. */
 struct consume_group {
     const char *group;
     char **topics;
@@ -66,10 +70,13 @@ struct consume_group {
     const struct format *format;
     int64_t count; /* records to print; -1: no limit */
     bool exit_at_end;
-    bool commits; /* what was printed */
+    bool commits; /* commit the offsets of printed records */
 };
 
-/** Does it, with group.id and the other settings in `config`. Exit code after telling. */
+/**
+ * Consumes as a group member, using group.id and the other settings in `config`. Reports errors and
+ * returns an exit code.
+ */
 int consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
     const struct consume_group *request);
 

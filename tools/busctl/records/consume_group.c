@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `consume -G`: prints records as a member of a group. What was printed is committed after it went
- * out to where stdout leads, so that a reader that dies loses nothing.
+ * `consume -G`: prints records as a member of a consumer group. Offsets are committed only after
+ * stdout has been flushed, so that a crash loses no records.
  */
 #include "busctl/records/consume.h"
 
@@ -14,16 +14,16 @@
 enum {
     POLL_RECORDS_MAX = 1000,
     WAIT_MS = 500,
-    COMMIT_MS = 1000, /* between two commits while records come */
-    EMPTY_MS = 1000,  /* without a partition, until others are believed to keep all of them */
+    COMMIT_MS = 1000, /* commit interval while records are arriving */
+    EMPTY_MS = 1000,  /* how long -e waits for an assignment in one generation */
     LINE_BYTES_MAX = 1000,
 };
 
-/** A partition that this member has. */
+/** A partition assigned to this member. */
 struct assigned_partition {
     const char *topic; /* owned */
     int32_t partition;
-    int64_t end; /* where it ended when it came */
+    int64_t end; /* the log end at the time of the assignment */
 };
 
 struct group_consumer {
@@ -34,16 +34,16 @@ struct group_consumer {
     struct assigned_partition *assigned; /* owned */
     size_t assigned_count, held_capacity;
     int64_t remaining;        /* records to print; -1: no limit */
-    int64_t commit_ms;        /* no commit before, but where partitions go */
-    int32_t empty_generation; /* in which there is no partition; -1: there are some */
-    int64_t empty_ms;         /* since when */
-    bool needs_commit;        /* records were printed, or partitions came, since the last commit */
-    bool partly_printed;      /* of a poll only a part was printed */
-    bool stdout_closed;       /* nobody will see what is in stdout's buffer */
-    int code;                 /* of a callback that failed */
+    int64_t commit_ms;        /* time of the next periodic commit */
+    int32_t empty_generation; /* generation with an empty assignment; -1: not empty */
+    int64_t empty_ms;         /* when the assignment became empty */
+    bool needs_commit;        /* records printed or partitions assigned since the last commit */
+    bool partly_printed;      /* printing failed in the middle of a poll's records */
+    bool stdout_closed;       /* buffered output will never be read */
+    int code;                 /* exit code of a failed callback */
 };
 
-/* ---- what this member has -------------------------------------------------------------------- */
+/* ---- Assignment ------------------------------------------------------------------------------ */
 
 static void
 report_rebalance(const struct group_consumer *g, enum bus_rebalance event,
@@ -89,7 +89,7 @@ add_partition(struct group_consumer *g, const struct bus_assignment *one)
         assigned->end = one->offset;
 }
 
-/** Commits what has been printed, when it is out; the `last` time it has to succeed. */
+/** Flushes stdout and commits the printed records. Retriable errors are fatal only if `last`. */
 static int
 commit(struct group_consumer *g, bool last)
 {
@@ -103,7 +103,8 @@ commit(struct group_consumer *g, bool last)
     g->commit_ms = clock_mono_ms() + COMMIT_MS;
     if (rc == 0)
         g->needs_commit = false;
-    /* A rebalance, or busd away: the next time. Who has lost everything has nothing to commit. */
+    /* During a rebalance or while busd is unavailable, the next commit retries. A member that has
+     * lost its partitions has nothing to commit. */
     if (rc == 0 || (bus_err_retriable(rc) && !last) || rc == -BUS_ERR_REBALANCE_IN_PROGRESS ||
         rc == -BUS_ERR_UNKNOWN_MEMBER_ID || rc == -BUS_ERR_ILLEGAL_GENERATION)
         return CTL_OK;
@@ -124,14 +125,17 @@ on_rebalance(void *context, struct bus_consumer *consumer, enum bus_rebalance ev
         if (event == BUS_ASSIGNED)
             add_partition(g, &list[i]);
     }
-    /* Who begins at the end has to go on from there after a crash, too. */
+    /* Commit the initial position, so that a member that started at the end resumes there. */
     g->needs_commit |= event == BUS_ASSIGNED;
 }
 
-/* ---- the loop -------------------------------------------------------------------------------- */
+/* ---- Main loop ------------------------------------------------------------------------------- */
 
-/** Others may have all partitions: then there is nothing to wait for. But whoever comes to a group
- * may also get his share only when others have given it up, which is another generation. */
+/**
+ * Returns true if other members hold all partitions, so that there is nothing to wait for. This is
+ * assumed only after a delay, because a new member may receive its partitions one generation later,
+ * once the others have revoked them.
+ */
 static bool
 has_no_assignment(struct group_consumer *g)
 {
@@ -151,7 +155,7 @@ is_at_end(struct group_consumer *g)
         int64_t position;
         int rc = bus_position(g->consumer, assigned->topic, assigned->partition, &position);
         if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE || (rc == 0 && position < assigned->end))
-            return false; /* the next poll reads, or says what is wrong */
+            return false; /* the next poll returns records or the error */
     }
     return has_no_assignment(g) || g->assigned_count > 0;
 }
@@ -175,7 +179,10 @@ print_records(struct group_consumer *g, const struct bus_record *records, int co
     return ferror(stdout) ? CTL_FAILED : CTL_OK;
 }
 
-/** One poll and its records: no more than are wanted, since what it gives will be committed. */
+/**
+ * Polls once and prints the records. Polls no more than are needed, because everything that a poll
+ * returns is committed.
+ */
 static int
 poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
 {
@@ -184,7 +191,7 @@ poll_and_print(struct group_consumer *g, int timeout_ms, int *got)
         g->remaining >= 0 && g->remaining < POLL_RECORDS_MAX ? (int)g->remaining : POLL_RECORDS_MAX;
     *got = bus_poll(g->consumer, records, max, timeout_ms);
     if (*got == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION) {
-        ctl_note(g->ctl, "%s: the group goes on without it", bus_error());
+        ctl_note(g->ctl, "%s: continuing without it", bus_error());
         *got = 0;
     }
     if (*got < 0)
@@ -206,7 +213,7 @@ consume_loop(struct group_consumer *g)
                 return CTL_FAILED;
             code = poll_and_print(g, WAIT_MS, &got);
         }
-        /* Each commit waits for stable storage: none where nothing happens. */
+        /* Each commit waits for stable storage, so skip it when nothing has changed. */
         if (code == CTL_OK && g->needs_commit && clock_mono_ms() >= g->commit_ms &&
             bus_connected(g->bus))
             code = commit(g, false);
@@ -214,7 +221,7 @@ consume_loop(struct group_consumer *g)
     return code;
 }
 
-/** A topic that is not there may come; but a wrong name shall not wait in silence. */
+/** Warns about missing topics: they may be created later, but a typo should not hang silently. */
 static int
 check_topics(struct ctl *ctl, struct bus *bus, const struct consume_group *request)
 {
@@ -224,7 +231,7 @@ check_topics(struct ctl *ctl, struct bus *bus, const struct consume_group *reque
         if (rc == 0)
             bus_topics_free(&topics);
         else if (rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION && !request->exit_at_end)
-            ctl_note(ctl, "%s; waiting for it", bus_error());
+            ctl_note(ctl, "%s; waiting for it to be created", bus_error());
         else
             return ctl_fail_bus(ctl, rc, request->topics[i]);
     }
@@ -241,7 +248,7 @@ run(struct group_consumer *g)
         return ctl_fail_bus(g->ctl, rc, NULL);
     interrupt_catch(g->consumer);
     int code = consume_loop(g);
-    /* Also when a poll has failed: what was printed before it is not to be printed again. */
+    /* Commit even after a failed poll, so that earlier records are not printed again. */
     if (!g->partly_printed && g->code == CTL_OK && !ferror(stdout)) {
         int last = commit(g, g->needs_commit);
         code = code == CTL_OK ? last : code;
@@ -267,7 +274,7 @@ consume_group(struct ctl *ctl, struct bus *bus, struct bus_config *config,
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
     code = run(&g);
-    /* What did not go out is not committed by the last rebalance either. */
+    /* After a failure, keep the final rebalance callback from committing unflushed records. */
     g.code = code;
     bus_consumer_close(&g.consumer);
     while (g.assigned_count > 0)

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Prints a consumed record as formatted text or JSON.
+ */
 #include "busctl/records/consume.h"
 
 #include <poll.h>

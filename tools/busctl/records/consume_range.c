@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Resolves a range specification to offsets in each partition, and tracks when each is finished.
+ */
 #include "busctl/records/consume.h"
 
 #include "base/clock.h"
@@ -8,8 +10,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/** The offset in one partition that a place stands for, or BUS_OFFSET_BEGINNING or _END. What
- * counts from an end counts from that of `state`. */
+/**
+ * Resolves `start` in one partition to an offset, BUS_OFFSET_BEGINNING or BUS_OFFSET_END. Relative
+ * positions use the log end in `state`.
+ */
 static int
 find_offset(struct bus *bus, const char *topic, int32_t partition, const struct start_spec *start,
     const struct bus_partition_state *state, int64_t *offset)
@@ -40,7 +44,7 @@ find_offset(struct bus *bus, const char *topic, int32_t partition, const struct 
     return rc;
 }
 
-/** Offsets that were asked for: of a range a partition gives what it has. */
+/** Clips a range of explicit offsets to the records that the partition has. */
 static int
 fit_range(struct bus *bus, const char *topic, struct consume_range *range)
 {
@@ -63,7 +67,7 @@ find_range(
     int rc = bus_partition_state(bus, topic, range->partition, &before);
     if (rc == 0)
         rc = find_offset(bus, topic, range->partition, &spec->from, &before, &range->offset);
-    /* No record is so young yet: what has been written since the question is. */
+    /* No record is that recent. Start at the earlier log end, to include any appended since. */
     if (rc == 0 && spec->from.kind == START_TIME && range->offset == BUS_OFFSET_END &&
         !spec->has_end)
         range->offset = before.end_offset;
@@ -78,8 +82,11 @@ find_range(
     return rc;
 }
 
-/** Leaves out those that have nothing of the range; when it is all of them, bus_assign() tells.
- * They stop at 0, since what arrives before they are assigned is no part of the range either. */
+/**
+ * Skips the partitions that have no part of the range; if that is all of them, bus_assign() reports
+ * the error instead. They stop at 0, so that records appended before the assignment are not read
+ * either.
+ */
 static void
 skip_outside(struct consume_ranges *ranges)
 {
@@ -115,7 +122,7 @@ fill_ranges(struct ctl *ctl, struct bus *bus, struct consume_ranges *ranges, con
     return CTL_OK;
 }
 
-/** A time to come is no mistake, but seldom what was meant. */
+/** Warns about a start time in the future, which is valid but rarely intended. */
 static void
 warn_if_future(const struct ctl *ctl, const struct start_spec *from)
 {
@@ -123,7 +130,8 @@ warn_if_future(const struct ctl *ctl, const struct start_spec *from)
     if (from->kind != START_TIME || from->value <= clock_wall_ms())
         return;
     text_time(from->value, time);
-    ctl_note(ctl, "%s is in the future: where no record is that young, the end is the start", time);
+    ctl_note(
+        ctl, "%s is in the future: partitions without a record that recent start at the end", time);
 }
 
 int

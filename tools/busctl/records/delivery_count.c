@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The delivery callback shared by `produce` and `replay`.
+ */
 #include "busctl/records/delivery_count.h"
 
 void
@@ -6,7 +8,7 @@ delivery_count_update(void *context, void *opaque, const struct bus_delivery *de
 {
     struct delivery_count *deliveries = context;
     (void)opaque;
-    /* Relaxed: a count and a wish to stop; bus_flush() orders what is read at the end. */
+    /* Relaxed: only a counter and a stop flag. bus_flush() orders the final read. */
     if (delivery->error == 0)
         atomic_fetch_add_explicit(&deliveries->count, 1, memory_order_relaxed);
     else

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * What became of the records that a command has sent.
+ * Counts the delivery reports for the records that a command has sent.
  */
 #ifndef BUSCTL_RECORDS_DELIVERY_COUNT_H
 #define BUSCTL_RECORDS_DELIVERY_COUNT_H
@@ -10,17 +10,17 @@
 #include <stdint.h>
 
 struct delivery_count {
-    _Atomic int64_t count; /* done as acks says */
-    _Atomic bool failed;   /* one was not; bus_flush() tells why */
+    _Atomic int64_t count; /* records acknowledged */
+    _Atomic bool failed;   /* a delivery failed; bus_flush() returns the error */
 };
 
-/** For bus_producer_on_delivery(), with a struct deliveries as its context. */
+/** The callback for bus_producer_on_delivery(). Its context is a struct delivery_count. */
 void delivery_count_update(void *deliveries, void *opaque, const struct bus_delivery *delivery);
 
-/** Whether a record has failed: none are to be sent behind it. */
+/** Returns true if a delivery has failed, in which case no further records should be sent. */
 bool delivery_count_failed(const struct delivery_count *deliveries);
 
-/** How many there were; all, once bus_flush() has returned. */
+/** Returns the number of acknowledged records. It is final once bus_flush() has returned. */
 int64_t delivery_count_get(const struct delivery_count *deliveries);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Compiles format strings and prints records with them.
+ */
 #include "busctl/records/format.h"
 
 #include "base/err.h"
@@ -9,7 +11,7 @@
 
 static const char tokens[] = "tpoksThKS";
 
-/** Resolves the escapes of `size` bytes at `from` and appends them to the format's text. */
+/** Expands the escapes in `size` bytes at `from` and appends the result as a literal part. */
 static int
 add_plain(struct format *format, size_t *used, const char *from, size_t size)
 {
@@ -32,7 +34,7 @@ add_token(struct format *format, size_t *used, const char *at)
         return add_plain(format, used, at, 1);
     if (at[1] == '\0' || !strchr(tokens, at[1]))
         return err_set(BUS_ERR_INVALID_FORMAT,
-            "'%.2s' is no token: there are %%t %%p %%o %%k %%s %%h %%T %%K %%S %%%%", at);
+            "invalid token '%.2s': expected %%t %%p %%o %%k %%s %%h %%T %%K %%S or %%%%", at);
     format->parts[format->count++] = (struct format_part){.token = at[1]};
     return 0;
 }
@@ -43,8 +45,8 @@ compile(struct format *format, const char *text)
     size_t used = 0;
     for (const char *at = text; *at;) {
         if (format->count == FORMAT_PARTS_MAX)
-            return err_set(BUS_ERR_INVALID_FORMAT, "the format has more than %d parts: shorten it",
-                FORMAT_PARTS_MAX);
+            return err_set(BUS_ERR_INVALID_FORMAT,
+                "the format is too long: it has more than %d parts", FORMAT_PARTS_MAX);
         size_t plain = strcspn(at, "%");
         int rc = plain ? add_plain(format, &used, at, plain) : add_token(format, &used, at);
         if (rc < 0)
@@ -80,7 +82,9 @@ put(FILE *to, const void *bytes, size_t size)
         fwrite_unlocked(bytes, 1, size, to);
 }
 
-/** How many bytes at `at` are a control character that a terminal obeys; C1 is two in UTF-8. */
+/**
+ * Returns the length of the control character at `at`, or 0. C1 controls are two bytes in UTF-8.
+ */
 static size_t
 control_at(const uint8_t *at, size_t left)
 {
@@ -89,12 +93,15 @@ control_at(const uint8_t *at, size_t left)
     return *at == 0xc2 && left > 1 && at[1] >= 0x80 && at[1] < 0xa0 ? 2 : 0;
 }
 
-/** Bytes of a record. Whoever wrote it has no business with the reader's terminal. */
+/**
+ * Writes record data. On a terminal, escapes control characters so that a producer cannot control
+ * the reader's terminal.
+ */
 static void
 put_bytes(const struct format *format, FILE *to, const void *bytes, size_t size)
 {
     if (size == 0)
-        return; /* there may be no bytes at all */
+        return; /* `bytes` may be NULL */
     const uint8_t *at = bytes, *end = at + size, *plain = at;
     while (format->for_terminal && at < end) {
         size_t n = control_at(at, (size_t)(end - at));

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * How `consume -f` prints a record: kcat's tokens, compiled once.
+ * The format strings of `consume -f`. They use kcat's tokens and are compiled once.
  */
 #ifndef BUSCTL_RECORDS_FORMAT_H
 #define BUSCTL_RECORDS_FORMAT_H
@@ -12,29 +12,30 @@
 enum { FORMAT_PARTS_MAX = 64 };
 
 struct format_part {
-    char token;  /* the letter behind '%'; '\0': plain text */
-    size_t from; /* plain text: where, in bytes */
-    size_t size; /* and how much */
+    char token;  /* the letter after '%'; '\0': literal text */
+    size_t from; /* literal text: offset into `text` */
+    size_t size; /* literal text: length */
 };
 
 struct format {
-    char *text; /* owned; plain text with its escapes resolved */
+    char *text; /* owned; the literal text, with escapes expanded */
     struct format_part parts[FORMAT_PARTS_MAX];
     size_t count;
-    bool for_terminal; /* control characters of records are shown as \xNN, but for \n and \t */
+    bool for_terminal; /* show control characters other than \n and \t as \xNN */
 };
 
 /**
- * Compiles `text`: %t topic, %p partition, %o offset, %k key, %s value, %h headers, %T timestamp in
- * milliseconds, %K and %S sizes of key and value in bytes (-1: null), %% a percent sign, and \n \t
- * \r \0 \\ \xNN. Returns 0, -BUS_ERR_INVALID_FORMAT naming the token, or -BUS_ERR_NO_MEMORY.
+ * Compiles `text`. The tokens are %t topic, %p partition, %o offset, %k key, %s value, %h headers,
+ * %T timestamp in milliseconds, %K and %S key and value size in bytes (-1: null), and %% a percent
+ * sign; the escapes are \n \t \r \0 \\ \xNN. Returns 0, -BUS_ERR_INVALID_FORMAT with a message that
+ * names the token, or -BUS_ERR_NO_MEMORY.
  */
 int format_init(struct format *format, const char *text);
 
-/** Releases it. */
+/** Frees the compiled format. */
 void format_fini(struct format *format);
 
-/** Writes a record; the caller looks at ferror(). */
+/** Writes a record to `to`. The caller checks ferror(). */
 void format_write(const struct format *format, const struct bus_record *record, FILE *to);
 
 #endif

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The input buffer of `produce`.
+ */
 #include "busctl/records/input.h"
 
 #include "base/check.h"
@@ -59,7 +61,7 @@ input_next(struct input *input, char **record, size_t *size)
 {
     char *found = find_separator(input);
     if (!found) {
-        /* The last bytes may be the first of a separator. */
+        /* The last bytes may be the start of a separator. */
         if (input->used - input->searched >= input->separator_size)
             input->searched = input->used - (input->separator_size - 1);
         return last_record(input, record, size);
@@ -72,7 +74,10 @@ input_next(struct input *input, char **record, size_t *size)
     return INPUT_RECORD;
 }
 
-/** Moves the unfinished record to the start, and doubles the buffer if that gives no room. */
+/**
+ * Moves the incomplete record to the start of the buffer, and doubles the buffer if it is still
+ * half full.
+ */
 static int
 ensure_capacity(struct input *input)
 {
@@ -84,9 +89,7 @@ ensure_capacity(struct input *input)
         return 0;
     if (input->used > INPUT_RECORD_BYTES_MAX)
         return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
-            "a record of more than %d bytes: is the record "
-            "separator right?",
-            INPUT_RECORD_BYTES_MAX);
+            "record is larger than %d bytes: check the record delimiter", INPUT_RECORD_BYTES_MAX);
     char *buffer = realloc(input->buffer, 2 * input->capacity);
     if (!buffer)
         return err_no_memory();

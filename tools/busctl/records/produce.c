@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `produce`: option parsing, and the loop over the input files.
+ */
 #include "busctl/records/produce.h"
 #include "base/array.h"
 #include "busctl/cli/command.h"
@@ -16,22 +18,21 @@
 enum { OPT_ACKS = OPT_LONG, OPT_COMPRESSION, OPT_LINGER, OPT_STRICT };
 
 static const struct opt_def options[] = {
-    {'k', "key-delimiter", "DELIM", "the key stands before the first DELIM of a record",
+    {'k', "key-delimiter", "DELIM", "split each record into key and value at the first DELIM",
         OPT_NOTHING},
-    {'D', "delimiter", "DELIM", "what separates records; default: \\n", OPT_NOTHING},
-    {'H', "header", "NAME=VALUE", "a header for every record; may be given several times",
+    {'D', "delimiter", "DELIM", "record delimiter; default: \\n", OPT_NOTHING},
+    {'H', "header", "NAME=VALUE", "add a header to every record; may be repeated", OPT_NOTHING},
+    {'p', "partition", "N", "send to this partition; default: chosen by key", OPT_NOTHING},
+    {'Z', "null", NULL, "send empty values as null (tombstones)", OPT_NOTHING},
+    {OPT_ACKS, "acks", "0|1|all", "acknowledgement level; default: all (on stable storage)",
         OPT_NOTHING},
-    {'p', "partition", "N", "the partition; default: by the key", OPT_NOTHING},
-    {'Z', "null", NULL, "an empty value is null: a tombstone", OPT_NOTHING},
-    {OPT_ACKS, "acks", "0|1|all", "when a record is done; default: all, on stable storage",
+    {OPT_COMPRESSION, "compression", "none|zstd|lz4|snappy|gzip", "compression codec for batches",
         OPT_NOTHING},
-    {OPT_COMPRESSION, "compression", "none|zstd|lz4|snappy|gzip", "how batches are compressed",
+    {OPT_LINGER, "linger", "MS", "how long to wait for more records to fill a batch; default: 0",
         OPT_NOTHING},
-    {OPT_LINGER, "linger", "MS", "how long a batch waits for more records; default: 0",
-        OPT_NOTHING},
-    {OPT_STRICT, "strict", NULL, "stop at a record without the key delimiter", OPT_NOTHING},
+    {OPT_STRICT, "strict", NULL, "fail on a record without the key delimiter", OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
-        "a setting of the producer, see 'config list -s producer'; may be given several times",
+        "set a producer setting (see 'config list -s producer'); may be repeated",
         OPT_CLIENT_SETTING},
     {0},
 };
@@ -57,7 +58,7 @@ add_header(struct opts *opts, struct produce *produce)
 {
     char *value = strchr(opts->value, '=');
     if (!value)
-        return ctl_usage(opts->ctl, "-H %s: NAME=VALUE is wanted", opts->value);
+        return ctl_usage(opts->ctl, "invalid -H '%s': expected NAME=VALUE", opts->value);
     *value++ = '\0';
     if (!ARRAY_RESERVE(produce->headers, produce->header_capacity, produce->header_count + 1))
         return ctl_no_memory(opts->ctl);
@@ -69,11 +70,11 @@ add_header(struct opts *opts, struct produce *produce)
 static int
 parse_delimiter(struct opts *opts, const char **text, size_t *size)
 {
-    /* The words of argv may be written to. */
+    /* The strings of argv are writable. */
     if (text_unescape((char *)opts->value, size) < 0)
         return ctl_usage(opts->ctl, "%s", bus_error());
     if (*size == 0)
-        return ctl_usage(opts->ctl, "an empty delimiter: give at least one character");
+        return ctl_usage(opts->ctl, "the delimiter must not be empty");
     *text = opts->value;
     return CTL_OK;
 }
@@ -116,7 +117,7 @@ parse(struct opts *opts, struct produce *produce)
             return -1;
         code = parse_option(opts, produce, key);
     }
-    return code != CTL_OK ? code : opts_expect(opts, 1, -1, "the name of a topic");
+    return code != CTL_OK ? code : opts_expect(opts, 1, -1, "topic name");
 }
 
 /** Sends the records of one file; "-" is standard input. */
@@ -128,10 +129,10 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
     produce->path = is_stdin ? "standard input" : path;
     int fd = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &status) < 0)
-        return ctl_fail(ctl, "%s: %s: name a file that can be read", path, strerror(errno));
+        return ctl_fail(ctl, "cannot open %s: %s", path, strerror(errno));
     int code;
     if (S_ISDIR(status.st_mode)) {
-        code = ctl_fail(ctl, "%s: is a folder: name files", path);
+        code = ctl_fail(ctl, "%s is a directory", path);
     } else {
         progress_init(&produce->progress, "sent", S_ISREG(status.st_mode) ? status.st_size : 0);
         produce->bytes = 0;
@@ -139,7 +140,7 @@ send_path(struct ctl *ctl, struct produce *produce, const char *path)
         progress_clear(&produce->progress);
         if (code == CTL_OK && interrupted() && S_ISREG(status.st_mode) &&
             produce->bytes < status.st_size)
-            code = ctl_fail(ctl, "interrupted: of %s the first %lld bytes were sent", path,
+            code = ctl_fail(ctl, "interrupted: %s was sent only up to byte %lld", path,
                 (long long)produce->bytes);
     }
     if (!is_stdin)
@@ -209,7 +210,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_produce = {
     .name = "produce",
     .arguments = "TOPIC [FILE]...",
-    .text = "Sends each line of files or of standard input as a record.",
+    .text = "Send each line of the files, or of standard input, as a record.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The work of `produce`: records from a file into a topic.
+ * Internals of `produce`, which sends the records of files to a topic.
  */
 #ifndef BUSCTL_RECORDS_PRODUCE_H
 #define BUSCTL_RECORDS_PRODUCE_H
@@ -9,7 +9,7 @@
 #include "busctl/records/delivery_count.h"
 
 struct produce {
-    /* What was asked for. */
+    /* Options. */
     struct bus_config *config; /* owned */
     const char *key_delimiter; /* borrowed; NULL: no keys */
     size_t key_delimiter_size;
@@ -24,23 +24,28 @@ struct produce {
     struct bus_producer *producer; /* borrowed */
     struct bus_topic *topic;       /* borrowed */
 
-    /* What has been done. */
-    const char *path; /* being read; borrowed */
+    /* Progress. */
+    const char *path; /* the file being read; borrowed */
     struct progress progress;
-    int64_t records; /* taken by the producer */
-    int64_t bytes;   /* read for them, of this file */
+    int64_t records; /* accepted by the producer */
+    int64_t bytes;   /* consumed from the current file */
     struct delivery_count deliveries;
-    int64_t without_key;       /* records that lacked the delimiter */
-    int64_t without_key_first; /* number of the first of them in its file, from 1 */
+    int64_t without_key;       /* records without the key delimiter */
+    int64_t without_key_first; /* 1-based number of the first one in its file */
     const char *without_key_path;
 };
 
-/** Sends the records of `fd`, until its end, a failure, or a signal: then what was read. Returns an
- * exit code after telling. Blocks: for input and log. */
+/**
+ * Sends the records of `fd` until end of file, a failure or a signal. After a signal, the records
+ * already read are still sent. Reports errors and returns an exit code. Blocks: on input and on the
+ * log.
+ */
 int produce_file(struct ctl *ctl, struct produce *produce, int fd);
 
-/** Waits until everything is done as acks says, and tells what there is to tell. `code` is how it
- * went so far. Exit code of all. */
+/**
+ * Waits for all acknowledgements and prints the summary. `code` is the exit code so far. Returns
+ * the final exit code.
+ */
 int produce_finish(struct ctl *ctl, struct produce *produce, int code);
 
 #endif

@@ -1,21 +1,23 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the records of one input file and sends them in batches.
+ */
 #include "busctl/cli/interrupt.h"
 #include "busctl/records/input.h"
 #include "busctl/records/produce.h"
 
 #include <string.h>
 
-enum { MESSAGES_MAX = 1000 }; /* of one call of bus_send_many() */
+enum { MESSAGES_MAX = 1000 }; /* per call of bus_send_many() */
 
-/** The records of one file on their way. */
+/** The state of sending one file. */
 struct run {
     struct input input;
     struct bus_message messages[MESSAGES_MAX];
     int count;
-    int64_t first; /* number of messages[0] in the file, from 1 */
+    int64_t first; /* 1-based number of messages[0] in the file */
 };
 
-/** Hands the collected messages to the producer. */
+/** Passes the collected messages to the producer. */
 static int
 send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
 {
@@ -27,7 +29,7 @@ send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
             run->count = 0;
             long long number = run->first + sent;
             return ctl_fail(ctl, "%s: record %lld: %s%s", produce->path, number, bus_error(),
-                number > 1 ? ": the records before it were sent" : "");
+                number > 1 ? ": the preceding records were sent" : "");
         }
         sent += rc;
         produce->records += rc;
@@ -39,7 +41,7 @@ send_collected(struct ctl *ctl, struct produce *produce, struct run *run)
     return CTL_OK;
 }
 
-/** Counts a record without the delimiter; with --strict it ends the run. */
+/** Counts a record that lacks the key delimiter, or fails with --strict. */
 static int
 handle_missing_key(struct ctl *ctl, struct produce *produce, const struct run *run)
 {
@@ -47,8 +49,8 @@ handle_missing_key(struct ctl *ctl, struct produce *produce, const struct run *r
     if (produce->strict) {
         progress_clear(&produce->progress);
         return ctl_fail(ctl,
-            "%s: record %lld has no key delimiter '%s': add it, or leave out --strict; "
-            "the records before it were sent",
+            "%s: record %lld has no key delimiter '%s': add it or omit --strict; the preceding "
+            "records were sent",
             produce->path, (long long)number, produce->key_delimiter);
     }
     if (produce->without_key++ == 0) {
@@ -87,7 +89,7 @@ collect(struct ctl *ctl, struct produce *produce, struct run *run, char *record,
     return code;
 }
 
-/** Sends what lies in the buffer and reads on. */
+/** Sends the records that point into the buffer, then refills the buffer. */
 static int
 send_and_fill(struct ctl *ctl, struct produce *produce, struct run *run)
 {
@@ -118,7 +120,7 @@ produce_file(struct ctl *ctl, struct produce *produce, int fd)
         if (code == CTL_OK && run.count == MESSAGES_MAX)
             code = send_collected(ctl, produce, &run);
     }
-    /* What stands before the record that ended the run is sent all the same. */
+    /* Records collected before a failure are still sent. */
     int final_code =
         delivery_count_failed(&produce->deliveries) ? CTL_OK : send_collected(ctl, produce, &run);
     input_fini(&run.input);
@@ -132,8 +134,8 @@ report_without_key(struct ctl *ctl, const struct produce *produce)
         return;
     bool one = produce->without_key == 1;
     ctl_note(ctl,
-        "%lld record%s without the key delimiter '%s' %s sent without a key, the first is record "
-        "%lld of %s: --strict stops there",
+        "%lld record%s without the key delimiter '%s' %s sent without a key, starting with record "
+        "%lld of %s (use --strict to fail instead)",
         (long long)produce->without_key, one ? "" : "s", produce->key_delimiter,
         one ? "was" : "were", (long long)produce->without_key_first, produce->without_key_path);
 }

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `replay`: option parsing, preparation of the target topic, and the summary.
+ */
 #include "busctl/records/replay.h"
 
 #include "base/clock.h"
@@ -9,10 +11,10 @@
 #include <stdlib.h>
 #include <string.h>
 
-/* A time below, without a date, is an offset that was meant for -o: seconds until March 1973. */
+/* A smaller Unix time (before March 1973) is probably an offset that was meant for -o. */
 #define EPOCH_S_MIN INT64_C(100000000)
 
-/* Merged partitions come in small pieces; without waiting they would become batches as small. */
+/* Merging yields short runs per partition; without lingering, the batches would be as short. */
 #define LINGER_AT_MAX_TEXT "5"
 
 enum {
@@ -27,31 +29,34 @@ enum {
 };
 
 static const struct opt_def options[] = {
-    {OPT_INTO, "into", "TOPIC2", "where the records go: a topic with at least as many partitions",
+    {OPT_INTO, "into", "TOPIC2", "the target topic; it needs at least as many partitions",
         OPT_TOPIC},
     {OPT_FROM, "from", "TIME",
-        "begin at this time, as in 14:00, -1h or 2026-08-01T14:00:00Z; "
-        "default: the oldest record",
+        "start at this time, such as 14:00, -1h or 2026-08-01T14:00:00Z; default: the oldest "
+        "record",
         OPT_NOTHING},
-    {OPT_TO, "to", "TIME", "end before this time; default: the present end", OPT_NOTHING},
-    {'o', "offset", "START|FROM:TO", "the range as 'consume -o' takes it, in place of both",
-        OPT_NOTHING},
-    {'p', "partition", "LIST", "partitions as in 0,2-5; default: all", OPT_NOTHING},
-    {'s', "speed", "N|max", "so many times as fast as it was; max: without waiting; default: 1",
-        OPT_NOTHING},
+    {OPT_TO, "to", "TIME", "stop before this time; default: the current end", OPT_NOTHING},
+    {'o', "offset", "START|FROM:TO",
+        "the range in the syntax of 'consume -o', instead of --from and --to", OPT_NOTHING},
+    {'p', "partition", "LIST", "replay these partitions, as in 0,2-5; default: all", OPT_NOTHING},
+    {'s', "speed", "N|max",
+        "replay at N times the original speed, or as fast as possible; default: 1", OPT_NOTHING},
     {OPT_CREATE, "create", NULL,
-        "create TOPIC2 with the partitions and settings of TOPIC, unless it is there", OPT_NOTHING},
-    {OPT_KEEP, "keep-timestamps", NULL,
-        "the old timestamps; default: the times at which the records are due now", OPT_NOTHING},
-    {'n', "dry-run", NULL, "only tell how many records, bytes and how long", OPT_NOTHING},
-    {OPT_ACKS, "acks", "0|1|all", "when a record is done; default: all, on stable storage",
+        "create TOPIC2 with the partitions and settings of TOPIC if it does not exist",
         OPT_NOTHING},
-    {OPT_COMPRESSION, "compression", "none|zstd|lz4|snappy|gzip", "how batches are compressed",
+    {OPT_KEEP, "keep-timestamps", NULL,
+        "keep the original timestamps; default: the time of the replay", OPT_NOTHING},
+    {'n', "dry-run", NULL, "only report the number of records and bytes, and the duration",
+        OPT_NOTHING},
+    {OPT_ACKS, "acks", "0|1|all", "acknowledgement level; default: all (on stable storage)",
+        OPT_NOTHING},
+    {OPT_COMPRESSION, "compression", "none|zstd|lz4|snappy|gzip", "compression codec for batches",
         OPT_NOTHING},
     {OPT_LINGER, "linger", "MS",
-        "how long a batch waits for more records; default: 0, and 5 with --speed max", OPT_NOTHING},
+        "how long to wait for more records to fill a batch; default: 0, or 5 with --speed max",
+        OPT_NOTHING},
     {'X', "set", "NAME=VALUE",
-        "a setting of the producer, see 'config list -s producer'; may be given several times",
+        "set a producer setting (see 'config list -s producer'); may be repeated",
         OPT_CLIENT_SETTING},
     {0},
 };
@@ -72,7 +77,7 @@ set_speed(const struct opts *opts, struct replay *replay)
     return CTL_OK;
 }
 
-/** The options that say what to read and how. */
+/** Handles the options that do not configure the producer. */
 static int
 parse_replay_option(struct opts *opts, struct replay *replay, int key)
 {
@@ -124,7 +129,7 @@ parse_option(struct opts *opts, struct replay *replay, int key)
     }
 }
 
-/** Reads --from or --to: a time, with or without '@', beginning or end. */
+/** Parses --from or --to: beginning, end, or a time with or without '@'. */
 static int
 parse_point(const struct opts *opts, const char *option, const char *text, struct start_spec *start)
 {
@@ -135,8 +140,8 @@ parse_point(const struct opts *opts, const char *option, const char *text, struc
     if (time_parse(text + (text[0] == '@'), clock_wall_ms(), &start->value) < 0)
         return ctl_usage(opts->ctl, "%s: %s", option, bus_error());
     if (digits > 0 && !text[digits] && start->value < EPOCH_S_MIN * 1000)
-        return ctl_usage(
-            opts->ctl, "%s %s: a time is wanted; for offsets there is -o FROM:TO", option, text);
+        return ctl_usage(opts->ctl, "invalid %s '%s': expected a time; use -o FROM:TO for offsets",
+            option, text);
     return CTL_OK;
 }
 
@@ -147,7 +152,7 @@ parse_range(const struct opts *opts, struct replay *replay)
     struct range_spec *spec = &replay->spec;
     bool by_time = replay->from_text || replay->to_text;
     if (replay->range_text && by_time)
-        return ctl_usage(ctl, "-o stands in place of --from and --to: leave out one or the other");
+        return ctl_usage(ctl, "-o cannot be combined with --from or --to");
     if (replay->range_text) {
         if (range_parse(replay->range_text, clock_wall_ms(), spec) < 0)
             return ctl_usage(ctl, "-o: %s", bus_error());
@@ -174,21 +179,21 @@ parse(struct opts *opts, struct replay *replay)
         code = parse_option(opts, replay, key);
     }
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, 1, "the name of a topic");
+        code = opts_expect(opts, 1, 1, "topic name");
     if (code != CTL_OK)
         return code;
     replay->sources.ranges.topic = opts_arguments(opts)[0];
     if (!replay->into)
-        return ctl_usage(opts->ctl, "--into is missing: name the topic that the records go to");
+        return ctl_usage(opts->ctl, "missing --into: specify the target topic");
     if (strcmp(replay->into, replay->sources.ranges.topic) == 0)
         return ctl_usage(opts->ctl,
-            "%s cannot be replayed into itself: name another topic with --into", replay->into);
+            "cannot replay %s into itself: specify a different topic with --into", replay->into);
     if (replay->speed == 0 && !replay->has_linger)
         code = opts_config(opts, replay->config, "linger.ms", LINGER_AT_MAX_TEXT);
     return code == CTL_OK ? parse_range(opts, replay) : code;
 }
 
-/** Creates the target with the partitions of the source and the settings that it was given. */
+/** Creates the target topic with the source's partition count and non-default settings. */
 static int
 create_target(struct ctl *ctl, struct bus *bus, const struct replay *replay, int32_t partitions)
 {
@@ -208,7 +213,7 @@ create_target(struct ctl *ctl, struct bus *bus, const struct replay *replay, int
             items[count++] = (struct bus_setting){.name = state.name, .value = state.value};
     rc = items ? bus_topic_create(bus, replay->into, partitions, items, count) : 0;
     int code = items ? CTL_OK : ctl_no_memory(ctl);
-    /* Somebody else was quicker: as good. */
+    /* It is fine if another client has just created it. */
     if (rc < 0 && rc != -BUS_ERR_TOPIC_ALREADY_EXISTS)
         code = ctl_fail_bus(ctl, rc, replay->into);
     free(items);
@@ -216,7 +221,7 @@ create_target(struct ctl *ctl, struct bus *bus, const struct replay *replay, int
     return code;
 }
 
-/** The number of partitions of a topic; 0 when it is not there, negative after telling. */
+/** Returns a topic's partition count, 0 if it does not exist, or -1 after reporting an error. */
 static int32_t
 partitions_of(struct ctl *ctl, struct bus *bus, const char *topic)
 {
@@ -233,7 +238,7 @@ partitions_of(struct ctl *ctl, struct bus *bus, const char *topic)
     return count;
 }
 
-/** Sees to it that there is a target with enough partitions. */
+/** Ensures that the target topic exists and has enough partitions. */
 static int
 prepare_target(struct ctl *ctl, struct bus *bus, const struct replay *replay)
 {
@@ -243,7 +248,7 @@ prepare_target(struct ctl *ctl, struct bus *bus, const struct replay *replay)
     if (have < 0)
         return CTL_FAILED;
     if (have == 0 && !replay->create)
-        return ctl_fail(ctl, "topic %s is not there: create it, or add --create", replay->into);
+        return ctl_fail(ctl, "topic %s does not exist: create it, or use --create", replay->into);
     if (have == 0) {
         int32_t source = partitions_of(ctl, bus, ranges->topic);
         if (source > 0 && !replay->dry_run)
@@ -252,14 +257,14 @@ prepare_target(struct ctl *ctl, struct bus *bus, const struct replay *replay)
     }
     if (have < needed)
         return ctl_fail(ctl,
-            "%s has %d partition%s and partition %d of %s has no place there: 'topic alter -p %d "
-            "%s' adds some, -p chooses which are replayed",
+            "%s has only %d partition%s and cannot receive partition %d of %s: add partitions with "
+            "'topic alter -p %d %s', or select partitions with -p",
             replay->into, have, have == 1 ? "" : "s", needed - 1, ranges->topic, needed,
             replay->into);
     return CTL_OK;
 }
 
-/** Where each partition goes on, for who replays the rest. */
+/** Outputs the offset at which each partition can be resumed. */
 static void
 put_resume_offsets(struct out *out, const struct replay_sources *sources)
 {
@@ -295,7 +300,7 @@ put_summary(struct out *out, const struct replay *replay, bool done, bool was_in
     out_end(out);
 }
 
-/** Waits for the acknowledgements, and tells what has become of it. */
+/** Waits for the acknowledgements and prints the summary. */
 static int
 finish(struct ctl *ctl, struct replay *replay, struct bus_producer *producer, int code)
 {
@@ -308,8 +313,9 @@ finish(struct ctl *ctl, struct replay *replay, struct bus_producer *producer, in
                                                 replay_sources_first(&replay->sources));
     long long records = replay->records;
     if (was_interrupted && code == CTL_OK)
-        code = ctl_fail(ctl, "interrupted after %lld record%s of %s: what is behind was not %s",
-            records, records == 1 ? "" : "s", replay->sources.ranges.topic,
+        code = ctl_fail(ctl,
+            "interrupted after %lld record%s of %s: the remaining records were not %s", records,
+            records == 1 ? "" : "s", replay->sources.ranges.topic,
             replay->dry_run ? "counted" : "replayed");
     else if (code == CTL_OK && records == 0)
         ctl_note(ctl, "%s has no records in this range: nothing to replay",
@@ -382,7 +388,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_replay = {
     .name = "replay",
     .arguments = "TOPIC --into TOPIC2",
-    .text = "Copies a range of a topic into another topic, at the pace at which it was written.",
+    .text = "Copy a range of a topic into another topic, reproducing the original timing.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The work of `replay`: the records of a range of a topic, merged by their timestamps, into another
- * topic at their pace.
+ * Internals of `replay`, which merges a range of a topic by timestamp and copies it to another
+ * topic at its original pace.
  */
 #ifndef BUSCTL_RECORDS_REPLAY_H
 #define BUSCTL_RECORDS_REPLAY_H
@@ -11,59 +11,73 @@
 #include "busctl/records/replay_merge.h"
 #include "busctl/records/replay_pace.h"
 
-/** One partition: a consumer of its own, so that its records stay valid while others are read. */
+/**
+ * One source partition. It has its own consumer, so that its records stay valid while other
+ * partitions are polled.
+ */
 struct replay_source {
     struct bus_consumer *consumer; /* owned */
     struct consume_range *range;   /* borrowed */
-    struct bus_record *records;    /* owned: what the last poll gave */
+    struct bus_record *records;    /* owned; the result of the last poll */
     int count;
-    int at;           /* the one that is next */
-    int64_t position; /* everything below was taken */
+    int at;           /* index of the next record */
+    int64_t position; /* all lower offsets have been taken */
 };
 
 struct replay_sources {
     struct consume_ranges ranges;
-    struct replay_source *items; /* owned; one for each reading */
+    struct replay_source *items; /* owned; one per range */
     struct merge merge;
     int poll_records;
-    bool was_interrupted;   /* a signal came before the end of a partition */
-    int64_t offsets;        /* from the starts to the ends, of all partitions */
-    int64_t offsets_passed; /* of these */
+    bool was_interrupted;   /* a signal arrived before the end of a partition */
+    int64_t offsets;        /* total length of all ranges */
+    int64_t offsets_passed; /* how many of them have been taken */
 };
 
-/** Opens a consumer for each reading at its start. Exit code after telling. */
+/** Opens a consumer at the start of each range. Reports errors and returns an exit code. */
 int replay_sources_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources);
 
-/** Closes and releases everything, the readings too. Also after a failed opening. */
+/**
+ * Closes the consumers and frees everything, including the ranges. May be called after a failed
+ * replay_sources_open().
+ */
 void replay_sources_close(struct replay_sources *sources);
 
-/** Polls every partition for its first records. Exit code after telling. Blocks: for busd. */
+/**
+ * Polls every partition for its first records. Reports errors and returns an exit code. Blocks: on
+ * busd.
+ */
 int replay_sources_begin(struct ctl *ctl, struct replay_sources *sources);
 
-/** The record that is next, by timestamp and then by partition; NULL: the range is at its end. */
+/**
+ * Returns the next record in order of timestamp, then partition, or NULL at the end of the range.
+ */
 const struct bus_record *replay_sources_first(const struct replay_sources *sources);
 
 /**
- * The record of replay_sources_first() was taken; it stays valid. False: its partition has to be
- * polled with replay_sources_refill() before anything else, and that ends the validity of the
- * records taken from this partition.
+ * Advances past the record returned by replay_sources_first(), which stays valid. Returns false if
+ * its partition has no more buffered records. The caller must then call replay_sources_refill()
+ * next, which invalidates the records taken from that partition.
  */
 bool replay_sources_take(struct replay_sources *sources);
 
-/** As said there. Exit code after telling; CTL_OK also when a signal came, see interrupted(). */
+/**
+ * Polls the partition that replay_sources_take() exhausted. Reports errors and returns an exit
+ * code, which is CTL_OK after a signal; see interrupted().
+ */
 int replay_sources_refill(struct ctl *ctl, struct replay_sources *sources);
 
-enum { REPLAY_SEND_MAX = 1000 }; /* messages of one call of bus_send_many() */
+enum { REPLAY_SEND_MAX = 1000 }; /* messages per call of bus_send_many() */
 
 struct replay {
-    /* What was asked for. */
+    /* Options. */
     struct bus_config *config; /* of the producer; owned */
-    const char *into;          /* borrowed, as all texts here */
-    const char *from_text;     /* --from; NULL: not given */
+    const char *into;          /* borrowed, like all strings here */
+    const char *from_text;     /* --from; NULL if not specified */
     const char *to_text;
     const char *range_text; /* -o */
     const char *partitions; /* -p; NULL: all */
-    double speed;           /* 0: without waiting */
+    double speed;           /* 0: as fast as possible */
     bool keep_timestamps;
     bool create;
     bool dry_run;
@@ -73,23 +87,24 @@ struct replay {
     struct replay_sources sources;
     struct bus_topic *target; /* borrowed from the producer */
 
-    /* What has been done. */
+    /* Progress. */
     struct pace pace;
     struct progress progress;
-    struct bus_message messages[REPLAY_SEND_MAX]; /* collected */
+    struct bus_message messages[REPLAY_SEND_MAX]; /* collected but not yet sent */
     const struct bus_record *origins[REPLAY_SEND_MAX];
     int collected;
-    int64_t records; /* handed to the producer, or counted by a dry run */
-    int64_t bytes;   /* keys, values and headers of them */
+    int64_t records; /* passed to the producer, or counted in a dry run */
+    int64_t bytes;   /* of their keys, values and headers */
     int64_t first_ms;
-    int64_t last_ms; /* smallest and largest timestamp of them; -1: none */
+    int64_t last_ms; /* their smallest and largest timestamps; -1: none */
     int64_t began_ms;
     struct delivery_count deliveries;
 };
 
 /**
- * Takes every record at its time and sends it, or only counts. Ends early at a failure or a
- * signal. Exit code after telling. Blocks: as long as the replay takes.
+ * Sends each record when it is due, or only counts the records in a dry run. Stops early on a
+ * failure or a signal. Reports errors and returns an exit code. Blocks: for the duration of the
+ * replay.
  */
 int replay_run(struct ctl *ctl, struct replay *replay);
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The binary heap that merges the partitions of a replay.
+ */
 #include "busctl/records/replay_merge.h"
 
 #include "base/check.h"

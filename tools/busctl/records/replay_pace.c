@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The timing arithmetic of a replay.
+ */
 #include "busctl/records/replay_pace.h"
 
 #include "base/err.h"
@@ -6,9 +8,9 @@
 
 #include <string.h>
 
-enum { SPEED_TEXT_MAX = 32 }; /* of a number that makes sense */
+enum { SPEED_TEXT_MAX = 32 }; /* longer texts are rejected */
 
-/* Waits and moments end here, so that no timestamp, however strange, overflows. */
+/* Delays are clamped to this value, so that no timestamp can cause an overflow. */
 #define DELAY_MAX_MS INT64_C(4000000000000)
 #define NS_PER_MS INT64_C(1000000)
 
@@ -29,9 +31,7 @@ pace_parse(const char *text, double *speed)
             return 0;
     }
     return err_set(BUS_ERR_INVALID_FORMAT,
-        "'%s' is no speed: write 1 (as it was), 10 (ten times as fast), 0.5, up to 1000000, or max "
-        "(without waiting)",
-        text);
+        "invalid speed '%s': expected a factor such as 0.5, 1 or 10 (up to 1000000), or max", text);
 }
 
 void
@@ -49,7 +49,7 @@ pace_begin(struct pace *pace, int64_t timestamp_ms, int64_t now_ns, int64_t wall
     pace->wall_ms = wall_ms;
 }
 
-/** How far behind the first record this one is due; negative: before it. */
+/** Returns how long after the reference record this one is due; negative if before it. */
 static double
 scaled_delay_ms(const struct pace *pace, int64_t timestamp_ms)
 {

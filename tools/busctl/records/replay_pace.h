@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * When a record of a replay is due, and what timestamp it gets. Asks no clock: callers bring the
+ * Computes when each record of a replay is due and which timestamp it gets. Callers pass in the
  * time, so that tests need not wait.
  */
 #ifndef BUSCTL_RECORDS_REPLAY_PACE_H
@@ -12,39 +12,41 @@
 #define PACE_SPEED_MAX 1e6
 
 struct pace {
-    double speed;     /* 1: as it was, 2: twice as fast; 0: without waiting */
+    double speed;     /* 1: original speed; 2: twice as fast; 0: no waiting */
     bool begun;       /* the fields below are valid */
-    int64_t first_ms; /* timestamp of the record that everything is measured from */
-    int64_t at_ns;    /* monotonic: when that record is due */
+    int64_t first_ms; /* original timestamp of the reference record */
+    int64_t at_ns;    /* monotonic time at which that record is due */
     int64_t wall_ms;  /* the same moment on the wall clock */
 };
 
 /**
- * Reads a speed: "max" (as 0), or a number of PACE_SPEED_MIN to PACE_SPEED_MAX as "10", "0.5" or
- * "10x". Returns 0 or -BUS_ERR_INVALID_FORMAT with the forms in the text.
+ * Parses a speed: "max" (stored as 0), or a number from PACE_SPEED_MIN to PACE_SPEED_MAX such as
+ * "10", "0.5" or "10x". Returns 0, or -BUS_ERR_INVALID_FORMAT with a message that lists the forms.
  */
 int pace_parse(const char *text, double *speed);
 
-/** Nothing has begun. */
+/** Initializes `pace` without a reference record. */
 void pace_init(struct pace *pace, double speed);
 
-/** The record with this timestamp is due now, and all others are measured from it. */
+/**
+ * Makes the record with `timestamp_ms` the reference: it is due now, and others are timed from it.
+ */
 void pace_begin(struct pace *pace, int64_t timestamp_ms, int64_t now_ns, int64_t wall_ms);
 
 /**
- * How long from `now_ns` on the record with this timestamp has to wait; 0: it is due, as is every
- * one whose timestamp lies before that of the first, or that has none (below 0).
+ * Returns how long after `now_ns` the record with `timestamp_ms` is due, or 0 if it is due already.
+ * A record that is older than the reference, or has no timestamp (negative), is always due.
  */
 int64_t pace_wait_ns(const struct pace *pace, int64_t timestamp_ms, int64_t now_ns);
 
 /**
- * The timestamp that the record gets: the moment when it is due, so that the differences are the
- * old ones divided by the speed. -1, the moment of sending, for a record without one and for a
- * replay that does not wait.
+ * Returns a record's new timestamp: the time at which it is due, so that the original intervals are
+ * divided by the speed. Returns -1 (use the send time) if the record has no timestamp or the speed
+ * is "max".
  */
 int64_t pace_stamp_ms(const struct pace *pace, int64_t timestamp_ms);
 
-/** How long all of it takes when the largest timestamp is this one, in milliseconds. */
+/** Returns the duration of the whole replay in milliseconds, given its largest timestamp. */
 int64_t pace_length_ms(const struct pace *pace, int64_t last_ms);
 
 #endif

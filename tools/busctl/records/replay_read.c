@@ -1,14 +1,16 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Reads the source partitions of a replay and merges them by timestamp.
+ */
 #include "busctl/cli/interrupt.h"
 #include "busctl/records/replay.h"
 
 #include <stdlib.h>
 
 enum {
-    RECORDS_BUFFERED = 32768, /* of all partitions together, about */
+    RECORDS_BUFFERED = 32768, /* approximate total over all partitions */
     POLL_RECORDS_MAX = 1000,
     POLL_RECORDS_MIN = 16,
-    WAIT_MS = 200, /* then signals and the end are looked at again */
+    WAIT_MS = 200, /* poll timeout, after which signals and the end are checked */
 };
 
 static int
@@ -33,7 +35,7 @@ source_open(struct ctl *ctl, struct bus *bus, struct replay_sources *sources, si
         bus_config_free(&config);
         return ctl_no_memory(ctl);
     }
-    /* Records that retention takes away meanwhile must be missed, not skipped in silence. */
+    /* If retention deletes records during the replay, fail instead of skipping them silently. */
     int rc = bus_config_set(config, "auto.offset.reset", "none");
     if (rc == 0)
         rc = bus_consumer_open(bus, config, &source->consumer);
@@ -88,7 +90,9 @@ at_end(const struct replay_sources *sources, struct replay_source *source)
            position >= range->end;
 }
 
-/** Polls until there are records below the end, the end, or a signal: then there are none. */
+/**
+ * Polls until it has records in the range. Leaves none at the end of the range or after a signal.
+ */
 static int
 poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_source *source)
 {
@@ -97,7 +101,7 @@ poll_source(struct ctl *ctl, struct replay_sources *sources, struct replay_sourc
         int got = bus_poll(source->consumer, source->records, sources->poll_records, WAIT_MS);
         if (got < 0)
             return ctl_fail_bus(ctl, got, sources->ranges.topic);
-        /* What came after the start of this command is no part of the range. */
+        /* Records appended after the command started are not part of the range. */
         while (got > 0 && source->records[got - 1].offset >= source->range->end)
             got--;
         source->count = got;

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The main loop of a replay: waits until each record is due and sends it.
+ */
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/text.h"
@@ -8,20 +10,21 @@
 #include <string.h>
 #include <time.h>
 
-#define SLEEP_MAX_NS INT64_C(200000000) /* then signals and the progress line are looked at again  \
-                                         */
+#define SLEEP_MAX_NS INT64_C(200000000) /* between checks for signals and progress updates */
 
-/** Tells that a record cannot be sent, which ends the replay. */
+/** Reports that a record cannot be sent, which ends the replay. */
 static int
 fail_record(
     struct ctl *ctl, struct replay *replay, const struct bus_record *origin, const char *why)
 {
     progress_clear(&replay->progress);
-    return ctl_fail(ctl, "%s-%d offset %lld: %s: the replay ends before this record", origin->topic,
-        origin->partition, (long long)origin->offset, why);
+    return ctl_fail(ctl, "%s-%d offset %lld: %s: the replay stopped before this record",
+        origin->topic, origin->partition, (long long)origin->offset, why);
 }
 
-/** Copies a header into the producer's form; its name goes to *names, where *room bytes are left.
+/**
+ * Converts a header to the producer's format. Its name is copied to *names, which has *capacity
+ * bytes left.
  */
 static int
 copy_header(struct ctl *ctl, struct replay *replay, const struct bus_record *record, int32_t index,
@@ -31,9 +34,9 @@ copy_header(struct ctl *ctl, struct replay *replay, const struct bus_record *rec
     if (bus_record_header(record, index, &from) < 0)
         return fail_record(ctl, replay, record, bus_error());
     if (memchr(from.key, '\0', from.key_size))
-        return fail_record(ctl, replay, record, "a header has a NUL character in its name");
+        return fail_record(ctl, replay, record, "a header name contains a NUL character");
     if (from.key_size >= *capacity)
-        return fail_record(ctl, replay, record, "its headers change while they are read");
+        return fail_record(ctl, replay, record, "the headers changed while they were being read");
     memcpy(*names, from.key, from.key_size);
     (*names)[from.key_size] = '\0';
     *to = (struct bus_header){*names, from.value, from.value_size};
@@ -42,13 +45,13 @@ copy_header(struct ctl *ctl, struct replay *replay, const struct bus_record *rec
     return CTL_OK;
 }
 
-/** Copies the headers of a record in the producer's form into one block. */
+/** Converts the headers of a record to the producer's format, in a single allocation. */
 static int
 copy_headers(
     struct ctl *ctl, struct replay *replay, const struct bus_record *record, struct bus_message *to)
 {
     size_t count = (size_t)record->header_count;
-    /* A name and its NUL take no more room than in the record, where its length is before it. */
+    /* A name and its NUL are no larger than the length-prefixed name in the record. */
     size_t capacity = record->headers_size + count;
     struct bus_header *headers = malloc(count * sizeof *headers + capacity);
     if (!headers)
@@ -87,7 +90,7 @@ count(struct replay *replay, const struct bus_record *record)
         replay->last_ms = timestamp_ms;
 }
 
-/** Hands the collected messages to the producer. */
+/** Passes the collected messages to the producer. */
 static int
 send_collected(struct ctl *ctl, struct replay *replay)
 {
@@ -149,7 +152,7 @@ show_progress(struct replay *replay, int64_t wait_ns)
     progress_show(&replay->progress, replay->bytes, replay->records);
 }
 
-/** Sends what is due already, then sleeps for a moment, or up to the time of the next record. */
+/** Sends the collected records, then sleeps until the next is due, but at most SLEEP_MAX_NS. */
 static int
 wait_for(struct ctl *ctl, struct replay *replay, int64_t wait_ns)
 {
@@ -163,7 +166,7 @@ wait_for(struct ctl *ctl, struct replay *replay, int64_t wait_ns)
     return CTL_OK;
 }
 
-/** How long the record that is next has to wait. The first one with a timestamp sets the pace. */
+/** Returns how long until `record` is due. The first record with a timestamp is the reference. */
 static int64_t
 wait_ns(struct replay *replay, const struct bus_record *record)
 {
@@ -173,7 +176,7 @@ wait_ns(struct replay *replay, const struct bus_record *record)
     return replay->dry_run ? 0 : pace_wait_ns(&replay->pace, record->timestamp_ms, now_ns);
 }
 
-/** Takes the record that is next; it is sent with others, at the latest before the next poll. */
+/** Collects the next record. It is sent with others, at the latest before the next poll. */
 static int
 replay_record(struct ctl *ctl, struct replay *replay, const struct bus_record *record)
 {
@@ -207,7 +210,7 @@ replay_run(struct ctl *ctl, struct replay *replay)
         code = remaining_ns > 0 ? wait_for(ctl, replay, remaining_ns)
                                 : replay_record(ctl, replay, record);
     }
-    /* What stands before the record that ended it is sent all the same. */
+    /* Records collected before a failure are still sent. */
     int final_code =
         delivery_count_failed(&replay->deliveries) ? CTL_OK : send_collected(ctl, replay);
     clear_collected(replay);

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Option parsing and output for the ACL commands.
+ */
 #include "busctl/security/acl.h"
 
 #include <stdio.h>
@@ -6,18 +8,19 @@
 #include <strings.h>
 
 const struct opt_def acl_options[] = {
-    {'t', "topic", "NAME", "rules about a topic; '*': all, 'orders-*': names that begin so",
+    {'t', "topic", "NAME", "the resource is this topic; '*' means all, 'orders-*' is a prefix",
         OPT_TOPIC},
-    {'g', "group", "NAME", "rules about a consumer group", OPT_GROUP},
-    {'C', "cluster", NULL, "rules about the cluster: create topics, change rules and users",
+    {'g', "group", "NAME", "the resource is this consumer group", OPT_GROUP},
+    {'C', "cluster", NULL, "the resource is the cluster (creating topics, managing ACLs and users)",
         OPT_NOTHING},
     {'o', "operation", "LIST",
-        "what: read, write, create, delete, alter, describe, alter-configs, describe-configs, "
-        "idempotent-write, cluster-action, all; several with commas",
+        "comma-separated operations: read, write, create, delete, alter, describe, alter-configs, "
+        "describe-configs, idempotent-write, cluster-action, all",
         OPT_NOTHING},
-    {'H', "host", "ADDRESS", "only from this address; local programs: 127.0.0.1", OPT_NOTHING},
-    {'d', "deny", NULL, "rules that deny, not those that allow", OPT_NOTHING},
-    {'y', "yes", NULL, "do not ask", OPT_NOTHING},
+    {'H', "host", "ADDRESS", "only for clients at this address; local clients are 127.0.0.1",
+        OPT_NOTHING},
+    {'d', "deny", NULL, "deny ACLs instead of allow ACLs", OPT_NOTHING},
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
     {0},
 };
 
@@ -67,17 +70,18 @@ resource_word(enum bus_acl_resource resource)
     return "?";
 }
 
-/* ---- options -------------------------------------------------------------------------------- */
+/* ---- Options --------------------------------------------------------------------------------- */
 
-/** A name that ends in a star is a prefix, a lone star is the name for all. */
+/** Adds a resource. A trailing '*' makes the name a prefix; '*' alone is the wildcard. */
 static int
 add_resource(struct opts *opts, struct acl_args *plan, enum bus_acl_resource type, char *name)
 {
     size_t n = strlen(name);
     if (n == 0)
-        return ctl_usage(opts->ctl, "a name is empty: give one, or '*' for all");
+        return ctl_usage(opts->ctl, "empty resource name: specify a name, or '*' for all");
     if (plan->resource_count == ACL_RESOURCES_MAX)
-        return ctl_usage(opts->ctl, "more than %d resources in one command", ACL_RESOURCES_MAX);
+        return ctl_usage(
+            opts->ctl, "too many resources: the limit is %d per command", ACL_RESOURCES_MAX);
     struct acl_resource *resource = &plan->resources[plan->resource_count++];
     *resource = (struct acl_resource){type, BUS_ACL_LITERAL, name};
     if (n > 1 && name[n - 1] == '*') {
@@ -94,11 +98,11 @@ add_operation(struct opts *opts, struct acl_args *plan, const char *word, size_t
         if (strlen(operations[i].word) != n || strncasecmp(operations[i].word, word, n) != 0)
             continue;
         if (plan->operation_count == ACL_OPERATIONS_MAX)
-            return ctl_usage(opts->ctl, "more than %d operations", ACL_OPERATIONS_MAX);
+            return ctl_usage(opts->ctl, "too many operations: the limit is %d", ACL_OPERATIONS_MAX);
         plan->operations[plan->operation_count++] = operations[i].operation;
         return CTL_OK;
     }
-    return ctl_usage(opts->ctl, "there is no operation \"%.*s\"", (int)n, word);
+    return ctl_usage(opts->ctl, "unknown operation \"%.*s\"", (int)n, word);
 }
 
 static int
@@ -158,7 +162,7 @@ acl_principal(const char *word, char *buffer, size_t bytes)
     return n > 0 && (size_t)n < bytes;
 }
 
-/* ---- output --------------------------------------------------------------------------------- */
+/* ---- Output ---------------------------------------------------------------------------------- */
 
 void
 acl_print(struct out *out, const struct bus_acls *acls)

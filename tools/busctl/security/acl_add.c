@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `acl add`: creates ACLs.
+ */
 #include "busctl/security/acl.h"
 
 enum { PRINCIPAL_BYTES = 310 };
@@ -38,7 +40,7 @@ add_all(struct ctl *ctl, const struct acl_args *plan, char **users)
         char principal[PRINCIPAL_BYTES];
         code = acl_principal(*users, principal, sizeof principal)
                    ? add_acls(ctl, bus, plan, principal)
-                   : ctl_usage(ctl, "the name %.40s… is too long", *users);
+                   : ctl_usage(ctl, "principal %.40s… is too long", *users);
     }
     bus_close(&bus);
     return code;
@@ -52,11 +54,11 @@ run(struct ctl *ctl, struct opts *opts)
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, -1, "who the rule is for, as anna or User:*");
+        code = opts_expect(opts, 1, -1, "principal, such as anna or User:*");
     if (code == CTL_OK && plan.resource_count == 0)
-        code = ctl_usage(ctl, "say what the rule is about: --topic, --group or --cluster");
+        code = ctl_usage(ctl, "missing resource: specify --topic, --group or --cluster");
     if (code == CTL_OK && plan.operation_count == 0)
-        code = ctl_usage(ctl, "say what may be done: --operation read, for example");
+        code = ctl_usage(ctl, "missing operation: specify one, as in --operation read");
     return code == CTL_OK ? add_all(ctl, &plan, opts_arguments(opts)) : code;
 }
 
@@ -64,7 +66,7 @@ const struct command command_acl_add = {
     .group = "acl",
     .name = "add",
     .arguments = "PRINCIPAL...",
-    .text = "Adds access rules. WHO is a user, or '*' for everybody.",
+    .text = "Add ACLs. A principal is a user name, or '*' for all users.",
     .options = acl_options,
     .examples = examples,
     .run = run,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The rules that match: listed, or removed.
+ * `acl list` and `acl remove`: list or remove the ACLs that match a filter.
  */
 #include "busctl/security/acl.h"
 
@@ -20,8 +20,10 @@ static const char *const remove_examples[] = {
     NULL,
 };
 
-/** Which kind of rules: to remove what was added takes the same words, so that nobody loses a rule
- * that denies with one that allows. */
+/**
+ * Returns the permission to match. Removing an ACL takes the same options as adding it, so that a
+ * deny ACL is not accidentally removed along with an allow ACL.
+ */
 static enum bus_acl_permission
 permission_of(const struct acl_args *plan, bool removes)
 {
@@ -30,7 +32,7 @@ permission_of(const struct acl_args *plan, bool removes)
     return removes && plan->resource_count > 0 ? BUS_ACL_ALLOW : BUS_ACL_ANY_PERMISSION;
 }
 
-/** The rules that the command line means: nothing said matches everything. */
+/** Builds the filter for the command line. Anything unspecified matches all ACLs. */
 static struct bus_acl
 filter_of(const struct acl_args *plan, const char *principal, bool removes)
 {
@@ -56,14 +58,14 @@ parse(struct opts *opts, bool removes, struct acl_args *plan, char buffer[PRINCI
 {
     int code = acl_parse(opts, plan);
     if (code == CTL_OK)
-        code = opts_expect(opts, 0, 1, "at most one user");
+        code = opts_expect(opts, 0, 1, "principal");
     if (code == CTL_OK && (plan->resource_count > 1 || plan->operation_count > 1))
-        code = ctl_usage(opts->ctl, "one resource and one operation at a time");
+        code = ctl_usage(opts->ctl, "specify at most one resource and one operation");
     if (code != CTL_OK)
         return code;
     const char *user = opts_arguments(opts)[0];
     if (user && !acl_principal(user, buffer, PRINCIPAL_BYTES))
-        return ctl_usage(opts->ctl, "the name %.40s… is too long", user);
+        return ctl_usage(opts->ctl, "principal %.40s… is too long", user);
     *filter = filter_of(plan, user ? buffer : NULL, removes);
     return CTL_OK;
 }
@@ -93,7 +95,7 @@ run_list(struct ctl *ctl, struct opts *opts)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
         return code;
-    /* To ask for a name is to ask for all that concerns it. */
+    /* For a literal name, also list the prefix and wildcard ACLs that apply to it. */
     if (filter.name && filter.pattern == BUS_ACL_LITERAL)
         filter.pattern = BUS_ACL_MATCH;
     int rc = bus_acls_fetch(bus, &filter, &acls);
@@ -106,7 +108,7 @@ const struct command command_acl_list = {
     .group = "acl",
     .name = "list",
     .arguments = "[PRINCIPAL]",
-    .text = "Lists the access rules: all, or those that match.",
+    .text = "List all ACLs, or those that match a filter.",
     .options = acl_options,
     .examples = list_examples,
     .run = run_list,
@@ -115,7 +117,7 @@ const struct command command_acl_list = {
 static bool
 confirmed(void)
 {
-    fputs("Remove every access rule that matches", stderr);
+    fputs("Remove all matching ACLs", stderr);
     return ctl_confirm();
 }
 
@@ -131,9 +133,9 @@ run_remove(struct ctl *ctl, struct opts *opts)
     if (code < 0)
         return opts->exit_code;
     if (code == CTL_OK && !filter.principal && !filter.name && !plan.yes && !ctl_is_interactive())
-        code = ctl_usage(ctl, "say whose rules or which resource, or --yes to remove all");
+        code = ctl_usage(ctl, "specify a principal or a resource, or use --yes to remove all ACLs");
     if (code == CTL_OK && !plan.yes && ctl_is_interactive() && !confirmed())
-        return ctl_fail(ctl, "nothing was removed: answer y, or give --yes");
+        return ctl_fail(ctl, "cancelled; nothing was removed (confirm with y, or use --yes)");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
@@ -148,7 +150,7 @@ const struct command command_acl_remove = {
     .group = "acl",
     .name = "remove",
     .arguments = "[PRINCIPAL]",
-    .text = "Removes the access rules that match, and lists them.",
+    .text = "Remove the ACLs that match a filter, and list them.",
     .options = acl_options,
     .examples = remove_examples,
     .run = run_remove,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Password input and SCRAM salting.
+ */
 #include "busctl/security/password.h"
 
 #include <errno.h>
@@ -17,16 +19,16 @@ password_wipe(struct password *password)
     OPENSSL_cleanse(password, sizeof *password);
 }
 
-/** Cuts the line's end off, and refuses what is none. */
+/** Strips the line ending, and rejects an empty or overlong password. */
 static int
 check_password(const struct ctl *ctl, struct password *password)
 {
     password->bytes = strcspn(password->text, "\r\n");
     password->text[password->bytes] = '\0';
     if (password->bytes == 0)
-        return ctl_fail(ctl, "the password is empty: nothing was changed");
+        return ctl_fail(ctl, "the password is empty; nothing was changed");
     if (password->bytes > PASSWORD_BYTES_MAX)
-        return ctl_fail(ctl, "a password has at most %d bytes", PASSWORD_BYTES_MAX);
+        return ctl_fail(ctl, "the password is too long: the limit is %d bytes", PASSWORD_BYTES_MAX);
     return CTL_OK;
 }
 
@@ -49,7 +51,7 @@ read_file(const struct ctl *ctl, const char *file, struct password *password)
     return code;
 }
 
-/** Asks at the terminal while signals wait, so that the echo is back whatever happens. */
+/** Prompts on the terminal with signals held off, so that echo is always restored. */
 static int
 prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct password *password)
 {
@@ -58,9 +60,9 @@ prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct pa
     sigemptyset(&all);
     sigaddset(&all, SIGTSTP);
     if (tcgetattr(fileno(terminal), &shown) < 0)
-        return ctl_fail(ctl, "the terminal: %s", strerror(errno));
+        return ctl_fail(ctl, "cannot read the terminal settings: %s", strerror(errno));
     hidden = shown;
-    /* Without ISIG an interrupt is a character like others: it ends the line below. */
+    /* Without ISIG, Ctrl-C is an ordinary character; it is detected below. */
     hidden.c_lflag &= ~(tcflag_t)(ECHO | ISIG);
     fputs(prompt, terminal);
     fflush(terminal);
@@ -72,7 +74,7 @@ prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct pa
     fputc('\n', terminal);
     fflush(terminal);
     if (!line || strchr(password->text, '\003'))
-        return ctl_fail(ctl, "interrupted: nothing was changed");
+        return ctl_fail(ctl, "interrupted; nothing was changed");
     return check_password(ctl, password);
 }
 
@@ -83,9 +85,9 @@ prompt_twice(const struct ctl *ctl, FILE *terminal, struct password *password)
     int code = prompt_once(ctl, terminal, "New password: ", password);
     if (code != CTL_OK)
         return code;
-    code = prompt_once(ctl, terminal, "Once more: ", &again);
+    code = prompt_once(ctl, terminal, "Retype new password: ", &again);
     if (code == CTL_OK && strcmp(password->text, again.text) != 0)
-        code = ctl_fail(ctl, "the two passwords differ: nothing was changed");
+        code = ctl_fail(ctl, "the passwords do not match; nothing was changed");
     password_wipe(&again);
     return code;
 }
@@ -100,7 +102,8 @@ password_read(const struct ctl *ctl, const char *file, struct password *password
         return read_line(ctl, stdin, password);
     FILE *terminal = fopen("/dev/tty", "r+e");
     if (!terminal)
-        return ctl_fail(ctl, "no terminal to ask at: give --password-file");
+        return ctl_fail(
+            ctl, "cannot open the terminal to prompt for a password: use --password-file");
     int code = prompt_twice(ctl, terminal, password);
     fclose(terminal);
     return code;
@@ -117,6 +120,6 @@ password_salt(const struct ctl *ctl, const struct password *password, enum bus_m
     if (RAND_bytes(salted->salt, sizeof salted->salt) != 1 ||
         PKCS5_PBKDF2_HMAC(password->text, (int)password->bytes, salted->salt,
             (int)sizeof salted->salt, iterations, hash, n, salted->salted) != 1)
-        return ctl_fail(ctl, "libcrypto could not salt the password");
+        return ctl_fail(ctl, "cannot hash the password: libcrypto failed");
     return CTL_OK;
 }

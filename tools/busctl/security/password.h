@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Passwords: read without showing them, and salted, so that busd never sees one. The only file of
- * busctl that knows libcrypto is password.c.
+ * Reads passwords without echo and salts them, so that busd never sees the plain text. password.c
+ * is the only file in busctl that uses libcrypto.
  */
 #ifndef BUSCTL_SECURITY_PASSWORD_H
 #define BUSCTL_SECURITY_PASSWORD_H
@@ -15,23 +15,27 @@ struct password {
 };
 
 /**
- * Reads a password: the first line of `file` ("-": standard input), or with NULL from the terminal,
- * twice, without echo; without a terminal from standard input. Exit code, after telling.
+ * Reads a password from the first line of `file` ("-": standard input). If `file` is NULL, prompts
+ * twice on the terminal without echo, or reads standard input if that is not a terminal. Reports
+ * errors and returns an exit code.
  */
 int password_read(const struct ctl *ctl, const char *file, struct password *password);
 
-/** A password as busd gets it. */
+/** A salted password, as sent to busd. */
 struct password_salted {
     struct bus_password credential; /* points into this struct */
     uint8_t salt[PASSWORD_SALT_BYTES];
     uint8_t salted[PASSWORD_HASH_BYTES_MAX];
 };
 
-/** Salts it anew. Exit code, after telling. Takes milliseconds. */
+/**
+ * Hashes the password with a new random salt, which takes several milliseconds. Reports errors and
+ * returns an exit code.
+ */
 int password_salt(const struct ctl *ctl, const struct password *password,
     enum bus_mechanism mechanism, int32_t iterations, struct password_salted *salted);
 
-/** Overwrites it. */
+/** Overwrites the password in memory. */
 void password_wipe(struct password *password);
 
 #endif

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * user list and user delete.
+ * `user list` and `user delete`.
  */
 #include "busctl/cli/command.h"
 
@@ -56,12 +56,12 @@ const struct command command_user_list = {
     .group = "user",
     .name = "list",
     .arguments = "",
-    .text = "Lists the users with passwords; the passwords themselves nobody knows.",
+    .text = "List the SASL users and their mechanisms.",
     .examples = list_examples,
     .run = run_list,
 };
 
-/** Every password that the user has. */
+/** Deletes the user's credentials for all mechanisms. */
 static int
 delete_user(struct ctl *ctl, struct bus *bus, const char *name)
 {
@@ -72,8 +72,7 @@ delete_user(struct ctl *ctl, struct bus *bus, const char *name)
         return ctl_fail_bus(ctl, rc, name);
     int code = CTL_OK;
     if (bus_users_get(users, 0, &user) < 0)
-        code = ctl_fail(
-            ctl, "there is no user %s: %s user list tells who there is", name, ctl->program);
+        code = ctl_fail(ctl, "user %s does not exist: see '%s user list'", name, ctl->program);
     for (size_t i = 0; code == CTL_OK && bus_users_get(users, i, &user) == 0; i++) {
         rc = bus_user_remove(bus, name, user.mechanism);
         if (rc < 0)
@@ -89,7 +88,7 @@ run_delete(struct ctl *ctl, struct opts *opts)
     struct bus *bus;
     if (opts_next(opts) == OPTS_EXIT)
         return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "the name of a user");
+    int code = opts_expect(opts, 1, -1, "user name");
     if (code == CTL_OK)
         code = ctl_connect(ctl, &bus);
     if (code != CTL_OK)
@@ -105,7 +104,7 @@ const struct command command_user_delete = {
     .group = "user",
     .name = "delete",
     .arguments = "USER...",
-    .text = "Takes users' passwords away, so that they cannot log in any more.",
+    .text = "Delete the credentials of users, so that they can no longer log in.",
     .examples = delete_examples,
     .run = run_delete,
 };

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * user add and user passwd: the same but for whether the user is to exist already.
+ * `user add` and `user passwd`, which differ only in whether the user must already exist.
  */
 #include "busctl/cli/command.h"
 #include "busctl/security/password.h"
@@ -22,12 +22,11 @@ struct user_args {
 };
 
 static const struct opt_def options[] = {
-    {'f', "password-file", "FILE", "the first line of FILE is the password; -: of standard input",
-        OPT_FILE},
-    {'m', "mechanism", "scram-sha-256|scram-sha-512", "for one mechanism only; default: both",
-        OPT_NOTHING},
-    {'i', "iterations", "N", "how often the password is hashed, 4096 to 16384; default: 8192",
-        OPT_NOTHING},
+    {'f', "password-file", "FILE",
+        "read the password from the first line of FILE; '-' is standard input", OPT_FILE},
+    {'m', "mechanism", "scram-sha-256|scram-sha-512",
+        "set the password for this mechanism only; default: both", OPT_NOTHING},
+    {'i', "iterations", "N", "hash iterations, 4096 to 16384; default: 8192", OPT_NOTHING},
     {0},
 };
 
@@ -52,8 +51,8 @@ parse_mechanism(const struct opts *opts, struct user_args *args)
     else if (strcasecmp(opts->value, "scram-sha-512") == 0)
         args->mechanisms[0] = BUS_SCRAM_SHA_512;
     else
-        return ctl_usage(
-            opts->ctl, "there is no mechanism %s: scram-sha-256 and scram-sha-512", opts->value);
+        return ctl_usage(opts->ctl,
+            "unknown mechanism '%s': expected scram-sha-256 or scram-sha-512", opts->value);
     return CTL_OK;
 }
 
@@ -74,10 +73,10 @@ parse(struct opts *opts, struct user_args *args)
         else
             code = opts_number(opts, "-i", ITERATIONS_MIN, ITERATIONS_MAX, &args->iterations);
     }
-    return code == CTL_OK ? opts_expect(opts, 1, 1, "the name of a user") : code;
+    return code == CTL_OK ? opts_expect(opts, 1, 1, "user name") : code;
 }
 
-/** Whether the user has a password; an exit code after telling when that is not known. */
+/** Sets *exists if the user has credentials. Reports errors and returns an exit code. */
 static int
 check_user_exists(struct ctl *ctl, struct bus *bus, const char *user, bool *exists)
 {
@@ -126,10 +125,11 @@ set_user(struct ctl *ctl, struct opts *opts, bool is_new)
     const char *user = opts_arguments(opts)[0];
     code = check_user_exists(ctl, bus, user, &exists);
     if (code == CTL_OK && exists && is_new)
-        code = ctl_fail(ctl, "user %s exists already: %s user passwd gives it another password",
+        code = ctl_fail(ctl, "user %s already exists: use '%s user passwd' to change the password",
             user, ctl->program);
     if (code == CTL_OK && !exists && !is_new)
-        code = ctl_fail(ctl, "there is no user %s: %s user add makes one", user, ctl->program);
+        code = ctl_fail(
+            ctl, "user %s does not exist: use '%s user add' to create it", user, ctl->program);
     if (code == CTL_OK)
         code = set_password(ctl, bus, user, &args);
     bus_close(&bus);
@@ -152,7 +152,7 @@ const struct command command_user_add = {
     .group = "user",
     .name = "add",
     .arguments = "USER",
-    .text = "Makes a user who can log in over the network with a password (SASL/SCRAM).",
+    .text = "Create a user for password authentication over the network (SASL/SCRAM).",
     .options = options,
     .examples = add_examples,
     .run = run_add,
@@ -162,7 +162,7 @@ const struct command command_user_passwd = {
     .group = "user",
     .name = "passwd",
     .arguments = "USER",
-    .text = "Gives a user another password; connections that are open stay.",
+    .text = "Change a user's password; open connections are not affected.",
     .options = options,
     .examples = passwd_examples,
     .run = run_passwd,

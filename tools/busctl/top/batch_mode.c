@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `top -b`: prints one frame per interval, as text or JSON.
+ */
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/top/top.h"
@@ -7,13 +9,13 @@
 #include <stdio.h>
 #include <unistd.h>
 
-enum { SLEEP_MAX_MS = 100 }; /* then signals are looked at again */
+enum { SLEEP_MAX_MS = 100 }; /* between checks for signals */
 
-/** Waits for the next look. False: a signal came, or nobody reads us any more. */
+/** Waits for the next sample. Returns false after a signal, or if stdout has been closed. */
 static bool
 wait_until(int64_t until_ns)
 {
-    /* A pipe tells that without being written to. */
+    /* poll() detects a closed pipe without writing to it. */
     struct pollfd out = {.fd = STDOUT_FILENO};
     for (int64_t left_ns; (left_ns = until_ns - clock_mono_ns()) > 0 && !interrupted();) {
         int64_t left_ms = left_ns / 1000000 + 1;
@@ -120,11 +122,14 @@ print_frame(struct ctl *ctl, const struct top *top, bool first)
             return ctl_no_memory(ctl);
     }
     out_flush(ctl->out);
-    /* What is wrong with stdout, ctl_flush() tells at the end. */
+    /* ctl_flush() reports the stdout error later. */
     return ferror(stdout) ? CTL_FAILED : CTL_OK;
 }
 
-/** Frames that were missed are not made up for: their rates would be those of a moment. */
+/**
+ * Returns the time of the next frame. Missed frames are skipped, because catching up would measure
+ * rates over very short intervals.
+ */
 static int64_t
 next_after(int64_t last_ns, int64_t delay_ns)
 {
@@ -138,7 +143,7 @@ top_batch(struct ctl *ctl, struct top *top)
     int64_t delay_ns = (int64_t)(top->delay_s * 1e9);
     int code = CTL_OK;
     bool first = true;
-    /* The first look is there to measure rates from. */
+    /* The first sample is only the basis for the first rates. */
     top_update(top);
     for (int64_t next_ns = clock_mono_ns() + delay_ns; code == CTL_OK && top->count != 0;
          next_ns = next_after(next_ns, delay_ns)) {
@@ -151,6 +156,6 @@ top_batch(struct ctl *ctl, struct top *top)
         first = false;
         top->count -= top->count > 0;
     }
-    /* A reader of ours that has seen enough is no failure. */
+    /* A reader that closes the pipe early is not an error. */
     return code == CTL_FAILED && ferror(stdout) ? ctl_flush(ctl) : code;
 }

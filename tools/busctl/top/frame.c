@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The layout of the `top` screen: header, topic and group tables, and help line.
+ */
 #include "busctl/top/frame.h"
 
 #include "busctl/output/text.h"
@@ -11,11 +13,11 @@
 enum {
     LINE_BYTES = 1024,
     CELL_BYTES = 32,
-    NAME_COLUMNS_MIN = 12, /* columns beside it go before it gets narrower */
+    NAME_COLUMNS_MIN = 12, /* other columns are dropped to keep this width */
     CELLS_MAX = 6,
 };
 
-/* ---- lines ----------------------------------------------------------------------------------- */
+/* ---- Lines ----------------------------------------------------------------------------------- */
 
 static bool
 is_full(const struct top_frame *frame, const struct top_frame_input *input)
@@ -23,7 +25,7 @@ is_full(const struct top_frame *frame, const struct top_frame_input *input)
     return input->height <= 0 || frame->count >= (size_t)input->height;
 }
 
-/** Length of the part of a text that is so many columns wide. */
+/** Returns the length in bytes of the first `columns` characters of `text`. */
 static size_t
 bytes_for_columns(const char *text, int columns)
 {
@@ -34,7 +36,7 @@ bytes_for_columns(const char *text, int columns)
     return at;
 }
 
-/** Adds a line if there is room in the window; false when memory is out. */
+/** Adds a line unless the window is full. Returns false if memory runs out. */
 static bool
 add_line(struct top_frame *frame, const struct top_frame_input *input, enum top_style style,
     const char *text)
@@ -59,9 +61,9 @@ static bool __attribute__((format(printf, 4, 5))) add_linef(struct top_frame *fr
     return add_line(frame, input, style, text);
 }
 
-/* ---- numbers --------------------------------------------------------------------------------- */
+/* ---- Numbers --------------------------------------------------------------------------------- */
 
-/** A rate as "0.5", "12", "1234567"; "-" when it is unknown. */
+/** Formats a rate as "0.5", "12" or "1234567", or "-" if it is unknown. */
 static void
 rate_text(double rate, char text[CELL_BYTES])
 {
@@ -83,23 +85,23 @@ count_text(int64_t count, char text[CELL_BYTES])
     snprintf(text, CELL_BYTES, count < 0 ? "-" : "%lld", (long long)count);
 }
 
-/* ---- tables ---------------------------------------------------------------------------------- */
+/* ---- Tables ---------------------------------------------------------------------------------- */
 
 struct column {
     const char *title;
     int width;
-    int rank; /* the highest goes first when the window is narrow */
+    int rank; /* in a narrow window, the highest rank is dropped first */
     bool left;
 };
 
 struct top_table {
-    const char *title; /* of the first column, the name */
-    const char *none;  /* in place of rows */
-    const char *more;  /* "3 more topics" */
+    const char *title; /* of the name column */
+    const char *none;  /* shown if there are no rows */
+    const char *more;  /* the noun in "3 more topics" */
     const struct column *columns;
     size_t column_count;
     size_t rows;
-    /** The name and the cells of a row. */
+    /** Fills the cells of a row and returns its name. */
     const char *(*fill)(const struct top_frame_input *, size_t row, char cells[][CELL_BYTES]);
 };
 
@@ -143,7 +145,7 @@ fill_group(const struct top_frame_input *input, size_t row, char cells[][CELL_BY
     return group->name;
 }
 
-/** Which columns fit beside the name; returns the width that is left for it. */
+/** Chooses the columns that fit next to the name. Returns the width left for the name. */
 static int
 choose_columns(const struct top_table *table, int width, bool shown[CELLS_MAX])
 {
@@ -182,7 +184,7 @@ add_row(struct top_frame *frame, const struct top_frame_input *input, const stru
     return add_line(frame, input, is_title ? TOP_TITLE : TOP_PLAIN, text);
 }
 
-/** The name as it may be shown: who commits may call a group what he likes. */
+/** Adds a row with its name escaped, because clients can choose arbitrary group names. */
 static bool
 add_named_row(struct top_frame *frame, const struct top_frame_input *input,
     const struct top_table *table, size_t row)
@@ -195,8 +197,7 @@ add_named_row(struct top_frame *frame, const struct top_frame_input *input,
     return done;
 }
 
-/** Adds a table of at most `lines` lines, its title and what tells that there is more among them.
- */
+/** Adds a table of at most `lines` lines, including its header and the "more" line. */
 static bool
 add_table(struct top_frame *frame, const struct top_frame_input *input,
     const struct top_table *table, size_t lines, size_t first)
@@ -215,7 +216,7 @@ add_table(struct top_frame *frame, const struct top_frame_input *input,
     return good;
 }
 
-/* ---- the frame ------------------------------------------------------------------------------- */
+/* ---- Frame ----------------------------------------------------------------------------------- */
 
 static bool
 add_header(struct top_frame *frame, const struct top_frame_input *input)
@@ -226,7 +227,7 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
     char memory[TEXT_SIZE_BYTES], disk[TEXT_SIZE_BYTES], size[TEXT_SIZE_BYTES];
     char byte_rate[TEXT_SIZE_BYTES];
     text_time(input->time_ms, time);
-    /* The time of day: "2026-08-01T14:00:05…" */
+    /* Extract the time of day from "2026-08-01T14:00:05…". */
     const char *clock = strlen(time) > 19 ? time + 11 : time;
     text_span(status->uptime_ms, span);
     text_size((double)status->memory_bytes, memory);
@@ -234,7 +235,7 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
     text_size((double)view->bytes, size);
     text_size(view->bytes_per_s, byte_rate);
     rate_text(view->records_per_s, rate);
-    bool good = input->error ? add_linef(frame, input, TOP_ALERT, "no news since %.8s: %s", clock,
+    bool good = input->error ? add_linef(frame, input, TOP_ALERT, "no update since %.8s: %s", clock,
                                    input->error)
                              : add_linef(frame, input, TOP_STRONG, "%.8s  busd %s, up %s, %s",
                                    clock, status->version, span, status->data_dir);
@@ -244,11 +245,14 @@ add_header(struct top_frame *frame, const struct top_frame_input *input)
                     "disk %s free",
                     view->topic_count, status->partitions, status->open_partitions,
                     view->group_count, status->connections, memory, disk);
-    return good && add_linef(frame, input, TOP_PLAIN, "all: %s records/s, %s/s, %s, lag %lld", rate,
-                       byte_rate, size, (long long)view->lag);
+    return good && add_linef(frame, input, TOP_PLAIN, "total: %s records/s, %s/s, %s, lag %lld",
+                       rate, byte_rate, size, (long long)view->lag);
 }
 
-/** How many of `room` lines the groups get below the topics: a third, or what nobody else needs. */
+/**
+ * Returns how many of the `available` lines the groups get: up to a third, or more if the topics do
+ * not need them.
+ */
 static size_t
 lines_of_groups(const struct top_view *view, size_t available)
 {
@@ -261,7 +265,7 @@ lines_of_groups(const struct top_view *view, size_t available)
     return needed < max ? needed : max;
 }
 
-/** How far down a table may begin: its last rows still fill the window. */
+/** Returns the largest scroll position at which the last rows still fill the window. */
 static size_t
 scroll_max(const struct top_table *table, size_t lines)
 {
@@ -295,7 +299,7 @@ top_frame_init(struct top_frame *frame, const struct top_frame_input *input)
     frame->lines = calloc(height + 1, sizeof *frame->lines);
     if (!frame->lines || !add_header(frame, input))
         return false;
-    /* Between head and help: an empty line and the tables. */
+    /* An empty line and the tables go between the header and the help line. */
     size_t used = frame->count + 2;
     if (height > used && !add_line(frame, input, TOP_PLAIN, ""))
         return false;

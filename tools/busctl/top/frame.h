@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The lines of a screen of `top`, for any size of window. Draws nothing.
+ * Lays out the lines of a `top` screen for any window size. Does no drawing.
  */
 #ifndef BUSCTL_TOP_FRAME_H
 #define BUSCTL_TOP_FRAME_H
@@ -10,8 +10,8 @@
 
 enum top_style {
     TOP_PLAIN,
-    TOP_STRONG, /* what matters first */
-    TOP_TITLE,  /* of a table */
+    TOP_STRONG, /* emphasized */
+    TOP_TITLE,  /* a table header */
     TOP_ALERT,
 };
 
@@ -20,20 +20,20 @@ struct top_line {
     enum top_style style;
 };
 
-/** What is looked at. */
+/** Which tables are shown. */
 enum top_show { TOP_SHOW_BOTH, TOP_SHOW_TOPICS, TOP_SHOW_GROUPS, TOP_SHOW_COUNT };
 
-/** What a frame is made of, beside the view; everything is borrowed. */
+/** Everything needed to lay out a frame. All pointers are borrowed. */
 struct top_frame_input {
     const struct top_view *view;
     const struct bus_status *status;
-    int64_t disk_bytes; /* that are left; -1 unknown */
-    int64_t time_ms;    /* of the figures, since 1970 */
-    const char *error;  /* why there are no newer figures; NULL: these are new */
+    int64_t disk_bytes; /* free disk space; -1: unknown */
+    int64_t time_ms;    /* Unix time of the sample */
+    const char *error;  /* why the sample is stale; NULL if it is current */
     const char *help;   /* the last line */
     enum top_sort sort;
     enum top_show show;
-    size_t scroll; /* rows of the first table that are above the window */
+    size_t scroll; /* rows of the first table scrolled out of view */
     int width;
     int height;
 };
@@ -41,13 +41,13 @@ struct top_frame_input {
 struct top_frame {
     struct top_line *lines; /* owned */
     size_t count;           /* at most the height */
-    size_t scroll;          /* as asked, or as far as the table goes */
+    size_t scroll;          /* the requested position, clamped to the table */
 };
 
-/** Fills a frame; false when memory is out, top_frame_fini() in any case. */
+/** Lays out a frame. Returns false if memory runs out. Call top_frame_fini() even on failure. */
 bool top_frame_init(struct top_frame *frame, const struct top_frame_input *input);
 
-/** Releases the lines. */
+/** Frees the lines. */
 void top_frame_fini(struct top_frame *frame);
 
 #endif

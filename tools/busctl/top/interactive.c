@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The interactive loop of `top`: samples, redraws and handles keys.
+ */
 #include "base/clock.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/top/screen.h"
@@ -8,14 +10,14 @@
 
 enum { PAGE_ROWS = 10 };
 
-/* Fits into 80 columns. */
+/* Must fit in 80 columns. */
 static const char help[] =
     "q quit  sort: n name r records b bytes s size p parts l lag  g groups  arrows";
 
-/** Nothing was seen yet: busd went away right after the start. */
+/** Shown if busd became unavailable before the first sample. */
 static const struct top_sample empty_sample;
 
-/** Shows what is known. False: memory is out. */
+/** Draws the latest sample. Returns false if memory runs out. */
 static bool
 draw(struct top *top)
 {
@@ -63,7 +65,7 @@ scroll_by(struct top *top, int rows)
         top->scroll += (size_t)rows;
 }
 
-/** Does what a key that changes the order asks for; false when it is none. */
+/** Handles a key that changes the sort order. Returns false for any other key. */
 static bool
 handle_sort_key(struct top *top, int key)
 {
@@ -76,7 +78,7 @@ handle_sort_key(struct top *top, int key)
     return found != NULL;
 }
 
-/** Does what a key asks for; false when that is to end. */
+/** Handles a key. Returns false if `top` should exit. */
 static bool
 handle_key(struct top *top, int key, int64_t *next_ns)
 {
@@ -110,7 +112,7 @@ handle_key(struct top *top, int key, int64_t *next_ns)
         top->scroll = 0;
         break;
     case TOP_KEY_END:
-        top->scroll = SIZE_MAX / 2; /* the frame knows where that is */
+        top->scroll = SIZE_MAX / 2; /* top_frame_init() clamps it */
         break;
     default:
         break;

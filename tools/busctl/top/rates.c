@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * Rates, totals and sorting for `top`.
+ */
 #include "busctl/top/rates.h"
 
 #include <stdlib.h>
@@ -9,7 +11,7 @@ struct order {
     bool reversed;
 };
 
-/* ---- rates ----------------------------------------------------------------------------------- */
+/* ---- Rates ----------------------------------------------------------------------------------- */
 
 static int
 by_topic_name(const void *name, const void *topic)
@@ -23,7 +25,7 @@ by_group_name(const void *name, const void *group)
     return strcmp(name, ((const struct top_group *)group)->name);
 }
 
-/** The same topic in the look before; NULL: it was not there, or another one of that name was. */
+/** Returns the same topic in the previous snapshot, or NULL if it is new or was recreated. */
 static const struct top_topic *
 topic_before(const struct top_snapshot *before, const struct top_topic *topic)
 {
@@ -34,7 +36,7 @@ topic_before(const struct top_snapshot *before, const struct top_topic *topic)
     return found && memcmp(found->id, topic->id, TOP_ID_BYTES) == 0 ? found : NULL;
 }
 
-/** Records that came into a partition since it was `old`. */
+/** Returns the number of records appended to a partition since `old`. */
 static int64_t
 new_records(const struct top_partition *old, const struct top_partition *now)
 {
@@ -44,8 +46,8 @@ new_records(const struct top_partition *old, const struct top_partition *now)
 }
 
 /**
- * Bytes that came in. Where old segments went meanwhile the difference of the sizes says nothing,
- * and the new records are taken for as long as those kept are on average.
+ * Returns the bytes appended since `old`. If segments were deleted in between, the size difference
+ * is meaningless, so the result is estimated from the average size of the retained records.
  */
 static int64_t
 new_bytes(const struct top_partition *old, const struct top_partition *now)
@@ -68,7 +70,7 @@ static void
 rate_topic(struct top_topic_row *row, const struct top_snapshot *now, const struct top_topic *topic,
     const struct top_snapshot *before)
 {
-    /* What was not there before began empty. */
+    /* A new partition started out empty. */
     static const struct top_partition empty;
     double seconds = elapsed_s(now, before);
     row->records_per_s = row->bytes_per_s = TOP_UNKNOWN;
@@ -117,19 +119,19 @@ fill_group(struct top_group_row *row, const struct top_snapshot *now, const stru
         return;
     const struct top_group *old = bsearch(
         group->name, before->groups, before->group_count, sizeof *before->groups, by_group_name);
-    /* Other partitions: the sums cannot be compared. */
+    /* The sums are not comparable if the set of partitions has changed. */
     if (!old || old->partitions != group->partitions)
         return;
     int64_t committed = group->committed - old->committed;
     row->records_per_s = committed > 0 ? (double)committed / seconds : 0;
 }
 
-/* ---- order ----------------------------------------------------------------------------------- */
+/* ---- Sorting --------------------------------------------------------------------------------- */
 
 static int
 compare(double a, double b, const char *name_a, const char *name_b, bool reversed)
 {
-    /* The largest first. */
+    /* Descending. */
     int order = (a < b) - (a > b);
     if (order == 0)
         order = strcmp(name_a, name_b);
@@ -186,7 +188,7 @@ by_group_key(const void *a, const void *b, void *context)
         right->name, order->reversed);
 }
 
-/* ---- the view -------------------------------------------------------------------------------- */
+/* ---- View ------------------------------------------------------------------------------------ */
 
 static void
 sum_up(struct top_view *view, bool has_rates)

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * From two looks at busd to the rows that `top` shows: sums, rates, order. Asks nobody and no
- * clock.
+ * Computes the rows that `top` shows from two snapshots: sums, rates and sort order. Does no I/O
+ * and reads no clock.
  */
 #ifndef BUSCTL_TOP_RATES_H
 #define BUSCTL_TOP_RATES_H
@@ -11,19 +11,19 @@
 
 enum { TOP_ID_BYTES = 16 };
 
-#define TOP_UNKNOWN (-1.0) /* a rate that there is not yet */
+#define TOP_UNKNOWN (-1.0) /* a rate that is not known yet */
 
-/** A partition as it was found; what is not known is -1. */
+/** The state of one partition; -1 means unknown. */
 struct top_partition {
-    int64_t start; /* the oldest offset kept */
-    int64_t end;   /* the next one to be written */
+    int64_t start; /* log start offset */
+    int64_t end;   /* log end offset */
     int64_t bytes; /* of its records */
 };
 
 struct top_topic {
     const char *name;         /* borrowed */
-    uint8_t id[TOP_ID_BYTES]; /* another one: another topic of that name */
-    size_t first;             /* its partition 0 in `parts` */
+    uint8_t id[TOP_ID_BYTES]; /* changes if the topic is recreated */
+    size_t first;             /* index of its partition 0 in the snapshot */
     size_t partitions;
 };
 
@@ -31,12 +31,12 @@ struct top_group {
     const char *name;  /* borrowed */
     const char *state; /* borrowed */
     int32_t members;
-    size_t partitions; /* that it has committed offsets for */
-    int64_t committed; /* sum of these offsets */
-    int64_t lag;       /* sum over the partitions whose ends are known; -1: of none */
+    size_t partitions; /* with a committed offset */
+    int64_t committed; /* sum of the committed offsets */
+    int64_t lag;       /* sum over the partitions with a known end; -1 if none */
 };
 
-/** What was found at one moment. Topics and groups are sorted by name. */
+/** The state of busd at one moment. Topics and groups are sorted by name. */
 struct top_snapshot {
     int64_t at_ns; /* monotonic */
     struct top_partition *partitions;
@@ -51,7 +51,7 @@ struct top_topic_row {
     size_t partitions;
     int64_t records;
     int64_t bytes;
-    double records_per_s; /* TOP_UNKNOWN: unknown, as below */
+    double records_per_s; /* this and the next may be TOP_UNKNOWN */
     double bytes_per_s;
 };
 
@@ -61,16 +61,16 @@ struct top_group_row {
     int32_t members;
     size_t partitions;
     int64_t lag;
-    double records_per_s; /* that were committed */
+    double records_per_s; /* commit rate */
 };
 
 enum top_sort {
-    TOP_BY_NAME, /* a to z; all others from the largest down, then by name */
+    TOP_BY_NAME, /* ascending; the others are descending, then by name */
     TOP_BY_RECORDS_PER_S,
     TOP_BY_BYTES_PER_S,
     TOP_BY_BYTES,
     TOP_BY_PARTITIONS,
-    TOP_BY_LAG, /* groups; topics by name */
+    TOP_BY_LAG, /* groups only; topics are sorted by name */
 };
 
 struct top_view {
@@ -78,20 +78,20 @@ struct top_view {
     size_t topic_count;
     struct top_group_row *groups; /* owned */
     size_t group_count;
-    int64_t bytes; /* of all topics, as below */
+    int64_t bytes; /* this and the rates are totals over all topics */
     double records_per_s;
     double bytes_per_s;
-    int64_t lag; /* of all groups */
+    int64_t lag; /* total over all groups */
 };
 
 /**
- * Fills a view of `now`, with rates since `before` (NULL: they are unknown). It borrows the names
- * of `now`. Returns false when memory is out; top_view_fini() in any case.
+ * Builds a view of `now`, with rates since `before` (NULL: the rates are unknown). The view borrows
+ * the names in `now`. Returns false if memory runs out. Call top_view_fini() even on failure.
  */
 bool top_view_init(struct top_view *view, const struct top_snapshot *now,
     const struct top_snapshot *before, enum top_sort sort, bool reversed);
 
-/** Releases the rows. */
+/** Frees the rows. */
 void top_view_fini(struct top_view *view);
 
 #endif

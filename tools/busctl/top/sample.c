@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The requests that make up one sample for `top`.
+ */
 #include "busctl/top/sample.h"
 
 #include "base/clock.h"
@@ -9,7 +11,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-/** Makes room for all topics and their partitions. */
+/** Allocates the snapshot's topics and partitions. */
 static int
 make_topics(struct top_snapshot *snapshot, const struct bus_topics *topics)
 {
@@ -42,7 +44,7 @@ partition_total(const struct top_snapshot *snapshot)
     return last->first + last->partitions;
 }
 
-/** Asks for the starts or the ends of all partitions. What is not there any more stays -1. */
+/** Fetches the start or end offsets of all partitions. A deleted partition keeps -1. */
 static int
 find_offsets(struct bus *bus, struct top_snapshot *snapshot, bool ends)
 {
@@ -111,7 +113,7 @@ make_groups(struct top_snapshot *snapshot, const struct bus_groups *groups, cons
     return 0;
 }
 
-/** Adds up what each group has committed. The rows come in the order of the groups. */
+/** Sums the committed offsets of each group. The commits are in group order. */
 static void
 sum_commits(struct top_snapshot *snapshot, const struct bus_commits *commits)
 {
@@ -158,7 +160,7 @@ fill_sample(struct bus *bus, struct top_sample *sample)
         rc = make_topics(&sample->snapshot, sample->topics);
     if (rc == 0)
         rc = find_offsets(bus, &sample->snapshot, false);
-    /* The moment that rates are measured between is that of the ends. */
+    /* Rates are based on the end offsets, so take the time just before fetching them. */
     sample->snapshot.at_ns = clock_mono_ns();
     sample->time_ms = clock_wall_ms();
     if (rc == 0)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * One look at busd through the library: everything that `top` shows.
+ * Fetches from busd everything that `top` shows.
  */
 #ifndef BUSCTL_TOP_SAMPLE_H
 #define BUSCTL_TOP_SAMPLE_H
@@ -10,21 +10,21 @@
 
 struct top_sample {
     struct top_snapshot snapshot;
-    int64_t time_ms; /* since 1970, of `look` */
+    int64_t time_ms; /* Unix time of the snapshot */
     struct bus_status status;
-    int64_t disk_bytes; /* that are left */
-    /* Owned: what the names of `look` are borrowed from. */
+    int64_t disk_bytes; /* free disk space */
+    /* Owned. The snapshot borrows its names from these. */
     struct bus_topics *topics;
     struct bus_groups *groups;
 };
 
 /**
- * Asks busd. Returns NULL after a failure, and bus_error() tells which. The caller frees the
- * sample. Blocks: up to the time of a request.
+ * Takes a sample, which the caller frees. Returns NULL on failure; see bus_error(). Blocks: up to
+ * the request timeout.
  */
 struct top_sample *top_sample_take(struct bus *bus);
 
-/** Frees it; NULL is accepted. Nulls the pointer. */
+/** Frees *sample, which may be NULL, and sets it to NULL. */
 void top_sample_free(struct top_sample **sample);
 
 #endif

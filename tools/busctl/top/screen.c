@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * The curses implementation of the `top` screen.
+ */
 #include "busctl/top/screen.h"
 
 #include "base/clock.h"
@@ -18,14 +20,14 @@ top_screen_open(void)
     const char *type = getenv("TERM");
     if (!type || !*type)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "TERM is not set, so the type of the terminal is not known: export TERM, or use -b");
-    /* initscr() would end the process, newterm() would leak what it had made by then. */
+            "TERM is not set: set it to your terminal type, or use -b");
+    /* Check first: on failure, initscr() would exit and newterm() would leak memory. */
     if (top_screen_is_supported())
         screen = newterm(NULL, stdout, stdin);
     if (!screen)
         return err_set(BUS_ERR_UNSUPPORTED_VERSION,
-            "the terminal type '%s' (TERM) is not known here, or cannot move its cursor: try "
-            "TERM=vt100, or use -b",
+            "terminal type '%s' (TERM) is unknown or lacks cursor addressing: try TERM=vt100, or "
+            "use -b",
             type);
     set_term(screen);
     cbreak();
@@ -77,7 +79,7 @@ top_screen_draw(const struct top_frame *frame)
         attr_t how = attributes(frame->lines[i].style);
         move((int)i, 0);
         attrset((int)how);
-        /* Characters that are two columns wide must not push anything into the next line. */
+        /* Double-width characters must not push text onto the next line. */
         addnstr(frame->lines[i].text, -1);
         attrset(A_NORMAL);
         if ((int)i == getcury(stdscr))
@@ -113,6 +115,6 @@ top_screen_key(int64_t until_ns)
     got = getch();
     if (got != ERR)
         return key_of(got);
-    /* Readable, and nothing to read: its other end is closed. */
+    /* Readable but empty means that the other end was closed. */
     return rc > 0 ? TOP_KEY_HANGUP : TOP_KEY_NONE;
 }

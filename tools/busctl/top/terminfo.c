@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
- * By itself: term.h defines words like "lines" and "columns" as macros.
+ * The terminfo check. It has its own file because term.h defines macros such as "lines" and
+ * "columns".
  */
 #include "busctl/top/screen.h"
 

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `top`: option parsing and sampling.
+ */
 #include "busctl/top/top.h"
 
 #include "busctl/cli/command.h"
@@ -9,21 +11,20 @@
 #include <string.h>
 #include <unistd.h>
 
-/* A busd that does not answer must not keep us from the keyboard for long. */
+/* An unresponsive busd must not block keyboard input for long. */
 #define REQUEST_TIMEOUT_TEXT "3000"
 #define RECONNECT_MAX_TEXT "100"
 
 static const double delay_min_s = 0.1, delay_max_s = 3600;
 
 static const struct opt_def options[] = {
-    {'d', "delay", "SECONDS", "the time between two looks, 0.1 to 3600; default: 1", OPT_NOTHING},
+    {'d', "delay", "SECONDS", "refresh interval, 0.1 to 3600; default: 1", OPT_NOTHING},
     {'s', "sort", "name|records|bytes|size|partitions|lag",
-        "the order: by name, or the most records a second, bytes a second, bytes, partitions or "
-        "lag first; default: name",
+        "sort by name, or descending by records/s, bytes/s, size, partitions or lag; default: name",
         OPT_NOTHING},
-    {'r', "reverse", NULL, "the other way round", OPT_NOTHING},
-    {'b', "batch", NULL, "print one frame after the other, without a terminal", OPT_NOTHING},
-    {'n', "count", "COUNT", "with -b: end after so many frames", OPT_NOTHING},
+    {'r', "reverse", NULL, "reverse the sort order", OPT_NOTHING},
+    {'b', "batch", NULL, "print frames one after another; no terminal is needed", OPT_NOTHING},
+    {'n', "count", "COUNT", "with -b, exit after COUNT frames", OPT_NOTHING},
     {0},
 };
 
@@ -53,7 +54,7 @@ parse_sort(const struct opts *opts, struct top *top)
             return CTL_OK;
         }
     return ctl_usage(opts->ctl,
-        "--sort %s: one of name, records, bytes, size, partitions and lag is wanted", opts->value);
+        "invalid --sort '%s': expected name, records, bytes, size, partitions or lag", opts->value);
 }
 
 static int
@@ -63,7 +64,7 @@ parse_option(struct opts *opts, struct top *top, int key)
     case 'd':
         if (decimal_parse(opts->value, delay_min_s, delay_max_s, &top->delay_s) < 0)
             return ctl_usage(
-                opts->ctl, "--delay %s: seconds from 0.1 to 3600 are wanted", opts->value);
+                opts->ctl, "invalid --delay '%s': expected 0.1 to 3600 seconds", opts->value);
         return CTL_OK;
     case 's':
         return parse_sort(opts, top);
@@ -92,12 +93,12 @@ parse(struct opts *opts, struct top *top)
     if (code != CTL_OK || top->batch)
         return code;
     if (opts->ctl->json)
-        return ctl_usage(opts->ctl, "--json is for frames in a row: add -b");
+        return ctl_usage(opts->ctl, "--json requires batch mode (-b)");
     if (top->count > 0)
-        return ctl_usage(opts->ctl, "--count is for frames in a row: add -b");
+        return ctl_usage(opts->ctl, "--count requires batch mode (-b)");
     if (!isatty(STDIN_FILENO) || !isatty(STDOUT_FILENO))
         return ctl_usage(
-            opts->ctl, "standard input and output are no terminal: use -b to print frames instead");
+            opts->ctl, "standard input or output is not a terminal: use -b for batch mode");
     return CTL_OK;
 }
 
@@ -105,12 +106,12 @@ void
 top_update(struct top *top)
 {
     struct top_sample *sample = NULL;
-    /* Calls would wait for it; the connection comes back by itself. */
+    /* Requests would block while disconnected. libbus reconnects in the background. */
     if (bus_connected(top->bus)) {
         sample = top_sample_take(top->bus);
         snprintf(top->error, sizeof top->error, "%s", sample ? "" : bus_error());
     } else {
-        snprintf(top->error, sizeof top->error, "nobody listens at its socket; trying again");
+        snprintf(top->error, sizeof top->error, "busd is unavailable; reconnecting");
     }
     if (!sample)
         return;
@@ -161,7 +162,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_top = {
     .name = "top",
     .arguments = "",
-    .text = "Shows topics, rates, sizes and how far groups are behind, again every second.",
+    .text = "Monitor topic sizes, record rates and consumer lag.",
     .options = options,
     .examples = examples,
     .run = run,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The work of `top`: looks at busd again and again, and what it keeps of that.
+ * The state of `top`, shared by its interactive and batch modes.
  */
 #ifndef BUSCTL_TOP_TOP_H
 #define BUSCTL_TOP_TOP_H
@@ -9,7 +9,7 @@
 #include "busctl/top/sample.h"
 
 struct top {
-    /* What was asked for. */
+    /* Options. */
     double delay_s;
     int64_t count; /* frames; -1: no limit */
     bool batch;
@@ -17,25 +17,28 @@ struct top {
     bool reversed;
 
     struct bus *bus;           /* borrowed */
-    struct top_sample *now;    /* owned: the last look that went well */
-    struct top_sample *before; /* owned: the one before, that rates are measured from */
-    char error[256];           /* why the last look did not go well; "": it did */
+    struct top_sample *now;    /* owned; the last successful sample */
+    struct top_sample *before; /* owned; the previous one, for rates */
+    char error[256];           /* why the last sample failed; "" if it succeeded */
 
-    /* On the screen. */
+    /* Display state. */
     enum top_show show;
     size_t scroll;
 };
 
-/** Looks at busd. Blocks: up to the time of a request. */
+/** Takes a new sample. Blocks: up to the request timeout. */
 void top_update(struct top *top);
 
-/** Releases what was seen. */
+/** Frees the samples. */
 void top_fini(struct top *top);
 
-/** Prints frames until the count, a signal, or a reader that went away. Exit code after telling. */
+/**
+ * Prints frames until the count is reached, a signal arrives or stdout is closed. Reports errors
+ * and returns an exit code.
+ */
 int top_batch(struct ctl *ctl, struct top *top);
 
-/** Shows it on the terminal until it is told to end. Exit code after telling. */
+/** Runs the interactive display until the user quits. Reports errors and returns an exit code. */
 int top_interact(struct ctl *ctl, struct top *top);
 
 #endif

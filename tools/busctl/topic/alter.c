@@ -1,12 +1,14 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic alter`: changes a topic's settings or adds partitions.
+ */
 #include "busctl/cli/command.h"
 
 enum { PARTITIONS_MAX = 10000 };
 
 static const struct opt_def options[] = {
-    {'p', "partitions", "N", "raise the number of partitions to N", OPT_NOTHING},
+    {'p', "partitions", "N", "increase the number of partitions to N", OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
-        "change a setting, see 'config list -s topic'; NAME alone: back to the default",
+        "change a setting (see 'config list -s topic'); NAME alone restores the default",
         OPT_TOPIC_SETTING},
     {0},
 };
@@ -49,9 +51,9 @@ parse(struct opts *opts, struct opt_settings *settings, int64_t *partitions)
             code = opts_setting(opts, (char *)opts->value, true, settings);
     }
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, 1, "the name of a topic");
+        code = opts_expect(opts, 1, 1, "topic name");
     if (code == CTL_OK && settings->count == 0 && *partitions < 0)
-        code = ctl_usage(opts->ctl, "nothing to change: give -c or -p");
+        code = ctl_usage(opts->ctl, "nothing to change: specify -c or -p");
     return code;
 }
 
@@ -71,7 +73,7 @@ const struct command command_topic_alter = {
     .group = "topic",
     .name = "alter",
     .arguments = "TOPIC",
-    .text = "Changes the settings of a topic, or raises its number of partitions.",
+    .text = "Change the settings of a topic, or add partitions.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic compact`: requests a compaction and waits for it, or shows the compaction status.
+ */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
@@ -23,11 +25,11 @@ struct compact_job {
 };
 
 static const struct opt_def options[] = {
-    {'p', "partition", "N", "only this partition; default: all", OPT_NOTHING},
-    {OPT_NO_WAIT, "no-wait", NULL, "ask for it, and do not wait for the end", OPT_NOTHING},
+    {'p', "partition", "N", "compact only this partition; default: all", OPT_NOTHING},
+    {OPT_NO_WAIT, "no-wait", NULL, "request the compaction without waiting for it", OPT_NOTHING},
     {OPT_STATUS, "status", NULL,
-        "start nothing: show what is under way, and what the last run did, of these topics or of "
-        "all that are compacted",
+        "only show the progress and the last result, for the named topics or for all compacted "
+        "topics",
         OPT_NOTHING},
     {0},
 };
@@ -39,7 +41,7 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Whether nothing is asked for or under way; shows on a terminal how far it has come. */
+/** Returns true if no compaction is pending or running. Shows the progress on a terminal. */
 static bool
 is_finished(const struct compact_job *job)
 {
@@ -67,8 +69,10 @@ fetch_state(struct ctl *ctl, struct compact_job *job)
     return rc < 0 ? ctl_fail_bus(ctl, rc, job->topic) : CTL_OK;
 }
 
-/** busd forgets what it was asked for when it ends, so a new one is asked again. False: it is not
- * new, or *code tells why it was not asked. */
+/**
+ * Repeats the request if busd has restarted, because requests are not persistent. Returns false if
+ * busd has not restarted, or on a failure, which sets *code.
+ */
 static bool
 resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
 {
@@ -78,7 +82,7 @@ resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
     if (rc == 0 && now_ms - job->requested_ms <= status.uptime_ms)
         return false;
     job->requested_ms = now_ms;
-    if (rc == 0) { /* it counts from the start, too */
+    if (rc == 0) { /* the run counters have restarted too */
         bus_compactions_free(&job->before);
         rc = bus_compactions_fetch(job->bus, job->topic, (int32_t)job->partition, &job->before);
     }
@@ -97,13 +101,13 @@ wait_for_end(struct ctl *ctl, struct compact_job *job)
     while (code == CTL_OK && (!is_finished(job) || resubmit_after_restart(ctl, job, &code))) {
         nanosleep(&pause, NULL);
         if (interrupted())
-            return ctl_fail(ctl, "%s: interrupted; busd goes on with it", job->topic);
+            return ctl_fail(ctl, "%s: interrupted; busd continues the compaction", job->topic);
         code = fetch_state(ctl, job);
     }
     return code;
 }
 
-/** Whether it has told of a failure since: that of a run, or of the partition itself. */
+/** Returns true if a run has failed since `before`, or the partition itself is unavailable. */
 static bool
 has_failed(const struct bus_compaction *before, const struct bus_compaction *now)
 {
@@ -111,7 +115,7 @@ has_failed(const struct bus_compaction *before, const struct bus_compaction *now
            (now->failure && now->ended_ms != before->ended_ms);
 }
 
-/** What came of it: a run that ended, well or not, or nothing that was to be done. */
+/** Returns the text of the result column. */
 static const char *
 result_text(const struct bus_compaction *before, const struct bus_compaction *now)
 {
@@ -165,8 +169,8 @@ compact(struct ctl *ctl, struct compact_job *job)
         rc = bus_topic_compact(job->bus, job->topic, partition);
     if (rc == -BUS_ERR_POLICY_VIOLATION)
         return ctl_fail(ctl,
-            "%s: 'topic alter -c cleanup.policy=compact %s' changes that; records without a key "
-            "are removed then",
+            "%s: enable compaction with 'topic alter -c cleanup.policy=compact %s'; records "
+            "without a key will then be removed",
             bus_error(), job->topic);
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, job->topic);
@@ -177,7 +181,7 @@ compact(struct ctl *ctl, struct compact_job *job)
     return code == CTL_OK ? put_rows(ctl, job) : code;
 }
 
-/* ---- without starting anything --------------------------------------------------------------- */
+/* ---- Status ---------------------------------------------------------------------------------- */
 
 static const char *
 phase_name(enum bus_compaction_phase phase)
@@ -219,7 +223,7 @@ put_topic(struct ctl *ctl, struct compact_job *job, const char *topic)
     return code;
 }
 
-/** Shows the topic if its policy has compaction. */
+/** Shows the topic if its cleanup.policy includes compaction. */
 static int
 put_compacted(struct ctl *ctl, struct compact_job *job, const char *topic)
 {
@@ -263,7 +267,7 @@ status(struct ctl *ctl, struct compact_job *job, char **topics)
     return code;
 }
 
-/* ---- the command ----------------------------------------------------------------------------- */
+/* ---- Command line ---------------------------------------------------------------------------- */
 
 static int
 parse(struct opts *opts, struct compact_job *job)
@@ -279,7 +283,7 @@ parse(struct opts *opts, struct compact_job *job)
     }
     if (code != CTL_OK || job->status)
         return code;
-    return opts_expect(opts, 1, 1, "the name of a topic");
+    return opts_expect(opts, 1, 1, "topic name");
 }
 
 static int
@@ -306,7 +310,7 @@ const struct command command_topic_compact = {
     .group = "topic",
     .name = "compact",
     .arguments = "TOPIC",
-    .text = "Compacts a topic now: keeps the last record of each key.",
+    .text = "Compact a topic now, keeping the latest record for each key.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

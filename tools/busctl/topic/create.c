@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic create`: creates topics.
+ */
 #include "busctl/cli/command.h"
 
 enum { PARTITIONS_MAX = 10000 };
@@ -9,11 +11,10 @@ struct create_args {
 };
 
 static const struct opt_def options[] = {
-    {'p', "partitions", "N", "how many partitions, 1 to 10000; default: busd's num.partitions",
+    {'p', "partitions", "N", "number of partitions, 1 to 10000; default: busd's num.partitions",
         OPT_NOTHING},
     {'c', "config", "NAME=VALUE",
-        "a setting of the topic, see 'config list -s topic'; may be given several times",
-        OPT_TOPIC_SETTING},
+        "set a topic setting (see 'config list -s topic'); may be repeated", OPT_TOPIC_SETTING},
     {0},
 };
 
@@ -36,7 +37,7 @@ parse(struct opts *opts, struct create_args *args)
         else
             code = opts_setting(opts, (char *)opts->value, false, &args->settings);
     }
-    return code != CTL_OK ? code : opts_expect(opts, 1, -1, "the name of a topic");
+    return code != CTL_OK ? code : opts_expect(opts, 1, -1, "topic name");
 }
 
 static int
@@ -71,7 +72,7 @@ const struct command command_topic_create = {
     .group = "topic",
     .name = "create",
     .arguments = "TOPIC...",
-    .text = "Creates topics.",
+    .text = "Create topics.",
     .options = options,
     .examples = examples,
     .run = run,

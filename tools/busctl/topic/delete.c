@@ -1,10 +1,12 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic delete`: deletes topics.
+ */
 #include "busctl/cli/command.h"
 
 #include <string.h>
 
 static const struct opt_def options[] = {
-    {'y', "yes", NULL, "do not ask", OPT_NOTHING},
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
     {0},
 };
 
@@ -14,7 +16,10 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** With this one all groups forget where they are: nobody loses that by a slip in a script. */
+/**
+ * Returns true if `topics` includes __consumer_offsets. Deleting it loses the offsets of all
+ * groups, so it requires --yes even in a script.
+ */
 static bool
 includes_offsets_topic(char **topics)
 {
@@ -46,16 +51,15 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; yes = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "the name of a topic");
+    int code = opts_expect(opts, 1, -1, "topic name");
     if (code != CTL_OK)
         return code;
     if (!yes && includes_offsets_topic(opts_arguments(opts)))
-        return ctl_fail(ctl,
-            "nothing was deleted: __consumer_offsets has the committed offsets of all groups; give "
-            "--yes if they are to begin anew");
+        return ctl_fail(ctl, "nothing was deleted: __consumer_offsets holds the committed offsets "
+                             "of all groups; use --yes to delete it anyway");
     if (!yes && ctl_is_interactive() &&
-        !ctl_confirm_names("Delete with all records:", opts_arguments(opts)))
-        return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
+        !ctl_confirm_names("Delete these topics and all their records:", opts_arguments(opts)))
+        return ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
     return delete_all(ctl, opts_arguments(opts));
 }
 
@@ -63,7 +67,7 @@ const struct command command_topic_delete = {
     .group = "topic",
     .name = "delete",
     .arguments = "TOPIC...",
-    .text = "Deletes topics with all their records; asks first on a terminal.",
+    .text = "Delete topics and all their records.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic delete-records`: advances the log start offset of partitions.
+ */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/partition_list.h"
@@ -14,14 +16,15 @@ struct deletion {
     struct offset_spec spec;
     struct bus *bus;
     struct partition_list partitions;
-    struct partition_offsets *offsets; /* owned; of each of the places */
+    struct partition_offsets *offsets; /* owned; one per partition */
 };
 
 static const struct opt_def options[] = {
     {OPT_BEFORE, "before", "end|offset N|time T",
-        "the first record that stays: times as in -1h, 14:00 or 2026-08-01T14:00:00Z", OPT_NOTHING},
-    {'n', "dry-run", NULL, "only show what would go", OPT_NOTHING},
-    {'y', "yes", NULL, "do not ask", OPT_NOTHING},
+        "the first record to keep; T is a time such as -1h, 14:00 or 2026-08-01T14:00:00Z",
+        OPT_NOTHING},
+    {'n', "dry-run", NULL, "only show what would be deleted", OPT_NOTHING},
+    {'y', "yes", NULL, "do not ask for confirmation", OPT_NOTHING},
     {0},
 };
 
@@ -32,7 +35,7 @@ static const char *const examples[] = {
     NULL,
 };
 
-/** Where place number `index` is to start. */
+/** Returns the new log start offset of partition number `index` in the list. */
 static int64_t
 new_start(const struct deletion *deletion, size_t index)
 {
@@ -41,7 +44,10 @@ new_start(const struct deletion *deletion, size_t index)
     return offset;
 }
 
-/** An offset that does not exist yet is a slip, and the end in its place would take everything. */
+/**
+ * Rejects an offset past the log end. It is likely a mistake, and clamping it would delete
+ * everything.
+ */
 static int
 check_ends(struct ctl *ctl, const struct deletion *deletion)
 {
@@ -49,14 +55,17 @@ check_ends(struct ctl *ctl, const struct deletion *deletion)
          i++)
         if (deletion->spec.value > deletion->offsets[i].log_end)
             return ctl_fail(ctl,
-                "nothing was deleted: %s-%d ends at offset %lld: name the partitions that are "
-                "meant, or write --before end",
+                "nothing was deleted: %s-%d ends at offset %lld: specify only the intended "
+                "partitions, or use --before end",
                 deletion->partitions.items[i].topic, deletion->partitions.items[i].partition,
                 (long long)deletion->offsets[i].log_end);
     return CTL_OK;
 }
 
-/** No record is before offset 0: asking for those shows what busd would refuse, and takes none. */
+/**
+ * Checks that busd permits deletion in every topic, by deleting the records before offset 0, which
+ * removes nothing.
+ */
 static int
 check_topics(struct ctl *ctl, const struct deletion *deletion)
 {
@@ -68,7 +77,7 @@ check_topics(struct ctl *ctl, const struct deletion *deletion)
     return CTL_OK;
 }
 
-/** Where nothing would go there is nothing to ask. */
+/** Asks for confirmation, unless no records would be deleted. */
 static bool
 confirmed(const struct deletion *deletion)
 {
@@ -79,7 +88,7 @@ confirmed(const struct deletion *deletion)
             continue;
         fprintf(stderr, "%s-%d: offsets %lld to %lld%s\n", deletion->partitions.items[i].topic,
             deletion->partitions.items[i].partition, from, to - 1,
-            to == deletion->offsets[i].log_end ? ", all that it has" : "");
+            to == deletion->offsets[i].log_end ? " (all records)" : "");
         any = true;
     }
     if (any)
@@ -122,7 +131,7 @@ delete_records(struct ctl *ctl, struct deletion *deletion, char **topics)
     if (code != CTL_OK)
         return code;
     if (!deletion->dry_run && !deletion->yes && ctl_is_interactive() && !confirmed(deletion))
-        return ctl_fail(ctl, "nothing was deleted: answer y, or give --yes");
+        return ctl_fail(ctl, "cancelled; nothing was deleted (confirm with y, or use --yes)");
     out_list(ctl->out, NULL);
     for (size_t i = 0; i < deletion->partitions.count; i++)
         if (delete_from_partition(ctl, deletion, i) != CTL_OK)
@@ -143,9 +152,11 @@ parse_spec(struct opts *opts, struct deletion *deletion)
         return ctl_usage(opts->ctl, "--before: %s", bus_error());
     if (rc < 0 || deletion->spec.kind == OFFSET_SPEC_SHIFT ||
         deletion->spec.kind == OFFSET_SPEC_BEGINNING)
-        return ctl_usage(opts->ctl, "--before %s: write end, offset N or time T", word);
+        return ctl_usage(
+            opts->ctl, "invalid --before '%s': expected end, offset N or time T", word);
     if (deletion->spec.kind == OFFSET_SPEC_TIME && deletion->spec.value > now_ms)
-        return ctl_usage(opts->ctl, "--before: that time is in the future: write end for all");
+        return ctl_usage(
+            opts->ctl, "--before: the time is in the future; use 'end' to delete all records");
     return CTL_OK;
 }
 
@@ -162,9 +173,9 @@ parse(struct opts *opts, struct deletion *deletion)
         deletion->yes |= key == 'y';
     }
     if (code == CTL_OK)
-        code = opts_expect(opts, 1, -1, "the name of a topic");
+        code = opts_expect(opts, 1, -1, "topic name");
     if (code == CTL_OK && !deletion->has_spec)
-        return ctl_usage(opts->ctl, "--before is missing: say which record is the first to stay");
+        return ctl_usage(opts->ctl, "missing --before: specify the first record to keep");
     return code;
 }
 
@@ -190,7 +201,7 @@ const struct command command_topic_delete_records = {
     .group = "topic",
     .name = "delete-records",
     .arguments = "TOPIC[:PARTITIONS]...",
-    .text = "Deletes the oldest records now, up to an offset or a time; asks first on a terminal.",
+    .text = "Delete the records before an offset or a time.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

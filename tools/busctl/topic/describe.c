@@ -1,9 +1,11 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic describe`: shows the partitions, offsets and settings of topics.
+ */
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 
 static const struct opt_def options[] = {
-    {'a', "all", NULL, "also the settings that have their defaults", OPT_NOTHING},
+    {'a', "all", NULL, "include the settings that have default values", OPT_NOTHING},
     {0},
 };
 
@@ -93,7 +95,7 @@ run(struct ctl *ctl, struct opts *opts)
     for (int key; (key = opts_next(opts)) != OPTS_END; all = true)
         if (key == OPTS_EXIT)
             return opts->exit_code;
-    int code = opts_expect(opts, 1, -1, "the name of a topic");
+    int code = opts_expect(opts, 1, -1, "topic name");
     if (code == CTL_OK)
         code = ctl_out(ctl);
     if (code == CTL_OK)
@@ -113,8 +115,7 @@ const struct command command_topic_describe = {
     .group = "topic",
     .name = "describe",
     .arguments = "TOPIC...",
-    .text =
-        "Shows the partitions of topics with their offsets, and the settings that were changed.",
+    .text = "Show the partitions, offsets and non-default settings of topics.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

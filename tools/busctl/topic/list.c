@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic list`: lists the topics.
+ */
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 
@@ -57,7 +59,7 @@ const struct command command_topic_list = {
     .group = "topic",
     .name = "list",
     .arguments = "",
-    .text = "Lists the topics.",
+    .text = "List the topics.",
     .examples = examples,
     .run = run,
 };

@@ -1,4 +1,6 @@
-/* SPDX-License-Identifier: Apache-2.0 */
+/* SPDX-License-Identifier: Apache-2.0
+ * `topic offsets`: shows the offsets of partitions, and looks up offsets by time.
+ */
 #include "base/clock.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/partition_list.h"
@@ -6,18 +8,19 @@
 
 #include <stdlib.h>
 
-enum { QUERY_KINDS = 4 }; /* of questions about a partition */
+enum { QUERY_KINDS = 4 }; /* queries per partition */
 
 struct offset_lookup {
     bool has_time;
     int64_t time_ms;
     struct partition_list partitions;
-    struct bus_offset_query *queries; /* owned; kind by kind, in each the places in order */
+    struct bus_offset_query *queries; /* owned; ordered by kind, then by partition */
 };
 
 static const struct opt_def options[] = {
     {'a', "at", "TIME",
-        "also the first record at or after this time, as in 14:00, -1h or 2026-08-01T14:00:00Z",
+        "also show the first record at or after this time, such as 14:00, -1h or "
+        "2026-08-01T14:00:00Z",
         OPT_NOTHING},
     {0},
 };
@@ -43,7 +46,7 @@ query_offsets(struct ctl *ctl, struct bus *bus, struct offset_lookup *lookup)
         ctl, bus, &lookup->partitions, times, kinds_of(lookup), &lookup->queries);
 }
 
-/** No record, no time. */
+/** Outputs a time, or null if there is no such record. */
 static void
 put_time(struct out *out, const char *key, int64_t time_ms)
 {
@@ -107,10 +110,10 @@ parse(struct opts *opts, struct offset_lookup *lookup)
         const char *text = opts->value + (opts->value[0] == '@');
         if (time_parse(text, clock_wall_ms(), &lookup->time_ms) < 0)
             return ctl_usage(opts->ctl, "--at: %s", bus_error());
-        /* Nothing is older than the epoch, and what is below zero are no times for busd. */
+        /* Clamp to the epoch: busd treats negative timestamps as special offsets. */
         lookup->time_ms = lookup->time_ms < 0 ? 0 : lookup->time_ms;
     }
-    return opts_expect(opts, 1, -1, "the name of a topic");
+    return opts_expect(opts, 1, -1, "topic name");
 }
 
 static int
@@ -136,7 +139,7 @@ const struct command command_topic_offsets = {
     .group = "topic",
     .name = "offsets",
     .arguments = "TOPIC[:PARTITIONS]...",
-    .text = "Shows where partitions start and end, their newest record, and where a time is.",
+    .text = "Show the start, end and newest offsets of partitions, or find an offset by time.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,
