@@ -624,7 +624,7 @@ start_api(struct daemon *d)
 static void
 stop_api(struct daemon *d)
 {
-    /* The logs are closed by the broker: what they hold has to be on stable storage before. */
+    /* Flush the logs before the broker closes them. */
     if (log_manager_final_flush(d->manager, FINAL_FLUSH_TIMEOUT_MS) < 0)
         trace(TRACE_ERROR, "final flush failed: %s", err_text());
     broker_close(&d->broker);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The requests: what a door needs to have them answered, and what the daemon gives for that.
+ * The interface through which the network layer submits requests to the handlers.
  *
- * One thread, the loop's, for everything here; the callbacks run on it too. Nothing here blocks
- * longer than a few milliseconds: a request that must wait is parked, and runs again as a task
- * (runtime/task.h) when the event that it waits for occurs or its deadline passes.
+ * Thread: event loop, including all callbacks. No function blocks for more than a few milliseconds.
+ * A request that must wait is parked, and runs again as a task (runtime/task.h) when its event
+ * occurs or its deadline passes.
  */
 #ifndef API_API_H
 #define API_API_H

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * From a frame to its handler.
+ * Decodes a request frame and calls its handler.
  */
 #include "api/api.h"
 #include "api/request/attachments.h"

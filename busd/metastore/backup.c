@@ -308,11 +308,11 @@ backup_hint(const struct metastore *metastore, int rc)
     const char *reason = without_dir(metastore, text);
     if (backup_is_usable(metastore))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,
-            "%s. Remedy: cd %s && mv data.mdb data.mdb.damaged, and start busd again: it restores "
-            "the metadata from the backup there",
+            "%s. To restore the metadata from its backup, run: cd %s && mv data.mdb "
+            "data.mdb.corrupt, then restart busd",
             reason, metastore->dir);
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "%s. No usable backup exists. Remedy: restore an older copy of meta, or cd %s && mkdir "
+        "%s. No usable backup exists: restore an older copy of meta, or cd %s && mkdir "
         "lost && mv meta topics lost, and start busd again, without topics; " BUSCTL
         " log dump -r reads lost/topics",
         reason, metastore->data_dir);

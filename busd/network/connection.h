@@ -30,7 +30,7 @@ struct quota_entity;
 
 /** The behaviour that differs between Unix and TCP connections. */
 struct connection_kind {
-    unsigned listener_kind;  /* API_DOOR_* */
+    unsigned listener_kind;  /* API_LISTENER_* */
     size_t bytes;            /* size of the struct that embeds the connection first */
     const char *entity_name; /* names the quota entity in errors: "the user" */
     bool lingers;            /* closing early could discard responses in transit */

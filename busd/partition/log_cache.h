@@ -54,7 +54,7 @@ struct cached_log {
     struct wait_list
         flush_waiters; /* woken when a flush started by log_cache_request_flush() has ended */
     uint8_t key[PARTITION_KEY_BYTES];
-    UT_hash_handle hh;                /* in logs.table */
+    UT_hash_handle hh;                /* in log_cache.table */
     struct cached_log *newer, *older; /* LRU list */
 };
 
@@ -121,7 +121,10 @@ void log_cache_delete_topic(struct log_cache *cache, const struct topic_image *t
 /** Returns true if acks=all requires the log's records to be on stable storage. */
 bool log_cache_flushes_on_ack(const struct cached_log *log);
 
-/** Has all below `offset` made durable; log->flush_waiters is woken when a flush has ended. */
+/**
+ * Schedules a flush of all records below `offset` and returns at once. log->flush_waiters is woken
+ * when a flush ends; check the durable offset then, because the flush may have failed.
+ */
 void log_cache_request_flush(struct cached_log *log, int64_t offset);
 
 /** Registers a request that waits for records, and pins the log until log_cache_wait_end(). */

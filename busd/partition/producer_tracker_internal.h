@@ -26,7 +26,7 @@ enum {
 
 /** The producer state of one partition. */
 struct producer_tracker {
-    UT_hash_handle hh;              /* in producings.table */
+    UT_hash_handle hh;              /* in producer_trackers.table */
     uint8_t key[TRACKER_KEY_BYTES]; /* topic id and partition; also the LMDB key */
     struct producer_state state;
     int64_t next_offset;    /* all batches below this were applied */

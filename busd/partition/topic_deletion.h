@@ -34,8 +34,10 @@ struct topic_deletions {
     pthread_mutex_t lock;             /* protects the results of jobs */
 };
 
-/** Goes on with the removals that are noted; the caller has filled the borrowed members. What
- * cannot be read is traced. Returns 0 or -BUS_ERR_NO_MEMORY. */
+/**
+ * Resumes the pending deletions that are recorded in the metastore, and logs any that cannot be
+ * read. The caller has set the borrowed members. Returns 0 or -BUS_ERR_NO_MEMORY.
+ */
 int topic_deletions_init(struct topic_deletions *deletions, struct task_queue *tasks);
 
 /** Waits for the deleter and frees everything. Unfinished deletions resume at the next start. */
@@ -65,7 +67,7 @@ void topic_deletion_start(struct topic_deletion *deletion);
 /** Returns true if files of a deleted topic with this name may still exist. */
 bool topic_deletions_contain(const struct topic_deletions *deletions, const char *topic);
 
-/** Ends those that are done and has others tried again. */
+/** Completes the deletions that have finished, and retries those that are due. */
 void topic_deletions_reap(struct topic_deletions *deletions, int64_t now_ms);
 
 #endif

@@ -21,10 +21,10 @@ enum file_sync {
  */
 int file_replace(const char *path, const void *content, size_t bytes, enum file_sync sync);
 
-/** Flushes a folder, so that names created, renamed or removed in it survive a power loss. */
+/** Flushes a directory, so that its entries survive a power loss. Returns 0 or a failure. */
 int file_sync_dir(const char *path);
 
-/** Flushes the folder that `path` lies in. */
+/** Flushes the directory that contains `path`. Returns 0 or a failure. */
 int file_sync_parent(const char *path);
 
 #endif

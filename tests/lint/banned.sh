@@ -32,7 +32,7 @@ retired+='|strangers?|folders?|anew|somebody|whoever'
 mapfile -t prose < <(files '*' | grep -vE '^(LICENSE|tests/lint/banned\.sh|tests/fuzz/corpus/.*)$')
 report "a retired word: use the standard term" \
     "$(grep -IniE "(^|[^a-z])($retired)([^a-z]|$)" "${prose[@]}" |
-        sed -E 's/third.party|"data[._]folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
+        sed -E 's/[Tt]hird.party|"data[._]folder"//g' | grep -iE "[^a-z]($retired)([^a-z]|$)" || true)"
 
 # A test waits for an event, with a deadline. waiting.py implements that wait by polling. In
 # faultshim.c, the delay is the injected fault.

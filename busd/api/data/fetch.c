@@ -315,8 +315,9 @@ read_or_park(struct api_request *r)
     read_all_partitions(r);
     r->bytes = f->bytes;
     int64_t now_ms = request_now_ms(r);
-    /* Most looks take less than a ms, and seem to take none or a whole one: the sum is right. But
-     * it is also woken without new records, and to find nothing then is not its doing. */
+    /* Most read attempts take less than 1 ms and are measured as 0 or 1 ms, which is correct on
+     * average. An attempt that finds nothing after a spurious wake-up is not charged to the client.
+     */
     bool was_spurious =
         f->bytes == 0 && f->check_bytes == CHECK_BYTES_MAX && now_ms - began_ms <= 1;
     f->began_ms = f->began_ms ? f->began_ms : began_ms;

@@ -23,9 +23,9 @@ struct api_attachment {
 };
 
 /**
- * Looks whether all who have logs mapped may still, and starts new pages for a log that somebody
- * has and may not: what is appended later goes where it cannot look, and its own appends reach
- * nobody. What cannot be done now is done by api.reauthorize_task.
+ * Authorizes all attachments again, and starts a new shm generation for each log that an
+ * unauthorized client has mapped. That client then cannot read later records, and its appends reach
+ * no reader. Revocations that must be postponed are retried by api.reauthorize_task.
  */
 void attach_reauthorize(struct api *api);
 

@@ -62,7 +62,7 @@ deny_topic(const struct api_request *r, const char *what, const char *topic, con
             what, topic, setting);
     return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
         "%s (%s) is not authorized to %s topic %s: denied by the ACLs", r->session->name,
-        authorize_principal(r->api, r->session), hidden ? "see" : what, topic);
+        authorize_principal(r->api, r->session), hidden ? "describe" : what, topic);
 }
 
 int
@@ -88,7 +88,7 @@ check_topic_describe(const struct api_request *r, const struct topic_image *topi
 {
     if (!access_from_settings(r, topic).read)
         return deny_topic(r, "read", topic->name, "access.read");
-    return check_topic_acl(r, ACL_DESCRIBE, topic->name, "see", true);
+    return check_topic_acl(r, ACL_DESCRIBE, topic->name, "describe", true);
 }
 
 int
@@ -199,7 +199,7 @@ static void
 log_server_error(const struct api_request *r)
 {
     if (log_limit_allow(&r->api->server_error_limit, request_now_ms(r), 1))
-        trace(TRACE_ERROR, "%s of %s: %s", r->info->name, r->session->name, err_text());
+        trace(TRACE_ERROR, "%s request from %s: %s", r->info->name, r->session->name, err_text());
 }
 
 void
@@ -223,7 +223,8 @@ request_error_code(const struct api_request *r, int rc)
 {
     int code = rc < 0 ? -rc : rc;
     if (code)
-        trace(TRACE_DEBUG, "%s of %s: %s", r->info->name, r->session->name, bus_err_name(code));
+        trace(TRACE_DEBUG, "%s request from %s: %s", r->info->name, r->session->name,
+            bus_err_name(code));
     if (code == BUS_ERR_KAFKA_STORAGE_ERROR || code == BUS_ERR_SYSTEM)
         log_server_error(r);
     if (r->session->listener_kind == API_LISTENER_UNIX)
@@ -254,7 +255,7 @@ int
 request_missing_topic(const struct api_request *r, const char *name)
 {
     if (name && !acls_allow_describe(r, name))
-        return deny_topic(r, "see", name, NULL);
+        return deny_topic(r, "describe", name, NULL);
     if (name)
         missing_log_topic(r, name);
     return err_set(BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION,

@@ -12,8 +12,9 @@ struct api_request;
 struct password_check;
 
 /**
- * Has a password compared by the clerk. Takes it, also on failure.
- * Gives `*login`. 0, QUEUE_FULL or NO_MEMORY. The request is woken when it is done.
+ * Starts verifying a password on the auth worker; the request is woken when that is done. Takes
+ * ownership of the credentials, also on failure. Returns 0 and the job in the last argument, or
+ * QUEUE_FULL or NO_MEMORY.
  */
 int password_check_start(
     struct api_request *r, struct sasl_password **password, struct password_check **check);

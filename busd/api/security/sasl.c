@@ -178,7 +178,7 @@ set_authenticated(struct api_request *r)
         lifetime_ms > 0 && lifetime_ms < INT64_MAX - now_ms ? now_ms + lifetime_ms : -1;
     snprintf(session->principal, sizeof session->principal, "User:%s", sasl->machine.user);
     session->authenticated = true;
-    trace(TRACE_DEBUG, "%s is %s", session->name, session->principal);
+    trace(TRACE_DEBUG, "%s authenticated as %s", session->name, session->principal);
 }
 
 /** Puts the server's token into the response, as a bare frame or as a field. */

@@ -26,7 +26,9 @@ struct coordinator_options {
         void *context, struct group_waiter *waiter, const struct group_sync_result *result);
 };
 
-/** A coordinator with the groups that options->offsets knows. Gives *coordinator. 0 or a failure.
+/**
+ * Creates a coordinator in `*coordinator` and restores the groups that options->offsets has stored.
+ * Returns 0 or a negative error code.
  */
 int coordinator_new(const struct coordinator_options *options, struct coordinator **coordinator);
 

@@ -34,7 +34,9 @@ struct group_member *member_new(const struct group_join *join, const char *id);
 /** Frees a member that is not in a group. */
 void member_free(struct group_member *member);
 
-/** Puts the member into the group; the first one leads. Charges it. After group_index_add(). */
+/**
+ * Adds an indexed member to the group and charges its memory. The first member becomes the leader.
+ */
 void member_add(struct groups *groups, struct group *group, struct group_member *member);
 
 /**
@@ -83,7 +85,7 @@ int64_t member_deadline_ms(const struct group_member *member);
 /** Performs the member's expiry check if it is due. Returns true if the session has expired. */
 bool member_check_expired(struct group_member *member, int64_t time_ms);
 
-/** The pending id; NULL when there is none. */
+/** Returns the pending member id, or NULL if there is none. */
 struct group_pending_id *group_pending_find(struct group *group, const char *id);
 
 /** Removes and frees the pending id at `*link`. */

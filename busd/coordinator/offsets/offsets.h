@@ -87,7 +87,7 @@ void offsets_close(struct offsets **offsets);
  */
 void offsets_run(struct offsets *offsets);
 
-/** When offsets_run() wants to be called at the latest, by the monotonic clock; -1: no need. */
+/** Returns the monotonic time by which offsets_run() must be called, or -1 if nothing is due. */
 int64_t offsets_deadline_ms(const struct offsets *offsets);
 
 /** Returns the partition of __consumer_offsets for a group, or 0 if the topic does not exist. */

@@ -71,7 +71,7 @@ corrupt_format_error(const struct log_manager *manager, const char *why)
 {
     return err_set(BUS_ERR_INVALID_FORMAT,
         "the format file is corrupt: %s. Unless a newer busd wrote it, run: cd %s && mv format "
-        "format.damaged, then restart busd to recreate it",
+        "format.corrupt, then restart busd to recreate it",
         why, manager->data_dir);
 }
 

@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Detects jumps of the wall clock, so that retention and compaction do not treat them as age.
  *
- * The jumps of the clock are kept in <data>/clock, so that a restart does not forget them:
+ * The jumps are saved in <data>/clock, so that they survive a restart:
  *
  *     0                                       version
- *     boot <id in hex> <boot ms> <wall ms>    the two clocks at one instant of that boot
- *     jump <before ms> <after ms>             the oldest first
+ *     boot <id in hex> <boot ms> <wall ms>    both clocks at one instant of that boot
+ *     jump <before ms> <after ms>             one line for each jump, oldest first
  */
 #ifndef STORAGE_MANAGER_CLOCK_MONITOR_H
 #define STORAGE_MANAGER_CLOCK_MONITOR_H

@@ -85,8 +85,10 @@ int quarantine_path(const char *dir, int64_t base_offset, char **path);
  */
 int quarantine_segment(const char *dir, int64_t base_offset);
 
-/** Removes what was set aside long ago, and the oldest of what takes up too much space: see
- * shmbus-format(7). `clock` gives their age. */
+/**
+ * Deletes quarantined files that are too old by `clock`, and the oldest ones if they take too much
+ * space; see shmbus-format(7).
+ */
 int quarantine_prune(const char *dir, const struct age_clock *clock);
 
 #endif

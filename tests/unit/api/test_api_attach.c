@@ -135,7 +135,7 @@ test_rejects(void)
     CU_ASSERT_EQUAL(attach_to(1, "t", 0, READ)->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     const struct attach_partition_response *response = attach_to(1, "t", 0, WRITE);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "User:stranger"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "User:outsider"));
     CU_ASSERT_PTR_NOT_NULL(strstr(response->error_message, "topic t"));
     CU_ASSERT_EQUAL(attach_to(0, "nope", 0, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 2, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);

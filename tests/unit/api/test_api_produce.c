@@ -290,7 +290,7 @@ test_targets(void)
     s.client = 1;
     p = produce(&s);
     CU_ASSERT_EQUAL(p->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(p->error_message, "User:stranger"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(p->error_message, "User:outsider"));
     s = good;
     s.acks = 2;
     CU_ASSERT_EQUAL(produce(&s)->error_code, BUS_ERR_INVALID_REQUIRED_ACKS);

@@ -50,7 +50,7 @@ add_acl(int client, struct acl_binding rule)
 static void
 rule(enum acl_permission permission, enum acl_operation operation, const char *topic)
 {
-    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_LITERAL, topic, "User:stranger",
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_LITERAL, topic, "User:outsider",
                                    "*", operation, permission}),
         0);
 }
@@ -96,7 +96,7 @@ test_acls(void)
         CU_ASSERT_STRING_EQUAL(response->resources[0].resource_name, "other");
         CU_ASSERT_EQUAL(response->resources[1].acls_count, 2);
         CU_ASSERT_EQUAL(response->resources[1].pattern_type, ACL_LITERAL);
-        CU_ASSERT_STRING_EQUAL(response->resources[1].acls[0].principal, "User:stranger");
+        CU_ASSERT_STRING_EQUAL(response->resources[1].acls[0].principal, "User:outsider");
     }
     struct describe_acls_request narrow = all_acls;
     narrow.permission_type = ACL_DENY;
@@ -122,9 +122,9 @@ static void
 test_acl_administration(void)
 {
     const struct acl_binding grab = {
-        ACL_TOPIC, ACL_LITERAL, "*", "User:stranger", "*", ACL_ALL, ACL_ALLOW};
+        ACL_TOPIC, ACL_LITERAL, "*", "User:outsider", "*", ACL_ALL, ACL_ALLOW};
     struct acl_binding cluster = {
-        ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME, "User:stranger", "*", ACL_DESCRIBE, ACL_ALLOW};
+        ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME, "User:outsider", "*", ACL_DESCRIBE, ACL_ALLOW};
     int16_t error;
     set_up(NULL);
     CU_ASSERT_EQUAL(add_acl(1, grab), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
@@ -138,7 +138,7 @@ test_acl_administration(void)
     CU_ASSERT_EQUAL(add_acl(0, cluster), 0);
     CU_ASSERT_EQUAL(add_acl(1, grab), 0);
     struct acl_binding bad = grab;
-    bad.principal = "stranger";
+    bad.principal = "outsider";
     CU_ASSERT_EQUAL(add_acl(0, bad), BUS_ERR_INVALID_REQUEST);
     tear_down();
 }
@@ -343,7 +343,7 @@ test_delegated(void)
     set_up(NULL);
     CU_ASSERT_EQUAL(create_topic(1, "mine"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_TOPIC, ACL_PREFIXED, "mine",
-                                   "User:stranger", "127.0.0.1", ACL_ALL, ACL_ALLOW}),
+                                   "User:outsider", "127.0.0.1", ACL_ALL, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(create_topic(1, "yours"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "mine-1"), 0);
@@ -398,10 +398,10 @@ test_defaults(void)
     CU_ASSERT_EQUAL(produce(1), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(metadata(1, "t", &listed), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(produce(0), 0);
-    alter_broker("super.users", "User:bert; User:strange;User:stranger");
+    alter_broker("super.users", "User:bert; User:outside;User:outsider");
     CU_ASSERT_EQUAL(produce(1), 0);
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
-    alter_broker("super.users", "User:strange,User:strangers,stranger");
+    alter_broker("super.users", "User:outside,User:outsiders,outsider");
     CU_ASSERT_EQUAL(create_topic(1, "y"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
     tear_down();
 }
@@ -433,13 +433,13 @@ test_no_promotion(void)
 {
     set_up(NULL);
     CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_CLUSTER, ACL_LITERAL, ACL_CLUSTER_NAME,
-                                   "User:stranger", "*", ACL_ALTER_CONFIGS, ACL_ALLOW}),
+                                   "User:outsider", "*", ACL_ALTER_CONFIGS, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(alter_broker_as(1, "num.partitions", "2"), 0);
     CU_ASSERT_EQUAL(
-        alter_broker_as(1, "super.users", "User:stranger"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
+        alter_broker_as(1, "super.users", "User:outsider"), BUS_ERR_CLUSTER_AUTHORIZATION_FAILED);
     CU_ASSERT_EQUAL(create_topic(1, "x"), BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    alter_broker("super.users", "User:stranger");
+    alter_broker("super.users", "User:outsider");
     CU_ASSERT_EQUAL(create_topic(1, "x"), 0);
     tear_down();
 }
@@ -487,7 +487,7 @@ static void
 test_groups(void)
 {
     struct acl_binding group = {
-        ACL_GROUP, ACL_PREFIXED, "team-", "User:stranger", "*", ACL_DESCRIBE, ACL_ALLOW};
+        ACL_GROUP, ACL_PREFIXED, "team-", "User:outsider", "*", ACL_DESCRIBE, ACL_ALLOW};
     set_up(NULL);
     CU_ASSERT_EQUAL(find_coordinator(1, "team-1"), 0);
     CU_ASSERT_EQUAL(heartbeat(1, "team-1"), BUS_ERR_UNKNOWN_MEMBER_ID);
@@ -512,7 +512,7 @@ test_every_group_request(void)
     const enum bus_err no = BUS_ERR_GROUP_AUTHORIZATION_FAILED;
     const char *name = "g";
     set_up(NULL);
-    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "g", "User:stranger",
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "g", "User:outsider",
                                    "*", ACL_ALL, ACL_DENY}),
         0);
     struct join_group_request join = {.group_id = name,
@@ -588,7 +588,7 @@ test_hidden_group(void)
     CU_ASSERT_PTR_NOT_NULL_FATAL(committed);
     CU_ASSERT_EQUAL(committed->topics[0].partitions[0].error_code, 0);
     CU_ASSERT_EQUAL(listed_groups(1), 1);
-    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "*", "User:stranger",
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_LITERAL, "*", "User:outsider",
                                    "*", ACL_READ, ACL_ALLOW}),
         0);
     CU_ASSERT_EQUAL(listed_groups(1), 1);
@@ -596,7 +596,7 @@ test_hidden_group(void)
     const struct delete_groups_response *deleted =
         api_fixture_call(&f, 1, API_DELETE_GROUPS, 1, &delete_request);
     CU_ASSERT_EQUAL(deleted->results[0].error_code, BUS_ERR_GROUP_AUTHORIZATION_FAILED);
-    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_PREFIXED, "g", "User:stranger",
+    CU_ASSERT_EQUAL(add_acl(0, (struct acl_binding){ACL_GROUP, ACL_PREFIXED, "g", "User:outsider",
                                    "*", ACL_DESCRIBE, ACL_DENY}),
         0);
     CU_ASSERT_EQUAL(listed_groups(1), 0);

@@ -316,7 +316,7 @@ test_admins_only(void)
         .name = "t", .num_partitions = 1, .replication_factor = 1};
     const struct create_topics_response_topic *out = create(1, 5, &topic, false);
     CU_ASSERT_EQUAL(out->error_code, BUS_ERR_TOPIC_AUTHORIZATION_FAILED);
-    CU_ASSERT_PTR_NOT_NULL(strstr(out->error_message, "User:stranger"));
+    CU_ASSERT_PTR_NOT_NULL(strstr(out->error_message, "User:outsider"));
     f.clients[1].session.groups[1] = API_FIXTURE_GID_ADMIN;
     f.clients[1].session.group_count = 2;
     CU_ASSERT_EQUAL(create(1, 5, &topic, false)->error_code, 0);

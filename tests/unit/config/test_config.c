@@ -33,7 +33,7 @@ test_good_file(void)
                               "topic.access.read = user:anna,\n"
                               "    group:staff\n"
                               "topic.access.read = self\n"
-                              "data.folder=\n"
+                              "data.dir=\n"
                               "log.segment.bytes=1g",
                         &settings),
         0);
@@ -77,7 +77,7 @@ test_long_line(void)
     struct settings settings;
     char text[4000];
     memset(text, 'x', sizeof text);
-    memcpy(text, "data.folder = ", 14);
+    memcpy(text, "data.dir = ", 11);
     text[sizeof text - 1] = '\0';
     CU_ASSERT_EQUAL(read_text(text, &settings), -BUS_ERR_INVALID_CONFIG);
     CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busd.conf:1: a line of more than"));
