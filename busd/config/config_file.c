@@ -258,7 +258,7 @@ config_data_dir(const struct settings *settings, char path[CONFIG_PATH_BYTES_MAX
     else
         return err_set(BUS_ERR_INVALID_CONFIG,
             "no default data directory: neither XDG_STATE_HOME nor HOME is set; use --data DIR");
-    return fits ? 0 : fail_path_too_long("data.folder");
+    return fits ? 0 : fail_path_too_long("data.dir");
 }
 
 int
