@@ -788,7 +788,7 @@ daemon_run(struct config *config, int64_t start_ns)
         loop_run(d->loop);
     }
     char reason[ERR_TEXT_BYTES_MAX];
-    snprintf(reason, sizeof reason, "%s", err_text());
+    err_save(reason, sizeof reason);
     while (started-- > 0)
         if (components[started].stop)
             components[started].stop(d);

@@ -125,7 +125,7 @@ record_failure(struct config_parser *parser, int rc)
         return;
     parser->failed_line = parser->line;
     parser->rc = rc;
-    snprintf(parser->reason, sizeof parser->reason, "%s", err_text());
+    err_save(parser->reason, sizeof parser->reason);
 }
 
 /** Reads a line for inih. Rejects overlong lines, which inih would split into two settings. */

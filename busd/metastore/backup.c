@@ -304,7 +304,7 @@ backup_hint(const struct metastore *metastore, int rc)
     if (rc != -BUS_ERR_CORRUPT_MESSAGE)
         return rc;
     char text[ERR_TEXT_BYTES_MAX];
-    snprintf(text, sizeof text, "%s", err_text());
+    err_save(text, sizeof text);
     const char *reason = without_dir(metastore, text);
     if (backup_is_usable(metastore))
         return err_set(BUS_ERR_CORRUPT_MESSAGE,

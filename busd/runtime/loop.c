@@ -4,6 +4,7 @@
 #include "runtime/loop.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 
 #include <stdlib.h>
 #include <uv.h>
@@ -146,7 +147,7 @@ loop_timer_start(struct loop_timer *timer, int64_t after_ms, int64_t repeat_ms)
     uint64_t repeat = repeat_ms > 0 ? (uint64_t)repeat_ms : 0;
     /* libuv measures from the start of the iteration, which may be a while ago. Compensate here
      * instead of updating its clock, so that loop_now_ms() stays constant within an iteration. */
-    uint64_t now = uv_hrtime() / 1000000, loop_now = uv_now(timer->uv.loop);
+    uint64_t now = uv_hrtime() / NS_PER_MS, loop_now = uv_now(timer->uv.loop);
     uv_timer_start(&timer->uv, on_timer, after + (now > loop_now ? now - loop_now : 0), repeat);
 }
 

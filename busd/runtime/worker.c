@@ -52,7 +52,7 @@ wait_for_work(struct worker *worker)
             continue;
         }
         struct timespec until = {
-            .tv_sec = worker->tick_at_ms / 1000, .tv_nsec = worker->tick_at_ms % 1000 * 1000000};
+            .tv_sec = worker->tick_at_ms / 1000, .tv_nsec = worker->tick_at_ms % 1000 * NS_PER_MS};
         pthread_cond_timedwait(&worker->work, &worker->mutex, &until);
     }
 }

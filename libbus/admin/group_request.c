@@ -48,7 +48,7 @@ groups_call(struct bus *bus, int16_t api_key, const void *request, unsigned flag
             clock_mono_ns() >= retry_until_ns)
             return 0;
         conn_response_free(response);
-        struct timespec pause = {.tv_nsec = LOADING_PAUSE_MS * 1000000};
+        struct timespec pause = {.tv_nsec = LOADING_PAUSE_MS * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
 }

@@ -189,3 +189,9 @@ err_from_wire(int16_t wire)
 {
     return wire < 0 ? -BUS_ERR_UNKNOWN_SERVER_ERROR : -(int)wire;
 }
+
+void
+err_save(char *to, size_t bytes)
+{
+    snprintf(to, bytes, "%s", err_text());
+}

@@ -10,6 +10,7 @@
 #define BASE_ERR_H
 
 #include <bus/errors.h>
+#include <stddef.h>
 #include <stdint.h>
 
 enum { ERR_TEXT_BYTES_MAX = 512 }; /* including the NUL; longer messages are truncated */
@@ -37,6 +38,9 @@ int err_no_memory(void);
 
 /** Returns this thread's error message, which is never NULL. */
 const char *err_text(void);
+
+/** Copies this thread's text to `to`, truncated to `bytes`, so that it survives later failures. */
+void err_save(char *to, size_t bytes);
 
 /** Returns the positive error code that corresponds to `errnum`. */
 enum bus_err err_from_errno(int errnum);

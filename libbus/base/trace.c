@@ -3,6 +3,8 @@
  */
 #include "base/trace.h"
 
+#include "base/clock.h"
+
 #include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -34,7 +36,7 @@ put_prefix(char *line, enum trace_level level)
     localtime_r(&now.tv_sec, &local);
     size_t used = strftime(line, LINE_BYTES_MAX, "%H:%M:%S", &local);
     return (int)used +
-           snprintf(line + used, LINE_BYTES_MAX - used, ".%03ld ", now.tv_nsec / 1000000);
+           snprintf(line + used, LINE_BYTES_MAX - used, ".%03ld ", now.tv_nsec / NS_PER_MS);
 }
 
 /** Replaces control characters, so that untrusted input cannot forge a log line. */

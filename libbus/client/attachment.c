@@ -131,7 +131,7 @@ start_prefetch(struct attachment *attachment, int64_t seq)
         attachment, &attachment->prefetch_call);
     if (rc < 0) {
         attachment->prefetching = false;
-        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
+        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
     }
 }
 
@@ -148,14 +148,14 @@ take_prefetched(struct attachment *attachment, struct shm_segment **segment)
         if (!atomic_exchange_explicit(&attachment->prefetch_failed, false, memory_order_acquire))
             return -1;
         attachment->prefetching = false;
-        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
+        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
         return -1;
     }
     attachment->prefetching = false;
     int rc = map_segment_from_response(attachment, response, segment);
     conn_response_free(&response);
     if (rc < 0)
-        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * 1000000;
+        attachment->retry_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
     return rc < 0 ? -1 : 0;
 }
 
@@ -178,7 +178,7 @@ request_segment(struct attachment *attachment, int64_t seq, int64_t offset,
 {
     struct open_segment_request request = segment_request(attachment, seq, offset);
     struct conn_response *response;
-    int64_t deadline_ns = clock_mono_ns() + SEGMENT_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + SEGMENT_WAIT_MS * NS_PER_MS;
     int rc = conn_call(
         attachment->bus->conn, API_OPEN_SEGMENT, &request, CONN_RETRY, deadline_ns, &response);
     if (rc < 0)
@@ -433,14 +433,14 @@ attach_once(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
 int
 attachment_attach(struct attachment *attachment, unsigned flags, int64_t deadline_ns)
 {
-    int64_t until_ns = clock_mono_ns() + REPLACE_WAIT_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + REPLACE_WAIT_MS * NS_PER_MS;
     for (;;) {
         int rc = attach_once(attachment, flags, deadline_ns);
         int64_t now_ns = clock_mono_ns();
         if (rc != -BUS_ERR_PARTITION_OFFLINE || !(flags & CONN_WAIT) || now_ns >= until_ns ||
             now_ns >= deadline_ns)
             return rc;
-        struct timespec pause = {.tv_nsec = REPLACE_RETRY_MS * 1000000};
+        struct timespec pause = {.tv_nsec = REPLACE_RETRY_MS * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
 }

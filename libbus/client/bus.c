@@ -125,7 +125,7 @@ bus_connected(const struct bus *bus)
 int64_t
 bus_request_deadline_ns(const struct bus *bus)
 {
-    return clock_mono_ns() + bus->settings.request_timeout_ms * 1000000;
+    return clock_mono_ns() + bus->settings.request_timeout_ms * NS_PER_MS;
 }
 
 int

@@ -381,8 +381,8 @@ conn_call(struct conn *conn, int16_t api_key, const void *request, unsigned flag
             return indeterminate_error(rc);
         if (!wait && !(broken && (flags & CONN_RETRY)))
             return rc;
-        int64_t until_ns =
-            clock_mono_ns() + conn->settings.reconnect_backoff_max_ms * RESTART_ATTEMPTS * 1000000;
+        int64_t until_ns = clock_mono_ns() +
+                           conn->settings.reconnect_backoff_max_ms * RESTART_ATTEMPTS * NS_PER_MS;
         rc = conn_await(
             conn, (flags & CONN_WAIT_RESTART) && until_ns < deadline_ns ? until_ns : deadline_ns);
         if (rc < 0)

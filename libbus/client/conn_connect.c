@@ -95,7 +95,7 @@ connect_until(int fd, const struct sockaddr_un *address, int64_t deadline_ns)
             return errno;
         if (clock_mono_ns() >= deadline_ns)
             return EAGAIN;
-        struct timespec pause = {.tv_nsec = BACKLOG_RETRY_MS * 1000000};
+        struct timespec pause = {.tv_nsec = BACKLOG_RETRY_MS * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
     return 0;
@@ -130,7 +130,7 @@ wait_for_socket(int fd, short events, int abort_fd, int64_t deadline_ns)
         int64_t left_ns = deadline_ns - clock_mono_ns();
         if (left_ns <= 0)
             return err_set(BUS_ERR_TIMED_OUT, "busd accepted the connection but does not respond");
-        int ready = poll(polled, 2, (int)(left_ns / 1000000) + 1);
+        int ready = poll(polled, 2, (int)(left_ns / NS_PER_MS) + 1);
         if (ready < 0 && errno != EINTR)
             return err_sys(errno, "wait for busd");
         if (ready > 0 && polled[1].revents)

@@ -32,7 +32,7 @@ int
 conn_connect(struct conn *conn)
 {
     const struct settings *settings = &conn->settings;
-    int64_t deadline_ns = clock_mono_ns() + settings->connection_setup_timeout_ms * 1000000;
+    int64_t deadline_ns = clock_mono_ns() + settings->connection_setup_timeout_ms * NS_PER_MS;
     struct negotiated_versions versions;
     int fd = conn_open_socket(settings->socket_path, deadline_ns);
     if (fd < 0)
@@ -324,8 +324,8 @@ wait_backoff(struct conn *conn)
     conn->backoff_ms =
         longer < settings->reconnect_backoff_max_ms ? longer : settings->reconnect_backoff_max_ms;
     int64_t start_ns = clock_mono_ns();
-    int64_t shortest_ns = start_ns + jitter_ms(conn, settings->reconnect_backoff_ms) * 1000000;
-    int64_t until_ns = start_ns + jitter_ms(conn, conn->backoff_ms) * 1000000;
+    int64_t shortest_ns = start_ns + jitter_ms(conn, settings->reconnect_backoff_ms) * NS_PER_MS;
+    int64_t until_ns = start_ns + jitter_ms(conn, conn->backoff_ms) * NS_PER_MS;
     for (;;) {
         drain_wake(conn);
         pthread_mutex_lock(&conn->lock);
@@ -339,7 +339,7 @@ wait_backoff(struct conn *conn)
             return;
         struct pollfd polled[2] = {
             {.fd = conn->wake_fd, .events = POLLIN}, {.fd = conn->stop_fd, .events = POLLIN}};
-        poll(polled, 2, (int)((left_ns + 999999) / 1000000));
+        poll(polled, 2, (int)((left_ns + 999999) / NS_PER_MS));
     }
 }
 

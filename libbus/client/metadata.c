@@ -67,7 +67,7 @@ metadata_find(struct bus *bus, const char *name, bool create, int64_t deadline_n
             rc = err_set(BUS_ERR_LEADER_NOT_AVAILABLE, "topic %s has no partitions yet", name);
         if (rc != -BUS_ERR_LEADER_NOT_AVAILABLE || clock_mono_ns() >= deadline_ns)
             return rc;
-        struct timespec pause = {.tv_nsec = CREATION_POLL_MS * 1000000};
+        struct timespec pause = {.tv_nsec = CREATION_POLL_MS * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
 }

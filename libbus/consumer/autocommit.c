@@ -58,7 +58,7 @@ void
 autocommit_final(struct bus_consumer *consumer, struct partition_reader *const *readers,
     size_t count, int64_t deadline_ns)
 {
-    const struct timespec pause = {.tv_nsec = RETRY_MS * 1000000};
+    const struct timespec pause = {.tv_nsec = RETRY_MS * NS_PER_MS};
     enum commit_scope scope = autocommit_scope(consumer);
     while (consumer->auto_commit &&
            is_transient(

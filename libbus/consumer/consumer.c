@@ -49,7 +49,7 @@ int64_t
 consumer_deadline_ns(const struct bus_consumer *consumer)
 {
     int64_t timeout_ms = consumer->settings.default_api_timeout_ms;
-    return timeout_ms > 0 ? clock_mono_ns() + timeout_ms * 1000000
+    return timeout_ms > 0 ? clock_mono_ns() + timeout_ms * NS_PER_MS
                           : bus_request_deadline_ns(consumer->bus);
 }
 
@@ -177,7 +177,7 @@ find_end(const struct partition_reader *reader, const struct bus_consumer *consu
         .timestamp_ms = -1,
         .durable = consumer->isolation == CURSOR_DURABLE};
     struct offset_result found;
-    int64_t deadline_ns = clock_mono_ns() + END_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + END_WAIT_MS * NS_PER_MS;
     if (list_offsets(consumer->bus, &query, deadline_ns, &found) == 0 && found.offset > *end)
         *end = found.offset;
     return 0;
@@ -312,7 +312,7 @@ poll_deadline_ns(int timeout_ms)
 {
     if (timeout_ms <= 0)
         return timeout_ms < 0 ? INT64_MAX : 0;
-    return clock_mono_ns() + (int64_t)timeout_ms * 1000000;
+    return clock_mono_ns() + (int64_t)timeout_ms * NS_PER_MS;
 }
 
 static int

@@ -8,6 +8,7 @@
 #ifndef CONSUMER_CONSUMER_H
 #define CONSUMER_CONSUMER_H
 
+#include "base/clock.h"
 #include "client/attachment.h"
 #include "consumer/commit_queue.h"
 #include "record/batch.h"
@@ -104,7 +105,7 @@ consumer_commit_ns(const struct bus_consumer *consumer)
 {
     /* With an interval of 0 every poll commits, so no timer is needed. */
     bool timed = consumer->auto_commit && consumer->settings.auto_commit_interval_ms > 0;
-    return timed ? consumer->next_commit_ms * 1000000 : INT64_MAX;
+    return timed ? consumer->next_commit_ms * NS_PER_MS : INT64_MAX;
 }
 
 /** Acknowledges the notification in group_word, before handling it. Thread: owner. */

@@ -63,7 +63,7 @@ watcher_main(void *arg)
         }
         struct wait_set set;
         int64_t now_ns = clock_mono_ns();
-        int64_t until_ns = now_ns + SLEEP_MAX_MS * INT64_C(1000000);
+        int64_t until_ns = now_ns + SLEEP_MAX_MS * NS_PER_MS;
         wait_init(&set);
         wait_add_word(&set, &consumer->watch_word);
         bool complete = consumer_wait_set(consumer, &set);

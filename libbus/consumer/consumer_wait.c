@@ -66,7 +66,7 @@ read_if_ready(struct bus_consumer *consumer, struct bus_record *records, int max
     for (size_t i = 0; rc == 0 && i < consumer->count; i++) {
         struct partition_reader *reader = consumer->readers[i];
         if (reader_ready(reader, now_ns))
-            reader->retry_ns = now_ns + FALSE_ALARM_MS * 1000000;
+            reader->retry_ns = now_ns + FALSE_ALARM_MS * NS_PER_MS;
         lower_to_retry(reader, next_ns);
     }
     return rc;
@@ -158,8 +158,8 @@ consumer_wait(
         int64_t now_ns = clock_mono_ns();
         if (now_ns >= deadline_ns)
             return 0;
-        if (!complete && until_ns > now_ns + SHORT_SLEEP_MS * 1000000)
-            until_ns = now_ns + SHORT_SLEEP_MS * 1000000;
+        if (!complete && until_ns > now_ns + SHORT_SLEEP_MS * NS_PER_MS)
+            until_ns = now_ns + SHORT_SLEEP_MS * NS_PER_MS;
         wait_sleep(&set, until_ns);
     }
 }

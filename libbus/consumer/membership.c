@@ -114,7 +114,7 @@ await_response(struct membership *membership, int64_t until_ns)
             pause_ms = TIMEOUT_MS_MIN;
         }
         before_ms = now_ms;
-        int64_t next_ns = clock_mono_ns() + pause_ms * 1000000;
+        int64_t next_ns = clock_mono_ns() + pause_ms * NS_PER_MS;
         wait_until_ns(membership, next_ns < until_ns ? next_ns : until_ns);
     }
 }
@@ -124,7 +124,7 @@ membership_request(struct membership *membership, int16_t api_key, const void *r
     int64_t timeout_ms, bool *was_sent)
 {
     uint64_t call;
-    int64_t until_ns = clock_mono_ns() + timeout_ms * 1000000;
+    int64_t until_ns = clock_mono_ns() + timeout_ms * NS_PER_MS;
     *was_sent = false;
     int rc = membership->conn ? 0 : conn_open(&membership->settings, &membership->conn);
     if (rc < 0)
@@ -410,7 +410,7 @@ wait_until_ms(struct membership *membership, int64_t until_ms)
     if (until_ms == INT64_MAX)
         pthread_cond_wait(&membership->changed, &membership->lock);
     else
-        wait_until_ns(membership, until_ms * 1000000);
+        wait_until_ns(membership, until_ms * NS_PER_MS);
 }
 
 /*
@@ -639,7 +639,7 @@ send_final_leave(struct membership *membership)
     struct conn_response *response;
     leave_request(membership, membership->member.id, &member, &request);
     if (conn_call(membership->consumer->bus->conn, API_LEAVE_GROUP, &request, 0,
-            clock_mono_ns() + LEAVE_TIMEOUT_MS * INT64_C(1000000), &response) == 0)
+            clock_mono_ns() + LEAVE_TIMEOUT_MS * NS_PER_MS, &response) == 0)
         conn_response_free(&response);
 }
 

@@ -164,8 +164,8 @@ run_pending_action(struct membership *membership, int64_t now_ms)
 static void
 lower_ms(int64_t *until_ns, int64_t to_ms)
 {
-    if (to_ms < *until_ns / 1000000)
-        *until_ns = to_ms * 1000000;
+    if (to_ms < *until_ns / NS_PER_MS)
+        *until_ns = to_ms * NS_PER_MS;
 }
 
 int

@@ -174,7 +174,7 @@ reader_open(struct partition_reader *reader, const struct bus_consumer *consumer
 static int
 back_off(struct partition_reader *reader)
 {
-    reader->retry_ns = clock_mono_ns() + RETRY_MS * INT64_C(1000000);
+    reader->retry_ns = clock_mono_ns() + RETRY_MS * NS_PER_MS;
     return 0;
 }
 
@@ -210,7 +210,7 @@ report_error(struct partition_reader *reader, int rc)
 static int
 reattach(struct partition_reader *reader, bool fenced)
 {
-    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * NS_PER_MS;
     int rc = attachment_attach(&reader->attachment, 0, deadline_ns);
     if (rc == ATTACH_CHANGED) {
         set_position(reader, reader->position);
@@ -302,7 +302,7 @@ try_next_generation(struct partition_reader *reader)
 {
     char text[ERR_TEXT_BYTES_MAX];
     memcpy(text, err_text(), sizeof text);
-    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + BUSD_WAIT_MS * NS_PER_MS;
     if (attachment_attach(&reader->attachment, 0, deadline_ns) == ATTACH_CHANGED) {
         set_position(reader, reader->position);
         return true;
@@ -440,7 +440,7 @@ reader_refresh(struct partition_reader *reader)
         return 0;
     int rc = reattach(reader, fenced);
     reader->deleted = rc == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION;
-    reader->next_refresh_ns = rc > 0 ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * INT64_C(1000000);
+    reader->next_refresh_ns = rc > 0 ? 0 : clock_mono_ns() + PAUSED_RETRY_MS * NS_PER_MS;
     return 0;
 }
 

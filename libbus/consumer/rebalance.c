@@ -152,7 +152,7 @@ is_transient(int rc)
 static int64_t
 open_deadline_ns(void)
 {
-    return clock_mono_ns() + OPEN_WAIT_MS * INT64_C(1000000);
+    return clock_mono_ns() + OPEN_WAIT_MS * NS_PER_MS;
 }
 
 /* Opens a partition at the group's committed offset. */

@@ -214,7 +214,7 @@ change_id(struct partition_writer *writer)
     pthread_mutex_unlock(&producer->lock);
     writer->producer_id = -1;
     writer->id_accepted = false;
-    int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
+    int rc = idempotence_acquire_id(writer, 0, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
     if (rc < 0)
         writer->producer_id = old;
     return rc;
@@ -253,7 +253,7 @@ idempotence_resequence(struct partition_writer *writer)
     if (writer->in_flight > 0)
         return false;
     if (next_epoch(writer) < 0) {
-        sender_wake(writer, clock_mono_ns() + ID_WAIT_MS * INT64_C(1000000));
+        sender_wake(writer, clock_mono_ns() + ID_WAIT_MS * NS_PER_MS);
         return false;
     }
     writer->needs_resequence = false;

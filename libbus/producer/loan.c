@@ -43,7 +43,7 @@ check_size(size_t key_size, size_t value_size)
 static void
 sleep_before_retry(void)
 {
-    struct timespec pause = {.tv_nsec = SPACE_POLL_MS * 1000000};
+    struct timespec pause = {.tv_nsec = SPACE_POLL_MS * NS_PER_MS};
     nanosleep(&pause, NULL);
 }
 
@@ -69,8 +69,8 @@ try_reserve(struct loan *loan)
     if (loan->has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
     int64_t now_ns = clock_mono_ns();
-    int rc = shm_loan_begin(
-        &writer->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * 1000000, &loan->reservation);
+    int rc = shm_loan_begin(&writer->attachment.view, loan->size, now_ns + LOCK_WAIT_MS * NS_PER_MS,
+        &loan->reservation);
     if (rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment))
         rc = APPEND_FENCED;
     switch (rc) {
@@ -89,7 +89,7 @@ try_reserve(struct loan *loan)
     case -BUS_ERR_NOT_LEADER_OR_FOLLOWER:
     case -BUS_ERR_UNKNOWN_TOPIC_ID:
     case -BUS_ERR_CORRUPT_MESSAGE:
-        rc = writer_reattach(writer, now_ns + REATTACH_WAIT_MS * INT64_C(1000000));
+        rc = writer_reattach(writer, now_ns + REATTACH_WAIT_MS * NS_PER_MS);
         break;
     default:
         break;
@@ -119,7 +119,7 @@ reserve_in_log(struct loan *loan)
 {
     struct partition_writer *writer = loan->writer;
     int64_t deadline_ns =
-        clock_mono_ns() + writer->topic->producer->settings.max_block_ms * 1000000;
+        clock_mono_ns() + writer->topic->producer->settings.max_block_ms * NS_PER_MS;
     int rc;
     for (;;) {
         rc = await_queue(writer, deadline_ns);

@@ -111,7 +111,8 @@ open_via_broker(struct partition_writer *writer, unsigned flags, int64_t deadlin
     if (writer->mode != WRITE_VIA_BROKER)
         writer->max_request_stale = writer->limits_stale = true;
     writer->mode = WRITE_VIA_BROKER;
-    writer->try_direct_ns = producer_coarse_ns() + settings(writer)->metadata_max_age_ms * 1000000;
+    writer->try_direct_ns =
+        producer_coarse_ns() + settings(writer)->metadata_max_age_ms * NS_PER_MS;
     int rc = writer->has_builder ? 0 : writer_fetch_limits(writer, flags, deadline_ns);
     if (rc < 0)
         writer->mode = WRITE_CLOSED;
@@ -172,7 +173,7 @@ writer_reattach(struct partition_writer *writer, int64_t deadline_ns)
 {
     int rc = attach_view(writer, 0, deadline_ns);
     if (rc < 0) {
-        writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * 1000000;
+        writer->attachment.retry_ns = producer_coarse_ns() + REATTACH_WAIT_MS * NS_PER_MS;
         return rc;
     }
     if (rc == ATTACH_CHANGED && writer_must_flush(writer))
@@ -191,7 +192,7 @@ writer_refresh(struct partition_writer *writer, int64_t now_ns)
 {
     struct attachment *attachment = &writer->attachment;
     if (__builtin_expect(attachment_is_stale(attachment), 0) && now_ns >= attachment->retry_ns)
-        (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * 1000000);
+        (void)writer_reattach(writer, clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS);
 }
 
 bool
@@ -258,7 +259,7 @@ writer_append(struct partition_writer *writer, const struct append_batch *batch,
         return APPEND_FENCED;
     if (has_null_key && writer_is_compacted(writer))
         return writer_reject_null_key(writer);
-    int rc = shm_append(&writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * 1000000, result);
+    int rc = shm_append(&writer->attachment.view, batch, now_ns + LOCK_WAIT_MS * NS_PER_MS, result);
     if (__builtin_expect(rc == APPEND_DONE, 1))
         writer_appended(writer, result->base_offset + batch->offset_count, now_ns);
     return rc == APPEND_BUSY && attachment_is_fenced(&writer->attachment) ? APPEND_FENCED : rc;
@@ -524,7 +525,7 @@ append_with_retry(
         return rc;
     int64_t wait_ms = settings(writer)->max_block_ms;
     int64_t until_ns =
-        clock_mono_ns() + (wait_ms < SPACE_WAIT_MS ? wait_ms : SPACE_WAIT_MS) * 1000000;
+        clock_mono_ns() + (wait_ms < SPACE_WAIT_MS ? wait_ms : SPACE_WAIT_MS) * NS_PER_MS;
     while (rc == APPEND_NO_SPACE && clock_mono_ns() < until_ns) {
         struct timespec pause = {.tv_nsec = SPACE_POLL_US * 1000};
         nanosleep(&pause, NULL);

@@ -2,6 +2,7 @@
  * Sending batches via the broker, in Produce requests.
  */
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/list.h"
 #include "producer/producer.h"
 #include "protocol/frame.h"
@@ -157,7 +158,8 @@ produce_handle_response(struct producer_batch *batch, int64_t now_ns)
     }
     free(batch->error_text);
     batch->error_text = strdup(err_text());
-    batch->retry_ns = now_ns + batch->writer->topic->producer->settings.retry_backoff_ms * 1000000;
+    batch->retry_ns =
+        now_ns + batch->writer->topic->producer->settings.retry_backoff_ms * NS_PER_MS;
     producer_batch_set_state(batch, BATCH_WAITING);
 }
 

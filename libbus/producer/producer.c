@@ -42,7 +42,7 @@ bus_producer_open(struct bus *bus, const struct bus_config *config, struct bus_p
         return rc;
     }
     new_producer->bus = bus;
-    new_producer->linger_ns = new_producer->settings.linger_ms * 1000000;
+    new_producer->linger_ns = new_producer->settings.linger_ms * NS_PER_MS;
     new_producer->builder_options = BUILDER_OPTIONS_PLAIN;
     new_producer->builder_options.codec = new_producer->settings.compression_type;
     new_producer->builder_options.level = (int)new_producer->settings.compression_level;
@@ -157,7 +157,7 @@ await_writer(struct partition_writer *writer, int64_t deadline_ns)
 static int64_t
 deadline_of(int timeout_ms)
 {
-    return timeout_ms < 0 ? INT64_MAX / 2 : clock_mono_ns() + (int64_t)timeout_ms * 1000000;
+    return timeout_ms < 0 ? INT64_MAX / 2 : clock_mono_ns() + (int64_t)timeout_ms * NS_PER_MS;
 }
 
 int

@@ -30,7 +30,7 @@ producer_batch_new(struct partition_writer *writer, enum batch_state state)
     batch->base_offset = -1;
     batch->log_append_time_ms = -1;
     batch->deadline_ns =
-        producer_coarse_ns() + writer->topic->producer->settings.delivery_timeout_ms * 1000000;
+        producer_coarse_ns() + writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
     DL_APPEND(writer->queue, batch);
     writer->unsent += is_unsent(state);
     writer->in_flight += state == BATCH_IN_FLIGHT;
@@ -263,7 +263,7 @@ producer_await_buffer(struct bus_producer *producer)
 {
     size_t limit = (size_t)producer->settings.buffer_memory;
     producer_deliver(producer); /* completed but unreported batches use buffer space too */
-    int64_t until_ns = clock_mono_ns() + producer->settings.max_block_ms * 1000000;
+    int64_t until_ns = clock_mono_ns() + producer->settings.max_block_ms * NS_PER_MS;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
     int errnum = 0;
     pthread_mutex_lock(&producer->lock);

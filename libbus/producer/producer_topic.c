@@ -43,7 +43,7 @@ next_refresh_ns(const struct bus_producer *producer, int64_t now_ns)
 {
     int64_t own_ms = producer->settings.metadata_max_age_ms;
     int64_t bus_ms = producer->bus->settings.metadata_max_age_ms;
-    return now_ns + (own_ms < bus_ms ? own_ms : bus_ms) * 1000000;
+    return now_ns + (own_ms < bus_ms ? own_ms : bus_ms) * NS_PER_MS;
 }
 
 static struct bus_topic *
@@ -183,8 +183,8 @@ topic_find_partition(struct bus_topic *topic, int32_t partition)
     int64_t now_ns = clock_mono_ns();
     int64_t not_before_ns = atomic_load_explicit(&topic->next_lookup_ns, memory_order_relaxed);
     if (partition < PRODUCER_PARTITIONS_MAX && now_ns >= not_before_ns) {
-        atomic_store_explicit(&topic->next_lookup_ns,
-            now_ns + LOOKUP_INTERVAL_MS * INT64_C(1000000), memory_order_relaxed);
+        atomic_store_explicit(
+            &topic->next_lookup_ns, now_ns + LOOKUP_INTERVAL_MS * NS_PER_MS, memory_order_relaxed);
         struct metadata_topic found;
         int rc = metadata_find(
             producer->bus, topic->name, false, bus_request_deadline_ns(producer->bus), &found);

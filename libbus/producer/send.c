@@ -52,7 +52,7 @@ open_writer(struct partition_writer *writer)
 {
     const struct bus_producer *producer = writer->topic->producer;
     int64_t deadline_ns = bus_request_deadline_ns(producer->bus);
-    int64_t block_ns = producer->settings.max_block_ms * 1000000;
+    int64_t block_ns = producer->settings.max_block_ms * NS_PER_MS;
     if (block_ns == 0)
         return writer_open(writer, 0, deadline_ns);
     block_ns += clock_mono_ns();
@@ -234,7 +234,7 @@ send_await(struct bus_producer *producer, struct send_waiter *waiter, struct bus
 int
 send_flush(struct partition_writer *writer, int64_t end)
 {
-    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * 1000000;
+    int64_t wait_ns = writer->topic->producer->settings.delivery_timeout_ms * NS_PER_MS;
     int rc = writer_flush(writer, end, clock_mono_ns() + wait_ns);
     return rc == -BUS_ERR_TIMED_OUT ? -BUS_ERR_REQUEST_TIMED_OUT : rc;
 }

@@ -30,7 +30,7 @@ sooner(int64_t a, int64_t b)
 static int64_t
 after_ms(int64_t now_ns, int64_t ms)
 {
-    return now_ns + ms * 1000000;
+    return now_ns + ms * NS_PER_MS;
 }
 
 /* ---- processing one writer, with its lock held ----------------------------------------------- */
@@ -84,10 +84,10 @@ handle_log_full(struct producer_batch *batch, int64_t now_ns)
         writer->log_full_since_ns = now_ns;
     int64_t since_ns = now_ns - writer->log_full_since_ns;
     /* busd knows whether the disk is full and responds at once. */
-    if (since_ns > LOG_FULL_FALLBACK_MS * INT64_C(1000000) && idempotence_resequence(writer) &&
+    if (since_ns > LOG_FULL_FALLBACK_MS * NS_PER_MS && idempotence_resequence(writer) &&
         produce_request_send(batch) == 0)
         return NEVER_NS;
-    if (since_ns > settings(writer)->max_block_ms * 1000000) {
+    if (since_ns > settings(writer)->max_block_ms * NS_PER_MS) {
         producer_batch_complete(batch, timeout_error(batch));
         return now_ns;
     }

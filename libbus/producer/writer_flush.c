@@ -60,9 +60,9 @@ reattach_if_stale(struct attachment *flusher)
 {
     if (!attachment_is_stale(flusher) || clock_mono_ns() < flusher->retry_ns)
         return;
-    int64_t deadline_ns = clock_mono_ns() + REATTACH_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS;
     if (attachment_attach(flusher, 0, deadline_ns) < 0)
-        flusher->retry_ns = clock_mono_ns() + REATTACH_WAIT_MS * INT64_C(1000000);
+        flusher->retry_ns = clock_mono_ns() + REATTACH_WAIT_MS * NS_PER_MS;
 }
 
 /*
@@ -146,11 +146,11 @@ static void
 mark_successor_offline(struct partition_writer *writer)
 {
     /* This must happen even if the caller's deadline has passed. */
-    int64_t deadline_ns = clock_mono_ns() + SUCCESSOR_WAIT_MS * INT64_C(1000000);
+    int64_t deadline_ns = clock_mono_ns() + SUCCESSOR_WAIT_MS * NS_PER_MS;
     struct attachment *flusher = &writer->flush_attachment;
     const struct uuid topic = flusher->view_topic_id;
     char text[ERR_TEXT_BYTES_MAX];
-    snprintf(text, sizeof text, "%s", err_text());
+    err_save(text, sizeof text);
     if (attach_for_flush(writer, CONN_WAIT, deadline_ns) >= 0 && flusher->mapped &&
         flusher->view.writable && memcmp(&flusher->view_topic_id, &topic, sizeof topic) == 0)
         shm_go_offline(&flusher->view);
@@ -203,7 +203,7 @@ flush_view(struct partition_writer *writer, int64_t end, int64_t deadline_ns)
         if (!should_retry_flush(rc) || clock_mono_ns() >= deadline_ns)
             return err_prefix(should_retry_flush(rc) ? -BUS_ERR_TIMED_OUT : rc, "%s-%d",
                 writer->topic->name, writer->partition);
-        struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000};
+        struct timespec pause = {.tv_nsec = PAUSE_MS * NS_PER_MS};
         nanosleep(&pause, NULL);
     }
 }

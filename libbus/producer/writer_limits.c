@@ -77,7 +77,7 @@ writer_fetch_max_request(struct partition_writer *writer)
 {
     struct broker_limits limits;
     uint32_t before = writer->max_request;
-    int rc = fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * INT64_C(1000000), &limits);
+    int rc = fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS, &limits);
     if (writer->max_request != before)
         writer->limits_stale = true;
     return rc;
@@ -115,8 +115,8 @@ try_direct(struct partition_writer *writer)
     if (settings->direct == SETTING_DIRECT_NEVER || writer->unsent > 0 ||
         now_ns < writer->try_direct_ns)
         return;
-    writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * 1000000;
-    if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * INT64_C(1000000)) < 0)
+    writer->try_direct_ns = now_ns + settings->metadata_max_age_ms * NS_PER_MS;
+    if (writer_open(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS) < 0)
         writer->mode = WRITE_VIA_BROKER;
 }
 
@@ -129,7 +129,7 @@ writer_update_limits(struct partition_writer *writer)
         return read_mapped_limits(writer);
     if (writer->mode != WRITE_VIA_BROKER || !writer->limits_stale)
         return 0;
-    return writer_fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * INT64_C(1000000));
+    return writer_fetch_limits(writer, 0, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
 }
 
 void
@@ -143,5 +143,5 @@ writer_invalidate_limits(struct partition_writer *writer)
         SHM_STATE_OPEN)
         writer_refresh(writer, producer_coarse_ns());
     else
-        (void)writer_reattach(writer, clock_mono_ns() + REQUEST_WAIT_MS * INT64_C(1000000));
+        (void)writer_reattach(writer, clock_mono_ns() + REQUEST_WAIT_MS * NS_PER_MS);
 }

@@ -232,7 +232,7 @@ static void
 sleep_until_flushed(
     struct shm_partition *view, uint32_t seen, uint32_t flush_seq, int64_t deadline_ns)
 {
-    int64_t until_ns = clock_mono_ns() + WAIT_MAX_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + WAIT_MAX_MS * NS_PER_MS;
     if (deadline_ns < until_ns)
         until_ns = deadline_ns;
     struct timespec until = {.tv_sec = until_ns / 1000000000, .tv_nsec = until_ns % 1000000000};
@@ -257,7 +257,7 @@ shm_flush(struct shm_partition *view, int64_t offset, int64_t deadline_ns)
     struct shm_control *control = view->control;
     if (atomic_load_explicit(&control->flags, memory_order_relaxed) & SHM_FLAG_MEMORY)
         return FLUSH_DONE;
-    int64_t bypass_ns = clock_mono_ns() + BYPASS_MS * INT64_C(1000000);
+    int64_t bypass_ns = clock_mono_ns() + BYPASS_MS * NS_PER_MS;
     uint32_t awaited_seq = 0; /* the flush that this thread last slept for; 0 if none */
     for (;;) {
         /* Acquire: pairs with wake_flush_waiters(). Must be read before the durable offset. */

@@ -110,8 +110,8 @@ static void
 sleep_on(_Atomic uint32_t *word, uint32_t value, int64_t deadline_ns)
 {
     int64_t left_ns = deadline_ns - clock_mono_ns();
-    if (left_ns > SLEEP_MS * INT64_C(1000000))
-        left_ns = SLEEP_MS * INT64_C(1000000);
+    if (left_ns > SLEEP_MS * NS_PER_MS)
+        left_ns = SLEEP_MS * NS_PER_MS;
     if (left_ns <= 0)
         return;
     struct timespec left = {.tv_sec = 0, .tv_nsec = (long)left_ns};

@@ -113,7 +113,7 @@ void
 wait_sleep(struct wait_set *set, int64_t deadline_ns)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t bound_ns = now_ns + SHM_SLEEP_MAX_MS * INT64_C(1000000);
+    int64_t bound_ns = now_ns + SHM_SLEEP_MAX_MS * NS_PER_MS;
     int64_t until_ns = deadline_ns < bound_ns ? deadline_ns : bound_ns;
     if (until_ns <= now_ns)
         return;
@@ -126,7 +126,7 @@ wait_sleep(struct wait_set *set, int64_t deadline_ns)
                errno != ETIMEDOUT) {
         /* The kernel is older than 5.16, or a sandbox rejects futex_waitv. Wait on the first word
          * only, with a short timeout. */
-        bound_ns = now_ns + FALLBACK_POLL_MS * INT64_C(1000000);
+        bound_ns = now_ns + FALLBACK_POLL_MS * NS_PER_MS;
         sleep_on_one(set, until_ns < bound_ns ? until_ns : bound_ns);
     }
 }

@@ -310,7 +310,7 @@ reclassify_corruption(const struct bytes *records, const struct batch_header *he
     if (rc != -BUS_ERR_CORRUPT_MESSAGE || !whole || !batch_crc_ok(records->data, size))
         return rc;
     char why[ERR_TEXT_BYTES_MAX];
-    snprintf(why, sizeof why, "%s", err_text());
+    err_save(why, sizeof why);
     return err_set(BUS_ERR_INVALID_RECORD, "%s", why);
 }
 

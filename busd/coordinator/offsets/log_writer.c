@@ -209,8 +209,8 @@ replay_log(struct offsets_partition *partition)
     }
     /* A crash may have left unflushed records. They must not be visible before they are durable. */
     if (rc == 0 && bounds.durable_offset < bounds.end_offset)
-        rc = log_flush(partition->log, bounds.end_offset,
-            clock_mono_ns() + FLUSH_TIMEOUT_MS * INT64_C(1000000));
+        rc = log_flush(
+            partition->log, bounds.end_offset, clock_mono_ns() + FLUSH_TIMEOUT_MS * NS_PER_MS);
     return rc == LOG_FLUSH_TIMED_OUT ? err_set(BUS_ERR_REQUEST_TIMED_OUT, "the flush timed out")
                                      : rc;
 }
@@ -599,8 +599,8 @@ offsets_partition_flush_sync(struct offsets_partition *partition)
         return 0;
     int rc = log_bounds(partition->log, &bounds);
     if (rc == 0)
-        rc = log_flush(partition->log, bounds.end_offset,
-            clock_mono_ns() + FLUSH_TIMEOUT_MS * INT64_C(1000000));
+        rc = log_flush(
+            partition->log, bounds.end_offset, clock_mono_ns() + FLUSH_TIMEOUT_MS * NS_PER_MS);
     return rc == LOG_FLUSH_TIMED_OUT
                ? err_set(BUS_ERR_REQUEST_TIMED_OUT, OFFSETS_TOPIC ": the flush timed out")
                : rc;

@@ -386,6 +386,6 @@ cleaner_job_run(struct cleaner_job *job)
         return CLEANER_INSTALLING;
     job->result = rc;
     if (rc < 0)
-        snprintf(job->error_text, sizeof job->error_text, "%s", err_text());
+        err_save(job->error_text, sizeof job->error_text);
     return CLEANER_FINISHED;
 }

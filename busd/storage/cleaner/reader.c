@@ -56,7 +56,7 @@ throttle_delay_ms(struct cleaner_job *job)
 static void
 enforce_busy_rate(struct cleaner_job *job, size_t bytes)
 {
-    const struct timespec pause = {.tv_nsec = THROTTLE_SLEEP_MS * 1000000};
+    const struct timespec pause = {.tv_nsec = THROTTLE_SLEEP_MS * NS_PER_MS};
     while (throttle_delay_ms(job) >= THROTTLE_SLEEP_MS)
         nanosleep(&pause, NULL);
     throttler_add(job->throttler, (int64_t)bytes);

@@ -4,6 +4,7 @@
 #include "storage/cleaner/writer.h"
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "record/batch.h"
 #include "storage/cleaner/reader.h"
@@ -160,7 +161,7 @@ static int
 set_mtime(const struct cleaner_writer *writer, int64_t closed_ms)
 {
     const struct timespec written = {
-        .tv_sec = closed_ms / 1000, .tv_nsec = closed_ms % 1000 * 1000000};
+        .tv_sec = closed_ms / 1000, .tv_nsec = closed_ms % 1000 * NS_PER_MS};
     const struct timespec times[2] = {written, written};
     if (closed_ms == INT64_MAX || futimens(writer->fd, times) == 0)
         return 0;

@@ -38,7 +38,7 @@ sample_append_lock(struct log *log)
         log->stall_since_ns = now_ns;
         return LOG_STALL_WAIT;
     }
-    int64_t held_ms = (now_ns - log->stall_since_ns) / 1000000;
+    int64_t held_ms = (now_ns - log->stall_since_ns) / NS_PER_MS;
     return held_ms < log->manager->options.append_lock_timeout_ms ? LOG_STALL_WAIT
                                                                   : LOG_STALL_EVICTED;
 }
@@ -60,11 +60,10 @@ static void
 report_eviction(const struct log *log, uint32_t owner)
 {
     trace(TRACE_WARNING,
-        "%s-%" PRId32 ": evicted thread %" PRIu32
-        ", which held the append lock for more than %" PRId64 " ms; started shm generation %" PRIu32
-        " at offset %" PRId64,
-        log->topic, log->options.partition, owner, log->manager->options.append_lock_timeout_ms,
-        log->generation_number, log->end_offset);
+        "%s: evicted thread %" PRIu32 ", which held the append lock for more than %" PRId64
+        " ms; started shm generation %" PRIu32 " at offset %" PRId64,
+        log->name, owner, log->manager->options.append_lock_timeout_ms, log->generation_number,
+        log->end_offset);
 }
 
 /* Takes both locks in order and checks again, because the holder may have resumed in between. */
@@ -106,9 +105,9 @@ log_revoke(struct log *log)
     int rc = log_evict(log);
     if (rc == 0)
         trace(TRACE_NOTICE,
-            "%s-%" PRId32 ": direct access was revoked for a client; fenced its shared memory and "
-                          "started shm generation %" PRIu32 " at offset %" PRId64,
-            log->topic, log->options.partition, log->generation_number, log->end_offset);
+            "%s: direct access was revoked for a client; fenced its shared memory and "
+            "started shm generation %" PRIu32 " at offset %" PRId64,
+            log->name, log->generation_number, log->end_offset);
     pthread_mutex_unlock(&log->mutex);
     pthread_mutex_unlock(&log->maintenance_lock);
     return rc < 0 ? rc : LOG_REVOKED;
@@ -160,7 +159,7 @@ int
 log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms,
     struct append_result *result)
 {
-    int64_t deadline_ns = clock_mono_ns() + timeout_ms * 1000000;
+    int64_t deadline_ns = clock_mono_ns() + timeout_ms * NS_PER_MS;
     for (int attempts = 0; attempts < PREALLOC_ATTEMPTS_MAX;) {
         uint32_t generation;
         int rc = append_once(log, batch, deadline_ns, result, &generation);
@@ -171,14 +170,13 @@ log_append(struct log *log, const struct append_batch *batch, int64_t timeout_ms
             return rc < 0 ? rc : LOG_APPEND_BUSY;
         }
         if (rc != APPEND_NO_SPACE)
-            return rc < 0 ? err_prefix(rc, "%s-%" PRId32, log->topic, log->options.partition)
-                          : LOG_APPENDED;
+            return rc < 0 ? err_prefix(rc, "%s", log->name) : LOG_APPENDED;
         attempts++;
         rc = log_try_preallocate(log, (int64_t)batch->size_bytes);
         if (rc != 0)
             return rc < 0 ? rc : LOG_APPEND_BUSY;
     }
     return err_set(BUS_ERR_DISK_FULL,
-        "%s-%" PRId32 ": cannot preallocate log space in %s; check that the disk is not full",
-        log->topic, log->options.partition, log->dir);
+        "%s: cannot preallocate log space in %s; check that the disk is not full", log->name,
+        log->dir);
 }

@@ -148,7 +148,7 @@ log_attach(struct log *log, enum log_access access, struct log_attachment *attac
     pthread_mutex_unlock(&log->mutex);
     if (rc < 0) {
         log_attachment_close(attachment);
-        err_prefix(rc, "cannot attach to %s-%" PRId32, log->topic, log->options.partition);
+        err_prefix(rc, "cannot attach to %s", log->name);
     }
     return rc;
 }
@@ -158,8 +158,7 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
 {
     if (query->generation != log->generation_number)
         return err_set(BUS_ERR_NOT_LEADER_OR_FOLLOWER,
-            "%s-%" PRId32 ": shm generation %" PRIu32 " has ended; attach again", log->topic,
-            log->options.partition, query->generation);
+            "%s: shm generation %" PRIu32 " has ended; attach again", log->name, query->generation);
     *segment = NULL;
     if (log->spare && log->spare->seq == query->seq)
         *segment = log->spare;
@@ -167,9 +166,8 @@ find_by_seq(struct log *log, const struct log_segment_query *query, struct segme
         if (log->segments[i]->seq == query->seq)
             *segment = log->segments[i];
     if (!*segment)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND,
-            "%s-%" PRId32 ": no segment with sequence number %" PRId64, log->topic,
-            log->options.partition, query->seq);
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "%s: no segment with sequence number %" PRId64,
+            log->name, query->seq);
     return 0;
 }
 

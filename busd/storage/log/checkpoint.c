@@ -44,6 +44,5 @@ log_save_checkpoint(struct log *log, const struct log_checkpoint *checkpoint)
     if (rc == 0)
         log->checkpoint = *checkpoint;
     pthread_mutex_unlock(&manager->checkpoint_lock);
-    return err_prefix(
-        rc, "cannot save the checkpoint of %s-%" PRId32, log->topic, log->options.partition);
+    return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
 }

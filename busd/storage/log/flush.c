@@ -138,7 +138,7 @@ is_superseded(struct log *log, const struct generation *generation)
 int
 log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
 {
-    int64_t offline_deadline_ns = clock_mono_ns() + OFFLINE_TIMEOUT_MS * INT64_C(1000000);
+    int64_t offline_deadline_ns = clock_mono_ns() + OFFLINE_TIMEOUT_MS * NS_PER_MS;
     for (;;) {
         struct generation *generation;
         int rc = begin_flush(log, &offset, &generation);
@@ -156,10 +156,10 @@ log_flush(struct log *log, int64_t offset, int64_t deadline_ns)
             generation_unref(&generation);
         }
         if (!retry)
-            return err_prefix(rc, "%s-%" PRId32, log->topic, log->options.partition);
+            return err_prefix(rc, "%s", log->name);
         if (clock_mono_ns() >= until_ns)
             return LOG_FLUSH_TIMED_OUT;
-        struct timespec pause = timespec_of(RETRY_MS * INT64_C(1000000));
+        struct timespec pause = timespec_of(RETRY_MS * NS_PER_MS);
         nanosleep(&pause, NULL);
     }
 }
@@ -249,7 +249,7 @@ static void
 start_writeback(struct log *log)
 {
     struct file_range range;
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
     for (int i = 0; i < WRITEBACK_RANGES_MAX && next_dirty_range(log, &range); i++) {
         for (int64_t at = range.from; at < range.to; at += WRITEBACK_STEP_BYTES) {
             int64_t bytes =
@@ -279,8 +279,7 @@ log_background_flush(struct log *log, struct log_checkpoint *checkpoint, bool *a
         return 0;
     if (!log->in_memory)
         start_writeback(log);
-    rc = log_flush(
-        log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * INT64_C(1000000));
+    rc = log_flush(log, tail.end_offset, clock_mono_ns() + BACKGROUND_FLUSH_TIMEOUT_MS * NS_PER_MS);
     *advanced = rc == LOG_FLUSHED && checkpoints_differ(checkpoint, &saved);
     return rc < 0 ? rc : 0;
 }

@@ -299,8 +299,7 @@ generation_invalidate(struct log *log, uint32_t number)
     if (fd < 0)
         return;
     if (ftruncate(fd, 0) < 0)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": cannot truncate %s: %s", log->topic,
-            log->options.partition, name, strerror(errno));
+        trace(TRACE_WARNING, "%s: cannot truncate %s: %s", log->name, name, strerror(errno));
     close(fd);
 }
 

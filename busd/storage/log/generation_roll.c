@@ -203,8 +203,7 @@ start_generation(struct log *log, int64_t durable_offset)
     log->generation = generation;
     for (uint32_t old = log->generation_number; old > 0 && old + 1 >= log->generation_number; old--)
         if (generation_unlink(log, old) < 0)
-            trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition,
-                err_text());
+            trace(TRACE_WARNING, "%s: %s", log->name, err_text());
     log->generation_number = options.number;
     return 0;
 }

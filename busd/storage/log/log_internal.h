@@ -114,7 +114,8 @@ struct log {
     int pin_count;              /* passes using the log; guarded by manager->mutex */
     struct log_options options; /* fields that log_configure() sets are guarded by `mutex` */
     bool in_memory;             /* storage.type=memory; immutable */
-    char *topic;                /* owned, like the two paths below */
+    char *topic;                /* owned, like the strings below */
+    char *name;                 /* "<topic>-<partition>", for messages */
     char *dir;
     char *writers_lock_path; /* the file that writers flock() */
 

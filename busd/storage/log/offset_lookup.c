@@ -60,9 +60,9 @@ static int
 corrupt_range_error(struct log *log, const struct segment *segment, int64_t from, int64_t to)
 {
     return err_set(BUS_ERR_CORRUPT_MESSAGE,
-        "%s-%" PRId32 ": offsets %" PRId64 " to %" PRId64
-        " are corrupt on disk (segment %020" PRId64 ".log); seek to %" PRId64 " to continue",
-        log->topic, log->options.partition, from, to - 1, segment->base_offset, to);
+        "%s: offsets %" PRId64 " to %" PRId64 " are corrupt on disk (segment %020" PRId64
+        ".log); seek to %" PRId64 " to continue",
+        log->name, from, to - 1, segment->base_offset, to);
 }
 
 int

@@ -75,7 +75,7 @@ void
 prealloc_adjust_step(struct log *log)
 {
     int64_t now_ns = clock_mono_ns();
-    int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / 1000000;
+    int64_t lasted_ms = (now_ns - log->prealloc_step_ns) / NS_PER_MS;
     log->prealloc_step = prealloc_next_step(log->prealloc_step, lasted_ms,
         prealloc_min_step(&log->options), log->options.preallocate_bytes);
     log->prealloc_step_ns = now_ns;
@@ -183,12 +183,10 @@ set_disk_full(struct log *log, bool full)
         return;
     log->disk_full = full;
     if (full)
-        trace(TRACE_ERROR,
-            "%s-%" PRId32 ": the disk is full; writes will block until space is freed in %s",
-            log->topic, log->options.partition, log->dir);
+        trace(TRACE_ERROR, "%s: the disk is full; writes will block until space is freed in %s",
+            log->name, log->dir);
     else
-        trace(TRACE_NOTICE, "%s-%" PRId32 ": disk space is available again", log->topic,
-            log->options.partition);
+        trace(TRACE_NOTICE, "%s: disk space is available again", log->name);
 }
 
 void
@@ -403,13 +401,12 @@ check_prealloc_result(struct log *log, int64_t bytes, int prealloc_rc)
         return rc;
     if (tail.state != SHM_STATE_OPEN)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s-%" PRId32 " is offline after a failed flush; see the busd log", log->topic,
-            log->options.partition);
+            "%s is offline after a failed flush; see the busd log", log->name);
     if (prealloc_fits(log, &tail, bytes))
         return 0;
     if (prealloc_rc == 0 && log->disk_full)
-        return err_set(BUS_ERR_DISK_FULL, "%s-%" PRId32 ": the disk is full; free some space in %s",
-            log->topic, log->options.partition, log->dir);
+        return err_set(
+            BUS_ERR_DISK_FULL, "%s: the disk is full; free some space in %s", log->name, log->dir);
     return prealloc_rc;
 }
 

@@ -112,7 +112,7 @@ scan_segment(struct producer_scan *scan, int64_t offset, int64_t *bytes, int64_t
 {
     MUST(*bytes > 0 && scan->from < offset);
     struct segment_cursor cursor = {0};
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
     int rc = open_cursor(scan->log, scan->from, &cursor);
     int64_t at = scan->from, start_position = cursor.reader.batch_position;
     for (int n = 1; rc == READER_BATCH; n++) {
@@ -140,9 +140,9 @@ should_skip_segment(const struct producer_scan *scan, bool before_delete)
     struct producer_scan_state *state = &scan->log->producer_scan;
     if (before_delete || (state->retry_ns > 0 && state->failed_offset == scan->from)) {
         trace(TRACE_WARNING,
-            "%s-%" PRId32 ": cannot rebuild producer state from offset %" PRId64
+            "%s: cannot rebuild producer state from offset %" PRId64
             "; retries of the batches in this segment may not be recognized as duplicates: %s",
-            scan->log->topic, scan->log->options.partition, scan->from, err_text());
+            scan->log->name, scan->from, err_text());
         return true;
     }
     state->failed_offset = scan->from;
@@ -237,8 +237,8 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     /* Delete anyway: freeing space on a full disk matters more than duplicate detection. */
     if (rc < 0)
         trace(TRACE_WARNING,
-            "%s-%" PRId32 ": cannot save producer state before deleting segments; retries of old "
-                          "batches may not be recognized as duplicates: %s",
-            log->topic, log->options.partition, err_text());
+            "%s: cannot save producer state before deleting segments; retries of old "
+            "batches may not be recognized as duplicates: %s",
+            log->name, err_text());
     return true;
 }

@@ -30,8 +30,8 @@ log_check_range(struct log *log, const struct shm_tail *tail, int64_t offset)
     if (offset >= log->start_offset && offset <= tail->end_offset)
         return 0;
     return err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-        "%s-%" PRId32 ": offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")",
-        log->topic, log->options.partition, offset, log->start_offset, tail->end_offset);
+        "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name, offset,
+        log->start_offset, tail->end_offset);
 }
 
 int

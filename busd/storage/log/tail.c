@@ -25,15 +25,14 @@ log_mark_corrupt(struct log *log, const char *what)
 {
     if (!log->corrupt) {
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": the control page of shm generation %" PRIu32
+            "%s: the control page of shm generation %" PRIu32
             " is corrupt (%s); starting a new generation",
-            log->topic, log->options.partition, log->generation_number, what);
+            log->name, log->generation_number, what);
         log->corrupt = true;
         log_wake_maintenance(log);
     }
     return err_set(BUS_ERR_PARTITION_OFFLINE,
-        "%s-%" PRId32 ": shared memory is corrupt and is being replaced; try again", log->topic,
-        log->options.partition);
+        "%s: shared memory is corrupt and is being replaced; try again", log->name);
 }
 
 /* Applies a roll found in the control page: closes the active segment and activates the spare. */

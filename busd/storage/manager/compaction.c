@@ -50,7 +50,7 @@ open_dir(struct cleaner_job *job, const struct log *log)
     if (job->dir_fd < 0)
         return err_sys(errno, "cannot open directory %s", log->dir);
     snprintf(job->path, sizeof job->path, "/proc/self/fd/%d", job->dir_fd);
-    snprintf(job->name, sizeof job->name, "%s-%" PRId32, log->topic, log->options.partition);
+    snprintf(job->name, sizeof job->name, "%s", log->name);
     return 0;
 }
 
@@ -146,8 +146,7 @@ select_log(struct selection *selection, struct log *log, const struct cleanup_sn
     struct log_manager *manager = selection->manager;
     struct cleaner_job *job;
     if (job_new(log, snapshot, cleanable, &job) < 0) {
-        trace(TRACE_ERROR, "%s-%" PRId32 ": cannot start compaction: %s", log->topic,
-            log->options.partition, err_text());
+        trace(TRACE_ERROR, "%s: cannot start compaction: %s", log->name, err_text());
         return;
     }
     fill_settings(job, log, &selection->config);
@@ -269,8 +268,7 @@ static int
 not_compacted_error(const struct log *log)
 {
     return err_set(BUS_ERR_POLICY_VIOLATION,
-        "cannot compact %s-%" PRId32 ": its cleanup.policy does not include compact", log->topic,
-        log->options.partition);
+        "cannot compact %s: its cleanup.policy does not include compact", log->name);
 }
 
 /* Returns 0, or the error that prevents a requested compaction. Requires log->mutex. */
@@ -305,7 +303,7 @@ fail_impossible_request(struct log *log)
         return;
     state->requested = false;
     state->ended_ms = clock_wall_ms();
-    snprintf(state->failure, sizeof state->failure, "%s", err_text());
+    err_save(state->failure, sizeof state->failure);
 }
 
 static void
@@ -436,7 +434,7 @@ report_result(struct log *log, const struct cleaner_job *job)
         trace(TRACE_INFO,
             "%s: compacted up to offset %" PRId64 " in %" PRId64 " ms: %" PRId64 " -> %" PRId64
             " bytes, %" PRId64 " records removed",
-            job->name, job->map_end_offset, (clock_mono_ns() - job->start_ns) / 1000000,
+            job->name, job->map_end_offset, (clock_mono_ns() - job->start_ns) / NS_PER_MS,
             job->bytes_before, job->bytes_after, job->filter.dropped);
     state->logged_error = job->result < 0 && !quiet;
 }
@@ -579,7 +577,7 @@ install_and_resume(struct log *log, struct cleaner_job *job)
     int rc = skip_deleted_sources(log, job) ? 0 : segment_swap_install(log, job);
     if (rc < 0) {
         job->result = rc;
-        snprintf(job->error_text, sizeof job->error_text, "%s", err_text());
+        err_save(job->error_text, sizeof job->error_text);
         return finish_job(log, job);
     }
     pthread_mutex_lock(&manager->job_lock);

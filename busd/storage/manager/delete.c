@@ -24,9 +24,8 @@ remove_files(struct log *log)
     struct log_manager *manager = log->manager;
     bool memory = log->in_memory;
     char *deleted_path;
-    int n = asprintf(&deleted_path, "%s/%s-%" PRId32,
-        memory ? manager->memory_deleted_dir : manager->deleted_dir, log->topic,
-        log->options.partition);
+    int n = asprintf(&deleted_path, "%s/%s",
+        memory ? manager->memory_deleted_dir : manager->deleted_dir, log->name);
     if (n < 0)
         return err_no_memory();
     bool mismatch = false;
@@ -117,8 +116,8 @@ log_delete_records(struct log *log, int64_t offset, int64_t *start)
         offset = log_read_limit(log, &tail, LOG_READ_VISIBLE);
     if (rc == 0 && (offset < 0 || offset > log_read_limit(log, &tail, LOG_READ_VISIBLE)))
         rc = err_set(BUS_ERR_OFFSET_OUT_OF_RANGE,
-            "%s-%" PRId32 ": offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")",
-            log->topic, log->options.partition, offset, log->start_offset, tail.end_offset);
+            "%s: offset %" PRId64 " is out of range (%" PRId64 " to %" PRId64 ")", log->name,
+            offset, log->start_offset, tail.end_offset);
     bool advances = rc == 0 && offset > log->start_offset;
     pthread_mutex_unlock(&log->mutex);
     if (advances)

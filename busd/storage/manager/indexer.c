@@ -158,9 +158,8 @@ handle_corruption(struct indexer *indexer, struct batch_reader *reader)
         indexer->corrupt = true;
         return READER_END;
     }
-    trace(TRACE_ERROR,
-        "%s-%" PRId32 ": segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
-        log->topic, log->options.partition, indexer->segment->base_offset, index->position);
+    trace(TRACE_ERROR, "%s: segment %020" PRId64 ".log is corrupt on disk at position %" PRId64,
+        log->name, indexer->segment->base_offset, index->position);
     struct offset_bounds range = {
         .min_offset = indexer->segment->base_offset, .end_offset = indexer->end_offset};
     int64_t from;
@@ -206,7 +205,7 @@ index_batches(struct indexer *indexer)
     int64_t stop = indexer->index.position + INDEX_CHUNK_BYTES;
     int32_t epoch = -1;
     int count = 0;
-    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + YIELD_WINDOW_MS * NS_PER_MS;
     int rc = batch_reader_init(&reader, indexer->file->fd, 0, indexer->end);
     reader.allow_gaps = indexer->allow_gaps;
     batch_reader_seek(&reader, indexer->index.position,

@@ -24,9 +24,8 @@ rebuild_generation(struct log *log)
 {
     int rc = log_rebuild(log);
     if (rc < 0 && !log->logged_rebuild_error)
-        trace(TRACE_ERROR,
-            "%s-%" PRId32 ": cannot rebuild shared memory; the partition stays offline: %s",
-            log->topic, log->options.partition, err_text());
+        trace(TRACE_ERROR, "%s: cannot rebuild shared memory; the partition stays offline: %s",
+            log->name, err_text());
     log->logged_rebuild_error = rc < 0;
     return rc;
 }
@@ -79,8 +78,7 @@ roll_if_due(struct log *log)
     rc = log_tail(log, &tail);
     /* Without a spare, as on a full disk, shm_roll() would only request one. */
     if (rc == 0 && log->spare && should_roll(log, &tail, cutoff_ms))
-        rc = shm_roll(
-            &log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * INT64_C(1000000));
+        rc = shm_roll(&log->generation->view, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
     if (rc >= 0)
         rc = log_tail(log, &tail);
     if (log->active_expired)
@@ -114,9 +112,9 @@ report_offline(struct log *log, const struct shm_tail *tail)
     bool offline = tail->state == SHM_STATE_OFFLINE;
     if (offline && !log->logged_offline)
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": partition is offline because a flush of %s failed; it is read-only "
-                          "until busd restarts; check the disk before restarting",
-            log->topic, log->options.partition, log->dir);
+            "%s: partition is offline because a flush of %s failed; it is read-only "
+            "until busd restarts; check the disk before restarting",
+            log->name, log->dir);
     log->logged_offline = offline;
 }
 
@@ -127,7 +125,7 @@ report_offline(struct log *log, const struct shm_tail *tail)
 static int
 index_within_budget(struct log *log, bool *more)
 {
-    int64_t until_ns = clock_mono_ns() + INDEX_BUDGET_MS * INT64_C(1000000);
+    int64_t until_ns = clock_mono_ns() + INDEX_BUDGET_MS * NS_PER_MS;
     int rc = 0;
     *more = true;
     for (int chunks = 0; rc == 0 && *more && clock_mono_ns() < until_ns; chunks++) {
@@ -194,7 +192,7 @@ prune_quarantine(struct log *log)
         return;
     log->pruned_ms = now_ms;
     if (quarantine_prune(log->dir, &log->manager->options.clock) < 0)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
+        trace(TRACE_WARNING, "%s: %s", log->name, err_text());
 }
 
 int
@@ -207,7 +205,7 @@ log_maintain(struct log *log, bool *more)
     prune_quarantine(log);
     bool failed = log_is_maintenance_error(rc) && rc != -BUS_ERR_PARTITION_OFFLINE;
     if (failed && !log->logged_maintenance_error)
-        trace(TRACE_ERROR, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
+        trace(TRACE_ERROR, "%s: %s", log->name, err_text());
     log->logged_maintenance_error = failed;
     /* Relaxed: hints for the next pass, which finds the work under the locks. A waiting thread
      * either finds the lock free now, or does not retry because this pass preallocated its space.

@@ -8,6 +8,7 @@
 #include "storage/recovery/recovery.h"
 
 #include <inttypes.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -20,6 +21,7 @@ log_free(struct log *log)
     pthread_mutex_destroy(&log->mutex);
     free(log->epochs);
     free(log->topic);
+    free(log->name);
     free(log->dir);
     free(log->writers_lock_path);
     free(log);
@@ -62,7 +64,9 @@ log_new(struct log_manager *manager, const struct log_options *options)
     log->options.topic = log->topic;
     log->dir = log_dir(manager, options);
     log->writers_lock_path = log->dir ? files_path(log->dir, "writers.lock") : NULL;
-    if (!log->topic || !log->writers_lock_path) {
+    if (asprintf(&log->name, "%s-%" PRId32, options->topic, options->partition) < 0)
+        log->name = NULL;
+    if (!log->topic || !log->name || !log->writers_lock_path) {
         log_free(log);
         return NULL;
     }
@@ -134,7 +138,7 @@ log_open(struct log_manager *manager, const struct log_options *options, struct 
     pthread_mutex_unlock(&new_log->mutex);
     pthread_mutex_unlock(&new_log->maintenance_lock);
     if (rc < 0) {
-        err_prefix(rc, "%s-%" PRId32, options->topic, options->partition);
+        err_prefix(rc, "%s", new_log->name);
         log_free(new_log);
         return rc;
     }

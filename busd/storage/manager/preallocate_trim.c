@@ -69,7 +69,7 @@ int
 prealloc_trim_idle(struct log *log)
 {
     pthread_mutex_lock(&log->mutex);
-    bool idle = (clock_mono_ns() - log->prealloc_step_ns) / 1000000 > PREALLOC_IDLE_MS;
+    bool idle = (clock_mono_ns() - log->prealloc_step_ns) / NS_PER_MS > PREALLOC_IDLE_MS;
     if (idle)
         prealloc_adjust_step(log);
     pthread_mutex_unlock(&log->mutex);
@@ -93,5 +93,5 @@ prealloc_trim_on_close(struct log *log)
     if (rc == 0 && !alive)
         rc = release_excess(log);
     if (rc < 0)
-        trace(TRACE_WARNING, "%s-%" PRId32 ": %s", log->topic, log->options.partition, err_text());
+        trace(TRACE_WARNING, "%s: %s", log->name, err_text());
 }

@@ -30,7 +30,7 @@ closed_ms(struct log *log, struct segment *segment)
     char *path = segment->closed_ms == 0 ? segment_path(log, segment) : NULL;
     if (path && stat(path, &status) == 0)
         segment->closed_ms =
-            (int64_t)status.st_mtim.tv_sec * 1000 + status.st_mtim.tv_nsec / 1000000;
+            (int64_t)status.st_mtim.tv_sec * 1000 + status.st_mtim.tv_nsec / NS_PER_MS;
     free(path);
     return segment->closed_ms != 0 ? segment->closed_ms : INT64_MAX;
 }
@@ -150,8 +150,7 @@ save_start_offset(struct log *log, int64_t offset)
     if (rc == 0)
         log->checkpoint = checkpoint;
     pthread_mutex_unlock(&manager->checkpoint_lock);
-    return err_prefix(
-        rc, "cannot save the checkpoint of %s-%" PRId32, log->topic, log->options.partition);
+    return err_prefix(rc, "cannot save the checkpoint of %s", log->name);
 }
 
 enum { DELETE_BATCH_SEGMENTS = 8 }; /* per pass, since writers of all logs wait for maintenance */
@@ -291,10 +290,8 @@ enforce_retention(struct log *log)
         rc = scanned ? log_advance_start(log, offset) : 0;
         if (scanned && rc == 0)
             trace(TRACE_INFO,
-                "%s-%" PRId32
-                ": retention deleted %zu segment%s; the log now starts at offset %" PRId64,
-                log->topic, log->options.partition, count, count == 1 ? "" : "s",
-                log->start_offset);
+                "%s: retention deleted %zu segment%s; the log now starts at offset %" PRId64,
+                log->name, count, count == 1 ? "" : "s", log->start_offset);
     }
     log->active_expired = rc == 0 && active_segment_is_expired(log, &snapshot.cleanup);
     free(snapshot.segments);

@@ -40,7 +40,7 @@ static void
 count_flushes(struct log *log, int64_t now_ns, int64_t appended_bytes)
 {
     struct zero_fill_state *fill = &log->zero_fill;
-    int64_t ms = (now_ns - fill->flush_seq_ns) / 1000000;
+    int64_t ms = (now_ns - fill->flush_seq_ns) / NS_PER_MS;
     fill->appended_bytes += appended_bytes;
     if (ms < FLUSH_SAMPLE_MS)
         return;
@@ -61,7 +61,7 @@ target_bytes(struct log *log, const struct shm_tail *tail, bool *frequent_flushe
 {
     struct zero_fill_state *fill = &log->zero_fill;
     int64_t now_ns = clock_mono_ns();
-    int64_t ms = now_ns > fill->sampled_ns ? (now_ns - fill->sampled_ns) / 1000000 + 1 : 1;
+    int64_t ms = now_ns > fill->sampled_ns ? (now_ns - fill->sampled_ns) / NS_PER_MS + 1 : 1;
     int64_t appended_bytes = fill->seq == tail->seq ? tail->position - fill->position : 0;
     if (fill->seq != tail->seq)
         fill->until = 0;
@@ -123,8 +123,8 @@ fill_chunk(struct log *log, const struct zero_fill_range *all, size_t at, size_t
     int rc = ZERO_FILL_SKIPPED;
     pthread_mutex_lock(&log->mutex);
     if (log->generation && log->zero_fill.seq == all->seq)
-        rc = shm_zero_fill(&log->generation->view, &range,
-            clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * INT64_C(1000000));
+        rc = shm_zero_fill(
+            &log->generation->view, &range, clock_mono_ns() + APPEND_LOCK_TIMEOUT_MS * NS_PER_MS);
     if (rc == ZERO_FILL_DONE)
         log->zero_fill.until = (int64_t)range.until;
     pthread_mutex_unlock(&log->mutex);
@@ -146,8 +146,8 @@ fill_range(struct log *log, const struct zero_fill_range *range, bool frequent_f
     int64_t now_ns = clock_mono_ns();
     /* A fill that ended early measures lock contention rather than fill speed. */
     if (at >= range->until &&
-        (int64_t)(at - range->from) < (now_ns - start_ns) / 1000000 * MIN_FILL_BYTES_PER_MS)
-        log->zero_fill.backoff_until_ns = now_ns + BACKOFF_MS * INT64_C(1000000);
+        (int64_t)(at - range->from) < (now_ns - start_ns) / NS_PER_MS * MIN_FILL_BYTES_PER_MS)
+        log->zero_fill.backoff_until_ns = now_ns + BACKOFF_MS * NS_PER_MS;
     if (frequent_flushes && fdatasync(range->fd) < 0)
         log_set_offline(log);
 }

@@ -3,6 +3,7 @@
  * limited time.
  */
 #include "base/array.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "storage/recovery/recovery.h"
@@ -121,7 +122,7 @@ collect_file(void *context, int dir_fd, const char *name)
     memcpy(file->name, name, length + 1);
     file->bytes = (int64_t)status.st_blocks * 512;
     file->time_ms =
-        (int64_t)status.st_mtim.tv_sec * 1000 + (int64_t)status.st_mtim.tv_nsec / 1000000;
+        (int64_t)status.st_mtim.tv_sec * 1000 + (int64_t)status.st_mtim.tv_nsec / NS_PER_MS;
     return 0;
 }
 

@@ -256,9 +256,8 @@ recover_with_control_page(struct log *log, struct generation *found)
         return rc;
     }
     trace(state == SHM_STATE_OFFLINE ? TRACE_NOTICE : TRACE_WARNING,
-        "%s-%" PRId32 ": cannot resume shm generation %" PRIu32
-        ", recovering from the segment files: %s",
-        log->topic, log->options.partition, found->number, err_text());
+        "%s: cannot resume shm generation %" PRIu32 ", recovering from the segment files: %s",
+        log->name, found->number, err_text());
     /* Data that failed to flush is rewritten. The page stays OFFLINE until then, so that the next
      * start repeats this if busd is killed. */
     bool failed = state == SHM_STATE_OFFLINE, alive;
@@ -281,10 +280,9 @@ recover_without_control_page(struct log *log, bool corrupt)
         return rc;
     if (alive && !corrupt)
         return err_set(BUS_ERR_PARTITION_OFFLINE,
-            "%s-%" PRId32
-            ": its shared memory was deleted while direct producers are still running; the "
+            "%s: its shared memory was deleted while direct producers are still running; the "
             "partition is offline until they exit (list them with: fuser %s)",
-            log->topic, log->options.partition, log->writers_lock_path);
+            log->name, log->writers_lock_path);
     return verify_and_roll(log, alive, false);
 }
 
@@ -312,8 +310,8 @@ log_recover(struct log *log)
             return recover_with_control_page(log, found);
         if (rc != -BUS_ERR_CORRUPT_MESSAGE)
             return rc;
-        trace(TRACE_WARNING, "%s-%" PRId32 ": cannot resume shm generation %" PRIu32 ": %s",
-            log->topic, log->options.partition, number, err_text());
+        trace(TRACE_WARNING, "%s: cannot resume shm generation %" PRIu32 ": %s", log->name, number,
+            err_text());
         generation_fence(log, number, SHM_STATE_FENCED);
         corrupt = true;
     }

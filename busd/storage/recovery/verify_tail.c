@@ -130,10 +130,10 @@ quarantine_later_segments(struct scan *scan)
     while (log->count > scan->at + 1) {
         struct segment *last = log->segments[--log->count];
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": segment %020" PRId64
+            "%s: segment %020" PRId64
             ".log does not continue the log, which ends at offset %" PRId64
             "; quarantining it as a .cut file",
-            log->topic, log->options.partition, last->base_offset, scan->offset);
+            log->name, last->base_offset, scan->offset);
         int rc = quarantine_segment(log->dir, last->base_offset);
         segment_free(&last);
         if (rc < 0)
@@ -272,8 +272,7 @@ zero_after_end(struct log *log, struct segment *segment, int fd, int64_t end)
     rc = files_preallocate(fd, &request, &segment->allocated, &full);
     if (rc == 0 && full && segment->allocated == end)
         trace(TRACE_WARNING,
-            "%s-%" PRId32 ": the disk is full; no records can be appended until space is freed",
-            log->topic, log->options.partition);
+            "%s: the disk is full; no records can be appended until space is freed", log->name);
     return rc;
 }
 
@@ -349,10 +348,9 @@ quarantine_remainder(struct scan *scan, const struct segment *segment, int fd)
         rc = file_sync_dir(log->dir);
     if (rc == 0)
         trace(TRACE_ERROR,
-            "%s-%" PRId32 ": segment %020" PRId64 ".log is corrupt at position %" PRId64
+            "%s: segment %020" PRId64 ".log is corrupt at position %" PRId64
             "; truncated the log at offset %" PRId64 " and saved the removed data in %s",
-            log->topic, log->options.partition, segment->base_offset, scan->position, scan->offset,
-            path);
+            log->name, segment->base_offset, scan->position, scan->offset, path);
     free(path);
     return rc;
 }
@@ -408,8 +406,7 @@ sync_segments(struct scan *scan)
             rc = sync_segment(scan, at);
     }
     if (rc < 0 && log->flush_failed) {
-        trace(TRACE_ERROR, "%s-%" PRId32 ": %s; the partition is offline", log->topic,
-            log->options.partition, err_text());
+        trace(TRACE_ERROR, "%s: %s; the partition is offline", log->name, err_text());
         rc = 0;
     }
     if (rc == 0 && !log->in_memory)
@@ -432,9 +429,9 @@ set_log_end(struct scan *scan, struct recovery_result *end)
         end->reusable = false;
         if (log->count > 0 || !log->in_memory)
             trace(TRACE_ERROR,
-                "%s-%" PRId32 ": data loss: offsets %" PRId64 " to %" PRId64
+                "%s: data loss: offsets %" PRId64 " to %" PRId64
                 " are missing from the segment files",
-                log->topic, log->options.partition, scan->offset, min_end_offset - 1);
+                log->name, scan->offset, min_end_offset - 1);
     }
     if (log->count == 0)
         log->start_offset = end->offset; /* so that readers skip the lost range */
@@ -480,9 +477,7 @@ log_verify_tail(
     files_list_fini(&list);
     if (rc == 0 && log->count > 0)
         trace(TRACE_NOTICE,
-            "%s-%" PRId32 ": recovered to offset %" PRId64 ", %" PRId64
-            " bytes verified in %" PRId64 " ms",
-            log->topic, log->options.partition, end->offset, scan.verified,
-            (clock_mono_ns() - start_ns) / 1000000);
+            "%s: recovered to offset %" PRId64 ", %" PRId64 " bytes verified in %" PRId64 " ms",
+            log->name, end->offset, scan.verified, (clock_mono_ns() - start_ns) / NS_PER_MS);
     return rc;
 }

@@ -5,6 +5,7 @@
 
 #include "base/array.h"
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
 #include "base/file.h"
@@ -126,7 +127,7 @@ file_time_ms(const char *path, unsigned which)
     if (statx(AT_FDCWD, path, 0, which, &status) < 0 || !(status.stx_mask & which))
         return INT64_MAX;
     const struct statx_timestamp *at = which == STATX_BTIME ? &status.stx_btime : &status.stx_mtime;
-    return (int64_t)at->tv_sec * 1000 + at->tv_nsec / 1000000;
+    return (int64_t)at->tv_sec * 1000 + at->tv_nsec / NS_PER_MS;
 }
 
 int64_t

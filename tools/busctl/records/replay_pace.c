@@ -3,6 +3,7 @@
  */
 #include "busctl/records/replay_pace.h"
 
+#include "base/clock.h"
 #include "base/err.h"
 #include "busctl/cli/number.h"
 
@@ -12,7 +13,6 @@ enum { SPEED_TEXT_MAX = 32 }; /* longer texts are rejected */
 
 /* Delays are clamped to this value, so that no timestamp can cause an overflow. */
 #define DELAY_MAX_MS INT64_C(4000000000000)
-#define NS_PER_MS INT64_C(1000000)
 
 int
 pace_parse(const char *text, double *speed)

@@ -143,7 +143,7 @@ show_progress(struct replay *replay, int64_t wait_ns)
     if (!progress_due(&replay->progress))
         return;
     text_time(replay->last_ms, time);
-    text_span(wait_ns / 1000000, span);
+    text_span(wait_ns / NS_PER_MS, span);
     int percent =
         sources->offsets > 0 ? (int)(100 * sources->offsets_passed / sources->offsets) : 0;
     bool waits = wait_ns >= 1000000000;

@@ -18,7 +18,7 @@ wait_until(int64_t until_ns)
     /* poll() detects a closed pipe without writing to it. */
     struct pollfd out = {.fd = STDOUT_FILENO};
     for (int64_t left_ns; (left_ns = until_ns - clock_mono_ns()) > 0 && !interrupted();) {
-        int64_t left_ms = left_ns / 1000000 + 1;
+        int64_t left_ms = left_ns / NS_PER_MS + 1;
         if (poll(&out, 1, (int)(left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS)) == 1 &&
             (out.revents & POLLERR))
             return false;

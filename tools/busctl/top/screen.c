@@ -111,7 +111,7 @@ top_screen_key(int64_t until_ns)
     if (got != ERR)
         return key_of(got);
     int64_t left_ns = until_ns - clock_mono_ns();
-    int rc = poll(&input, 1, left_ns > 0 ? (int)(left_ns / 1000000) + 1 : 0);
+    int rc = poll(&input, 1, left_ns > 0 ? (int)(left_ns / NS_PER_MS) + 1 : 0);
     got = getch();
     if (got != ERR)
         return key_of(got);

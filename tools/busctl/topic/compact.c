@@ -96,7 +96,7 @@ resubmit_after_restart(struct ctl *ctl, struct compact_job *job, int *code)
 static int
 wait_for_end(struct ctl *ctl, struct compact_job *job)
 {
-    const struct timespec pause = {.tv_nsec = POLL_INTERVAL_MS * 1000000};
+    const struct timespec pause = {.tv_nsec = POLL_INTERVAL_MS * NS_PER_MS};
     int code = fetch_state(ctl, job);
     while (code == CTL_OK && (!is_finished(job) || resubmit_after_restart(ctl, job, &code))) {
         nanosleep(&pause, NULL);
