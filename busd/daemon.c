@@ -6,11 +6,14 @@
 #include "daemon.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/trace.h"
 #include "broker.h"
+#include "config/config_file.h"
 #include "controller/controller.h"
 #include "directories.h"
 #include "metastore/metastore.h"
+#include "network/server.h"
 #include "network/tcp_listener.h"
 #include "network/unix_listener.h"
 #include "partition/idle_scan.h"
@@ -24,11 +27,13 @@
 #include "storage/manager/clock_monitor.h"
 #include "storage/manager/manager.h"
 
+#include <bus/errors.h>
 #include <errno.h>
 #include <inttypes.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdatomic.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/resource.h>
 #include <unistd.h>

@@ -4,7 +4,9 @@
 #ifndef BUSD_DAEMON_H
 #define BUSD_DAEMON_H
 
-#include "config/config_file.h"
+#include <stdint.h>
+
+struct config;
 
 /**
  * Runs busd until SIGTERM or SIGINT. Borrows `config`, which SIGHUP may modify. `start_ns` is the

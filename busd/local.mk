@@ -76,6 +76,7 @@ libbusd_la_SOURCES += \
 	busd/storage/cleaner/reader.h \
 	busd/storage/cleaner/retention_policy.c \
 	busd/storage/cleaner/retention_policy.h \
+	busd/storage/cleaner/state.h \
 	busd/storage/cleaner/throttler.c \
 	busd/storage/cleaner/throttler.h \
 	busd/storage/cleaner/writer.c \

@@ -5,6 +5,7 @@
 #include "config.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/programs.h"
 #include "config/config_file.h"
 #include "daemon.h"

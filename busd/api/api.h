@@ -8,7 +8,13 @@
 #ifndef API_API_H
 #define API_API_H
 
-#include "api/request/session.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct api_deps;
+struct api;
+struct session;
 
 /* ---- interface to the network layer ---------------------------------------------------------- */
 

@@ -3,6 +3,7 @@
  */
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "protocol/wire.h"
 
 /**
  * Applies Kafka's rule for client software names and versions: alphanumeric, with dots and dashes

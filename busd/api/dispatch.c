@@ -8,6 +8,8 @@
 #include "api/security/sasl.h"
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "protocol/wire.h"
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>

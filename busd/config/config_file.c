@@ -3,8 +3,10 @@
  */
 #include "config/config_file.h"
 
+#include "base/err.h"
 #include "base/trace.h"
 
+#include <bus/errors.h>
 #include <errno.h>
 #include <getopt.h>
 #include <ini.h>

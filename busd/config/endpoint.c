@@ -3,6 +3,8 @@
  */
 #include "config/endpoint.h"
 
+#include "base/err.h"
+
 #include <stdio.h>
 #include <string.h>
 #include <strings.h>

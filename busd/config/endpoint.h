@@ -7,8 +7,6 @@
 #ifndef CONFIG_ENDPOINT_H
 #define CONFIG_ENDPOINT_H
 
-#include "base/err.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

@@ -3,6 +3,7 @@
  */
 #include "config/setting_value.h"
 
+#include "base/err.h"
 #include "config/endpoint.h"
 
 #include <errno.h>

@@ -4,6 +4,7 @@
 #include "config/settings.h"
 
 #include "base/check.h"
+#include "base/err.h"
 #include "base/programs.h"
 #include "base/suggest.h"
 #include "config/setting_value.h"

@@ -3,8 +3,11 @@
  */
 #include "controller/controller.h"
 
+#include "base/buf.h"
+#include "base/err.h"
 #include "base/list.h"
-#include "base/trace.h"
+#include "metadata/pending_deletion.h"
+#include "metastore/metastore.h"
 
 #include <errno.h>
 #include <inttypes.h>

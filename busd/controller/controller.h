@@ -9,8 +9,8 @@
 #define CONTROLLER_CONTROLLER_H
 
 #include "metadata/image.h"
-#include "metadata/pending_deletion.h"
-#include "metastore/metastore.h"
+
+struct pending_deletion;
 
 /** A subscriber to committed changes. Called on the event loop, within controller_propose(). */
 struct controller_listener {

@@ -3,6 +3,7 @@
  * commit the delta.
  */
 #include "base/check.h"
+#include "base/err.h"
 #include "metadata/apply_security.h"
 #include "metadata/image_internal.h"
 

@@ -4,8 +4,16 @@
 #include "metadata/apply_security.h"
 
 #include "base/check.h"
+#include "base/err.h"
+#include "config/settings.h"
+#include "metadata/image.h"
+#include "metadata/record.h"
+#include "protocol/schema.h"
+#include "security/acl.h"
+#include "security/credentials.h"
 
 #include <inttypes.h>
+#include <stdbool.h>
 #include <string.h>
 
 static int

@@ -4,7 +4,9 @@
 #ifndef METADATA_APPLY_SECURITY_H
 #define METADATA_APPLY_SECURITY_H
 
-#include "metadata/image.h"
+struct metadata_image;
+struct metadata_record;
+struct metadata_delta;
 
 /**
  * Validates a new ACL and allocates it in `delta`. Returns what image_prepare() returns;

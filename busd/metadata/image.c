@@ -5,6 +5,7 @@
 
 #include "base/array.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "metadata/image_internal.h"
 
 #include <stdlib.h>

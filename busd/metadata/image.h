@@ -16,6 +16,8 @@
 #define METADATA_IMAGE_H
 
 #include "metadata/record.h"
+#include "security/acl.h"
+#include "security/credentials.h"
 
 /** The leader and replicas of one partition. */
 struct partition_info {

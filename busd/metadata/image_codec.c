@@ -2,11 +2,14 @@
  * The stored form of the metadata image: one entry per topic, node, ACL and credential, one for the
  * broker settings, and one for the next producer id.
  */
+#include "base/buf.h"
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "metadata/image_internal.h"
 #include "metadata/pack.h"
 #include "metadata/pack_security.h"
+#include "protocol/arena.h"
 
 #include <string.h>
 

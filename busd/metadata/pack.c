@@ -3,8 +3,10 @@
  */
 #include "metadata/pack.h"
 
+#include "base/buf.h"
 #include "base/bytes.h"
 #include "base/check.h"
+#include "protocol/arena.h"
 
 #include <string.h>
 

@@ -6,12 +6,12 @@
 #ifndef METADATA_PACK_H
 #define METADATA_PACK_H
 
-#include "base/buf.h"
-#include "protocol/arena.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+struct arena;
+struct buf;
 
 enum { PACK_FORMAT_VERSION = 1 }; /* first byte of every record and entry */
 

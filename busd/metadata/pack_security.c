@@ -3,6 +3,14 @@
  */
 #include "metadata/pack_security.h"
 
+#include "base/buf.h"
+#include "metadata/pack.h"
+#include "security/acl.h"
+#include "security/credentials.h"
+#include "security/crypto.h"
+
+#include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 
 void

@@ -4,9 +4,11 @@
 #ifndef METADATA_PACK_SECURITY_H
 #define METADATA_PACK_SECURITY_H
 
-#include "metadata/pack.h"
-#include "security/acl.h"
-#include "security/credentials.h"
+struct scram_credential;
+struct unpack;
+struct arena;
+struct buf;
+struct acl_binding;
 
 /** Appends a binding, which must have passed acl_check(). */
 void pack_acl(struct buf *out, const struct acl_binding *binding);

@@ -3,7 +3,11 @@
  */
 #include "metadata/pending_deletion.h"
 
+#include "base/buf.h"
+#include "base/err.h"
+#include "metadata/image.h"
 #include "metadata/pack.h"
+#include "protocol/arena.h"
 
 #include <string.h>
 

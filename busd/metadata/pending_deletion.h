@@ -5,8 +5,16 @@
 #ifndef METADATA_PENDING_DELETION_H
 #define METADATA_PENDING_DELETION_H
 
-#include "base/buf.h"
-#include "metadata/image.h"
+#include "metadata/record.h"
+#include "protocol/schema.h"
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct arena;
+struct buf;
+struct topic_image;
 
 /** A deleted topic whose files may still exist. */
 struct pending_deletion {

@@ -3,9 +3,13 @@
  */
 #include "metadata/record.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "metadata/pack.h"
 #include "metadata/pack_security.h"
+#include "protocol/arena.h"
+#include "security/acl.h"
+#include "security/credentials.h"
 
 #include <inttypes.h>
 #include <string.h>

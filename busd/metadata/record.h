@@ -5,12 +5,11 @@
 #ifndef METADATA_RECORD_H
 #define METADATA_RECORD_H
 
-#include "base/buf.h"
 #include "config/settings.h"
-#include "protocol/arena.h"
 #include "protocol/schema.h"
-#include "security/acl.h"
-#include "security/credentials.h"
+
+struct arena;
+struct buf;
 
 /** These values are stored on disk and must never be reused. */
 enum metadata_record_type {

@@ -9,6 +9,7 @@
  *     end <CRC-32C of all lines above, 8 hex digits>
  */
 #include "base/buf.h"
+#include "base/err.h"
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/programs.h"

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Cache tables: state that is derived from logs and can be rebuilt from them.
  */
+#include "base/buf.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "base/trace.h"
 #include "metastore/env.h"
 

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "record/crc32c.h"
 
 #include <errno.h>

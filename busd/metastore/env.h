@@ -5,7 +5,6 @@
 #ifndef METASTORE_ENV_H
 #define METASTORE_ENV_H
 
-#include "base/buf.h"
 #include "metastore/metastore.h"
 
 #include <lmdb.h>

@@ -7,6 +7,7 @@
 #include "metastore/env.h"
 
 #include "base/check.h"
+#include "base/err.h"
 
 #include <assert.h>
 #include <errno.h>

@@ -5,6 +5,7 @@
 
 #include "base/bytes.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "base/trace.h"
 #include "metastore/env.h"
 

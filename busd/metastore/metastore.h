@@ -10,13 +10,11 @@
 #ifndef METASTORE_METASTORE_H
 #define METASTORE_METASTORE_H
 
-#include "base/buf.h"
-#include "base/err.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
+struct buf;
 struct metastore;
 
 struct metastore_options {

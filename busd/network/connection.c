@@ -7,6 +7,7 @@
 #include "api/api.h"
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
 #include "network/in_flight.h"
 #include "network/time_slice.h"

@@ -6,6 +6,9 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/list.h"
+#include "network/connection.h"
+#include "protocol/frame.h"
+#include "quota/resource_limit.h"
 
 static void
 wait_for_slot(struct connection *c)

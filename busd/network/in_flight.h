@@ -5,7 +5,10 @@
 #ifndef NETWORK_IN_FLIGHT_H
 #define NETWORK_IN_FLIGHT_H
 
-#include "network/connection.h"
+#include <stdbool.h>
+
+struct quota_entity;
+struct connection;
 
 /**
  * Acquires a slot if a request has arrived. One slot covers any number of requests that complete

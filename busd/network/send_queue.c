@@ -5,9 +5,11 @@
 #include "api/request/file_region.h"
 #include "base/check.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
+#include "storage/log/log.h"
 
 #include <errno.h>
 #include <stdlib.h>

@@ -4,6 +4,7 @@
 #include "network/server.h"
 
 #include "base/clock.h"
+#include "base/err.h"
 #include "base/list.h"
 #include "base/trace.h"
 #include "network/connection.h"

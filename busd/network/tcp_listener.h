@@ -7,8 +7,7 @@
 #ifndef NETWORK_TCP_LISTENER_H
 #define NETWORK_TCP_LISTENER_H
 
-#include "network/server.h"
-
+struct server;
 struct tcp_listener;
 
 /**

@@ -4,6 +4,7 @@
 #include "network/time_slice.h"
 
 #include "base/check.h"
+#include "network/connection.h"
 #include "runtime/loop.h"
 
 int64_t

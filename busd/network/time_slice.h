@@ -6,10 +6,10 @@
 #ifndef NETWORK_TIME_SLICE_H
 #define NETWORK_TIME_SLICE_H
 
-#include "network/connection.h"
-
 #include <stdbool.h>
 #include <stdint.h>
+
+struct connection;
 
 /** Returns the entity's remaining budget for this iteration, in milliseconds; may be negative. */
 int64_t time_slice_remaining_ms(const struct connection *connection);

@@ -4,6 +4,7 @@
 #include "network/unix_listener.h"
 
 #include "api/api.h"
+#include "base/err.h"
 #include "network/connection.h"
 #include "network/fd_passing.h"
 #include "network/socket/peer_cred.h"

@@ -7,8 +7,7 @@
 #ifndef NETWORK_UNIX_LISTENER_H
 #define NETWORK_UNIX_LISTENER_H
 
-#include "network/server.h"
-
+struct server;
 struct unix_listener;
 
 /**

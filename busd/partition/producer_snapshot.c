@@ -10,6 +10,8 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
+#include "metadata/image.h"
+#include "metastore/metastore.h"
 #include "storage/manager/manager.h"
 
 #include <stdlib.h>

@@ -3,6 +3,7 @@
  */
 #include "partition/producer_state.h"
 
+#include "base/buf.h"
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/hash.h"

@@ -9,8 +9,6 @@
 #ifndef PARTITION_PRODUCER_STATE_H
 #define PARTITION_PRODUCER_STATE_H
 
-#include "base/buf.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -30,6 +28,7 @@ struct batch_metadata {
     int64_t append_time_ms; /* with LogAppendTime, else -1 */
 };
 
+struct buf;
 struct producer;
 
 struct producer_state {

@@ -6,10 +6,13 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "config/settings.h"
 #include "controller/controller.h"
+#include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "record/batch_header.h"
 #include "runtime/worker.h"
+#include "storage/log/log.h"
 #include "storage/log/producer_scan.h"
 
 #include <stdlib.h>

@@ -12,8 +12,8 @@
 #ifndef PARTITION_PRODUCER_TRACKER_H
 #define PARTITION_PRODUCER_TRACKER_H
 
-#include "partition/producer_state.h"
-
+struct producer_state;
+struct batch_metadata;
 struct clock_source;
 struct topic_image;
 struct controller;

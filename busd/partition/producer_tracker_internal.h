@@ -9,14 +9,18 @@
 #ifndef PARTITION_PRODUCER_TRACKER_INTERNAL_H
 #define PARTITION_PRODUCER_TRACKER_INTERNAL_H
 
+#include "base/buf.h"
 #include "base/hash.h"
+#include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
 #include "runtime/clock_source.h"
 #include "runtime/task.h"
-#include "storage/log/log.h"
+#include "storage/log/data_dir.h"
 
 #include <pthread.h>
 #include <stdatomic.h>
+
+struct log;
 
 enum {
     TRACKER_KEY_BYTES = STORAGE_ID_BYTES + 4,

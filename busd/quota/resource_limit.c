@@ -4,6 +4,7 @@
 #include "quota/resource_limit.h"
 
 #include "base/check.h"
+#include "base/err.h"
 
 #include <inttypes.h>
 

@@ -8,8 +8,6 @@
 #ifndef RUNTIME_LOOP_H
 #define RUNTIME_LOOP_H
 
-#include "base/err.h"
-
 #include <stdbool.h>
 #include <stdint.h>
 

@@ -4,7 +4,6 @@
 #ifndef RUNTIME_WORKER_H
 #define RUNTIME_WORKER_H
 
-#include "base/err.h"
 #include "runtime/priority.h"
 
 #include <stddef.h>

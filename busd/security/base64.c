@@ -3,6 +3,7 @@
  */
 #include "security/base64.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 
 #include <string.h>

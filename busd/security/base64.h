@@ -4,7 +4,9 @@
 #ifndef SECURITY_BASE64_H
 #define SECURITY_BASE64_H
 
-#include "base/buf.h"
+#include <stddef.h>
+
+struct buf;
 
 /** Appends the encoding of `n` bytes, with padding. Thread: any. */
 void base64_encode(struct buf *out, const void *bytes, size_t n);

@@ -4,7 +4,11 @@
 #ifndef SECURITY_TOPIC_ACCESS_H
 #define SECURITY_TOPIC_ACCESS_H
 
-#include "config/settings.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct settings;
 
 /** The rights of a client. `direct` implies the other two, which are independent of each other. */
 struct topic_access {

@@ -12,6 +12,7 @@
 #include "lib/codec_lookup.h"
 #include "record/builder.h"
 #include "record/codec.h"
+#include "shm/append.h"
 #include "shm/control.h"
 #include "storage/log/data_dir.h"
 #include "storage/log/log.h"

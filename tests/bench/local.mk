@@ -78,7 +78,7 @@ tests_bench_peers_bench_terms_SOURCES = \
 if HAVE_RDKAFKA
 EXTRA_PROGRAMS += tests/bench/bench_kafka
 endif
-tests_bench_bench_kafka_CPPFLAGS = $(AM_CPPFLAGS) $(RDKAFKA_CFLAGS)
+tests_bench_bench_kafka_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests $(RDKAFKA_CFLAGS)
 tests_bench_bench_kafka_LDADD = libprotocol.la librecord.la libbase.la $(RDKAFKA_LIBS)
 tests_bench_bench_kafka_SOURCES = \
 	tests/bench/bench_kafka.c \

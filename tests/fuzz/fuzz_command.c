@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Fuzz target for metadata records and stored metadata entries.
  */
+#include "base/buf.h"
 #include "base/check.h"
+#include "base/err.h"
 #include "fuzz/target.h"
 #include "lib/metadata_apply.h"
 #include "metadata/image.h"
+#include "protocol/arena.h"
 
 #include <string.h>
 

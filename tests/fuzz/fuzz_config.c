@@ -2,6 +2,7 @@
  * Fuzz target for busd's configuration file.
  */
 #include "base/check.h"
+#include "base/err.h"
 #include "config/config_file.h"
 #include "fuzz/target.h"
 

@@ -2,6 +2,7 @@
  * Fuzz target for the metastore's LMDB file.
  */
 #include "base/check.h"
+#include "base/err.h"
 #include "fuzz/target.h"
 #include "metastore/metastore.h"
 

@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "metastore/metastore.h"
 #include "protocol/frame.h"
 #include "runtime/worker.h"
 #include "storage/log/data_dir.h"

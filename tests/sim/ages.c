@@ -9,6 +9,7 @@
 #include "sim/sim.h"
 #include "storage/cleaner/clock_jump.h"
 #include "storage/cleaner/compaction_policy.h"
+#include "storage/cleaner/policy.h"
 #include "storage/cleaner/retention_policy.h"
 
 #include <inttypes.h>

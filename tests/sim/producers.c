@@ -11,6 +11,7 @@
 #include "partition/producer_state.h"
 #include "sim/sim.h"
 
+#include "base/buf.h"
 #include "base/err.h"
 #include "storage/manager/manager.h"
 

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Torture scenario for the metadata image.
  */
+#include "base/buf.h"
 #include "base/err.h"
 #include "lib/metadata_apply.h"
 #include "metadata/image.h"
+#include "protocol/arena.h"
 #include "torture/scenarios.h"
 
 #include <string.h>

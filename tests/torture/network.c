@@ -10,6 +10,8 @@
 #include "base/err.h"
 #include "broker.h"
 #include "controller/controller.h"
+#include "metastore/metastore.h"
+#include "network/server.h"
 #include "runtime/clock_source.h"
 #include "runtime/loop.h"
 #include "runtime/worker.h"

@@ -3,6 +3,7 @@
  */
 #include "base/err.h"
 #include "record/builder.h"
+#include "shm/append.h"
 #include "storage/log/log.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"

@@ -9,8 +9,8 @@
 #include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
-#include "metadata/image.h"
 #include "metadata/record.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

@@ -8,7 +8,7 @@
 #include "base/err.h"
 #include "config/settings.h"
 #include "controller/controller.h"
-#include "metadata/image.h"
+#include "protocol/wire.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -3,6 +3,7 @@
  */
 #include "api/admin/config_resource.h"
 #include "api/request/checks.h"
+#include "api/request/request.h"
 #include "base/err.h"
 #include "controller/controller.h"
 #include "metadata/image.h"

@@ -13,6 +13,7 @@
 #include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "partition/topic_deletion.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

@@ -8,8 +8,8 @@
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "security/topic_access.h"
-#include "storage/log/log.h"
 #include "storage/manager/manager.h"
 
 /**

@@ -8,6 +8,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "metastore/metastore.h"
+#include "protocol/wire.h"
 
 enum { ENDPOINT_BROKERS = 1, ENDPOINT_CONTROLLERS = 2 };
 

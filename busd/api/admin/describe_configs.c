@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "config/settings.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

@@ -3,8 +3,10 @@
  */
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "storage/log/log.h"
 
 #include <string.h>

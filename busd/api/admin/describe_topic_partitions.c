@@ -7,6 +7,7 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 
 #include <stdlib.h>
 #include <string.h>

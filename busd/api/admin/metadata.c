@@ -11,6 +11,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "metastore/metastore.h"
+#include "protocol/wire.h"
 
 #include <inttypes.h>
 #include <string.h>

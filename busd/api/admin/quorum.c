@@ -7,6 +7,7 @@
 #include "base/err.h"
 #include "controller/controller.h"
 #include "metastore/metastore.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

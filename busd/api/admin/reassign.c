@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 
 /** Returns the topic if the partition exists, or NULL with the error in *rc. */
 static const struct topic_image *

@@ -5,7 +5,9 @@
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
 #include "base/err.h"
+#include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
+#include "protocol/wire.h"
 #include "storage/log/log.h"
 
 #include <string.h>

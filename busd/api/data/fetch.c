@@ -11,6 +11,7 @@
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "record/codec.h"
 #include "storage/log/log.h"
 

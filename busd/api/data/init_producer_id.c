@@ -4,6 +4,7 @@
  */
 #include "api/request/authorize.h"
 #include "api/request/handlers.h"
+#include "base/err.h"
 #include "controller/controller.h"
 #include "metadata/record.h"
 

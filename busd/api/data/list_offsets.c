@@ -7,6 +7,7 @@
 #include "api/request/partition_iter.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "storage/log/log.h"
 
 /** Negative timestamps with a special meaning. */

@@ -6,6 +6,7 @@
 #include "api/request/partition_iter.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "storage/log/log.h"
 
 static int

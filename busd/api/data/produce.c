@@ -11,7 +11,10 @@
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "partition/producer_state.h"
 #include "partition/producer_tracker.h"
+#include "protocol/wire.h"
+#include "record/batch_header.h"
 #include "shm/append.h"
 #include "storage/log/log.h"
 

@@ -9,7 +9,9 @@
 #include "base/bytes.h"
 #include "base/err.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 #include "quota/resource_limit.h"
+#include "record/batch_header.h"
 #include "record/codec.h"
 #include "runtime/async_job.h"
 

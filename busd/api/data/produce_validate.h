@@ -4,8 +4,7 @@
 #ifndef API_DATA_PRODUCE_VALIDATE_H
 #define API_DATA_PRODUCE_VALIDATE_H
 
-#include "record/batch.h"
-
+struct batch_header;
 struct api_request;
 struct bytes;
 struct topic_image;

@@ -4,6 +4,10 @@
 #include "api/data/record_validator.h"
 
 #include "base/err.h"
+#include "protocol/schema.h"
+#include "record/batch.h"
+#include "record/batch_header.h"
+#include "record/batch_iter.h"
 #include "record/codec.h"
 
 /** Returns why a record is invalid, or NULL. A missing timestamp (-1) is never out of range. */

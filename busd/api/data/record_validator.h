@@ -5,10 +5,12 @@
 #ifndef API_DATA_RECORD_VALIDATOR_H
 #define API_DATA_RECORD_VALIDATOR_H
 
-#include "protocol/wire.h"
-#include "record/batch.h"
-
 #include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct bytes;
+struct batch_header;
 
 enum { RECORD_FAULTS_MAX = 100 }; /* records listed in RecordErrors */
 

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/wire.h"
 #include "security/topic_access.h"
 #include "shm/control.h"
 #include "storage/log/log.h"

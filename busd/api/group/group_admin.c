@@ -5,8 +5,12 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
+#include "protocol/wire.h"
 
+#include <bus/errors.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>

@@ -7,8 +7,10 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/missing_log.h"
+#include "api/request/request.h"
 #include "base/err.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 

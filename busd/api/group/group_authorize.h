@@ -4,7 +4,6 @@
 #ifndef API_GROUP_GROUP_AUTHORIZE_H
 #define API_GROUP_GROUP_AUTHORIZE_H
 
-#include "base/err.h"
 #include "security/acl.h"
 
 struct api_request;

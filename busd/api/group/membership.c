@@ -5,11 +5,15 @@
 #include "api/group/group_authorize.h"
 #include "api/request/handlers.h"
 #include "api/request/placement.h"
+#include "api/request/request.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 
+#include <bus/errors.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>

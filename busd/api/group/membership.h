@@ -4,7 +4,9 @@
 #ifndef API_GROUP_MEMBERSHIP_H
 #define API_GROUP_MEMBERSHIP_H
 
-#include "coordinator/group/group.h"
+struct group_sync_result;
+struct group_waiter;
+struct group_join_result;
 
 /**
  * Implements group_ops.joined: fills in the JoinGroup response and sends it if the request is

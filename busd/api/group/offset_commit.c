@@ -4,13 +4,17 @@
 #include "api/group/group_authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "api/request/request.h"
 #include "coordinator/group/coordinator.h"
+#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/messages.h"
 #include "protocol/wire.h"
 #include "storage/log/log.h"
 
+#include <bus/errors.h>
 #include <stdlib.h>
 #include <string.h>
 

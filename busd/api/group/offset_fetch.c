@@ -6,7 +6,10 @@
 #include "api/request/duplicates.h"
 #include "api/request/handlers.h"
 #include "coordinator/group/coordinator.h"
+#include "protocol/messages.h"
+#include "protocol/wire.h"
 
+#include <bus/errors.h>
 #include <string.h>
 
 enum { ONE_GROUP_UNTIL_VERSION = 7 };

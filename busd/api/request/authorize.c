@@ -4,7 +4,9 @@
 #include "api/request/authorize.h"
 #include "api/request/request.h"
 #include "api/request/session.h"
+#include "config/settings.h"
 #include "controller/controller.h"
+#include "metadata/image.h"
 #include "security/topic_access.h"
 
 #include <stdio.h>

@@ -4,12 +4,14 @@
 #include "api/request/checks.h"
 #include "api/request/authorize.h"
 #include "api/request/missing_log.h"
+#include "api/request/request.h"
 #include "base/err.h"
 #include "base/programs.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "protocol/apis.h"
 #include "security/topic_access.h"
 
 enum {

@@ -5,9 +5,9 @@
 #ifndef API_REQUEST_CHECKS_H
 #define API_REQUEST_CHECKS_H
 
-#include "api/request/request.h"
 #include "security/acl.h"
 
+struct api_request;
 struct topic_access;
 struct topic_image;
 struct cached_log;

@@ -3,6 +3,9 @@
  */
 #include "api/request/duplicates.h"
 
+#include "base/err.h"
+#include "protocol/arena.h"
+
 #include <stdlib.h>
 #include <string.h>
 

@@ -5,11 +5,10 @@
 #ifndef API_REQUEST_DUPLICATES_H
 #define API_REQUEST_DUPLICATES_H
 
-#include "base/err.h"
-#include "protocol/arena.h"
-
 #include <stdbool.h>
 #include <stddef.h>
+
+struct arena;
 
 /** The names of a request, sorted. */
 struct duplicates {

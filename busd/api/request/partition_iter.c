@@ -4,7 +4,9 @@
 #include "api/request/partition_iter.h"
 
 #include "api/request/checks.h"
+#include "api/request/request.h"
 #include "base/err.h"
+#include "protocol/arena.h"
 #include "storage/log/log.h"
 
 void

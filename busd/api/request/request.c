@@ -9,6 +9,7 @@
 #include "base/list.h"
 #include "controller/controller.h"
 #include "coordinator/group/coordinator.h"
+#include "protocol/wire.h"
 #include "quota/resource_limit.h"
 #include "runtime/clock_source.h"
 #include "storage/log/log.h"

@@ -7,7 +7,6 @@
 #include "api/request/session.h"
 #include "protocol/arena.h"
 #include "protocol/frame.h"
-#include "protocol/wire.h"
 #include "runtime/task.h"
 
 struct metadata_image;

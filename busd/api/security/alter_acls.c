@@ -4,9 +4,11 @@
 #include "api/request/authorize.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
+#include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
 #include "metadata/record.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

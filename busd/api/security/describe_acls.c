@@ -5,6 +5,7 @@
 #include "api/request/handlers.h"
 #include "base/err.h"
 #include "metadata/image.h"
+#include "protocol/wire.h"
 
 #include <string.h>
 

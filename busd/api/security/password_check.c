@@ -6,6 +6,7 @@
 #include "api/request/request.h"
 #include "base/err.h"
 #include "runtime/async_job.h"
+#include "security/sasl.h"
 
 #include <stdlib.h>
 

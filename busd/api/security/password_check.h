@@ -6,8 +6,9 @@
 #ifndef API_SECURITY_PASSWORD_CHECK_H
 #define API_SECURITY_PASSWORD_CHECK_H
 
-#include "security/sasl.h"
+#include <stdbool.h>
 
+struct sasl_password;
 struct api_request;
 struct password_check;
 

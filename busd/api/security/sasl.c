@@ -7,10 +7,14 @@
 #include "api/security/password_check.h"
 #include "base/err.h"
 #include "base/trace.h"
+#include "config/settings.h"
 #include "controller/controller.h"
+#include "metadata/image.h"
 #include "metastore/metastore.h"
 #include "security/base64.h"
+#include "security/crypto.h"
 #include "security/login_limiter.h"
+#include "security/sasl.h"
 
 #include <inttypes.h>
 #include <stdio.h>

@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "controller/controller.h"
+#include "protocol/wire.h"
 #include "security/credentials.h"
 
 #include <string.h>

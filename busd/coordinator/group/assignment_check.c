@@ -5,7 +5,9 @@
 
 #include "base/array.h"
 #include "base/bytes.h"
+#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
+#include "protocol/schema.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -7,7 +7,11 @@
 #ifndef COORDINATOR_GROUP_ASSIGNMENT_CHECK_H
 #define COORDINATOR_GROUP_ASSIGNMENT_CHECK_H
 
-#include "coordinator/group/group.h"
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct group;
 
 /**
  * Returns true if the assignment is complete, or if that cannot be determined, as for a group that

@@ -6,9 +6,11 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/group/assignment_check.h"
+#include "coordinator/group/group.h"
 #include "coordinator/group/subscription.h"
 #include "metadata/image.h"
 #include "metadata/record.h"
+#include "protocol/messages.h"
 #include "runtime/clock_source.h"
 #include "runtime/task.h"
 

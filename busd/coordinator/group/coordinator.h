@@ -5,9 +5,11 @@
 #ifndef COORDINATOR_GROUP_COORDINATOR_H
 #define COORDINATOR_GROUP_COORDINATOR_H
 
-#include "coordinator/group/group.h"
 #include "coordinator/offsets/offsets.h"
 
+struct group_sync_result;
+struct group_waiter;
+struct group_join_result;
 struct clock_source;
 struct metadata_image;
 struct coordinator;

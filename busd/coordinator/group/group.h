@@ -11,11 +11,11 @@
 #ifndef COORDINATOR_GROUP_GROUP_H
 #define COORDINATOR_GROUP_GROUP_H
 
-#include "base/err.h"
 #include "base/hash.h"
 #include "base/heap.h"
 #include "protocol/schema.h"
 
+#include <bus/errors.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Restores a saved group. Its members continue in the saved generation.
  */
+#include "base/err.h"
 #include "coordinator/group/group_internal.h"
 
 #include <stdlib.h>

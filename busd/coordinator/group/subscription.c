@@ -2,8 +2,12 @@
  * Parsing of the topic list in consumer-protocol subscriptions.
  */
 #include "coordinator/group/subscription.h"
-#include "base/bytes.h"
 
+#include "base/bytes.h"
+#include "coordinator/group/group.h"
+#include "protocol/schema.h"
+
+#include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -5,7 +5,11 @@
 #ifndef COORDINATOR_GROUP_SUBSCRIPTION_H
 #define COORDINATOR_GROUP_SUBSCRIPTION_H
 
-#include "coordinator/group/group.h"
+#include <stdbool.h>
+#include <stddef.h>
+
+struct bytes;
+struct group;
 
 /** The only protocol type whose metadata can be parsed. */
 #define SUBSCRIPTION_CONSUMER "consumer"

@@ -2,7 +2,6 @@
  * Automatic removal of committed offsets, when they expire or their topic is deleted.
  */
 #include "base/check.h"
-#include "base/clock.h"
 #include "base/err.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"

@@ -12,6 +12,7 @@
 #include "record/batch_iter.h"
 #include "record/builder.h"
 #include "runtime/clock_source.h"
+#include "shm/append.h"
 #include "storage/log/log.h"
 
 #include <inttypes.h>

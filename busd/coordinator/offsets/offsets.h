@@ -16,12 +16,11 @@
 #ifndef COORDINATOR_OFFSETS_OFFSETS_H
 #define COORDINATOR_OFFSETS_OFFSETS_H
 
-#include "protocol/messages.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
+struct group_metadata_value;
 struct clock_source;
 struct controller;
 struct log_cache;

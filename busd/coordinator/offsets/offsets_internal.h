@@ -9,6 +9,8 @@
 #include "base/hash.h"
 #include "controller/controller.h"
 #include "coordinator/offsets/offsets.h"
+#include "protocol/arena.h"
+#include "protocol/messages.h"
 #include "runtime/task.h"
 
 struct log;

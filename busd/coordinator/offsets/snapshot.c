@@ -14,6 +14,7 @@
 #include "base/list.h"
 #include "base/trace.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "metastore/metastore.h"
 #include "runtime/clock_source.h"
 #include "runtime/worker.h"
 

@@ -3,6 +3,9 @@
  */
 #include "network/socket/address.h"
 
+#include "base/err.h"
+#include "config/endpoint.h"
+
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netdb.h>

@@ -4,10 +4,11 @@
 #ifndef NETWORK_SOCKET_ADDRESS_H
 #define NETWORK_SOCKET_ADDRESS_H
 
-#include "config/endpoint.h"
-
 #include <netinet/in.h>
+#include <stdbool.h>
 #include <sys/socket.h>
+
+struct endpoint;
 
 enum { ADDRESS_TEXT_BYTES = INET6_ADDRSTRLEN + 12 };
 

@@ -5,6 +5,8 @@
 
 #include "base/err.h"
 #include "base/trace.h"
+#include "config/settings.h"
+#include "network/socket/stream.h"
 
 #include <errno.h>
 #include <openssl/err.h>

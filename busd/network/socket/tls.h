@@ -7,9 +7,8 @@
 #ifndef NETWORK_SOCKET_TLS_H
 #define NETWORK_SOCKET_TLS_H
 
-#include "config/settings.h"
-#include "network/socket/stream.h"
-
+struct stream;
+struct settings;
 struct tls;
 
 /** Whether clients must present a certificate (ssl.client.auth). */

@@ -3,6 +3,7 @@
  */
 #include "storage/cleaner/compaction_policy.h"
 
+#include "storage/cleaner/policy.h"
 #include "storage/cleaner/retention_policy.h"
 
 enum { PRIORITY_REQUESTED = 3, PRIORITY_OVERDUE = 2 }; /* both exceed any dirty ratio */

@@ -11,11 +11,12 @@
 #ifndef STORAGE_CLEANER_COMPACTION_POLICY_H
 #define STORAGE_CLEANER_COMPACTION_POLICY_H
 
-#include "storage/cleaner/policy.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+struct segment_stats;
+struct cleanable_range;
 
 struct compaction_policy {
     bool compact;              /* cleanup.policy includes compact */

@@ -10,8 +10,7 @@
 #define STORAGE_CLEANER_FILTER_H
 
 #include "base/buf.h"
-#include "record/batch.h"
-#include "storage/cleaner/offset_map.h"
+#include "record/batch_header.h"
 
 #include <stdbool.h>
 #include <stddef.h>

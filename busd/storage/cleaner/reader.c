@@ -7,11 +7,16 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "storage/cleaner/filter.h"
+#include "storage/cleaner/job.h"
+#include "storage/cleaner/state.h"
+#include "storage/cleaner/throttler.h"
 #include "storage/segment/batch_reader.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <inttypes.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>

@@ -4,10 +4,11 @@
 #ifndef STORAGE_CLEANER_READER_H
 #define STORAGE_CLEANER_READER_H
 
-#include "storage/cleaner/filter.h"
-#include "storage/cleaner/job.h"
-
+#include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
+
+struct cleaner_batch;
 
 struct cleaner_reader {
     struct cleaner_job *job; /* borrowed */

@@ -3,6 +3,8 @@
  */
 #include "storage/cleaner/retention_policy.h"
 
+#include "storage/cleaner/policy.h"
+
 int64_t
 retention_timestamp_ms(int64_t max_timestamp, int64_t closed_ms)
 {

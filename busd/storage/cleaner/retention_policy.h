@@ -10,11 +10,11 @@
 #ifndef STORAGE_CLEANER_RETENTION_POLICY_H
 #define STORAGE_CLEANER_RETENTION_POLICY_H
 
-#include "storage/cleaner/policy.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+
+struct segment_stats;
 
 /**
  * How far a timestamp may exceed the file's modification time, to allow for producer clock skew.

@@ -6,7 +6,7 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
-#include "record/batch.h"
+#include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 
 #include <errno.h>

@@ -4,9 +4,12 @@
 #ifndef STORAGE_CLEANER_WRITER_H
 #define STORAGE_CLEANER_WRITER_H
 
-#include "storage/cleaner/job.h"
+#include "storage/segment/index.h"
 
+#include <stddef.h>
 #include <stdint.h>
+
+struct cleaner_source;
 
 struct cleaner_writer {
     struct cleaner_job *job; /* borrowed */

@@ -8,6 +8,7 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trace.h"
+#include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 
 #include <dirent.h>

@@ -5,8 +5,6 @@
 #ifndef STORAGE_LOG_DATA_DIR_H
 #define STORAGE_LOG_DATA_DIR_H
 
-#include "storage/cleaner/policy.h"
-
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "base/cpu.h"
 #include "base/err.h"
+#include "shm/append.h"
 #include "storage/log/log_internal.h"
 
 #include <fcntl.h>

@@ -5,6 +5,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "shm/flush.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/trash.h"
 

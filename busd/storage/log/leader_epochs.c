@@ -6,9 +6,9 @@
  *     <epoch> <start offset>
  */
 #include "base/array.h"
+#include "base/buf.h"
 #include "base/err.h"
 #include "base/file.h"
-#include "base/trace.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 

@@ -2,12 +2,12 @@
  * An open log: life cycle, settings, bounds and usage.
  */
 #include "base/bytes.h"
-#include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/murmur2.h"
-#include "shm/append.h"
+#include "shm/flush.h"
 #include "shm/lock.h"
+#include "shm/wait.h"
 #include "storage/log/log_internal.h"
 
 #include <fcntl.h>

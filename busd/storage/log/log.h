@@ -8,16 +8,18 @@
 #ifndef STORAGE_LOG_LOG_H
 #define STORAGE_LOG_LOG_H
 
-#include "base/buf.h"
-#include "shm/append.h"
 #include "shm/control.h"
-#include "shm/wait.h"
+#include "storage/cleaner/policy.h"
 #include "storage/log/data_dir.h"
 
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
+struct wait_set;
+struct buf;
+struct append_batch;
+struct append_result;
 struct log_file;
 struct log_watch;
 

@@ -11,9 +11,9 @@
 #ifndef STORAGE_LOG_LOG_INTERNAL_H
 #define STORAGE_LOG_LOG_INTERNAL_H
 
-#include "shm/flush.h"
 #include "shm/partition.h"
-#include "storage/cleaner/job.h"
+#include "storage/cleaner/state.h"
+#include "storage/cleaner/throttler.h"
 #include "storage/log/data_dir.h"
 #include "storage/log/log.h"
 #include "storage/log/producer_scan.h"

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reads a log as slices: file ranges of whole, CRC-verified batches.
  */
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"

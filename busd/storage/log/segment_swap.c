@@ -15,6 +15,7 @@
 #include "base/err.h"
 #include "base/file.h"
 #include "base/trace.h"
+#include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/log_internal.h"
 #include "storage/log/trash.h"
@@ -321,7 +322,7 @@ redo_swap(struct log *log)
     if (!installed) {
         trace(TRACE_ERROR,
             "%s/%020" PRId64 ".log: cannot complete an interrupted compaction because the "
-                             "compacted segment is missing; keeping the original segments",
+            "compacted segment is missing; keeping the original segments",
             log->dir, swap->base_offset);
         swap->base_offset = -1;
         return ignore_disk_full(cleaner_state_save(log));

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Lookups by timestamp and by leader epoch, for ListOffsets and OffsetForLeaderEpoch.
  */
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "record/batch_iter.h"
 #include "storage/log/log_internal.h"
 #include "storage/segment/batch_reader.h"
 

@@ -9,7 +9,9 @@
 #include "base/file.h"
 #include "base/hex.h"
 #include "base/trace.h"
+#include "config/settings.h"
 #include "shm/control.h"
+#include "storage/cleaner/policy.h"
 
 #include <errno.h>
 #include <fcntl.h>

@@ -10,12 +10,13 @@
 #ifndef STORAGE_MANAGER_CLOCK_MONITOR_H
 #define STORAGE_MANAGER_CLOCK_MONITOR_H
 
-#include "config/settings.h"
 #include "storage/cleaner/clock_jump.h"
 #include "storage/log/data_dir.h"
 
 #include <pthread.h>
 #include <stdint.h>
+
+struct settings;
 
 enum { BOOT_ID_BYTES = 16 };
 

@@ -7,6 +7,8 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "storage/cleaner/compaction_policy.h"
+#include "storage/cleaner/filter.h"
+#include "storage/cleaner/job.h"
 #include "storage/manager/manager_internal.h"
 
 #include <errno.h>

@@ -13,7 +13,6 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "shm/append.h"
 #include "storage/manager/manager_internal.h"
 
 #include <fcntl.h>

@@ -6,6 +6,7 @@
 #include "base/err.h"
 #include "base/trace.h"
 #include "shm/append.h"
+#include "shm/flush.h"
 #include "storage/recovery/recovery.h"
 
 #include <errno.h>

@@ -5,7 +5,7 @@
 #ifndef STORAGE_SEGMENT_BATCH_READER_H
 #define STORAGE_SEGMENT_BATCH_READER_H
 
-#include "record/batch.h"
+#include "record/batch_header.h"
 
 #include <stdbool.h>
 #include <stddef.h>

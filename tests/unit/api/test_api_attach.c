@@ -3,6 +3,9 @@
  */
 #include "base/clock.h"
 #include "base/err.h"
+#include "shm/append.h"
+#include "shm/partition.h"
+#include "shm/segment.h"
 #include "unit/fixture/api.h"
 
 #include <fcntl.h>

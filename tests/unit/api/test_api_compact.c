@@ -2,6 +2,7 @@
  * CompactTopic, and the effect of max.compaction.lag.ms on segment rolls.
  */
 #include "api/request/request.h"
+#include "base/err.h"
 #include "partition/log_cache.h"
 #include "storage/log/log_internal.h"
 #include "unit/fixture/api.h"

@@ -5,6 +5,7 @@
 #include "api/request/request.h"
 #include "base/bytes.h"
 #include "base/clock.h"
+#include "base/err.h"
 #include "unit/fixture/api.h"
 
 #include <semaphore.h>

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * SCRAM users through the API. Client 0 is busd's own user and client 1 is unprivileged.
  */
+#include "base/err.h"
 #include "unit/fixture/api.h"
 
 static struct api_fixture f;

@@ -4,6 +4,7 @@
 #include "api/request/handlers.h"
 #include "base/bytes.h"
 #include "base/err.h"
+#include "metastore/metastore.h"
 #include "unit/fixture/api.h"
 
 #include <string.h>

@@ -5,6 +5,7 @@
 #include "base/clock.h"
 #include "base/err.h"
 #include "record/codec.h"
+#include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"

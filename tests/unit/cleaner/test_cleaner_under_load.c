@@ -2,6 +2,7 @@
  * Tests of the cleaner while producers are active: small I/O steps and throttling.
  */
 #include "base/clock.h"
+#include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/cleaner.h"

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of retention on a real log: the start offset and the deletion of files.
  */
+#include "base/buf.h"
 #include "base/clock.h"
 #include "base/err.h"
 #include "storage/log/log_internal.h"

@@ -3,6 +3,7 @@
  */
 #include "storage/cleaner/retention_policy.h"
 
+#include "storage/cleaner/policy.h"
 #include "unit/unit.h"
 
 enum { COUNT = 5, BYTES = 100 };

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of segment swaps that fail. For crashes at every step, see test_cleaner_crashes.c.
  */
+#include "storage/cleaner/job.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/manager_internal.h"

@@ -3,6 +3,8 @@
  */
 #include "config/config_file.h"
 
+#include "base/err.h"
+#include "storage/cleaner/policy.h"
 #include "storage/manager/clock_monitor.h"
 #include "unit/unit.h"
 

@@ -3,6 +3,7 @@
  */
 #include "config/endpoint.h"
 
+#include "base/err.h"
 #include "unit/unit.h"
 
 #include <string.h>

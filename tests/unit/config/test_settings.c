@@ -3,6 +3,7 @@
  */
 #include "config/settings.h"
 
+#include "base/err.h"
 #include "unit/unit.h"
 
 #include <stdio.h>

@@ -4,6 +4,7 @@
  */
 #include "base/bytes.h"
 #include "coordinator/offsets/offsets_internal.h"
+#include "metastore/metastore.h"
 #include "storage/log/log_internal.h"
 #include "unit/fixture/offsets.h"
 

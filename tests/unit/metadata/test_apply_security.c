@@ -3,6 +3,9 @@
  */
 #include "metadata/image.h"
 
+#include "base/buf.h"
+#include "base/err.h"
+#include "protocol/arena.h"
 #include "unit/unit.h"
 
 #include <string.h>

@@ -3,6 +3,8 @@
  */
 #include "controller/controller.h"
 
+#include "base/err.h"
+#include "metastore/metastore.h"
 #include "unit/unit.h"
 
 #include <stdio.h>

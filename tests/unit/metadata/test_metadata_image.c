@@ -3,6 +3,8 @@
  */
 #include "metadata/image.h"
 
+#include "base/buf.h"
+#include "base/err.h"
 #include "lib/metadata_apply.h"
 #include "unit/unit.h"
 

@@ -3,6 +3,7 @@
  */
 #include "metastore/metastore.h"
 
+#include "base/err.h"
 #include "unit/unit.h"
 
 #include <errno.h>

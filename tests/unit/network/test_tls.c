@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0
  * TLS streams, tested against a hostile client in the same process.
  */
+#include "config/settings.h"
+#include "network/socket/stream.h"
 #include "network/socket/tls.h"
 #include "unit/unit.h"
 

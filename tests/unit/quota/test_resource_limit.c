@@ -3,6 +3,7 @@
  */
 #include "quota/resource_limit.h"
 
+#include "base/err.h"
 #include "unit/unit.h"
 
 #include <string.h>

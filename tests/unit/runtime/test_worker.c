@@ -3,6 +3,7 @@
  */
 #include "runtime/worker.h"
 
+#include "base/err.h"
 #include "unit/unit.h"
 
 #include <semaphore.h>

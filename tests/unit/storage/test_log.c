@@ -7,6 +7,7 @@
 #include "record/builder.h"
 #include "shm/lock.h"
 #include "shm/partition.h"
+#include "shm/wait.h"
 #include "storage/log/log_internal.h"
 #include "storage/manager/manager.h"
 #include "unit/fixture/storage.h"

@@ -202,7 +202,7 @@ parse_epoch(const char *at, int64_t *time_ms)
 static bool
 parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
 {
-    int64_t before;
+    int64_t before = 0;
     if (strcmp(text, "now") == 0) {
         *time_ms = now_ms;
         return true;
@@ -219,7 +219,7 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
 int
 time_parse(const char *text, int64_t now_ms, int64_t *time_ms)
 {
-    int64_t found;
+    int64_t found = 0;
     if (!parse_any_form(text, now_ms, &found))
         return err_set(BUS_ERR_INVALID_FORMAT,
             "invalid time '%s': expected -1h30m, now, 14:00, 2026-08-01T14:00:00Z or a Unix "
