@@ -6,6 +6,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/trace.h"
 #include "metastore/env.h"
 
@@ -144,17 +145,6 @@ open_env(struct metastore *metastore)
     return rc == 0 ? 0 : env_error(metastore, rc, "cannot open the metadata");
 }
 
-static int
-sync_dir(const char *path)
-{
-    int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0)
-        return err_sys(errno, "cannot open directory %s", path);
-    int rc = fsync(fd) == 0 ? 0 : err_sys(errno, "cannot sync directory %s", path);
-    close(fd);
-    return rc;
-}
-
 /**
  * Makes the directory entries of a new environment durable. LMDB syncs only file contents, so a
  * crash could otherwise lose the file and everything committed to it.
@@ -162,8 +152,8 @@ sync_dir(const char *path)
 static int
 sync_directories(const struct metastore *metastore)
 {
-    int rc = sync_dir(metastore->dir);
-    return rc < 0 ? rc : sync_dir(metastore->data_dir);
+    int rc = file_sync_dir(metastore->dir);
+    return rc < 0 ? rc : file_sync_dir(metastore->data_dir);
 }
 
 /**

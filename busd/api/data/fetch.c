@@ -294,7 +294,7 @@ begin_waits(struct api_request *r)
 static bool
 watch_all_logs(const struct fetch *f)
 {
-    /* A flush does not ring the doorbell, so a read of durable records must poll. */
+    /* The watch reports appends. A read of durable records also depends on flushes, so it polls. */
     bool watched = f->isolation != LOG_READ_DURABLE;
     for (size_t i = 0; i < f->wait_count; i++)
         watched = log_cache_ensure_watched(f->waits[i].log) && watched;

@@ -47,6 +47,8 @@ struct checkpoint_ops {
 struct age_clock {
     /** Implements age_cutoff(). If NULL, the wall clock is used and assumed never to jump. */
     int64_t (*cutoff)(void *context, int64_t age_ms);
+    /** Returns the time to write into files. If NULL, the wall clock is used. */
+    int64_t (*now_ms)(void *context);
     void *context;
 };
 

@@ -230,7 +230,7 @@ compaction_find_range(
         .limit_offset = log->limit_offset};
     struct cleanable_range range;
     compaction_evaluate(&limits, log->segments, log->count, &range);
-    int64_t now_ms = age_cutoff(clock, 0);
+    int64_t now_ms = clock->now_ms ? clock->now_ms(clock->context) : clock_wall_ms();
     range.horizon_ms = compaction_delete_horizon_ms(now_ms, rules->delete_retention_ms);
     /* A delete horizon was set delete.retention.ms in advance, by the wall clock of that time. */
     int64_t cutoff_ms = age_cutoff(clock, rules->delete_retention_ms);

@@ -75,6 +75,9 @@ test_compaction(void)
     CU_ASSERT_FALSE(assess(&monitor, &urgent, now_ms - DAY - 10 * MINUTE).due);
     /* The horizon of a tombstone seen before the jump has not passed. */
     CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_cutoff_ms < now_ms - DAY + HOUR);
+    /* A new horizon follows the wall clock, even if that is now before the recorded jump. */
+    monitor.history.jumps[0].after_ms = now_ms + DAY;
+    CU_ASSERT_TRUE(assess(&monitor, &lazy, now_ms).horizon_ms >= now_ms + HOUR);
     unlink(monitor.path);
     clock_monitor_fini(&monitor);
     rmdir(dir);
