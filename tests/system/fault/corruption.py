@@ -98,7 +98,7 @@ def read_skipping_corruption(bus, expected, *settings):
         0,
         len(expected),
         "worker.partition=0",
-        "worker.on_damage=2",
+        "worker.on_corruption=2",
         "worker.give_up_ms=5000",
         *settings,
     )
@@ -457,7 +457,7 @@ def page_corrupt_in_use(how):
         bus.start()
         bus.busctl("topic", "create", "t", "-p", "1")
         writer = bus.worker("produce", "t", 1, 0, "worker.pause_us=500")
-        reader = bus.worker("consume", "t", 0, 0, "worker.on_damage=1")
+        reader = bus.worker("consume", "t", 0, 0, "worker.on_corruption=1")
         writer.wait_for_lines("ack", 50)
         before = bus.generations()
         path = newest_page(bus, ".ctl")

@@ -48,7 +48,7 @@ class Fixture:
         os.chmod(bus.directory, 0o755)
         self.writer = bus.worker("produce", "other", 1, 0, "worker.pause_us=1000")
         self.reader = bus.worker("consume", "other", 0, 0)
-        self.victim_reader = bus.worker("consume", "victim", 0, 0, "worker.on_damage=1")
+        self.victim_reader = bus.worker("consume", "victim", 0, 0, "worker.on_corruption=1")
         self.victim_writer = bus.worker("produce", "victim", 2, 0, "worker.pause_us=3000", "acks=1")
         for worker in (self.writer, self.victim_writer):
             worker.wait_for_lines("ack", 50)
@@ -104,7 +104,7 @@ class Fixture:
         assert producer.stop() == 0, producer.tail()
         first = int([line for line in producer.lines() if line.startswith("ack")][-30].split()[4])
         late = self.bus.worker(
-            "consume", "victim", 0, 30, f"worker.from={first}", "worker.on_damage=1"
+            "consume", "victim", 0, 30, f"worker.from={first}", "worker.on_corruption=1"
         )
         assert late.wait() == 0, late.tail()
         self.victim_writer.wait_for_lines("ack", 30)

@@ -23,8 +23,8 @@
  *   worker.pause_us=US     produce: the pause between records, which keeps the history short
  *   worker.from=OFFSET     consume: the start offset
  *   worker.give_up_ms=MS   consume: exit after this long without a record
- *   worker.on_corruption=N     consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks
- * one offset ahead in worker.partition and prints "skip PARTITION OFFSET"
+ *   worker.on_corruption=N consume: after CORRUPT_MESSAGE, 0 exits, 1 polls again, and 2 seeks one
+ *                          offset ahead in worker.partition and prints "skip PARTITION OFFSET"
  *
  * Each script line is a record: TIMESTAMP KEY VALUE [NAME VALUE]…, with bytes in hexadecimal, "-"
  * for null and "." for empty. An empty line flushes the producer, which starts a new batch.
@@ -93,7 +93,7 @@ set_worker_option(const char *text)
         long *value;
     } own[] = {{"worker.partition=", &options.partition}, {"worker.size=", &options.size},
         {"worker.from=", &options.from}, {"worker.give_up_ms=", &options.idle_timeout_ms},
-        {"worker.pause_us=", &options.pause_us}, {"worker.on_damage=", &options.on_corruption}};
+        {"worker.pause_us=", &options.pause_us}, {"worker.on_corruption=", &options.on_corruption}};
     for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
         size_t length = strlen(own[i].name);
         if (strncmp(text, own[i].name, length) == 0) {
