@@ -138,7 +138,8 @@ scan_path(struct segment_list *list, const char *path, int depth)
     if (!exists && errno == ENOENT && depth > 0)
         return 0; /* busd deleted it during the scan */
     if (!exists)
-        return err_set(BUS_ERR_SYSTEM, "cannot access %s: %s", path, strerror(errno));
+        return err_set(BUS_ERR_SYSTEM, "cannot access %s: %s: specify a readable file or directory",
+            path, strerror(errno));
     if (!S_ISDIR(status.st_mode))
         return depth == 0 || is_segment_name(path) ? add_file(list, path, &status, depth > 0) : 0;
     list->from_scan = true;
