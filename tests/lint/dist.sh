@@ -1,3 +1,4 @@
+#!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Checks that `make dist` includes every tracked file, by itself or as part of a directory.
 . "$(dirname "$0")/files.sh"

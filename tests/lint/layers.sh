@@ -1,3 +1,4 @@
+#!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Checks the layers of ARCHITECTURE.md. A file may include headers of its own directory and of
 # directories with a lower layer number. Each library is confined to a few files, state machines do

@@ -330,9 +330,9 @@ check_space(struct offsets *o, size_t growth)
     bool full = growth > 0 && o->bytes + o->queued_bytes + growth > max;
     if (!full)
         return 0;
-    err_set(
-        BUS_ERR_INVALID_COMMIT_OFFSET_SIZE, "committed offsets fill half of metadata.map.bytes: "
-                                            "delete unused groups or raise the setting");
+    err_set(BUS_ERR_INVALID_COMMIT_OFFSET_SIZE,
+        "committed offsets fill half of metadata.map.bytes: delete unused groups or raise the "
+        "setting");
     if (!o->logged_full)
         trace(TRACE_WARNING, "%s", err_text());
     o->logged_full = true;

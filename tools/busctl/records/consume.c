@@ -114,9 +114,9 @@ check_group(const struct opts *opts, const struct consume *consume)
         return ctl_usage(
             opts->ctl, "-p cannot be used with -G, because the group assigns the partitions");
     if (consume->spec.has_end || (from != START_BEGINNING && from != START_END))
-        return ctl_usage(
-            opts->ctl, "with -G, -o must be beginning or end, and applies only to partitions "
-                       "without a committed offset; use 'group reset' to move a group");
+        return ctl_usage(opts->ctl,
+            "with -G, -o must be beginning or end, and applies only to partitions without a "
+            "committed offset; use 'group reset' to move a group");
     if (!consume->has_start && consume->has_reset_policy)
         return CTL_OK;
     return opts_config(
