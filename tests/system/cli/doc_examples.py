@@ -175,7 +175,7 @@ def readme():
     text = (harness.SOURCE / "README.md").read_text()
     bus.busctl("topic", "delete", "users")
     bus.busctl("topic", "create", "users")
-    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "readme", "0 hello\n")
+    c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "readme", "0 hello\n1 world\n")
 
 
 def manual():
@@ -214,7 +214,7 @@ def demo():
     busd, seen = recording_busd()
     done = bus.run(bus.program("demo"), busd, path, preexec=harness.drop_root)
     assert done.returncode == 0 and not done.stderr, done
-    assert done.stdout.endswith("What came out is what went in.\n"), done
+    assert done.stdout.endswith("Success: the output matches the input.\n"), done
     for word in ("100 stanzas", "SIGKILL", "meanwhile", "by time", "records/s", "p99.9"):
         assert word in done.stdout, (word, done)
     calls = (seen / "calls").read_text().splitlines()
@@ -233,7 +233,9 @@ def any_file():
     odd.write_bytes(b"\0" * 300_000 + b"a line\n" * 30_000 + b"\n\n\nand its end")
     for path in (odd, "/var/lib/dpkg/status"):
         done = bus.run(bus.program("demo"), bus.program("busd"), path, preexec=harness.drop_root)
-        assert done.returncode == 0 and "What came out is what went in." in done.stdout, done
+        assert (
+            done.returncode == 0 and "Success: the output matches the input." in done.stdout
+        ), done
 
 
 with bus:

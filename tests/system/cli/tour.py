@@ -5,6 +5,7 @@ import os
 import pty
 import re
 import select
+import shutil
 import signal
 
 import harness
@@ -12,7 +13,7 @@ import tap
 
 PROMPT = b"tour> "
 BENCH_TIMEOUT_S = 300.0
-NOTES = "busctl: (consume: group billing, generation|group reset: nothing was changed)"
+NOTES = "busctl: (consume: group billing, generation|group reset: dry run)"
 
 
 class Shell:
@@ -73,10 +74,70 @@ class Shell:
 def tour_commands():
     """Returns the commands of the tour that follow the one that sets PATH."""
     text = (harness.SOURCE / "README.md").read_text()
-    section = re.search(r"## A tour of 60 seconds\n(.*?)\n## ", text, re.S)[1]
+    section = re.search(r"## A short tour\n(.*?)\n## ", text, re.S)[1]
     commands = [line.strip() for line in section.splitlines() if line.startswith("    ")]
     assert commands[0].startswith("export PATH=") and len(commands) > 10, commands
     return commands[1:]
+
+
+def promised_output(has_kcat):
+    """Maps the start of a command to the patterns of the lines that it must print."""
+    with open("/etc/passwd", encoding="utf-8") as passwd:
+        users = [re.escape(line.split(":")[0]) for line in passwd]
+    from_kcat = ["from kcat"] if has_kcat else []
+    return {
+        "busctl consume -e -f '%p %o %k": [rf"[0-3] \d+ {user}" for user in users],
+        "busctl consume -e -o @-1m -J": [rf'{{.*"key":"{user}".*}}' for user in users],
+        "busctl topic describe": [r"partition count: +4"],
+        "busctl replay": [rf"records: +{len(users)}"],
+        "busctl top ": [rf"{topic} +4 +{len(users)} .*" for topic in ("users", "u2")],
+        "busctl consume -G billing": ["here"],
+        "busctl group describe": [r"lag: +1"],
+        "busctl group reset": [r"busctl: group reset: dry run.*--execute.*"],
+        "busctl consume -e -f '%k costs": ["cake costs 4\ntea costs 3"],
+        "busctl bench latency": [r".*p50.*"],
+        "busctl consume -e -f '%k %s": ["first frame", *from_kcat],
+        "kcat -b localhost -C": ["cake is 4\ntea is 3"],
+    }
+
+
+def type_command(shell, line):
+    """Types a command of the tour, adapted to the test. Returns its output."""
+    seconds = harness.TIMEOUT_S
+    if "kcat -b localhost" in line:
+        listener = re.search(r'"listeners":"(.*?)"', shell.type("busctl --json status"))[1]
+        line = line.replace("-b localhost", f"-b {listener}")
+    if line.startswith("busctl bench latency"):
+        # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
+        line = line.replace("latency", "latency --runs 1 --count 1000", 1)
+        seconds = BENCH_TIMEOUT_S
+    output = shell.type(line, seconds).replace("\r\n", "\n")
+    assert not re.search("busctl: |busd: |bash: ", re.sub(NOTES, "", output)), output
+    assert "status=0" in shell.type("echo status=$?"), output
+    # Unlike a person, the test could outrun the background consumer, so wait for it.
+    if line.startswith("busctl consume -o end"):
+        while b"early -> bird" not in shell.shown:
+            shell.type("echo early:bird | busctl produce -k : users")
+    if line.startswith("echo still:here"):
+        shell.until(b"still -> here")
+    return output
+
+
+def type_tour(shell):
+    has_kcat = shutil.which("kcat")
+    promised = promised_output(has_kcat)
+    commands = tour_commands()
+    unused = [start for start in promised if not any(c.startswith(start) for c in commands)]
+    assert not unused, f"no longer in the README: {unused}"
+    for line in commands:
+        if "kcat -b" in line and not has_kcat:
+            tap.missing_dependency(f"the tour: {line}", "kcat")
+            continue
+        output = type_command(shell, line)
+        for start in filter(line.startswith, promised):
+            missing = [p for p in promised[start] if not re.search(f"^{p}$", output, re.M)]
+            assert not missing, (missing, output)
+    assert not re.search(rb"tea (costs|is) 2", shell.shown), "compaction kept an old value"
 
 
 def tour(bus):
@@ -84,8 +145,8 @@ def tour(bus):
     for directory in (home, home / "run", home / "config", home / "config/shmbus"):
         directory.mkdir()
         os.chown(directory, harness.unprivileged_uid(), -1)
-    # Port 9092 may be in use.
-    (home / "config/shmbus/busd.conf").write_text("listeners =\n")
+    # Port 9092 may be in use, so let the kernel choose a free one.
+    (home / "config/shmbus/busd.conf").write_text("listeners = 127.0.0.1:0\n")
     programs = bus.program("busd").parent
     bus.program("busctl")
     bus.data = home / ".local/state/shmbus"
@@ -98,27 +159,9 @@ def tour(bus):
     }
     shell = Shell(home, bus.environment(extra=extra))
     try:
-        for line in tour_commands():
-            # Shorten the benchmark: its two spinning processes need two CPUs, which may be busy.
-            short = line.replace(
-                "busctl bench latency", "busctl bench latency --runs 1 --count 1000"
-            )
-            output = shell.type(short, harness.TIMEOUT_S if short == line else BENCH_TIMEOUT_S)
-            output = re.sub(NOTES, "", output)
-            assert (
-                "busctl: " not in output and "busd: " not in output and "bash: " not in output
-            ), output
-            if line.startswith("busctl consume -o end"):
-                # Unlike a person, the test could outrun the background consumer, so wait for it.
-                while b"early -> bird" not in shell.shown:
-                    shell.type("echo early:bird | busctl produce -k : users")
-        shell.type("kill %busd")
-        shell.until(b" ended")
-        assert b"nobody -> again" in shell.shown, shell.shown
-        assert re.search(rb"\nlag: +1\r", shell.shown), shell.shown
-        assert (
-            b"\ncake costs 4\r\ntea costs 3\r" in shell.shown and b"tea costs 2" not in shell.shown
-        )
+        type_tour(shell)
+        assert not list(bus.data.glob("topics/frames-*/*.log")), "the memory topic is on the disk"
+        assert "status=0" in shell.type("kill %busd; wait $!; echo status=$?"), shell.shown
     finally:
         shell.close()
         bus.remove_shared_memory()
